@@ -23,6 +23,9 @@ pub struct Ticket {
     pub fingerprint: Fingerprint,
     /// The addresses at which machines contact the cluster.
     pub addresses: Vec<HostAddress>,
+    /// The failure domain of the members that register with it. Omitted if it sets none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure_domain: Option<u64>,
 }
 
 /// An error from parsing a [`Ticket`].
@@ -41,7 +44,7 @@ impl Ticket {
     /// Creates a ticket.
     #[must_use]
     pub fn new(ticket: Name, secret: Secret, fingerprint: Fingerprint, addresses: Vec<HostAddress>) -> Self {
-        Ticket { ticket, secret, fingerprint, addresses }
+        Ticket { ticket, secret, fingerprint, addresses, failure_domain: None }
     }
 
     /// Encodes the ticket as the string to put in a machine image.

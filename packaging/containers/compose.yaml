@@ -7,7 +7,8 @@ x-member: &member
   stop_grace_period: 30s
   environment:
     MICROCLUSTERD_LISTEN: 0.0.0.0:9000
-  # Passes when it is safe to restart the next member, also while this one waits for the others to be upgraded.
+  # Passes also while this member waits for the others to be upgraded, or while another one is down. Before a restart,
+  # run the same command with --require-quorum, as doc/install.md shows.
   healthcheck:
     test: [CMD, microctl, cluster, upgrade, --wait, 4s]
     interval: 5s

@@ -16,6 +16,12 @@ pub struct FaultTolerance {
     pub domains: Vec<u64>,
     /// The failure domains without which there is no quorum.
     pub critical_domains: Vec<u64>,
+    /// The failure domains whose loss costs the quorum if the voters without a domain are in them. Omitted if empty.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub uncertain_domains: Vec<u64>,
+    /// The members without a failure domain, if others have one. Omitted if empty.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub members_without_domain: Vec<Name>,
     /// The voters of a better placement that the cluster has not reached. Empty if there is none.
     pub better_voters: Vec<Name>,
 }
@@ -42,4 +48,7 @@ pub struct ShutdownReport {
     pub loses_quorum: bool,
     /// If the member stops with its vote and has peers: the voters that are stopping or unreachable, including itself.
     pub missing_voters: Vec<Name>,
+    /// If the member stops with its vote: why other voters do not count, in human-readable form. Omitted if empty.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub quorum_risks: Vec<String>,
 }

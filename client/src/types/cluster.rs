@@ -58,6 +58,9 @@ pub struct MemberReport {
     /// Omitted if the clock is correct or its skew is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clock_ahead_ms: Option<i64>,
+    /// Its failure domain. Omitted if it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure_domain: Option<u64>,
     /// Its labels.
     #[serde(default, skip_serializing_if = "Labels::is_empty")]
     pub labels: Labels,
@@ -86,6 +89,7 @@ impl From<Member> for MemberReport {
             member,
             host: None,
             clock_ahead_ms: None,
+            failure_domain: None,
             labels: Labels::new(),
             never_votes: false,
             disk_hangs: false,

@@ -37,6 +37,9 @@ pub struct TicketRequest {
     /// The labels given to members that register with it.
     #[serde(default, deserialize_with = "lenient::null_default")]
     pub labels: Labels,
+    /// The failure domain of the members that register with it. Omitted if it sets none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure_domain: Option<u64>,
     /// The addresses at which machines contact the cluster. Defaults to those of the current members.
     #[serde(default, deserialize_with = "lenient::null_default")]
     pub addresses: Vec<HostAddress>,
@@ -64,6 +67,9 @@ pub struct TicketRecord {
     pub waiting: u64,
     /// The labels given to members that register with it.
     pub labels: Labels,
+    /// The failure domain of the members that register with it. Omitted if it sets none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure_domain: Option<u64>,
     /// Whether machines are approved automatically.
     pub approve: bool,
 }
@@ -73,7 +79,7 @@ impl TicketRequest {
     #[must_use]
     pub fn new(name: Name) -> Self {
         let (labels, addresses) = (Labels::new(), Vec::new());
-        TicketRequest { name, expire_after: None, uses: 0, labels, addresses, approve: false }
+        TicketRequest { name, expire_after: None, uses: 0, labels, failure_domain: None, addresses, approve: false }
     }
 
     /// Sets the ticket's lifetime.
@@ -105,6 +111,13 @@ impl TicketRequest {
         self
     }
 
+    /// Sets the failure domain of the new members. Daemons before 0.1.16 return a ticket without it.
+    #[must_use]
+    pub fn failure_domain(mut self, domain: u64) -> Self {
+        self.failure_domain = Some(domain);
+        self
+    }
+
     /// Approves machines automatically.
     #[must_use]
     pub fn approve(mut self) -> Self {
@@ -118,6 +131,16 @@ impl TicketRecord {
     #[must_use]
     pub fn new(name: Name, created_at: Timestamp, expires_at: Timestamp) -> Self {
         let labels = Labels::new();
-        TicketRecord { name, created_at, expires_at, uses_max: 0, uses: 0, waiting: 0, labels, approve: false }
+        TicketRecord {
+            name,
+            created_at,
+            expires_at,
+            uses_max: 0,
+            uses: 0,
+            waiting: 0,
+            labels,
+            failure_domain: None,
+            approve: false,
+        }
     }
 }

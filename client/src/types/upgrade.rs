@@ -13,9 +13,16 @@ pub struct UpgradeReport {
     /// The cluster is at the newest versions that any member has. Members that the upgrade skipped may
     /// still be behind.
     pub is_complete: bool,
-    /// The responding member has finished its step and no migration is about to be applied, so the next
-    /// member can restart.
+    /// The responding member has finished its step and no migration is about to be applied. The next member can
+    /// restart if there are also no `quorum_risks`.
     pub is_settled: bool,
+    /// Why the next restart could cost a quorum that the complete cluster would keep, in human-readable form. Empty if
+    /// it cannot. Daemons before 0.1.16 omit it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quorum_risks: Option<Vec<String>>,
+    /// The responding member. Daemons before 0.1.16 omit it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reported_by: Option<Name>,
     /// The cluster's current versions, in human-readable form.
     pub cluster: String,
     /// The newest versions on any member, in human-readable form.

@@ -180,6 +180,7 @@ impl From<TicketError> for Error {
             TicketError::NoLimits | TicketError::ExpiresTooLate | TicketError::TooMany { .. } => {
                 Error::bad_request(message)
             }
+            TicketError::Upgrading => Error::unavailable(message),
             TicketError::KeyPair(_) => Error::internal(message).caused_by(error),
             TicketError::Database(source) => source.into(),
         }

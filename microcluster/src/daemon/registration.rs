@@ -190,7 +190,7 @@ async fn register(state: &State, requests: &mut Requests, ticket: &Ticket, port:
             certificate_names: Vec::new(),
             cluster_name: None,
             owner: None,
-            failure_domain: None,
+            failure_domain: ticket.failure_domain,
             is_unattended: false,
         };
         return Ok(state.initialise(request).await?);

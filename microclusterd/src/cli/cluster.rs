@@ -113,7 +113,7 @@ impl Command {
             Command::Verify(_) => "the members to compare their databases",
             Command::Repair(_) => "the members to rebuild their databases",
             Command::Leader(_) => "the leader",
-            Command::Upgrade(arguments) if arguments.wait.is_some() => "this member to start and apply its migrations",
+            Command::Upgrade(arguments) => arguments.awaited().unwrap_or(waiting::CLUSTER),
             Command::Remove { .. } => "the removal and its hooks",
             Command::Readdress { .. } => "the cluster to reach the new address",
             _ => waiting::CLUSTER,
@@ -139,7 +139,7 @@ impl Command {
                 let selects = !selector.is_empty() || filter.is_some();
                 members.retain(|member| selector.iter().all(|condition| condition.matches(&member.labels)));
                 let leader = marked_leader(client, output.format).await;
-                output.format.print(&members, |m| listing(m, leader.as_ref(), show_labels))?;
+                output.format.print(&members, |m| listing(m, leader.as_ref(), show_labels, output.format))?;
                 // The list shows which members an upgrade waits for, but not why it fails.
                 if members.iter().any(|member| member.member.status == MemberStatus::Upgrading)
                     && let Some(waits) = client.daemon_report().await.ok().and_then(|r| r.upgrade.or(r.coming_upgrade))
@@ -209,11 +209,13 @@ fn local_listing(members: &[RaftMember]) -> Listing {
     Listing::new(["ID", "NAME", "ADDRESS", "ROLE"]).with_rows(members.iter().map(row))
 }
 
-/// The columns for DNS names, labels and votes are there only if they say something, so that scripts find the others.
-fn listing(members: &[MemberReport], leader: Option<&Name>, shows_labels: bool) -> Listing {
+/// The optional columns are there only if they say something, so that scripts find the others. CSV has no header, and
+/// never gets the column for domains.
+fn listing(members: &[MemberReport], leader: Option<&Name>, shows_labels: bool, format: Format) -> Listing {
+    let shows_domains = format != Format::Csv && members.iter().any(|report| report.failure_domain.is_some());
     let shows_votes = members.iter().any(|report| report.never_votes);
     let shows_hosts = members.iter().any(|report| report.host.is_some());
-    let further = [(shows_votes, "VOTES"), (shows_labels, "LABELS"), (shows_hosts, "HOST")];
+    let further = [(shows_votes, "VOTES"), (shows_labels, "LABELS"), (shows_hosts, "HOST"), (shows_domains, "DOMAIN")];
     let further = further.into_iter().filter(|(shown, _)| *shown);
     let columns = ["NAME", "ADDRESS", "ROLE", "FINGERPRINT", "STATUS"].into_iter().chain(further.map(|(_, name)| name));
     let mut listing = Listing::new(columns);
@@ -229,9 +231,14 @@ fn listing(members: &[MemberReport], leader: Option<&Name>, shows_labels: bool) 
         row.extend(shows_votes.then(|| Field::new(if report.never_votes { "never" } else { "" })));
         row.extend(shows_labels.then(|| Field::new(labels::text(&report.labels))));
         row.extend(shows_hosts.then(|| Field::new(report.host.as_ref().map_or("", HostAddress::as_str))));
+        row.extend(shows_domains.then(|| Field::new(domain_text(report.failure_domain))));
         listing.row(row);
     }
     listing
+}
+
+pub(super) fn domain_text(domain: Option<u64>) -> String {
+    domain.map_or_else(|| "none".to_owned(), |domain| domain.to_string())
 }
 
 /// How far a clock is from those of the other members.
@@ -265,6 +272,9 @@ fn details(report: &MemberReport, leader: Option<&Name>) -> Listing {
     row("internal schema", Field::new(member.schema_internal_version.to_string()));
     row("product schema", Field::new(member.schema_external_version.to_string()));
     row("extensions", Field::new(member.extensions.join(" ")));
+    if let Some(domain) = report.failure_domain {
+        row("failure domain", Field::new(domain.to_string()));
+    }
     listing
 }
 

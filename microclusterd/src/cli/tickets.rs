@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
-use microcluster_client::{Client, HostAddress, LabelText, Name, TicketRecord, TicketRequest};
+use microcluster_client::{Client, HostAddress, LabelText, Name, Ticket, TicketRecord, TicketRequest};
 
-use super::cluster::{label_pair, labels_text};
-use super::output::{Listing, Output, print, time_or_never};
+use super::cluster::{domain_text, label_pair, labels_text};
+use super::output::{Field, Format, Listing, Output, print, time_or_never};
 use super::parse_duration;
 
 #[derive(Debug, Subcommand)]
@@ -43,6 +43,9 @@ pub struct Add {
     /// Labels for the new members, separated by commas
     #[arg(short, long, value_name = "KEY=VALUE", value_delimiter = ',', value_parser = label_pair)]
     label: Vec<(LabelText, LabelText)>,
+    /// Failure domain of the new members
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
+    failure_domain: Option<u64>,
     /// Address at which machines contact the cluster, as HOST:PORT [default: the current members]
     ///
     /// If the ticket should outlive the current members, use a TCP load balancer or a DNS name that resolves to all
@@ -57,10 +60,18 @@ pub struct Add {
 impl Command {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         match self {
-            Command::Add(add) => print(&format!("{}\n", client.add_ticket(&add.request()).await?.expose())),
+            Command::Add(add) => {
+                let request = add.request();
+                let ticket = client.add_ticket(&request).await?;
+                if ticket.expose().parse::<Ticket>()?.failure_domain != request.failure_domain {
+                    client.revoke_ticket(&request.name).await?;
+                    bail!("this daemon is too old for --failure-domain; upgrade all members first");
+                }
+                print(&format!("{}\n", ticket.expose()))
+            }
             Command::List(output) => {
                 let tickets = client.tickets().await?;
-                output.format.print(&tickets, |tickets| listing(tickets))
+                output.format.print(&tickets, |tickets| listing(tickets, output.format))
             }
             Command::Show { name, output } => {
                 let tickets = client.tickets().await?;
@@ -78,6 +89,7 @@ impl Add {
     fn request(self) -> TicketRequest {
         let mut request = TicketRequest::new(self.name).uses(self.uses.unwrap_or_default()).addresses(self.address);
         request = self.label.into_iter().fold(request, |request, (key, value)| request.label(key, value));
+        request.failure_domain = self.failure_domain;
         if !self.expire_after.is_zero() {
             request = request.expire_after(self.expire_after);
         }
@@ -85,13 +97,21 @@ impl Add {
     }
 }
 
-fn listing(tickets: &[TicketRecord]) -> Listing {
-    Listing::new(["NAME", "EXPIRES AT", "USES", "WAITING", "APPROVAL", "LABELS"]).with_rows(tickets.iter().map(fields))
+fn listing(tickets: &[TicketRecord], format: Format) -> Listing {
+    let shows_domains = format != Format::Csv && tickets.iter().any(|ticket| ticket.failure_domain.is_some());
+    let columns = ["NAME", "EXPIRES AT", "USES", "WAITING", "APPROVAL", "LABELS"];
+    let mut listing = Listing::new(columns.into_iter().chain(shows_domains.then_some("DOMAIN")));
+    for ticket in tickets {
+        let domain = shows_domains.then(|| domain_text(ticket.failure_domain));
+        listing.row(fields(ticket).into_iter().chain(domain).map(Field::new));
+    }
+    listing
 }
 
 fn details(ticket: &TicketRecord) -> Listing {
     let names = ["name", "expires at", "uses", "waiting", "approval", "labels"];
     let rows = names.into_iter().zip(fields(ticket)).chain([("created at", ticket.created_at.to_string())]);
+    let rows = rows.chain(ticket.failure_domain.map(|domain| ("failure domain", domain.to_string())));
     Listing::of_one_object(["FIELD", "VALUE"]).with_rows(rows.map(|(name, value)| [name.to_owned(), value]))
 }
 

@@ -3,7 +3,7 @@
 mod initial_restore;
 mod repeated_init;
 
-use microcluster_client::{BootstrapOptions, ControlRequest, Empty, Name, ShutdownReport, ShutdownRequest};
+use microcluster_client::{BootstrapOptions, ControlRequest, Empty, ShutdownReport, ShutdownRequest};
 
 pub use self::initial_restore::daemon_restore;
 use self::repeated_init::{in_progress, wait_until_free};
@@ -69,18 +69,13 @@ pub async fn daemon_stop(state: State, Body(request): Body<ShutdownRequest>) -> 
         let intent = StopIntent::new(request.keep_vote || state.settings().keeps_vote);
         if !request.require_quorum {
             node.membership.announce_stop(intent);
-        } else if let ShutdownReport { loses_quorum: true, missing_voters, .. } =
+        } else if let ShutdownReport { loses_quorum: true, quorum_risks, .. } =
             node.graceful_stop.secure_quorum(intent).await?
         {
-            let others: Vec<_> = missing_voters.iter().filter(|name| **name != node.name).map(Name::as_str).collect();
-            let remedy = if others.is_empty() {
-                "see `microctl status`".to_owned()
-            } else {
-                format!("first start {}", others.join(", "))
-            };
+            let risks = if quorum_risks.is_empty() { String::new() } else { format!(": {}", quorum_risks.join(", ")) };
             return Err(Error::conflict(format!(
-                "{} keeps running, because the cluster would have no quorum without its vote; {remedy}, or omit \
-                 --require-quorum",
+                "{} keeps running, because the cluster would have no quorum without its vote{risks}; see `microctl \
+                 status`, or omit --require-quorum",
                 node.name
             )));
         }

@@ -27,7 +27,7 @@ pub(crate) enum SettingsError {
     #[error("there cannot be {voters} voters; choose an odd number: 3 voters tolerate as many failures as 4")]
     Voters { voters: u64 },
     #[error(
-        "no member is in failure domain {domain}; give the members of that site this `failure_domain` in their daemon \
+        "no member is in failure domain {domain}; give the members of that site this `failure-domain` in their daemon \
          configuration first"
     )]
     EmptyDomain { domain: u64 },

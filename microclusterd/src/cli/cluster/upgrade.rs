@@ -6,7 +6,8 @@ use anyhow::{anyhow, bail, ensure};
 use clap::Args;
 use microcluster_client::{Client, Error, Name, TIMEOUT_DEFAULT, UpgradeMember, UpgradeReport};
 
-use crate::cli::output::{Field, Format, Listing, Output, advise};
+use crate::cli::member_selection::Target;
+use crate::cli::output::{Field, Format, Listing, Output, advise, note};
 use crate::cli::parse_duration;
 
 /// Pause between two questions of `--wait`.
@@ -18,12 +19,18 @@ const RESPONSE_TIME_MIN: Duration = Duration::from_secs(4);
 #[command(after_help = "\
 Examples:
   microctl cluster upgrade
-  microctl cluster upgrade --wait 5m
+  microctl cluster upgrade --wait 5m --require-quorum
   microctl cluster upgrade --without c3")]
 pub struct Arguments {
-    /// After restarting this member, wait up to this long (such as 5m) until it is safe to restart the next one
+    /// After restarting this member, wait up to this long (such as 5m) until it has finished its step
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
-    pub(super) wait: Option<Duration>,
+    wait: Option<Duration>,
+    /// With --wait: also wait until the next member can restart without a loss of the quorum
+    ///
+    /// This does not apply to a cluster with one or two voters, to members that the upgrade has left out, or with
+    /// --check, after which no restart follows.
+    #[arg(long, requires = "wait")]
+    require_quorum: bool,
     /// Continue the upgrade without these unreachable members
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     without: Vec<Name>,
@@ -31,15 +38,28 @@ pub struct Arguments {
     #[arg(long)]
     check: bool,
     #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
     output: Output,
 }
 
 impl Arguments {
+    /// What the command waits for with `--wait`.
+    pub(super) fn awaited(&self) -> Option<&'static str> {
+        self.wait.map(|_| match self.require_quorum {
+            true => "this member to start, and for enough working voters",
+            false => "this member to start and apply its migrations",
+        })
+    }
+
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
-        let mut report = ask(client, self.wait).await?;
         if !self.without.is_empty() {
+            ask(client, &self, false).await?;
             client.upgrade_without(&self.without).await?;
-            report = ask(client, self.wait).await?;
+        }
+        let report = ask(client, &self, self.require_quorum && !self.check).await?;
+        if let Some(name) = report.reported_by.as_ref().filter(|_| self.wait.is_some()) {
+            self.target.announce(client, name);
         }
         let format = self.output.format;
         format.print(&report, listing)?;
@@ -49,26 +69,40 @@ impl Arguments {
         if let (Some(error), Some(_)) = (&report.error, self.wait) {
             bail!("the upgrade is failing: {error}");
         }
+        if let Some(risk) = risk(&report).filter(|_| !self.check) {
+            note(&format!("Warning: {risk}. To wait until it is safe, use --wait with --require-quorum."));
+        }
         ensure!(report.is_complete || !self.check, "the upgrade is not complete");
         Ok(())
     }
 }
 
 /// The report; with a time to wait, the first one in which this member has settled or the upgrade fails.
-async fn ask(client: &Client, wait: Option<Duration>) -> anyhow::Result<UpgradeReport> {
-    let begun = Instant::now();
+async fn ask(
+    client: &Client,
+    Arguments { wait, target, .. }: &Arguments,
+    requires_quorum: bool,
+) -> anyhow::Result<UpgradeReport> {
+    let (client, begun) = (target.if_named(client), Instant::now());
     let left = || wait.map(|wait| wait.saturating_sub(begun.elapsed()));
     loop {
         let timeout = left().map_or(TIMEOUT_DEFAULT, |left| left.clamp(RESPONSE_TIME_MIN, TIMEOUT_DEFAULT));
         let reason = match client.timeout(timeout).upgrade_report().await {
-            Ok(report) if wait.is_none() || report.is_settled || report.error.is_some() => return Ok(report),
+            Ok(report) if wait.is_none() || report.error.is_some() => return Ok(report),
+            Ok(UpgradeReport { quorum_risks: None, .. }) if requires_quorum => {
+                bail!("this daemon is too old for --require-quorum; omit the flag, and check `microctl status`")
+            }
+            Ok(report) if report.is_settled => match risk(&report).filter(|_| requires_quorum) {
+                Some(risk) => anyhow!("{risk}; see `microctl status`, or omit --require-quorum"),
+                None => return Ok(report),
+            },
             Ok(_) => {
                 anyhow!(
                     "the application has not started, or the migrations or this member's new address are not applied \
                      yet; see the daemon's log"
                 )
             }
-            Err(Error::Status { code: 404, .. }) => {
+            Err(Error::Status { code: 404, .. }) if !target.is_named() => {
                 bail!("this daemon's version does not support this command; run it on an upgraded member")
             }
             // The daemon may be starting.
@@ -80,6 +114,11 @@ async fn ask(client: &Client, wait: Option<Duration>) -> anyhow::Result<UpgradeR
         }
         tokio::time::sleep(PAUSE).await;
     }
+}
+
+fn risk(report: &UpgradeReport) -> Option<String> {
+    let risks = report.quorum_risks.as_ref().filter(|risks| !risks.is_empty())?;
+    Some(format!("the next restart can cost the quorum, because {}", risks.join(", and ")))
 }
 
 fn listing(report: &UpgradeReport) -> Listing {

@@ -21,17 +21,30 @@ pub(super) fn summary(tolerance: &FaultTolerance) -> String {
     if !tolerance.critical_domains.is_empty() {
         text += &format!(" The quorum depends on failure domain {}.", joined(&tolerance.critical_domains, " and "));
     }
+    if !tolerance.uncertain_domains.is_empty() {
+        let domains = joined(&tolerance.uncertain_domains, " or ");
+        text += &format!(" It is unknown whether the quorum survives the loss of failure domain {domains}.");
+    }
     text
 }
 
 pub(super) fn warning(tolerance: &FaultTolerance) -> Option<String> {
-    let voters = joined(&tolerance.better_voters, ", ");
-    (!voters.is_empty()).then(|| {
-        format!(
-            "Warning: the votes would be placed better on {voters}. They move when these members are healthy and reach \
-             each other."
-        )
-    })
+    let mut lines = Vec::new();
+    if let Some(first) = tolerance.members_without_domain.first() {
+        lines.push(format!(
+            "Warning: no failure domain is set on {}, unlike on the other members. To set one, run: microctl query \
+             --target {first} -X PATCH -d '{{\"failure-domain\": NUMBER}}' /core/1.0/daemon/config",
+            joined(&tolerance.members_without_domain, ", ")
+        ));
+    }
+    if !tolerance.better_voters.is_empty() {
+        lines.push(format!(
+            "Warning: the votes would be placed better on {}. They move when these members are healthy and reach each \
+             other.",
+            joined(&tolerance.better_voters, ", ")
+        ));
+    }
+    (!lines.is_empty()).then(|| lines.join("\n"))
 }
 
 fn joined(items: &[impl ToString], separator: &str) -> String {

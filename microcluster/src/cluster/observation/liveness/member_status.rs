@@ -44,8 +44,9 @@ impl Liveness {
             let clock = clocks.get(&row.id).map(|difference| difference.ahead_ms);
             let (row_id, Marks { labels, never_votes, .. }) = (row.id, row.marks.clone());
             let (host, is_rebuilding) = (row.host.clone(), row.role == RowRole::Rebuilding);
+            let domain = Some(row.failure_domain).filter(|domain| *domain != 0);
             let mut report = MemberReport::from(row.public(&raft, status));
-            (report.host, report.is_rebuilding) = (host, is_rebuilding);
+            (report.host, report.is_rebuilding, report.failure_domain) = (host, is_rebuilding, domain);
             (report.clock_ahead_ms, report.labels, report.never_votes) = (clock, labels, never_votes);
             report.disk_hangs = stalled.contains(report.member.name.as_str());
             report.reaches_others = report.member.status == MemberStatus::Unreachable && self.has_heard_from(row_id);

@@ -123,6 +123,7 @@ mod engine {
                     ("schema_internal_version", Type::int()),
                     ("schema_external_version", Type::int()),
                     ("extensions", Type::list(text())),
+                    ("failure_domain", Type::int()),
                 ],
                 Subject::Machine => vec![
                     ("name", text()),

@@ -11,8 +11,8 @@ use crate::cluster::operations::fleet::Fleet;
 use crate::cluster::operations::fleet::labels_and_voting::LABELS_MAX;
 use crate::cluster::tables::columns::{labels, parsed, time};
 use crate::cluster::tables::marks::labels_json;
-use crate::cluster::tables::registrations;
-use crate::db::{self, Consistency, Transaction};
+use crate::cluster::tables::{registrations, schema};
+use crate::db::{self, AsInternal, Consistency, Level, Transaction};
 use crate::join_token;
 use crate::tls::{Generate, KeyPair, KeyPairError, TICKET_SERVER_NAME};
 
@@ -38,6 +38,8 @@ pub(crate) enum TicketError {
     NotFound { name: Name },
     #[error("a ticket with automatic approval needs an expiry and a number of uses")]
     NoLimits,
+    #[error("cannot set a failure domain: {}", schema::UPGRADING)]
+    Upgrading,
     #[error("the ticket would expire after the year 9999; give a shorter time, or 0 for one that never expires")]
     ExpiresTooLate,
     #[error("too many {what}: {count}; at most {max} are allowed")]
@@ -70,7 +72,7 @@ impl Fleet {
     /// The tickets, by name.
     pub async fn tickets(&self) -> Result<Vec<TicketRecord>, TicketError> {
         let now = self.local.now();
-        let read = move |db: &Connection| Ok((all(db)?, registrations::all(db, now)?));
+        let read = move |db: &Connection| Ok((with_domains(db)?, registrations::all(db, now)?));
         let (rows, machines) = self.system_db.read(Consistency::Linearizable, read).await?;
         let record = |TicketRow { mut record, .. }: TicketRow| {
             record.waiting = registrations::waiting(&machines, &record.name);
@@ -87,6 +89,11 @@ impl Fleet {
         if request.labels.len() > LABELS_MAX {
             let (count, max) = (request.labels.len() as u64, LABELS_MAX as u64);
             return Err(TicketError::TooMany { what: "labels", count, max });
+        }
+        let domain = request.failure_domain.filter(|domain| *domain != 0);
+        // From this level on, a machine that would ignore the domain cannot join.
+        if domain.is_some() && !self.system_db.internal().has_version(Level::TICKET_DOMAINS) {
+            return Err(TicketError::Upgrading);
         }
         // The column is a signed integer.
         let too_many = TicketError::TooMany { what: "uses", count: request.uses, max: i64::MAX.unsigned_abs() };
@@ -129,6 +136,10 @@ impl Fleet {
                     wanted.approve,
                 ],
             )?;
+            if let Some(domain) = domain {
+                let sql = "UPDATE core_cluster_tickets SET failure_domain = ?2 WHERE name = ?1";
+                tx.execute(sql, (name.as_str(), domain.cast_signed()))?;
+            }
             Ok(certificate)
         };
         let certificate = self.system_db.local_transaction(add).await?;
@@ -142,7 +153,9 @@ impl Fleet {
             addresses = self.local.member_addresses().await?.into_iter().map(stable).collect();
         }
         tracing::info!(ticket = %request.name, approve = request.approve, "a ticket was created");
-        Ok(Ticket::new(request.name, secret, fingerprint, addresses).encode())
+        let mut ticket = Ticket::new(request.name, secret, fingerprint, addresses);
+        ticket.failure_domain = domain;
+        Ok(ticket.encode())
     }
 
     /// Revokes a ticket, and deletes the registrations that are waiting with it.
@@ -177,6 +190,19 @@ pub fn all(db: &Connection) -> rusqlite::Result<Vec<TicketRow>> {
 /// All tickets, by name.
 pub fn all_in(tx: &Transaction<'_>) -> Result<Vec<TicketRow>, db::Error> {
     tx.query(SELECT, (), from_row)
+}
+
+/// Only the list needs the domains, because a machine reads its own from the ticket.
+fn with_domains(db: &Connection) -> rusqlite::Result<Vec<TicketRow>> {
+    let mut rows = all(db)?;
+    if db::level(db)?.internal >= Level::TICKET_DOMAINS {
+        let mut select = db.prepare_cached("SELECT failure_domain FROM core_cluster_tickets WHERE name = ?1")?;
+        for TicketRow { record, .. } in &mut rows {
+            let domain: Option<i64> = select.query_row([record.name.as_str()], |row| row.get(0))?;
+            record.failure_domain = domain.map(i64::cast_unsigned);
+        }
+    }
+    Ok(rows)
 }
 
 fn revoke(tx: &Transaction<'_>, name: &Name) -> Result<(), db::Error> {

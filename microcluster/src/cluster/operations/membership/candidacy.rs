@@ -1,6 +1,6 @@
 //! Gathers the input of the placement: first from this member's own knowledge, and then from the members concerned.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use http::Method;
@@ -13,7 +13,7 @@ use crate::cluster::observation::fan_out;
 use crate::cluster::tables::departures::Roster;
 use crate::cluster::tables::members::{MemberRow, RowRole};
 use crate::cluster::tables::settings;
-use crate::db::{self, AsInternal, Consistency, DiskSpace, Level, NodeId, ResponseTimeout};
+use crate::db::{self, AsInternal, Consistency, DiskSpace, Lag, Level, NodeId, ResponseTimeout};
 use crate::tasks::join_all;
 
 /// GET responds with a [`Candidacy`]. POST asks the leader to replace the stopping voters.
@@ -34,6 +34,8 @@ pub(crate) struct Candidacy {
     keeps_vote: bool,
     /// It lacks the resources for writes, or has not applied the requested entry.
     is_unready: bool,
+    /// Why it cannot store log entries, as the rest of a sentence that starts with its name. Since 0.1.16.
+    obstacle: Option<String>,
     /// The requested peers that it cannot connect to.
     unreachable: Vec<NodeId>,
 }
@@ -80,11 +82,17 @@ impl MembershipChanges {
         self.examine_receivers(rows, layout, true).await
     }
 
-    /// Asks the voters whether they stay up and reach each other.
-    pub(super) async fn examine_voters(&self, rows: &[MemberRow], layout: &mut Layout) {
+    /// Asks the voters whether they stay up and reach each other. Returns why some cannot store log entries.
+    pub(super) async fn examine_voters(&self, rows: &[MemberRow], layout: &mut Layout) -> BTreeMap<NodeId, String> {
         let voters: Voters = layout.with(&layout.voters, Availability::Up).collect();
-        let mut responses = fan_out::each(among(rows, &voters), |row| self.candidacy(row, None, &voters)).await;
+        let ask = async |row: &MemberRow| {
+            let peers = voters.iter().copied().filter(|peer| layout.is_linked(row.id, *peer)).collect();
+            self.candidacy(row, None, &peers).await
+        };
+        let mut responses = fan_out::each(among(rows, &voters), ask).await;
+        let obstacles = responses.iter_mut().filter_map(|(id, it)| Some((*id, it.obstacle.take()?))).collect();
         voters.iter().for_each(|id| record(layout, *id, responses.remove(id)));
+        obstacles
     }
 
     /// Returns the steps, after asking each member that would receive a vote. With `is_offer`, it has to catch up.
@@ -139,15 +147,29 @@ impl MembershipChanges {
             db.ping(*id, &peer.address, self.local.lengthened(ResponseTimeout::LIVENESS)).await.is_err().then_some(*id)
         });
         let (has_caught_up, unreachable) = tokio::join!(catch_up, join_all(pings));
-        let has_space = *db.space().borrow() > DiskSpace::None;
-        let is_unready = !has_caught_up || !has_space || self.local.shortage().or(self.local.damage()).is_some();
+        let obstacle = self.storage_obstacle();
+        let is_unready = !has_caught_up || obstacle.is_some();
         let intent = self.stop_intent();
         Candidacy {
             is_stopping: intent.is_some(),
             is_fit: !is_unready && db.damage().reason().is_none(),
             keeps_vote: intent == Some(StopIntent::KeepVote),
             is_unready,
+            obstacle: obstacle.map(str::to_owned),
             unreachable: unreachable.into_iter().flatten().collect(),
+        }
+    }
+
+    fn storage_obstacle(&self) -> Option<&'static str> {
+        let db = self.system_db.internal();
+        if *db.space().borrow() == DiskSpace::None {
+            Some("has a full disk")
+        } else if self.local.damage().is_some() {
+            Some("has a missing or corrupt database")
+        } else if self.local.shortage().is_some() {
+            Some("cannot apply a committed write")
+        } else {
+            matches!(db.lag(), Some(Lag::Stalled(_))).then_some("has a stalled disk")
         }
     }
 

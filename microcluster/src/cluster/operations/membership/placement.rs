@@ -9,7 +9,7 @@ mod comparison_tests;
 #[cfg(test)]
 mod exhaustive_tests;
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +18,9 @@ use crate::config::RoleCounts;
 use crate::db::NodeId;
 
 pub(super) type Voters = BTreeSet<NodeId>;
+
+/// As [`Layout::leader`]: any voter may lose its vote. Raft IDs start at 1.
+pub(super) const ANY_LEADER: NodeId = 0;
 
 /// Everything that the placement depends on.
 #[derive(Clone, Debug)]
@@ -100,6 +103,8 @@ struct Promotion {
 /// How far a placement is from the best one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Cost {
+    /// The number of domains that have a voter. A member without a domain may be in any of them.
+    domains: Reverse<usize>,
     /// The number of ordered pairs of voters that share a domain.
     crowding: usize,
     leader_domain_lacks_majority: bool,
@@ -182,6 +187,15 @@ impl Layout {
         swaps.min().map(|(.., swap)| swap.voters)
     }
 
+    /// Whether the leader has no domain, and another leader would move its vote to a domain that lacks one.
+    pub fn is_blocked_by_leader(&self) -> bool {
+        let adds_domain = |next: Voters| self.cost(&next).domains < self.cost(&self.voters).domains;
+        self.voters.len() > 1
+            && self.domain(self.leader) == 0
+            && self.next_voters(&self.voters).is_none()
+            && Layout { leader: ANY_LEADER, ..self.clone() }.improve(&self.voters).is_some_and(adds_domain)
+    }
+
     /// All ways to add a voter to `rest`. Members that are not up are excluded, because they would make a majority
     /// harder to reach.
     fn promotions(&self, rest: Voters) -> impl Iterator<Item = Promotion> {
@@ -204,7 +218,9 @@ impl Layout {
 
     fn cost(&self, voters: &Voters) -> Cost {
         let preferred = self.count_in(voters, self.leader_domain);
+        let domains: BTreeSet<u64> = voters.iter().map(|id| self.domain(*id)).filter(|domain| *domain != 0).collect();
         Cost {
+            domains: Reverse(domains.len()),
             crowding: voters.iter().map(|id| self.count_in(voters, self.domain(*id)).saturating_sub(1)).sum(),
             leader_domain_lacks_majority: 2 * preferred <= voters.len(),
             leader_domain_lacks_voter: preferred == 0,
@@ -250,9 +266,18 @@ impl Layout {
         (1..self.voters.len()).take_while(|failures| leaders(*failures) > *failures).count()
     }
 
-    pub fn survives_loss_of(&self, domain: u64) -> bool {
-        let rest = self.voters.iter().copied().filter(|id| self.domain(*id) != domain).collect();
-        2 * self.reach(&rest) > self.voters.len()
+    /// Whether there is no quorum without this member.
+    pub fn depends_on(&self, id: NodeId) -> bool {
+        2 * self.reach(&without(&self.voters, id)) <= self.voters.len()
+    }
+
+    /// `None` if that depends on where the voters without a domain are.
+    pub fn survives_loss_of(&self, domain: u64) -> Option<bool> {
+        let survives = |lost: &[u64]| {
+            let rest = self.voters.iter().copied().filter(|id| !lost.contains(&self.domain(*id))).collect();
+            2 * self.reach(&rest) > self.voters.len()
+        };
+        Some(survives(&[domain])).filter(|at_best| *at_best == survives(&[domain, 0]))
     }
 
     /// The voters if all members were up and fit, provided that they would be placed better than now.
@@ -280,7 +305,7 @@ impl Layout {
         ids.iter().copied().filter(move |id| self.members.get(id).is_some_and(|it| it.availability == availability))
     }
 
-    fn is_linked(&self, one: NodeId, other: NodeId) -> bool {
+    pub fn is_linked(&self, one: NodeId, other: NodeId) -> bool {
         !self.broken_links.contains(&(one, other)) && !self.broken_links.contains(&(other, one))
     }
 

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use crate::cluster::operations::leader_preference;
 use crate::cluster::operations::membership::MembershipChanges;
 use crate::cluster::operations::membership::candidacy;
-use crate::cluster::operations::membership::placement::{Availability, Layout};
+use crate::cluster::operations::membership::placement::{ANY_LEADER, Availability, Layout};
 use crate::cluster::operations::settings::Remarks;
 use crate::cluster::tables::members::{self, MemberRow, RowRole};
 use crate::cluster::tables::tokens::{self, TokenRow};
@@ -120,8 +120,13 @@ impl MembershipChanges {
         let (rows, token_rows) = self.system_db.read(Consistency::Linearizable, read).await?;
         let (_, mut layout) = self.layout().await?;
         let mut actions = self.actions(&rows, &token_rows, &overdue, &layout);
-        if matches!(actions.first(), Some(Action::SetVoters(_))) {
+        let is_blocked = layout.is_blocked_by_leader();
+        if is_blocked || matches!(actions.first(), Some(Action::SetVoters(_))) {
+            // A transfer is of use only if the next leader can take its step.
+            let leader = layout.leader;
+            layout.leader = if is_blocked { ANY_LEADER } else { leader };
             self.confirm(&rows, &mut layout).await;
+            layout.leader = leader;
             actions = self.actions(&rows, &token_rows, &overdue, &layout);
         }
         for action in actions {
@@ -257,7 +262,7 @@ fn plan(view: &View<'_>) -> Vec<Action> {
 
 fn plan_roles(view: &View<'_>) -> Vec<Action> {
     let Layout { members, voters, leader, .. } = view.layout;
-    let is_leaving = members.get(leader).is_some_and(|leader| leader.never_votes);
+    let is_leaving = members.get(leader).is_some_and(|leader| leader.never_votes) || view.layout.is_blocked_by_leader();
     if is_leaving && !view.is_joint && view.layout.with(voters, Availability::Up).any(|id| !members[&id].never_votes) {
         return vec![Action::TransferLeadership];
     }

@@ -2,6 +2,7 @@
 //!
 //! Nothing is stored, and any leader finishes an interrupted swap as it does every joint configuration.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -10,10 +11,10 @@ use microcluster_client::ShutdownReport;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::candidacy::{PATH, among};
-use super::placement::{Availability, Health, Layout, Voters};
+use super::candidacy::PATH;
+use super::fault_tolerance::Assessment;
+use super::placement::{Availability, Voters};
 use super::{MembershipChanges, StopIntent};
-use crate::cluster::tables::members::MemberRow;
 use crate::db::{self, AsInternal, Level};
 use crate::error::Chain;
 
@@ -62,12 +63,13 @@ impl MembershipChanges {
     pub async fn shutdown_report(&self) -> Result<ShutdownReport, db::Error> {
         let mut report = ShutdownReport::default();
         if self.system_db.status().voters.contains(&self.local.id) {
-            let (rows, layout) = self.layout_for_stop().await?;
+            let assessment = self.assess(BTreeSet::new()).await?;
+            let layout = &assessment.layout;
             report.loses_quorum = !layout.has_quorum(&layout.voters);
+            report.quorum_risks = assessment.faults(Some(self.local.id));
             let missing = &layout.voters - &layout.with(&layout.voters, Availability::Up).collect();
-            if rows.len() > 1 {
-                report.missing_voters =
-                    among(&rows, &missing).into_iter().map(|row| row.identity.name.clone()).collect();
+            if assessment.rows.len() > 1 {
+                report.missing_voters = assessment.names(&missing);
             }
         }
         Ok(report)
@@ -87,7 +89,7 @@ impl MembershipChanges {
             return None;
         }
         let warn = |error: &db::Error| tracing::warn!(%error, "cannot read the members, so this member keeps its vote");
-        let (rows, mut layout) = self.layout_for_stop().await.inspect_err(warn).ok()?;
+        let Assessment { rows, mut layout, .. } = self.assess(BTreeSet::new()).await.inspect_err(warn).ok()?;
         let stopping: Voters = layout.with(&layout.voters, Availability::Stopping).collect();
         let running = stopping.len() + layout.with(&layout.voters, Availability::Up).count();
         if 2 * running <= layout.voters.len() && !self.system_db.status().has_quorum {
@@ -106,19 +108,6 @@ impl MembershipChanges {
         };
         votes.inspect_err(|error| tracing::debug!(%error, "the leader cannot replace the stopping voters now")).ok()
     }
-
-    /// The layout for a stop, which cannot wait for the next heartbeat to show that a member has returned. Unreachable
-    /// members count as up but slow, so they are asked too, after the healthy ones.
-    async fn layout_for_stop(&self) -> Result<(Vec<MemberRow>, Layout), db::Error> {
-        let (roster, mut layout) = self.layout().await?;
-        for id in self.liveness.unreachable() {
-            layout.members.entry(id).and_modify(|member| {
-                (member.availability, member.health) = (Availability::Up, member.health.max(Health::Slow));
-            });
-        }
-        self.examine_voters(&roster.rows, &mut layout).await;
-        Ok((roster.rows, layout))
-    }
 }
 
 /// The leader's side.
@@ -131,7 +120,7 @@ impl MembershipChanges {
         if self.system_db.status().is_joint {
             return Err(busy());
         }
-        let (rows, mut layout) = self.layout_for_stop().await?;
+        let Assessment { rows, mut layout, .. } = self.assess(BTreeSet::new()).await?;
         let mut voters = layout.voters.clone();
         if self.system_db.internal().is_sending_snapshot() && layout.has_quorum(&voters) {
             return Ok(Votes { voters, is_sending_snapshot: true });

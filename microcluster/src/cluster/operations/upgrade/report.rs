@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use microcluster_client::{MemberStatus, ServerStatus, UpgradeMember, UpgradeReport};
+use microcluster_client::{MemberStatus, Name, ServerStatus, UpgradeMember, UpgradeReport};
 
 use super::absent_members::Absence;
 use super::{Standing, Upgrades, View};
@@ -32,10 +32,19 @@ impl Upgrades {
         let responding = view.rows.iter().filter(|row| probed.get(&row.id) == Some(&MemberStatus::Online));
         let status =
             async |row: &MemberRow| self.local.client(row.identity.address).timeout(ASK_TIMEOUT).status().await.ok();
-        let statuses = fan_out::each(responding, status).await;
+        let down = probed.iter().filter(|(_, status)| **status != MemberStatus::Online);
+        let assessment = Box::pin(self.membership.assess(down.map(|(peer, _)| (*id, *peer)).collect()));
+        let (statuses, assessment) = tokio::join!(fan_out::each(responding, status), assessment);
         let (target, leader) = (highest(&view.rows), self.system_db.status().leader);
         let member = |row| member(&view, row, &target, statuses.get(&row.id), leader == Some(row.id));
-        let mut report = report(&view.cluster, &target, view.rows.iter().map(member).collect());
+        let critical = assessment.as_ref().map(|it| it.critical_voters()).unwrap_or_default();
+        let mut report = report(&view.cluster, &target, view.rows.iter().map(member).collect(), &critical);
+        let left_out = view.rows.iter().zip(&report.members).filter(|(_, member)| member.is_left_out);
+        report.quorum_risks = Some(match assessment {
+            Ok(assessment) => assessment.restart_risks(&left_out.map(|(row, _)| row.id).collect()),
+            Err(error) => vec![format!("the voters cannot be checked: {error}")],
+        });
+        report.reported_by = Some(self.local.name.clone());
         let has_started = statuses.get(&self.local.id).is_some_and(|status| status.ready);
         let is_settled = is_settled && self.announcer.check_recorded().await.is_ok();
         report.is_settled =
@@ -63,7 +72,8 @@ fn member(view: &View, row: &MemberRow, target: &Level, status: Option<&ServerSt
     member
 }
 
-fn report(cluster: &Level, target: &Level, members: Vec<UpgradeMember>) -> UpgradeReport {
+/// The quorum depends on each of the `critical` voters.
+fn report(cluster: &Level, target: &Level, members: Vec<UpgradeMember>, critical: &[Name]) -> UpgradeReport {
     let old = || members.iter().filter(|member| !member.is_upgraded && !member.is_left_out);
     // The leader goes last, so that leadership changes only once.
     let next = old().filter(|member| member.answers).min_by_key(|member| (member.leads, member.votes));
@@ -73,18 +83,21 @@ fn report(cluster: &Level, target: &Level, members: Vec<UpgradeMember>) -> Upgra
     report.next = next.map(|member| member.name.clone());
     report.blocked_by = old().filter(|member| !member.answers).map(|member| member.name.clone()).collect();
     if !report.is_complete {
-        report.pauses = pauses(cluster.sqlite != target.sqlite, next, &members);
+        report.pauses = pauses(cluster.sqlite != target.sqlite, next, &members, critical);
     }
     report.members = members;
     report
 }
 
 /// The interruptions that clients will see during the remaining steps.
-fn pauses(changes_sqlite: bool, next: Option<&UpgradeMember>, members: &[UpgradeMember]) -> Vec<String> {
+fn pauses(
+    changes_sqlite: bool,
+    next: Option<&UpgradeMember>,
+    members: &[UpgradeMember],
+    critical: &[Name],
+) -> Vec<String> {
     let mut pauses = Vec::new();
-    let voters = members.iter().filter(|member| member.votes);
-    let responding = voters.clone().filter(|member| member.answers).count();
-    if let Some(next) = next.filter(|next| next.votes && 2 * (responding - 1) <= voters.count()) {
+    if let Some(next) = next.filter(|next| critical.contains(&next.name)) {
         pauses.push(format!("While {} restarts, the cluster has no quorum.", next.name));
     }
     let upgraded = || members.iter().filter(|member| member.is_upgraded && member.answers);
@@ -104,7 +117,7 @@ mod tests {
     use super::super::version_compatibility::tests::level_of;
     use super::*;
 
-    /// Members by letters: **u**pgraded, **a**nswers, **s**erves, **v**otes, **l**eads, left **o**ut.
+    /// Members by letters: **u**pgraded, **a**nswers, **s**erves, **v**otes, **l**eads, left **o**ut, **c**ritical.
     fn report_of(members: &[&str]) -> UpgradeReport {
         let member = |(number, letters): (u32, &&str)| {
             let mut member = UpgradeMember::new(format!("c{number}").parse().unwrap());
@@ -112,7 +125,9 @@ mod tests {
                 ['u', 'a', 's', 'v', 'l', 'o'].map(|letter| letters.contains(letter));
             member
         };
-        report(&level_of(1), &level_of(2), (1..).zip(members).map(member).collect())
+        let critical = (1..).zip(members).filter(|(_, letters)| letters.contains('c'));
+        let critical: Vec<Name> = critical.map(|numbered| member(numbered).name).collect();
+        report(&level_of(1), &level_of(2), (1..).zip(members).map(member).collect(), &critical)
     }
 
     #[test]
@@ -126,14 +141,14 @@ mod tests {
 
     #[test]
     fn a_silent_member_blocks_until_it_is_left_out() {
-        assert_eq!(report_of(&["uasvl", "uasv", "v"]).blocked_by, ["c3".parse::<microcluster_client::Name>().unwrap()]);
+        assert_eq!(report_of(&["uasvl", "uasv", "v"]).blocked_by, ["c3".parse::<Name>().unwrap()]);
         assert!(report_of(&["uasvl", "uasv", "vo"]).blocked_by.is_empty());
     }
 
     #[test]
     fn pauses_are_announced() {
         assert!(report_of(&["asvl", "asv", "uasv"]).pauses.is_empty());
-        assert_eq!(report_of(&["asvl", "v", "uasv"]).pauses, ["While c1 restarts, the cluster has no quorum."]);
+        assert_eq!(report_of(&["asvlc", "v", "uasvc"]).pauses, ["While c1 restarts, the cluster has no quorum."]);
         assert!(report_of(&["asvl", "asv", "uav"]).pauses[0].starts_with("Upgraded members wait."));
     }
 }

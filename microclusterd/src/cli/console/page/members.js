@@ -13,6 +13,8 @@ const COLUMNS = ["Member", "Role", "Status", { title: "Lag", number: true }, { t
 export function live({ cluster, error }) {
   if (!cluster) return [];
   const { add_members, remove_members } = session.may;
+  const hasDomains = cluster.members.some((member) => member.failure_domain);
+  const columns = [...COLUMNS, ...(hasDomains ? ["Domain"] : []), ...(remove_members ? [""] : [])];
   const row = (member, index) => {
     const { name, role, status, is_online, leads, lag, processor, memory, disk_free, address, labels } = member;
     const state = status === "ONLINE" ? "good" : is_online ? "warning" : "bad";
@@ -27,13 +29,14 @@ export function live({ cluster, error }) {
       known(memory, bytes),
       known(disk_free, bytes),
       address,
+      ...(hasDomains ? [member.failure_domain ?? el("span", { class: "state warning" }, "none")] : []),
       ...(remove_members ? [button("Remove…", () => remove(name, cluster.name), "quiet")] : []),
     ];
   };
   return [
     el("div", { class: "heading" }, el("h1", {}, "Members"), search("Search members"),
       Boolean(add_members) && button("Add a member…", add, "primary")),
-    table(remove_members ? [...COLUMNS, ""] : COLUMNS, cluster.members.map(row)),
+    table(columns, cluster.members.map(row)),
     ...machines(cluster.machines, label),
     ...(error ? [] : [links(cluster.members)]),
   ];

@@ -80,7 +80,14 @@ fn check(state: &Layout) {
             assert!(can_elect(state, &voters) || !can_elect(state, &swapped), "loses the quorum: {state:?}");
         }
     }
-    if state.broken_links.is_empty() && state.with(&voters, Up).count() == voters.len() {
+    let settled = Layout { voters: voters.clone(), ..state.clone() };
+    if settled.is_blocked_by_leader() {
+        for leader in without(&voters, state.leader) {
+            let transferred = Layout { leader, ..settled.clone() };
+            assert!(!transferred.settled().contains(&state.leader), "a useless transfer: {state:?}");
+            check(&transferred);
+        }
+    } else if state.broken_links.is_empty() && state.with(&voters, Up).count() == voters.len() {
         let is_usable = |id: &NodeId| voters.contains(id) || is_eligible(state, *id) && is_fit(state, &voters, *id);
         let usable: Vec<NodeId> = state.members.keys().copied().filter(is_usable).collect();
         for mask in (0..1_u32 << usable.len()).filter(|mask| mask.count_ones() as usize == voters.len()) {
@@ -133,10 +140,11 @@ fn votes(state: &Layout, voters: &Voters) -> [usize; 4] {
 }
 
 /// Lower is better. Unlike [`Cost`], it compares the largest domains first.
-fn grade(state: &Layout, voters: &Voters) -> ([usize; 3], bool, bool) {
+fn grade(state: &Layout, voters: &Voters) -> (usize, [usize; 3], bool, bool) {
     let [_, first, second, third] = votes(state, voters);
     let mut shared = [first, second, third].map(|count| count.max(1));
     shared.sort_by_key(|count| Reverse(*count));
     let preferred = if state.leader_domain == 1 { first } else { 0 };
-    (shared, preferred <= voters.len() / 2, preferred == 0)
+    let without_vote = [first, second, third].into_iter().filter(|count| *count == 0).count();
+    (without_vote, shared, preferred <= voters.len() / 2, preferred == 0)
 }

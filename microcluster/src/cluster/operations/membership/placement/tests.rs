@@ -4,7 +4,7 @@ use super::Availability::{Dead, Down, Stopping};
 use super::*;
 
 /// The members 1, 2, … in these domains. The first voter leads.
-pub(super) fn layout(domains: &[u64], voters: &[NodeId]) -> Layout {
+pub(in super::super) fn layout(domains: &[u64], voters: &[NodeId]) -> Layout {
     let member = |domain: &u64| Candidate { failure_domain: *domain, ..Candidate::default() };
     Layout {
         members: (1..).zip(domains.iter().map(member)).collect(),
@@ -103,11 +103,29 @@ fn stand_bys_are_spread_and_a_dead_spare_stays_spare() {
 
 #[test]
 fn the_tolerance_counts_working_voters_and_their_links() {
-    let tolerance = |it: &Layout| (it.tolerated_failures(), [1, 2, 3].map(|domain| it.survives_loss_of(domain)));
+    let tolerance =
+        |it: &Layout| (it.tolerated_failures(), [1, 2, 3].map(|domain| it.survives_loss_of(domain).unwrap()));
     let mut five = layout(&[1, 1, 2, 2, 3], &[1, 2, 3, 4, 5]);
     assert_eq!(tolerance(&five), (2, [true; 3]));
     five.member(1).availability = Down;
     assert_eq!(tolerance(&five), (1, [true, false, true]));
     let chain = Layout { broken_links: [(2, 3)].into(), ..layout(&[1, 2, 3], &[1, 2, 3]) };
     assert_eq!(tolerance(&chain), (0, [false, true, true]));
+}
+
+#[test]
+fn a_member_without_a_domain_yields_to_a_domain_without_a_vote() {
+    assert_eq!(layout(&[1, 2, 3, 0], &[1, 2, 4]).settled(), [1, 2, 3]);
+    assert_eq!(layout(&[1, 2, 2, 0], &[1, 2, 4]).settled(), [1, 2, 4]);
+    let mut leading = layout(&[1, 2, 3, 0], &[4, 1, 2]);
+    assert!(leading.is_blocked_by_leader());
+    leading.member(3).health = Health::Unready;
+    assert!(!leading.is_blocked_by_leader());
+}
+
+#[test]
+fn no_claim_rests_on_an_unknown_domain() {
+    let claims = |it: Layout| [1, 2, 3].map(|domain| it.survives_loss_of(domain));
+    assert_eq!(claims(layout(&[1, 2, 3, 0], &[1, 2, 4])), [None, None, Some(true)]);
+    assert_eq!(claims(layout(&[1, 1, 0], &[1, 2, 3]))[0], Some(false));
 }
