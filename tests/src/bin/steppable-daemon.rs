@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
-use microcluster::{Access, Endpoint, Resources, Response, Server, action};
+use microcluster::{Access, Endpoint, Error, Resources, Response, Server, action};
 use microclusterd::daemon::Options;
 
 /// `microclusterd` for tests
@@ -33,6 +33,9 @@ struct SteppableDaemon {
     /// Is this release of a product for notes
     #[arg(long, value_name = "NUMBER")]
     release: Option<usize>,
+    /// Adds a health check that fails while the state directory has a file named `failing`
+    #[arg(long)]
+    check: bool,
     #[command(flatten)]
     options: Options,
 }
@@ -46,6 +49,7 @@ fn main() -> ExitCode {
         sqlite_version,
         serves_sqlite_since,
         release,
+        check,
         options,
     } = SteppableDaemon::parse();
     options.run(state_dir, |mut builder| {
@@ -60,6 +64,12 @@ fn main() -> ExitCode {
         }
         if let Some(release) = release {
             builder = cluster_tests::notes::describe(builder, release);
+        }
+        if check {
+            builder = builder.check("file", async |state| match state.state_dir().join("failing").exists() {
+                true => Err(Error::unavailable("the file `failing` exists")),
+                false => Ok(()),
+            });
         }
         if let Some(address) = metrics_listen {
             let metrics = Endpoint::new("metrics").get(action(metrics_show).access(Access::Open));

@@ -144,6 +144,44 @@ async fn a_browser_turns_a_token_into_a_cookie() {
 }
 
 #[tokio::test]
+async fn a_remote_chooses_its_member_or_is_told_which_one_it_got() {
+    let (cluster, home) = (TestCluster::start(2).await, tempfile::tempdir().unwrap());
+    let (first, second) = (&cluster.members[0], &cluster.members[1]);
+    let add = ["users", "add", "alice", "--group", "admins", "--address", &first.address().to_string()];
+    run(home.path(), &["remote", "add", "prod", microctl(first, &add).await.done().trim()]).await.done();
+    let remote = async |line: &str| {
+        run(home.path(), &["--remote", "prod"].into_iter().chain(line.split(' ')).collect::<Vec<_>>()).await
+    };
+    let file = home.path().join("backup").display().to_string();
+    first.sql("CREATE TABLE t (a)").await;
+    let backup = format!("backup --local {file}");
+    for line in ["log", "servers list", "sql --local VALUES(1)", "cluster upgrade --wait 50s", &backup] {
+        let (any, chosen) = (remote(line).await, remote(&format!("{line} --target c2")).await);
+        assert!(any.code == Some(0) && any.stderr.contains("On the member c1;"), "{line}: {any:?}");
+        assert!(chosen.code == Some(0) && !chosen.stderr.contains("On the member"), "{line}: {chosen:?}");
+        assert!(remote(&format!("{line} --target c9")).await.failed().contains("no member named c9"), "{line}");
+    }
+
+    remote("--target c2 log error").await.done();
+    assert_eq!(second.client().log_levels().await.unwrap().levels, "error");
+    assert_ne!(first.client().log_levels().await.unwrap().levels, "error");
+
+    first.sql("INSERT INTO t VALUES (1)").await;
+    let restored = remote(&format!("restore {file} --target c2")).await;
+    assert!(restored.stderr.contains("made by c2"), "{restored:?}");
+    assert_eq!(first.sql("SELECT count(*) FROM t").await, [[0]]);
+    let misdirected = remote("restore --undo").await;
+    assert!(misdirected.code == Some(1) && misdirected.stderr.contains("--target c2"), "{misdirected:?}");
+    remote("restore --undo --target c2").await.done();
+    assert_eq!(first.sql("SELECT count(*) FROM t").await, [[1]]);
+
+    let before = [first.read("server.crt"), second.read("server.crt")];
+    remote("certificates renew server --target c2").await.done();
+    assert!(first.read("server.crt") == before[0] && second.read("server.crt") != before[1]);
+    assert_eq!(remote("certificates renew cluster --target c2").await.code, Some(2));
+}
+
+#[tokio::test]
 async fn microctl_controls_a_remote_cluster() {
     let mut cluster = TestCluster::start(3).await;
     cluster.settled(&["c1", "c2", "c3"]).await;

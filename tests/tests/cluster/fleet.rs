@@ -88,7 +88,7 @@ fn machine(ticket: &Path) -> Daemon {
 #[tokio::test]
 async fn machines_join_after_one_approval() {
     let fleet = Fleet::start().await;
-    let ticket = fleet.ticket(TicketRequest::new("rack-a".parse().unwrap()).uses(3)).await;
+    let ticket = fleet.ticket(TicketRequest::new("rack-a".parse().unwrap()).uses(3).failure_domain(7)).await;
     let mut machines: Vec<Daemon> = (0..3).map(|_| machine(&ticket)).collect();
     machines.iter_mut().for_each(Daemon::spawn);
     let waiting = fleet.wait_registered(3, RegistrationState::Waiting).await;
@@ -99,7 +99,9 @@ async fn machines_join_after_one_approval() {
     let rows = fleet.first.sql("SELECT count(*) FROM core_cluster_members").await;
     assert_eq!(rows, [[1]], "a machine that waits is no joiner");
     let shown = microctl(&fleet.first, &["tickets", "list", "--format", "csv"]).await.done();
-    assert!(shown.contains("0 of 3,3,by an operator,rack=a1"), "{shown}");
+    assert!(shown.contains("0 of 3,3,by an operator,rack=a1\n"), "{shown}");
+    let shown = microctl(&fleet.first, &["tickets", "show", "rack-a", "--format", "csv"]).await.done();
+    assert!(shown.contains("failure domain,7"), "{shown}");
 
     let command = ["cluster", "approve", "--filter", "machine.labels['rack'] == 'a1'"];
     assert_eq!(microctl(&fleet.first, &command).await.done(), "");
@@ -107,6 +109,11 @@ async fn machines_join_after_one_approval() {
     fleet.wait_nothing_left().await;
     let listed = microctl(&fleet.first, &["cluster", "list", "-l", "rack=a1", "--format", "csv"]).await.done();
     assert_eq!(listed.lines().count(), 3, "{listed}");
+    eventually("the members have the ticket's domain", async || {
+        let found = fleet.first.client().cluster_members_where("member.failure_domain == 7").await.unwrap();
+        if found.len() == 3 { Ok(()) } else { Err(format!("{found:?}")) }
+    })
+    .await;
 }
 
 /// The ticket may approve by itself, but not a machine that was removed.

@@ -135,7 +135,7 @@ async fn voters_are_spread_over_failure_domains() {
 async fn a_stand_by_of_another_domain_replaces_a_voter() -> bool {
     let cluster = TestCluster::start(4).await;
     let leader = cluster.leader().await;
-    for (index, domain) in [(3, 1), (0, 1), (1, 1), (2, 1), (3, 2)] {
+    for (index, domain) in [(0, 1), (3, 1), (1, 1), (2, 1), (3, 2)] {
         let update = DaemonConfigUpdate { failure_domain: Some(domain), ..Default::default() };
         cluster.members[index].client().change_daemon_config(&update).await.unwrap();
         // Wait for each change, so that the leader sees them in this order.

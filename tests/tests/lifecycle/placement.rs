@@ -5,28 +5,36 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use microcluster::db::WriteTimeouts;
 use microcluster::testing::{Cluster, Member, eventually};
-use microcluster_client::{ClusterSettingsUpdate, DaemonConfigUpdate, ShutdownRequest};
+use microcluster_client::{ClusterSettingsUpdate, DaemonConfigUpdate, RoleWish, ShutdownRequest};
 use serde_json::{Value, json};
 
 use crate::lifecycle::journal::{Journal, microctl_at, names, status_shows};
 use crate::lifecycle::stops::{NO_HEARTBEATS, cluster, stop_together, voters};
 
-/// The stand-bys get their domains first, so that no vote moves.
+/// The fourth member may vote only once all have their domains, so that no vote moves.
 async fn cluster_in(domains: &[u64]) -> Cluster {
     let cluster = cluster(domains.len()).await;
-    for index in (0..domains.len()).rev() {
-        let update = DaemonConfigUpdate { failure_domain: Some(domains[index]), ..Default::default() };
+    let (client, fourth) = (cluster.member(0).client(), cluster.member(3).name());
+    client.wish_role(fourth, RoleWish::NEVER_VOTE).await.unwrap();
+    set_domains(&cluster, domains).await;
+    client.wish_role(fourth, RoleWish::MAY_VOTE).await.unwrap();
+    join_all(cluster.members().map(names)).await;
+    cluster
+}
+
+async fn set_domains(cluster: &Cluster, domains: &[u64]) {
+    for (index, domain) in domains.iter().enumerate() {
+        let update = DaemonConfigUpdate { failure_domain: Some(*domain), ..Default::default() };
         let member = cluster.member(index);
         member.client().change_daemon_config(&update).await.unwrap();
         let sql = format!("SELECT failure_domain FROM core_cluster_members WHERE name = '{}'", member.name());
         eventually("the domain is recorded", async || {
             let rows = member.app().sql(&sql).await.map_err(|e| e.to_string())?.into_iter().find_map(|it| it.rows);
-            if rows == Some(vec![vec![json!(domains[index])]]) { Ok(()) } else { Err(format!("{rows:?}")) }
+            if rows == Some(vec![vec![json!(domain)]]) { Ok(()) } else { Err(format!("{rows:?}")) }
         })
         .await;
     }
     join_all(cluster.members().map(names)).await;
-    cluster
 }
 
 async fn status_json(member: &Member) -> Value {
@@ -149,4 +157,23 @@ async fn a_vote_goes_to_a_member_that_waits_for_an_upgrade_rather_than_to_a_half
     cluster.cut_link(3, staying);
     cluster.member_mut(stopping).stop().await;
     assert_eq!(voters(cluster.member(leader)).await, [leader as u64 + 1, staying as u64 + 1, 5].into());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_without_a_domain_is_shown_and_yields_its_vote_even_as_the_leader() {
+    let cluster = cluster_in(&[0, 1, 2, 2]).await;
+    let dir = cluster.member(1).dir();
+    let claim = "Any 1 member can fail. It is unknown whether the quorum survives the loss of failure domain 1 or 2.";
+    status_shows(dir, claim).await;
+    status_shows(dir, "Warning: no failure domain is set on n1,").await;
+    let listed = async |format| microctl_at(dir, &["cluster", "list", "-f", format]).await.done();
+    let table = listed("compact").await;
+    let domains: Vec<_> = table.lines().filter_map(|line| line.split_whitespace().last()).collect();
+    assert_eq!(domains, ["DOMAIN", "none", "1", "2", "2"]);
+    assert!(listed("csv").await.lines().all(|line| line.split(',').count() == 5));
+    assert!(microctl_at(dir, &["cluster", "show", "n3", "-f", "csv"]).await.done().ends_with("failure domain,2\n"));
+
+    set_domains(&cluster, &[0, 1, 2, 3]).await;
+    status_shows(dir, "Failure domain 1 or 2 or 3 can fail.").await;
+    assert_eq!(voters(cluster.member(1)).await, [2, 3, 4].into());
 }

@@ -3,6 +3,7 @@
 mod absent_members;
 mod migration_lists;
 mod own_certificate;
+mod restart_gate;
 mod rolling;
 mod serving;
 

@@ -135,7 +135,8 @@ async fn check_placement(site: &Site, members: &Members) -> Result<(), String> {
     };
     let grade = |voters: &[u64]| {
         let votes = |domain: u64| voters.iter().filter(|other| domain != 0 && **other == domain).count();
-        ((1..=3).map(votes).fold(1, usize::max), std::cmp::Reverse(votes(site.leader_domain)))
+        let without_vote = (1..=3).filter(|domain| votes(*domain) == 0).count();
+        (without_vote, (1..=3).map(votes).fold(1, usize::max), std::cmp::Reverse(votes(site.leader_domain)))
     };
     let voters: Vec<u64> = domains(true).collect();
     for (index, domain) in (0..voters.len()).flat_map(|index| domains(false).map(move |domain| (index, domain))) {
