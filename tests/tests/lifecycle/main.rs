@@ -2,6 +2,7 @@
 
 mod blocking_hooks;
 mod commands;
+mod health;
 mod hook_order;
 mod hook_rollback;
 mod hooks_killed;

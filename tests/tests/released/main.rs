@@ -7,6 +7,7 @@
 mod api_server;
 mod bucket;
 mod conversion;
+mod health;
 mod manifest;
 mod modules;
 mod programs;

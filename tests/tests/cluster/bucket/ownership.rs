@@ -4,9 +4,10 @@ use std::fs;
 use std::process::Command;
 
 use cluster_tests::{Daemon, TestCluster, address_free, eventually, microctl, microctl_with};
+use microcluster_client::Timestamp;
 use serde_json::{Value, json};
 
-use super::{ADDRESS, Site, begin, problem, status};
+use super::{ADDRESS, Site, begin, past_full, problem, shipped, status};
 
 const OWNER: &str = "production/cluster.json";
 
@@ -133,6 +134,23 @@ async fn a_clone_without_a_recovery_does_not_keep_the_prefix() {
 }
 
 #[tokio::test]
+async fn a_follower_follows_the_uploads_after_its_renewal_and_exports_no_verdict() {
+    let site = Site::new().await;
+    let cluster = TestCluster::of(["c1", "c2"].map(|name| site.daemon(name, &[])).into()).await;
+    let leader = cluster.leader().await;
+    let (leader, follower) = (&cluster.members[leader], &cluster.members[1 - leader]);
+    begin(leader).await;
+    past_full(follower).await;
+    microctl(follower, &["certificates", "renew", "server"]).await.done();
+    // The leader may still trust the old certificate during the first poll.
+    for _ in 0..2 {
+        shipped(follower, Timestamp::now()).await;
+    }
+    assert_eq!(metric(leader, "failed").await, 0.0);
+    assert!(!follower.client().metrics().await.unwrap().contains("microcluster_bucket_failed"));
+}
+
+#[tokio::test]
 async fn different_settings_are_reported_and_an_encrypted_prefix_gets_no_plaintext() {
     let site = Site::new().await;
     let (key, other_key) = (site.path("key"), site.path("other.key"));
@@ -144,8 +162,9 @@ async fn different_settings_are_reported_and_an_encrypted_prefix_gets_no_plainte
         problem(member, "c2 differs from the leader c1 in --backup-key (none instead of ID ").await;
         problem(member, "--backup-keep (3 instead of 7)").await;
         problem(member, "c3 differs from the leader c1 in --backup-key (ID ").await;
-        assert_eq!(metric(member, "settings_differ").await, 1.0);
     }
+    let differ = async || (metric(&cluster.members[0], "settings_differ").await == 1.0).then_some(()).ok_or("not yet");
+    eventually("the leader exports the difference", differ).await;
     assert!(microctl(&cluster.members[0], &["status", "--details"]).await.stdout.contains("on, key ID"));
     ship(&cluster.members[1], "encrypted").await;
 
