@@ -9,7 +9,7 @@ use microcluster_client::Name;
 
 use crate::backup::Credentials;
 use crate::changes::{Feed, Histories, History};
-use crate::db::{Counter, SchemaUpdate};
+use crate::db::{Counter, Internal, SchemaUpdate};
 use crate::error::Result;
 use crate::extension::Server;
 use crate::hooks::{ApplicationHooks, Hooks};
@@ -100,7 +100,7 @@ impl Module {
     #[doc(alias = "migrations")]
     pub fn schema<S: Into<SchemaUpdate>>(mut self, updates: impl IntoIterator<Item = S>) -> Module {
         self.schemas += 1;
-        self.schema = updates.into_iter().map(Into::into).collect();
+        self.schema = Internal::numbered(updates.into_iter().map(Into::into).collect());
         self
     }
 

@@ -2,6 +2,7 @@
 
 mod credentials;
 mod declarations;
+mod migration_record;
 mod schema_compatibility;
 
 use std::io::{self, Read};
@@ -19,6 +20,7 @@ use super::file_version::{FileVersion, RestoredFileVersion};
 use super::restore_source::{SourceError, unpack};
 use super::schema_inference::SchemaError;
 use super::storage_probe::storage_fault;
+use crate::cluster::migrations::MigrationRecord;
 use crate::cluster::{Node, schema};
 use crate::db::AsInternal;
 use crate::db::{
@@ -79,6 +81,8 @@ pub(crate) enum RestoreError {
     Copy(rusqlite::Error),
     #[error("the file's missing migrations fail: {reason}; correct its rows or its schema version")]
     Migration { reason: String },
+    #[error("the file does not fit this release: {conflict}. Nothing was changed. {way_out}")]
+    Record { conflict: String, way_out: String },
     #[error(
         "the file has tables of the module {modules}, which the daemons of this cluster lack; start all of them with \
          it (microclusterd: --apiserver), and try again"
@@ -237,7 +241,9 @@ async fn replace_tables(
     let fill_and_prepare = move || -> Result<_, RestoreError> {
         let backup = fill(&path)?;
         let _step = db.internal().steps().start("checking the integrity of a restore file", 0);
-        Ok((backup, prepare(&path, takeover == Takeover::Users)?))
+        // The preparation drops the record, and has the better error message for a corrupt file.
+        let migrations = Connection::open(&path).and_then(|file| MigrationRecord::read(&file));
+        Ok((backup, migrations, prepare(&path, takeover == Takeover::Users)?))
     };
     // The task owns the file, so that it is removed only after the work if the caller is cancelled.
     let db = node.system_db.clone();
@@ -254,8 +260,12 @@ async fn replace_tables(
         (file, corrupt.map_or(prepared, |corrupt| Ok(Err(corrupt.into()))))
     };
     let (file, prepared) = blocking("restore file", prepare_file).await?;
-    let (backup, (prepared, mut access)) = prepared??;
+    let (backup, migrations, (prepared, mut access)) = prepared??;
     let PreparedFile { level: file_level, rows: mut then, mut warnings } = prepared;
+    let migrations = match file_level {
+        Some(_) => migrations.map_err(ApplicationFileError::from)?,
+        None => MigrationRecord::default(),
+    };
     // A dump has no credentials to take over.
     let takes_credentials = if file_level.is_some() { takeover } else { Takeover::Nothing };
     let cluster = match node.upgrades.awaits_import() {
@@ -272,8 +282,10 @@ async fn replace_tables(
             (found, Some(version))
         }
     };
-    then.extend(node.upgrades.checksums.reset(&file_level).into_iter().map(Statement::new));
-    let (schema, is_upgrading) = schema_versions(file_level, node.upgrades.restorable_level().await?)?;
+    let (schema, is_upgrading) = schema_versions(file_level.clone(), node.upgrades.restorable_level().await?)?;
+    let (installation, changes) = migration_record::take_over(node, migrations, &file_level).await?;
+    then.extend(installation);
+    warnings.extend(changes);
 
     let (replaced, granted, current) = keep_credentials(node, restores, file.path(), takes_credentials).await?;
     access.append(granted);
@@ -418,7 +430,9 @@ impl From<RestoreError> for Error {
             | RestoreError::Application(_)
             | RestoreError::Schema(_)
             | RestoreError::Migration { .. } => Error::bad_request(message),
-            RestoreError::TooNew { .. } | RestoreError::Module { .. } => Error::conflict(message),
+            RestoreError::TooNew { .. } | RestoreError::Module { .. } | RestoreError::Record { .. } => {
+                Error::conflict(message)
+            }
             RestoreError::NothingReplaced { .. } => Error::not_found(message),
             RestoreError::Replaced(SnapshotError::Damaged { reason }) => Error::conflict(format!(
                 "the database that the last restore replaced is corrupt ({reason}); nothing was changed, restore a \

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::Builder;
 use crate::daemon::{self, Handle, RunError, StartError};
-use crate::db::SchemaUpdate;
+use crate::db::{Internal, SchemaUpdate};
 use crate::extension::Server;
 use crate::hooks::Hooks;
 
@@ -23,7 +23,7 @@ impl Builder {
     #[doc(alias("migrations", "migrate"))]
     pub fn schema<S: Into<SchemaUpdate>>(mut self, updates: impl IntoIterator<Item = S>) -> Self {
         self.application.note_list("schema");
-        self.application.schema = updates.into_iter().map(Into::into).collect();
+        self.application.schema = Internal::numbered(updates.into_iter().map(Into::into).collect());
         self.application.settings.schema_external_version = self.application.schema.len() as u64;
         self
     }

@@ -5,6 +5,7 @@ mod child_rows;
 mod errors;
 pub(super) mod journal;
 mod pragmas;
+mod rewrites;
 pub(super) mod time_zones;
 
 use std::collections::BTreeMap;
@@ -58,6 +59,9 @@ pub struct SchemaUpdate {
     /// The journal that records this migration, and the migration's index there.
     entry: Option<(Arc<dyn Journal>, usize)>,
     child_rows: ChildRows,
+    /// How many numbers it takes: several if it squashes others, and 0 for the placeholders of those.
+    span: u64,
+    accepted_changes: Vec<String>,
 }
 
 type Function = dyn Fn(&Transaction<'_>) -> Result<(), Error> + Send + Sync;
@@ -76,6 +80,8 @@ impl SchemaUpdate {
             name: None,
             entry: None,
             child_rows: ChildRows::Protect,
+            span: 1,
+            accepted_changes: Vec::new(),
         }
     }
 
@@ -83,12 +89,7 @@ impl SchemaUpdate {
     /// transaction on the leader, possibly more than once, and its writes are replicated to all members. The [migration
     /// timeout](crate::WriteTimeouts::migration) applies. A panic fails the upgrade like an error.
     pub fn function(update: impl Fn(&Transaction<'_>) -> Result<(), Error> + Send + Sync + 'static) -> Self {
-        SchemaUpdate {
-            update: Update::Function(Arc::new(update)),
-            name: None,
-            entry: None,
-            child_rows: ChildRows::Protect,
-        }
+        SchemaUpdate { update: Update::Function(Arc::new(update)), ..Self::sql("") }
     }
 
     /// Like [`SchemaUpdate::function`], with a name that never changes. The cluster records it in place of a checksum,
@@ -327,7 +328,8 @@ fn pending(connection: &Connection, lists: &[(u64, Vec<SchemaUpdate>)]) -> rusql
     let mut report = JournalReport::default();
     lists.iter().try_for_each(|(version, list)| report.add(connection, list, *version))?;
     let all = lists.iter().flat_map(|(_, list)| list).zip(report.applied);
-    Ok(all.filter(|(_, is_applied)| !is_applied).map(|(update, _)| update.clone()).collect())
+    let pending = all.filter(|(update, is_applied)| !is_applied && !update.internal().is_placeholder());
+    Ok(pending.map(|(update, _)| update.clone()).collect())
 }
 
 /// The updates as one script. It runs with the cluster's permissions, because an application's update is as trusted as

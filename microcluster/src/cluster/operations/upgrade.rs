@@ -32,12 +32,13 @@ use microcluster_client::{Name, UpgradeStatus};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
+use self::journals::MigrationCheck;
 use self::version_compatibility::View;
 use crate::changes::Feeds;
 use crate::cluster::local::LocalMember;
 use crate::cluster::observation::liveness::Liveness;
 use crate::cluster::operations::membership::{Announcer, MembershipChanges};
-use crate::cluster::tables::migrations::MigrationChecksums;
+use crate::cluster::tables::migrations::{MigrationLists, MigrationRecord};
 use crate::cluster::tables::schema::INTERNAL;
 use crate::db::{self, AsInternal, Consistency, Database, Level, ModuleSchemas, SchemaUpdate, Upgrade};
 
@@ -66,8 +67,10 @@ pub(crate) struct Upgrades {
     cluster: Mutex<Level>,
     /// The running members of an earlier version that keep this member from converting its cluster.
     earlier_members: Mutex<Vec<String>>,
-    /// The tolerated differences between this release's migrations and the applied ones.
-    journal_warnings: Mutex<Vec<String>>,
+    /// The comparison of migrations from which `standing` was computed.
+    last_check: Mutex<MigrationCheck>,
+    /// Whether the replica has caught up with its leader since this process started.
+    has_caught_up: AtomicBool,
     /// Holds the migrations of a new cluster back until it has the imported tables.
     awaits_import: AtomicBool,
     /// Held while `standing` is updated.
@@ -82,7 +85,7 @@ pub(crate) struct Upgrades {
     pub external_schema: Vec<SchemaUpdate>,
     /// The schema updates of the application's modules.
     pub module_schemas: ModuleSchemas,
-    pub checksums: Arc<MigrationChecksums>,
+    pub migration_lists: Arc<MigrationLists>,
 }
 
 /// What the application contributes to an upgrade.
@@ -192,14 +195,15 @@ impl Upgrades {
             standing: watch::Sender::new(Standing::Waits(WaitsForUpgrade::default())),
             cluster: Mutex::default(),
             earlier_members: Mutex::default(),
-            journal_warnings: Mutex::default(),
+            last_check: Mutex::default(),
+            has_caught_up: AtomicBool::new(false),
             awaits_import: AtomicBool::new(false),
             refreshing: tokio::sync::Mutex::new(()),
             upgraded: Notify::new(),
             // Raft has not filled in its status yet, so read the index from the watch.
             applied_at_start: (*parts.app_db.applied_index_watch().borrow()).max(1),
             serves_since: parts.serves_since,
-            checksums: Arc::new(MigrationChecksums::new(&parts.external_schema, &parts.module_schemas)),
+            migration_lists: Arc::new(MigrationLists::new(&parts.external_schema, &parts.module_schemas)),
             external_schema: parts.external_schema,
             module_schemas: parts.module_schemas,
         }
@@ -222,12 +226,17 @@ impl Upgrades {
     pub async fn refresh(&self) -> Result<Standing, db::Error> {
         // One at a time, so that an older result does not overwrite a newer one.
         let _refreshing = self.refreshing.lock().await;
+        let has_caught_up = self.has_caught_up.load(Ordering::Acquire);
         let (view, level) = (self.view().await?, self.local.versions.level());
         let mut standing = view.standing(self.local.id, &level, &self.serves_since);
-        if !matches!(standing, Standing::TooOld(_))
-            && let Some(reason) = self.migration_mismatch().await?
-        {
-            standing = Standing::Mismatch(reason);
+        if !matches!(standing, Standing::TooOld(_)) {
+            let check = self.check_migrations().await?;
+            if check.may_be_stale && view.rows.len() > 1 && !has_caught_up {
+                standing = Standing::Waits(WaitsForUpgrade::default());
+            } else if let Some(reason) = &check.mismatch {
+                standing = Standing::Mismatch(reason.clone());
+            }
+            self.publish_check(check);
         }
         if standing.serves() && sqlite_row_reconciliation::has_unchecked_rows(&view, self.local.id, &level) {
             standing = Standing::Waits(WaitsForUpgrade::default());
@@ -347,7 +356,7 @@ impl Upgrades {
     /// Applies the schema updates of a new cluster.
     pub async fn apply_first_migrations(&self) -> Result<(), db::Error> {
         let to = self.local.versions.level();
-        let finally = &self.checksums.record(&to).unwrap_or_default();
+        let finally = &MigrationRecord::default().additions(&self.migration_lists, &to).unwrap_or_default();
         let updates = self.updates(Level { internal: to.internal, ..Level::default() }, to);
         self.system_db.internal().upgrade(Upgrade { finally, ..updates }).await?;
         self.create_feeds().await?;
@@ -409,9 +418,12 @@ fn log(standing: &Standing, daemon: &Level, cluster: &Level) {
     }
 }
 
-/// Names the modules that the cluster has and the daemon lacks.
+/// Advice for a new release that only looks old, because it has dropped migrations or modules.
 fn lacking(local: &Level, cluster: &Level) -> String {
     match &local.modules.lacks(&cluster.modules)[..] {
+        [] if local.external < cluster.external => {
+            ". If this release has merged migrations, it must declare that with SchemaUpdate::squashes".to_owned()
+        }
         [] => String::new(),
         modules => format!(
             ". The daemon lacks schema migrations of the module {}: if the application has dropped the module, it \

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use microcluster_client::Backoff;
@@ -11,6 +12,7 @@ use super::sqlite_row_reconciliation::LEFT_OUT;
 use super::{Standing, TooOld, Upgrades, View};
 use crate::cluster::observation::fan_out;
 use crate::cluster::tables::members::{self, MemberRow};
+use crate::cluster::tables::migrations::{self, MigrationRecord};
 use crate::cluster::tables::versions::Versions;
 use crate::db::{self, AsInternal, Consistency, Level, NodeId, Upgrade, Watch, level, level_in};
 use crate::supervisor::Task;
@@ -18,7 +20,7 @@ use crate::supervisor::Task;
 /// The table with the versions of the cluster.
 const TABLE: &str = "core_schema";
 /// The tables that determine the next step.
-const DECIDING_TABLES: [&str; 3] = [TABLE, "core_cluster_members", "core_cluster_settings"];
+const DECIDING_TABLES: [&str; 4] = [TABLE, migrations::TABLE, "core_cluster_members", "core_cluster_settings"];
 /// How often the task runs without a change.
 const INTERVAL: Duration = Duration::from_secs(10);
 /// Pause before the first retry. It doubles with each failure of the same update.
@@ -56,7 +58,8 @@ struct Postponed {
 
 /// Runs until the member stops. Once the member has the versions of its cluster, they change only with a restore.
 pub(crate) async fn coordinate_upgrades(upgrades: Arc<Upgrades>, task: Arc<Task>) -> Result<(), TooOld> {
-    let (mut changes, mut restores) = (upgrades.system_db.applied_index_watch(), upgrades.system_db.watch([TABLE]));
+    let (mut changes, mut restores) =
+        (upgrades.system_db.applied_index_watch(), upgrades.system_db.watch([TABLE, migrations::TABLE]));
     let (mut deciding, mut raft) = (upgrades.system_db.watch(DECIDING_TABLES), upgrades.system_db.status_watch());
     let mut coordinator = Coordinator {
         upgrades: upgrades.clone(),
@@ -104,6 +107,10 @@ impl Coordinator {
                 return Ok(standing);
             }
         }
+        if matches!(standing, Standing::Waits(_)) && upgrades.last_check.lock().may_be_stale {
+            upgrades.catch_up().await?;
+            standing = upgrades.refresh().await?;
+        }
         if matches!(standing, Standing::Waits(_)) && upgrades.create_feeds().await? {
             standing = upgrades.refresh().await?;
         }
@@ -130,6 +137,9 @@ impl Coordinator {
         } else if standing.due().is_some() && !upgrades.system_db.status().is_leader() {
             upgrades.count_returned(&upgrades.view().await?).await?;
             upgrades.set_error(upgrades.error_of_leader().await);
+        }
+        if self.is_recorded {
+            upgrades.record_later_texts().await?;
         }
         Ok(standing)
     }
@@ -206,6 +216,11 @@ impl Coordinator {
         if self.postponed.as_ref().is_some_and(|update| update.to == to && Instant::now() < update.next) {
             return Ok(());
         }
+        // The replica may have changed since the standing was computed.
+        let (check, lists) = (upgrades.check_migrations().await?, &upgrades.migration_lists);
+        if check.mismatch.is_some() || check.level != from || !lists.can_reach(&to) {
+            return Ok(());
+        }
         if !upgrades.are_still_absent(&view).await? {
             return Ok(());
         }
@@ -219,7 +234,7 @@ impl Coordinator {
             };
             finally
         };
-        let finally = upgrades.checksums.record(&to).map_or_else(String::new, |record| record + ";\n") + &finally;
+        let finally = check.record.additions(lists, &to).map_or_else(String::new, |record| record + ";\n") + &finally;
         let unless = members::any_behind(&to, view.absent.keys().copied());
         let upgrade = Upgrade { unless: &unless, finally: &finally, ..upgrades.updates(from.clone(), to.clone()) };
         match upgrades.upgrade_with_feeds(upgrade).await {
@@ -271,21 +286,29 @@ impl Upgrades {
         Ok(view.voters_at(&level, self.local.id))
     }
 
-    /// Waits until the cluster's versions differ from this member's. A restore can bring back tables that lack the
-    /// newest migrations.
+    /// Waits until the cluster's versions differ from this member's, or its migration record changes. A restore can
+    /// bring back tables that lack the newest migrations, or that have had others.
     async fn other_versions(&self, restores: &mut Watch) -> Result<(), db::Error> {
         loop {
             restores.changed().await?;
-            if !self.system_db.read(Consistency::Local, level).await?.is_same(&self.local.versions.level()) {
+            let read = self.system_db.read(Consistency::Local, |db| Ok((level(db)?, MigrationRecord::read(db)?)));
+            let (cluster, record) = read.await?;
+            if !cluster.is_same(&self.local.versions.level()) || record != self.last_check.lock().record {
                 return Ok(());
             }
         }
     }
 
+    async fn catch_up(&self) -> Result<(), db::Error> {
+        self.system_db.linearize().await?;
+        self.has_caught_up.store(true, Ordering::Release);
+        Ok(())
+    }
+
     /// Records the versions of this member in its row; returns whether they are there now. From then on, the cluster
     /// cannot upgrade beyond them.
     async fn record_versions(&self) -> Result<bool, db::Error> {
-        self.system_db.linearize().await?;
+        self.catch_up().await?;
         let (local, id) = (self.local.versions.clone(), self.local.id);
         let view = self.view().await?;
         let Some(row) = view.row(id) else { return Ok(false) };

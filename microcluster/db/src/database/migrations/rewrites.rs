@@ -1,0 +1,75 @@
+//! How an application declares that it has edited or squashed released migrations.
+
+use super::SchemaUpdate;
+use crate::support::internal_handle::Internal;
+
+/// The most migrations that one may squash. A larger count is a mistake, such as the timestamp of a migration's file.
+const SQUASHED_MAX: u64 = 100_000;
+
+impl SchemaUpdate {
+    /// Declares that this migration replaces `count` released ones. It takes all their numbers, so the schema version
+    /// and the numbers of later migrations stay the same.
+    ///
+    /// It runs on tables that have none of those migrations, and must have the same result. A cluster or a backup that
+    /// has only some of them is rejected.
+    ///
+    /// ```
+    /// # mod microcluster { pub use microcluster_db as db; }
+    /// use microcluster::db::SchemaUpdate;
+    ///
+    /// let updates = [
+    ///     SchemaUpdate::sql("CREATE TABLE hosts (name TEXT, rack TEXT, zone TEXT)").squashes(3),
+    ///     // Migration 4.
+    ///     SchemaUpdate::sql("CREATE INDEX hosts_by_zone ON hosts (zone)"),
+    /// ];
+    /// ```
+    ///
+    /// # Panics
+    /// If `count` is 0 or above 100,000, or if a driver such as sqlx records this migration in its own table.
+    #[must_use]
+    #[track_caller]
+    #[doc(alias = "baseline")]
+    pub fn squashes(self, count: u64) -> Self {
+        assert!(
+            (1..=SQUASHED_MAX).contains(&count),
+            "SchemaUpdate::squashes({count}): pass how many migrations this one replaces, from 1 to {SQUASHED_MAX}"
+        );
+        assert!(self.entry.is_none(), "SchemaUpdate::squashes: a driver records this migration; keep its list whole");
+        SchemaUpdate { span: count, ..self }
+    }
+
+    /// Accepts that a cluster has run another text in place of this migration, and so removes the warning from
+    /// `microctl status`. This migration still does not run there.
+    ///
+    /// Copy `id` from the warning. It depends only on the two texts, so it is valid for every cluster with that
+    /// difference, and not for a later edit. Call this once for each text that your clusters have run.
+    #[must_use]
+    pub fn accept_change(mut self, id: impl Into<String>) -> Self {
+        self.accepted_changes.push(id.into());
+        self
+    }
+}
+
+/// What the daemon knows of those declarations.
+impl Internal<SchemaUpdate> {
+    /// Inserts placeholders before each migration that squashes others, so that a migration's position is its number.
+    pub fn numbered(list: Vec<SchemaUpdate>) -> Vec<SchemaUpdate> {
+        let placeholder = |_| SchemaUpdate { span: 0, ..SchemaUpdate::sql("") };
+        list.into_iter().flat_map(|update| (1..update.span).map(placeholder).chain([update])).collect()
+    }
+
+    /// Whether this entry only holds a number for a later migration that squashes it.
+    pub fn is_placeholder(&self) -> bool {
+        self.span == 0
+    }
+
+    /// How many numbers this migration takes.
+    pub fn span(&self) -> u64 {
+        self.span
+    }
+
+    /// The IDs from [`SchemaUpdate::accept_change`].
+    pub fn accepted_changes(&self) -> &[String] {
+        &self.accepted_changes
+    }
+}

@@ -1,0 +1,36 @@
+//! A backup brings its migration record, which must fit the migrations of this release.
+
+use super::RestoreError;
+use crate::cluster::Node;
+use crate::cluster::migrations::{Comparison, Conflict, MigrationRecord};
+use crate::db::{Consistency, Level, Statement};
+
+/// Checks the record of a file whose tables are at `level`. Returns the statements that install it, and the warnings
+/// about edited migrations.
+pub(super) async fn take_over(
+    node: &Node,
+    mut record: MigrationRecord,
+    level: &Level,
+) -> Result<(Vec<Statement>, Vec<String>), RestoreError> {
+    let lists = &node.upgrades.migration_lists;
+    record.learn_from(&node.system_db.read(Consistency::Local, MigrationRecord::read).await?, lists);
+    let Comparison { conflicts, warnings } = Comparison::new(lists, &record, level);
+    match conflicts.first() {
+        Some(conflict) => Err(RestoreError::Record { conflict: conflict.to_string(), way_out: way_out(conflict) }),
+        None => Ok((record.installation(lists, level).into_iter().map(Statement::new).collect(), warnings)),
+    }
+}
+
+fn way_out(conflict: &Conflict) -> String {
+    let through_a_dump = "Restore it into a new cluster with the release that made it. To bring its rows here, run the \
+                          migrations that it lacks there, and restore the output of `microctl sql .dump` with \
+                          --schema-version";
+    match conflict {
+        Conflict::Moved { .. } => through_a_dump.to_owned(),
+        Conflict::Shortened { .. } => format!("{through_a_dump}. Or correct this release. {}", conflict.remedy()),
+        Conflict::PartlySquashed { last, .. } => format!(
+            "Restore it into a new cluster whose release has the separate migrations up to {last}, and restore a \
+             backup of that cluster here"
+        ),
+    }
+}

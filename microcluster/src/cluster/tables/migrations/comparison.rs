@@ -1,0 +1,161 @@
+//! Compares a release's migrations with the record of a cluster or a backup.
+
+use std::collections::BTreeMap;
+
+use super::lists::{FUNCTION, Listed, MigrationLists, version};
+use super::record::{MigrationRecord, Texts};
+use crate::db::Level;
+
+/// How a release differs from a record.
+#[derive(Debug, Default)]
+pub struct Comparison {
+    pub conflicts: Vec<Conflict>,
+    /// One for each edited or replaced migration that the application has not accepted.
+    pub warnings: Vec<String>,
+}
+
+/// A difference with which the release would repeat or skip migrations. `owner` names the module, if any.
+#[derive(Debug, thiserror::Error)]
+pub enum Conflict {
+    #[error("applied migrations{owner} have moved in this release's list: {moves}")]
+    Moved { owner: String, moves: String, has_unnamed_function: bool },
+    #[error("this release squashes migrations {first} to {last}{owner}, but only those up to {version} are applied")]
+    PartlySquashed { owner: String, first: u64, last: u64, version: u64 },
+    #[error(
+        "the last applied migrations{owner}, {} and {last}, both differ in this release. If its list was shortened, \
+         new migrations have taken their numbers and would be skipped",
+        .last - 1
+    )]
+    Shortened { owner: String, last: u64, acceptance: String },
+}
+
+/// One list, and the record of tables that have its first `version` migrations.
+struct Pair<'a> {
+    module: &'a str,
+    list: &'a [Listed],
+    record: &'a MigrationRecord,
+    version: u64,
+}
+
+impl Comparison {
+    /// `level` is that of the tables which `record` describes.
+    pub fn new(lists: &MigrationLists, record: &MigrationRecord, level: &Level) -> Comparison {
+        let mut comparison = Comparison::default();
+        for (module, list) in &lists.0 {
+            let pair = Pair { module, list, record, version: version(level, module) };
+            match pair.moved().or_else(|| pair.partly_squashed()).or_else(|| pair.shortened()) {
+                Some(conflict) => comparison.conflicts.push(conflict),
+                None => comparison.warnings.extend((1..=pair.version).filter_map(|number| pair.warning(number))),
+            }
+        }
+        comparison
+    }
+}
+
+impl Conflict {
+    /// What to do about a release that has this conflict with its cluster.
+    pub fn remedy(&self) -> String {
+        match self {
+            Conflict::Moved { has_unnamed_function, .. } => {
+                let if_new = match has_unnamed_function {
+                    true => "If that function is a new one, create it with SchemaUpdate::named_function",
+                    false => "If one is meant to run at its new number, give it a comment or another name",
+                };
+                format!("Put them back in their places, and append new migrations at the end. {if_new}")
+            }
+            Conflict::PartlySquashed { last, .. } => {
+                format!("First upgrade to a release that has the separate migrations up to {last}")
+            }
+            Conflict::Shortened { last, acceptance, .. } => format!(
+                "Keep the numbers with SchemaUpdate::squashes. If both were only edited, add {acceptance} to migration \
+                 {last}"
+            ),
+        }
+    }
+}
+
+impl Pair<'_> {
+    fn moved(&self) -> Option<Conflict> {
+        let unrecorded = self.list.iter().rev().filter(|listed| !self.is_recorded(listed));
+        let unrecorded: BTreeMap<&str, u64> = unrecorded.map(|it| (it.checksum.as_str(), it.number())).collect();
+        let (mut moves, mut has_unnamed_function) = (Vec::new(), false);
+        for number in 1..=self.version {
+            let (texts, listed) = (self.texts(number), self.listed(number).map_or("", |listed| &listed.checksum));
+            // While the migration that has run keeps its place, any text may be appended.
+            let is_displaced = texts.run_instead_of(listed).next().is_some();
+            let displaced = texts.single().filter(|checksum| is_displaced && *checksum != listed);
+            let mut found = displaced.chain(texts.squashes()).filter_map(|it| unrecorded.get_key_value(it));
+            if let Some((checksum, other)) = found.next() {
+                moves.push(format!("migration {number} is now number {other}"));
+                has_unnamed_function |= *checksum == FUNCTION;
+            }
+        }
+        (!moves.is_empty()).then(|| Conflict::Moved {
+            owner: self.owner(),
+            moves: moves.join(", "),
+            has_unnamed_function,
+        })
+    }
+
+    fn partly_squashed(&self) -> Option<Conflict> {
+        let squash = self.listed(self.version).filter(|listed| listed.is_split_by(self.version))?;
+        let (first, last) = squash.numbers.clone().into_inner();
+        Some(Conflict::PartlySquashed { owner: self.owner(), first, last, version: self.version })
+    }
+
+    /// A list in which several migrations were merged into one is too short for its cluster, until it has grown again.
+    /// Then every text from the merged one on is new, because any other would have moved.
+    fn shortened(&self) -> Option<Conflict> {
+        let last = self.listed(self.version).filter(|last| !last.is_squash())?;
+        let previous = self.listed(self.version - 1)?;
+        let acceptance = self.missing_acceptance(self.version)?;
+        let is_changed = previous.is_squash() || self.missing_acceptance(previous.number()).is_some();
+        (self.record.has_later_texts && is_changed && !self.is_recorded(last) && !self.is_recorded(previous))
+            .then(|| Conflict::Shortened { owner: self.owner(), last: self.version, acceptance })
+    }
+
+    fn warning(&self, number: u64) -> Option<String> {
+        let acceptance = self.missing_acceptance(number)?;
+        let target = if self.listed(number)?.is_squash() { "the one that squashes it" } else { "the changed one" };
+        Some(format!(
+            "migration {number}{} was edited or replaced after the cluster applied it, and the new text does not run; \
+             append what this cluster lacks as a new migration, and add {acceptance} to {target}",
+            self.owner()
+        ))
+    }
+
+    /// The calls with which the application would accept the changes at this number, if it lacks any.
+    fn missing_acceptance(&self, number: u64) -> Option<String> {
+        let (listed, texts) = (self.listed(number)?, self.texts(number));
+        let mut earlier: Vec<&str> = texts.run_instead_of(&listed.checksum).collect();
+        if listed.is_squash() {
+            // A squash stands for what has run, unless releases have disagreed about that.
+            if texts.single().all(|checksum| texts.run_instead_of(checksum).next().is_none()) {
+                earlier.clear();
+            }
+            if !texts.has_run(&listed.checksum) && (number == listed.number() || texts.squashes().count() > 1) {
+                earlier.extend(texts.squashes().filter(|checksum| *checksum != listed.checksum));
+            }
+        }
+        let changes = earlier.into_iter().filter_map(|earlier| listed.unaccepted_change(earlier));
+        let calls: String = changes.map(|id| format!(".accept_change(\"{id}\")")).collect();
+        (!calls.is_empty()).then(|| format!("`{calls}`"))
+    }
+
+    fn is_recorded(&self, listed: &Listed) -> bool {
+        self.texts(listed.number()).contains(&listed.checksum)
+    }
+
+    fn listed(&self, number: u64) -> Option<&Listed> {
+        let index = self.list.partition_point(|listed| listed.number() < number);
+        self.list.get(index).filter(|listed| listed.numbers.contains(&number))
+    }
+
+    fn texts(&self, number: u64) -> &Texts {
+        self.record.at(self.module, number)
+    }
+
+    fn owner(&self) -> String {
+        if self.module.is_empty() { String::new() } else { format!(" of the module {}", self.module) }
+    }
+}

@@ -1,0 +1,91 @@
+//! The checksums of this release's migrations.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use sha2::{Digest, Sha256};
+
+use crate::db::{AsInternal, Level, ModuleSchemas, SchemaUpdate};
+
+/// The checksum prefix of a function migration. The function's name follows, if it has one.
+pub(super) const FUNCTION: &str = "function:";
+/// The checksum prefix of a migration that squashes others. It is recorded at the last of their numbers.
+pub(super) const SQUASH: &str = "squash:";
+/// The number of hexadecimal digits in the ID of a change.
+const CHANGE_ID_LENGTH: usize = 12;
+
+/// This release's migrations by module. The application's own have the empty name.
+pub struct MigrationLists(pub(super) BTreeMap<String, Vec<Listed>>);
+
+/// A migration of this release. Those that a driver records are not listed.
+pub(super) struct Listed {
+    /// Several if it squashes others.
+    pub numbers: RangeInclusive<u64>,
+    pub checksum: String,
+    accepted_changes: Vec<String>,
+}
+
+impl MigrationLists {
+    pub fn new(application: &[SchemaUpdate], modules: &ModuleSchemas) -> Self {
+        let modules = modules.iter().map(|(name, list)| (name.clone(), list.as_slice()));
+        let listed = |list: &[SchemaUpdate]| (1..).zip(list).filter_map(|(at, it)| Listed::new(at, it)).collect();
+        let lists = modules.chain([(String::new(), application)]);
+        MigrationLists(lists.map(|(module, list)| (module, listed(list))).collect())
+    }
+
+    /// Whether these migrations can stop at `level`, which they cannot within a squashed range.
+    pub fn can_reach(&self, level: &Level) -> bool {
+        !self.0.iter().any(|(module, list)| list.iter().any(|listed| listed.is_split_by(version(level, module))))
+    }
+}
+
+impl Listed {
+    fn new(number: u64, migration: &SchemaUpdate) -> Option<Listed> {
+        let migration = migration.internal();
+        if migration.has_journal() || migration.is_placeholder() {
+            return None;
+        }
+        let checksum = match migration.text() {
+            // Ignores indentation and line endings, which editors and Git change.
+            Some(text) => {
+                sha256(&text.trim_start_matches('\u{feff}').split_ascii_whitespace().collect::<Vec<_>>().join(" "))
+            }
+            None => format!("{FUNCTION}{}", migration.function_name().unwrap_or_default().escape_default()),
+        };
+        Some(Listed {
+            numbers: number + 1 - migration.span()..=number,
+            checksum: if migration.span() > 1 { format!("{SQUASH}{checksum}") } else { checksum },
+            accepted_changes: migration.accepted_changes().to_vec(),
+        })
+    }
+
+    /// The schema version after this migration.
+    pub fn number(&self) -> u64 {
+        *self.numbers.end()
+    }
+
+    pub fn is_squash(&self) -> bool {
+        self.checksum.starts_with(SQUASH)
+    }
+
+    /// Whether tables at `version` have only some of the migrations that this one squashes.
+    pub fn is_split_by(&self, version: u64) -> bool {
+        self.numbers.contains(&version) && version < self.number()
+    }
+
+    /// The ID of the change from `earlier` to this migration, unless the application accepts it. It depends on both
+    /// texts, so that an acceptance does not cover the next edit.
+    pub fn unaccepted_change(&self, earlier: &str) -> Option<String> {
+        let mut id = sha256(&format!("{earlier}\n{}", self.checksum));
+        id.truncate(CHANGE_ID_LENGTH);
+        (!self.accepted_changes.contains(&id)).then_some(id)
+    }
+}
+
+pub(super) fn version(level: &Level, module: &str) -> u64 {
+    if module.is_empty() { level.external } else { level.modules.version(module) }
+}
+
+fn sha256(text: &str) -> String {
+    Sha256::digest(text).iter().map(|byte| format!("{byte:02x}")).collect()
+}

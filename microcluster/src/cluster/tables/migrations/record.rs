@@ -1,0 +1,138 @@
+//! Reads and writes the migration record of a replica or a backup.
+
+use std::collections::BTreeMap;
+
+use rusqlite::Connection;
+
+use super::lists::{FUNCTION, Listed, MigrationLists, SQUASH, version};
+use crate::cluster::tables::schema::has_table;
+use crate::db::{Level, level};
+
+pub const TABLE: &str = "core_cluster_migrations";
+
+/// The migration record of one database. The default is that of a file without one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MigrationRecord {
+    /// By module and number.
+    numbers: BTreeMap<(String, u64), Texts>,
+    /// False below [`Level::MIGRATION_RUNS`], where an edit may be in use without being recorded.
+    pub(super) has_later_texts: bool,
+}
+
+/// The checksums at one number, and whether each has run. Version 0.1.15 recorded edits like runs, so several may claim
+/// to have run.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Texts(BTreeMap<String, bool>);
+
+impl MigrationRecord {
+    pub fn read(db: &Connection) -> rusqlite::Result<MigrationRecord> {
+        let has_later_texts = level(db)?.internal >= Level::MIGRATION_RUNS;
+        let mut record = MigrationRecord { has_later_texts, ..MigrationRecord::default() };
+        if has_table(db, TABLE)? {
+            let has_run = if has_later_texts { "has_run" } else { "true" };
+            let mut select = db.prepare(&format!("SELECT module, number, checksum, {has_run} FROM {TABLE}"))?;
+            for row in select.query_map([], |row| row.try_into())? {
+                let (module, number, checksum, has_run): (String, u32, String, bool) = row?;
+                record.numbers.entry((module, number.into())).or_default().0.insert(checksum, has_run);
+            }
+        }
+        Ok(record)
+    }
+
+    /// The statement that adds the release's migrations up to `level`, if this record lacks any. A number without a
+    /// record counts as run: either the same log entry runs it, or the tables are older than the record.
+    pub fn additions(&self, lists: &MigrationLists, level: &Level) -> Option<String> {
+        let mut added = MigrationRecord::default();
+        for (module, list) in &lists.0 {
+            for listed in list.iter().filter(|listed| listed.number() <= version(level, module)) {
+                let texts = self.at(module, listed.number());
+                if !texts.contains(&listed.checksum) {
+                    let row = (listed.checksum.clone(), texts.adopts(listed));
+                    added.numbers.insert((module.clone(), listed.number()), Texts([row].into()));
+                }
+            }
+        }
+        added.insertion(level)
+    }
+
+    /// Adds the later texts that `cluster` has seen in place of the same migrations. A backup lacks those after it.
+    /// Of squashed migrations, it adds all texts, because only the cluster's record still says what they were.
+    pub fn learn_from(&mut self, cluster: &MigrationRecord, lists: &MigrationLists) {
+        for ((module, number), texts) in &mut self.numbers {
+            let known = cluster.at(module, *number);
+            let mut squashes = lists.0.get(module).into_iter().flatten().filter(|listed| listed.is_squash());
+            if known.run().eq(texts.run()) || squashes.any(|squash| squash.numbers.contains(number)) {
+                for checksum in known.0.keys() {
+                    texts.0.entry(checksum.clone()).or_insert(false);
+                }
+            }
+        }
+    }
+
+    /// The statements that make this the record of a cluster whose restored tables are at `level`.
+    pub fn installation(&self, lists: &MigrationLists, level: &Level) -> Vec<String> {
+        let delete = (level.internal >= Level::MIGRATION_CHECKSUMS).then(|| format!("DELETE FROM {TABLE}"));
+        [delete, self.insertion(level), self.additions(lists, level)].into_iter().flatten().collect()
+    }
+
+    pub(super) fn at(&self, module: &str, number: u64) -> &Texts {
+        static NONE: Texts = Texts(BTreeMap::new());
+        self.numbers.get(&(module.to_owned(), number)).unwrap_or(&NONE)
+    }
+
+    /// Inserts the rows that a cluster at `level` can store.
+    fn insertion(&self, level: &Level) -> Option<String> {
+        let quoted = |text: &str| format!("'{}'", text.replace('\'', "''"));
+        let has_flag = level.internal >= Level::MIGRATION_RUNS;
+        let mut rows = Vec::new();
+        for ((module, number), texts) in &self.numbers {
+            for (checksum, has_run) in texts.0.iter().filter(|(_, has_run)| has_flag || **has_run) {
+                let flag = if has_flag { format!(", {has_run}") } else { String::new() };
+                rows.push(format!("({}, {number}, {}{flag})", quoted(module), quoted(checksum)));
+            }
+        }
+        let flag = if has_flag { ", has_run" } else { "" };
+        (level.internal >= Level::MIGRATION_CHECKSUMS && !rows.is_empty()).then(|| {
+            format!("INSERT OR IGNORE INTO {TABLE} (module, number, checksum{flag}) VALUES {}", rows.join(", "))
+        })
+    }
+}
+
+impl Texts {
+    pub fn contains(&self, checksum: &str) -> bool {
+        self.0.contains_key(checksum)
+    }
+
+    pub fn has_run(&self, checksum: &str) -> bool {
+        self.0.get(checksum) == Some(&true)
+    }
+
+    /// The checksums of ordinary migrations.
+    pub fn single(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str).filter(|checksum| !checksum.starts_with(SQUASH))
+    }
+
+    /// The checksums of the squashes that end at this number.
+    pub fn squashes(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str).filter(|checksum| checksum.starts_with(SQUASH))
+    }
+
+    /// The ordinary migrations that have run here.
+    pub fn run(&self) -> impl Iterator<Item = &str> {
+        self.single().filter(|checksum| self.has_run(checksum))
+    }
+
+    /// Those of them that are not the migration with this checksum. A function that has run without a name may be given
+    /// one later.
+    pub fn run_instead_of(&self, checksum: &str) -> impl Iterator<Item = &str> {
+        let is_same = move |run: &str| {
+            let are_functions = run.starts_with(FUNCTION) && checksum.starts_with(FUNCTION);
+            run == checksum || are_functions && self.has_run(FUNCTION) && [run, checksum].contains(&FUNCTION)
+        };
+        self.run().filter(move |run| !is_same(run))
+    }
+
+    fn adopts(&self, listed: &Listed) -> bool {
+        if listed.is_squash() { self.0.is_empty() } else { self.run_instead_of(&listed.checksum).next().is_none() }
+    }
+}

@@ -1,0 +1,138 @@
+//! Sequences of releases against the record.
+
+use rusqlite::Connection;
+
+use super::{Comparison, MigrationLists, MigrationRecord};
+use crate::cluster::tables::schema::INTERNAL;
+use crate::db::{Internal, Level, ModuleSchemas, SchemaUpdate};
+
+/// Each letter is a script, each digit a named function, and `?` a function without a name. A script after underscores
+/// squashes their numbers and its own.
+fn lists(list: &str, accepted: &str) -> MigrationLists {
+    let migrations = list.split_inclusive(|name| name != '_').map(|part| {
+        let migration = match part.chars().next_back().unwrap() {
+            '?' => SchemaUpdate::function(|_| Ok(())),
+            name @ '0'..='9' => SchemaUpdate::named_function(format!("it's {name}"), |_| Ok(())),
+            name => SchemaUpdate::sql(name),
+        };
+        migration.squashes(part.len() as u64).accept_change(accepted)
+    });
+    MigrationLists::new(&Internal::numbered(migrations.collect()), &ModuleSchemas::new())
+}
+
+/// The record and the level of a cluster with this internal version that has run these releases.
+fn after(releases: &str, internal: u64) -> (MigrationRecord, Level) {
+    let db = Connection::open_in_memory().unwrap();
+    let versions = format!("CREATE TABLE core_schema AS SELECT 'internal' AS kind, {internal} AS version;");
+    db.execute_batch(&(versions + &INTERNAL[..usize::try_from(internal).unwrap()].concat())).unwrap();
+    let mut level = Level { internal, ..Level::default() };
+    for release in releases.split(' ') {
+        level.external = release.len() as u64;
+        let additions = MigrationRecord::read(&db).unwrap().additions(&lists(release, ""), &level);
+        db.execute_batch(&additions.unwrap_or_default()).unwrap();
+    }
+    (MigrationRecord::read(&db).unwrap(), level)
+}
+
+fn compare(releases: &str, list: &str, accepted: &str) -> Comparison {
+    let (record, level) = after(releases, Level::MIGRATION_RUNS);
+    Comparison::new(&lists(list, accepted), &record, &level)
+}
+
+fn counts(comparison: &Comparison) -> (usize, usize) {
+    (comparison.conflicts.len(), comparison.warnings.len())
+}
+
+#[test]
+fn a_release_that_would_repeat_or_skip_migrations_is_rejected() {
+    for (releases, list, reason) in [
+        ("ab", "axb", ": migration 2 is now number 3"),
+        ("abc", "acd", ": migration 3 is now number 2"),
+        ("ab", "ba", ": migration 1 is now number 2, migration 2 is now number 1"),
+        ("a?", "ax?", ": migration 2 is now number 3"),
+        ("a1", "a21", ": migration 2 is now number 3"),
+        ("a? a1", "a21", ": migration 2 is now number 3"),
+        ("ab aB", "axB", ": migration 2 is now number 3"),
+        ("ab axy", "axyb", ": migration 2 is now number 4"),
+        ("abc", "__sc", ": migration 3 is now number 4"),
+        ("abcd", "_sde", ": migration 4 is now number 3"),
+        ("ab", "__s", "squashes migrations 1 to 3, but only those up to 2"),
+        ("abc", "sde", "2 and 3, both differ"),
+        ("abc", "asde", "2 and 3, both differ"),
+        ("abc", "_sd", "2 and 3, both differ"),
+    ] {
+        let found: String = compare(releases, list, "").conflicts.iter().map(ToString::to_string).collect();
+        assert!(found.contains(reason), "{releases} to {list}: {found}");
+    }
+}
+
+#[test]
+fn edits_only_warn_and_identical_scripts_are_no_move() {
+    for (releases, list, edits) in [
+        ("ab", "abc", 0),
+        ("ab", "abab", 0),
+        ("abb", "aBb", 1),
+        ("abc", "ABc", 2),
+        ("ab Ab", "ABc", 2),
+        ("ab aBc", "aBc", 1),
+        ("ab axy", "abyx", 0),
+        ("abc xbc", "xxc", 2),
+        ("a?", "a1", 0),
+        ("a? a1", "a?", 0),
+        ("a? a1", "a1?", 0),
+        ("a? a1 a2", "a2", 1),
+        ("a?", "ax1", 1),
+        ("abc", "ab", 0),
+        ("abc", "_scd", 0),
+        ("abc _sc", "abc", 0),
+        ("_sc", "abc", 0),
+        ("abc _sc", "__t", 0),
+        ("abc _sc", "_Sc", 1),
+        ("_sc _Sc", "_Sc", 1),
+        ("ab axy", "__s", 1),
+    ] {
+        let comparison = compare(releases, list, "");
+        assert_eq!(counts(&comparison), (0, edits), "{releases} to {list}: {comparison:?}");
+    }
+}
+
+#[test]
+fn an_acceptance_covers_one_change_and_no_move() {
+    let warning = compare("ab", "aB", "").warnings.concat();
+    let id = warning.split('"').nth(1).unwrap();
+    assert_eq!(counts(&compare("ab aB", "aB", id)), (0, 0));
+    assert_eq!(counts(&compare("ab", "AB", id)), (0, 1));
+    assert_eq!(counts(&compare("ab aB", "ax", id)), (0, 1));
+    assert_eq!(counts(&compare("ax", "aB", id)), (0, 1));
+    assert_eq!(counts(&compare("ab aB", "aBb", id)), (1, 0));
+}
+
+#[test]
+fn a_backup_tolerates_the_edits_that_its_cluster_has_seen_since() {
+    let (mut backup, level) = after("ab", Level::MIGRATION_RUNS);
+    backup.learn_from(&after("AB", Level::MIGRATION_RUNS).0, &lists("AB", ""));
+    assert_eq!(counts(&Comparison::new(&lists("AB", ""), &backup, &level)), (1, 0));
+    backup.learn_from(&after("ab Ab AB", Level::MIGRATION_RUNS).0, &lists("AB", ""));
+    assert_eq!(counts(&Comparison::new(&lists("AB", ""), &backup, &level)), (0, 2));
+}
+
+#[test]
+fn a_squash_does_not_hide_that_a_backup_has_run_other_migrations() {
+    let ((mut backup, level), release) = (after("ax", Level::MIGRATION_RUNS), lists("_s", ""));
+    backup.learn_from(&after("ab _s", Level::MIGRATION_RUNS).0, &release);
+    assert_eq!(counts(&Comparison::new(&release, &backup, &level)), (0, 1));
+}
+
+#[test]
+fn a_record_without_the_flag_gets_only_what_has_run() {
+    let (record, level) = after("ab AB", Level::MIGRATION_CHECKSUMS);
+    assert_eq!(record, after("ab", Level::MIGRATION_CHECKSUMS).0);
+    assert_eq!(counts(&Comparison::new(&lists("AB", ""), &record, &level)), (0, 2));
+}
+
+#[test]
+fn the_checksum_ignores_layout() {
+    let checksum = |text: &str| MigrationLists::new(&[text.into()], &ModuleSchemas::new()).0[""][0].checksum.clone();
+    assert_eq!(checksum("\u{feff}DROP\r\n\tTABLE a\r\n"), checksum("DROP TABLE a"));
+    assert_ne!(checksum("DROP TABLE b"), checksum("DROP TABLE a"));
+}
