@@ -19,6 +19,7 @@ mod breakpoints;
 mod cluster;
 mod daemon;
 mod distance;
+pub mod evolving;
 #[cfg(doctest)]
 mod handbook;
 mod identity;

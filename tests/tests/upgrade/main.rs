@@ -2,9 +2,11 @@
 
 mod absent_members;
 mod migration_lists;
+mod migration_record;
 mod own_certificate;
 mod restart_gate;
 mod rolling;
+mod search;
 mod serving;
 
 use cluster_tests::{Daemon, TestCluster, binary, microctl};

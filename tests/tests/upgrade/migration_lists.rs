@@ -1,6 +1,6 @@
-//! Releases whose migrations were moved or edited, or panic.
+//! Releases whose migrations were moved, or panic.
 
-use cluster_tests::{Daemon, eventually, microctl, status_says};
+use cluster_tests::{Daemon, eventually, status_says};
 use serde_json::json;
 
 const CREATE: &str = "--migration=CREATE TABLE prices (amount INTEGER); INSERT INTO prices VALUES (5)";
@@ -40,25 +40,6 @@ async fn a_moved_migration_is_rejected_before_anything_runs() {
     install(&mut joiner, &[CREATE, TAGS, CENTS, one]).await.start_again().await;
     let error = joiner.join(&daemon.token(joiner.name()).await).await.unwrap_err();
     assert!(error.to_string().contains("migration 2 is now number 3"), "{error}");
-}
-
-#[tokio::test]
-async fn an_edit_only_warns_and_a_restore_resets_the_record() {
-    let mut daemon = bootstrap(&[CREATE, CENTS]).await;
-    let edited = format!("{CENTS} + 0");
-    let warnings = |daemon: &Daemon| daemon.log().matches("migration 2 was edited").count();
-    install(&mut daemon, &[CREATE, &edited]).await.start_again().await;
-    assert_eq!(warnings(&daemon), 1);
-
-    let dir = tempfile::tempdir().unwrap();
-    let file = dir.path().join("backup.tar.gz");
-    for command in ["backup", "restore"] {
-        microctl(&daemon, &[command, file.to_str().unwrap()]).await.done();
-    }
-    let error = install(&mut daemon, &[CREATE, TAGS, &edited]).await.fail_to_start().await;
-    assert!(error.contains("migration 2 is now number 3"), "{error}");
-    install(&mut daemon, &[CREATE, CENTS]).await.start_again().await;
-    assert_eq!(warnings(&daemon), 2, "the first checksum is gone");
 }
 
 #[tokio::test]

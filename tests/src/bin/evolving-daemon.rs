@@ -1,0 +1,58 @@
+//! Runs a [`Release`]. SQL functions belong to a process, so members with different ones cannot share the test's.
+
+use std::error::Error;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::Parser;
+use cluster_tests::evolving::{Function, Migration, Release};
+use microcluster::db::rusqlite::functions::FunctionFlags;
+use microcluster::db::{self, rusqlite};
+use microcluster::{Endpoint, Json, Resources, SchemaUpdate, Server, State};
+
+/// A daemon for tests of an application that changes
+#[derive(Parser)]
+struct Arguments {
+    /// State directory of this member
+    #[arg(long)]
+    state_dir: PathBuf,
+    /// The release, as JSON
+    #[arg(long)]
+    release: String,
+    #[command(flatten)]
+    options: microclusterd::daemon::Options,
+}
+
+fn main() -> Result<ExitCode, Box<dyn Error>> {
+    let Arguments { state_dir, release, options } = Arguments::parse();
+    let Release { version, functions, migrations, serves_older_schemas } = serde_json::from_str(&release)?;
+    functions.into_iter().try_for_each(|(name, function)| define(name, function))?;
+    Ok(options.run(state_dir, |builder| {
+        let resources = Resources::at("1.0").endpoint(Endpoint::new("transaction").post(transaction_run));
+        let builder = if serves_older_schemas { builder.serves_schema_since(1) } else { builder };
+        builder
+            .version(version.to_string())
+            .schema(migrations.into_iter().map(schema_update))
+            .server("evolving", Server::core_api().serve_unix().resources(resources))
+    }))
+}
+
+fn define(name: String, Function { offset, wording }: Function) -> Result<(), db::Error> {
+    db::declare_deterministic(&name);
+    db::register_functions(move |connection| {
+        let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_DETERMINISTIC;
+        connection.create_scalar_function(name.as_str(), 1, flags, move |call| match call.get::<i64>(0)? {
+            ..0 => Err(rusqlite::Error::UserFunctionError(format!("negative, in wording {wording}").into())),
+            number => Ok(number + offset),
+        })
+    })
+}
+
+fn schema_update(Migration { sql, span, accepted_changes }: Migration) -> SchemaUpdate {
+    accepted_changes.into_iter().fold(SchemaUpdate::sql(sql).squashes(span), SchemaUpdate::accept_change)
+}
+
+/// Runs a script on this member first, whereas a plain write runs first on the leader.
+async fn transaction_run(state: State, Json(sql): Json<String>) -> microcluster::Result<()> {
+    Ok(state.database()?.local_transaction(move |tx| tx.execute_batch(&sql)).await?)
+}
