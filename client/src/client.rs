@@ -232,11 +232,17 @@ fn rejection(status: http::StatusCode, headers: &HeaderMap, body: &[u8]) -> Erro
     #[derive(Deserialize)]
     struct Failure {
         error: String,
+        error_code: Option<serde::de::IgnoredAny>,
     }
-    let message = match serde_json::from_slice::<Failure>(body) {
-        Ok(failure) if !failure.error.is_empty() => failure.error,
+    let failure = serde_json::from_slice::<Failure>(body).ok();
+    let has_envelope = failure.as_ref().is_some_and(|failure| failure.error_code.is_some());
+    let mut message = match failure {
+        Some(failure) if !failure.error.is_empty() => failure.error,
         _ => format!("the daemon responded with {status}"),
     };
+    if status == http::StatusCode::BAD_GATEWAY && !has_envelope {
+        message.push_str(crate::error::FROM_PROXY);
+    }
     let retry_after =
         headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok()).map(Duration::from_secs);
     Error::Status { code: status.as_u16(), message, retry_after }

@@ -12,6 +12,10 @@ use crate::{Address, AddressError, TlsError};
 /// so clients may compare it.
 pub const NOT_INITIALIZED: &str = "Database is not yet initialized";
 
+/// Ends the message of a 502 without the daemon's envelope. The released fields of [`Error::Status`] have no other
+/// place for that fact.
+pub(crate) const FROM_PROXY: &str = "; a proxy may have lost the response, so the outcome of the request is unknown";
+
 /// The address of the daemon that a client talks to.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Server {
@@ -135,12 +139,12 @@ impl Error {
         }
     }
 
-    /// Whether the request may have been executed despite the error.
+    /// Whether the request may have been executed despite the error. That includes a proxy's 502.
     #[must_use]
     pub fn outcome_unknown(&self) -> bool {
         match self {
             Error::Interrupted { .. } | Error::Timeout { .. } | Error::TooLarge { .. } | Error::Body { .. } => true,
-            Error::Status { code, .. } => *code == 504,
+            Error::Status { code, message, .. } => *code == 504 || *code == 502 && message.ends_with(FROM_PROXY),
             Error::Unreachable { .. } | Error::Tls { .. } | Error::Request { .. } | Error::Address { .. } => false,
         }
     }
