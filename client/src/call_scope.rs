@@ -1,10 +1,15 @@
 //! Ties calls and database writes to the request whose handler makes them. The daemon learns from this whether a failed
 //! request may be repeated. It is in this crate, because the client and the database both report to it.
 
-use std::sync::Arc;
+use std::fmt;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use http::{HeaderName, HeaderValue, Method, StatusCode};
+
+/// Further effects of a request count without an attempt to disprove them.
+const PROOFS_MAX: usize = 256;
 
 tokio::task_local! {
     static CURRENT: Option<Arc<CallScope>>;
@@ -14,10 +19,20 @@ tokio::task_local! {
 #[derive(Debug, Default)]
 pub struct CallScope {
     effects: AtomicU32,
+    proofs: Mutex<Vec<Proof>>,
     was_throttled: AtomicBool,
     has_dropped_writes: AtomicBool,
     /// The request's [`CallScope::CHAIN`] header.
     pub(crate) chain: Option<HeaderValue>,
+}
+
+/// Finds out whether an effect has changed nothing.
+struct Proof(Pin<Box<dyn Future<Output = bool> + Send>>);
+
+impl fmt::Debug for Proof {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Proof")
+    }
 }
 
 /// A write or a call. It counts as executed unless it is [withdrawn](Effect::withdraw), so also if it is cancelled.
@@ -66,10 +81,19 @@ impl CallScope {
     }
 
     /// Whether this status would tell the client that nothing was executed, although something may have been.
-    #[must_use]
-    pub fn is_misreported_by(&self, status: StatusCode) -> bool {
+    pub async fn is_misreported_by(&self, status: StatusCode) -> bool {
         let is_throttling = status == StatusCode::TOO_MANY_REQUESTS && self.was_throttled.load(Ordering::Relaxed);
-        (status == StatusCode::SERVICE_UNAVAILABLE || is_throttling) && self.effects.load(Ordering::Relaxed) > 0
+        if !is_throttling && !matches!(status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::REQUEST_TIMEOUT) {
+            return false;
+        }
+        let proofs = std::mem::take(&mut *self.proofs.lock().unwrap_or_else(PoisonError::into_inner));
+        for Proof(has_changed_nothing) in proofs {
+            if !has_changed_nothing.await {
+                return true;
+            }
+            self.effects.fetch_sub(1, Ordering::Relaxed);
+        }
+        self.effects.load(Ordering::Relaxed) > 0
     }
 }
 
@@ -94,6 +118,15 @@ impl Effect {
     pub fn withdraw(self) {
         if let Some(scope) = self.0 {
             scope.effects.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Withdraws the effect if it turns out to have changed nothing. The future runs only if the status depends on it.
+    pub fn withdraw_if(self, has_changed_nothing: impl Future<Output = bool> + Send + 'static) {
+        let Some(scope) = self.0 else { return };
+        let mut proofs = scope.proofs.lock().unwrap_or_else(PoisonError::into_inner);
+        if proofs.len() < PROOFS_MAX {
+            proofs.push(Proof(Box::pin(has_changed_nothing)));
         }
     }
 

@@ -10,9 +10,11 @@
 //!   was admitted by, and `db` confirms that on each state that the request reads or writes.
 
 mod auth;
+mod behind_layers;
 mod caller;
 mod connection_user;
 mod context;
+mod cors;
 mod dispatch;
 mod envelope;
 mod extract;
@@ -23,36 +25,47 @@ mod lifecycle_checks;
 mod limits;
 mod mounted_service;
 mod openapi;
+mod origin_policy;
 mod rare_headers;
 mod rbac;
+mod reader_pause;
+mod release_signal;
 mod request_scope;
 mod route;
 mod route_table;
 mod slots;
+mod stages;
 mod streams;
 
 pub(crate) use auth::custom_authenticator::Authenticator;
 pub use auth::revocation::Revocation;
+pub(crate) use behind_layers::behind_layers;
 pub use caller::{Caller, ClientAddress, ClientCertificates, Notification};
 pub(crate) use connection_user::ConnectionUser;
 pub(crate) use context::RequestContext;
-pub use dispatch::audited_requests::OwnAuditLine;
-pub(crate) use dispatch::cors::{AllowedOrigin, OriginError};
+pub(crate) use cors::{AllowedOrigin, OriginError};
 pub(crate) use dispatch::other_listeners::OtherListeners;
-pub(crate) use dispatch::release_signal::ReleaseSignal;
 pub(crate) use dispatch::{Api, allow_header};
 pub(crate) use envelope::{enveloped, fit_to_status};
 pub(crate) use extract::parse_json;
 pub(crate) use handlers::metrics::metrics_show;
 pub(crate) use handlers::sql::HeldSessions;
-pub(crate) use limits::admission_control::user_key;
-pub(crate) use limits::body_limits::{BODY_MAX, may_stay_unread, read_body};
+pub(crate) use limits::admission_control::{application_key, user_key};
+pub(crate) use limits::backlog::Backlog;
+pub(crate) use limits::body_limits::{BODY_MAX, read_body};
+pub(crate) use limits::memory_metering::meter_replaced_body;
+pub(crate) use limits::unread_body::may_stay_unread;
 pub(crate) use mounted_service::{ServiceUri, for_service, without_path};
 #[cfg(test)]
 pub(crate) use openapi::tests as openapi_rules;
 pub use openapi::{Describe, IntoOperation};
 pub(crate) use openapi::{Operation, Success, Types};
+pub(crate) use origin_policy::{ForeignOrigins, HostError, OriginPolicy};
 pub(crate) use rbac::Users;
+pub(crate) use reader_pause::ReaderPause;
+#[cfg(feature = "internal")]
+pub use reader_pause::WatchDeadline;
+pub(crate) use release_signal::ReleaseSignal;
 pub(crate) use request_scope::RequestScope;
 pub(crate) use route::Access as CoreAccess;
 pub(crate) use route::{
@@ -63,6 +76,7 @@ pub(crate) use route_table::description::Description;
 #[cfg(any(test, feature = "test-util"))]
 pub(crate) use route_table::table;
 pub(crate) use slots::{Admission, ConnectionSlot};
+pub use stages::audit::OwnAuditLine;
 pub(crate) use streams::file_ranges::ServedFile;
 pub(crate) use streams::server_sent_events::{ServerSent, begins_after, stream_events};
 pub(crate) use streams::stream_shutdown::ENDLESS;

@@ -188,6 +188,9 @@ pub use self::{
 // For the other crates of this workspace.
 #[doc(hidden)]
 #[cfg(feature = "internal")]
+pub use api::WatchDeadline;
+#[doc(hidden)]
+#[cfg(feature = "internal")]
 pub use backup::{NewFile, copy_sqlite_file};
 #[doc(hidden)]
 #[cfg(all(feature = "internal", feature = "web"))]

@@ -132,7 +132,7 @@ impl Listener {
         F: Future<Output = io::Result<()>> + Send + 'static,
     {
         let (tasks, control) = (Tasks::new(purpose), api.runtimes().control);
-        let limits = limits.for_memory(api.memory_budget());
+        let limits = limits.for_memory(api.memory_budget().limit());
         let supervisor = api.shared::<Supervisor>().unwrap_or_default();
         let accepting = accept(Server { api, limits, tasks: tasks.clone() });
         let released = CancellationToken::new();

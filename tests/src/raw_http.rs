@@ -4,12 +4,13 @@ use std::convert::Infallible;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use http::{HeaderMap, Request};
+use http::{HeaderMap, Request, Response};
 use http_body_util::BodyExt;
-use hyper::body::{Body, Frame, SizeHint};
+use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use microcluster_client::{Address, Identity, ServerTrust, client_config};
@@ -18,6 +19,7 @@ use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 
 use crate::{DEADLINE, Daemon, untrusted};
 
@@ -56,6 +58,8 @@ pub struct Target {
 enum Place {
     Unix(PathBuf),
     Tls(Address, Arc<rustls::ClientConfig>),
+    /// An open HTTP/2 connection.
+    Shared(Address, http2::SendRequest<Payload>),
 }
 
 /// The body of a request.
@@ -65,6 +69,9 @@ pub struct Payload {
     /// Whether the client announces the length of the body.
     sized: bool,
     stalls: bool,
+    frame_bytes: usize,
+    /// Shared with the clones.
+    sent_bytes: Arc<AtomicUsize>,
 }
 
 /// The response to a request.
@@ -112,7 +119,28 @@ impl Target {
         self
     }
 
-    /// Sends a request, written as `GET /core/1.0`, over a new connection.
+    /// Opens one HTTP/2 connection to this TLS address for all further requests.
+    pub async fn shared(self) -> Self {
+        let target = self.protocol(Protocol::Http2);
+        let Place::Tls(address, config) = &target.place else { panic!("not a TLS address") };
+        let io = TokioIo::new(target.connect(*address, config).await);
+        let (sender, connection) = http2::handshake(TokioExecutor::new(), io).await.expect("a connection");
+        tokio::spawn(connection);
+        Target { place: Place::Shared(*address, sender), ..target }
+    }
+
+    /// Starts a request on a [shared](Target::shared) connection. Dropping the future cancels it.
+    pub fn begin(
+        &self,
+        request: &str,
+        payload: Payload,
+        headers: &[(&str, &str)],
+    ) -> impl Future<Output = hyper::Result<Response<Incoming>>> + use<> {
+        let Place::Shared(address, sender) = &self.place else { panic!("not a shared connection") };
+        sender.clone().send_request(self.message(&format!("https://{address}"), request, payload, headers))
+    }
+
+    /// Sends a request, written as `GET /core/1.0`, over a new or the shared connection.
     pub async fn send(&self, request: &str, payload: Payload) -> Answer {
         self.send_with(request, payload, &[]).await
     }
@@ -121,21 +149,13 @@ impl Target {
     pub async fn send_with(&self, request: &str, payload: Payload, headers: &[(&str, &str)]) -> Answer {
         let exchange = async {
             match &self.place {
+                Place::Shared(..) => Answer::read(request, self.begin(request, payload, headers).await).await,
                 Place::Unix(path) => {
                     let stream = UnixStream::connect(path).await.expect("the control socket");
                     self.exchange(stream, "http://localhost", request, payload, headers).await
                 }
                 Place::Tls(address, config) => {
-                    let mut config = rustls::ClientConfig::clone(config);
-                    let protocol: &[u8] = match self.protocol {
-                        Protocol::Http1 => b"http/1.1",
-                        Protocol::Http2 => b"h2",
-                    };
-                    config.alpn_protocols = vec![protocol.to_vec()];
-                    let tcp = TcpStream::connect(address.socket_addr()).await.expect("the cluster address");
-                    let name = ServerName::from(address.ip());
-                    let stream = TlsConnector::from(Arc::new(config)).connect(name, tcp).await.expect("TLS");
-                    assert_eq!(stream.get_ref().1.alpn_protocol(), Some(protocol));
+                    let stream = self.connect(*address, config).await;
                     self.exchange(stream, &format!("https://{address}"), request, payload, headers).await
                 }
             }
@@ -144,14 +164,21 @@ impl Target {
         responded.unwrap_or_else(|_| panic!("no answer to {request}"))
     }
 
-    async fn exchange(
-        &self,
-        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-        origin: &str,
-        request: &str,
-        payload: Payload,
-        headers: &[(&str, &str)],
-    ) -> Answer {
+    async fn connect(&self, address: Address, config: &rustls::ClientConfig) -> TlsStream<TcpStream> {
+        let mut config = rustls::ClientConfig::clone(config);
+        let protocol: &[u8] = match self.protocol {
+            Protocol::Http1 => b"http/1.1",
+            Protocol::Http2 => b"h2",
+        };
+        config.alpn_protocols = vec![protocol.to_vec()];
+        let tcp = TcpStream::connect(address.socket_addr()).await.expect("the cluster address");
+        let name = ServerName::from(address.ip());
+        let stream = TlsConnector::from(Arc::new(config)).connect(name, tcp).await.expect("TLS");
+        assert_eq!(stream.get_ref().1.alpn_protocol(), Some(protocol));
+        stream
+    }
+
+    fn message(&self, origin: &str, request: &str, payload: Payload, headers: &[(&str, &str)]) -> Request<Payload> {
         let (method, path) = request.split_once(' ').expect("METHOD PATH");
         let uri = match self.protocol {
             Protocol::Http1 => path.to_owned(),
@@ -164,7 +191,18 @@ impl Target {
         for (name, value) in headers {
             builder = builder.header(*name, *value);
         }
-        let message = builder.body(payload).expect("a request");
+        builder.body(payload).expect("a request")
+    }
+
+    async fn exchange(
+        &self,
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        origin: &str,
+        request: &str,
+        payload: Payload,
+        headers: &[(&str, &str)],
+    ) -> Answer {
+        let message = self.message(origin, request, payload, headers);
         let io = TokioIo::new(stream);
         let (response, connection) = match self.protocol {
             Protocol::Http1 => {
@@ -178,10 +216,9 @@ impl Target {
                 (sender.send_request(message).await, connection)
             }
         };
-        let (head, body) = response.unwrap_or_else(|e| panic!("no answer to {request}: {e:?}")).into_parts();
-        let body = body.collect().await.unwrap_or_else(|e| panic!("{request}: {e:?}")).to_bytes();
+        let answer = Answer::read(request, response).await;
         connection.abort();
-        Answer { status: head.status.as_u16(), headers: head.headers, body }
+        answer
     }
 }
 
@@ -189,25 +226,40 @@ impl Payload {
     /// No body.
     #[must_use]
     pub fn none() -> Self {
-        Payload { bytes: None, sized: true, stalls: false }
+        Payload { bytes: None, sized: true, stalls: false, frame_bytes: 64 << 10, sent_bytes: Arc::default() }
     }
 
     /// A body with its length announced.
     #[must_use]
     pub fn bytes(bytes: impl Into<Bytes>) -> Self {
-        Payload { bytes: Some(bytes.into()), sized: true, stalls: false }
+        Payload { bytes: Some(bytes.into()), ..Payload::none() }
     }
 
     /// A body without its length announced.
     #[must_use]
     pub fn chunked(bytes: impl Into<Bytes>) -> Self {
-        Payload { bytes: Some(bytes.into()), sized: false, stalls: false }
+        Payload { sized: false, ..Payload::bytes(bytes) }
     }
 
     /// A body that starts with these bytes, and never continues.
     #[must_use]
     pub fn stalled(bytes: impl Into<Bytes>) -> Self {
         Payload { stalls: true, ..Payload::chunked(bytes) }
+    }
+
+    /// Sends the body in frames of this size.
+    #[must_use]
+    pub fn in_frames_of(self, frame_bytes: usize) -> Self {
+        Payload { frame_bytes, ..self }
+    }
+
+    /// Waits until a connection has accepted this much of a clone.
+    pub async fn wait_until_sent(&self, bytes: usize) {
+        let is_sent = async || match self.sent_bytes.load(Ordering::Relaxed) {
+            sent if sent >= bytes => Ok(()),
+            sent => Err(format!("{sent} of {bytes} bytes")),
+        };
+        microcluster::testing::eventually("the body is sent", is_sent).await;
     }
 
     /// A JSON body.
@@ -222,12 +274,12 @@ impl Body for Payload {
     type Error = Infallible;
 
     fn poll_frame(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        /// Sends the body in parts, as a client does that reads it from a file.
-        const FRAME_BYTES_MAX: usize = 64 << 10;
+        let frame_bytes = self.frame_bytes;
         let Some(bytes) = self.bytes.as_mut().filter(|bytes| !bytes.is_empty()) else {
             return if self.stalls { Poll::Pending } else { Poll::Ready(None) };
         };
-        let frame = bytes.split_to(bytes.len().min(FRAME_BYTES_MAX));
+        let frame = bytes.split_to(bytes.len().min(frame_bytes));
+        self.sent_bytes.fetch_add(frame.len(), Ordering::Relaxed);
         Poll::Ready(Some(Ok(Frame::data(frame))))
     }
 
@@ -244,6 +296,12 @@ impl Body for Payload {
 }
 
 impl Answer {
+    async fn read(request: &str, response: hyper::Result<Response<Incoming>>) -> Answer {
+        let (head, body) = response.unwrap_or_else(|e| panic!("no answer to {request}: {e:?}")).into_parts();
+        let body = body.collect().await.unwrap_or_else(|e| panic!("{request}: {e:?}")).to_bytes();
+        Answer { status: head.status.as_u16(), headers: head.headers, body }
+    }
+
     /// The body as JSON.
     ///
     /// # Panics

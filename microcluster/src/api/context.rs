@@ -5,16 +5,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{FromRequestParts, Request};
+use futures_util::future::OptionFuture;
 use http::header::USER_AGENT;
 use http::request::Parts;
 use http::{Extensions, HeaderValue, Method, Uri};
 use microcluster_client::NOTIFICATION_USER_AGENT;
 
 use super::auth::revocation::Revocation;
-use super::caller::{Caller, ClientAddress, ClientCertificates, Notification, PASSED_ON};
+use super::caller::{Caller, ClientAddress, ClientCertificates, Notification};
+use super::origin_policy::OriginPolicy;
+use super::release_signal::ReleaseSignal;
 use super::route::{Connection, Peer};
 use crate::cluster::Credential;
 use crate::error::Error;
+use crate::fair_share::ClientKey;
+use crate::memory_budget::RequestMemory;
+use crate::readiness::Held;
 use crate::state::State;
 use crate::tasks::Tasks;
 
@@ -29,6 +35,13 @@ pub(crate) struct RequestContext {
     pub caller: Option<Caller>,
     /// The credential of the user that sent the request to this member.
     pub user: Option<Arc<Credential>>,
+    /// The client whose credentials the route's access check has accepted.
+    pub accepted: Option<ClientKey>,
+    pub origins: Option<Arc<OriginPolicy>>,
+    /// Set for an application's request with a body.
+    pub body_meter: Option<BodyMeter>,
+    /// Whether the member that has forwarded the request understands `forwarding::chunk_framing`.
+    pub wants_framed_chunks: bool,
     /// Set once the request has passed the access checks.
     pub revocation: Option<Revocation>,
     /// The maximum body size in bytes.
@@ -41,6 +54,15 @@ pub(crate) struct RequestContext {
     pub is_for_leader: bool,
     /// How long another member may take to respond, if this one forwards the request.
     pub forward_timeout: Duration,
+}
+
+/// How a request's body counts against the memory budget.
+#[derive(Clone)]
+pub(crate) struct BodyMeter {
+    pub memory: RequestMemory,
+    pub is_typed: bool,
+    /// The length of the body that the client sends, if it is known.
+    pub length: Option<u64>,
 }
 
 /// Names a request in its response and in the log.
@@ -107,6 +129,24 @@ impl RequestContext {
         match &self.user {
             Some(credential) => Caller::User(credential.user.clone()),
             None => Caller::of(&self.state, &self.connection),
+        }
+    }
+
+    /// Whether the daemon or the application has accepted the caller's credentials.
+    pub fn is_authenticated(&self) -> bool {
+        self.accepted.is_some() || !matches!(self.caller(), Caller::Anonymous | Caller::Certificate(_))
+    }
+
+    /// Completes when an endless response to this request has to close.
+    pub(super) fn streams_closing(&self) -> impl Future<Output = ()> + Send + use<> {
+        let (tasks, revocation) = (self.tasks.clone(), self.revocation.clone());
+        let mut release = ReleaseSignal::new(&self.state, &self.connection, Held::Stream);
+        async move {
+            tokio::select! {
+                () = release.released() => {}
+                () = tasks.stopping() => {}
+                Some(()) = OptionFuture::from(revocation.as_ref().map(Revocation::revoked)) => {}
+            }
         }
     }
 
@@ -181,9 +221,7 @@ impl<S: Sync> FromRequestParts<S> for ClientCertificates {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<ClientCertificates, Error> {
-        let connection = &RequestContext::of(&parts.extensions)?.connection;
-        // The connection of a forwarded request has the certificate of a member, not that of the caller.
-        Ok(if parts.headers.contains_key(PASSED_ON) { ClientCertificates::default() } else { connection.chain.clone() })
+        Ok(RequestContext::of(&parts.extensions)?.connection.chain.clone())
     }
 }
 

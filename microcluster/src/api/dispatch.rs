@@ -1,15 +1,8 @@
-//! Routes a request by its path and method, and gives it an ID, a span and metrics. `request_pipeline` then checks it,
-//! and `handler_execution` runs or forwards it.
+//! Routes a request by its path and method, and gives it an ID, a span and metrics. It then passes the `stages`.
 
-pub(super) mod audited_requests;
-pub(super) mod cors;
 mod error_causes;
-mod handler_execution;
 pub(super) mod other_listeners;
-pub(super) mod release_signal;
 pub(super) mod request_metrics;
-mod request_pipeline;
-mod unknown_outcome;
 
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
@@ -18,11 +11,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use axum::Router;
+use axum::body::Body;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 use futures_util::future::BoxFuture;
-use http::header::{ALLOW, UPGRADE};
+use http::header::{ALLOW, CONTENT_LENGTH, UPGRADE};
 use http::{HeaderName, HeaderValue, Method, StatusCode};
 use microcluster_client::{CredentialKind, Fingerprint};
 use tokio::sync::Semaphore;
@@ -35,19 +29,23 @@ use super::context::{RequestContext, RequestId};
 use super::envelope::log_error;
 use super::forwarding::leader_forwarding::mark_handled;
 use super::forwarding::proxy::is_forwarded;
-use super::limits::body_limits::{BODY_MAX, close_if_unread, drain_rejected};
-use super::route::{Access, Connection, ListenerKind, Peer, Route};
+use super::limits::admission_control::{is_member, is_reserved};
+use super::limits::body_limits::BODY_MAX;
+use super::limits::unread_body::Unread;
+use super::origin_policy::OriginPolicy;
+use super::release_signal::ReleaseSignal;
+use super::route::{Connection, ListenerKind, Peer, Route};
 use super::route_table::{health_routes, table};
+use super::stages::{self, Exchange};
 use crate::cluster::Credential;
 use crate::error::Error;
+use crate::memory_budget::MemoryBudget;
 use crate::metrics::Gauge;
 use crate::readiness::Held;
-use crate::runtimes::Runtimes;
+use crate::runtimes::{Runtimes, WatchedHandler};
 use crate::state::State;
 use crate::tasks::Tasks;
-use cors::AllowedOrigin;
 use other_listeners::OtherListeners;
-use release_signal::ReleaseSignal;
 use request_metrics::Meter;
 
 /// The maximum number of requests with a token that are handled at the same time, because any client may send them.
@@ -64,8 +62,8 @@ pub(crate) struct Api {
     /// Numbers the requests.
     requests: Arc<AtomicU64>,
     run: u32,
-    /// The origins whose pages may use this listener. Without any, responses have no CORS headers.
-    origins: Arc<[AllowedOrigin]>,
+    /// Which web pages may use this listener. Only additional servers have such rules.
+    origins: Option<Arc<OriginPolicy>>,
     state: State,
     tasks: Tasks,
 }
@@ -79,9 +77,9 @@ impl Drop for OpenConnection {
     }
 }
 
-/// All methods of one path on one listener.
+/// All methods of one path on one listener. An unknown path has none.
 struct PathRoutes {
-    routes: Vec<Route>,
+    routes: Vec<Arc<Route>>,
     meter: Meter,
     allow: HeaderValue,
     token_slots: Arc<Semaphore>,
@@ -97,10 +95,10 @@ impl Api {
 
     /// An API with only these routes. The caller has checked that no two paths conflict.
     pub fn of(routes: impl IntoIterator<Item = Route>, state: &State, tasks: &Tasks) -> Api {
-        let mut paths: BTreeMap<String, Vec<Route>> = BTreeMap::new();
-        let routes: Vec<Route> = routes.into_iter().map(handler_execution::watched).collect();
+        let mut paths: BTreeMap<String, Vec<Arc<Route>>> = BTreeMap::new();
+        let routes: Vec<Route> = routes.into_iter().map(watched).collect();
         for route in health_routes(&routes).into_iter().chain(routes) {
-            paths.entry(route.path.clone().into_owned()).or_default().push(route);
+            paths.entry(route.path.clone().into_owned()).or_default().push(Arc::new(route));
         }
         let mut router = Router::new();
         let mut fixed = HashMap::new();
@@ -116,15 +114,16 @@ impl Api {
             router = router.route(&path, any(move |request| path_routes.clone().routed(request)));
         }
         let (state, tasks) = (state.clone(), tasks.clone());
-        let meter = Arc::new(Meter::new(state.metrics(), "unknown"));
-        let router = router.fallback(move |request| unknown_path(meter.clone(), request));
-        let (fixed, origins) = (Arc::new(fixed), Arc::default());
+        let meter = Meter::new(state.metrics(), "unknown");
+        let allow = allow_header(std::iter::empty());
+        let unknown = Arc::new(PathRoutes { allow, routes: Vec::new(), meter, token_slots });
+        let router = router.fallback(move |request| unknown.clone().routed(request));
+        let (fixed, origins) = (Arc::new(fixed), None);
         Api { router, fixed, requests: Arc::default(), run: rand::random(), origins, state, tasks }
     }
 
-    /// Lets pages from these origins use the routes.
-    pub fn with_origins(self, origins: &[AllowedOrigin]) -> Api {
-        Api { origins: origins.into(), ..self }
+    pub fn with_origins(self, origins: &Arc<OriginPolicy>) -> Api {
+        Api { origins: Some(Arc::clone(origins)), ..self }
     }
 
     /// Whether this daemon trusts the certificate as that of a member or a joiner.
@@ -142,9 +141,8 @@ impl Api {
         self.state.runtimes()
     }
 
-    /// The size of the memory budget in bytes.
-    pub fn memory_budget(&self) -> usize {
-        self.state.budgets().memory.limit()
+    pub fn memory_budget(&self) -> &MemoryBudget {
+        &self.state.budgets().memory
     }
 
     /// The daemon's shared value of this type.
@@ -182,9 +180,7 @@ impl Api {
             let mut context = self.context(connection);
             let (id, peer) = (context.id, context.connection.peer);
             let (method, uri) = (request.method().clone(), request.uri().clone());
-            // Boxed, because few listeners need it, and it would make the future of every request larger.
-            let cors = (!self.origins.is_empty())
-                .then(|| Box::new(cors::response_headers(&self.origins, &method, request.headers())));
+            let cross_origin = self.origins.as_ref().and_then(|origins| origins.begin(&request));
             // The member that has forwarded a request replaces the ID.
             let is_relayed =
                 context.connection.certificate.is_some_and(|it| is_forwarded(&request) && self.is_member(&it));
@@ -202,8 +198,12 @@ impl Api {
             if !is_relayed {
                 response.headers_mut().insert(REQUEST_ID, id.header());
             }
-            for (name, value) in cors.iter().flat_map(|headers| headers.iter()) {
-                response.headers_mut().append(name, value.clone());
+            if let Some(cross_origin) = cross_origin {
+                cross_origin.end(&mut response);
+            }
+            if matches!(response.status(), StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) {
+                response.headers_mut().remove(CONTENT_LENGTH);
+                *response.body_mut() = Body::empty();
             }
             Ok(finish(response))
         }
@@ -228,6 +228,10 @@ impl Api {
             caller: None,
             user: None,
             revocation: None,
+            accepted: None,
+            origins: self.origins.clone(),
+            body_meter: None,
+            wants_framed_chunks: false,
             body_max: BODY_MAX,
             full_uri: None,
             is_for_leader: false,
@@ -236,8 +240,6 @@ impl Api {
     }
 }
 
-// The request and its context are borrowed until the handler gets them. A function that takes them by value makes the
-// future of every request larger by twice their size.
 impl PathRoutes {
     /// Responds to a request that the router has found, with its context in its extensions.
     async fn routed(self: Arc<Self>, mut request: Request) -> Response {
@@ -249,21 +251,29 @@ impl PathRoutes {
 
     async fn call(&self, context: &mut RequestContext, request: &mut Request) -> Response {
         let (begun, method) = (Instant::now(), request.method().clone());
-        let mut response = self.respond_to(context, request).await;
-        close_if_unread(request, &mut response);
+        let mut unread = Unread::of(request);
+        let mut response = match self.route(&method) {
+            Some(route) => self.respond(route, context, request, &mut unread).await,
+            None if self.routes.is_empty() => unknown_path(context, request.uri().path()).into_response(),
+            None => self.other_method(request),
+        };
+        unread.drain(request, context, &mut response).await;
         self.meter.note(&method, response.status(), begun);
         response
     }
 
-    fn route(&self, method: &Method) -> Option<&Route> {
+    fn route(&self, method: &Method) -> Option<&Arc<Route>> {
         let method = if method == Method::HEAD { &Method::GET } else { method };
         self.routes.iter().find(|route| route.method.as_ref().is_none_or(|route_method| route_method == method))
     }
 
-    async fn respond_to(&self, context: &mut RequestContext, request: &mut Request) -> Response {
-        let Some(route) = self.route(request.method()) else {
-            return self.other_method(context, request).await;
-        };
+    async fn respond(
+        &self,
+        route: &Arc<Route>,
+        context: &mut RequestContext,
+        request: &mut Request,
+        unread: &mut Unread,
+    ) -> Response {
         // Without a subscriber, `tracing` would pass each span to the `log` crate, as an error.
         let span = if route.traced && LevelFilter::current() != LevelFilter::OFF {
             span(context, request)
@@ -271,7 +281,8 @@ impl PathRoutes {
             Span::none()
         };
         let form = route.errors.as_ref().map(|form| (form, request.method().clone()));
-        let mut response = self.check_and_run(route, context, request).instrument(span).await;
+        let exchange = Exchange { route, context, request, unread, token_slots: &self.token_slots };
+        let mut response = stages::respond(exchange).instrument(span).await;
         if let Some(error) = response.extensions().get::<Arc<Error>>().cloned() {
             // Also true of a request that a member has forwarded from its socket.
             let is_from_socket = matches!(context.connection.peer, Peer::Process { .. });
@@ -290,8 +301,7 @@ impl PathRoutes {
     }
 
     /// Responds to a method that has no route: OPTIONS with the methods of the path, all others with an error.
-    async fn other_method(&self, context: &RequestContext, request: &mut Request) -> Response {
-        drain_rejected(request, is_on_socket(context)).await;
+    fn other_method(&self, request: &Request) -> Response {
         let mut response = if request.method() == Method::OPTIONS {
             StatusCode::NO_CONTENT.into_response()
         } else {
@@ -318,34 +328,21 @@ fn span(context: &RequestContext, request: &Request) -> Span {
     )
 }
 
-/// Whether the request may use the control runtime. On routes that need authentication, users are excluded so that they
-/// cannot keep it busy.
-fn is_reserved(route: &Route, state: &State, connection: &Connection) -> bool {
-    route.reserved
-        && (route.access == Access::Open
-            || connection.listener == ListenerKind::Unix
-            || connection.certificate.is_some_and(|certificate| is_member(state, &certificate)))
+/// Makes the log name an application's handler that blocks its thread.
+fn watched(mut route: Route) -> Route {
+    if !route.is_core() {
+        let method = route.method.as_ref().map_or("*", Method::as_str);
+        route.watched = Some(WatchedHandler::new(format!("{method} {}", route.path)));
+    }
+    route
 }
 
-fn is_member(state: &State, certificate: &Fingerprint) -> bool {
-    state.joined_node().is_ok_and(|node| node.trust.is_trusted(certificate))
-}
-
-async fn unknown_path(meter: Arc<Meter>, mut request: Request) -> Response {
-    let begun = Instant::now();
-    let on_socket = RequestContext::of(request.extensions()).ok().filter(|context| is_on_socket(context));
-    let (is_known, others) =
-        (on_socket.is_some(), on_socket.and_then(|context| context.state.shared::<OtherListeners>()));
-    drain_rejected(&mut request, is_known).await;
-    let path = request.uri().path();
-    let message = match others.as_ref().and_then(|others| others.advice(path)) {
+fn unknown_path(context: &RequestContext, path: &str) -> Error {
+    let others = context.state.shared::<OtherListeners>().filter(|_| is_on_socket(context));
+    Error::not_found(match others.as_ref().and_then(|others| others.advice(path)) {
         Some(advice) => format!("no route matches {path} on the control socket; {advice}"),
         None => format!("no route matches {path}"),
-    };
-    let mut response = Error::not_found(message).into_response();
-    close_if_unread(&request, &mut response);
-    meter.note(request.method(), response.status(), begun);
-    response
+    })
 }
 
 /// The methods of a path, as the `Allow` header lists them.
@@ -361,12 +358,12 @@ pub(crate) fn allow_header<'a>(methods: impl Iterator<Item = &'a Method>) -> Hea
 
 #[cfg(test)]
 mod tests {
-    use axum::body::{Body, Bytes};
+    use axum::body::Bytes;
     use futures_util::future::join_all;
     use futures_util::{FutureExt, stream};
 
     use super::*;
-    use crate::api::route::Phase;
+    use crate::api::route::{Access, Phase};
     use crate::state::Lifecycle;
     use crate::tls::{Generate, KeyPair};
 

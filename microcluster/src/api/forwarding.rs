@@ -1,6 +1,7 @@
 //! Passes a request on to the member that has to serve it. `leader_forwarding` and `target_forwarding` choose the
 //! member, and `proxy` carries the request there. `doc/request-path.md` has the design.
 
+pub(super) mod chunk_framing;
 pub(super) mod leader_forwarding;
 pub(super) mod origin;
 pub(super) mod proxy;

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use axum::Router;
 use axum::body::Body;
-use axum::extract::{ConnectInfo, DefaultBodyLimit, Request};
+use axum::extract::{ConnectInfo, Request};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt;
 use http::{Extensions, Uri};
@@ -13,6 +13,7 @@ use hyper::upgrade::OnUpgrade;
 use tower::{ServiceExt, service_fn};
 
 use super::context::RequestContext;
+use super::limits::body_limits::limit_axum_extractors;
 use super::route::Peer;
 
 /// A request extension that shows that the router's path data was already removed. Layers may have added extensions
@@ -52,7 +53,7 @@ pub(crate) fn without_path(mut request: Request) -> Request {
         request.extensions_mut().insert(upgrade);
     }
     request.extensions_mut().insert(WithoutPath);
-    DefaultBodyLimit::disable().apply(&mut request);
+    limit_axum_extractors(&mut request);
     request
 }
 

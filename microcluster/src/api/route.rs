@@ -8,12 +8,13 @@ use std::fmt;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Once};
+use std::sync::{Arc, Once, OnceLock};
 use std::time::Duration;
 
 use axum::extract::Request;
 use axum::response::Response;
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use http::{HeaderMap, Method, Uri, Version};
 use microcluster_client::Fingerprint;
 
@@ -60,7 +61,7 @@ pub(crate) struct Connection {
     pub listener: ListenerKind,
     /// The certificate whose key the client has proven to own.
     pub certificate: Option<Fingerprint>,
-    /// That certificate, and the intermediates that the client sent with it.
+    /// That certificate, and the intermediates that the client sent with it. In a forwarded request, the caller's.
     pub chain: ClientCertificates,
     /// The client, for the log.
     pub peer: Peer,
@@ -167,6 +168,16 @@ pub(crate) type ErrorForm = Arc<dyn Fn(&Method, &Error) -> Response + Send + Syn
 type CheckFunction =
     dyn Fn(State, Caller, Head<'_>) -> Pin<Box<dyn Future<Output = Result<(), Error>> + Send>> + Send + Sync;
 
+pub(crate) type Forwarder = fn(&State, Request) -> BoxFuture<'_, Result<Outcome, Error>>;
+
+/// Where a request is handled.
+pub(crate) enum Outcome {
+    /// This member has to run the request.
+    Here(Request),
+    /// Another member has responded.
+    Responded(Response),
+}
+
 /// An application's own access check.
 #[derive(Clone)]
 pub(crate) struct AccessCheck {
@@ -181,11 +192,20 @@ pub(crate) struct Head<'a> {
     pub method: &'a Method,
     pub uri: &'a Uri,
     pub headers: &'a HeaderMap,
+    pub certificates: &'a ClientCertificates,
+    /// Where an access check names the client whose credentials it has accepted.
+    pub accepted: Option<&'a Arc<OnceLock<ClientKey>>>,
 }
 
 impl<'a> Head<'a> {
-    pub fn of(request: &'a Request) -> Self {
-        Head { method: request.method(), uri: request.uri(), headers: request.headers() }
+    pub fn of(request: &'a Request, connection: &'a Connection) -> Self {
+        Head {
+            method: request.method(),
+            uri: request.uri(),
+            headers: request.headers(),
+            certificates: &connection.chain,
+            accepted: None,
+        }
     }
 }
 
@@ -202,12 +222,16 @@ pub(crate) struct Route {
     pub users: Users,
     /// Runs after the check of `access`.
     pub check: Option<AccessCheck>,
+    /// For a mounted service: the route that serves a CORS preflight which this one rejects.
+    pub preflight: Option<Arc<Route>>,
     pub phase: Phase,
     /// The version of the cluster's own tables that the handler needs.
     pub since: Option<u64>,
     pub stop: WhileStopping,
     /// Only the leader runs the handler. Other members forward the request.
     pub leader: bool,
+    /// Replaces the usual way to the leader, for a request with its own rules for retries.
+    pub forwarder: Option<Forwarder>,
     /// With `?target=NAME` that member runs the handler. Other members forward the request.
     pub target: bool,
     /// Ensures that the warning about an ignored target is logged only once.
@@ -228,6 +252,8 @@ pub(crate) struct Route {
     pub has_typed_body: bool,
     /// The handler continues when the client hangs up.
     pub detached: bool,
+    /// A repetition does no harm, so an effect changes no status.
+    pub is_idempotent: bool,
     /// A core route that operators and members need during an outage, so its caller need not be confirmed first.
     pub works_without_quorum: bool,
     /// How long the handler may take.

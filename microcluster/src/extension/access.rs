@@ -2,13 +2,15 @@
 
 use std::fmt;
 use std::future::Future;
-use std::sync::Arc;
+use std::hash::Hash;
+use std::sync::{Arc, OnceLock};
 
 use http::{HeaderMap, Method, Uri};
 use microcluster_client::{Name, NameError};
 
-use crate::api::{AccessCheck, Caller, CoreAccess, Head, Users};
+use crate::api::{AccessCheck, Caller, ClientCertificates, CoreAccess, Head, Users, application_key};
 use crate::error::Error;
+use crate::fair_share::ClientKey;
 use crate::state::State;
 
 /// The callers that are authorized to use an action. Control socket users may use every action served on the socket,
@@ -38,7 +40,8 @@ pub struct Group(String);
 #[derive(Clone)]
 pub struct Check(AccessCheck);
 
-/// A request without its body, for [`Access::check_request`].
+/// A request without its body, for [`Access::check_request`] and
+/// [`Builder::authenticate`](crate::Builder::authenticate).
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct RequestHead {
@@ -48,11 +51,47 @@ pub struct RequestHead {
     pub uri: Uri,
     /// The headers.
     pub headers: HeaderMap,
+    /// The client's certificate chain, also in a forwarded request. **It is unverified**: the client has proven only
+    /// that it holds the key of the first certificate. Check the signatures, the dates and the key usage yourself.
+    pub certificates: ClientCertificates,
+    accepted: Option<Arc<OnceLock<ClientKey>>>,
+}
+
+impl RequestHead {
+    /// Tells the daemon that this access check has verified the credentials of `client`. If the check then succeeds,
+    /// the limits for unauthenticated clients no longer apply to the connection, and the request counts against
+    /// `client`, as in [`State::on_behalf_of`]. A check's `Ok` alone changes no limit, because it may admit everyone.
+    ///
+    /// The limits return when the request is revoked, or a minute after the last such request. `authenticate` need not
+    /// call this: returning a user has the same effect.
+    ///
+    /// ```
+    /// use microcluster::{Access, ClientCertificates, Error};
+    ///
+    /// # fn verify_with_own_ca(_: &ClientCertificates) -> Option<String> { None }
+    /// let access = Access::check_request(|_state, _caller, request| async move {
+    ///     let name = verify_with_own_ca(&request.certificates).ok_or_else(|| Error::forbidden("unknown client"))?;
+    ///     request.authenticated_as(name);
+    ///     Ok(())
+    /// });
+    /// # let _ = access;
+    /// ```
+    pub fn authenticated_as(&self, client: impl Hash) {
+        if let Some(accepted) = &self.accepted {
+            accepted.get_or_init(|| application_key(client));
+        }
+    }
 }
 
 impl From<Head<'_>> for RequestHead {
-    fn from(Head { method, uri, headers }: Head<'_>) -> Self {
-        RequestHead { method: method.clone(), uri: uri.clone(), headers: headers.clone() }
+    fn from(head: Head<'_>) -> Self {
+        RequestHead {
+            method: head.method.clone(),
+            uri: head.uri.clone(),
+            headers: head.headers.clone(),
+            certificates: head.certificates.clone(),
+            accepted: head.accepted.cloned(),
+        }
     }
 }
 
@@ -102,7 +141,7 @@ impl Access {
         }))
     }
 
-    /// Like [`Access::check`], but the check also receives the request's method, URI and headers.
+    /// Like [`Access::check`], but the check also receives the request's method, URI, headers and certificates.
     ///
     /// ```
     /// use microcluster::axum::http::Method;

@@ -45,6 +45,7 @@ pub struct Action {
     pub(super) target: bool,
     pub(super) leader: bool,
     before_init: bool,
+    is_idempotent: bool,
     during_shutdown: bool,
     body_max: usize,
     body_timeout: Option<Duration>,
@@ -143,9 +144,8 @@ impl Action {
     }
 
     /// Declares effects that the daemon cannot see: the handler runs programs, writes files, spawns tasks or uses the
-    /// rusqlite adapter. Once it has started for a mutating request, a 503 or the daemon's own 429 becomes a 504, so
-    /// that no client repeats the request. Database writes and peer calls count without this option.
-    #[doc(alias = "idempotent")]
+    /// rusqlite adapter. Once it has started for a mutating request, a 408, a 503 or the daemon's own 429 becomes a
+    /// 504, so that no client repeats the request. Database writes and peer calls count without this option.
     pub fn side_effects(self) -> Action {
         let inner = self.handler;
         let handler: api::Handler = Arc::new(move |request, state| {
@@ -155,6 +155,12 @@ impl Action {
             inner(request, state)
         });
         Action { handler, ..self }
+    }
+
+    /// Declares that repeating a request does no harm. A 408, 429 or 503 then keeps its status and `Retry-After`,
+    /// whatever effects the request has had, even with [`side_effects`](Action::side_effects).
+    pub fn idempotent(self) -> Action {
+        Action { is_idempotent: true, ..self }
     }
 
     /// Allows the action to run before the daemon is a member. By default such requests receive a 503.
@@ -176,7 +182,8 @@ impl Action {
     }
 
     /// Sets how long an extractor waits for the body before the client receives a 408. Default: 30 s. A body that
-    /// sustains 8 KiB/s may take longer. A handler that takes the raw `Body` or `Request` keeps its own pace.
+    /// sustains 8 KiB/s may take longer. A handler that takes the raw `Body` or `Request` keeps its own pace. So does a
+    /// mounted service for authenticated clients, unless this option is set.
     pub fn body_timeout(self, timeout: Duration) -> Action {
         Action { body_timeout: Some(timeout), ..self }
     }
@@ -230,6 +237,7 @@ impl Action {
             target: false,
             leader: false,
             before_init: false,
+            is_idempotent: false,
             during_shutdown: false,
             gates: Layers::default(),
             body_max: BODY_MAX,
@@ -259,6 +267,9 @@ impl Action {
             access,
             users,
             check,
+            preflight: None,
+            forwarder: None,
+            is_idempotent: self.is_idempotent,
             phase: if self.before_init { Phase::Always } else { Phase::Current },
             since: None,
             owner: Owner::Application,

@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::query_string;
-use crate::api::{RequestContext, enveloped, parse_json, read_body};
+use crate::api::{RequestContext, enveloped, meter_replaced_body, parse_json, read_body};
 use crate::error::Error;
 
 /// A JSON value. As an extractor, it parses the request body regardless of its content type. As a response, it wraps
@@ -38,7 +38,8 @@ pub struct Shared<T>(pub Arc<T>);
 impl<T: DeserializeOwned, S: Sync> FromRequest<S> for Json<T> {
     type Rejection = Error;
 
-    async fn from_request(request: Request, _state: &S) -> Result<Self, Error> {
+    async fn from_request(mut request: Request, _state: &S) -> Result<Self, Error> {
+        meter_replaced_body(&mut request);
         parse_json(&read_body(request).await?).map(Json)
     }
 }

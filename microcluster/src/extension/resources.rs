@@ -143,7 +143,8 @@ impl Resources {
     ///
     /// - The daemon first checks access and body size, and forwards requests that another member has to handle. A layer
     ///   therefore never sees a request that the daemon rejected.
-    /// - OPTIONS requests also pass through the layers, for CORS. They skip the access check.
+    /// - OPTIONS requests also pass through the layers, for CORS. They skip the access check. A mounted service gets
+    ///   only those that pass it.
     /// - Handlers can extract values that a layer inserts into the request's extensions.
     #[doc(alias = "middleware")]
     pub fn layer<L>(mut self, layer: L) -> Resources
@@ -226,12 +227,15 @@ impl Resources {
         for mount in &self.mounts {
             for path in mount_paths(&self.prefix, &mount.path) {
                 let below = full_path(&self.prefix, &mount.path);
+                let mut preflight = self.route(&preflight(), Some(Method::OPTIONS), path.clone(), listeners);
+                preflight.handler = self.layers.around(preflight.handler, true);
                 let route = self.route(&mount.action, None, path, listeners);
-                routes.push(Route { handler: without_its_prefix(route.handler, below), ..route });
+                let handler = without_its_prefix(route.handler, below);
+                routes.push(Route { handler, preflight: Some(Arc::new(preflight)), ..route });
             }
         }
-        for route in &mut routes {
-            route.handler = self.layers.around(route.handler.clone(), route.method.is_none());
+        for route in routes.iter_mut().filter(|_| !self.layers.is_empty()) {
+            route.handler = self.layers.around(api::behind_layers(route.handler.clone()), route.method.is_none());
         }
         routes
     }
@@ -313,6 +317,11 @@ fn options<'a>(methods: impl Iterator<Item = &'a Method>) -> Action {
     let all = api::allow_header(methods);
     let response = move || std::future::ready((StatusCode::NO_CONTENT, [(ALLOW, all.clone())]));
     action(response).access(Access::Open).allowed_before_init().allowed_during_shutdown()
+}
+
+/// Stands in for a mounted service whose access rule has rejected a CORS preflight.
+fn preflight() -> Action {
+    action(async || StatusCode::NO_CONTENT).access(Access::Open)
 }
 
 /// Joins prefix and path, with one slash before each.

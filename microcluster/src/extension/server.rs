@@ -59,6 +59,9 @@ pub(crate) struct OwnListener {
     pub named: Vec<PairFiles>,
     /// The origins for CORS; parsed when the daemon starts.
     pub origins: Vec<String>,
+    pub rejects_foreign_origins: bool,
+    /// The server's DNS names; parsed when the daemon starts.
+    pub hosts: Vec<String>,
 }
 
 /// A server that shares the Core API's listeners: the cluster address and, with
@@ -227,12 +230,32 @@ impl AdditionalServer {
         self
     }
 
+    /// Responds with 403 to requests from the web pages of other sites, and to requests for an unexpected `Host`. Use
+    /// this on every server whose callers need no credentials: a browser lets any page reach a loopback address.
+    ///
+    /// IP addresses, `localhost` and the [allowed hosts](AdditionalServer::allowed_host) are expected. The server's own
+    /// pages, those of a [`cors_origin`](AdditionalServer::cors_origin), and links from other sites still work.
+    #[doc(alias("csrf", "dns_rebinding"))]
+    pub fn reject_foreign_origins(mut self) -> AdditionalServer {
+        self.listener.rejects_foreign_origins = true;
+        self
+    }
+
+    /// Adds a DNS name under which clients reach this server or its proxy, with the port if their URL has one. Implies
+    /// [`reject_foreign_origins`](AdditionalServer::reject_foreign_origins). The daemon does not start if the name is
+    /// invalid.
+    pub fn allowed_host(mut self, host: impl Into<String>) -> AdditionalServer {
+        self.listener.hosts.push(host.into());
+        self.reject_foreign_origins()
+    }
+
     /// Serves plain HTTP, for a proxy or load balancer in front of the daemon.
     ///
     /// Without certificates the server cannot authenticate members, so each action needs
     /// [`Access::Open`](crate::Access) or a custom check. The server may listen only on loopback, such as
     /// `127.0.0.1:8090`, unless the operator allows other addresses
-    /// ([`Builder::allow_plain_http`](crate::Builder::allow_plain_http)).
+    /// ([`Builder::allow_plain_http`](crate::Builder::allow_plain_http)). Loopback keeps no web page out: add
+    /// [`reject_foreign_origins`](AdditionalServer::reject_foreign_origins).
     ///
     /// ```
     /// use microcluster::{Access, Endpoint, Resources, Response, Server, action};
@@ -242,7 +265,8 @@ impl AdditionalServer {
     /// }
     ///
     /// let open = Endpoint::new("health").get(action(health).access(Access::Open));
-    /// let server = Server::listen("127.0.0.1:8090").without_tls().resources(Resources::at("").endpoint(open));
+    /// let server = Server::listen("127.0.0.1:8090").without_tls().reject_foreign_origins();
+    /// let server = server.resources(Resources::at("").endpoint(open));
     /// # let _ = microcluster::Daemon::builder("/var/lib/myapp").server("health", server);
     /// ```
     pub fn without_tls(mut self) -> AdditionalServer {

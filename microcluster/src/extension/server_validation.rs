@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpListener;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use microcluster_client::{Address, AddressError, Name, NameError};
 
 use super::server::{OwnListener, Place, Server};
-use crate::api::{AllowedOrigin, OriginError, Route};
+use crate::api::{AllowedOrigin, ForeignOrigins, HostError, OriginError, OriginPolicy, Route};
 use crate::error::Chain;
 use crate::tls::{PairFiles, PairFilesError, TlsVersion};
 
@@ -46,7 +46,7 @@ pub(crate) struct Additional {
     pub pre_init: bool,
     pub drain_timeout: Option<Duration>,
     pub named: Vec<PairFiles>,
-    pub origins: Vec<AllowedOrigin>,
+    pub origins: Arc<OriginPolicy>,
     pub routes: Vec<Route>,
 }
 
@@ -82,6 +82,8 @@ pub(crate) enum DescriptionError {
     Named { name: Name, error: Box<PairFilesError> },
     #[error("the server {name} has an invalid CORS setting: {source}")]
     Origin { name: Name, source: OriginError },
+    #[error("the server {name} has an invalid allowed host: {source}")]
+    Host { name: Name, source: HostError },
     #[error(
         "the endpoint {path} of the server {name} is for members, which a server without TLS or client certificates \
          cannot authenticate: give its action Access::Open or a check"
@@ -150,8 +152,7 @@ pub(crate) fn check(servers: &[(String, Server)], pre_init: Option<&str>) -> Res
                 if let Some(error) = own.named.iter().find_map(|files| files.load().err()) {
                     return Err(DescriptionError::Named { name, error: Box::new(error) });
                 }
-                let origins: Result<Vec<_>, _> = own.origins.iter().map(|text| AllowedOrigin::parse(text)).collect();
-                let origins = origins.map_err(|source| DescriptionError::Origin { name: name.clone(), source })?;
+                let origins = Arc::new(origin_policy(&name, own)?);
                 described.additional.push(Additional {
                     name,
                     address,
@@ -272,6 +273,19 @@ impl Paths {
         self.owners.insert(path, name.clone());
         Ok(())
     }
+}
+
+fn origin_policy(name: &Name, own: &OwnListener) -> Result<OriginPolicy, DescriptionError> {
+    let allowed: Result<Vec<_>, _> = own.origins.iter().map(|text| AllowedOrigin::parse(text)).collect();
+    let allowed = allowed.map_err(|source| DescriptionError::Origin { name: name.clone(), source })?;
+    let foreign = if own.rejects_foreign_origins {
+        ForeignOrigins::rejected(&own.hosts).map_err(|source| DescriptionError::Host { name: name.clone(), source })?
+    } else if own.without_tls {
+        ForeignOrigins::Warn(Once::new())
+    } else {
+        ForeignOrigins::Serve
+    };
+    Ok(OriginPolicy { server: name.clone(), allowed, foreign })
 }
 
 #[cfg(test)]

@@ -55,7 +55,10 @@ pub(super) async fn unix_loop(listener: UnixListener, server: Server) {
         };
         tracing::debug!(%peer, "control connection opened");
         let connection = connection(&server, ListenerKind::Unix, peer, &slot);
-        tasks.spawn("control connection", server.clone().serve(Box::new(Movable::new(stream)), connection, slot));
+        tasks.spawn(
+            "control connection",
+            server.clone().serve(Box::new(Movable::new(stream, slot.running.clone())), connection, slot),
+        );
     }
 }
 
@@ -71,7 +74,7 @@ pub(super) async fn tls_loop(listener: TcpListener, acceptor: Acceptor, kind: Li
         tasks.spawn("TLS connection", async move {
             #[cfg(feature = "test-util")]
             let listening = tcp.local_addr().ok();
-            let (stream, address) = match handshake(acceptor, tcp, address, &evicted, &server).await {
+            let (stream, address) = match handshake(acceptor, tcp, address, running.clone(), &evicted, &server).await {
                 Ok(accepted) => accepted,
                 Err(e) => return failures.log(address, &e),
             };
@@ -122,7 +125,7 @@ pub(super) async fn plain_loop(listener: TcpListener, proxies: Arc<Proxies>, ser
                 let header = tokio::time::timeout(server.limits.handshake, proxies.client_of(&mut tcp, address));
                 let Ok(Ok(_)) = header.await else { return };
             }
-            server.serve(Box::new(Movable::new(tcp)), connection, slot).await;
+            server.serve(Box::new(Movable::new(tcp, slot.running.clone())), connection, slot).await;
         });
     }
 }
@@ -183,6 +186,7 @@ async fn handshake(
     acceptor: Acceptor,
     mut tcp: TcpStream,
     peer: SocketAddr,
+    running: Running,
     evicted: &CancellationToken,
     server: &Server,
 ) -> io::Result<(TlsStream<Movable<TcpStream>>, SocketAddr)> {
@@ -190,7 +194,7 @@ async fn handshake(
     let accepted = async move {
         let client = server.api.shared::<Proxies>().unwrap_or_default().client_of(&mut tcp, peer).await?;
         reject_plain_http(&mut tcp).await?;
-        io::Result::Ok((acceptor.accept(Movable::new(tcp)).await?, client))
+        io::Result::Ok((acceptor.accept(Movable::new(tcp, running)).await?, client))
     };
     tokio::select! {
         () = server.tasks.stopping() => Err(io::ErrorKind::ConnectionAborted.into()),

@@ -7,16 +7,16 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use axum::response::Response;
-use http::header::CONNECTION;
-use http::{HeaderValue, Version};
+use http::header::{CONNECTION, CONTENT_LENGTH};
+use http::{HeaderValue, StatusCode, Version};
 use hyper::body::{Bytes, Frame, SizeHint};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::busy_poll::BusyPoll;
-use crate::api::may_stay_unread;
+use crate::api::{ReaderPause, may_stay_unread};
 
 /// How long a connection without requests and moving bytes stays open when its listener is closed.
 pub(super) const QUIET_TIME: Duration = Duration::from_millis(250);
@@ -41,6 +41,14 @@ struct Counts {
     is_closing: AtomicBool,
     /// Whether the client of this HTTP/1 connection may still be sending its last request.
     may_be_sending: AtomicBool,
+    /// Whether the last request has used HTTP/1.0, which has no chunks.
+    is_http10: AtomicBool,
+    /// Whether only the end of the connection marks the end of its response.
+    is_close_delimited: AtomicBool,
+    /// Those of the open responses.
+    pauses: Mutex<Vec<Arc<ReaderPause>>>,
+    /// The limit that has closed the connection during a request.
+    limit: OnceLock<&'static str>,
 }
 
 /// One request, until its response is sent.
@@ -55,7 +63,8 @@ struct Counted {
     body: Body,
     /// The unsent part of a frame.
     rest: Bytes,
-    _request: Request,
+    request: Request,
+    pause: Option<Arc<ReaderPause>>,
 }
 
 impl Running {
@@ -77,12 +86,30 @@ impl Running {
     pub fn received(&self, request: &axum::extract::Request) {
         if *self.0.version.get_or_init(|| request.version()) != Version::HTTP_2 {
             self.0.may_be_sending.store(may_stay_unread(request), Ordering::Relaxed);
+            self.0.is_http10.store(request.version() == Version::HTTP_10, Ordering::Relaxed);
         }
     }
 
     /// Whether the head of a request has arrived.
     pub fn has_received(&self) -> bool {
         self.0.version.get().is_some()
+    }
+
+    pub fn is_close_delimited(&self) -> bool {
+        self.0.is_close_delimited.load(Ordering::Relaxed)
+    }
+
+    /// Whether a response allows that the client has read nothing since this time.
+    pub fn may_pause(&self, since: Instant) -> bool {
+        self.0.pauses.lock().iter().any(|pause| pause.may_continue(since))
+    }
+
+    pub fn note_limit(&self, reason: &'static str) {
+        self.0.limit.get_or_init(|| reason);
+    }
+
+    pub fn limit(&self) -> Option<&'static str> {
+        self.0.limit.get().copied()
     }
 
     pub fn may_be_sending(&self) -> bool {
@@ -162,7 +189,23 @@ impl Request {
             // An upgrade has the header already.
             response.headers_mut().entry(CONNECTION).or_insert(HeaderValue::from_static("close"));
         }
-        response.map(|body| Body::new(Counted { body, rest: Bytes::new(), _request: self }))
+        let counts = &self.0.0;
+        if counts.is_http10.load(Ordering::Relaxed) && !response.headers().contains_key(CONTENT_LENGTH) {
+            counts.is_close_delimited.store(response.body().size_hint().exact().is_none(), Ordering::Relaxed);
+        }
+        let pause = response.extensions().get::<Arc<ReaderPause>>().cloned();
+        let pause = pause.inspect(|pause| counts.pauses.lock().push(Arc::clone(pause)));
+        // That of a WebSocket lasts as long as the connection.
+        let pause = pause.filter(|_| response.status() != StatusCode::SWITCHING_PROTOCOLS);
+        response.map(|body| Body::new(Counted { body, rest: Bytes::new(), request: self, pause }))
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        if let Some(pause) = &self.pause {
+            self.request.0.0.pauses.lock().retain(|other| !Arc::ptr_eq(other, pause));
+        }
     }
 }
 
@@ -176,7 +219,7 @@ impl Drop for Request {
     }
 }
 
-impl hyper::body::Body for Counted {
+impl HttpBody for Counted {
     type Data = Bytes;
     type Error = axum::Error;
 
@@ -214,7 +257,6 @@ impl hyper::body::Body for Counted {
 #[cfg(test)]
 mod tests {
     use http_body_util::BodyExt;
-    use hyper::body::Body as _;
 
     use super::*;
 

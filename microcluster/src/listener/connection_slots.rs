@@ -3,7 +3,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll};
 
+use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -12,7 +14,7 @@ use super::connection_drain::Running;
 use super::idle_eviction::{EvictingPool, Lease};
 use super::limits::Limits;
 use super::warning_limit::WarningLimit;
-use crate::api::{Admission, ConnectionSlot};
+use crate::api::{Admission, ConnectionSlot, Peer};
 use crate::fair_share::{ClientKey, FairShare, Share};
 
 /// What the listener knows about a client when it connects.
@@ -39,6 +41,7 @@ pub(super) struct ConnectionSlots {
     anonymous: EvictingPool,
     reserve: EvictingPool,
     full_warning: WarningLimit,
+    closed_warning: WarningLimit,
 }
 
 /// The slot of one connection. Dropping it frees the slot.
@@ -50,6 +53,7 @@ pub(super) struct Slot {
     forwarded: Mutex<Option<Share>>,
     /// Whether the limits of unauthenticated clients no longer apply.
     is_permanent: AtomicBool,
+    on_permanent: AtomicWaker,
     pub running: Running,
     /// Cancelled when the connection has to close to make space.
     pub evicted: CancellationToken,
@@ -74,6 +78,7 @@ impl ConnectionSlots {
             anonymous: EvictingPool::new(limits.unauthenticated_clients),
             reserve: EvictingPool::new(limits.reserve),
             full_warning: WarningLimit::default(),
+            closed_warning: WarningLimit::default(),
         })
     }
 
@@ -82,7 +87,16 @@ impl ConnectionSlots {
         let evicted = CancellationToken::new();
         let held = self.hold(class, &running, &evicted)?;
         let (is_permanent, held, forwarded) = (held.is_permanent().into(), Mutex::new(held), Mutex::default());
-        Some(Arc::new(Slot { slots: Arc::clone(self), class, held, forwarded, is_permanent, running, evicted }))
+        Some(Arc::new(Slot {
+            slots: Arc::clone(self),
+            class,
+            held,
+            forwarded,
+            is_permanent,
+            on_permanent: AtomicWaker::new(),
+            running,
+            evicted,
+        }))
     }
 
     fn hold(&self, class: Class, running: &Running, evicted: &CancellationToken) -> Option<Held> {
@@ -118,7 +132,7 @@ impl Held {
 }
 
 impl Slot {
-    /// Returns a connection that tokens have authenticated to the limits of unauthenticated clients.
+    /// Returns a connection whose credentials have ended to the limits of unauthenticated clients.
     pub fn make_anonymous(&self) {
         let mut held = self.held.lock();
         if matches!(self.class, Class::Anonymous) && held.is_permanent() {
@@ -138,6 +152,27 @@ impl Slot {
 
     pub fn is_permanent(&self) -> bool {
         self.is_permanent.load(Ordering::Relaxed)
+    }
+
+    pub fn poll_permanent(&self, context: &Context<'_>) -> Poll<()> {
+        if !self.is_permanent() {
+            self.on_permanent.register(context.waker());
+        }
+        if self.is_permanent() { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    /// Logs the limit that has closed the connection during a request, if any. Anonymous clients cannot flood the log.
+    pub fn log_limit(&self, peer: Peer, is_authenticated: bool, error: Option<&str>) {
+        const MESSAGE: &str = "closed a connection during a request";
+        let Some(reason) = self.running.limit() else { return };
+        if is_authenticated
+            || matches!(self.class, Class::Member(_) | Class::Local)
+            || self.slots.closed_warning.allows()
+        {
+            tracing::warn!(%peer, reason, error, "{MESSAGE}");
+        } else {
+            tracing::debug!(%peer, reason, error, "{MESSAGE}");
+        }
     }
 
     /// Completes when a connection that is still unauthenticated has been idle or open for too long.
@@ -166,6 +201,7 @@ impl ConnectionSlot for Slot {
                 if let Some(_share) = self.slots.clients.take(user) {
                     *held = Held::Fair { _share };
                     self.is_permanent.store(true, Ordering::Relaxed);
+                    self.on_permanent.wake();
                     return Admission::Granted;
                 }
             }

@@ -1,11 +1,16 @@
 //! Serves HTTP/2 with `h2`, the library below hyper. Hyper's own server can neither send `100 Continue` nor reset a
 //! single stream whose client has stopped reading.
 
+mod request_body;
+mod rounds;
+mod settings;
+
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll, ready};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::task::{Context, Poll, Waker};
 use std::time::{Duration, SystemTime};
 
 use axum::BoxError;
@@ -15,21 +20,21 @@ use axum::response::Response;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use h2::server::{Builder, SendResponse};
-use h2::{Ping, PingPong, Reason, RecvStream, SendStream};
-use http::header::{CONNECTION, CONTENT_LENGTH, DATE, EXPECT, TE, TRANSFER_ENCODING, UPGRADE};
+use h2::server::SendResponse;
+use h2::{Ping, PingPong, Reason, SendStream};
+use http::header::{CONNECTION, CONTENT_LENGTH, DATE, TE, TRANSFER_ENCODING, UPGRADE};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
-use hyper::body::{Frame, SizeHint};
-use microcluster_client::internal::WINDOW_MAX;
+use hyper::body::Frame;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
+use self::rounds::Rationed;
+use self::settings::{ROUND_BYTES, connection_window};
 use super::connection_drain::Running;
-use super::limits::{HEAD_BYTES_MAX, Limits};
-use crate::api::ByteStream;
+use super::connection_slots::{Class, Slot};
+use super::limits::Limits;
+use crate::api::{Backlog, ByteStream, ReaderPause};
 
-const WINDOW: u32 = 1 << 20;
-/// The memory for tiny unread frames, beyond which a member's connection is closed.
-const MEMBER_FRAME_BYTES_MAX: usize = 64 << 20;
 /// How often a member's connection is pinged, and how long the reply may take while no other data moves.
 const PING_INTERVAL: Duration = Duration::from_secs(20);
 /// After this much of a response, a stream may stall for twice as long, because clients with large windows report
@@ -39,18 +44,9 @@ const LARGE_RESPONSE_BYTES: usize = 512 << 10;
 /// One connection.
 pub(super) struct Http2<'a> {
     pub limits: Limits,
-    /// A member's connection carries the requests of many clients, whom that member limits and times out.
-    pub is_member: bool,
-    pub running: &'a Running,
+    pub slot: &'a Slot,
     /// Set to start a graceful shutdown at the next poll.
     pub has_to_close: &'a AtomicBool,
-}
-
-struct RequestBody {
-    stream: RecvStream,
-    bytes_left: Option<u64>,
-    /// Asks for `100 Continue` at the first read.
-    proceed: Option<oneshot::Sender<()>>,
 }
 
 impl Http2<'_> {
@@ -60,28 +56,61 @@ impl Http2<'_> {
         stream: impl ByteStream,
         handle: impl Fn(Request) -> BoxFuture<'static, Response>,
         spawn: impl Fn(BoxFuture<'static, ()>),
+        backlog: impl Fn() -> Backlog,
     ) -> Result<(), BoxError> {
-        let mut connection = self.builder().handshake(stream).await?;
-        let pings = connection.ping_pong().filter(|_| self.is_member);
+        let Http2 { limits, slot, has_to_close } = self;
+        // A member's connection carries the requests of many clients, whom that member limits and times out.
+        let is_member = matches!(slot.class, Class::Member(_));
+        let stall = (!is_member).then_some(limits.stall);
+        let mut is_admitted = slot.is_permanent();
+        let bytes_left = &AtomicUsize::new(ROUND_BYTES);
+        let handshake = settings::builder(&limits, is_member, is_admitted).handshake(Rationed { stream, bytes_left });
+        let mut connection = handshake.await?;
+        let pings = connection.ping_pong().filter(|_| is_member);
         // Polled only when one of them fires.
         let mut timers = FuturesUnordered::from_iter([self.close_when_idle().boxed()]);
-        timers.extend(pings.map(|pings| unresponsive(pings, self.running).boxed()));
-        let has_to_close = self.has_to_close;
-        let stall = if self.is_member { Duration::MAX } else { self.limits.stall };
+        timers.extend(pings.map(|pings| unresponsive(pings, &slot.running).boxed()));
+        let mut bodies = FuturesUnordered::new();
+        let mut anonymous_resets = 0_u32;
         poll_fn(move |context| {
             if timers.poll_next_unpin(context).is_ready() {
-                return Poll::Ready(Err("the client does not respond to pings".into()));
+                if slot.running.is_busy() {
+                    slot.running.note_limit("the client does not respond to pings");
+                }
+                return Poll::Ready(Err("the client is unresponsive".into()));
             }
             if has_to_close.swap(false, Ordering::Relaxed) {
                 connection.graceful_shutdown();
             }
-            while let Poll::Ready(accepted) = connection.poll_accept(context) {
-                let Some((request, respond)) = accepted.transpose()? else { return Poll::Ready(Ok(())) };
-                let (request, proceed) = with_body(request);
-                // An error means that the client has reset the stream or closed the connection.
-                spawn(exchange(handle(request), respond, proceed, stall).map(drop).boxed());
+            if slot.poll_permanent(context).is_ready() != is_admitted {
+                is_admitted = !is_admitted;
+                connection.set_target_window_size(connection_window(is_admitted));
             }
-            Poll::Pending
+            bytes_left.store(ROUND_BYTES, Ordering::Relaxed);
+            let closed = loop {
+                let (request, mut respond) = match connection.poll_accept(context) {
+                    Poll::Ready(Some(Ok(accepted))) => accepted,
+                    other => break other.map(|closed| closed.transpose().map(drop)),
+                };
+                // A cancelled stream no longer counts as concurrent, so it must not cost a task.
+                if let Poll::Ready(Ok(_)) = respond.poll_reset(&mut Context::from_waker(Waker::noop())) {
+                    anonymous_resets += u32::from(!is_admitted);
+                    if anonymous_resets > limits.streams {
+                        slot.running.note_limit("an unauthenticated client has cancelled too many requests");
+                        break Poll::Ready(Ok(()));
+                    }
+                    continue;
+                }
+                let (request, body, proceed) = request_body::split(request, &backlog);
+                bodies.extend(body.map(|body| body.run(stall)));
+                // An error means that the client has reset the stream or closed the connection.
+                spawn(exchange(handle(request), respond, proceed, stall.unwrap_or(Duration::MAX)).map(drop).boxed());
+            };
+            while !bodies.is_empty() && bodies.poll_next_unpin(context).is_ready() {}
+            if matches!(&closed, Poll::Ready(Err(error)) if error.is_library()) {
+                slot.running.note_limit("the client has violated a rule or a limit of HTTP/2");
+            }
+            closed.map_err(BoxError::from)
         })
         .await
     }
@@ -89,32 +118,14 @@ impl Http2<'_> {
     /// Starts a graceful shutdown of an idle connection, and completes if the client does not confirm it. The client
     /// may first have to read the end of a response from its own buffers.
     async fn close_when_idle(&self) {
-        self.running.idle_for(self.limits.head).await;
+        self.slot.running.idle_for(self.limits.head).await;
         self.has_to_close.store(true, Ordering::Relaxed);
         loop {
-            self.running.motionless_for(self.limits.stall).await;
-            if !self.running.is_busy() {
+            self.slot.running.motionless_for(self.limits.stall).await;
+            if !self.slot.running.is_busy() {
                 return;
             }
         }
-    }
-
-    fn builder(&self) -> Builder {
-        let mut builder = Builder::new();
-        builder
-            .initial_window_size(WINDOW)
-            .initial_connection_window_size(WINDOW)
-            .max_concurrent_streams(self.limits.streams)
-            .max_header_list_size(HEAD_BYTES_MAX);
-        if self.is_member {
-            builder
-                .initial_connection_window_size(WINDOW_MAX)
-                .data_frame_budget(MEMBER_FRAME_BYTES_MAX)
-                .max_header_list_size(2 * HEAD_BYTES_MAX)
-                .max_pending_accept_reset_streams(usize::MAX)
-                .max_local_error_reset_streams(None);
-        }
-        builder
     }
 }
 
@@ -128,17 +139,6 @@ async fn unresponsive(mut pings: PingPong, running: &Running) {
             () = running.motionless_for(PING_INTERVAL) => return,
         }
     }
-}
-
-fn with_body(request: Request<RecvStream>) -> (Request, Option<oneshot::Receiver<()>>) {
-    if request.body().is_end_stream() {
-        return (request.map(|_| Body::empty()), None);
-    }
-    let header = |name| request.headers().get(name).and_then(|value| value.to_str().ok());
-    let bytes_left = header(CONTENT_LENGTH).and_then(|length| length.parse().ok());
-    let expects = header(EXPECT).is_some_and(|expected| expected.eq_ignore_ascii_case("100-continue"));
-    let (proceed, receiver) = expects.then(oneshot::channel).unzip();
-    (request.map(|stream| Body::new(RequestBody { stream, bytes_left, proceed })), receiver)
 }
 
 async fn exchange(
@@ -169,15 +169,21 @@ async fn exchange(
     if let Some(length) = body.size_hint().exact().filter(|_| !is_empty) {
         head.headers.entry(CONTENT_LENGTH).or_insert_with(|| length.into());
     }
+    let pause = head.extensions.remove::<Arc<ReaderPause>>();
     let mut stream = respond.send_response(Response::from_parts(head, ()), is_empty)?;
-    if !is_empty && let Err(error) = send_body(body, &mut stream, stall).await {
+    if !is_empty && let Err(error) = send_body(body, &mut stream, stall, pause.as_deref()).await {
         tracing::debug!(error, "an HTTP/2 response was aborted");
         stream.send_reset(Reason::INTERNAL_ERROR);
     }
     Ok(())
 }
 
-async fn send_body(mut body: Body, stream: &mut SendStream<Bytes>, stall: Duration) -> Result<(), BoxError> {
+async fn send_body(
+    mut body: Body,
+    stream: &mut SendStream<Bytes>,
+    stall: Duration,
+    pause: Option<&ReaderPause>,
+) -> Result<(), BoxError> {
     let mut sent = 0_usize;
     loop {
         let next = poll_fn(|context| match stream.poll_reset(context)? {
@@ -196,9 +202,14 @@ async fn send_body(mut body: Body, stream: &mut SendStream<Bytes>, stall: Durati
         };
         // One byte suffices, because the chunks are small and `h2` buffers the rest.
         stream.reserve_capacity(1);
+        let mut stalled_at = None;
         while stream.capacity() == 0 {
+            let since = *stalled_at.get_or_insert_with(Instant::now);
             let stall = if sent < LARGE_RESPONSE_BYTES { stall } else { stall.saturating_mul(2) };
             let granted = tokio::time::timeout(stall, poll_fn(|context| stream.poll_capacity(context))).await;
+            if granted.is_err() && pause.is_some_and(|pause| pause.may_continue(since)) {
+                continue;
+            }
             granted.ok().flatten().ok_or("the client stopped reading")??;
         }
         sent = sent.saturating_add(data.len());
@@ -235,32 +246,4 @@ fn date() -> HeaderValue {
         }
         last.1.clone()
     })
-}
-
-impl HttpBody for RequestBody {
-    type Data = Bytes;
-    type Error = h2::Error;
-
-    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
-        let RequestBody { stream, bytes_left, proceed } = self.get_mut();
-        if let Some(proceed) = proceed.take() {
-            // The response may have started already.
-            proceed.send(()).ok();
-        }
-        let Some(data) = ready!(stream.poll_data(context)?) else {
-            return stream.poll_trailers(context).map(Result::transpose).map_ok(Frame::trailers);
-        };
-        // A closed stream needs no window.
-        stream.flow_control().release_capacity(data.len()).ok();
-        *bytes_left = bytes_left.map(|left| left.saturating_sub(data.len() as u64));
-        Poll::Ready(Some(Ok(Frame::data(data))))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.stream.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.bytes_left.map_or_else(SizeHint::default, SizeHint::with_exact)
-    }
 }

@@ -4,6 +4,10 @@ use std::time::Duration;
 
 /// The maximum size of a request head.
 pub(super) const HEAD_BYTES_MAX: u32 = 64 << 10;
+/// The longest pause in an upload that is discarded after its response.
+pub(super) const LINGER_PAUSE_MAX: Duration = Duration::from_secs(5);
+/// Clients may send this much on an HTTP/2 stream before they know the server's settings.
+const STREAM_WINDOW_MIN: u32 = 64 << 10;
 /// The connections and the handshakes of one listener may each use one eighth of the files that the process may open.
 const SHARE: u64 = 8;
 /// A listener has one connection for so many bytes of the memory budget. The buffers of TLS and HTTP need about half.
@@ -36,6 +40,8 @@ pub(super) struct Limits {
     pub unauthenticated_age: Duration,
     /// Requests at the same time on one HTTP/2 connection.
     pub streams: u32,
+    /// How much of an HTTP/2 request body may arrive before its handler reads it.
+    pub stream_window: u32,
     /// How many unauthenticated requests of one connection are handled concurrently. The others wait.
     pub unauthenticated_streams: usize,
     /// Whether an HTTP/1 client that has closed its sending side still gets its response. Otherwise that cancels the
@@ -68,7 +74,10 @@ impl Limits {
     pub fn for_memory(self, bytes: usize) -> Limits {
         let connections = bytes / CONNECTION_BYTES;
         let burst = (connections / 4).max(BURST_MIN);
+        // The unread bodies of a whole connection then fit into its client's share.
+        let window = u32::try_from(bytes / 4).unwrap_or(u32::MAX) / self.streams.max(1);
         Limits {
+            stream_window: self.stream_window.min(window.max(STREAM_WINDOW_MIN)),
             connections: self.connections.min(connections),
             unauthenticated_clients: self.unauthenticated_clients.min(burst),
             handshakes: self.handshakes.min(burst),
@@ -91,6 +100,7 @@ impl Default for Limits {
             stall: Duration::from_secs(60),
             unauthenticated_age: Duration::from_secs(60),
             streams: 256,
+            stream_window: 1 << 20,
             unauthenticated_streams: 8,
             allows_half_close: false,
         }

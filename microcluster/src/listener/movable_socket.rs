@@ -2,16 +2,23 @@
 //!
 //! A Tokio socket stays registered with the runtime that created it, so every event would wake that runtime's thread
 //! first. Connections are accepted on the control runtime, and most of them then move.
+//!
+//! As the only owner of the descriptor, it also makes the kernel reset a connection whose HTTP/1.0 response is cut.
 
 use std::io;
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
+use rustix::net::sockopt::set_socket_linger;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::runtime::{Handle, Id};
 
-pub(super) trait Socket: AsyncRead + AsyncWrite + Unpin + Sized {
+use super::connection_drain::Running;
+
+pub(super) trait Socket: AsFd + AsyncRead + AsyncWrite + Unpin + Sized {
     /// Registers the socket with the current runtime.
     fn reregister(self) -> io::Result<Self>;
 }
@@ -34,11 +41,22 @@ pub(super) struct Movable<S> {
     socket: Option<S>,
     /// The runtime that accepted the socket, until it has moved.
     origin: Option<Id>,
+    running: Running,
+    resets_on_close: bool,
 }
 
 impl<S: Socket> Movable<S> {
-    pub fn new(socket: S) -> Self {
-        Movable { socket: Some(socket), origin: Some(Handle::current().id()) }
+    pub fn new(socket: S, running: Running) -> Self {
+        Movable { socket: Some(socket), origin: Some(Handle::current().id()), running, resets_on_close: false }
+    }
+
+    /// The socket, for a write. An ordinary close would complete a close-delimited response, so every close before the
+    /// shutdown becomes a reset, also that of a killed process.
+    fn writer(mut self: Pin<&mut Self>) -> io::Result<Pin<&mut S>> {
+        if self.running.is_close_delimited() && !std::mem::replace(&mut self.resets_on_close, true) {
+            set_socket_linger(&*self.as_mut().socket()?, Some(Duration::ZERO))?;
+        }
+        self.socket()
     }
 
     fn socket(self: Pin<&mut Self>) -> io::Result<Pin<&mut S>> {
@@ -58,7 +76,7 @@ impl<S: Socket> AsyncRead for Movable<S> {
 
 impl<S: Socket> AsyncWrite for Movable<S> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.socket()?.poll_write(cx, bytes)
+        self.writer()?.poll_write(cx, bytes)
     }
 
     fn poll_write_vectored(
@@ -66,7 +84,7 @@ impl<S: Socket> AsyncWrite for Movable<S> {
         cx: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.socket()?.poll_write_vectored(cx, slices)
+        self.writer()?.poll_write_vectored(cx, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -77,7 +95,10 @@ impl<S: Socket> AsyncWrite for Movable<S> {
         self.socket()?.poll_flush(cx)
     }
 
-    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.resets_on_close {
+            set_socket_linger(&*self.as_mut().socket()?, None)?;
+        }
         self.socket()?.poll_shutdown(cx)
     }
 }

@@ -28,7 +28,7 @@ use super::connection_slots::{Class, Slot};
 use super::http2::Http2;
 use super::limits::{HEAD_BYTES_MAX, Limits};
 use super::stall_timeout::StallTimeout;
-use crate::api::{Api, ByteStream, Connection, OwnedStream};
+use crate::api::{Api, Backlog, ByteStream, Connection, OwnedStream};
 use crate::tasks::Tasks;
 
 /// What all connections of a listener share.
@@ -94,6 +94,10 @@ impl Server {
         let (certificate, executor) = (connection.certificate, placement.clone());
         let (counting, has_moved) = (running.clone(), AtomicBool::new(false));
         let mut release = api.release_signal(&connection);
+        let budget = api.memory_budget().clone();
+        // Until the request's own client is known.
+        let client = matches!(slot.class, Class::Client(_) | Class::Anonymous).then_some(connection.peer_key);
+        let backlog = move || Backlog::new(&budget, client);
         let handle = move |request: Request| {
             counting.received(&request);
             let counted = counting.begin();
@@ -108,7 +112,7 @@ impl Server {
         };
         let stream = StallTimeout::new(stream, limits.stall, running.clone()).holding(Arc::clone(&slot));
         let has_to_close = AtomicBool::new(false);
-        let mut serving = pin!(serve_http(stream, handle, limits, &slot, &executor, &has_to_close));
+        let mut serving = pin!(serve_http(stream, handle, backlog, limits, &slot, &executor, &has_to_close));
         let closing = async {
             loop {
                 tokio::select! {
@@ -116,10 +120,13 @@ impl Server {
                     () = slot.evicted.cancelled() => break,
                     () = slot.expired() => break,
                     // A certificate belongs to the connection, and a token only to its requests.
-                    credential = user.ended() => match certificate == Some(credential) {
-                        true => break,
-                        false => slot.make_anonymous(),
+                    credential = user.ended() => if certificate == Some(credential) {
+                        break;
                     },
+                    () = user.acceptance_lapsed() => {}
+                }
+                if !user.is_authenticated() {
+                    slot.make_anonymous();
                 }
             }
         };
@@ -150,6 +157,9 @@ impl Server {
                 } else {
                     tokio::time::timeout(limits.stall, running.quiet()).await.ok();
                 }
+                if running.is_busy() {
+                    running.note_limit(closing_reason(&slot, &tasks));
+                }
             };
             break tokio::select! {
                 biased;
@@ -159,9 +169,24 @@ impl Server {
         };
         // After an upgrade, the stream lives on and keeps its slot.
         running.stay_busy();
-        if let Err(e) = ended {
-            tracing::debug!(%peer, error = e, "connection closed unexpectedly");
+        let error = ended.err().map(|error| error.to_string());
+        slot.log_limit(peer, user.is_authenticated(), error.as_deref());
+        if let Some(error) = error {
+            tracing::debug!(%peer, error, "connection closed unexpectedly");
         }
+    }
+}
+
+fn closing_reason(slot: &Slot, tasks: &Tasks) -> &'static str {
+    if slot.evicted.is_cancelled() {
+        "too many connections are open"
+    } else if tasks.is_stopping() {
+        "the listener is closing"
+    } else if slot.is_permanent() {
+        "its certificate was revoked or has expired"
+    } else {
+        "an unauthenticated connection has reached its maximum age; an access check that verifies credentials should \
+         call RequestHead::authenticated_as"
     }
 }
 
@@ -169,6 +194,7 @@ impl Server {
 async fn serve_http<F>(
     mut stream: StallTimeout<OwnedStream>,
     handle: impl Fn(Request) -> F,
+    backlog: impl Fn() -> Backlog,
     limits: Limits,
     slot: &Slot,
     placement: &Placement,
@@ -184,16 +210,16 @@ where
         found = tokio::time::timeout(limits.head, stream.is_http2()) => found??,
     };
     if is_http2 {
-        let (is_member, running) = (matches!(slot.class, Class::Member(_)), &slot.running);
         let handle = move |request| handle(request).map(|Ok(response)| response).boxed();
-        let http2 = Http2 { limits, is_member, running, has_to_close };
-        return Box::pin(http2.serve(stream, handle, |task| placement.spawn(task))).await;
+        let http2 = Http2 { limits, slot, has_to_close };
+        return Box::pin(http2.serve(stream, handle, |task| placement.spawn(task), backlog)).await;
     }
     let mut builder = http1::Builder::new();
     // hyper would start a timer for each request. This one is polled only when it fires.
     let mut idle = FuturesUnordered::from_iter([slot.running.idle_for(limits.head)]);
     builder.header_read_timeout(None).max_buf_size(HEAD_BYTES_MAX as usize);
-    builder.half_close(limits.allows_half_close);
+    // hyper's limit of 100 headers stays, because any explicit one costs each request an allocation.
+    builder.half_close(limits.allows_half_close).keep_alive(true).pipeline_flush(false).ignore_invalid_headers(false);
     let service = service_fn(move |request: Request<Incoming>| handle(request.map(Body::new)));
     let mut serving = pin!(builder.serve_connection(TokioIo::new(stream), service).with_upgrades());
     let served = poll_fn(|context| {

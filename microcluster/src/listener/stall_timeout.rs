@@ -13,11 +13,10 @@ use tokio::time::{Instant, Sleep};
 
 use super::connection_drain::Running;
 use super::connection_slots::Slot;
+use super::limits::LINGER_PAUSE_MAX;
 
 /// The first bytes of an HTTP/2 client.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// The longest pause in an upload that is discarded after its response.
-const LINGER_PAUSE_MAX: Duration = Duration::from_secs(5);
 
 pub(super) struct StallTimeout<S> {
     stream: S,
@@ -26,8 +25,8 @@ pub(super) struct StallTimeout<S> {
     peeked: Vec<u8>,
     /// Once the sending side is closed: when the stream stops reading at the latest, and the timeout of a read.
     lingering: Option<(Instant, Pin<Box<Sleep>>)>,
-    /// The timeout of a write that waits for the client.
-    waiting: Option<Pin<Box<Sleep>>>,
+    /// Since when a write has waited for the client, and its timeout.
+    waiting: Option<(Instant, Pin<Box<Sleep>>)>,
     running: Running,
     _slot: Option<Arc<Slot>>,
 }
@@ -61,9 +60,16 @@ impl<S> StallTimeout<S> {
             return written;
         }
         let limit = self.limit;
-        let waiting = self.waiting.get_or_insert_with(|| Box::pin(tokio::time::sleep(limit)));
-        ready!(waiting.as_mut().poll(context));
-        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client stopped reading")))
+        let (since, timer) = self.waiting.get_or_insert_with(|| (Instant::now(), Box::pin(tokio::time::sleep(limit))));
+        loop {
+            ready!(timer.as_mut().poll(context));
+            if !self.running.may_pause(*since) {
+                let reason = "the client stopped reading";
+                self.running.note_limit(reason);
+                return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, reason)));
+            }
+            timer.as_mut().reset(Instant::now() + limit);
+        }
     }
 }
 

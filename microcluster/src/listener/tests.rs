@@ -16,7 +16,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::{Limits, Listener, bind};
-use crate::api::{Api, ListenerKind};
+use crate::api::{Api, ByteStream, CoreAccess, Handler, ListenerKind, Owner, Phase, Route, erase, table};
 use crate::state::State;
 use crate::tasks::Tasks;
 use crate::tls::{CertificateCell, Generate, KeyPair, server_config};
@@ -393,6 +393,86 @@ async fn an_unread_http2_response_is_reset_and_an_idle_connection_is_closed() {
     let error = within(async { response.await?.into_body().data().await.unwrap() }).await.unwrap_err();
     assert!(error.is_reset(), "{error}");
     within(connection).await.unwrap();
+    listener.close(DEADLINE).await;
+}
+
+/// Serves an open route with all methods on the control socket, where clients are authenticated, and over TCP.
+async fn mounted(server: &Server, limits: Limits, handler: Handler) -> ([Listener; 2], PathBuf, SocketAddr) {
+    let route = Route {
+        owner: Owner::Application,
+        method: None,
+        path: "/".into(),
+        access: CoreAccess::Open,
+        phase: Phase::Always,
+        may_collect_body: true,
+        handler,
+        ..table().into_iter().find(|route| route.path == "/core/1.0").unwrap()
+    };
+    let (api, path) = (Api::of([route], &server.state, &server.requests), server.dir.path().join("socket"));
+    let tcp = bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
+    let address = tcp.local_addr().unwrap();
+    let unix = Listener::unix_within(limits, path.clone(), None, api.clone()).unwrap();
+    ([unix, Listener::plain_within(limits, tcp, Arc::default(), api)], path, address)
+}
+
+/// The responses to an authenticated and an anonymous client, which both pause between `head` and `body`.
+async fn after_a_pause(path: &PathBuf, address: SocketAddr, head: &str, body: &str) -> (String, String) {
+    let exchange = async |mut stream: Box<dyn ByteStream>| {
+        stream.write_all(format!("{head}\r\nconnection: close\r\n\r\n").as_bytes()).await.unwrap();
+        tokio::time::sleep(SHORT * 10).await;
+        stream.write_all(body.as_bytes()).await.ok();
+        rest(&mut stream).await
+    };
+    let (unix, tcp) = (UnixStream::connect(path).await.unwrap(), TcpStream::connect(address).await.unwrap());
+    tokio::join!(exchange(Box::new(unix)), exchange(Box::new(tcp)))
+}
+
+#[tokio::test]
+async fn only_an_authenticated_client_may_pause_a_watch() {
+    let watch = async || {
+        let chunks = [vec![b'x'; 8 << 20], b"last".to_vec()].map(|chunk| std::io::Result::Ok(chunk.into()));
+        crate::Response::endless("text/plain", futures_util::stream::iter(chunks))
+    };
+    let server = Server::new();
+    let (listeners, path, address) = mounted(&server, Limits { stall: SHORT, ..Limits::default() }, erase(watch)).await;
+    let request = http::Request::get("http://x/").body(()).unwrap();
+    let (response, _) = http2(&path, 1).await.0.send_request(request, true).unwrap();
+    let mut paused = within(response).await.unwrap().into_body();
+    let (authenticated, anonymous) = after_a_pause(&path, address, "GET / HTTP/1.1", "").await;
+    assert!(authenticated.contains("last") && !anonymous.contains("last"));
+    for _ in 0..2 {
+        within(paused.data()).await.unwrap().unwrap();
+        paused.flow_control().release_capacity(1).unwrap();
+    }
+    drop(paused);
+    join_all(listeners.map(|listener| listener.close(DEADLINE))).await;
+}
+
+#[tokio::test]
+async fn only_an_authenticated_client_sets_the_pace_of_a_mounted_upload() {
+    let (server, limits) = (Server::new(), Limits { body: SHORT, ..Limits::default() });
+    let (listeners, path, address) = mounted(&server, limits, erase(async |text: String| text)).await;
+    let (authenticated, anonymous) = after_a_pause(&path, address, "PUT / HTTP/1.1\r\ncontent-length: 1", "x").await;
+    assert_eq!([&authenticated[9..12], &anonymous[9..12]], ["200", "408"]);
+    join_all(listeners.map(|listener| listener.close(DEADLINE))).await;
+}
+
+#[tokio::test]
+async fn a_burst_of_cancelled_requests_keeps_the_connection() {
+    let server = Server::new();
+    let (listener, path) = server.unix(Limits::default());
+    // `GET http:/` from HPACK's static table.
+    let request = |stream| frame(1, 5, stream, &[0x82, 0x86, 0x84]);
+    let mut bytes = [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &frame(4, 0, 0, &[])].concat();
+    bytes.extend((1..6000).step_by(2).flat_map(|id| [request(id), frame(3, 0, id, &[0, 0, 0, 8])].concat()));
+    // The last request is for `/index.html`.
+    bytes.extend(frame(1, 5, 6001, &[0x82, 0x86, 0x85]));
+    let (mut stream, mut received) = (UnixStream::connect(&path).await.unwrap(), Vec::new());
+    stream.write_all(&bytes).await.unwrap();
+    while !String::from_utf8_lossy(&received).contains("no route matches /index.html") {
+        assert_ne!(within(stream.read_buf(&mut received)).await.unwrap(), 0, "the connection has closed");
+    }
+    drop(stream);
     listener.close(DEADLINE).await;
 }
 

@@ -1,4 +1,5 @@
-//! A handler sees the same request, and its client gets the same response, whether or not it is forwarded.
+//! A handler sees the same request, and its client gets the same response, whether it is forwarded, behind layers,
+//! or next to misbehaving streams.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,10 +17,11 @@ use microcluster::axum::{Router, routing::post};
 use microcluster::testing::{Cluster, Member, eventually};
 use microcluster::{Access, Action, Builder, Caller, ClientAddress, Endpoint, Error, Json, Path, Resources, Response};
 use microcluster::{Server, State, WebSocketUpgrade, action, service};
-use microcluster_client::{Message, ServerTrust};
+use microcluster_client::{Message, ServerTrust, UserRequest};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::sync::{Barrier, mpsc};
+use tower_http::{catch_panic::CatchPanicLayer, cors::CorsLayer, timeout::TimeoutLayer, trace::TraceLayer};
 
 const SHORT: Duration = Duration::from_millis(50);
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
@@ -64,6 +66,12 @@ fn product(builder: Builder) -> Builder {
         let actions = [
             ("seen/{key}", action(seen)),
             ("status/{code}", action(status)),
+            (
+                "enveloped/{code}",
+                action(async |Path(code)| Response::empty().status(StatusCode::from_u16(code).unwrap())),
+            ),
+            ("waiting", action(async |_body: Body| std::future::pending::<()>().await).body_limit(4 << 20)),
+            ("large", action(async || vec![0_u8; 3 << 20])),
             ("error", action(async || Error::unavailable("later").retry_after(7))),
             ("json", action(async |text: Json<String>| text).body_limit(100)),
             ("bytes", action(async |body: Bytes| body).body_limit(100)),
@@ -86,18 +94,38 @@ fn product(builder: Builder) -> Builder {
             })
     };
     let server = Server::core_api().serve_unix().resources(routes("target", Action::proxy_target));
-    builder.server("test", server.resources(routes("leader", Action::leader_only)))
+    let layered = routes("layered", Action::leader_only)
+        .layer(TimeoutLayer::with_status_code(StatusCode::REQUEST_TIMEOUT, DEADLINE))
+        .layer(CatchPanicLayer::new())
+        .layer(CorsLayer::permissive())
+        .layer(TraceLayer::new_for_http());
+    let builder = builder.memory_budget(1 << 30).drain_timeout(SHORT);
+    builder.server("test", server.resources(layered).resources(routes("leader", Action::leader_only)))
 }
 
-fn transports(member: &Member) -> [Target; 3] {
+pub fn transports(member: &Member) -> [Target; 3] {
     let trust = ServerTrust::pinned_pem(&member.state().cluster_certificate().unwrap()).unwrap();
     let tls = Target::tls(member.address(), None, &trust);
     [Target::unix(member.dir().join("control.socket")), tls.clone(), tls.protocol(Protocol::Http2)]
 }
 
-/// Of two members, one runs a request with either path, and the other one forwards it.
-fn paths(route: &str) -> [String; 2] {
-    [format!("/target/{route}?target=n1"), format!("/leader/{route}")]
+/// A user's connection with an unread download, and with two unread uploads: a large one, and one of small records.
+async fn crowded_connection(member: &Member, token: &[(&str, &str)]) -> (Target, impl Sized + use<>) {
+    let [_, tls, _] = transports(member);
+    let target = tls.shared().await;
+    let mut uploads = Vec::new();
+    for (frame_bytes, bytes) in [(50, 200_000), (16 << 10, 1 << 20)] {
+        let payload = Payload::stalled(vec![0; bytes]).in_frames_of(frame_bytes);
+        uploads.push(target.begin("POST /leader/waiting", payload.clone(), token));
+        payload.wait_until_sent(bytes).await;
+    }
+    let download = target.begin("GET /leader/large", Payload::none(), token).await.unwrap();
+    (target, (uploads, download))
+}
+
+/// Of two members, one runs a request with each path, and the other one forwards it.
+fn paths(route: &str) -> [String; 3] {
+    [format!("/target/{route}?target=n1"), format!("/leader/{route}"), format!("/layered/{route}")]
 }
 
 #[tokio::test]
@@ -115,6 +143,8 @@ async fn forwarding_changes_neither_the_request_nor_the_response() {
         ("POST mount/seen", Payload::bytes("body"), &[], 200, " /seen "),
         ("POST status/204", none(), &[], 204, "b=2"),
         ("GET status/304", none(), &[], 304, "a=1"),
+        ("POST enveloped/204", none(), &[], 204, ""),
+        ("GET enveloped/304", none(), &[], 304, ""),
         ("POST status/421", none(), &[], 421, "a=1"),
         ("POST error", none(), &[], 503, "retry-after: \"7\""),
         ("POST json", Payload::chunked("\"text\""), &[("expect", "100-continue")], 200, "text"),
@@ -138,12 +168,21 @@ async fn forwarding_changes_neither_the_request_nor_the_response() {
         ("GET file", none(), &[("range", "bytes=1-7"), ("if-range", "\"older\"")], 200, &length),
         ("GET file", none(), &[("range", "bytes=9999999-")], 416, "bytes */"),
     ];
-    for (first, second) in transports(cluster.member(0)).into_iter().zip(transports(cluster.member(1))) {
+    let user = UserRequest::token("ann".parse().unwrap()).groups(["staff".parse().unwrap()]);
+    let bearer = format!("Bearer {}", cluster.member(0).client().add_user(&user).await.unwrap().expose());
+    let token = [("authorization", bearer.as_str())];
+    let (first, _streams) = crowded_connection(cluster.member(0), &token).await;
+    let (second, _streams) = crowded_connection(cluster.member(1), &token).await;
+    let plain = transports(cluster.member(0)).into_iter().zip(transports(cluster.member(1)));
+    for ((first, second), token) in plain.map(|pair| (pair, &[][..])).chain([((first, second), &token[..])]) {
         for (request, payload, headers, status, part) in &table {
+            let headers = &[*headers, token].concat();
             let (method, route) = request.split_once(' ').unwrap();
             for request in paths(route).map(|path| format!("{method} {path}")) {
                 let send = async |member: &Target| {
                     let it = member.send_with(&request, payload.clone(), headers).await;
+                    let has_content = !it.body.is_empty() || it.headers.contains_key("content-length");
+                    assert!(!(has_content && [204, 304].contains(&it.status)), "{request}: {it:?}");
                     (it.status, format!("{:?} {}", comparable(&it.headers), String::from_utf8_lossy(&it.body)))
                 };
                 let (one, other) = tokio::join!(send(&first), send(&second));

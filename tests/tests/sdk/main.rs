@@ -1,9 +1,11 @@
 //! SDK tests on in-process clusters: an application's servers, resources, handlers and hooks.
 
+mod admitted_clients;
 mod app;
 mod certificates;
 mod compiler_messages;
 mod connect;
+mod cut_streams;
 mod disconnects;
 mod embedding;
 mod feeds;
@@ -35,6 +37,7 @@ mod stale_backups;
 mod stale_reads;
 mod supervisor;
 mod testing;
+mod through_layers;
 mod two_members;
 mod unknown_outcome;
 mod unresponsive;

@@ -45,8 +45,12 @@ fn product(builder: Builder, address: &str) -> Builder {
 
 /// The response to a GET over a connection without TLS.
 async fn get(address: &str, path: &str) -> String {
+    send(address, &format!("GET {path} HTTP/1.1\r\nHost: {address}")).await
+}
+
+async fn send(address: &str, head: &str) -> String {
     let mut stream = TcpStream::connect(address).await.unwrap();
-    let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+    let request = format!("{head}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut response = String::new();
     stream.read_to_string(&mut response).await.unwrap();
@@ -92,4 +96,38 @@ async fn a_server_without_tls_beyond_loopback_needs_the_operator() {
     let handle = daemon().allow_plain_http(true).start().await.unwrap();
     handle.shutdown().await;
     handle.wait().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_server_can_reject_foreign_pages_and_hosts() {
+    let resources = Resources::at("").access(Access::Open).endpoint(Endpoint::new("").post(caller_show));
+    let server = |address: &str| Server::listen(address).without_tls().resources(resources.clone());
+    let [strict, lenient] = [(); 2].map(|()| address_free().to_string());
+    let guarded =
+        server(&strict).reject_foreign_origins().allowed_host("app.example").cors_origin("https://ui.example");
+    let plain = server(&lenient);
+    let _cluster = Cluster::start(1, move |it| it.server("a", guarded.clone()).server("b", plain.clone())).await;
+    for (host, header, status) in [
+        ("[::1]:80", "accept: */*", "200"),
+        ("APP.example:80", "accept: */*", "200"),
+        ("localhost:80", "origin: http://localhost:80", "200"),
+        ("127.0.0.1:80", "origin: https://app.example", "200"),
+        ("127.0.0.1:80", "origin: https://ui.example", "200"),
+        ("127.0.0.1:80", "origin: http://127.0.0.1:81", "403"),
+        ("127.0.0.1:80", "origin: https://app.example:81", "403"),
+        ("127.0.0.1:80", "origin: null", "403"),
+        ("127.0.0.1:80", "sec-fetch-site: cross-site", "403"),
+        ("other.example:80", "origin: http://other.example:80", "403"),
+    ] {
+        let head = format!("POST / HTTP/1.1\r\nhost: {host}\r\n{header}");
+        assert_eq!(
+            [&send(&strict, &head).await[9..12], &send(&lenient, &head).await[9..12]],
+            [status, "200"],
+            "{head}"
+        );
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let invalid = Daemon::builder(dir.path()).server("a", server("").allowed_host("https://app.example"));
+    let error = invalid.start().await.map(drop).unwrap_err().to_string();
+    assert!(error.contains("not a valid host"), "{error}");
 }

@@ -56,6 +56,7 @@ impl Socket {
         if watch.status() != StatusCode::OK {
             return watch;
         }
+        let deadline = watch.extensions().get::<microcluster::WatchDeadline>().copied();
         let relay = |mut socket: WebSocket| async move {
             let (mut chunks, mut line) = (watch.into_body().into_data_stream(), Vec::new());
             loop {
@@ -85,6 +86,9 @@ impl Socket {
             }
             Upgrade::Plain(upgrade) => upgrade.on_upgrade(relay),
         };
+        if let Some(deadline) = deadline {
+            response.extensions_mut().insert(deadline);
+        }
         if let Some(protocol) = self.protocol {
             response.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, protocol);
         }

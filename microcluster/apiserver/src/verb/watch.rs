@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use microcluster::Response;
 use microcluster::axum::body::Bytes;
 use microcluster::axum::http::StatusCode;
 use microcluster::axum::response::IntoResponse as _;
+use microcluster::{Response, WatchDeadline};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -118,12 +118,14 @@ pub(crate) async fn watch(
         bookmark_at: Instant::now() + BOOKMARK_INTERVAL,
         watches: served.kind.webhook.as_ref().map(|webhook| webhook.watches.clone()),
     };
+    let deadline = WatchDeadline(watching.ends_at);
     let lines = futures_util::stream::unfold(watching, |mut watching| async move {
         let text = offload::spare(watching.next()).await?;
         Some((Ok::<_, std::io::Error>(text), watching))
     });
     let content_type = if is_protobuf { protobuf::WATCH_TYPE } else { "application/json" };
-    let response = Response::endless(content_type, lines).into_response();
+    let mut response = Response::endless(content_type, lines).into_response();
+    response.extensions_mut().insert(deadline);
     let warnings = served.deprecation().into_iter().collect();
     Ok(ApiResponse { status: StatusCode::OK, content: Content::Response(response), warnings })
 }

@@ -80,6 +80,8 @@ struct Returned {
     value: std::thread::Result<Erased>,
     /// Whether its writes are to be committed.
     is_ok: bool,
+    /// Whether its writes are known to change no row and no schema.
+    is_void: bool,
     /// Whether the result could be different on a later state.
     depends_on_data: bool,
 }
@@ -166,9 +168,9 @@ impl Transactions {
             Ok(result) => {
                 let error = result.as_ref().err().and_then(|error| (error as &dyn Any).downcast_ref());
                 let depends_on_data = error.is_none_or(depends_on_data);
-                Returned { is_ok: result.is_ok(), depends_on_data, value: Ok(Box::new(result)) }
+                Returned { is_ok: result.is_ok(), is_void: false, depends_on_data, value: Ok(Box::new(result)) }
             }
-            Err(panic) => Returned { value: Err(panic), is_ok: false, depends_on_data: false },
+            Err(panic) => Returned { value: Err(panic), is_ok: false, is_void: false, depends_on_data: false },
         });
         unerase(self.run_body(caller, start, body).await?.value.unwrap_or_else(|panic| resume_unwind(panic)))
     }

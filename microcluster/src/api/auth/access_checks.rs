@@ -1,11 +1,10 @@
-//! Checks that run before a request body is read: the caller's permissions, the daemon's lifecycle phase, the cluster
-//! version and the announced body size.
+//! Checks that run before a request body is read: the caller's permissions, the daemon's lifecycle phase and the
+//! cluster version.
 
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, StatusCode};
 
 use super::member_authentication::{check_member, check_recovery};
@@ -14,7 +13,6 @@ use super::sql_access;
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
 use crate::api::lifecycle_checks::{check_phase, wait_for_start};
-use crate::api::limits::body_limits::too_large;
 use crate::api::rare_headers;
 use crate::api::rbac;
 use crate::api::rbac::Users;
@@ -41,10 +39,6 @@ pub(crate) async fn check(route: &Route, context: &RequestContext, head: Head<'_
         let caller = context.caller.clone().unwrap_or(Caller::Anonymous);
         run_check(check, &context.state, caller, head).await?;
     }
-    let length = headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<usize>().ok());
-    if length.is_some_and(|length| length > route.body_max) {
-        return Err(too_large(route.body_max));
-    }
     Ok(())
 }
 
@@ -53,11 +47,13 @@ pub(crate) fn repeat_check(check: &AccessCheck, context: &RequestContext, head: 
     let Some(check) = check.is_repeated.then(|| check.clone()) else { return };
     let (state, caller) = (context.state.clone(), context.caller.clone().unwrap_or(Caller::Anonymous));
     let (method, uri, headers) = (head.method.clone(), head.uri.clone(), head.headers.clone());
+    let certificates = head.certificates.clone();
     revocation.revoke_when(async move {
         loop {
             tokio::time::sleep(RECHECK_INTERVAL).await;
-            let checked =
-                run_check(&check, &state, caller.clone(), Head { method: &method, uri: &uri, headers: &headers });
+            let head =
+                Head { method: &method, uri: &uri, headers: &headers, certificates: &certificates, accepted: None };
+            let checked = run_check(&check, &state, caller.clone(), head);
             // Other errors, such as a lost quorum, say nothing about the caller.
             if let Ok(Err(error)) = tokio::time::timeout(RECHECK_TIMEOUT, checked).await
                 && matches!(error.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)

@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::user_authentication::invalid;
 use crate::api::caller::{Caller, PASSED_ON};
+use crate::api::connection_user::Acceptance;
 use crate::api::context::RequestContext;
 use crate::api::rare_headers;
 use crate::api::request_scope::RequestScope;
@@ -81,6 +82,7 @@ struct Admitted {
     state: State,
     tasks: Tasks,
     credential: Option<Arc<Credential>>,
+    acceptance: Option<Acceptance>,
     /// The certificates of the members that sent and forwarded the request.
     members: [Option<Fingerprint>; 2],
     /// When the credential behind a forwarded request expires, if it is not stored in a table.
@@ -140,6 +142,7 @@ impl Revocation {
         context: &RequestContext,
         headers: &HeaderMap,
         forwarded_user: Option<Arc<Credential>>,
+        acceptance: Option<Acceptance>,
     ) -> Revocation {
         let (credential, mut members, mut expires_at) =
             (forwarded_user.or_else(|| context.user.clone()), [None; 2], None);
@@ -189,6 +192,7 @@ impl Revocation {
                 state,
                 tasks,
                 credential,
+                acceptance,
                 members,
                 expires_at,
                 authorization,
@@ -288,6 +292,11 @@ impl Revocation {
         self.0.end.get().is_some()
     }
 
+    /// Whether the access has ended, even if nothing has noticed that yet.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.0.has_ended()
+    }
+
     /// Waits for the revocation, and returns its cause.
     pub(crate) async fn ended(&self) -> End {
         let admitted = &*self.0;
@@ -357,6 +366,7 @@ impl Admitted {
                 }
             });
         }
+        self.acceptance.iter().for_each(Acceptance::revoke);
         self.over().cancel();
         end
     }

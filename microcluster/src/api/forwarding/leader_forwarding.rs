@@ -1,32 +1,25 @@
 //! Leader-only requests: runs them locally on the leader, or forwards them to it once.
 
-mod removal;
-
 use std::error::Error as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Body;
 use axum::extract::Request;
-use axum::response::{IntoResponse, Response};
-use http::header::RETRY_AFTER;
+use axum::response::Response;
 use http::{HeaderValue, Method, StatusCode};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-pub(crate) use self::removal::MaybeBegun;
-use self::removal::{has_left, is_for_survivor, removed_by, with_member_id};
-pub(crate) use super::proxy::Outcome;
 use super::proxy::{Failure, Proxied, is_forwarded, no_leader};
 use crate::api::caller::PASSED_ON;
-use crate::api::envelope::EMPTY;
-use crate::cluster::{Node, QUEUE_TIMEOUT};
+pub(crate) use crate::api::route::Outcome;
+use crate::cluster::Node;
 use crate::db::{Attempt, LeaderCall, NoResponse, ResponseTimeout, Status, call_leader};
 use crate::error::Error;
 use crate::state::State;
 
 /// How long a request waits for the election of a leader.
-const LEADER_WAIT: Duration = Duration::from_secs(5);
+pub(crate) const LEADER_WAIT: Duration = Duration::from_secs(5);
 /// How long a forwarded request waits for this member to become the leader, because the sender may learn of the
 /// election first.
 const LEAD_WAIT: Duration = Duration::from_millis(500);
@@ -36,9 +29,8 @@ const REPLAY_BYTES_MAX: usize = 1 << 20;
 const UNKNOWN_MAX: u32 = 2;
 /// How long a former leader has to respond to a core request with "not the leader".
 const GRACE: Duration = Duration::from_secs(1);
-/// How often a removal is sent again after a leader has given it back, and the pause before each time.
-const REMOVAL_RETRIES_MAX: u32 = 30;
-const REMOVAL_PAUSE: Duration = Duration::from_millis(100);
+
+pub(crate) type Tried = Attempt<Result<Outcome, Error>, Error>;
 
 /// The cause of the daemon's own 421.
 #[derive(Debug, thiserror::Error)]
@@ -49,8 +41,12 @@ struct NotLeader;
 pub(crate) async fn to_leader(state: &State, request: Request) -> Result<Outcome, Error> {
     let node = state.node()?;
     if !is_forwarded(&request) {
-        let request = with_member_id(&node, request).await?;
-        return to_any_leader(&node, request).await;
+        let deadline = Instant::now() + LEADER_WAIT;
+        // The body is not read until there is a leader, and is copied only if that is another member.
+        if wait_for_leader(&node, deadline).await.ok_or_else(no_leader)?.is_leader() {
+            return Ok(Outcome::Here(request));
+        }
+        return call(&node, Forwarded::new(&node, request)?, deadline).await;
     }
     // The sender believed that this member leads. If it does not, the sender has to retry, because a request is
     // forwarded at most once.
@@ -60,78 +56,33 @@ pub(crate) async fn to_leader(state: &State, request: Request) -> Result<Outcome
     }
 }
 
-/// Sends an interrupted removal to the present leader, which may be this member again. If another member forwarded it
-/// here, that member has to retry.
-pub(crate) async fn follow_leader(node: &Node, mut request: Request) -> Result<Outcome, Error> {
-    if is_forwarded(&request) {
-        return Err(misdirected());
-    }
-    request.extensions_mut().insert(MaybeBegun);
-    to_any_leader(node, request).await
+pub(crate) async fn wait_for_leader(node: &Node, deadline: Instant) -> Option<Status> {
+    wait_until(node, deadline, |status| status.leader.is_some()).await
 }
 
-/// Forwards the request to the first leader that responds.
-async fn to_any_leader(node: &Node, request: Request) -> Result<Outcome, Error> {
-    let removes_this = removed_by(request.method(), request.uri()).is_some_and(|name| name == node.name);
-    let maybe_begun = request.extensions().get::<MaybeBegun>().is_some();
-    let outcome = call_any_leader(node, request).await.map_err(|error| if maybe_begun { unknown() } else { error });
-    let is_unknown = outcome.as_ref().is_err_and(|error| error.status() == StatusCode::GATEWAY_TIMEOUT);
-    if removes_this && is_unknown && has_left(node).await {
-        return Ok(Outcome::Responded(EMPTY.into_response()));
-    }
-    outcome
-}
-
-async fn call_any_leader(node: &Node, request: Request) -> Result<Outcome, Error> {
-    let deadline = Instant::now() + LEADER_WAIT;
-    // The body is not read until there is a leader, and is copied only if that is another member.
-    let Some(status) = wait_until(node, deadline, |status| status.leader.is_some()).await else {
-        return if is_for_survivor(node, &request) { Ok(Outcome::Here(request)) } else { Err(no_leader()) };
-    };
-    if status.is_leader() {
-        return Ok(Outcome::Here(request));
-    }
-    let is_for_survivor = is_for_survivor(node, &request);
-    let mut request = Proxied::new(node, request, REPLAY_BYTES_MAX)?;
-    let local_request = is_for_survivor.then(|| Request::from_parts(request.head.clone(), Body::empty()));
-    let is_repeatable = request.head.method.is_safe() || request.is_core();
-    let removal_retries = removed_by(&request.head.method, &request.head.uri).map(|_| REMOVAL_RETRIES_MAX);
-    if removal_retries.is_some() {
-        // A removal waits for other removals, and each of them can change the leader.
-        request.timeout = request.timeout.saturating_add(QUEUE_TIMEOUT);
-    }
-    let retries = removal_retries.unwrap_or(if is_repeatable { UNKNOWN_MAX } else { 0 });
-    let forwarded = Forwarded { request, begun: Instant::now(), retries, removal_retries, unavailable_since: None };
-    let outcome = match call_leader(forwarded, node.system_db.status_watch(), deadline).await {
+/// Sends a request to the first leader that responds.
+pub(crate) async fn call(
+    node: &Node,
+    request: impl LeaderCall<Leader = Status, Response = Result<Outcome, Error>, Error = Error>,
+    deadline: Instant,
+) -> Result<Outcome, Error> {
+    match call_leader(request, node.system_db.status_watch(), deadline).await {
         Ok(response) => response,
         Err(NoResponse::Late { maybe_done: true, .. } | NoResponse::ShutDown { maybe_done: true }) => Err(unknown()),
         Err(NoResponse::Late { error, .. }) => Err(error.unwrap_or_else(no_leader)),
         Err(NoResponse::ShutDown { .. }) => Err(no_leader()),
-    };
-    match (outcome, local_request) {
-        (Err(error), Some(mut request)) => {
-            if error.status() == StatusCode::GATEWAY_TIMEOUT {
-                request.extensions_mut().insert(MaybeBegun);
-            }
-            Ok(Outcome::Here(request))
-        }
-        (outcome, _) => outcome,
     }
 }
 
 /// A request on its way to the leader.
 ///
 /// A request that a lost leader may have run is repeated only if that is safe. Requests of the Core API are idempotent,
-/// except that a second removal does not find the member.
-struct Forwarded<'a> {
-    request: Proxied<'a>,
-    begun: Instant,
+/// except that a second DELETE finds nothing.
+pub(crate) struct Forwarded<'a> {
+    pub request: Proxied<'a>,
+    pub begun: Instant,
     /// How often the request may be repeated after a leader was lost while it had the request.
-    retries: u32,
-    /// For a removal, how often it may be repeated after a leader has given it back.
-    removal_retries: Option<u32>,
-    /// Since when the leader has been unable to handle a removal.
-    unavailable_since: Option<Instant>,
+    pub retries: u32,
 }
 
 impl LeaderCall for Forwarded<'_> {
@@ -145,15 +96,26 @@ impl LeaderCall for Forwarded<'_> {
         status.leader.is_some().then(|| status.clone())
     }
 
-    async fn attempt(
-        &mut self,
-        leader: Status,
-        status: &mut watch::Receiver<Status>,
-        maybe_done: bool,
-    ) -> Attempt<Self::Response, Error> {
-        if maybe_done && self.removal_retries.is_some() {
-            self.request.head.extensions.insert(MaybeBegun);
+    async fn attempt(&mut self, leader: Status, status: &mut watch::Receiver<Status>, maybe_done: bool) -> Tried {
+        match self.try_once(leader, status, maybe_done).await {
+            Attempt::Responded(Ok(Outcome::Responded(response)))
+                if response.status() == StatusCode::MISDIRECTED_REQUEST && self.request.is_core() =>
+            {
+                Attempt::NotDone(no_leader())
+            }
+            other => other,
         }
+    }
+}
+
+impl<'a> Forwarded<'a> {
+    pub fn new(node: &'a Node, request: Request) -> Result<Self, Error> {
+        let request = Proxied::new(node, request, REPLAY_BYTES_MAX)?;
+        let retries = if request.head.method.is_safe() || request.is_core() { UNKNOWN_MAX } else { 0 };
+        Ok(Forwarded { request, begun: Instant::now(), retries })
+    }
+
+    pub async fn try_once(&mut self, leader: Status, status: &mut watch::Receiver<Status>, maybe_done: bool) -> Tried {
         let sent = match leader.is_leader() {
             true => self.request.local().map(Outcome::Here),
             false => self.send(&leader, status).await.map(Outcome::Responded),
@@ -163,8 +125,6 @@ impl LeaderCall for Forwarded<'_> {
                 StatusCode::NOT_FOUND if maybe_done && self.request.head.method == Method::DELETE => {
                     Attempt::Responded(Err(unknown()))
                 }
-                _ if self.removal_retries.is_some() => self.after_removal(response).await,
-                StatusCode::MISDIRECTED_REQUEST if self.request.is_core() => Attempt::NotDone(no_leader()),
                 _ => Attempt::Responded(Ok(Outcome::Responded(response))),
             },
             Ok(here) => Attempt::Responded(Ok(here)),
@@ -176,32 +136,6 @@ impl LeaderCall for Forwarded<'_> {
             }
             Err(Failure::Final(_)) if maybe_done => Attempt::Responded(Err(unknown())),
             Err(failure) => Attempt::Responded(Err(failure.into())),
-        }
-    }
-}
-
-impl Forwarded<'_> {
-    /// Repeats a removal that a leader has given back, or cannot handle at the moment.
-    async fn after_removal(&mut self, response: Response) -> Attempt<Result<Outcome, Error>, Error> {
-        let is_given_back = response.status() == StatusCode::MISDIRECTED_REQUEST;
-        let is_early =
-            response.status() == StatusCode::SERVICE_UNAVAILABLE && response.headers().contains_key(RETRY_AFTER);
-        let maybe_begun = is_given_back || self.request.head.extensions.get::<MaybeBegun>().is_some();
-        let left = self.removal_retries.and_then(|left| left.checked_sub(1));
-        self.unavailable_since = is_early.then(|| self.unavailable_since.unwrap_or_else(Instant::now));
-        let elapsed = self.unavailable_since.unwrap_or(self.begun).elapsed() + REMOVAL_PAUSE * 2;
-        let retries = left.is_some() && elapsed < if is_given_back { self.request.timeout } else { LEADER_WAIT };
-        if !is_given_back && !is_early || !retries && !maybe_begun {
-            return Attempt::Responded(Ok(Outcome::Responded(response)));
-        }
-        if !retries {
-            return Attempt::Responded(Err(unknown()));
-        }
-        self.removal_retries = left;
-        tokio::time::sleep(REMOVAL_PAUSE).await;
-        match maybe_begun {
-            true => Attempt::MaybeDone { error: unknown(), deadline: Instant::now() + LEADER_WAIT },
-            false => Attempt::NotDone(no_leader()),
         }
     }
 
@@ -249,10 +183,10 @@ async fn wait_until(node: &Node, deadline: Instant, condition: impl Fn(&Status) 
     tokio::time::timeout_at(deadline, wait).await.ok()?.ok()
 }
 
-fn unknown() -> Error {
+pub(crate) fn unknown() -> Error {
     Error::timeout("lost contact with the leader while it was handling the request; the outcome is unknown")
 }
 
-fn misdirected() -> Error {
+pub(crate) fn misdirected() -> Error {
     Error::new(StatusCode::MISDIRECTED_REQUEST, "this member is not the leader").caused_by(NotLeader)
 }

@@ -1,17 +1,25 @@
-//! Preserves the client's address, HTTP version and URI form, which forwarding would otherwise replace.
+//! Preserves the client's address, HTTP version, URI form and certificates, which forwarding would otherwise replace.
 //!
-//! They are the second value of the header that names the caller. Every version replaces all values of that header when
-//! it forwards a request, and removes it from the requests of clients, so only a member can state them.
+//! They are the second and third value of the header that names the caller. Every version replaces all values of that
+//! header when it forwards a request, and removes it from the requests of clients, so only a member can state them.
+//! 0.1.15 ignores the third value.
 
 use std::sync::Arc;
 
 use axum::extract::Request;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use http::{HeaderValue, Uri, Version};
 
-use crate::api::caller::PASSED_ON;
+use crate::api::caller::{ClientCertificates, PASSED_ON};
 use crate::api::context::RequestContext;
-use crate::api::route::{Connection, Peer};
+use crate::api::rare_headers;
+use crate::api::route::Peer;
 
+/// A longer chain is not forwarded, because it could exceed the receiver's limit for headers.
+const CHAIN_BYTES_MAX: usize = 16 << 10;
+/// Starts the third value. Its sender also understands `chunk_framing`.
+const CHAIN: &str = "chain";
 const VERSIONS: [(Version, &str); 3] = [(Version::HTTP_10, "1.0"), (Version::HTTP_11, "1.1"), (Version::HTTP_2, "2")];
 
 /// `CLIENT VERSION [SCHEME://AUTHORITY]`. The client is a socket address, or the user ID on the control socket.
@@ -26,14 +34,40 @@ pub(super) fn describe(peer: Peer, version: Version, uri: &Uri) -> Option<Header
     [&client, " ", version, &server.unwrap_or_default()].concat().try_into().ok()
 }
 
+/// `chain CERTIFICATE…`, each in Base64.
+pub(super) fn describe_chain(certificates: &ClientCertificates) -> HeaderValue {
+    let mut text = CHAIN.to_owned();
+    if certificates.chain().iter().map(|certificate| certificate.len() + 3).sum::<usize>() <= CHAIN_BYTES_MAX {
+        for certificate in certificates.chain().iter().filter(|certificate| !certificate.is_empty()) {
+            text.push(' ');
+            STANDARD.encode_string(certificate, &mut text);
+        }
+    }
+    // Base64 is always valid in a header.
+    text.try_into().unwrap_or(HeaderValue::from_static(CHAIN))
+}
+
 /// Makes a forwarded request look as its client has sent it. Call this after the caller is authenticated.
 pub(in crate::api) fn restore(context: &mut RequestContext, request: &mut Request) {
+    if !rare_headers::contains(request.headers(), &PASSED_ON) {
+        return;
+    }
+    let chain = parse_chain(request);
+    context.wants_framed_chunks = chain.is_some();
+    let connection = Arc::make_mut(&mut context.connection);
+    // Never the forwarding member's own chain.
+    connection.chain = chain.unwrap_or_default();
     let Some((peer, version, uri)) = parse(request) else { return };
-    let (forwarded_over, peer_name) = (Some(request.version()), peer.to_string().into());
-    context.connection =
-        Arc::new(Connection { peer, peer_name, peer_key: peer.key(), forwarded_over, ..(*context.connection).clone() });
+    connection.forwarded_over = Some(request.version());
+    (connection.peer, connection.peer_key, connection.peer_name) = (peer, peer.key(), peer.to_string().into());
     *request.version_mut() = version;
     *request.uri_mut() = uri;
+}
+
+fn parse_chain(request: &Request) -> Option<ClientCertificates> {
+    let text = request.headers().get_all(PASSED_ON).iter().nth(2)?.to_str().ok()?.strip_prefix(CHAIN)?;
+    let chain: Result<Vec<_>, _> = text.split(' ').skip(1).map(|word| STANDARD.decode(word)).collect();
+    chain.ok().map(ClientCertificates::new)
 }
 
 fn parse(request: &Request) -> Option<(Peer, Version, Uri)> {

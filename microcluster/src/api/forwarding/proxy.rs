@@ -22,9 +22,9 @@ use microcluster_client::internal::Effect;
 use microcluster_client::{self as client, Address, Name, Server};
 use tokio::time::Instant;
 
-use super::origin;
 use super::replay::Replay;
 use super::tunnel::Tunnel;
+use super::{chunk_framing, origin};
 use crate::api::auth::revocation::ForwardedCredential;
 use crate::api::caller::PASSED_ON;
 use crate::api::context::RequestContext;
@@ -32,6 +32,7 @@ use crate::api::limits::admission_control::client_key;
 use crate::api::limits::body_limits;
 use crate::api::rare_headers;
 use crate::api::route::Route;
+use crate::api::streams::stream_shutdown::is_endless;
 use crate::cluster::Node;
 use crate::cluster::proxy_pool::{Destination, SHARED_WINDOW_BODY_MAX, SharedConnection};
 use crate::db::{AsInternal, Level, ResponseTimeout};
@@ -50,16 +51,8 @@ const HOOKS_MAX: u32 = 2;
 /// A forwarded request with a longer [`PASSED_ON`] header is sent without its bearer token.
 const CALLER_WITH_TOKEN_BYTES_MAX: usize = 24 << 10;
 
-/// Where a request is handled.
-pub(crate) enum Outcome {
-    /// This member has to run the request.
-    Here(Request),
-    /// Another member has responded.
-    Responded(Response),
-}
-
 /// Why a forwarded request has no response.
-pub(super) enum Failure {
+pub(crate) enum Failure {
     /// The member has not executed it.
     NotExecuted(Error),
     /// The member may have executed it.
@@ -69,7 +62,7 @@ pub(super) enum Failure {
 }
 
 /// A client's request, which may be sent several times.
-pub(super) struct Proxied<'a> {
+pub(crate) struct Proxied<'a> {
     pub node: &'a Node,
     pub head: Parts,
     pub timeout: Duration,
@@ -137,6 +130,8 @@ impl<'a> Proxied<'a> {
             }
         });
         match &sent {
+            // The other member turns a 408 into a 504 if the request has had an effect there.
+            Ok(response) if response.status() == StatusCode::REQUEST_TIMEOUT => effect.withdraw(),
             Ok(response) => effect.responded(response.status()),
             Err(Failure::NotExecuted(_) | Failure::Final(_)) => effect.withdraw(),
             Err(Failure::Unknown(_)) => {}
@@ -268,6 +263,7 @@ impl<'a> Proxied<'a> {
             && let Some(origin) = origin::describe(context.connection.peer, head.version, &head.uri)
         {
             headers.append(PASSED_ON, origin);
+            headers.append(PASSED_ON, origin::describe_chain(&context.connection.chain));
         }
         ForwardedCredential::write(ForwardedCredential::of(context), &mut headers);
         self.node.peers.mark(&mut headers);
@@ -300,7 +296,8 @@ impl<'a> Proxied<'a> {
         rare_headers::remove(&mut head.headers, &CONNECTION);
         rare_headers::remove(&mut head.headers, &TRANSFER_ENCODING);
         let is_head = self.head.method == Method::HEAD;
-        Response::from_parts(head, Body::new(Relayed { body, is_head, _shares, _connection }))
+        let response = Response::from_parts(head, Body::new(Relayed { body, is_head, _shares, _connection }));
+        if is_endless(&response) { chunk_framing::unframe(response) } else { response }
     }
 
     fn whole_body(&self) -> Result<Body, Failure> {
@@ -323,7 +320,7 @@ impl From<Failure> for Error {
     }
 }
 
-pub(super) fn no_leader() -> Error {
+pub(crate) fn no_leader() -> Error {
     Error::unavailable("the cluster has no leader at the moment").retry_after(1)
 }
 

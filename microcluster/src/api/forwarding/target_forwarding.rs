@@ -8,8 +8,8 @@ use http::Uri;
 use microcluster_client::internal::REQUIRE_TARGET;
 use microcluster_client::{Address, Name};
 
-use super::proxy::{Outcome, Proxied, is_forwarded};
-use crate::api::route::Route;
+use super::proxy::{Proxied, is_forwarded};
+use crate::api::route::{Outcome, Route};
 use crate::cluster::Node;
 use crate::error::Error;
 use crate::state::State;

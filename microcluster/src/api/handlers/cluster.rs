@@ -1,5 +1,7 @@
 //! Handlers that list, show and remove members, and that serve joining and removed members.
 
+pub(in crate::api) mod removal_forwarding;
+
 use std::time::Duration;
 
 use axum::Extension;
@@ -11,12 +13,13 @@ use microcluster_client::{
     UpgradeReport, UpgradeRequest,
 };
 
+use self::removal_forwarding::{MaybeBegun, follow_leader};
 use super::go_joiner;
 use crate::api::ListenerKind;
 use crate::api::context::RequestContext;
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, BothBodies, Flags, PathName};
-use crate::api::forwarding::leader_forwarding::{self, MaybeBegun, Outcome};
+use crate::api::route::Outcome;
 use crate::cluster::fleet::filter::members_where;
 use crate::cluster::join::{Claim, JoinerVersions};
 use crate::cluster::{ConfirmError, Confirmation, HookRejection, JoinerState, Membership, Peers, Removal, RemoveError};
@@ -97,7 +100,7 @@ pub async fn member_remove(
             Err(e) => return Err(e.into()),
         }
         tokio::time::sleep(REMOVAL_PAUSE).await;
-        match leader_forwarding::follow_leader(&node, request).await? {
+        match follow_leader(&node, request).await? {
             Outcome::Responded(response) => return Ok(response),
             Outcome::Here(again) => request = again,
         }

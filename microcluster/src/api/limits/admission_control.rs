@@ -4,12 +4,14 @@ use std::hash::Hash;
 use std::sync::Arc;
 
 use http::Version;
+use microcluster_client::Fingerprint;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::User;
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
 use crate::api::request_scope::RequestScope;
+use crate::api::route::{Access, Connection, ListenerKind, Route};
 use crate::api::slots::Admission;
 use crate::error::Error;
 use crate::fair_share::{ClientKey, Share};
@@ -39,7 +41,7 @@ impl State {
     /// 429 if the client's other requests hold its share of the request slots or of the memory budget, and 507 if this
     /// request alone exceeds its share of the memory. `work` does not run then.
     pub async fn on_behalf_of<F: Future>(&self, client: impl Hash, work: F) -> Result<F::Output, Error> {
-        let client = ClientKey::of(("application", client));
+        let client = application_key(client);
         let mut scope = RequestScope::current();
         if scope.grant.slot.as_ref().is_some_and(|slot| !slot.lock().transfer(client)) {
             return Err(Error::throttled(NO_SLOT));
@@ -55,6 +57,11 @@ impl State {
     }
 }
 
+/// A client that the application has authenticated itself.
+pub(crate) fn application_key(client: impl Hash) -> ClientKey {
+    ClientKey::of(("application", client))
+}
+
 pub(crate) fn user_key(user: &User) -> ClientKey {
     ClientKey::of(("user", user.full_name()))
 }
@@ -64,7 +71,7 @@ pub(crate) fn client_key(context: &RequestContext) -> ClientKey {
     match (&context.caller, &context.user) {
         (Some(Caller::User(user)), _) => user_key(user),
         (_, Some(credential)) => user_key(&credential.user),
-        _ => context.connection.peer_key,
+        _ => context.accepted.unwrap_or(context.connection.peer_key),
     }
 }
 
@@ -73,11 +80,24 @@ pub(crate) fn request_slot(context: &RequestContext, client: ClientKey) -> Resul
     context.state.request_slots().take(client).ok_or_else(|| Error::throttled(NO_SLOT))
 }
 
+/// Whether the request may use the control runtime. On routes that need authentication, users are excluded so that they
+/// cannot keep it busy.
+pub(crate) fn is_reserved(route: &Route, state: &State, connection: &Connection) -> bool {
+    route.reserved
+        && (route.access == Access::Open
+            || connection.listener == ListenerKind::Unix
+            || connection.certificate.is_some_and(|certificate| is_member(state, &certificate)))
+}
+
+pub(crate) fn is_member(state: &State, certificate: &Fingerprint) -> bool {
+    state.joined_node().is_ok_and(|node| node.trust.is_trusted(certificate))
+}
+
 /// Admits a request on its connection. Unauthenticated requests beyond the connection's limit wait.
 pub(crate) async fn on_connection(context: &RequestContext) -> Result<Option<OwnedSemaphorePermit>, Error> {
     let Some(slot) = &context.connection.slot else { return Ok(None) };
     let admission = match context.connection.forwarded_over {
-        None => slot.admit(context.user.as_ref().map(|credential| user_key(&credential.user))),
+        None => slot.admit(context.user.as_ref().map(|credential| user_key(&credential.user)).or(context.accepted)),
         // Many clients share such a connection.
         Some(Version::HTTP_2) => slot.admit_forwarded(ClientKey::of(context.connection.certificate)),
         Some(_) => slot.admit_forwarded(client_key(context)),

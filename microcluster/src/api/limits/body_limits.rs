@@ -1,28 +1,22 @@
-//! Request bodies: size and time limits, and draining what a handler leaves unread.
-//!
-//! Many HTTP/1.1 clients send the whole request before they read the response. The daemon therefore reads and discards
-//! the rest of a body, which keeps the connection usable. If that would cost too much, it responds immediately, and the
-//! listener closes the connection in stages.
+//! The size and time limits of request bodies.
 
-use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::{DefaultBodyLimit, Request};
 use axum::response::{IntoResponse, Response};
 use futures_util::{StreamExt, stream};
-use http::header::{CONNECTION, EXPECT};
-use http::{HeaderValue, StatusCode, Version};
+use http::StatusCode;
 use http_body_util::{BodyExt, BodyStream, LengthLimitError, Limited, StreamBody};
-use hyper::body::{Frame, SizeHint};
-use tokio::sync::oneshot;
+use hyper::body::Frame;
 
 use super::body_pace::{Paced, TooSlow};
+use super::unread_body::is_short;
 use crate::api::context::RequestContext;
 use crate::api::route::Route;
 use crate::error::Error;
+use crate::memory_budget::OverBudget;
 
 /// The maximum body size in bytes, unless a route overrides it.
 pub(crate) const BODY_MAX: usize = 1 << 20;
@@ -32,52 +26,45 @@ pub(crate) const CONTROL_BODY_MAX: usize = 64 << 10;
 pub(crate) const CERTIFICATE_BODY_MAX: usize = 256 << 10;
 /// Enough for 16 MiB of SQL, because JSON writes a quote or a line end in two bytes.
 pub(crate) const SQL_BODY_MAX: usize = 33 << 20;
-/// The limits on draining a body: the most bytes, the total time, and the longest pause between two chunks.
-const DRAIN_BYTES_MAX: usize = 64 << 20;
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
-const DRAIN_PAUSE_MAX: Duration = Duration::from_secs(5);
-/// The maximum number of bytes that are drained for an unknown client, or for a request that succeeded.
-const SHORT_BODY_BYTES: u64 = 64 << 10;
-
-/// What a handler leaves unread of a body.
-pub(crate) struct Unread(Option<oneshot::Receiver<Body>>);
-
-/// A body that returns to its owner if it is dropped before it is fully read.
-struct Lent {
-    body: Body,
-    owner: Option<oneshot::Sender<Body>>,
-}
+/// No larger part of the memory budget fits into one client's share as a collected body.
+const COLLECTED_PART: usize = 6;
 
 /// Whether a handler's body has timed out.
 pub(crate) struct Expiry(Option<Arc<OnceLock<TooSlow>>>);
-
-/// Wraps the body, so that whatever a handler or the proxy leaves unread can be recovered.
-pub(crate) fn lend(request: &mut Request) -> Unread {
-    if request.body().is_end_stream() || is_withheld(request) {
-        return Unread(None);
-    }
-    let ((owner, unread), body) = (oneshot::channel(), std::mem::take(request.body_mut()));
-    *request.body_mut() = Body::new(Lent { body, owner: Some(owner) });
-    Unread(Some(unread))
-}
 
 /// Applies the route's limits to a body, on the member that runs the handler.
 pub(crate) fn bound(route: &Route, request: &mut Request) -> Expiry {
     if request.body().is_end_stream() {
         return Expiry(None);
     }
-    // The default bound of axum's extractors is lower than that of some routes. A middleware may enlarge a short body.
     if !route.is_core() || !is_short(request.body()) {
-        DefaultBodyLimit::disable().apply(request);
+        limit_axum_extractors(request);
     }
     let body = limited(std::mem::take(request.body_mut()), route.body_max);
     let context = route.may_collect_body.then(|| RequestContext::of(request.extensions()).ok()).flatten();
+    // The daemon cannot see how a mounted service reads its body, and guesses that only for unknown clients.
+    let may_set_pace = route.method.is_none() && route.body_timeout.is_none();
+    let context = context.filter(|context| !(may_set_pace && context.is_authenticated()));
     let pace = context.map(|context| (context.body_timeout, Arc::default()));
     *request.body_mut() = match &pace {
-        Some((timeout, expiry)) => Body::new(Paced::new(body, *timeout).if_collected(Arc::clone(expiry))),
+        Some((timeout, expiry)) => rewrapped(Paced::new(body, *timeout).if_collected(Arc::clone(expiry))),
         None => body,
     };
     Expiry(pace.map(|(_, expiry)| expiry))
+}
+
+/// Replaces the default limit of axum's extractors, which is lower than that of some routes. The new one matters only
+/// for a body that a layer inside a service has enlarged.
+pub(crate) fn limit_axum_extractors(request: &mut Request) {
+    if let Ok(context) = RequestContext::of(request.extensions()) {
+        let bytes_max = context.body_max.max(context.state.budgets().memory.limit() / COLLECTED_PART);
+        DefaultBodyLimit::max(bytes_max).apply(request);
+    }
+}
+
+/// Boxes a wrapper without nesting its errors, because axum's extractors look only two levels deep for a size limit.
+pub(super) fn rewrapped(body: impl HttpBody<Data = Bytes, Error = axum::Error> + Send + 'static) -> Body {
+    Body::new(body.map_err(axum::Error::into_inner))
 }
 
 fn limited(body: Body, bytes_max: usize) -> Body {
@@ -121,6 +108,7 @@ pub(crate) fn rejection(error: axum::Error, bytes_max: usize) -> Error {
     match (cause::<LengthLimitError>(&error), cause::<TooSlow>(&error)) {
         (Some(_), _) => too_large(bytes_max),
         (_, Some(late)) => Error::from(*late),
+        _ if let Some(over) = cause::<OverBudget>(&error) => Error::from(*over),
         _ => Error::bad_request("the request body is truncated").caused_by(error),
     }
 }
@@ -141,105 +129,10 @@ pub(crate) fn too_large(max: usize) -> Error {
     Error::too_large(format!("the request body is larger than {max} bytes"))
 }
 
-/// Throws away the body of a request that is rejected before its handler runs.
-pub(crate) async fn drain_rejected(request: &mut Request, is_known: bool) {
-    if (is_known || is_short(request.body())) && !is_withheld(request) {
-        Box::pin(drain(request.body_mut(), DRAIN_BYTES_MAX)).await;
-    }
-}
-
-/// Whether the daemon may respond while the client is still sending this request.
-pub(crate) fn may_stay_unread(request: &Request) -> bool {
-    !request.body().is_end_stream() && (!is_short(request.body()) || is_withheld(request))
-}
-
-/// Tells an HTTP/1 client that it cannot reuse a connection whose request still has unread data.
-pub(crate) fn close_if_unread(request: &Request, response: &mut Response) {
-    if !request.body().is_end_stream() && request.version() < Version::HTTP_2 {
-        response.headers_mut().entry(CONNECTION).or_insert(HeaderValue::from_static("close"));
-    }
-}
-
-impl Unread {
-    /// Throws the rest of the body away before a response with this status is sent. Returns what is still unread.
-    pub async fn drain(self, status: StatusCode, bytes_max: usize) -> Body {
-        let Some(mut rest) = self.take() else { return Body::empty() };
-        // A body that has already timed out gets no more time.
-        if status != StatusCode::REQUEST_TIMEOUT && (is_short(&rest) || !status.is_success()) {
-            Box::pin(drain(&mut rest, bytes_max.max(DRAIN_BYTES_MAX))).await;
-        }
-        rest
-    }
-
-    /// `None` when the handler read everything, or is still reading because its response streams the body.
-    fn take(self) -> Option<Body> {
-        self.0?.try_recv().ok().filter(|body| !body.is_end_stream())
-    }
-}
-
-async fn drain(body: &mut Body, bytes_max: usize) {
-    // Unknown clients send only short bodies, and get no more time by sending them slowly.
-    let (mut left, timeout) = (bytes_max, if is_short(body) { DRAIN_PAUSE_MAX } else { DRAIN_TIMEOUT });
-    let read = async {
-        while let Ok(frame) = tokio::time::timeout(DRAIN_PAUSE_MAX, body.frame()).await {
-            let Some(Ok(frame)) = frame else {
-                *body = Body::empty();
-                break;
-            };
-            let Some(less) = left.checked_sub(frame.data_ref().map_or(0, Bytes::len)) else { break };
-            left = less;
-        }
-    };
-    // After the timeout the response is sent anyway.
-    let _ = tokio::time::timeout(timeout, read).await;
-}
-
-/// Whether the client sends the body only after `100 Continue`.
-fn is_withheld(request: &Request) -> bool {
-    request.headers().contains_key(EXPECT)
-}
-
-fn is_short(body: &Body) -> bool {
-    body.size_hint().upper().is_some_and(|bytes| bytes <= SHORT_BODY_BYTES)
-}
-
 /// Searches the whole chain of causes, because intermediate layers may have wrapped the error.
 fn cause<T: std::error::Error + 'static>(error: &axum::Error) -> Option<&T> {
     let first: &(dyn std::error::Error + 'static) = error;
     std::iter::successors(Some(first), |&error| error.source()).find_map(|error| error.downcast_ref())
-}
-
-impl HttpBody for Lent {
-    type Data = Bytes;
-    type Error = axum::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        let frame = Pin::new(&mut self.body).poll_frame(context);
-        if let Poll::Ready(None | Some(Err(_))) = frame {
-            self.owner = None;
-        }
-        frame
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
-    }
-}
-
-impl Drop for Lent {
-    fn drop(&mut self) {
-        if let Some(owner) = self.owner.take() {
-            // The owner is gone if the client hung up.
-            drop(owner.send(std::mem::take(&mut self.body)));
-        }
-    }
 }
 
 #[cfg(test)]
@@ -260,45 +153,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn unread_part_of_a_body_is_returned() {
-        let mut dropped = request("one two");
-        let unread = lend(&mut dropped);
-        drop(dropped);
-        assert_eq!(unread.take().unwrap().collect().await.unwrap().to_bytes(), "onetwo");
-
-        let mut begun = request("one two");
-        let unread = lend(&mut begun);
-        let first = begun.body_mut().frame().await.unwrap().unwrap().into_data().unwrap();
-        assert_eq!(first, "one");
-        drop(begun);
-        assert_eq!(unread.take().unwrap().collect().await.unwrap().to_bytes(), "two");
-    }
-
-    #[tokio::test]
-    async fn nothing_is_returned_of_a_body_that_was_read_or_is_in_use() {
-        let mut read = request("one two");
-        let unread = lend(&mut read);
-        assert_eq!(read.into_body().collect().await.unwrap().to_bytes(), "onetwo");
-        assert!(unread.take().is_none());
-
-        let mut kept = request("one two");
-        let unread = lend(&mut kept);
-        assert!(unread.take().is_none());
-        drop(kept);
-
-        assert!(lend(&mut Request::new(Body::empty())).take().is_none());
-        let mut withheld = request("one");
-        withheld.headers_mut().insert(EXPECT, HeaderValue::from_static("100-continue"));
-        let unread = lend(&mut withheld);
-        drop(withheld);
-        assert!(unread.take().is_none());
-    }
-
-    #[tokio::test]
-    async fn a_body_over_its_bound_is_an_error_and_its_rest_is_returned() {
-        let mut large = request("one two three");
-        let unread = lend(&mut large);
-        assert_eq!(rejection(limited(large.into_body(), 5).collect().await.unwrap_err(), 5).status(), 413);
-        assert_eq!(unread.take().unwrap().collect().await.unwrap().to_bytes(), "three");
+    async fn a_body_over_its_bound_is_an_error() {
+        let large = request("one two three").into_body();
+        assert_eq!(rejection(limited(large, 5).collect().await.unwrap_err(), 5).status(), 413);
     }
 }

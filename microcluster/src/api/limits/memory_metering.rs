@@ -15,7 +15,9 @@ use http::StatusCode;
 use hyper::body::{Frame, SizeHint};
 
 use super::admission_control::client_key;
-use crate::api::context::RequestContext;
+use super::backlog::Backlog;
+use super::body_limits::rewrapped;
+use crate::api::context::{BodyMeter, RequestContext};
 use crate::api::request_scope::RequestScope;
 use crate::api::route::{Access, Route};
 use crate::error::Error;
@@ -36,7 +38,7 @@ pub(crate) struct Metered {
     is_mutating: bool,
     /// Health checks and `status` count, but are never rejected.
     is_reserved: bool,
-    has_metered_body: bool,
+    backlog: Option<Backlog>,
 }
 
 /// A request body. It is charged for the peak size of the chunks that its handler holds, so a handler that collects the
@@ -70,14 +72,15 @@ impl Metered {
     /// request's slot, if it needs one.
     pub fn admit(
         route: &Route,
-        context: &RequestContext,
+        context: &mut RequestContext,
         client: Option<ClientKey>,
         request: &mut Request,
     ) -> Result<Option<Metered>, Error> {
         if !(route.bounded || context.user.is_some() || route.access == Access::Open) {
             return Ok(None);
         }
-        let charge = context.state.budgets().memory.charge(Some(client.unwrap_or_else(|| client_key(context))));
+        let client = Some(client.unwrap_or_else(|| client_key(context)));
+        let budget = &context.state.budgets().memory;
         let target = request.uri().path_and_query().map_or(0, |target| target.as_str().len());
         let headers: usize = request.headers().values().map(|value| size_of_val(value) + value.len()).sum();
         // An admin must be able to cancel statements and remove users even while they hold their whole share.
@@ -86,23 +89,25 @@ impl Metered {
             true => Bound::Share,
             false => Bound::Budget,
         };
-        let memory = RequestMemory::new(charge, bound, target + headers)?;
-        let has_metered_body = !is_small(request.body());
-        if has_metered_body {
-            let scan = if route.has_typed_body { JsonScan::of_structs() } else { JsonScan::of_tree() };
-            let body = std::mem::take(request.body_mut());
-            *request.body_mut() = Body::new(Incoming { body, memory: memory.clone(), scan, live: Arc::default() });
+        let memory = RequestMemory::new(budget.charge(client), bound, target + headers)?;
+        let mut backlog = None;
+        if !route.is_core() && !request.body().is_end_stream() {
+            let length = request.body().size_hint().exact();
+            context.body_meter = Some(BodyMeter { memory: memory.clone(), is_typed: route.has_typed_body, length });
+        }
+        if !is_small(request.body()) {
+            meter_body(request, memory.clone(), route.has_typed_body);
+            backlog = request.extensions_mut().remove::<Backlog>().inspect(|it| it.transfer(budget.charge(client)));
         }
         let (is_mutating, is_reserved) = (!request.method().is_safe(), route.reserved);
-        Ok(Some(Metered { memory, is_mutating, is_reserved, has_metered_body }))
+        Ok(Some(Metered { memory, is_mutating, is_reserved, backlog }))
     }
 
     /// Counts the handler's response, or replaces it with an error if it does not fit.
     pub fn respond(self, response: Response) -> Response {
         // Handlers report a body that the budget has cut off as a bad request.
-        if self.has_metered_body
-            && response.status() == StatusCode::BAD_REQUEST
-            && let Some(over) = self.memory.body_rejection()
+        if response.status() == StatusCode::BAD_REQUEST
+            && let Some(over) = self.memory.body_rejection().or_else(|| self.backlog.as_ref()?.rejection())
         {
             return Error::from(over).into_response();
         }
@@ -150,6 +155,23 @@ impl Drop for Metered {
     fn drop(&mut self) {
         self.memory.release_peaks();
     }
+}
+
+/// Counts the body as it is now, if a layer may have enlarged it. The request pays for the larger of both forms.
+pub(crate) fn meter_replaced_body(request: &mut Request) {
+    if !is_small(request.body())
+        && let Ok(RequestContext { body_meter: Some(meter), .. }) = RequestContext::of(request.extensions())
+        && (meter.length.is_none() || meter.length != request.body().size_hint().exact())
+    {
+        let BodyMeter { memory, is_typed, .. } = meter.clone();
+        meter_body(request, memory, is_typed);
+    }
+}
+
+fn meter_body(request: &mut Request, memory: RequestMemory, is_typed: bool) {
+    let scan = if is_typed { JsonScan::of_structs() } else { JsonScan::of_tree() };
+    let body = std::mem::take(request.body_mut());
+    *request.body_mut() = rewrapped(Incoming { body, memory, scan, live: Arc::default() });
 }
 
 fn is_small(body: &Body) -> bool {

@@ -68,7 +68,7 @@ pub(super) fn routes() -> Vec<Route> {
         delete("/core/1.0/cluster/{name}", "Remove a member", cluster::member_remove)
             .without_quorum()
             .since(Level::FLOOR)
-            .leader()
+            .leader_through(cluster::removal_forwarding::to_leader)
             .details(
                 "Any member can be removed, including the leader and the member that receives the request. The \
                  removed daemon resets its cluster state and can join again.",

@@ -9,7 +9,9 @@ use http::Method;
 use crate::api::limits::body_limits::BODY_MAX;
 use crate::api::openapi::{IntoOperation, Parameter, Success};
 use crate::api::rbac::Users;
-use crate::api::route::{Access, Handler, ListenerKind, Owner, Phase, Route, UNIX, UNIX_AND_TLS, WhileStopping, erase};
+use crate::api::route::{
+    Access, Forwarder, Handler, ListenerKind, Owner, Phase, Route, UNIX, UNIX_AND_TLS, WhileStopping, erase,
+};
 use crate::state::State;
 
 macro_rules! methods {
@@ -36,6 +38,9 @@ fn usual(method: Method, path: &'static str, handler: Handler) -> Route {
         listeners: Cow::Borrowed(UNIX_AND_TLS),
         access: Access::Member,
         check: None,
+        preflight: None,
+        forwarder: None,
+        is_idempotent: false,
         phase: Phase::Member,
         since: None,
         stop: WhileStopping::UntilClosed,
@@ -116,6 +121,10 @@ impl Route {
 
     pub(super) fn leader(self) -> Route {
         Route { leader: true, ..self }
+    }
+
+    pub(super) fn leader_through(self, forwarder: Forwarder) -> Route {
+        Route { forwarder: Some(forwarder), ..self.leader() }
     }
 
     /// The handler's duration grows with the database, so a member that forwards the request sets no deadline.

@@ -3,6 +3,8 @@
 //! clients.
 
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
 use axum::body::{Body, Bytes, HttpBody};
@@ -10,7 +12,7 @@ use axum::response::Response;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::HeaderName;
-use http::header::CONTENT_TYPE;
+use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use hyper::body::Frame;
 
 use crate::api::rare_headers;
@@ -21,9 +23,25 @@ const EVENTS: &[u8] = b"text/event-stream";
 /// Marks a response as endless, also for a member that forwards it.
 pub(crate) const ENDLESS: HeaderName = HeaderName::from_static("microcluster-endless");
 
+/// In the extensions of an endless response: where its body may end.
+#[derive(Clone)]
+pub(crate) enum Boundaries {
+    /// Each frame is a chunk of the handler.
+    Frames,
+    /// The frames come from another member. The flag is set while a chunk is incomplete.
+    Relayed(Arc<AtomicBool>),
+    Unknown,
+}
+
+/// Marks a response that ends inside of its layers, so that they can complete their encoding.
+#[derive(Clone)]
+struct EndsByItself;
+
 struct Ended {
     body: Body,
-    over: BoxFuture<'static, ()>,
+    boundaries: Boundaries,
+    /// `None` once it has completed.
+    over: Option<BoxFuture<'static, ()>>,
 }
 
 pub(crate) fn is_endless(response: &Response) -> bool {
@@ -34,9 +52,21 @@ pub(crate) fn is_endless(response: &Response) -> bool {
     has_events || rare_headers::find(response.headers(), &ENDLESS).is_some()
 }
 
-/// Closes a streaming response when `over` completes. To the client, the response looks complete.
-pub(crate) fn end_when(response: Response, over: impl Future<Output = ()> + Send + 'static) -> Response {
-    response.map(|body| Body::new(Ended { body, over: over.boxed() }))
+/// Closes a streaming response after `over` has completed: cleanly between two chunks, or with an error if their
+/// boundaries are unknown.
+pub(crate) fn end_when(mut response: Response, over: impl Future<Output = ()> + Send + 'static) -> Response {
+    let ends_by_itself = response.extensions_mut().insert(EndsByItself).is_some();
+    let boundaries = match is_encoded(&response) {
+        true if ends_by_itself => return response,
+        true => Boundaries::Unknown,
+        false => response.extensions().get().cloned().unwrap_or(Boundaries::Frames),
+    };
+    response.map(|body| Body::new(Ended { body, boundaries, over: Some(over.boxed()) }))
+}
+
+/// Whether the body is compressed, and so cannot end after any frame.
+pub(crate) fn is_encoded(response: &Response) -> bool {
+    response.headers().get(CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity")
 }
 
 impl HttpBody for Ended {
@@ -48,8 +78,12 @@ impl HttpBody for Ended {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         // Checked first, because the next chunk may always be ready.
-        if self.over.poll_unpin(context).is_ready() {
-            (self.body, self.over) = (Body::empty(), std::future::pending().boxed());
+        self.over.take_if(|over| over.poll_unpin(context).is_ready());
+        match &self.boundaries {
+            _ if self.over.is_some() => {}
+            Boundaries::Relayed(is_incomplete) if is_incomplete.load(Ordering::Relaxed) => {}
+            Boundaries::Unknown => return Poll::Ready(Some(Err(axum::Error::new("the daemon has closed the stream")))),
+            _ => self.body = Body::empty(),
         }
         Pin::new(&mut self.body).poll_frame(context)
     }

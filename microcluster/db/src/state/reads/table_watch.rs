@@ -78,6 +78,12 @@ impl TableClock {
         (times.noted >= until).then_some(times.application <= since)
     }
 
+    /// The index at which the schema may have changed last. `None` until the entries up to `until` are noted.
+    pub(crate) fn last_schema_change(&self, until: u64) -> Option<u64> {
+        let times = self.0.lock();
+        (times.noted >= until).then_some(times.schema.max(times.everything))
+    }
+
     fn last(&self, tables: &[String], follows_schema: bool) -> u64 {
         let times = self.0.lock();
         let last = tables.iter().filter_map(|table| match table.as_str() {

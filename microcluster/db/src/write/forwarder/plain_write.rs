@@ -15,7 +15,7 @@ use crate::state::Level;
 use crate::write::Caller;
 use crate::write::authorization::Authorization;
 use crate::write::order::{Unsettled, WriteOrder};
-use crate::write::request_effects::{Effect, settle};
+use crate::write::request_effects::{Effect, settle, settle_applied, to_examine};
 
 /// What has become of a write under one request number.
 enum Sent {
@@ -41,6 +41,7 @@ impl Forwarder {
         caller.settled().await;
         caller.check_access()?;
         let is_guarded = caller.fence.is_some() && !body.is_alone();
+        let mut examined = to_examine(&body);
         let (mut body, mut terms, started) = (caller.guard(body), caller.terms(), Instant::now());
         self.check(caller.scope, &body)?;
         let (authorization, mut reauthorized_at) = (Authorization::current(), None);
@@ -63,7 +64,14 @@ impl Forwarder {
             let guard = self.start(caller, body, terms, done);
             let sent = sent.await.unwrap_or_else(|_| Err(Error::OutcomeUnknown { waited: started.elapsed() }));
             drop(guard);
-            settle(effect, sent.as_ref().map(|sent| matches!(sent, Sent::Applied(..))));
+            if let Ok(Sent::Applied(index, results)) = &sent
+                && let Some(sql) = examined.take()
+            {
+                let own_results = &results[..results.len().saturating_sub(is_guarded.into())];
+                settle_applied(effect, sql, *index, own_results, &self.shared);
+            } else {
+                settle(effect, sent.as_ref().map(|sent| matches!(sent, Sent::Applied(..))));
+            }
             if let Some(authorization) = &authorization {
                 match &sent {
                     Ok(Sent::Returned { .. }) => authorization.end_write(caller.scope, Some(&BUSY)),

@@ -138,7 +138,7 @@ impl Queued {
     pub async fn commit_outcome(&mut self) -> Result<Returned, Error> {
         let effect = Effect::begin();
         let outcome = self.outcome().await;
-        settle(effect, outcome.as_ref().map(|returned| returned.is_ok));
+        settle(effect, outcome.as_ref().map(|returned| returned.is_ok && !returned.is_void));
         outcome
     }
 

@@ -34,6 +34,8 @@ pub(super) struct Write {
     /// It changes a setting of the connection, which no rollback undoes.
     pub is_directive: bool,
     pub changes_schema: bool,
+    /// It could only change rows, and neither it nor its triggers have done so.
+    pub is_void: bool,
     pub result_bytes: usize,
     stream: u64,
     seen: Seen,
@@ -255,7 +257,16 @@ impl Run {
         self.operation.keep(statement.size());
         let (is_directive, changes_schema) = (analysis.is_directive, analysis.touched.schema);
         let seen = Seen::of(sql, &result, self.effects.get().rowid);
-        self.writes.borrow_mut().push(Write { statement, is_directive, changes_schema, result_bytes, stream, seen });
+        let is_void = analysis.counts_changes && !self.effects.get().has_written;
+        self.writes.borrow_mut().push(Write {
+            statement,
+            is_directive,
+            changes_schema,
+            is_void,
+            result_bytes,
+            stream,
+            seen,
+        });
         Ok(result)
     }
 

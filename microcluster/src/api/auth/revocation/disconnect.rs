@@ -12,12 +12,16 @@ use crate::api::streams::websocket_close::End;
 const HEADER: HeaderName = HeaderName::from_static("microcluster-cancel-on-disconnect");
 
 /// Revokes a request's access if it is dropped before the handler has returned.
-pub(in crate::api) struct CancelOnDisconnect<'a>(Option<&'a Revocation>);
+pub(in crate::api) struct CancelOnDisconnect<'a>(pub Option<&'a Revocation>);
 
 impl CancelOnDisconnect<'_> {
     /// `None` unless the client has sent the header.
     pub fn of<'a>(headers: &HeaderMap, revocation: &'a Revocation) -> Option<CancelOnDisconnect<'a>> {
-        rare_headers::find(headers, &HEADER).map(|_| CancelOnDisconnect(Some(revocation)))
+        Self::is_requested(headers).then(|| CancelOnDisconnect(Some(revocation)))
+    }
+
+    pub fn is_requested(headers: &HeaderMap) -> bool {
+        rare_headers::contains(headers, &HEADER)
     }
 
     pub fn disarm(mut self) {

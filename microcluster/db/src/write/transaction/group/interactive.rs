@@ -67,7 +67,7 @@ impl Group {
                 drop(guard.0.take());
                 return Some(current);
             };
-            let returned = Returned { value: Ok(Box::new(())), is_ok: commits, depends_on_data: true };
+            let returned = Returned { value: Ok(Box::new(())), is_ok: commits, is_void: false, depends_on_data: true };
             if !current.is_on_trial {
                 let open = guard.0.take()?;
                 let end = move || open.group.finish_current(open.group.end_job(&ended, &current.caller, returned).0);

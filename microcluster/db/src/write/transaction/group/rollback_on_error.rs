@@ -44,7 +44,8 @@ impl Group {
     }
 
     /// Ends a transaction. Also returns whether another may follow on the same connection.
-    pub(super) fn end_job(&self, run: &Run, caller: &Caller, returned: Returned) -> (Ran, bool) {
+    pub(super) fn end_job(&self, run: &Run, caller: &Caller, mut returned: Returned) -> (Ran, bool) {
+        returned.is_void = run.writes.borrow().iter().all(|write| write.is_void);
         let (forwarder, seen) = (&self.transactions.forwarder, run.seen());
         let mut ran = if returned.is_ok {
             // Also fails if a statement has rolled the transaction back and the closure has ignored the error.

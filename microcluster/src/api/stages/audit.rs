@@ -2,14 +2,13 @@
 
 use std::time::Instant;
 
-use axum::extract::Request;
 use axum::response::Response;
 use http::Method;
 use microcluster_client::Timestamp;
 use serde::Serialize;
 
+use super::exchange::Exchange;
 use crate::api::caller::{Caller, PASSED_ON};
-use crate::api::context::RequestContext;
 use crate::api::route::{Peer, Route};
 use crate::audit::AuditLog;
 
@@ -71,58 +70,51 @@ fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-impl Audited {
-    /// Begins the line of a request whose caller is known. `None` without an audit log, and for calls between members.
-    pub fn begin(route: &Route, context: &RequestContext, request: &Request) -> Option<Box<Audited>> {
-        let log = context.state.audit()?.clone();
-        let caller = context.caller();
-        // The documented routes below that prefix run SQL for clients, which may have a member's certificate.
-        let is_internal = route.path.starts_with(BETWEEN_MEMBERS) && route.operation.is_none();
-        let is_between_members = is_internal && matches!(caller, Caller::Member(_));
-        if is_between_members || request.headers().contains_key(PASSED_ON) {
-            return None;
-        }
-        let (user_id, process, address) = match context.connection.peer {
-            Peer::Process { user, process } => (Some(user), process, None),
-            Peer::Network(address) => (None, None, Some(address.to_string())),
-            Peer::Unknown => (None, None, None),
-        };
-        let is_unauthenticated = matches!(caller, Caller::Certificate(_) | Caller::Anonymous);
-        let (caller, name) = match caller {
-            Caller::Socket => ("socket", None),
-            Caller::Member(name) => ("member", Some(name.to_string())),
-            Caller::User(user) => ("user", Some(user.full_name().to_owned())),
-            Caller::Certificate(fingerprint) => ("certificate", Some(fingerprint.to_string())),
-            Caller::Anonymous => ("anonymous", None),
-        };
-        let query = known_query(route, request.uri().query().unwrap_or_default());
-        let path = request.uri().path().chars().chain(query.chars()).take(PATH_MAX).collect();
-        let line = Line {
-            time: Timestamp::now(),
-            request: context.id.to_string(),
-            member: context.state.name().map(|name| name.to_string()),
-            caller,
-            name,
-            user_id,
-            process,
-            address,
-            method: request.method().to_string(),
-            path,
-            status: None,
-            took_ms: 0,
-            left_out: 0,
-        };
-        let is_sensitive = route.has_secrets || !matches!(*request.method(), Method::GET | Method::HEAD);
-        Some(Box::new(Audited {
-            log,
-            line,
-            is_sensitive,
-            is_unauthenticated,
-            begun: Instant::now(),
-            is_suppressed: false,
-        }))
+/// Begins the line of a request whose caller is known. `None` without an audit log, and for calls between members.
+pub(super) fn audit(Exchange { route, context, request, .. }: &Exchange<'_>) -> Option<Box<Audited>> {
+    let log = context.state.audit()?.clone();
+    let caller = context.caller();
+    // The documented routes below that prefix run SQL for clients, which may have a member's certificate.
+    let is_internal = route.path.starts_with(BETWEEN_MEMBERS) && route.operation.is_none();
+    let is_between_members = is_internal && matches!(caller, Caller::Member(_));
+    if is_between_members || request.headers().contains_key(PASSED_ON) {
+        return None;
     }
+    let (user_id, process, address) = match context.connection.peer {
+        Peer::Process { user, process } => (Some(user), process, None),
+        Peer::Network(address) => (None, None, Some(address.to_string())),
+        Peer::Unknown => (None, None, None),
+    };
+    let is_unauthenticated = matches!(caller, Caller::Certificate(_) | Caller::Anonymous);
+    let (caller, name) = match caller {
+        Caller::Socket => ("socket", None),
+        Caller::Member(name) => ("member", Some(name.to_string())),
+        Caller::User(user) => ("user", Some(user.full_name().to_owned())),
+        Caller::Certificate(fingerprint) => ("certificate", Some(fingerprint.to_string())),
+        Caller::Anonymous => ("anonymous", None),
+    };
+    let query = known_query(route, request.uri().query().unwrap_or_default());
+    let path = request.uri().path().chars().chain(query.chars()).take(PATH_MAX).collect();
+    let line = Line {
+        time: Timestamp::now(),
+        request: context.id.to_string(),
+        member: context.state.name().map(|name| name.to_string()),
+        caller,
+        name,
+        user_id,
+        process,
+        address,
+        method: request.method().to_string(),
+        path,
+        status: None,
+        took_ms: 0,
+        left_out: 0,
+    };
+    let is_sensitive = route.has_secrets || !matches!(*request.method(), Method::GET | Method::HEAD);
+    Some(Box::new(Audited { log, line, is_sensitive, is_unauthenticated, begun: Instant::now(), is_suppressed: false }))
+}
 
+impl Audited {
     /// Writes the line, if the request is sensitive or was rejected.
     pub fn end(mut self: Box<Self>, response: &Response) {
         self.line.status = Some(response.status().as_u16());

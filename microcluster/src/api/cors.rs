@@ -54,13 +54,17 @@ impl AllowedOrigin {
         })
     }
 
-    fn names(&self, origin: &str) -> bool {
+    pub(super) fn names(&self, origin: &str) -> bool {
         match self {
             AllowedOrigin::Any => false,
             AllowedOrigin::Exact(allowed) => allowed == origin,
             AllowedOrigin::Subdomains { scheme, suffix } => origin.starts_with(scheme) && origin.ends_with(suffix),
         }
     }
+}
+
+pub(super) fn is_preflight<B>(request: &http::Request<B>) -> bool {
+    request.method() == Method::OPTIONS && request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD)
 }
 
 /// The CORS headers of the response to a request.

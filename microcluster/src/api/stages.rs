@@ -1,0 +1,56 @@
+//! The stages between a request's route and its response. `doc/request-path.md` says what each one decides.
+
+mod admit;
+pub(super) mod audit;
+mod authenticate;
+mod authorize;
+mod exchange;
+mod limit;
+mod place;
+mod run;
+mod settle;
+mod supervise;
+mod unknown_outcome;
+
+use axum::response::{IntoResponse, Response};
+
+use self::admit::admit;
+use self::audit::audit;
+use self::authenticate::authenticate;
+use self::authorize::authorize;
+pub(super) use self::exchange::Exchange;
+use self::limit::limit;
+use self::place::{Placed, place};
+use self::run::run;
+use self::settle::settle;
+use self::supervise::supervise;
+use super::auth::user_authentication::add_warning;
+use crate::error::Error;
+
+/// Responds to a request. An error of any stage is the response.
+pub(super) async fn respond(mut exchange: Exchange<'_>) -> Response {
+    let mut audited = None;
+    let stages = async {
+        let identity = authenticate(&mut exchange).await;
+        audited = audit(&exchange);
+        let mut turn = admit(&mut exchange).await?;
+        let access = authorize(&mut exchange, identity, &mut turn).await?;
+        let (call, held) = limit(&mut exchange, &access).await?;
+        let work = Box::pin(async move {
+            match place(call).await? {
+                Placed::Here(call) => run(call).await,
+                Placed::Elsewhere(response) => Ok(response),
+            }
+        });
+        let response = supervise(&exchange, &access, held, work).await;
+        Ok::<_, Error>(settle(&mut exchange, access, response).await)
+    };
+    let mut response = stages.await.unwrap_or_else(IntoResponse::into_response);
+    if let Some(warning) = exchange.context.user.as_ref().and_then(|credential| credential.warning) {
+        add_warning(response.headers_mut(), warning);
+    }
+    if let Some(audited) = audited {
+        audited.end(&response);
+    }
+    response
+}

@@ -1,0 +1,69 @@
+//! Finds out who sends a request. This stage rejects nobody, because the route may be open.
+
+use std::sync::Arc;
+
+use super::exchange::Exchange;
+use crate::api::auth::access_checks::is_on_socket;
+use crate::api::auth::custom_authenticator::Authenticator;
+use crate::api::auth::member_authentication::find_caller;
+use crate::api::auth::user_authentication::{Authentication, look_up, to_look_up, user_of, user_of_cluster, verify};
+use crate::api::connection_user::Acceptance;
+use crate::api::forwarding::origin;
+use crate::api::route::{AccessCheck, Head};
+use crate::cluster::Credential;
+use crate::error::Error;
+
+/// What `authorize` needs in addition to the user and the caller, which are in the request's context.
+#[derive(Default)]
+pub(super) struct Identity {
+    /// Why this member cannot tell who has sent the request, or why it rejects an issuer's token.
+    pub failure: Option<Error>,
+    /// Repeats the application's own authentication.
+    pub recheck: Option<AccessCheck>,
+    pub acceptance: Option<Acceptance>,
+}
+
+pub(super) async fn authenticate(exchange: &mut Exchange<'_>) -> Identity {
+    let mut identity = Identity::default();
+    match find_user(exchange).await {
+        Ok(user) => exchange.context.user = user,
+        Err(error) => identity.failure = Some(error),
+    }
+    let Exchange { route, context, request, .. } = exchange;
+    if route.is_core()
+        && is_on_socket(context)
+        && let Some(state) = context.state.during_init_hook()
+    {
+        context.state = state;
+    }
+    if let Some(authenticator) = Authenticator::of(route, context) {
+        let connection = Arc::clone(&context.connection);
+        match Box::pin(authenticator.sign_in(context, Head::of(request, &connection))).await {
+            Ok(None) => {}
+            Ok(recheck) => identity = Identity { failure: None, recheck, acceptance: Some(connection.user.accept()) },
+            Err(error) => identity.failure = Some(error),
+        }
+    }
+    context.caller = find_caller(route, context, request.headers_mut(), &mut identity.failure).await;
+    if context.caller.is_some() && context.connection.certificate.is_some() {
+        origin::restore(context, request);
+    }
+    identity
+}
+
+/// The user of a credential that the cluster or one of its issuers has created.
+async fn find_user(exchange: &mut Exchange<'_>) -> Result<Option<Arc<Credential>>, Error> {
+    let Exchange { route, context, request, .. } = exchange;
+    let mut found = user_of(context, request);
+    if let Authentication::Issued(token) = found {
+        let verified = Box::pin(verify(context, token)).await?;
+        found = verified.map_or_else(|| user_of_cluster(context, request), Authentication::User);
+    }
+    match found {
+        Authentication::User(credential) => Ok(Some(credential)),
+        Authentication::Unknown(shown) if let Some(shown) = to_look_up(route, shown) => {
+            Box::pin(look_up(context, shown)).await
+        }
+        Authentication::Unknown(_) | Authentication::Issued(_) | Authentication::NoUser => Ok(None),
+    }
+}

@@ -1,0 +1,81 @@
+//! Applies the route's access rule, and keeps watching the access that it has granted.
+
+use std::sync::Arc;
+
+use super::admit::Turn;
+use super::authenticate::Identity;
+use super::exchange::Exchange;
+use crate::api::auth::access_checks::{check, is_on_socket, repeat_check};
+use crate::api::auth::revocation::{CancelOnDisconnect, ForwardedCredential, Revocation};
+use crate::api::caller::Caller;
+use crate::api::cors::is_preflight;
+use crate::api::forwarding::proxy::is_forwarded;
+use crate::api::limits::admission_control::on_connection;
+use crate::api::route::{Access, Head};
+use crate::error::Error;
+
+/// The access that a request was granted.
+pub(super) struct Authorized {
+    pub revocation: Revocation,
+    /// False for the calls between members, which are not stopped halfway: a removal consists of such calls.
+    pub is_revocable: bool,
+    pub cancels_on_disconnect: bool,
+    pub is_mutating: bool,
+}
+
+impl Authorized {
+    /// The revocation, if it can stop the request.
+    pub fn enforced(&self) -> Option<&Revocation> {
+        (self.is_revocable || self.cancels_on_disconnect).then_some(&self.revocation)
+    }
+}
+
+pub(super) async fn authorize(
+    exchange: &mut Exchange<'_>,
+    Identity { failure, recheck, mut acceptance }: Identity,
+    turn: &mut Turn,
+) -> Result<Authorized, Error> {
+    if let Err(error) = apply_rule(exchange, failure).await {
+        // A browser sends its preflight without credentials.
+        exchange.route = exchange.route.preflight.as_ref().filter(|_| is_preflight(exchange.request)).ok_or(error)?;
+    }
+    let Exchange { route, context, request, .. } = exchange;
+    if context.accepted.is_some() && !is_forwarded(request) {
+        acceptance = Some(context.connection.user.accept());
+        turn.0.take();
+        turn.0 = on_connection(context).await?;
+    }
+    let forwarded_user = match (&context.user, &context.caller) {
+        (None, Some(Caller::User(_))) => {
+            Box::pin(ForwardedCredential::authenticate(context, request.headers())).await?
+        }
+        _ => None,
+    };
+    let revocation = Revocation::of(route, context, request.headers(), forwarded_user, acceptance);
+    for check in route.check.iter().chain(&recheck) {
+        repeat_check(check, context, Head::of(request, &context.connection), &revocation);
+    }
+    context.revocation = Some(revocation.clone());
+    let is_mutating = !request.method().is_safe();
+    if route.access == Access::Socket && is_mutating && route.traced {
+        // The span names the user and the process.
+        tracing::info!("received a control socket request to change the daemon or its cluster");
+    }
+    Ok(Authorized {
+        revocation,
+        is_revocable: !route.is_core() || context.user.is_some() || (route.is_for_users() && !is_on_socket(context)),
+        cancels_on_disconnect: !route.detached && CancelOnDisconnect::is_requested(request.headers()),
+        is_mutating,
+    })
+}
+
+async fn apply_rule(exchange: &mut Exchange<'_>, failure: Option<Error>) -> Result<(), Error> {
+    let Exchange { route, context, request, .. } = exchange;
+    let accepted = route.check.as_ref().map(|_| Arc::default());
+    let head = Head { accepted: accepted.as_ref(), ..Head::of(request, &context.connection) };
+    let checked = check(route, context, head).await;
+    // The application's check may have let the client through to a handler that rejects it.
+    failure.filter(|_| checked.is_err() || route.check.is_some()).map_or(checked, Err)?;
+    context.accepted = accepted.and_then(|client| client.get().copied());
+    Ok(())
+}

@@ -1,0 +1,30 @@
+//! Decides which member runs the handler, and forwards the request if that is another one.
+
+use axum::response::Response;
+
+use super::exchange::Call;
+use crate::api::forwarding::leader_forwarding::to_leader;
+use crate::api::forwarding::target_forwarding::{check_ignored, to_target};
+use crate::api::route::Outcome;
+use crate::error::Error;
+
+pub(super) enum Placed {
+    Here(Call),
+    Elsewhere(Response),
+}
+
+pub(super) async fn place(call: Call) -> Result<Placed, Error> {
+    check_ignored(&call.route, &call.state, &call.request)?;
+    let forwarded = match call.route.forwarder {
+        Some(forward) => forward(&call.state, call.request),
+        None if call.route.leader => Box::pin(to_leader(&call.state, call.request)),
+        None if call.route.target && call.request.uri().query().is_some() => {
+            Box::pin(to_target(&call.state, call.request))
+        }
+        None => return Ok(Placed::Here(call)),
+    };
+    Ok(match forwarded.await? {
+        Outcome::Here(request) => Placed::Here(Call { request, ..call }),
+        Outcome::Responded(response) => Placed::Elsewhere(response),
+    })
+}

@@ -1,0 +1,44 @@
+//! Settles the outcome: the status must not invite a repetition of an effect, and an endless stream gets its end.
+
+use std::sync::Arc;
+
+use axum::response::Response;
+use http::StatusCode;
+
+use super::authorize::Authorized;
+use super::exchange::Exchange;
+use super::unknown_outcome;
+use crate::api::forwarding::chunk_framing;
+use crate::api::reader_pause::{ReaderPause, WatchDeadline};
+use crate::api::streams::stream_shutdown::{end_when, is_endless};
+use crate::mistakes::warn_once;
+
+pub(super) async fn settle(exchange: &mut Exchange<'_>, access: Authorized, mut response: Response) -> Response {
+    let Exchange { route, context, unread, .. } = exchange;
+    let Authorized { revocation, is_mutating, .. } = access;
+    if revocation.is_revoked() || response.status() == StatusCode::REQUEST_TIMEOUT {
+        unread.abandon();
+    }
+    if let Some(calls) = revocation.calls() {
+        if is_mutating && !route.is_idempotent && calls.is_misreported_by(response.status()).await {
+            response = Box::pin(unknown_outcome::instead_of(response, route.errors.is_some())).await;
+        }
+        if calls.has_dropped_writes() && response.status().is_success() {
+            warn_once(format!(
+                "a handler of {} succeeded, but dropped a transaction, whose writes were rolled back; call commit(), \
+                 or rollback() if that is intended",
+                route.path
+            ));
+        }
+    }
+    let is_endless = is_endless(&response);
+    let deadline = response.extensions().get::<WatchDeadline>().copied();
+    if deadline.is_some() || is_endless && context.is_authenticated() {
+        response.extensions_mut().insert(Arc::new(ReaderPause { deadline, revocation: revocation.clone() }));
+    }
+    if !is_endless {
+        return response;
+    }
+    let response = end_when(response, context.streams_closing());
+    if context.wants_framed_chunks { chunk_framing::frame(response) } else { response }
+}

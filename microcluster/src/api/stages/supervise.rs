@@ -1,0 +1,130 @@
+//! Surrounds `place` and `run`: gives them the request's scope, catches their panics, and decides whether they continue
+//! after a disconnect, a revocation or a shutdown.
+
+use std::any::Any;
+use std::panic::AssertUnwindSafe;
+use std::pin::pin;
+use std::sync::Arc;
+
+use axum::response::{IntoResponse, Response};
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use tracing::Instrument;
+
+use super::authorize::Authorized;
+use super::exchange::Exchange;
+use super::limit::Allotment;
+use crate::api::auth::revocation::{CancelOnDisconnect, NoteDisconnect, Revocation, while_valid};
+use crate::api::route::Route;
+use crate::error::Error;
+use crate::tasks::{Tasks, panic_message};
+
+type Work = BoxFuture<'static, Result<Response, Error>>;
+
+pub(super) fn supervise(
+    exchange: &Exchange<'_>,
+    access: &Authorized,
+    held: Allotment,
+    work: Work,
+) -> impl Future<Output = Response> {
+    // The exchange itself cannot be shared between threads.
+    let (route, tasks) = (exchange.route, &exchange.context.tasks);
+    async move {
+        let on_disconnect = CancelOnDisconnect(access.cancels_on_disconnect.then_some(&access.revocation));
+        let scoped = pin!(in_scope(route, tasks, access.enforced(), held, work));
+        let response = match access.enforced() {
+            Some(revocation) => while_valid(revocation, route.detached, scoped).await,
+            None => scoped.await,
+        };
+        on_disconnect.disarm();
+        response
+    }
+}
+
+async fn in_scope(
+    route: &Arc<Route>,
+    tasks: &Tasks,
+    revocation: Option<&Revocation>,
+    Allotment { mut scope, metered }: Allotment,
+    work: Work,
+) -> Response {
+    if let Some(revocation) = revocation {
+        // The caches follow the replica with a delay. Other errors are left to the handler's own reads and writes.
+        if let Some(check) = revocation.check()
+            && check.await.is_err()
+            && let Err(e) = revocation.verdict()
+        {
+            return e.into_response();
+        }
+        revocation.count_against(scope.requester.key);
+        scope = if route.is_operation() { scope.authorized_by(revocation) } else { scope.revoked_by(revocation) };
+    }
+    let own_route = Arc::clone(route);
+    let work = async move {
+        let response = work.await.unwrap_or_else(IntoResponse::into_response);
+        match metered {
+            Some(metered) => metered.respond(response),
+            None => response,
+        }
+    };
+    // A panic drops all that the handler held, so no half-changed value remains.
+    let work = AssertUnwindSafe(scope.enter(work)).catch_unwind();
+    let work = work.map(move |done| done.unwrap_or_else(|panic| panicked(&own_route, &*panic)));
+    if route.detached {
+        return detached(route, tasks, revocation, work.boxed()).await;
+    }
+    if !route.traced {
+        return work.await;
+    }
+    tasks.counted("request", pin!(work)).await.unwrap_or_else(|lost| {
+        log_dropped(route);
+        Error::from(lost).into_response()
+    })
+}
+
+/// Runs `work` in a task that continues without the client.
+async fn detached(
+    route: &Arc<Route>,
+    tasks: &Tasks,
+    revocation: Option<&Revocation>,
+    work: BoxFuture<'static, Response>,
+) -> Response {
+    let on_disconnect = NoteDisconnect(revocation);
+    let revocation = revocation.filter(|_| !route.is_core()).cloned();
+    let route = Arc::clone(route);
+    let task = async move {
+        let unfinished = Unfinished(&route);
+        let response = match revocation {
+            Some(revocation) => revocation.finish(work).await,
+            None => work.await,
+        };
+        std::mem::forget(unfinished);
+        response
+    };
+    let done = tasks.detached("request", task.in_current_span()).await;
+    on_disconnect.disarm();
+    done.unwrap_or_else(|lost| Error::from(lost).into_response())
+}
+
+/// Logs the panic at once, because the client of a detached handler may have left.
+fn panicked(route: &Route, panic: &(dyn Any + Send)) -> Response {
+    tracing::error!(path = &*route.path, panic = panic_message(panic), "a handler panicked");
+    Error::hidden(format!("the handler panicked: {}", panic_message(panic))).into_response()
+}
+
+/// Logs a detached handler that a shutdown drops. Its client may have left, so nobody else would learn of it.
+struct Unfinished<'a>(&'a Route);
+
+impl Drop for Unfinished<'_> {
+    fn drop(&mut self) {
+        log_dropped(self.0);
+    }
+}
+
+fn log_dropped(route: &Route) {
+    tracing::warn!(
+        method = route.method.as_ref().map(http::Method::as_str),
+        route = &*route.path,
+        "a handler was dropped because it outlasted the drain timeout of a shutdown; its work may be incomplete"
+    );
+}
