@@ -43,6 +43,8 @@ const BODY_BYTES_MAX: usize = 4 << 20;
 pub struct Settings {
     /// The loopback address for the console's proxy. It has no authentication, and callers can act as any user.
     pub listen: Option<String>,
+    /// The DNS names of the console. That address rejects other names, and the pages of other sites.
+    pub hosts: Vec<String>,
     /// The address for `kubectl`.
     pub apiserver: Option<String>,
     /// The command that notifies owners of expiring trials. It receives the owner, the namespace and the expiry time.
@@ -82,7 +84,9 @@ pub fn product(builder: Builder, settings: Settings) -> Builder {
         // The SDK rejects an address that other machines can reach.
         Some(address) => {
             let for_console = routes(&Access::Open, &Access::Open);
-            builder.server("console", Server::listen(address).without_tls().resources(for_console))
+            let plain = Server::listen(address).without_tls().reject_foreign_origins();
+            let plain = settings.hosts.iter().fold(plain, microcluster::AdditionalServer::allowed_host);
+            builder.server("console", plain.resources(for_console))
         }
         None => builder,
     };

@@ -32,6 +32,8 @@ const FILES_INTERVAL: Duration = Duration::from_secs(60);
 pub struct Minik8s {
     /// The address for plain HTTP clients.
     pub listen: String,
+    /// The DNS names of that address. It rejects other names, and the pages of other sites.
+    pub hosts: Vec<String>,
     /// The other settings.
     pub settings: Settings,
 }
@@ -46,8 +48,9 @@ pub struct Settings {
 }
 
 impl From<Minik8s> for Module {
-    fn from(Minik8s { listen, settings }: Minik8s) -> Module {
-        let plain = Server::listen(listen).without_tls();
+    fn from(Minik8s { listen, hosts, settings }: Minik8s) -> Module {
+        let plain = Server::listen(listen).without_tls().reject_foreign_origins();
+        let plain = hosts.into_iter().fold(plain, microcluster::AdditionalServer::allowed_host);
         let module = Module::new("minik8s")
             .schema(SCHEMA)
             .part(Arc::new(kinds::kinds()))

@@ -24,6 +24,9 @@ struct Hypercloudd {
     /// This address serves plain HTTP without authentication, and callers can act as any user.
     #[arg(long = "listen", value_name = "ADDRESS", env = "HYPERCLOUD_LISTEN", value_parser = loopback)]
     console: Option<Address>,
+    /// DNS name under which clients reach the --listen address, NAME[:PORT]; can be repeated
+    #[arg(long = "allowed-host", value_name = "HOST")]
+    hosts: Vec<String>,
     /// Address to serve the Kubernetes API on, IP:PORT
     #[arg(long, value_name = "ADDRESS", env = "HYPERCLOUD_APISERVER")]
     apiserver: Option<Address>,
@@ -45,11 +48,11 @@ enum Command {
 
 fn main() -> ExitCode {
     let arguments = Hypercloudd::parse();
-    let Hypercloudd { command, state_dir, console, apiserver, notify, prometheus, options } = arguments;
+    let Hypercloudd { command, state_dir, console, hosts, apiserver, notify, prometheus, options } = arguments;
     // Without a command, clap insists on the directory.
     let (None, Some(state_dir)) = (command, state_dir) else { return microclusterd::cli::block_on(hypercloud::demo()) };
     let text = |address: Option<Address>| address.map(|address| address.to_string());
-    let settings = Settings { listen: text(console), apiserver: text(apiserver), notify, prometheus };
+    let settings = Settings { listen: text(console), hosts, apiserver: text(apiserver), notify, prometheus };
     options.run(state_dir, |builder| hypercloud::product(builder, settings))
 }
 

@@ -22,6 +22,9 @@ struct Minik8sd {
     /// Address for plain HTTP clients, IP:PORT
     #[arg(long = "listen", value_name = "ADDRESS", default_value = "127.0.0.1:8090")]
     http: Address,
+    /// DNS name under which clients reach the --listen address, NAME[:PORT]; can be repeated
+    #[arg(long = "allowed-host", value_name = "HOST")]
+    hosts: Vec<String>,
     /// Address for kubectl, IP:PORT
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:6443")]
     apiserver: Address,
@@ -44,12 +47,12 @@ enum Command {
 fn main() -> ExitCode {
     // Clients of the first implementation know this address, so the one for other members has another name.
     let command = Minik8sd::command().mut_arg("listen", |argument| argument.long("cluster-listen"));
-    let Minik8sd { command, state_dir, http, apiserver, data_as_text, node_timeout, options } =
+    let Minik8sd { command, state_dir, http, hosts, apiserver, data_as_text, node_timeout, options } =
         Minik8sd::from_arg_matches(&command.get_matches()).unwrap_or_else(|error| error.exit());
     if let Some(Command::Demo) = command {
         return microclusterd::cli::block_on(minik8s::demo::run());
     }
-    let minik8s = Minik8s { listen: http.to_string(), settings: Settings { data_as_text, node_timeout } };
+    let minik8s = Minik8s { listen: http.to_string(), hosts, settings: Settings { data_as_text, node_timeout } };
     options.run(state_dir.unwrap_or_default(), |builder| {
         let builder = builder.version(env!("CARGO_PKG_VERSION")).serves_sqlite_since(3_054_001);
         builder.module(ApiServer::new().listen(apiserver.to_string())).module(minik8s)

@@ -18,7 +18,7 @@ use serde_json::Value;
 /// A member with ports of its own.
 fn product(settings: Settings) -> impl Fn(Builder) -> Builder + Send + Sync + 'static {
     move |builder| {
-        let minik8s = Minik8s { listen: address_free().to_string(), settings: settings.clone() };
+        let minik8s = Minik8s { listen: address_free().to_string(), hosts: Vec::new(), settings: settings.clone() };
         builder.module(ApiServer::new()).module(minik8s)
     }
 }
