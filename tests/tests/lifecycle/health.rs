@@ -14,7 +14,7 @@ use cluster_tests::{Authority, self_signed};
 use microcluster::diagnosis::{self, Problem, Survey};
 use microcluster::testing::{Cluster, Member, address_free, eventually};
 use microcluster::{BackupSchedule, Builder, Endpoint, Error, Issuers, Resources, Response, Server, State};
-use microcluster_client::{KeyPair, Timestamp};
+use microcluster_client::{Client, KeyPair, Timestamp};
 use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer};
 
 use crate::lifecycle::journal::{microctl_at, status_shows};
@@ -202,6 +202,37 @@ async fn a_hung_member_job_is_reported_although_it_blocks_the_application() {
     status_shows(cluster.member(0).dir(), "\"member job hosts\" is failing on n2: its run has not finished").await;
     drop(release);
     status_shows(cluster.member(0).dir(), HEALTHY).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_periodic_run_is_a_problem_only_once_a_change_waits_for_it() {
+    const TIMEOUT: Duration = Duration::from_millis(300);
+    async fn clean_up(state: State) -> Result<(), Error> {
+        let client = Client::unix(state.state_dir().join("control.socket"));
+        let becomes_overdue = || async {
+            tokio::time::sleep(2 * TIMEOUT).await;
+            client
+                .daemon_report()
+                .await
+                .is_ok_and(|it| it.tasks.get("member job cleanup").is_some_and(|it| it.is_failing))
+        };
+        if becomes_overdue().await {
+            // A change has started this run.
+            return Ok(());
+        }
+        state.database()?.execute("INSERT INTO hosts VALUES ('a')", ()).await?;
+        if becomes_overdue().await {
+            fs::write(state.state_dir().join("seen"), "")?;
+        }
+        Ok(())
+    }
+    let cluster = Cluster::start(1, |builder| {
+        let builder = builder.schema(["CREATE TABLE hosts (name)"]).hook_timeout(TIMEOUT);
+        builder.member_job("cleanup", ["hosts"], Duration::from_secs(4), clean_up)
+    })
+    .await;
+    eventually("a run becomes overdue with a change", async || fs::metadata(cluster.member(0).dir().join("seen")))
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
