@@ -1,4 +1,5 @@
 # promtool test rules alerts-test.yml
+# Checks the delays, labels and texts of the rules. tests/incidents checks which ones fire on real daemons.
 rule_files: [alerts.yml]
 evaluation_interval: 30s
 tests:
@@ -20,7 +21,7 @@ tests:
         values: 5e10x40
       - series: microcluster_certificate_expiry_timestamp_seconds{job="db", instance="a", certificate="cluster"}
         values: 8640000x40
-      - series: microcluster_members_hanging{job="db", instance="a"}
+      - series: microcluster_problems{job="db", instance="a", kind="disk_hangs"}
         values: 0x20 1x20
       - series: microcluster_apply_blocked{job="db", instance="a"}
         values: 0x20 1x20
@@ -130,15 +131,6 @@ tests:
                 shows the cause.
       - eval_time: 30m
         alertname: MicroclusterMemberDown
-        exp_alerts:
-          - exp_labels: { severity: warning, job: db, instance: a }
-            exp_annotations:
-              summary: a is down
-              description: Start the daemon, or remove the member with `microctl cluster remove NAME --force`.
-          - exp_labels: { severity: warning, job: db, instance: b }
-            exp_annotations:
-              summary: b is down
-              description: Start the daemon, or remove the member with `microctl cluster remove NAME --force`.
   - interval: 5m
     input_series:
       - series: microcluster_credentials_ending{job="db", instance="a"}

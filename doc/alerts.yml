@@ -1,5 +1,8 @@
 # Prometheus alerting rules, one for each condition that needs an operator. `job` is the job name in your scrape
-# configuration (see monitoring.md). Tested by alerts-test.yml.
+# configuration (see monitoring.md). alerts.md lists the incidents on which the rules are tested.
+#
+# An incident fires one alert for its cause, and at most one for its effect. A rule yields to an earlier one through
+# the series ALERTS, so keep their order. `changes(…) > 4` finds a condition that keeps returning, but never lasts.
 groups:
   - name: microcluster
     rules:
@@ -15,13 +18,25 @@ groups:
             All members are down, or Prometheus has an expired token or an outdated cluster.crt. Its Targets page
             shows the cause.
       - alert: MicroclusterMemberDown
-        expr: up == 0 and on (job) group by (job) (last_over_time(microcluster_build_info[7d]))
+        expr: >-
+          (up == 0 or changes(up[15m]) > 4 unless on (job, instance) changes(process_start_time_seconds[15m]) > 0)
+          and on (job) group by (job) (last_over_time(microcluster_build_info[7d]))
+          unless on (job) ALERTS{alertname="MicroclusterDown"}
         for: 2m
         labels:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} is down"
           description: Start the daemon, or remove the member with `microctl cluster remove NAME --force`.
+      - alert: MicroclusterMemberCrashed
+        expr: >-
+          max_over_time(microcluster_started_after_crash[15m]) == 1 and changes(process_start_time_seconds[15m]) > 0
+          unless on (job, instance) max_over_time(ALERTS{alertname="MicroclusterMemberDown", alertstate="firing"}[20m])
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has restarted after a crash"
+          description: Check the daemon's log, and the kernel's log for an out-of-memory kill.
       - alert: MicroclusterNoQuorum
         expr: max by (job) (microcluster_raft_has_quorum) == 0
         for: 30s
@@ -31,15 +46,24 @@ groups:
           summary: The cluster {{ $labels.job }} has no quorum and rejects writes
           description: A majority of the voters is unreachable. Start the members that are down.
       - alert: MicroclusterMemberUnreachable
-        expr: microcluster_members_unreachable > 0
+        expr: >-
+          (microcluster_members_unreachable > 0)
+          - on (job) group_left count by (job) (up == 0) > 0
+          or microcluster_members_unreachable > 0 unless on (job) up == 0
         for: 2m
         labels:
           severity: warning
         annotations:
           summary: The leader cannot reach {{ $value }} members
-          description: "`microctl cluster list` shows them."
+          description: Prometheus does not see them down, so check the network. `microctl cluster list` shows them.
       - alert: MicroclusterDiskHangs
-        expr: microcluster_members_hanging > 0
+        # The second part finds a recent sync that took more than 5 s.
+        expr: >-
+          max without (kind) (microcluster_problems{kind="disk_hangs"}) > 0
+          or on (job) group without (le) (
+            increase(microcluster_log_sync_seconds_bucket{le="+Inf"}[5m])
+            - ignoring (le) increase(microcluster_log_sync_seconds_bucket{le=~"5|5.0"}[5m]) > 0.5
+          )
         for: 30s
         labels:
           severity: warning
@@ -47,21 +71,13 @@ groups:
           summary: "Members with a stalled disk: {{ $value }}"
           description: They respond, but cannot write to disk. `microctl status` lists them.
       - alert: MicroclusterLeaderChangesOften
-        expr: max by (job) (changes(microcluster_raft_term[15m])) > 3
+        expr: round(sum by (job) (increase(microcluster_raft_unplanned_elections_total[15m]))) > 3
         for: 5m
         labels:
           severity: warning
         annotations:
           summary: The cluster {{ $labels.job }} has frequent leader elections
           description: The network or a disk is slow. Compare the disk sync latency of all members.
-      - alert: MicroclusterFollowerBehind
-        expr: microcluster_raft_follower_lag_entries > 10000
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ $labels.member }} is {{ $value }} log entries behind the leader"
-          description: Check its disk and its network.
       - alert: MicroclusterSlowDisk
         expr: >-
           histogram_quantile(0.99, sum by (job, instance, le) (rate(microcluster_log_sync_seconds_bucket[5m]))) > 0.25
@@ -81,21 +97,73 @@ groups:
           summary: Writes in the cluster {{ $labels.job }} wait for the write lock
           description: One in ten waits for more than a second. `microctl sql --running` shows the holder.
       - alert: MicroclusterDiskFull
-        expr: microcluster_disk_free_bytes < clamp(microcluster_disk_size_bytes * 0.05, 1e9, 5e9)
+        expr: >-
+          microcluster_disk_free_bytes < clamp(microcluster_disk_size_bytes * 0.05, 1e9, 5e9)
+          or max without (kind) (increase(microcluster_incidents_total{kind="disk_full"}[5m])) > 0
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: The disk of {{ $labels.instance }} is almost full
+          summary: The disk of {{ $labels.instance }} is almost full, or has just been full
           description: Free disk space. Below 64 MiB, the member rejects writes.
       - alert: MicroclusterApplyBlocked
-        expr: microcluster_apply_blocked > 0
+        expr: >-
+          (microcluster_apply_blocked > 0
+          or max without (kind) (increase(microcluster_incidents_total{kind="apply_blocked"}[5m])) > 0)
+          unless on (job, instance) (microcluster_disk_full > 0
+          or increase(microcluster_incidents_total{kind="disk_full"}[6m]) > 0)
         for: 30s
         labels:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} cannot apply a committed write"
           description: It lacks disk space or memory, or meets I/O errors. `microctl status` says what it needs.
+      - alert: MicroclusterFollowerBehind
+        expr: >-
+          microcluster_raft_follower_lag_entries > 10000
+          unless on (job) ALERTS{alertname=~"Microcluster(MemberDown|MemberUnreachable|.*Disk.*|ApplyBlocked)"}
+          unless on (job) microcluster_problems{kind=~"joining|membership_change|rebuilding"}
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.member }} is {{ $value }} log entries behind the leader"
+          description: Check its disk and its network.
+      - alert: MicroclusterQuorumInterrupted
+        expr: >-
+          count by (job) (increase(microcluster_incidents_total{kind="no_quorum"}[10m]) > 0)
+          unless on (job) max_over_time(
+            ALERTS{alertname=~"Microcluster(Down|NoQuorum|MemberUnreachable|DiskHangs)", alertstate="firing"}[15m]
+          )
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Members of {{ $labels.job }} that briefly had no quorum: {{ $value }}"
+          description: They could not write for more than 5 s. Check the network, and `microctl events`.
+      - alert: MicroclusterFaultToleranceLost
+        # Compares with the last week, so a cluster that is small by design fires nothing.
+        expr: >-
+          (max by (job) (microcluster_tolerated_member_failures) == 0
+          and max by (job) (max_over_time(microcluster_tolerated_member_failures[7d])) > 0
+          or sum by (job) (1 - microcluster_tolerates_domain_failure)
+          > min_over_time(sum by (job) (1 - microcluster_tolerates_domain_failure)[7d:5m]))
+          unless on (job) microcluster_problems{kind=~"no_writes|too_many_full_disks|none_applies"}
+          unless on (job) ALERTS{alertname="MicroclusterNoQuorum"}
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: One more failure of a member or a failure domain can stop the cluster {{ $labels.job }}
+          description: Repair or replace the missing voter. `microctl status` says what can fail.
+      - alert: MicroclusterReplicasDiffer
+        expr: max by (job) (microcluster_problems{kind="replicas_differ"}) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The members of {{ $labels.job }} have different data
+          description: "`microctl cluster verify` shows them, and `microctl cluster repair` makes them equal."
       - alert: MicroclusterCertificateEnds
         # A short-lived certificate is due in the last quarter of its lifetime.
         expr: >-
@@ -125,7 +193,7 @@ groups:
           summary: "{{ $labels.instance }} has a failed or overdue backup"
           description: "`microctl status` shows the cause."
       - alert: MicroclusterBucketFails
-        expr: max by (job) (microcluster_bucket_failed) > 0
+        expr: max by (job) (microcluster_bucket_failed > 0 or changes(microcluster_bucket_failed[15m]) > 4)
         for: 5m
         labels:
           severity: warning
@@ -162,7 +230,7 @@ groups:
           summary: A failover would change or stop the S3 backups of {{ $labels.job }}
           description: "`microctl status` shows the member and its settings."
       - alert: MicroclusterIssuerFails
-        expr: microcluster_issuer_failed > 0
+        expr: microcluster_issuer_failed > 0 or changes(microcluster_issuer_failed[15m]) > 4
         for: 5m
         labels:
           severity: warning
@@ -170,7 +238,10 @@ groups:
           summary: "{{ $labels.instance }} cannot fetch the keys of the OIDC issuer {{ $labels.issuer }}"
           description: "`microctl status` shows the cause."
       - alert: MicroclusterCheckFails
-        expr: microcluster_check_ok == 0
+        # Other alerts name the causes for which the built-in checks fail.
+        expr: >-
+          (microcluster_check_ok == 0 or changes(microcluster_check_ok[15m]) > 4)
+          unless on (check) microcluster_check_ok{check=~"running|started|member|quorum"}
         for: 5m
         labels:
           severity: warning
@@ -186,7 +257,33 @@ groups:
           summary: "{{ $labels.instance }} rejects requests with 429 because it is overloaded"
           description: Spread the clients over more members, or raise `--requests`.
       - alert: MicroclusterHasProblem
-        expr: max by (job, kind) (microcluster_problems) > 0
+        expr: |-
+          max by (job, kind) (
+            (
+              microcluster_problems{
+                # These kinds have alerts of their own.
+                kind!~"disk_full|disk_nearly_full|disk_hangs|shortage|replicas_differ|check|certificate|access|issuer",
+                kind!~"backup|bucket|bucket_mismatch|bucket_loss|foreign_writer|gap|possible_voters",
+                # Planned work may take an hour.
+                kind!~"upgrade|waits|joining|membership_change"
+              }
+              or microcluster_problems{kind=~"upgrade|waits|joining|membership_change"}
+              and on (job, kind) microcluster_problems offset 30m and on (job, kind) microcluster_problems offset 55m
+              # These kinds also count if they keep returning.
+              or max_over_time(microcluster_problems{kind=~"job|task|hook|storage|clock|link|closed_server"}[3m])
+              and max_over_time(microcluster_problems[3m] offset 5m)
+            )
+            # The effects of a cause that has an alert.
+            unless (
+              microcluster_problems{kind=~"unresponsive.*|no_quorum|cut_off|one_way|not_reached|unconfirmed"}
+              and on (job) ALERTS{alertname=~"Microcluster(MemberDown|MemberUnreachable|NoQuorum|DiskHangs)"}
+              or microcluster_problems{kind=~"lagging|behind|slow_apply"}
+              and on (job) ALERTS{alertname=~"Microcluster(SlowDisk|DiskHangs|FollowerBehind)"}
+              or max_over_time(microcluster_problems{kind=~"task|job|not_started|incomplete_diagnosis"}[3m])
+              and on (job, instance) min_over_time(microcluster_raft_has_quorum[3m]) == 0
+              or microcluster_problems{kind="waits"} and on (job) microcluster_problems{kind="upgrade"}
+            )
+          ) > 0
         for: 5m
         labels:
           severity: warning

@@ -6,6 +6,7 @@ import urllib.parse
 
 OBJECTS: dict[str, bytes] = {}
 PARTS: dict[str, dict[int, bytes]] = {}
+FAILING_PREFIXES: set[str] = set()
 
 
 class Handler(http.server.BaseHTTPRequestHandler):
@@ -28,6 +29,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
     do_PUT = do_POST = do_DELETE = do_GET
 
     def respond(self, key: str, query: dict[str, str], body: bytes) -> tuple[int, bytes]:
+        if query.get("prefix", key).startswith(tuple(FAILING_PREFIXES)):
+            return 403, b"<Error><Code>AccessDenied</Code></Error>"
         match self.command, "uploadId" in query:
             case "GET", _ if "list-type" in query:
                 entries = "".join(

@@ -100,10 +100,10 @@ class Member:
         if self.process.poll() is not None:
             raise RuntimeError(f"{self.name} has exited")
 
-    def initialise(self, through: "Member") -> None:
+    def initialise(self, through: "Member", *flags: str) -> None:
         self.microctl("waitready")
         how = ["--bootstrap"] if through is self else ["--token", through.microctl("tokens", "add", self.name)]
-        self.microctl("init", self.name, self.address, *how)
+        self.microctl("init", self.name, self.address, *how, *flags)
 
     def microctl(self, *words: str) -> str:
         command = [str(self.binaries / "microctl"), "--state-dir", str(self.state), *words]
@@ -114,15 +114,19 @@ class Member:
             raise RuntimeError(f"microctl {words[0]} on {self.name}: {done.stdout} {done.stderr}")
         return done.stdout.strip()
 
-    def sql(self, query: str, *parameters: object) -> Any:
-        """The rows of the last statement."""
+    def request(self, method: str, path: str, body: str | None = None, timeout: float | None = None) -> bytes:
+        """The body of a response from the control socket."""
         with contextlib.closing(http.client.HTTPConnection("localhost")) as connection:
             connection.sock = socket.socket(socket.AF_UNIX)
-            connection.sock.settimeout(self.limit)
+            connection.sock.settimeout(timeout or self.limit)
             connection.sock.connect(str(self.state / "control.socket"))
-            body = json.dumps({"query": query, "parameters": parameters})
-            connection.request("POST", f"/core/internal/sql?timeout_ms={self.limit * 1000}", body)
-            response = json.load(connection.getresponse())
+            connection.request(method, path, body)
+            return connection.getresponse().read()
+
+    def sql(self, query: str, *parameters: object) -> Any:
+        """The rows of the last statement."""
+        body = json.dumps({"query": query, "parameters": parameters})
+        response = json.loads(self.request("POST", f"/core/internal/sql?timeout_ms={self.limit * 1000}", body))
         if response["error"]:
             raise RuntimeError(f"{self.name}: {response['error']}")
         return response["metadata"]["Results"][-1]["rows"]
