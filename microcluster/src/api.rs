@@ -20,6 +20,7 @@ mod envelope;
 mod extract;
 mod forwarding;
 mod handlers;
+mod ignored_fields;
 mod internal_error_mapping;
 mod lifecycle_checks;
 mod limits;

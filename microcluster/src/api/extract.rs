@@ -20,9 +20,6 @@ const QUOTED_LENGTH_MAX: usize = 48;
 /// `IS_HOT` is for routes with a high rate. It compiles a second, faster parser for the type.
 pub(super) struct Body<T, const IS_HOT: bool = false>(pub T);
 
-/// As [`Body`], but `null` is an object without fields: clients of the Go daemon write an empty map like this.
-pub(super) struct MapBody<T>(pub T);
-
 /// The body as two types that share one JSON object: the fields that every version knows, and later ones.
 pub(super) struct BothBodies<A, B>(pub A, pub B);
 
@@ -58,15 +55,6 @@ impl<A: DeserializeOwned, B: DeserializeOwned> FromRequest<State> for BothBodies
     async fn from_request(request: Request, _state: &State) -> Result<Self, Error> {
         let bytes = read_body(request).await?;
         Ok(BothBodies(parse_object(&bytes)?, parse_object(&bytes)?))
-    }
-}
-
-impl<T: DeserializeOwned> FromRequest<State> for MapBody<T> {
-    type Rejection = Error;
-
-    async fn from_request(request: Request, _state: &State) -> Result<Self, Error> {
-        let bytes = read_body(request).await?;
-        parse_object(if bytes.trim_ascii() == b"null" { b"{}" } else { &bytes }).map(MapBody)
     }
 }
 

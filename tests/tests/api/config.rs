@@ -102,3 +102,25 @@ async fn a_change_of_an_unknown_server_is_rejected() {
     assert!(said.contains("metrics"), "{said}");
     microctl(daemon, &["servers", "set", "metrics="]).await.done();
 }
+
+#[tokio::test]
+async fn a_misspelt_field_is_named_in_the_response() {
+    let cluster = TestCluster::start(1).await;
+    let target = Target::new(cluster.any(), Caller::Socket);
+    for (request, mut body, misspelt) in [
+        ("PATCH /core/1.0/daemon/config", json!({"name": "", "servers": null, "failure-domain": 0}), "failure_domain"),
+        ("PUT /core/1.0/daemon/config", json!({"name": "c1", "servers": {}}), "failure_domain"),
+        ("PATCH /core/1.0/settings", json!({"stand_bys": 0}), "leader-domain"),
+        ("PATCH /core/1.0/cluster/c1", json!({"labels": {"a": "b", "c": null}}), "failure_domain"),
+        ("PUT /core/1.0/cluster/c1/role", json!({"never_votes": false}), "role"),
+        ("PUT /core/1.0/daemon/log", json!({"levels": "info"}), "level"),
+    ] {
+        assert_eq!(target.send(request, Payload::json(&body)).await.json().get("warnings"), None, "{request}");
+        body[misspelt] = json!(3);
+        let response = target.send(request, Payload::json(&body)).await.json();
+        assert!(response["warnings"][0].as_str().is_some_and(|it| it.contains(misspelt)), "{request}: {response}");
+    }
+    let query = ["query", "-d", r#"{"name": "a", "failure-domain": 3}"#, "/core/1.0/tickets"];
+    let warned = microctl(cluster.any(), &query).await;
+    assert!(warned.stderr.contains("Warning: ignored the unknown field \"failure-domain\""), "{warned:?}");
+}

@@ -19,6 +19,7 @@ use crate::api::ListenerKind;
 use crate::api::context::RequestContext;
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, BothBodies, Flags, PathName};
+use crate::api::ignored_fields::{Change, Changed};
 use crate::api::route::Outcome;
 use crate::cluster::fleet::filter::members_where;
 use crate::cluster::join::{Claim, JoinerVersions};
@@ -56,20 +57,20 @@ pub async fn member_show(state: State, PathName(name): PathName) -> Result<ApiRe
 pub async fn member_change(
     state: State,
     PathName(name): PathName,
-    Body(update): Body<MemberUpdate>,
-) -> Result<ApiResponse<MemberReport>> {
+    Change(update, ignored): Change<MemberUpdate>,
+) -> Result<Changed<MemberReport>> {
     state.node()?.fleet.update_labels(name.clone(), update).await?;
-    member_show(state, PathName(name)).await
+    Ok(ignored.added_to(member_show(state, PathName(name)).await?))
 }
 
 /// PUT `/core/1.0/cluster/{name}/role`: whether the member may vote.
 pub async fn member_role_set(
     state: State,
     PathName(name): PathName,
-    Body(wish): Body<RoleWish>,
-) -> Result<ApiResponse<Empty>> {
+    Change(wish, ignored): Change<RoleWish>,
+) -> Result<Changed<Empty>> {
     state.node()?.fleet.set_voter_eligibility(name, wish).await?;
-    Ok(EMPTY)
+    Ok(ignored.added_to(EMPTY))
 }
 
 /// DELETE `/core/1.0/cluster/{name}`. A leader that is being removed first transfers leadership, and the new leader
@@ -125,15 +126,15 @@ pub async fn settings_show(state: State) -> Result<ApiResponse<ClusterSettings>>
 /// PATCH `/core/1.0/settings`: missing fields stay as they are.
 pub async fn settings_change(
     state: State,
-    Body(update): Body<ClusterSettingsUpdate>,
-) -> Result<ApiResponse<ClusterSettings>> {
+    Change(update, ignored): Change<ClusterSettingsUpdate>,
+) -> Result<Changed<ClusterSettings>> {
     let node = state.node()?;
     let mut settings = node.settings.update(update).await?;
     if let Some(name) = update.name {
         node.settings.set_cluster_name(name).await?;
     }
     settings.name = node.settings.cluster_name().await?;
-    Ok(ApiResponse(settings))
+    Ok(ignored.added_to(ApiResponse(settings)))
 }
 
 /// GET `/core/1.0/upgrade`

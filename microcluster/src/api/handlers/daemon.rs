@@ -10,7 +10,8 @@ use super::activity::slow_writes;
 use super::health_record;
 use crate::api::caller::Caller;
 use crate::api::envelope::{ApiResponse, EMPTY};
-use crate::api::extract::{Body, Flags, MapBody};
+use crate::api::extract::Flags;
+use crate::api::ignored_fields::{Change, Changed};
 use crate::cluster::member_config::Missing;
 use crate::error::{Error, Result};
 use crate::state::{Lifecycle, LifecycleError, State};
@@ -58,21 +59,21 @@ pub async fn config_show(state: State) -> Result<ApiResponse<DaemonConfig>> {
 pub async fn config_replace(
     state: State,
     flags: Flags,
-    Body(update): Body<DaemonConfigUpdate>,
-) -> Result<ApiResponse<Empty>> {
+    Change(update, ignored): Change<DaemonConfigUpdate>,
+) -> Result<Changed<Empty>> {
     flags.boolean(RESTART)?;
-    update_config(&state, update, Missing::Clear).await
+    Ok(ignored.added_to(update_config(&state, update, Missing::Clear).await?))
 }
 
 /// PATCH `/core/1.0/daemon/config`: missing fields stay as they are. The name and the address cannot be patched.
 pub async fn config_change(
     state: State,
     flags: Flags,
-    Body(update): Body<DaemonConfigUpdate>,
-) -> Result<ApiResponse<Empty>> {
+    Change(update, ignored): Change<DaemonConfigUpdate>,
+) -> Result<Changed<Empty>> {
     flags.boolean(RESTART)?;
     let update = DaemonConfigUpdate { name: None, address: None, ..update };
-    update_config(&state, update, Missing::Keep).await
+    Ok(ignored.added_to(update_config(&state, update, Missing::Keep).await?))
 }
 
 /// GET `/core/1.0/daemon/servers`
@@ -84,19 +85,19 @@ pub async fn servers_list(state: State) -> Result<ApiResponse<BTreeMap<Name, Ser
 /// PUT `/core/1.0/daemon/servers`
 pub async fn servers_replace(
     state: State,
-    MapBody(servers): MapBody<BTreeMap<Name, ServerConfig>>,
-) -> Result<ApiResponse<Empty>> {
+    Change(servers, ignored): Change<BTreeMap<Name, ServerConfig>, true>,
+) -> Result<Changed<Empty>> {
     let update = DaemonConfigUpdate { servers: Some(servers), ..DaemonConfigUpdate::default() };
-    update_config(&state, update, Missing::Keep).await
+    Ok(ignored.added_to(update_config(&state, update, Missing::Keep).await?))
 }
 
 /// PATCH `/core/1.0/daemon/servers`
 pub async fn servers_move(
     state: State,
-    MapBody(moves): MapBody<BTreeMap<Name, Option<ServerConfig>>>,
-) -> Result<ApiResponse<Empty>> {
+    Change(moves, ignored): Change<BTreeMap<Name, Option<ServerConfig>>, true>,
+) -> Result<Changed<Empty>> {
     state.move_servers(moves).await?;
-    Ok(EMPTY)
+    Ok(ignored.added_to(EMPTY))
 }
 
 /// GET `/core/1.0/daemon/servers/status`

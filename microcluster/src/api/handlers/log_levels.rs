@@ -3,7 +3,7 @@
 use microcluster_client::LogLevels;
 
 use crate::api::envelope::ApiResponse;
-use crate::api::extract::Body;
+use crate::api::ignored_fields::{Change, Changed};
 use crate::error::{Error, Result};
 use crate::state::{self, State};
 
@@ -13,8 +13,8 @@ pub async fn log_levels_show(state: State) -> Result<ApiResponse<LogLevels>> {
 }
 
 /// PUT `/core/1.0/daemon/log`
-pub async fn log_levels_set(state: State, Body(new): Body<LogLevels>) -> Result<ApiResponse<LogLevels>> {
-    change(&state, Some(&new.levels))
+pub async fn log_levels_set(state: State, Change(new, ignored): Change<LogLevels>) -> Result<Changed<LogLevels>> {
+    Ok(ignored.added_to(change(&state, Some(&new.levels))?))
 }
 
 fn change(state: &State, new: Option<&str>) -> Result<ApiResponse<LogLevels>> {

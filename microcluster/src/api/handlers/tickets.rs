@@ -3,7 +3,8 @@
 use microcluster_client::{Empty, Secret, TicketRecord, TicketRequest};
 
 use crate::api::envelope::{ApiResponse, EMPTY};
-use crate::api::extract::{Body, PathName};
+use crate::api::extract::PathName;
+use crate::api::ignored_fields::{Change, Changed};
 use crate::error::Result;
 use crate::state::State;
 
@@ -13,8 +14,8 @@ pub async fn tickets_list(state: State) -> Result<ApiResponse<Vec<TicketRecord>>
 }
 
 /// POST `/core/1.0/tickets`
-pub async fn ticket_add(state: State, Body(request): Body<TicketRequest>) -> Result<ApiResponse<Secret>> {
-    Ok(ApiResponse(state.node()?.fleet.add_ticket(request).await?))
+pub async fn ticket_add(state: State, Change(request, ignored): Change<TicketRequest>) -> Result<Changed<Secret>> {
+    Ok(ignored.added_to(ApiResponse(state.node()?.fleet.add_ticket(request).await?)))
 }
 
 /// DELETE `/core/1.0/tickets/{name}`

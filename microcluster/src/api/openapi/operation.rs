@@ -6,7 +6,7 @@ use schemars::{JsonSchema, SchemaGenerator, json_schema};
 
 use crate::api::caller::{Caller, ClientAddress, ClientCertificates, Notification};
 use crate::api::envelope::ApiResponse;
-use crate::api::extract::{Body, BothBodies, Flags, MapBody, PathName};
+use crate::api::extract::{Body, BothBodies, Flags, PathName};
 use crate::api::route::operation::{Operation, Success};
 use crate::api::route::{Handler, erase, takes_raw_body};
 use crate::state::State;
@@ -124,12 +124,6 @@ impl<T: JsonSchema> Describe for ApiResponse<T> {
 impl<T: JsonSchema, const IS_HOT: bool> Describe for Body<T, IS_HOT> {
     fn describe_request(Types(operation): &mut Types) {
         operation.body = Some(SchemaGenerator::subschema_for::<T>);
-    }
-}
-
-impl<T: JsonSchema> Describe for MapBody<T> {
-    fn describe_request(types: &mut Types) {
-        Body::<T>::describe_request(types);
     }
 }
 

@@ -9,10 +9,12 @@ use microcluster::axum::body::{Body, HttpBody};
 use microcluster::axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, LOCATION};
 use microcluster::axum::http::response::Parts;
 use microcluster_client::{Envelope, Error, RawResponse};
+use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use crate::cli::exit_code::advice;
 use crate::cli::output::{print, print_bytes};
+use crate::cli::restore::show_warnings;
 
 /// The limit for a response that is parsed.
 const DOCUMENT_BYTES_MAX: usize = 512 << 20;
@@ -24,6 +26,12 @@ pub(super) struct Printer {
     pub is_raw: bool,
     /// Whether an empty object is a result. After a write, it only means success.
     pub is_read: bool,
+}
+
+/// The optional part of an envelope.
+#[derive(Deserialize)]
+struct Warnings {
+    warnings: Vec<String>,
 }
 
 impl Printer {
@@ -41,6 +49,12 @@ impl Printer {
             return body.print().await;
         }
         body.receive_all().await?;
+        if !self.is_read
+            && body.received.starts_with(ENVELOPE_START)
+            && let Ok(Warnings { warnings }) = serde_json::from_slice(&body.received)
+        {
+            show_warnings(&warnings);
+        }
         let json = match serde_json::from_slice::<Envelope<&RawValue>>(&body.received) {
             Ok(envelope) => envelope.metadata.map_or("null", RawValue::get),
             Err(_) => match serde_json::from_slice::<&RawValue>(&body.received) {
