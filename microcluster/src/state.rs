@@ -4,6 +4,7 @@ mod commands;
 mod connect;
 mod cpu_profiler;
 mod hook_context;
+pub(crate) mod incident_metrics;
 mod lazy_database;
 mod lifecycle;
 mod log_levels;

@@ -11,7 +11,7 @@ use crate::cluster::tables::{members, tokens};
 use crate::db::{self, AsInternal, Consistency, Database, DiskSpace, Status};
 use crate::metrics::{Metrics, number};
 
-/// Adds this member's metrics, without contacting another member.
+/// Adds this member's metrics. Only the leader contacts other members, for the fault tolerance.
 pub async fn measure(node: &Node, into: &Metrics) {
     let status = node.system_db.status();
     measure_database(&node.system_db, &status, into).await;
@@ -60,6 +60,8 @@ async fn measure_database(system_db: &Database, status: &Status, into: &Metrics)
     }
     let elections = into.counter("microcluster_raft_elections_total", "Elections started by this member");
     elections.add(number(stats.candidacies));
+    let help = "Elections that this member started because it had lost its leader, and not for a leadership transfer";
+    into.counter("microcluster_raft_unplanned_elections_total", help).add(number(stats.unplanned_candidacies));
     let help = "How long the current write or transaction on this member has been running";
     into.gauge("microcluster_write_running_seconds", help).set(system_db.internal().running_write().as_secs_f64());
     let help = "Writes and transactions on this member that ran for more than two seconds";
@@ -124,7 +126,7 @@ async fn measure_tables(node: &Node, status: &Status, into: &Metrics) -> Result<
         let help = "On the leader: how many more members can fail without a loss of the quorum";
         into.gauge("microcluster_tolerated_member_failures", help).set(number(tolerance.members));
         let help = "On the leader: 1 if the failure domain can fail without a loss of the quorum, otherwise 0";
-        for domain in tolerance.domains.iter().chain(&tolerance.critical_domains) {
+        for domain in tolerance.domains.iter().chain(&tolerance.critical_domains).chain(&tolerance.uncertain_domains) {
             let gauge = into.gauge("microcluster_tolerates_domain_failure", help).with("domain", domain.to_string());
             gauge.set(number(tolerance.domains.contains(domain).into()));
         }

@@ -41,7 +41,7 @@ use crate::presence::Memory;
 use crate::readiness::{Health, release_clients_while_unready};
 use crate::recovery;
 use crate::runtimes::Runtimes;
-use crate::state::{InitError, Lifecycle, Measurements, PendingRebuild, State};
+use crate::state::{InitError, Lifecycle, Measurements, PendingRebuild, State, incident_metrics};
 use crate::supervisor::Supervisor;
 use crate::tasks::{Tasks, blocking};
 use crate::tls::CertificateCell;
@@ -164,6 +164,7 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
         wait.await.ok();
         return Err(e);
     }
+    incident_metrics::record_start(&state).await;
     shared.begin_on_start();
     shared.begin_background_tasks();
     begun.send(()).ok();
@@ -349,6 +350,7 @@ impl CoreShared {
         supervisor.spawn(tasks, "client release", state, |state, _| release_clients_while_unready(state));
         supervisor.spawn(tasks, "unattended join", state, |state, _| registration::join_automatically(state));
         supervisor.spawn(tasks, "server certificates", &self.servers, reload_certificates);
+        supervisor.spawn(tasks, "incidents", state, |state, _| incident_metrics::count_incidents(state));
         supervisor.spawn(tasks, "memory", &state.budgets().memory, |budget, _| release_free_memory(budget));
         if let Some(import) = self.application.import.clone() {
             supervisor.spawn(tasks, "imported file", state, move |state, _| import.clone().watch(state));

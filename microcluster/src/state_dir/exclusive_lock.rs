@@ -62,6 +62,14 @@ impl StateDir {
         }
         Ok(StateDir { path: Arc::new(path), _lock: Arc::new(lock), key_pairs: Arc::default() })
     }
+
+    /// Records whether a daemon is running, and returns the previous mark. The mark is the length of the lock file,
+    /// which needs no disk space.
+    pub fn mark_running(&self, is_running: bool) -> io::Result<bool> {
+        let was_running = self._lock.metadata()?.len() > 0;
+        self._lock.set_len(is_running.into())?;
+        Ok(was_running)
+    }
 }
 
 /// Fails for the state directory of a Go daemon. Its keys have the same file names, so a reset would delete them.

@@ -29,6 +29,8 @@ pub struct Stats {
     pub lag: BTreeMap<NodeId, u64>,
     /// How often this member became a candidate since it was opened.
     pub candidacies: u64,
+    /// How many of these followed the loss of a leader.
+    pub unplanned_candidacies: u64,
     pub log_bytes: u64,
     /// How long the syncs of the log took.
     pub sync_times: RawHistogram,
@@ -84,6 +86,7 @@ impl Internal<Database> {
         Stats {
             commit_index: position.ok().flatten().map(|(_, committed)| committed.map_or(0, |log_id| log_id.index)),
             lag,
+            unplanned_candidacies: inner.consensus.leadership.unplanned_candidacies.load(Ordering::Relaxed),
             candidacies: inner.consensus.leadership.candidacies.load(Ordering::Relaxed),
             log_bytes: inner.log.stats().bytes,
             sync_times: inner.log.sync_times().clone(),

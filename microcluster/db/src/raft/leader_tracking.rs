@@ -31,6 +31,8 @@ pub(crate) struct Leadership {
     pub read_rounds: AtomicU64,
     /// How often this member became a candidate.
     pub candidacies: AtomicU64,
+    /// How often it did so because it had lost its leader, and not for a leadership transfer.
+    pub unplanned_candidacies: AtomicU64,
 }
 
 impl Default for Leadership {
@@ -44,6 +46,7 @@ impl Default for Leadership {
             has_faster_peer: AtomicBool::new(false),
             read_rounds: AtomicU64::new(0),
             candidacies: AtomicU64::new(0),
+            unplanned_candidacies: AtomicU64::new(0),
         }
     }
 }
