@@ -93,6 +93,9 @@ const TESTS = {
     }
     await visit(admin, "members");
     await sees(admin, "tbody", /((leader|voter).*){3}/);
+    microctl("c2", "query", "-X", "PATCH", "-d", '{"failure-domain": 4711}', "/core/1.0/daemon/config");
+    await sees(admin, "tbody", /none.*4711.*none/);
+    await checkLayout(admin, "domains");
     for (const other of others) other.kill("SIGKILL");
     await visit(admin, "data");
     await sees(admin, "#banner", "no quorum");

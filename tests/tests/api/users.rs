@@ -155,7 +155,9 @@ async fn a_remote_chooses_its_member_or_is_told_which_one_it_got() {
     let file = home.path().join("backup").display().to_string();
     first.sql("CREATE TABLE t (a)").await;
     let backup = format!("backup --local {file}");
-    for line in ["log", "servers list", "sql --local VALUES(1)", "cluster upgrade --wait 50s", &backup] {
+    for line in
+        ["log", "status", "waitready", "servers list", "sql --local VALUES(1)", "cluster upgrade --wait 50s", &backup]
+    {
         let (any, chosen) = (remote(line).await, remote(&format!("{line} --target c2")).await);
         assert!(any.code == Some(0) && any.stderr.contains("On the member c1;"), "{line}: {any:?}");
         assert!(chosen.code == Some(0) && !chosen.stderr.contains("On the member"), "{line}: {chosen:?}");

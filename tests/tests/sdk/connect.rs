@@ -81,7 +81,8 @@ async fn a_targeted_request_runs_on_its_member_or_fails() {
     assert_eq!(client.query::<String>(Method::GET, &path, ()).await.unwrap(), "n2 a/b #1?+é");
     assert_eq!(client.query::<String>(Method::POST, &path, ()).await.unwrap_err().code(), Some(400));
     assert_eq!(client.forward(http::Request::post(&path).body("".into()).unwrap()).await.unwrap().status(), 400);
-    assert_eq!(client.restore_replaced().await.unwrap_err().code(), Some(400));
+    let undone = client.on_member("n9".parse().unwrap()).restore_replaced().await;
+    assert!(undone.unwrap_err().to_string().contains("no member named n9"));
     for path in ["/1.0/keys/a#1", "/1.0/keys/a?target=n1"] {
         assert!(matches!(client.query::<String>(Method::GET, path, ()).await, Err(Error::Request { .. })), "{path}");
     }

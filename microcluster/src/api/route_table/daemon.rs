@@ -37,6 +37,7 @@ pub(super) fn routes() -> Vec<Route> {
             .details("The same on every daemon.")
             .returns(Success::Json("This description as OpenAPI 3.1, without the envelope.")),
         get("/core/1.0/ready", "Show whether the daemon is ready", daemon::ready_show)
+            .target()
             .without_quorum()
             .reserved()
             .on(EVERYWHERE)

@@ -81,6 +81,8 @@ struct Member {
     role: &'static str,
     status: &'static str,
     is_online: bool,
+    /// A string, because JavaScript would round a large number.
+    failure_domain: Option<String>,
     labels: BTreeMap<String, String>,
     leads: bool,
     /// The log entries that it has yet to apply; none if it does not respond.
@@ -219,7 +221,7 @@ impl Seen {
         });
         let stats = stats.collect();
         self.push(stats);
-        let member = |MemberReport { member, labels, .. }: MemberReport| {
+        let member = |MemberReport { member, labels, failure_domain, .. }: MemberReport| {
             let (sample, probe) = (now.get(&member.name), probes.get(&member.name));
             let links = probe.into_iter().flat_map(|probe| &probe.links);
             Member {
@@ -227,6 +229,7 @@ impl Seen {
                 role: member.role.as_str(),
                 status: member.status.as_str(),
                 is_online: member.status.is_online(),
+                failure_domain: failure_domain.map(|domain| domain.to_string()),
                 labels: labels.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),
                 leads: sample.is_some_and(|sample| sample.is_leader),
                 lag: sample.map(lag),
