@@ -146,8 +146,9 @@ groups:
         expr: >-
           (max by (job) (microcluster_tolerated_member_failures) == 0
           and max by (job) (max_over_time(microcluster_tolerated_member_failures[7d])) > 0
-          or sum by (job) (1 - microcluster_tolerates_domain_failure)
-          > min_over_time(sum by (job) (1 - microcluster_tolerates_domain_failure)[7d:5m]))
+          or min by (job) (microcluster_tolerates_domain_failure) == 0
+          and sum by (job) (microcluster_tolerates_domain_failure)
+          < max_over_time(sum by (job) (microcluster_tolerates_domain_failure)[7d:5m]))
           unless on (job) microcluster_problems{kind=~"no_writes|too_many_full_disks|none_applies"}
           unless on (job) ALERTS{alertname="MicroclusterNoQuorum"}
         for: 10m
@@ -281,6 +282,8 @@ groups:
               and on (job) ALERTS{alertname=~"Microcluster(SlowDisk|DiskHangs|FollowerBehind)"}
               or max_over_time(microcluster_problems{kind=~"task|job|not_started|incomplete_diagnosis"}[3m])
               and on (job, instance) min_over_time(microcluster_raft_has_quorum[3m]) == 0
+              or max_over_time(microcluster_problems{kind=~"task|job"}[3m])
+              and on (job) max_over_time(microcluster_problems{kind=~"no_writes|too_many_full_disks|none_applies"}[3m])
               or microcluster_problems{kind="waits"} and on (job) microcluster_problems{kind="upgrade"}
             )
           ) > 0

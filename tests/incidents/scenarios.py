@@ -1,5 +1,6 @@
 """Causes each incident and each kind of planned work in the table of doc/alerts.md."""
 
+import shutil
 import signal
 import subprocess
 from collections.abc import Callable
@@ -140,11 +141,11 @@ def briefly_blocked_apply(cluster: Cluster) -> None:
     brief_fault(cluster, Setting.WAL_BYTES_MAX)
 
 
-@row("a member loses its database file")
-def lost_database(cluster: Cluster) -> None:
+@row("a member loses its Raft log")
+def lost_log(cluster: Cluster) -> None:
     member = cluster.form()[2]
     member.stop()
-    member.state_file().unlink()
+    shutil.rmtree(member.state / "database/log")
     member.start()
     member.catch_up()
     cluster.set_free_bytes(member)
