@@ -211,8 +211,8 @@ def expired_token(cluster: Cluster) -> None:
 def expiring_certificate(cluster: Cluster) -> None:
     certificate, key = str(cluster.root / "own.crt"), str(cluster.root / "own.key")
     member = cluster.form()[2]
-    request = "req -x509 -newkey rsa:2048 -nodes -days 10 -subj /CN=c3 -addext subjectAltName=DNS:c3".split()
-    command = ["openssl", *request, "-out", certificate, "-keyout", key]
+    request = "req -x509 -newkey rsa:2048 -nodes -days 10 -subj /CN=c3 -addext subjectAltName=DNS:c3"
+    command = ["openssl", *request.split(), "-out", certificate, "-keyout", key]
     subprocess.run(command, capture_output=True, check=True)
     member.microctl("certificates", "set", "server", "--cert", certificate, "--key", key)
     cluster.advance_clocks(days=9)
