@@ -1,6 +1,7 @@
 //! Serves HTTP/2 with `h2`, the library below hyper. Hyper's own server can neither send `100 Continue` nor reset a
 //! single stream whose client has stopped reading.
 
+mod empty_frames;
 mod request_body;
 mod rounds;
 mod settings;
@@ -28,6 +29,7 @@ use hyper::body::Frame;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use self::empty_frames::EmptyFrames;
 use self::rounds::Rationed;
 use self::settings::{ROUND_BYTES, connection_window};
 use super::connection_drain::Running;
@@ -64,8 +66,8 @@ impl Http2<'_> {
         let stall = (!is_member).then_some(limits.stall);
         let mut is_admitted = slot.is_permanent();
         let bytes_left = &AtomicUsize::new(ROUND_BYTES);
-        let handshake = settings::builder(&limits, is_member, is_admitted).handshake(Rationed { stream, bytes_left });
-        let mut connection = handshake.await?;
+        let stream = Rationed { stream, bytes_left, empty_frames: EmptyFrames::new() };
+        let mut connection = settings::builder(&limits, is_member, is_admitted).handshake(stream).await?;
         let pings = connection.ping_pong().filter(|_| is_member);
         // Polled only when one of them fires.
         let mut timers = FuturesUnordered::from_iter([self.close_when_idle().boxed()]);

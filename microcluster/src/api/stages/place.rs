@@ -8,6 +8,7 @@ use crate::api::forwarding::target_forwarding::{check_ignored, to_target};
 use crate::api::route::Outcome;
 use crate::error::Error;
 
+#[allow(clippy::large_enum_variant, reason = "it is matched immediately")]
 pub(super) enum Placed {
     Here(Call),
     Elsewhere(Response),

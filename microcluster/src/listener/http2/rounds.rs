@@ -7,10 +7,13 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
+use super::empty_frames::EmptyFrames;
+
 pub(super) struct Rationed<'a, S> {
     pub stream: S,
     /// What may still be read in this round.
     pub bytes_left: &'a AtomicUsize,
+    pub empty_frames: EmptyFrames,
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for Rationed<'_, S> {
@@ -23,6 +26,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Rationed<'_, S> {
         let filled = buffer.filled().len();
         let read = Pin::new(&mut (&mut self.stream).take(bytes_left as u64)).poll_read(cx, buffer);
         self.bytes_left.store(bytes_left - (buffer.filled().len() - filled), Ordering::Relaxed);
+        self.empty_frames.hide(&mut buffer.filled_mut()[filled..]);
         read
     }
 }

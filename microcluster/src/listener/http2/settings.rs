@@ -12,7 +12,7 @@ use crate::listener::limits::{HEAD_BYTES_MAX, Limits};
 pub(super) const ROUND_BYTES: usize = 16 << 10;
 /// What all request bodies of an unauthenticated connection share.
 const ANONYMOUS_WINDOW: u32 = 1 << 20;
-const FRAME_HEAD_BYTES: usize = 9;
+pub(super) const FRAME_HEAD_BYTES: usize = 9;
 /// `h2` counts this much for a tiny DATA frame, against half of the connection's window.
 const FRAME_OVERHEAD_BYTES: usize = 256;
 const _: () = assert!(ROUND_BYTES / FRAME_HEAD_BYTES * FRAME_OVERHEAD_BYTES < ANONYMOUS_WINDOW as usize / 2);
