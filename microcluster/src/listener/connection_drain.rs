@@ -190,13 +190,16 @@ impl Request {
             response.headers_mut().entry(CONNECTION).or_insert(HeaderValue::from_static("close"));
         }
         let counts = &self.0.0;
+        let is_stream = response.body().size_hint().exact().is_none();
+        let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
         if counts.is_http10.load(Ordering::Relaxed) && !response.headers().contains_key(CONTENT_LENGTH) {
-            counts.is_close_delimited.store(response.body().size_hint().exact().is_none(), Ordering::Relaxed);
+            counts.is_close_delimited.store(is_stream, Ordering::Relaxed);
         }
-        let pause = response.extensions().get::<Arc<ReaderPause>>().cloned();
+        let pause =
+            if is_stream || is_upgrade { response.extensions().get::<Arc<ReaderPause>>().cloned() } else { None };
         let pause = pause.inspect(|pause| counts.pauses.lock().push(Arc::clone(pause)));
         // That of a WebSocket lasts as long as the connection.
-        let pause = pause.filter(|_| response.status() != StatusCode::SWITCHING_PROTOCOLS);
+        let pause = pause.filter(|_| !is_upgrade);
         response.map(|body| Body::new(Counted { body, rest: Bytes::new(), request: self, pause }))
     }
 }

@@ -89,13 +89,16 @@ impl Http2<'_> {
                 connection.set_target_window_size(connection_window(is_admitted));
             }
             bytes_left.store(ROUND_BYTES, Ordering::Relaxed);
+            let mut is_burst = false;
             let closed = loop {
                 let (request, mut respond) = match connection.poll_accept(context) {
                     Poll::Ready(Some(Ok(accepted))) => accepted,
                     other => break other.map(|closed| closed.transpose().map(drop)),
                 };
-                // A cancelled stream no longer counts as concurrent, so it must not cost a task.
-                if let Poll::Ready(Ok(_)) = respond.poll_reset(&mut Context::from_waker(Waker::noop())) {
+                // A cancelled stream no longer counts as concurrent, so a burst of them must not cost a task each.
+                if std::mem::replace(&mut is_burst, true)
+                    && let Poll::Ready(Ok(_)) = respond.poll_reset(&mut Context::from_waker(Waker::noop()))
+                {
                     anonymous_resets += u32::from(!is_admitted);
                     if anonymous_resets > limits.streams {
                         slot.running.note_limit("an unauthenticated client has cancelled too many requests");
@@ -168,10 +171,11 @@ async fn exchange(
     remove_connection_headers(&mut head.headers);
     head.headers.entry(DATE).or_insert_with(date);
     let is_empty = body.is_end_stream();
-    if let Some(length) = body.size_hint().exact().filter(|_| !is_empty) {
+    let length = body.size_hint().exact();
+    if let Some(length) = length.filter(|_| !is_empty) {
         head.headers.entry(CONTENT_LENGTH).or_insert_with(|| length.into());
     }
-    let pause = head.extensions.remove::<Arc<ReaderPause>>();
+    let pause = if length.is_none() { head.extensions.remove::<Arc<ReaderPause>>() } else { None };
     let mut stream = respond.send_response(Response::from_parts(head, ()), is_empty)?;
     if !is_empty && let Err(error) = send_body(body, &mut stream, stall, pause.as_deref()).await {
         tracing::debug!(error, "an HTTP/2 response was aborted");

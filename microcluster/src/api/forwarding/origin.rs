@@ -13,7 +13,6 @@ use http::{HeaderValue, Uri, Version};
 
 use crate::api::caller::{ClientCertificates, PASSED_ON};
 use crate::api::context::RequestContext;
-use crate::api::rare_headers;
 use crate::api::route::Peer;
 
 /// A longer chain is not forwarded, because it could exceed the receiver's limit for headers.
@@ -49,33 +48,38 @@ pub(super) fn describe_chain(certificates: &ClientCertificates) -> HeaderValue {
 
 /// Makes a forwarded request look as its client has sent it. Call this after the caller is authenticated.
 pub(in crate::api) fn restore(context: &mut RequestContext, request: &mut Request) {
-    if !rare_headers::contains(request.headers(), &PASSED_ON) {
+    let mut values = request.headers().get_all(PASSED_ON).iter();
+    if values.next().is_none() {
         return;
     }
-    let chain = parse_chain(request);
+    let origin = values.next().and_then(|value| parse(value, request.uri()));
+    let chain = values.next().and_then(parse_chain);
     context.wants_framed_chunks = chain.is_some();
     let connection = Arc::make_mut(&mut context.connection);
     // Never the forwarding member's own chain.
     connection.chain = chain.unwrap_or_default();
-    let Some((peer, version, uri)) = parse(request) else { return };
+    let Some((peer, version, uri)) = origin else { return };
     connection.forwarded_over = Some(request.version());
     (connection.peer, connection.peer_key, connection.peer_name) = (peer, peer.key(), peer.to_string().into());
     *request.version_mut() = version;
     *request.uri_mut() = uri;
 }
 
-fn parse_chain(request: &Request) -> Option<ClientCertificates> {
-    let text = request.headers().get_all(PASSED_ON).iter().nth(2)?.to_str().ok()?.strip_prefix(CHAIN)?;
+fn parse_chain(value: &HeaderValue) -> Option<ClientCertificates> {
+    let text = value.to_str().ok()?.strip_prefix(CHAIN)?;
+    if text.is_empty() {
+        return Some(ClientCertificates::default());
+    }
     let chain: Result<Vec<_>, _> = text.split(' ').skip(1).map(|word| STANDARD.decode(word)).collect();
     chain.ok().map(ClientCertificates::new)
 }
 
-fn parse(request: &Request) -> Option<(Peer, Version, Uri)> {
-    let mut words = request.headers().get_all(PASSED_ON).iter().nth(1)?.to_str().ok()?.split(' ');
+fn parse(value: &HeaderValue, uri: &Uri) -> Option<(Peer, Version, Uri)> {
+    let mut words = value.to_str().ok()?.split(' ');
     let (client, version, server) = (words.next()?, words.next()?, words.next().unwrap_or_default());
     let on_socket = |_| client.parse().map_or(Peer::Unknown, |user| Peer::Process { user, process: None });
     let (version, _) = VERSIONS.into_iter().find(|(_, known)| *known == version)?;
-    let path = request.uri().path_and_query()?;
+    let path = uri.path_and_query()?;
     let uri = if server.is_empty() { path.clone().into() } else { format!("{server}{path}").try_into().ok()? };
     Some((client.parse().map_or_else(on_socket, Peer::Network), version, uri))
 }

@@ -78,6 +78,9 @@ impl Unread {
 
     /// `None` when the handler read everything, or is still reading because its response streams the body.
     fn take(&mut self, request: &mut Request) -> Option<Body> {
+        if self.lent.is_none() && request.body().is_end_stream() {
+            return None;
+        }
         let mut rest = std::mem::take(request.body_mut());
         if let Some(lent) = &mut self.lent {
             drop(rest);

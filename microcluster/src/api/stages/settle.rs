@@ -32,6 +32,9 @@ pub(super) async fn settle(exchange: &mut Exchange<'_>, access: Authorized, mut 
         }
     }
     let is_endless = is_endless(&response);
+    if !is_endless && response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        return response;
+    }
     let deadline = response.extensions().get::<WatchDeadline>().copied();
     if deadline.is_some() || is_endless && context.is_authenticated() {
         response.extensions_mut().insert(Arc::new(ReaderPause { deadline, revocation: revocation.clone() }));

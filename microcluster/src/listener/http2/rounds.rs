@@ -3,7 +3,7 @@
 use std::io;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
@@ -24,10 +24,14 @@ impl<S: AsyncRead + Unpin> AsyncRead for Rationed<'_, S> {
             return Poll::Pending;
         }
         let filled = buffer.filled().len();
-        let read = Pin::new(&mut (&mut self.stream).take(bytes_left as u64)).poll_read(cx, buffer);
+        let read = match buffer.remaining() <= bytes_left {
+            true => Pin::new(&mut self.stream).poll_read(cx, buffer),
+            false => Pin::new(&mut (&mut self.stream).take(bytes_left as u64)).poll_read(cx, buffer),
+        };
+        ready!(read)?;
         self.bytes_left.store(bytes_left - (buffer.filled().len() - filled), Ordering::Relaxed);
         self.empty_frames.hide(&mut buffer.filled_mut()[filled..]);
-        read
+        Poll::Ready(Ok(()))
     }
 }
 
