@@ -83,9 +83,9 @@ impl ClientCertificates {
         ClientCertificates(Some(chain.into_iter().collect()))
     }
 
-    /// The certificates in DER: the client's own, followed by any intermediates. Empty if the client presented none, and
-    /// on the control socket. A forwarded request has its caller's chain, unless that exceeds 16 KiB, or one of the two
-    /// members runs a version before 0.1.16.
+    /// The certificates in DER: the client's own, followed by any intermediates. Empty if the client presented none,
+    /// and on the control socket. A forwarded request has its caller's chain, unless that exceeds 16 KiB, or one of the
+    /// two members runs a version before 0.1.16.
     #[must_use]
     pub fn chain(&self) -> &[Vec<u8>] {
         self.0.as_deref().unwrap_or_default()
