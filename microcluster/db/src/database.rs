@@ -5,6 +5,7 @@ mod clock_offset;
 mod debug_state;
 mod declared_types;
 mod deserialize;
+mod divergence;
 mod dumps;
 mod file_watch;
 mod log_chunk;
@@ -63,7 +64,7 @@ pub use open::OpenError;
 pub use ping::PingError;
 pub use read_consistency::Consistency;
 pub use replica_check::ReplicaCheck;
-pub use replica_comparison::{Comparison, Verdict, Verification};
+pub use replica_comparison::{ComparedReplica, Comparison, Verdict, Verification};
 pub use restore::RestoreError;
 #[cfg(test)]
 pub(crate) use restore::RestoreFile;

@@ -427,6 +427,11 @@ impl Cluster {
     pub async fn assert_verified(&self) {
         let verification = self.db(self.leader().await).verify().await.unwrap();
         assert!(verification.members.iter().all(|(_, _, verdict)| *verdict == Verdict::Same), "{verification:?}");
+        self.assert_none_has_diverged();
+    }
+
+    fn assert_none_has_diverged(&self) {
+        self.all().iter().for_each(|db| assert_eq!(db.internal().divergence().current(), None));
     }
 
     /// Waits until all running members have the same contents.
@@ -442,6 +447,7 @@ impl Cluster {
             dumps.len() == 1
         })
         .await;
+        self.assert_none_has_diverged();
     }
 
     /// Has a member shorten its log now, as `log_compaction` does, and returns the last dropped index.
@@ -458,7 +464,7 @@ impl Cluster {
     #[cfg(test)]
     pub async fn shorten_log(&self, id: NodeId) {
         let db = self.db(id);
-        until("the log is shortened", || async { db.purged_index() > 0 }).await;
+        until("the log is shortened", || async { db.purged_index() > 1 }).await;
         let rows = db.query_row(Consistency::Local, "SELECT 1", (), |row| row.get::<_, i64>(0)).await;
         assert_eq!(rows.unwrap(), Some(1));
     }

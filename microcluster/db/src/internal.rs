@@ -1,9 +1,9 @@
 //! For the other crates of this project. Nothing here is public API, and `microcluster` exports none of it.
 
 pub use crate::database::{
-    ClockOffset, Comparison, CopyError, DatabaseCopy, DeclaredTypes, Journal, JournalReport, LogChunk, ModuleSchemas,
-    PingError, ReplicaCheck, RestoreError, Restored, SchemaCheck, SentKey, StateSize, Upgrade, WriteForm, WriteOptions,
-    level_in, written_rows,
+    ClockOffset, ComparedReplica, Comparison, CopyError, DatabaseCopy, DeclaredTypes, Journal, JournalReport, LogChunk,
+    ModuleSchemas, PingError, ReplicaCheck, RestoreError, Restored, SchemaCheck, SentKey, StateSize, Upgrade,
+    WriteForm, WriteOptions, level_in, written_rows,
 };
 pub use crate::entry::{KeyReused, Permissions, Premise, RestoreParameters};
 pub use crate::point_in_time_replay::{Replay, ReplayError};
@@ -14,16 +14,17 @@ pub use crate::raft::{
 };
 pub use crate::sql::{Pragma, Verb, created_tables, identifier, tokens};
 pub use crate::state::activity;
-pub use crate::state::disk::corruption::{DIVERGENCE_NOTE, condemn_for_damage};
+pub use crate::state::disk::corruption::{DIVERGENCE_NOTE, condemn_for_damage, condemned};
 pub use crate::state::disk::free_space::free_bytes;
 pub use crate::state::dump::DUMP_BYTES_MAX;
 pub use crate::state::execution::authorizer::is_reserved;
+pub use crate::state::execution::determinism::declared_names;
 pub use crate::state::hook_check::check_hooks;
 pub use crate::state::operation::without_depth_limit;
 pub use crate::state::restore::{ApplicationFileError, PreparedFile, SqlFileError, keep_application_tables, load_sql};
 pub use crate::state::{
-    Budgets, Contents, Damage, DiskSpace, Findings, KEY_PROBE_TABLE, Level, ModuleVersions, Need, Shortage,
-    SnapshotError, WatchingJob, check_space, level,
+    Budgets, Contents, Damage, DiskSpace, Divergence, DivergenceWatch, Findings, KEY_PROBE_TABLE, Level,
+    ModuleVersions, Need, Shortage, SnapshotError, WatchingJob, check_space, level,
 };
 pub use crate::support::disk_health::DiskHealth;
 pub use crate::support::internal_handle::{AsInternal, Internal};

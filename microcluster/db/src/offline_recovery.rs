@@ -26,6 +26,7 @@ use super::state::{
 };
 use super::support::files;
 use super::support::progress::Meter;
+use crate::state::OnDivergence;
 use crate::state::disk::corruption;
 use crate::state::disk::damage::verdict_of;
 use crate::state::disk::page_checksums::{PageChecksums, sidecar_of};
@@ -192,6 +193,7 @@ impl Draft {
         let draft = damage.verdict().map_or(copied, |reason| Err(needs_salvage(from, &reason)))?;
 
         let mut applier = Applier::open(draft.path()).map_err(draft.state_error())?;
+        let has_diverged = applier.divergence().is_some();
         let position = applier.position().clone();
         let (last, applied) = (log.ends().1, position.last_applied);
         standing(from, &log, applied)?.check().map_err(corrupt)?;
@@ -204,6 +206,10 @@ impl Draft {
             };
             next = newest.log_id.index + 1;
             for group in entries.chunk_by(|one, next| !is_restore(one) && !is_restore(next)) {
+                // No binary could apply all later entries to such a state.
+                if has_diverged {
+                    applier.on_divergence = OnDivergence::Record { inherited_until: 0 };
+                }
                 match group {
                     [entry] if is_restore(entry) => applier = draft.restore(applier, entry, from)?,
                     group => drop(applier.apply(group).map_err(draft.state_error())?),

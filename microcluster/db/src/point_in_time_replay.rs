@@ -117,7 +117,8 @@ impl Replay {
     }
 }
 
-/// Fails if a write has failed only here, because the application defines a function that this binary lacks.
+/// Fails if a write has failed only here, because the application defines a function that this binary lacks. The
+/// applier itself checks the entries that say that they have succeeded.
 fn check_names(entries: &[Entry], (id, index, outcome): CompletedWrite) -> Result<(), ReplayError> {
     let Outcome::Failed(Failure::Sql { message }) = outcome else { return Ok(()) };
     let entry = entries.iter().find(|entry| entry.log_id.index == index && unknown_name(&message).is_some());
@@ -157,19 +158,23 @@ mod tests {
 
     #[test]
     fn a_write_that_needs_a_function_of_the_application_is_not_skipped() {
-        let replay = |requires_all_names, body| {
+        let replay = |(requires_all_names, has_succeeded), body| {
             let directory = tempfile::tempdir().unwrap();
             let mut replay = Replay::open(&directory.path().join("state.db"), u64::MAX).unwrap();
             replay.requires_all_names = requires_all_names;
             let (id, scope) = (RequestId { origin: 1, sequence: 1 }, Scope::User);
             let request = Request { id, completed_below: 1, time_ms: 0, seed: 0, only_in_term: None, scope, body };
-            let command = Batch { requests: vec![request] }.encode_executed(Execution::default()).unwrap();
+            let command = Batch { requests: vec![request] }
+                .encode_executed(Execution { has_succeeded, ..Execution::default() })
+                .unwrap();
             let log_id = LogId::new(LeaderId { term: 1, node_id: 1 }, 1);
             replay.apply(chunk::encode(&[Entry { log_id, payload: EntryPayload::Normal(command) }]).into(), None)
         };
         let write = Body::Script("CREATE TABLE t AS SELECT slug('a')".to_owned());
-        assert!(matches!(replay(true, write.clone()), Err(ReplayError::Undefined { index: 1, .. })));
-        replay(false, write).unwrap();
-        replay(true, Body::Rejected(Failure::Sql { message: "no such function: slug".to_owned() })).unwrap();
+        assert!(matches!(replay((true, false), write.clone()), Err(ReplayError::Undefined { index: 1, .. })));
+        let error = replay((false, true), write.clone()).unwrap_err().to_string();
+        assert!(error.contains("log entry 1") && error.contains("no such function: slug"), "{error}");
+        replay((false, false), write).unwrap();
+        replay((true, true), Body::Rejected(Failure::Sql { message: "no such function: slug".to_owned() })).unwrap();
     }
 }

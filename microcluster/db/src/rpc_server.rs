@@ -227,6 +227,13 @@ async fn run(
             service.shared.damage.report_comparison(reason);
             Reply::Done
         }
+        Call::Divergence => {
+            let report = service.consensus.link_report();
+            let serves = report.is_fit || report.leader == Some(service.node_id);
+            let serves_at = serves.then(|| *service.shared.applied.borrow());
+            Reply::Divergence { has_diverged: service.shared.divergence.is_known(), serves_at }
+        }
+        Call::TableSums(index) => Reply::TableSums(service.shared.digests.table_sums(index)),
         Call::Progress => Reply::Progress(service.shared.steps.list()),
         Call::SnapshotAhead(progress) => receive_snapshot::prepare(service, progress),
         Call::DiscardRestore(file) => restore::discard_file(service, file).await,

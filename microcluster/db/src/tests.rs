@@ -8,6 +8,7 @@ mod deadlines;
 mod deep_sql;
 mod determinism;
 mod distance;
+mod divergence;
 mod documented_limits;
 mod exact_commits;
 mod fairness;

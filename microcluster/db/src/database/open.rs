@@ -3,12 +3,14 @@
 use std::fs::{DirBuilder, File, Permissions};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::divergence::watch_substitutes;
 use super::file_watch::watch_files;
 use super::migrations::{ModuleSchemas, Upgrade};
 use super::{Database, Inner, ReplicaCheck};
@@ -141,6 +143,7 @@ impl Database {
             sequencer,
             shared: Arc::clone(&shared),
         });
+        own_tasks.spawn_restarting("divergence", &cancelled, &service, watch_substitutes);
         let transactions =
             Transactions::start(Arc::clone(&shared), Arc::clone(&forwarder), own_tasks.clone(), cancelled.clone());
         own_tasks.spawn_restarting("slow writes", &cancelled, &shared.activity, |activity| async move {
@@ -256,6 +259,8 @@ fn open_files(
         }
     })?;
     state_machine.shared().log.get_or_init(|| log.reader());
+    let last_index = log.ends().1.map_or(0, |last| last.index);
+    state_machine.shared().inherited_until.store(last_index, Ordering::Relaxed);
     if is_member {
         let snapshot = state_file::snapshot_index(&state_dir).map_err(folder)?;
         let (vote, (purged, last), applied) = (log.vote(), log.ends(), state_machine.applied_at_start());

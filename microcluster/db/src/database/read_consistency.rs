@@ -65,7 +65,8 @@ impl Database {
                 Some(index) => self.inner.forwarder.compared().await.map(|()| index)?,
                 None => self.inner.forwarder.read_index().await?,
             };
-            self.applied(index, deadline).await
+            self.applied(index, deadline).await?;
+            self.inner.shared.divergence.check(self.caller.scope)
         })
     }
 

@@ -1,6 +1,6 @@
 //! Compares the state of all members at one log index.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -9,7 +9,8 @@ use crate::Database;
 use crate::entry::{Body, Error, NodeId, Peer};
 use crate::raft::network::progress::steps_of;
 use crate::raft::{Call, Reply, ResponseTimeout};
-use crate::state::{Digest, Findings, Level};
+use crate::state::execution::authorizer::BOOKKEEPING_PREFIX;
+use crate::state::{Digest, Findings, Level, TableSums};
 use crate::support::internal_handle::{AsInternal, Internal};
 use crate::support::progress::{done_bytes, unless_stalled};
 use crate::support::tasks::join_all;
@@ -39,7 +40,8 @@ pub enum Verdict {
 pub struct Verification {
     /// The log index that was compared.
     pub index: u64,
-    /// The digest that more than half of the members have. Corrupt members do not count.
+    /// The digest that more than half of the members have. Members that are corrupt or known to have diverged do not
+    /// count. If members differ, a voter must be among that majority.
     pub digest: Option<String>,
     /// All members, each with its result.
     pub members: Vec<(NodeId, Peer, Verdict)>,
@@ -52,6 +54,19 @@ pub struct Comparison {
     pub verification: Verification,
     /// The findings that are no corruption, by member.
     pub warnings: BTreeMap<NodeId, String>,
+    /// The members whose rows were read.
+    pub replicas: BTreeMap<NodeId, ComparedReplica>,
+}
+
+/// The rows of one member in a [`Comparison`].
+#[derive(Debug, Clone)]
+pub struct ComparedReplica {
+    /// The digest of its state.
+    pub digest: String,
+    /// The member already knew that it has diverged.
+    pub has_diverged: bool,
+    /// The tables that differ from those of the correct members, or from those of any other if none counts as correct.
+    pub tables: BTreeSet<String>,
 }
 
 impl AsInternal for Verification {}
@@ -88,6 +103,11 @@ struct Digests {
     index: u64,
     digests: Vec<(NodeId, Peer, Result<Digest, String>)>,
     findings: BTreeMap<NodeId, Findings>,
+    voters: BTreeSet<NodeId>,
+    /// The members that know that they have diverged.
+    diverged: BTreeSet<NodeId>,
+    /// Empty unless the digests differ.
+    table_sums: BTreeMap<NodeId, TableSums>,
 }
 
 impl Digests {
@@ -102,29 +122,70 @@ impl Digests {
         self
     }
 
+    /// The digests of the members whose rows were read.
+    fn done(&self) -> BTreeMap<NodeId, &String> {
+        let done = self.digests.iter().map(|(id, _, digest)| match digest {
+            Ok(Digest::Done(digest)) => Some((*id, digest)),
+            _ => None,
+        });
+        done.flatten().collect()
+    }
+
+    fn are_equal(&self) -> bool {
+        self.done().into_values().collect::<BTreeSet<_>>().len() <= 1
+    }
+
+    /// See [`Verification::digest`].
+    fn majority(&self) -> Option<&String> {
+        // A member that could not be compared may be right, but a corrupt or diverged one says nothing about others.
+        let is_counted = |(id, _, digest): &&(NodeId, Peer, Result<Digest, String>)| {
+            !matches!(digest, Ok(Digest::Damaged(_))) && !self.diverged.contains(id)
+        };
+        let (counted, mut done) = (self.digests.iter().filter(is_counted).count(), self.done());
+        done.retain(|id, _| !self.diverged.contains(id));
+        let is_majority = |digest: &String| done.values().filter(|other| **other == digest).count() * 2 > counted;
+        let are_equal = self.are_equal();
+        let found = done.iter().find(|(id, digest)| (are_equal || self.voters.contains(id)) && is_majority(digest));
+        found.map(|(_, digest)| *digest)
+    }
+
+    /// The tables of a member that differ from those of a member with the `correct` digest, or else of any member.
+    fn differing_tables(&self, id: NodeId, correct: Option<&String>) -> BTreeSet<String> {
+        let (Some(own), mut tables) = (self.table_sums.get(&id), BTreeSet::new()) else { return BTreeSet::new() };
+        let others = self.done().into_iter().filter(|(_, digest)| correct.is_none_or(|correct| correct == *digest));
+        for other in others.filter_map(|(other, _)| self.table_sums.get(&other)) {
+            tables.extend(own.keys().chain(other.keys()).filter(|table| own.get(*table) != other.get(*table)).cloned());
+        }
+        // The stored outcomes of writes differ whenever their rows do.
+        if !tables.iter().all(|table| table.starts_with(BOOKKEEPING_PREFIX)) {
+            tables.retain(|table| !table.starts_with(BOOKKEEPING_PREFIX));
+        }
+        tables
+    }
+
+    /// The result of [`Digests::judge`], with its details.
+    fn comparison(&self, right: Option<NodeId>) -> Comparison {
+        let verification = self.judge(right);
+        let sound =
+            self.findings.iter().filter(|(id, _)| verification.internal().verdict(**id) == Some(&Verdict::Same));
+        let warnings = sound.filter_map(|(id, findings)| Some((*id, findings.summary()?))).collect();
+        let replicas = self.done().into_iter().map(|(id, digest)| {
+            let tables = self.differing_tables(id, verification.digest.as_ref());
+            (id, ComparedReplica { digest: digest.clone(), has_diverged: self.diverged.contains(&id), tables })
+        });
+        Comparison { replicas: replicas.collect(), verification, warnings }
+    }
+
     /// Compares each member with the `right` one, or else with the majority.
     fn judge(&self, right: Option<NodeId>) -> Verification {
-        let digests = &self.digests;
-        let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-        for (_, _, digest) in digests {
-            if let Ok(Digest::Done(digest)) = digest {
-                *counts.entry(digest).or_default() += 1;
-            }
-        }
-        // A member that could not be compared may be right, but a corrupt one says nothing about the others.
-        let counted = digests.iter().filter(|(_, _, digest)| !matches!(digest, Ok(Digest::Damaged(_)))).count();
-        let is_majority = |count: usize| count * 2 > counted;
-        let digest = match right {
-            None => counts.iter().find(|(_, count)| is_majority(**count)).map(|(digest, _)| (*digest).to_owned()),
-            Some(right) => digests.iter().find_map(|(id, _, digest)| match digest {
-                Ok(Digest::Done(digest)) if *id == right => Some(digest.clone()),
-                _ => None,
-            }),
-        };
+        let (digests, done) = (&self.digests, self.done());
+        let digest = right.map_or_else(|| self.majority(), |right| done.get(&right).copied()).cloned();
+        // Members that have all missed the same write are equal, but not correct.
+        let are_correct = self.are_equal() && done.keys().any(|id| !self.diverged.contains(id));
         let verdict = |reported: &Result<Digest, String>| match reported {
             Ok(Digest::Done(reported)) if Some(reported) == digest.as_ref() => Verdict::Same,
             // All states that could be read are the same.
-            Ok(Digest::Done(_)) if counts.len() == 1 => Verdict::Same,
+            Ok(Digest::Done(_)) if are_correct => Verdict::Same,
             Ok(Digest::Done(_)) => Verdict::Different,
             Ok(Digest::Damaged(reason)) => Verdict::Damaged(reason.clone()),
             Ok(Digest::Pending) => {
@@ -165,7 +226,44 @@ impl Database {
                 Err(reason) => *digest = Err(reason),
             }
         }
-        Ok(Digests { index, digests, findings })
+        let (voters, diverged, table_sums) = (self.status().voters, BTreeSet::new(), BTreeMap::new());
+        let mut digests = Digests { index, digests, findings, voters, diverged, table_sums };
+        if self.internal().has_version(Level::OUTCOME_CHECKS) {
+            self.add_divergences(&mut digests).await;
+        }
+        Ok(digests)
+    }
+
+    async fn add_divergences(&self, all: &mut Digests) {
+        let sums_at = (!all.are_equal()).then_some(all.index);
+        for (id, peer, digest) in all.digests.iter_mut().filter(|(_, _, digest)| matches!(digest, Ok(Digest::Done(_))))
+        {
+            match self.divergence_of(*id, peer, sums_at).await {
+                Ok((has_diverged, sums)) => {
+                    all.diverged.extend(has_diverged.then_some(*id));
+                    all.table_sums.extend((!sums.is_empty()).then_some((*id, sums)));
+                }
+                Err(reason) => *digest = Err(reason),
+            }
+        }
+    }
+
+    /// Whether a member knows that it has diverged, and the checksums of its tables at the index `sums_at`.
+    async fn divergence_of(&self, id: NodeId, peer: &Peer, sums_at: Option<u64>) -> Result<(bool, TableSums), String> {
+        let (shared, peers) = (&self.inner.shared, &self.inner.consensus.peers);
+        if id == self.inner.service.node_id {
+            let sums = sums_at.map(|index| shared.digests.table_sums(index));
+            return Ok((shared.divergence.is_known(), sums.unwrap_or_default()));
+        }
+        let ask = |call| peers.ask(id, &peer.address, call, ResponseTimeout::REQUEST);
+        let sums = match sums_at {
+            Some(index) => ask(Call::TableSums(index)).await.map_err(|error| error.to_string())?,
+            None => Reply::TableSums(TableSums::new()),
+        };
+        match (ask(Call::Divergence).await.map_err(|error| error.to_string())?, sums) {
+            (Reply::Divergence { has_diverged, .. }, Reply::TableSums(sums)) => Ok((has_diverged, sums)),
+            _ => Err("it sent an unexpected response".to_owned()),
+        }
     }
 
     /// `None` while some member may run a version without integrity checks.
@@ -236,27 +334,22 @@ impl Internal<Database> {
     pub async fn compare(&self, compares_indexes: bool) -> Result<Comparison, Error> {
         let digests = self.digests().await?;
         let digests = if compares_indexes { digests.with_indexes() } else { digests };
-        let verification = digests.judge(None);
-        let sound =
-            digests.findings.iter().filter(|(id, _)| verification.internal().verdict(**id) == Some(&Verdict::Same));
-        let warnings = sound.filter_map(|(id, findings)| Some((*id, findings.summary()?))).collect();
-        Ok(Comparison { verification, warnings })
+        Ok(digests.comparison(None))
     }
 
-    /// As [`Database::verify`], but the rows of one member count as correct, and indexes are not compared.
+    /// As [`Database::verify`], but the rows of one member count as correct, and indexes are not compared. If that
+    /// member has diverged, a voter that has not takes its place.
     pub async fn verify_against(&self, right: NodeId) -> Result<Verification, Error> {
-        Ok(self.digests().await?.judge(Some(right)))
+        let digests = self.digests().await?;
+        let substitute =
+            digests.voters.difference(&digests.diverged).next().filter(|_| digests.diverged.contains(&right));
+        Ok(digests.judge(Some(*substitute.unwrap_or(&right))))
     }
 
-    /// The results of [`Database::verify`] and `Internal::verify_against` for the same log index.
-    pub async fn verify_both_ways(&self, right: NodeId) -> Result<(Verification, Verification), Error> {
+    /// Compares the members at one log index with their majority, and with the member `right`.
+    pub async fn verify_both_ways(&self, right: NodeId) -> Result<(Verification, Comparison), Error> {
         let digests = self.digests().await?.with_indexes();
-        Ok((digests.judge(None), digests.judge(Some(right))))
-    }
-
-    /// Makes this leader send its state to every member that joins from now on, instead of its whole log.
-    pub async fn require_snapshot_for_joiners(&self) -> Result<(), Error> {
-        self.inner.consensus.purge_start_of_log().await
+        Ok((digests.judge(None), digests.comparison(Some(right))))
     }
 
     /// Tells the members that this comparison shows to be wrong to rebuild themselves.

@@ -9,6 +9,7 @@ pub(super) const SEEDED_VERSION: u8 = 5;
 
 const GROUP: u8 = 1;
 const ISOLATED: u8 = 2;
+const SUCCEEDED: u8 = 4;
 
 /// How members apply an entry whose requests have already run once under a deadline. They apply it without limits.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -18,20 +19,25 @@ pub(crate) struct Execution {
     pub is_group: bool,
     /// The SQL can observe counters of its connection, so each request is applied on a new connection.
     pub is_isolated: bool,
+    /// Every statement has succeeded in its first run, so a member on which one fails has diverged.
+    pub has_succeeded: bool,
 }
 
 impl Execution {
     /// The header of `command`. `None` if the entry was logged without being executed.
     pub fn of(command: &Command) -> Option<Execution> {
         match *command.0 {
-            [EXECUTED_VERSION | SEEDED_VERSION, flags, ..] => {
-                Some(Execution { is_group: flags & GROUP != 0, is_isolated: flags & ISOLATED != 0 })
-            }
+            [EXECUTED_VERSION | SEEDED_VERSION, flags, ..] => Some(Execution {
+                is_group: flags & GROUP != 0,
+                is_isolated: flags & ISOLATED != 0,
+                has_succeeded: flags & SUCCEEDED != 0,
+            }),
             _ => None,
         }
     }
 
     pub(super) fn header(self, version: u8) -> [u8; 2] {
-        [version, if self.is_group { GROUP } else { 0 } | if self.is_isolated { ISOLATED } else { 0 }]
+        let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
+        [version, flag(self.is_group, GROUP) | flag(self.is_isolated, ISOLATED) | flag(self.has_succeeded, SUCCEEDED)]
     }
 }

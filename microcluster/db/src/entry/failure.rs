@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 use super::error::Error;
 use super::shortage::{Shortage, rejection};
 
+/// What the statement of a fence complains about if its condition is false.
+pub(crate) const CLOSED_FENCE: &str = "microcluster: closed fence";
+
 /// An error in the replicated state. The same on every member, including its message.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Failure {
@@ -50,9 +53,16 @@ pub enum Failure {
     /// A premise of the write was false. Only in a `Body::Rejected`, from
     /// [`Level::ACCESS_CHECKS`](crate::Level::ACCESS_CHECKS) on.
     AccessChanged,
+    /// The request has succeeded in its first run, and failed on this member. From
+    /// [`Level::OUTCOME_CHECKS`](crate::Level::OUTCOME_CHECKS) on.
+    Diverged,
 }
 
 impl Failure {
+    pub(crate) fn is_closed_fence(&self) -> bool {
+        matches!(self, Failure::Sql { message } if message.contains(CLOSED_FENCE))
+    }
+
     /// The failure with `place` before its message.
     #[must_use]
     pub fn at(self, place: &str) -> Failure {
@@ -85,6 +95,8 @@ impl From<Failure> for Error {
             Failure::TooLong { limit } => Error::TooLong { what: "the write", limit },
             Failure::Cancelled { reason } => Error::Cancelled { reason },
             Failure::Forbidden { message } => Error::Forbidden { message },
+            // Other members may have applied the request.
+            Failure::Diverged => Error::OutcomeUnknown { waited: Duration::ZERO },
             Failure::KeyReused => Error::other(KeyReused),
         }
     }

@@ -104,7 +104,7 @@ impl Elections {
     }
 
     pub fn avoids_leadership(&self) -> bool {
-        self.avoids_leadership.load(Ordering::Relaxed) || self.shared.has_shortage() || self.shared.damage.is_known()
+        self.avoids_leadership.load(Ordering::Relaxed) || self.shared.has_shortage() || self.shared.needs_rebuild()
     }
 
     /// Starts an election whenever there is no leader, until Raft shuts down.

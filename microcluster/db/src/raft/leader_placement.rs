@@ -3,8 +3,8 @@
 //! - **Most voters cannot connect to the leader**, for example because of a firewall. It still commits, so no election
 //!   starts, but the others cannot forward requests to it.
 //! - **The leader is no longer a voter.**
-//! - **The leader cannot serve writes**, because it lacks disk space or memory, has stalled or has a corrupt replica,
-//!   and another voter can.
+//! - **The leader cannot serve writes**, because it lacks disk space or memory, has stalled, or has a corrupt or
+//!   diverged replica, and another voter can.
 //! - **Another voter is much faster**, or is connected to more voters, whose clients the leader cannot serve.
 //! - **The leader is not a preferred voter**, and one of those has been fit to lead for some time.
 
@@ -79,7 +79,7 @@ impl Consensus {
             let speed = self.speed();
             log_lag(speed.lag, &mut logged);
             let is_short = self.shared.has_shortage()
-                || self.shared.damage.is_known()
+                || self.shared.needs_rebuild()
                 || !self.shared.space.borrow().accepts_writes();
             let is_stalled = matches!(speed.lag, Some(Lag::Stalled(_)));
             let faster = self.fit_voters(&status, |other| is_short || speed.is_slower_than(other));

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use super::network::SnapshotTransfers;
 use crate::log::LogStore;
@@ -93,6 +93,20 @@ pub(crate) async fn run(
                 changed = applied.changed() => if changed.is_err() { return },
                 Ok(()) = space.changed() => {}
             }
+        }
+    }
+}
+
+/// Purges the first two entries when a joiner waits, so that it gets a snapshot. No member or backup needs them: they
+/// precede the cluster's first write.
+pub(crate) async fn purge_start_for_joiners(raft: Raft, log: LogStore, joiner_waits: Arc<Notify>) {
+    loop {
+        joiner_waits.notified().await;
+        if log.due_for_purge() == 0
+            && let Err(error) = purge(&raft, &log, 1).await
+        {
+            // The joiner's replication asks again.
+            tracing::warn!(%error, "cannot prepare the Raft log for a new member");
         }
     }
 }

@@ -32,7 +32,7 @@ impl Consensus {
                 Some(log_id) if stored.membership().get_node(&id) == Some(&peer) => log_id,
                 _ => self.when_free(|| self.raft.add_learner(id, peer.clone(), false)).await?.log_id,
             };
-            self.caught_up(id, added).await
+            self.caught_up(id, added).await.inspect(|()| self.transfers.note_caught_up(id))
         })
         .await
     }

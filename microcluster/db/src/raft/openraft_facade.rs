@@ -107,11 +107,13 @@ impl Consensus {
             log: log.clone(),
             dir: state_machine.dir().to_owned(),
             transfers: transfers.clone(),
+            joiner_waits: Arc::default(),
             timings: timings.clone(),
             visible: Arc::clone(&shared.visible),
             metrics: Arc::default(),
         };
         let metrics = Arc::clone(&network.metrics);
+        let joiner_waits = Arc::clone(&network.joiner_waits);
         let raft = Raft::new(node_id, Arc::new(raft_config(&timings)?), network, log.clone(), state_machine.clone());
         let raft = raft.await.map_err(|error| error.to_string())?;
         metrics.get_or_init(|| raft.metrics());
@@ -164,6 +166,10 @@ impl Consensus {
         let context = (raft.clone(), log.clone(), transfers.clone(), held.clone(), shared.applied.subscribe());
         tasks.spawn_restarting("log compaction", cancelled, &context, |(raft, log, transfers, held, applied)| {
             log_compaction::run(raft, log, transfers, held, applied)
+        });
+        let context = (raft.clone(), log.clone(), joiner_waits);
+        tasks.spawn_restarting("snapshots for joiners", cancelled, &context, |(raft, log, joiner_waits)| {
+            log_compaction::purge_start_for_joiners(raft, log, joiner_waits)
         });
         let elections = Arc::new(Elections::new(quorum, Arc::clone(&leadership), &timings));
         let timer = Arc::clone(&elections);
@@ -289,21 +295,6 @@ impl Consensus {
     /// Sets the members that should lead if they can.
     pub fn prefer_leaders(&self, members: BTreeSet<NodeId>) {
         *self.leadership.preferred.lock() = members;
-    }
-
-    /// Purges the first log entries, so that a node with an empty log gets a snapshot instead of replaying the log.
-    pub async fn purge_start_of_log(&self) -> Result<(), Error> {
-        if self.raft.metrics().borrow_watched().purged.is_some() {
-            return Ok(());
-        }
-        let failed = |error: &dyn std::fmt::Display| {
-            tracing::warn!(%error, "cannot purge the start of the log");
-            Error::Busy { detail: "the start of the log cannot be purged yet" }
-        };
-        log_compaction::purge(&self.raft, &self.log, 1).await.map_err(|error| failed(&error))?;
-        let wait = self.raft.wait(Some(self.timings.request));
-        let purged = wait.metrics(|metrics| metrics.purged.is_some(), "the start of the log is purged").await;
-        purged.map(drop).map_err(|error| failed(&error))
     }
 
     /// For tests that force openraft to do something that it would otherwise do later, or never.

@@ -1,11 +1,12 @@
 //! Applies committed log entries to the state file. All pending entries share one SQLite transaction, which also
 //! records the last applied log id. A request that fails is undone by a savepoint (`savepoint_policy`), or runs in its
 //! own transaction (`isolated`). The leader has usually executed the requests already, and only commits them
-//! (`execute_first`).
+//! (`execute_first`). A request that fails only here shows that this replica has diverged (`outcome_check`).
 
 mod deferred_keys;
 mod execute_first;
 mod isolated;
+mod outcome_check;
 mod savepoint_policy;
 #[cfg(test)]
 mod tests;
@@ -15,6 +16,7 @@ use std::path::{Path, PathBuf};
 use openraft::EntryPayload;
 use rusqlite::Connection;
 
+use super::divergence::Divergence;
 use super::error::ApplyError;
 use super::execution::determinism::repair_checks;
 use super::execution::executor::{Executor, RESET, RESET_TABLE};
@@ -37,6 +39,7 @@ pub(crate) use deferred_keys::DeferredKeys;
 pub use deferred_keys::KEY_PROBE_TABLE;
 pub(crate) use execute_first::{BATCH_TIME_MAX, Candidate};
 pub(crate) use isolated::is_sound;
+pub(crate) use outcome_check::OnDivergence;
 
 /// The requests of a log entry.
 struct Decoded<'a> {
@@ -70,8 +73,14 @@ pub(crate) struct Applier {
     needs_reopening: bool,
     /// The open transaction with the entry that this member has proposed.
     pending: Option<Pending>,
-    /// The failure of the restricted request that is being executed, if it has run and failed.
-    restricted_failure: Option<Failure>,
+    /// The failure of the request that is being executed, if it has run and failed.
+    failure: Option<Failure>,
+    /// The last run of a request has failed where its first run succeeded.
+    has_contradiction: bool,
+    /// Whether the cluster's level lets entries say that they have succeeded; `None` if it must be read again.
+    logs_outcomes: Option<bool>,
+    divergence: Option<Divergence>,
+    pub on_divergence: OnDivergence,
     pub access_index: AccessIndex,
 }
 
@@ -92,6 +101,7 @@ impl Applier {
         let sessions = Deduplication::load(connection)?;
         let deferred_keys = DeferredKeys::of(connection)?;
         executor.set_rules(Rules::of(connection)?)?;
+        let divergence = Divergence::load(connection)?;
         let path = path.to_owned();
         Ok(Applier {
             path,
@@ -104,7 +114,11 @@ impl Applier {
             is_reopened: false,
             needs_reopening: false,
             pending: None,
-            restricted_failure: None,
+            failure: None,
+            has_contradiction: false,
+            logs_outcomes: None,
+            divergence,
+            on_divergence: OnDivergence::Stop,
             access_index: AccessIndex::default(),
         })
     }
@@ -165,6 +179,7 @@ impl Applier {
             (responses, rest) = (committed, &entries[1..]);
         }
         if !rest.is_empty() {
+            self.load_declarations()?;
             responses.extend(without_depth_limit(|| self.run_entries(rest))?);
         }
         debug_assert!(!self.executor.is_in_transaction(), "no outcome is reported before its commit");
@@ -268,6 +283,9 @@ impl Applier {
                 self.executor.engine_execute("SAVEPOINT request", [])?;
             }
             let ran = self.run(request, place, false)?;
+            if self.has_contradiction {
+                return Ok(None);
+            }
             let needs_reset = !is_reset && self.executor.asks_for_connection_state();
             if !self.executor.is_in_transaction() {
                 // Without a reset, the failure can depend on earlier requests of this connection.
@@ -313,12 +331,15 @@ impl Applier {
     ) -> rusqlite::Result<Result<Outcome, Failure>> {
         if request.scope == Scope::Core {
             self.access_index.raise(place.log_id.index);
+            self.logs_outcomes = None;
         }
         self.executor.limit_steps(place.execution.is_none());
         let ran = self.executor.run(request, in_any_order)?;
         // If the attempt with rows in any order fails too, `run_request` chooses between the failures.
-        if request.body.permissions().is_some() && (ran.is_ok() || !in_any_order) {
-            self.restricted_failure = ran.as_ref().err().cloned();
+        if ran.is_ok() || !in_any_order {
+            self.failure = ran.as_ref().err().cloned();
+            self.has_contradiction =
+                ran.as_ref().is_err_and(|failure| self.contradicts_first_run(request, place, failure));
         }
         Ok(ran.map(|results| match (place.is_in_group(), request.body.seeded()) {
             (false, _) => Outcome::Done(results),
@@ -326,6 +347,11 @@ impl Applier {
             (true, Some(_)) => Outcome::Committed(self.executor.receipts(&results)),
             (true, None) => Outcome::Done(Vec::new()),
         }))
+    }
+
+    fn load_declarations(&self) -> rusqlite::Result<()> {
+        let applied = self.position.last_applied.map_or(0, |log_id| log_id.index);
+        self.executor.load_declarations(self.access_index.current(), applied)
     }
 
     /// Records the log position after all requests of an entry are applied.
@@ -383,7 +409,13 @@ impl Applier {
         // Also those that requests before this one have written.
         opened.executor.note_everything_written();
         let access_index = self.access_index.clone();
-        *self = Applier { group_ended_by: self.group_ended_by.take(), is_reopened: true, access_index, ..opened };
+        *self = Applier {
+            group_ended_by: self.group_ended_by.take(),
+            is_reopened: true,
+            on_divergence: self.on_divergence,
+            access_index,
+            ..opened
+        };
         Ok(())
     }
 
@@ -408,7 +440,9 @@ impl Place {
 
     /// Moves on to the next request of the entry.
     fn pass(&mut self, request: &Request, outcome: Outcome) -> CompletedWrite {
-        self.follows_failure |= self.is_in_group() && !outcome.is_applied();
+        // Other members apply what follows a divergence, so a conflict would make those transactions run twice.
+        let has_failed = !outcome.is_applied() && outcome != Outcome::Failed(Failure::Diverged);
+        self.follows_failure |= self.is_in_group() && has_failed;
         (request.id, self.log_id.index, outcome)
     }
 

@@ -22,6 +22,11 @@ pub enum ApplyError {
     Panicked { message: String },
     #[error("the state file has format {found}, this version knows {FORMAT}: upgrade this member")]
     Format { found: i64 },
+    #[error(
+        "log entry {index} has succeeded in the cluster, but fails with this binary ({cause}); use the release of the \
+         application that wrote it, with its SQL functions registered and declared"
+    )]
+    Diverged { index: u64, cause: String },
 }
 
 /// Why the writer thread could not do a job.
@@ -48,6 +53,8 @@ pub enum WriterError {
     Panicked(#[from] Panicked),
     #[error("the writer thread has stopped")]
     Ended,
+    #[error("this member has diverged, and leaves the application's writes to the next leader")]
+    Diverged,
 }
 
 /// A step has panicked, as rusqlite does after some failed allocations.
@@ -85,4 +92,8 @@ pub enum SnapshotError {
     DiskFull { needed: u64, free: u64 },
     #[error("the database that would be copied is corrupt: {reason}")]
     Damaged { reason: String },
+    #[error("the database that would be copied has diverged: {reason}")]
+    Diverged { reason: String },
+    #[error("the schema changed just as the copy started")]
+    SchemaChanged,
 }

@@ -16,6 +16,7 @@ use super::disk::damage::Damage;
 use super::disk::free_space::DiskSpace;
 use super::disk::page_checksums::PageChecksums;
 use super::disk::shortage::Shortage;
+use super::divergence::DivergenceWatch;
 use super::error::SnapshotError;
 use super::file_lock::FileLock;
 use super::operation::Quotas;
@@ -58,6 +59,9 @@ pub struct Replica {
     /// The reason why this member's files must not be used any more; `None` if they may be used.
     pub corruption: watch::Sender<Option<String>>,
     pub damage: Arc<Damage>,
+    pub divergence: DivergenceWatch,
+    /// The index of the last entry that was in the log when this process opened it.
+    pub(crate) inherited_until: AtomicU64,
     /// The Raft log, which a comparison of the members verifies too.
     pub(crate) log: OnceLock<LogReader>,
     /// The last recovery from a lost quorum in the history of the state; all zeros if there was none.
@@ -81,6 +85,11 @@ impl Replica {
     /// Whether this member waits for disk space or memory, and applies no entries meanwhile.
     pub fn has_shortage(&self) -> bool {
         self.shortage.borrow().is_some()
+    }
+
+    /// Whether the replica is corrupt or has diverged, so that another voter should lead.
+    pub fn needs_rebuild(&self) -> bool {
+        self.damage.is_known() || self.divergence.is_known()
     }
 
     /// The size of the state file, without its write-ahead log.
@@ -118,6 +127,12 @@ impl Replica {
     /// Fails if the replica is known to be corrupt, so that it must not be copied.
     pub(crate) fn check_sound(&self) -> Result<(), SnapshotError> {
         self.damage.of_state().map_or(Ok(()), |reason| Err(SnapshotError::Damaged { reason }))
+    }
+
+    /// Fails if another member must not get a copy of the replica.
+    pub(crate) fn check_source(&self) -> Result<(), SnapshotError> {
+        self.check_sound()?;
+        self.divergence.withdrawal().map_or(Ok(()), |reason| Err(SnapshotError::Diverged { reason }))
     }
 
     /// The checksums of the present state file. Blocks.

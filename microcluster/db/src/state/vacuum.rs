@@ -1,11 +1,12 @@
 //! Shrinks the state file after large deletions: a vacuumed copy catches up with the log and replaces it.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::mpsc;
 
-use rusqlite::OpenFlags;
+use rusqlite::{Connection, OpenFlags};
 
 use super::apply::Applier;
 use super::error::{ApplyError, SnapshotError};
@@ -27,11 +28,12 @@ const STEPS_PER_CHECK: i32 = 1_000;
 /// The copy is synced after this many bytes. One large sync at the end would delay the syncs of the log.
 const SYNC_BYTES: u64 = 8 << 20;
 
-/// Writes a compact copy of the state to an empty file. The rows keep their rowids.
+/// Writes a compact copy of the state to an empty file. The rows keep their rowids, also those of the schema.
 pub(crate) fn copy_compactly(state: &Path, to: &IncomingSnapshot, meter: Meter) -> Result<(), SnapshotError> {
     let file = File::open(to.path())?;
     let mut connection = vfs::open(state, OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX, None)?;
     install_for_schema(&connection)?;
+    let order = without_depth_limit(|| SchemaOrder::of(&connection))?;
     let mut synced = 0;
     let mut sync = move || {
         let unsynced = file.metadata()?.len().saturating_sub(synced);
@@ -45,9 +47,41 @@ pub(crate) fn copy_compactly(state: &Path, to: &IncomingSnapshot, meter: Meter) 
     let should_stop = move || sync().map_err(|error| failed.send(error)).is_err();
     connection.progress_handler(STEPS_PER_CHECK, Some(should_stop))?;
     let copied = without_depth_limit(|| connection.execute("VACUUM INTO ?1", [to.path().to_string_lossy()]));
-    match failure.try_recv() {
-        Ok(error) => Err(error.into()),
-        Err(_) => Ok(copied.map(drop)?),
+    if let Ok(error) = failure.try_recv() {
+        return Err(error.into());
+    }
+    copied?;
+    without_depth_limit(|| order.restore(&super::state_file::connect(to.path())?))
+}
+
+/// The order of `sqlite_schema`, which SQLite's vacuum changes. It must stay the same on all members, because writes
+/// can read it, and `ANALYZE` and the query planner follow it.
+struct SchemaOrder {
+    version: i32,
+    /// By type and name, as bytes because a name need not be UTF-8.
+    rowids: BTreeMap<Vec<u8>, i64>,
+}
+
+impl SchemaOrder {
+    fn of(connection: &Connection) -> rusqlite::Result<SchemaOrder> {
+        let view = connection.unchecked_transaction()?;
+        let mut objects = view.prepare("SELECT CAST(type || ' ' || name AS BLOB), rowid FROM sqlite_schema")?;
+        let rowids = objects.query_map([], |row| Ok((row.get(0)?, row.get(1)?)))?.collect::<rusqlite::Result<_>>()?;
+        Ok(SchemaOrder { version: view.pragma_query_value(None, "schema_version", |row| row.get(0))?, rowids })
+    }
+
+    fn restore(&self, copy: &Connection) -> Result<(), SnapshotError> {
+        let vacuumed = SchemaOrder::of(copy)?;
+        // A vacuum adds one to the version that it has copied.
+        if vacuumed.version != self.version.wrapping_add(1) {
+            return Err(SnapshotError::SchemaChanged);
+        }
+        copy.execute_batch("PRAGMA writable_schema = ON; BEGIN; UPDATE sqlite_schema SET rowid = -rowid")?;
+        let mut renumber = copy.prepare("UPDATE sqlite_schema SET rowid = ?2 WHERE rowid = -?1")?;
+        for (object, rowid) in vacuumed.rowids {
+            renumber.execute([rowid, *self.rowids.get(&object).ok_or(SnapshotError::SchemaChanged)?])?;
+        }
+        Ok(copy.execute_batch("COMMIT")?)
     }
 }
 

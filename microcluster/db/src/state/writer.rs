@@ -16,6 +16,7 @@ use super::budgets::Budgets;
 use super::disk::damage::{Damage, ReadFailure};
 use super::disk::free_space::DiskSpace;
 use super::disk::page_checksums::PageChecksums;
+use super::divergence::{Divergence, DivergenceWatch};
 use super::error::{ApplyError, WriterError};
 use super::execution::executor::vocabulary_keys;
 use super::operation::{Quotas, vfs};
@@ -82,6 +83,11 @@ enum Job {
     Exchange {
         copy: PathBuf,
         read: Box<ReadEntries>,
+        done: oneshot::Sender<Result<(), WriterError>>,
+    },
+    SetDivergence {
+        index: u64,
+        reason: Option<String>,
         done: oneshot::Sender<Result<(), WriterError>>,
     },
     CheckWal {
@@ -170,6 +176,8 @@ impl Writer {
             access_index: applier.access_index.clone(),
             corruption: watch::Sender::new(None),
             damage: Arc::clone(damage),
+            divergence: DivergenceWatch::default(),
+            inherited_until: AtomicU64::default(),
             log: OnceLock::new(),
             recovery: watch::Sender::new(last_recovery(&applier)?),
             disk,
@@ -181,6 +189,7 @@ impl Writer {
             clock: ClusterClock::default(),
             known_version: AtomicU64::default(),
         });
+        shared.divergence.publish(applier.divergence());
         let (jobs, receiver) = mpsc::channel(JOBS_MAX);
         let checkpointer = Arc::new(Checkpointer::start(Arc::clone(damage), Arc::clone(&shared.disk))?);
         shared.live_files.set(&path);
@@ -238,6 +247,16 @@ impl Writer {
     /// Replaces the state file with a copy that lacks only the last entries.
     pub async fn exchange(&self, copy: PathBuf, read: Box<ReadEntries>) -> Result<(), WriterError> {
         self.ask(|done| Job::Exchange { copy, read, done }).await
+    }
+
+    /// Stores that the state has diverged, unless that is already known.
+    pub async fn mark_diverged(&self, Divergence { index, reason }: Divergence) -> Result<(), WriterError> {
+        self.ask(|done| Job::SetDivergence { index, reason: Some(reason), done }).await
+    }
+
+    /// Removes a divergence that was found at or before the log entry `index`.
+    pub async fn accept_state(&self, index: u64) -> Result<(), WriterError> {
+        self.ask(|done| Job::SetDivergence { index, reason: None, done }).await
     }
 
     /// Shrinks the write-ahead log of `shared` also while no entries are applied, until the thread ends.

@@ -22,6 +22,7 @@ names! {
     REMOVED_DATABASE = "database.removed";
     DAMAGED_DATABASE = "database.damaged";
     REBUILD_COUNT = "rebuilds";
+    DIVERGED_REBUILDS = "diverged_rebuilds.json";
     IMPORTED_FILE = "imported_file";
     BACKUPS = "backups";
     LAST_BACKUP = "last_backup.json";

@@ -5,10 +5,7 @@
 
 use std::sync::Arc;
 
-use crate::entry::{Body, Error, Statement, Value};
-
-/// What the last statement complains about if the condition is false.
-const CLOSED: &str = "microcluster: closed fence";
+use crate::entry::{Body, CLOSED_FENCE, Error, Statement, Value};
 
 /// A condition that has to be true where a write is applied.
 #[derive(Clone, Debug)]
@@ -23,7 +20,7 @@ impl Fence {
     pub fn new(condition: &str, parameters: Vec<Value>, rejection: &str) -> Fence {
         // Outside of triggers SQL has no RAISE. A wrong JSON path fails too, in a query that writes nothing, and every
         // released member can apply it.
-        let sql = format!("SELECT json_type('{{}}', CASE WHEN {condition} THEN '$' ELSE '{CLOSED}' END)");
+        let sql = format!("SELECT json_type('{{}}', CASE WHEN {condition} THEN '$' ELSE '{CLOSED_FENCE}' END)");
         Fence { guard: Arc::new(Statement { sql, parameters }), rejection: rejection.into() }
     }
 
@@ -53,7 +50,9 @@ impl Fence {
 
     pub(super) fn refused(&self, error: Error) -> Error {
         match error {
-            Error::Sql { message } if message.contains(CLOSED) => Error::Fenced { message: self.rejection.to_string() },
+            Error::Sql { message } if message.contains(CLOSED_FENCE) => {
+                Error::Fenced { message: self.rejection.to_string() }
+            }
             other => other,
         }
     }

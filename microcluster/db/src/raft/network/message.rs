@@ -17,7 +17,7 @@ use crate::entry::{
 };
 use crate::raft::Speed;
 use crate::state::activity::Running;
-use crate::state::{Digest, Findings};
+use crate::state::{Digest, Findings, TableSums};
 use crate::support::progress::Progress;
 
 /// The version of this protocol, sent in the first frame of each connection.
@@ -95,6 +95,10 @@ pub(crate) enum Call {
     Findings(u64),
     /// A comparison has shown that your replica is corrupt, for this reason.
     Damaged(String),
+    /// Have you diverged? This call and the next need [`Level::OUTCOME_CHECKS`](crate::Level::OUTCOME_CHECKS).
+    Divergence,
+    /// Send the checksums of the tables that belong to your digest at this index.
+    TableSums(u64),
 }
 
 impl Call {
@@ -112,6 +116,8 @@ impl Call {
             | Call::Ping
             | Call::Digest(_)
             | Call::Findings(_)
+            | Call::Divergence
+            | Call::TableSums(_)
             | Call::Campaign
             | Call::Progress
             | Call::SnapshotAhead(_)
@@ -217,6 +223,12 @@ pub(crate) enum Reply {
     Done,
     Findings(Option<Findings>),
     VersionFloor(u64),
+    Divergence {
+        has_diverged: bool,
+        /// The member's applied index, if it leads or could lead.
+        serves_at: Option<u64>,
+    },
+    TableSums(TableSums),
 }
 
 /// The response to [`Call::Append`].
@@ -283,6 +295,8 @@ pub(crate) mod kind {
     pub const DISCARD_RESTORE: u8 = 42;
     pub const FINDINGS: u8 = 50;
     pub const DAMAGED: u8 = 51;
+    pub const DIVERGENCE: u8 = 52;
+    pub const TABLE_SUMS: u8 = 53;
     pub const REPLY: u8 = 128;
 }
 
@@ -369,6 +383,8 @@ impl Frame {
             kind::DIGEST => Call::Digest(self.decode()?),
             kind::FINDINGS => Call::Findings(self.decode()?),
             kind::DAMAGED => Call::Damaged(self.decode()?),
+            kind::DIVERGENCE => Call::Divergence,
+            kind::TABLE_SUMS => Call::TableSums(self.decode()?),
             kind::CONDEMN => Call::Condemn(self.decode()?),
             unknown => return Err(MessageError::Kind(unknown)),
         })
@@ -427,6 +443,8 @@ pub(crate) fn put_call(buffer: &mut Vec<u8>, number: u64, call: &Call) -> Result
         Call::Digest(index) => put_frame(buffer, kind::DIGEST, number, index),
         Call::Findings(index) => put_frame(buffer, kind::FINDINGS, number, index),
         Call::Damaged(reason) => put_frame(buffer, kind::DAMAGED, number, reason),
+        Call::Divergence => put_frame(buffer, kind::DIVERGENCE, number, &()),
+        Call::TableSums(index) => put_frame(buffer, kind::TABLE_SUMS, number, index),
         Call::Condemn(reason) => put_frame(buffer, kind::CONDEMN, number, reason),
     }
 }

@@ -21,6 +21,7 @@ use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{AppendError, AppendResult, SnapshotResponse, VoteRequest, VoteResponse};
 use openraft::type_config::alias::WatchReceiverOf;
+use tokio::sync::Notify;
 use tokio::sync::oneshot::error::RecvError;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -53,6 +54,8 @@ pub(crate) struct NetworkFactory {
     pub dir: PathBuf,
     /// Counts the snapshots on their way.
     pub transfers: SnapshotTransfers,
+    /// Notified when a member without any entries waits for the start of the log to be purged.
+    pub joiner_waits: Arc<Notify>,
     pub timings: Timings,
     /// The highest commit index that was sent. Other members may apply entries up to there before this one does.
     pub visible: Arc<AtomicU64>,
@@ -215,6 +218,12 @@ impl Network {
     /// Whether the entry after `previous` is about to be purged.
     pub(super) fn is_due_for_purge(&self, previous: Option<LogId>) -> bool {
         previous.map_or(0, |previous| previous.index) < self.shared.log.due_for_purge()
+    }
+
+    /// Has the start of the log purged, after which openraft sends a snapshot. Returns the error that makes it wait.
+    pub(super) fn require_snapshot(&self) -> RpcError {
+        self.shared.joiner_waits.notify_one();
+        RPCError::Unreachable(Unreachable::from_string("a new member starts from a snapshot"))
     }
 
     pub(super) fn is_commit_urgent(&self) -> bool {

@@ -1,6 +1,7 @@
 //! Sends a snapshot to a lagging follower, in chunks and with a checksum. The transfer uses its own connection, so that
 //! it does not delay heartbeats.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
@@ -33,7 +34,14 @@ const INSTALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// Counts the snapshots on their way. The log is not shortened meanwhile, nor for a while afterwards, because the
 /// receiver needs the entries after the snapshot.
 #[derive(Clone, Default)]
-pub(crate) struct SnapshotTransfers(Arc<Mutex<(usize, Option<Instant>)>>);
+pub(crate) struct SnapshotTransfers(Arc<Mutex<Transfers>>);
+
+#[derive(Default)]
+struct Transfers {
+    running: usize,
+    /// The members that have installed a snapshot, with the time of their last progress.
+    catching_up: BTreeMap<NodeId, Instant>,
+}
 
 /// A snapshot on its way.
 pub(crate) struct SnapshotTransfer(SnapshotTransfers);
@@ -52,40 +60,45 @@ pub(crate) enum SendError {
 impl SnapshotTransfers {
     /// Counts a snapshot until the guard is dropped.
     pub fn begin(&self) -> SnapshotTransfer {
-        self.0.lock().0 += 1;
+        self.0.lock().running += 1;
         SnapshotTransfer(self.clone())
     }
 
     /// A lagging member has fetched entries. After a snapshot, that keeps the log for longer.
     pub fn note_catching_up(&self) {
-        if let Some(ended) = self.0.lock().1.as_mut().filter(|ended| ended.elapsed() < CATCH_UP) {
-            *ended = Instant::now();
-        }
+        let catching_up = &mut self.0.lock().catching_up;
+        catching_up.retain(|_, progressed_at| progressed_at.elapsed() < CATCH_UP);
+        catching_up.values_mut().for_each(|progressed_at| *progressed_at = Instant::now());
+    }
+
+    /// A member has the entries after its snapshot, so the log need not keep them.
+    pub fn note_caught_up(&self, member: NodeId) {
+        self.0.lock().catching_up.remove(&member);
     }
 
     /// Whether the log should not be shortened.
     pub fn is_recent(&self) -> bool {
-        let (count, ended) = *self.0.lock();
-        count > 0 || ended.is_some_and(|ended| ended.elapsed() < CATCH_UP)
+        let Transfers { running, catching_up } = &*self.0.lock();
+        *running > 0 || catching_up.values().any(|progressed_at| progressed_at.elapsed() < CATCH_UP)
     }
 
     /// Whether a snapshot is being sent.
     pub fn is_running(&self) -> bool {
-        self.0.lock().0 > 0
+        self.0.lock().running > 0
     }
 }
 
 impl SnapshotTransfer {
     /// The receiver has installed the snapshot, and will fetch the entries after it.
-    pub fn arrived(self) {
-        self.0.0.lock().1 = Some(Instant::now());
+    pub fn arrived(self, receiver: NodeId) {
+        self.0.0.lock().catching_up.insert(receiver, Instant::now());
     }
 }
 
 impl Drop for SnapshotTransfer {
     fn drop(&mut self) {
         let mut state = self.0.0.lock();
-        state.0 = state.0.saturating_sub(1);
+        state.running = state.running.saturating_sub(1);
     }
 }
 
@@ -119,7 +132,7 @@ pub(crate) async fn send(
     }
     match sent.map_err(SendError::Broken)? {
         Reply::Snapshot(vote) => {
-            transfer.arrived();
+            transfer.arrived(target);
             Ok(vote)
         }
         reply => Err(SendError::unexpected(reply)),
@@ -295,14 +308,17 @@ mod tests {
         assert!(transfers.is_recent(), "the other snapshot is on its way");
         drop(other);
         assert!(!transfers.is_recent(), "neither has arrived");
-        transfers.begin().arrived();
+        transfers.begin().arrived(2);
+        transfers.note_caught_up(3);
         assert!(transfers.is_recent());
+        transfers.note_caught_up(2);
+        assert!(!transfers.is_recent());
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_log_is_kept_while_the_receiver_catches_up() {
         let transfers = SnapshotTransfers::default();
-        transfers.begin().arrived();
+        transfers.begin().arrived(2);
         for (pause, is_kept) in [(CATCH_UP * 2 / 3, true), (CATCH_UP * 2 / 3, true), (CATCH_UP, false)] {
             tokio::time::sleep(pause).await;
             transfers.note_catching_up();

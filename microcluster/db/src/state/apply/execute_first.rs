@@ -1,10 +1,7 @@
 //! Executes plain writes on the leader's latest state, under their deadlines, before they are proposed to Raft.
 //!
-//! Only a complete run is logged: one that succeeds, or fails with an SQL error that every member would report. Any
-//! other request is replaced by its rejection, so its SQL never reaches the log.
-//!
-//! Only this run enforces a restricted client's permissions. Its SQL is therefore logged only if all of it has run
-//! without an error, and any failure is logged as a rejection.
+//! SQL is logged only if all of it has succeeded, and the entry says so. Any other request is replaced by its
+//! rejection, so members need not agree on errors. Only this run enforces a restricted client's permissions.
 //!
 //! Normally the SQLite transaction stays open while the entry replicates, and is committed when exactly that entry
 //! arrives. If a request cannot share a transaction, it ends the batch: the transaction is rolled back, and the leader
@@ -31,6 +28,7 @@ use crate::state::execution::executor::cut;
 use crate::state::execution::replay::Rules;
 use crate::state::operation::{self, Operation, Quotas, Stopped};
 use crate::state::position::write_position;
+use crate::state::versions::feature_level::{Level, level};
 use crate::support::client_key::ClientKey;
 
 /// No further request joins a batch that has run for this long, so that waiting transactions get their turn.
@@ -100,6 +98,7 @@ impl Applier {
         let (mut requests, mut completed, started) = (Vec::new(), Vec::new(), Instant::now());
         // By the rules before the entry: a member that missed an upgrade must be able to decode the entry with it.
         let (mut is_kept, has_keys) = (true, self.executor.rules() >= Rules::SecureRandom);
+        let logs_outcomes = self.logs_outcomes()?;
         self.savepoints.begin_transaction();
         self.executor.engine_execute("BEGIN IMMEDIATE", [])?;
         operation::check_running()?;
@@ -113,9 +112,13 @@ impl Applier {
                 // In another term, the entry could follow a revocation.
                 request.only_in_term = Some(term);
             }
+            self.load_declarations()?;
             let mut request = if has_keys { request.with_key() } else { request };
             let (ran, is_isolated) = self.try_request(&request, place, requests.is_empty(), &listing.operation)?;
             execution.is_isolated = is_isolated;
+            let is_restricted = request.body.permissions().is_some();
+            // A rejection may explain the failure with details that a restricted client must not see.
+            let failure = self.failure.take().filter(|_| is_restricted || !matches!(ran, Ran::Rejected(_)));
             match ran {
                 Ran::Kept(outcome) => completed.push((request.id, index, outcome)),
                 Ran::Last => is_kept = false,
@@ -129,12 +132,14 @@ impl Applier {
             if listing.operation.stopped().is_some_and(Stopped::is_shortage) {
                 self.free_key(&mut request, &requests)?;
             }
-            if request.body.permissions().is_some() {
-                if let Some(failure) = self.restricted_failure.take() {
-                    *request.body.sql_mut() = Body::Rejected(failure);
-                }
-                // In another term, the entry could follow a schema against which it was not checked.
+            if let Some(failure) = failure {
+                *request.body.sql_mut() = Body::Rejected(failure);
+            }
+            if is_restricted || logs_outcomes {
+                // In another term, the entry could follow a state on which it has not run.
                 request.only_in_term = Some(term);
+            }
+            if is_restricted {
                 request.body = request.body.without_permissions();
             }
             requests.push(request);
@@ -152,6 +157,8 @@ impl Applier {
             "a kept transaction has the outcome of each request"
         );
         debug_assert!(!execution.is_isolated || requests.len() == 1, "an isolated request has an entry of its own");
+        // On a new connection, isolated SQL may have another outcome than in its first run.
+        execution.has_succeeded = logs_outcomes && !execution.is_isolated;
         let command = Batch { requests }.encode_executed(execution)?;
         propose(command.clone(), candidates);
 
@@ -165,6 +172,12 @@ impl Applier {
         write_position(&self.executor, &self.position, &position)?;
         self.pending = Some(Pending { command, position, completed });
         Ok(())
+    }
+
+    fn logs_outcomes(&mut self) -> rusqlite::Result<bool> {
+        let read = || level(self.executor.engine()).map(|level| level.internal >= Level::OUTCOME_CHECKS);
+        let logs_outcomes = self.logs_outcomes.map_or_else(read, Ok)?;
+        Ok(*self.logs_outcomes.insert(logs_outcomes))
     }
 
     /// Commits the open transaction if `entry` is the proposed one, directly after the state that it ran on. Otherwise
@@ -210,7 +223,7 @@ impl Applier {
         operation: &Operation,
     ) -> Result<(Ran, bool), ApplyError> {
         self.executor.clear_hazard();
-        self.restricted_failure = None;
+        self.failure = None;
         let mut ran = self.run_under(operation, |applier| applier.run_request(request, place, is_first));
         if let Ok(Err(error)) = &ran
             && error.is_index_corrupt()
@@ -224,6 +237,7 @@ impl Applier {
                 applier.savepoints.begin_transaction();
                 applier.executor.engine_execute("BEGIN IMMEDIATE", [])?;
                 applier.repair_indexes(error)?;
+                applier.load_declarations()?;
                 applier.run_request(request, place, true).map(|_| Ran::Last)
             });
         }
@@ -304,7 +318,7 @@ impl Applier {
         if is_first_right {
             return Ok(Ran::Last);
         }
-        self.restricted_failure = request.body.permissions().map(|_| second.clone());
+        self.failure = Some(second.clone());
         Ok(Ran::Rejected(second))
     }
 

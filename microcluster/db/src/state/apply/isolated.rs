@@ -67,6 +67,7 @@ impl Applier {
             }
             self.roll_back()?;
         }
+        let failure = if self.has_contradiction { self.diverge(place.log_id.index, failure)? } else { failure };
         self.record_failure(request, place.log_id.index, failure)
     }
 

@@ -87,7 +87,7 @@ pub(crate) fn note_divergence(dir: &Path, detail: &str) -> io::Result<()> {
 
 /// The reason why the database of this node in `dir` must not be used; `None` if it may be used. Ignores the reason of
 /// an earlier node.
-pub(crate) fn condemned(dir: &Path, node_id: NodeId) -> io::Result<Option<String>> {
+pub fn condemned(dir: &Path, node_id: NodeId) -> io::Result<Option<String>> {
     match fs::read_to_string(dir.join(MARKER)) {
         Ok(text) => Ok(text.strip_prefix(&format!("{node_id} ")).map(str::to_owned)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

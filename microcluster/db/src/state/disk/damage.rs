@@ -99,6 +99,14 @@ impl Damage {
         drop(self.known.subscribe().wait_for(Known::is_damaged).await);
     }
 
+    /// The verdict, if it rests on the integrity check alone. A changed collation or function can cause such a verdict
+    /// on a healthy disk.
+    pub fn inconsistency(&self) -> Option<String> {
+        let known = self.known.borrow();
+        let verdict = known.verdict.as_ref().filter(|_| known.faults.is_empty() && !known.has_failed_statement)?;
+        (verdict.is_malformed && verdict.pages.is_empty() && !verdict.needs_checksums).then(|| verdict.reason.clone())
+    }
+
     pub(crate) fn fault(&self, fault: Fault) -> Option<String> {
         self.known.borrow().faults.get(&fault).cloned()
     }

@@ -31,7 +31,7 @@ use rusqlite::config::DbConfig;
 use rusqlite::{CachedStatement, Connection, OpenFlags};
 
 use super::authorizer::{Guard, Mode};
-use super::determinism::{self, Environment, Hazard, UnlistedUse, clock, with_clock_in_checks};
+use super::determinism::{self, Environment, Hazard, MissingDeclarations, UnlistedUse, clock, with_clock_in_checks};
 use super::replay::Rules;
 use super::replay::step_limits::Work;
 use super::statement_cache::{CacheSize, STATEMENTS_CACHED};
@@ -68,6 +68,9 @@ pub(crate) struct Executor {
     /// The worst hazard since [`Executor::take_hazard`].
     hazard: RefCell<Option<Hazard>>,
     unlisted: UnlistedUse,
+    missing: RefCell<MissingDeclarations>,
+    /// The access index for which `missing` is valid.
+    missing_read_at: Cell<Option<u64>>,
     /// A compiled statement, perhaps one that a full-text table has cached, uses something that writes may not.
     has_unsafe_statements: Cell<bool>,
     /// The part of the schema with reserved names; `None` if it must be read again.
@@ -144,6 +147,8 @@ impl Executor {
             rowids,
             hazard: RefCell::default(),
             unlisted,
+            missing: RefCell::default(),
+            missing_read_at: Cell::default(),
             has_unsafe_statements: Cell::new(false),
             reserved: RefCell::default(),
             has_vocabulary_keys: Cell::default(),

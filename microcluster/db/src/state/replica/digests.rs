@@ -27,9 +27,15 @@ pub enum Digest {
     Unknown,
 }
 
+/// The CRC-32C of each table's definitions and rows. They only name the tables in which unequal digests differ.
+pub(crate) type TableSums = BTreeMap<String, u32>;
+
+/// What belongs to a digest that is done.
+type Details = (Findings, TableSums);
+
 /// The digests of this member, by log index.
 pub struct Digests {
-    digests: Mutex<BTreeMap<u64, (Digest, Option<Findings>)>>,
+    digests: Mutex<BTreeMap<u64, (Digest, Option<Details>)>>,
     pub(in crate::state) running: Arc<Semaphore>,
 }
 
@@ -47,12 +53,21 @@ impl Digests {
 
     /// What the integrity check has found in the state at `index`, once its digest is done.
     pub fn findings(&self, index: u64) -> Option<Findings> {
+        Some(self.details(index)?.0)
+    }
+
+    /// The checksums of the tables at `index`. Empty unless its digest is done.
+    pub fn table_sums(&self, index: u64) -> TableSums {
+        self.details(index).map(|(_, sums)| sums).unwrap_or_default()
+    }
+
+    fn details(&self, index: u64) -> Option<Details> {
         self.digests.lock().get(&index)?.1.clone()
     }
 
-    pub(in crate::state) fn set(&self, index: u64, digest: Digest, findings: Option<Findings>) {
+    pub(in crate::state) fn set(&self, index: u64, digest: Digest, details: Option<Details>) {
         let mut digests = self.digests.lock();
-        digests.insert(index, (digest, findings));
+        digests.insert(index, (digest, details));
         while digests.len() > KEPT_MAX {
             digests.pop_first();
         }

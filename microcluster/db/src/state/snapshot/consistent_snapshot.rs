@@ -67,9 +67,9 @@ impl OwnState {
 
 impl SnapshotSource for OwnState {
     fn copy_to(&self, dir: &Path, meter: &Meter) -> io::Result<(SnapshotMeta, IncomingSnapshot)> {
-        let copied = self.0.check_sound().and_then(|()| self.copy(dir, meter, |_| Ok(())));
+        let copied = self.0.check_source().and_then(|()| self.copy(dir, meter, |_| Ok(())));
         // The copy or a check may have found corruption meanwhile.
-        let (meta, file, ()) = self.0.check_sound().and(copied).map_err(io::Error::other)?;
+        let (meta, file, ()) = self.0.check_source().and(copied).map_err(io::Error::other)?;
         Ok((meta, file))
     }
 

@@ -11,10 +11,11 @@ use super::scrub;
 use crate::entry::is_local_fault;
 use crate::sql::identifier;
 use crate::state::disk::corruption::means_corruption;
+use crate::state::divergence;
 use crate::state::dump::columns;
 use crate::state::operation::without_depth_limit;
 use crate::state::replica::Replica;
-use crate::state::replica::digests::Digest;
+use crate::state::replica::digests::{Digest, TableSums};
 use crate::state::replica::wal_status::Holder;
 use crate::state::snapshot::PinnedSnapshot;
 use crate::support::errors::chain;
@@ -42,7 +43,7 @@ pub(crate) fn start(index: u64, shared: &Arc<Replica>) {
         }
         let hashed = pinned.read(|connection| without_depth_limit(|| digest(connection, &step)));
         match hashed.and_then(|hash| Ok((hash, scrub::check_view(&replica, pinned, &step.meter(), || false)?))) {
-            Ok((hash, findings)) => replica.digests.set(index, Digest::Done(hash), Some(findings)),
+            Ok(((hash, sums), findings)) => replica.digests.set(index, Digest::Done(hash), Some((findings, sums))),
             Err(error) => replica.digests.set(index, unreadable(&replica, &error), None),
         }
     };
@@ -64,18 +65,40 @@ fn unreadable(shared: &Replica, error: &(dyn std::error::Error + 'static)) -> Di
     Digest::Unknown
 }
 
+/// The hash of the whole state, and the checksum of the current table.
+#[derive(Clone, Default)]
+struct Hashes {
+    state: Sha256,
+    table: u32,
+}
+
+impl Hashes {
+    fn update(&mut self, bytes: impl AsRef<[u8]>) {
+        self.table = crc32c::crc32c_append(self.table, bytes.as_ref());
+        self.state.update(bytes);
+    }
+
+    /// Adds the bytes since the last call to the checksum of `table`.
+    fn assign_to(&mut self, table: &str, sums: &mut TableSums) {
+        let sum = sums.entry(table.to_owned()).or_default();
+        *sum = sum.wrapping_add(std::mem::take(&mut self.table));
+    }
+}
+
 /// The digest of the state that `connection` sees. Reads the tables in the order of their names, and the rows in the
 /// order of their keys, so the digest does not depend on their places in the file.
-fn digest(connection: &Connection, step: &Step) -> rusqlite::Result<String> {
-    let mut hash = Sha256::new();
+fn digest(connection: &Connection, step: &Step) -> rusqlite::Result<(String, TableSums)> {
+    let (mut hash, mut sums) = (Hashes::default(), TableSums::new());
     let mut tables: Vec<String> = Vec::new();
-    let mut schema =
-        connection.prepare("SELECT type, name, sql, rootpage > 0 FROM sqlite_schema ORDER BY name, type")?;
-    let mut rows = schema.query([])?;
+    let mut schema = connection.prepare(
+        "SELECT type, name, sql, rootpage > 0, tbl_name FROM sqlite_schema WHERE name <> ?1 ORDER BY name, type",
+    )?;
+    let mut rows = schema.query([divergence::TABLE])?;
     while let Some(row) = rows.next()? {
         for column in 0..3 {
             feed(&mut hash, row.get_ref(column)?);
         }
+        hash.assign_to(&String::from_utf8_lossy(row.get_ref(4)?.as_bytes()?), &mut sums);
         // The content of a virtual table is in ordinary tables.
         if row.get_ref(0)?.as_str()? == "table" && row.get(3)? {
             tables.push(row.get(1)?);
@@ -84,13 +107,14 @@ fn digest(connection: &Connection, step: &Step) -> rusqlite::Result<String> {
     for table in tables {
         feed(&mut hash, ValueRef::Text(table.as_bytes()));
         feed_table(connection, &table, &mut hash, step)?;
+        hash.assign_to(&table, &mut sums);
     }
-    Ok(hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok((hash.state.finalize().iter().map(|byte| format!("{byte:02x}")).collect(), sums))
 }
 
 /// Hashes all columns, as released versions do. If SQLite cannot compute a generated column (it depends on itself,
 /// calls an unknown function, or fails for a row), only the columns that are stored in the file are hashed.
-fn feed_table(connection: &Connection, table: &str, hash: &mut Sha256, step: &Step) -> rusqlite::Result<()> {
+fn feed_table(connection: &Connection, table: &str, hash: &mut Hashes, step: &Step) -> rusqlite::Result<()> {
     let before = hash.clone();
     match feed_rows(connection, table, "*", hash, step) {
         Err(error) if !is_local_fault(&error) && !means_corruption(&error) => {
@@ -107,7 +131,7 @@ fn feed_rows(
     connection: &Connection,
     table: &str,
     columns: &str,
-    hash: &mut Sha256,
+    hash: &mut Hashes,
     step: &Step,
 ) -> rusqlite::Result<()> {
     let has_no_rowid = "SELECT wr FROM pragma_table_list WHERE schema = 'main' AND name = ?1";
@@ -139,7 +163,7 @@ fn feed_rows(
     Ok(())
 }
 
-fn feed(hash: &mut Sha256, value: ValueRef<'_>) {
+fn feed(hash: &mut Hashes, value: ValueRef<'_>) {
     let (kind, bytes): (u8, &[u8]) = match value {
         ValueRef::Null => (0, &[]),
         ValueRef::Integer(value) => return hash.update([&[1][..], &value.to_le_bytes()].concat()),
@@ -158,7 +182,7 @@ mod tests {
 
     fn digest(connection: &Connection) -> rusqlite::Result<String> {
         let step = Step::unlisted("", 0);
-        super::digest(connection, &step)
+        Ok(super::digest(connection, &step)?.0)
     }
 
     fn database(sql: &str) -> String {

@@ -13,10 +13,11 @@ use tokio::sync::{mpsc, oneshot};
 use super::{Executed, Job, last_recovery, open_applier};
 use crate::entry::{Entry, NodeId, is_mark, is_restore};
 use crate::state::activity::Kind;
-use crate::state::apply::{Applier, Candidate};
+use crate::state::apply::{Applier, Candidate, OnDivergence};
 use crate::state::disk::corruption::means_corruption;
 use crate::state::disk::page_checksums::{Attached, PageChecksums};
 use crate::state::disk::shortage::Need;
+use crate::state::divergence::Divergence;
 use crate::state::error::{ApplyError, Panicked, WriterError};
 use crate::state::execution::written_tables::Written;
 use crate::state::operation::{Operation, without_depth_limit};
@@ -69,6 +70,9 @@ impl Serve for WriterThread {
                 drop(done.send(self.attempt(|state| state.install(&file, snapshot))));
             }
             Job::Exchange { copy, mut read, done } => drop(done.send(self.exchange(&copy, &mut *read))),
+            Job::SetDivergence { index, reason, done } => {
+                drop(done.send(self.attempt(|state| state.set_divergence(index, reason))));
+            }
             Job::CheckWal { done } => {
                 self.check_wal();
                 drop(done.send(Ok(())));
@@ -178,6 +182,9 @@ impl WriterThread {
         leader: (u64, NodeId),
         done: oneshot::Sender<Result<Executed, WriterError>>,
     ) {
+        if candidates.iter().any(|candidate| self.shared.divergence.check(candidate.request.scope).is_err()) {
+            return drop(done.send(Err(WriterError::Diverged)));
+        }
         let mut done = Some(done);
         let executed = self.attempt(|state| {
             let _entered = state.shared.gate.enter_as_writer();
@@ -226,6 +233,8 @@ impl WriterThread {
             done += group.len();
             let responded = {
                 let _entered = self.shared.gate.enter_as_writer();
+                let inherited_until = self.shared.inherited_until.load(Ordering::Relaxed);
+                self.applier.on_divergence = OnDivergence::Record { inherited_until };
                 self.shared.readers.pause_view();
                 listing.operation.enter(|| self.applier.apply(group))?
             };
@@ -242,6 +251,22 @@ impl WriterThread {
         Ok(())
     }
 
+    /// Stores a divergence with this `reason`, or without one removes a divergence up to `index`.
+    fn set_divergence(&mut self, index: u64, reason: Option<String>) -> Result<(), WriterError> {
+        let known = self.applier.divergence().cloned();
+        let divergence = match reason {
+            Some(reason) => known.or(Some(Divergence { index, reason })),
+            None => known.filter(|known| known.index > index),
+        };
+        if divergence.as_ref() != self.applier.divergence() {
+            let _entered = self.shared.gate.enter_as_writer();
+            self.applier.set_divergence(divergence.as_ref())?;
+            self.shared.readers.forget_schema();
+        }
+        self.shared.divergence.publish(divergence.as_ref());
+        Ok(self.follow_new_connection()?)
+    }
+
     /// Pins the state for a digest, if `entry` is a mark. It must be the last applied entry.
     fn start_digest(&self, entry: &Entry) {
         if is_mark(entry) {
@@ -252,6 +277,7 @@ impl WriterThread {
     /// Tells readers and table watches of the entries up to `index`.
     fn publish(&self, index: u64, written: Written) {
         if written.everything || written.schema {
+            self.shared.divergence.publish(self.applier.divergence());
             self.shared.readers.forget_schema();
         }
         self.shared.applied.send_replace(index);
@@ -311,6 +337,7 @@ impl WriterThread {
         let index = self.applied_index().unwrap_or(0);
         let mut copy = Applier::open(file)?;
         catch_up(&mut copy, index, read)?;
+        copy.set_divergence(self.applier.divergence())?;
         finish(copy)?;
         files::sync(file)?;
         // Damage may have been found during the copy, and the new file would end its verdict.

@@ -21,7 +21,8 @@ use crate::write::request_effects::{Effect, settle, settle_applied, to_examine};
 enum Sent {
     /// Its log index and its results.
     Applied(u64, Vec<QueryResult>),
-    /// The write has not run, and needs a new number: later writes have overtaken it, or a premise was false.
+    /// The write has not run, and needs a new number: later writes have overtaken it, a premise was false, or it was
+    /// logged in another term than that of its first run.
     Returned { body: Body, terms: Terms, has_access_changed: bool },
 }
 
@@ -171,7 +172,7 @@ impl PendingWrite {
 impl Sent {
     fn of(write: Submitting, response: Option<WriteResponse>) -> Result<Sent, Error> {
         let has_access_changed = match response.map(|response| (response.index, response.outcome)) {
-            None => false,
+            None | Some((_, Outcome::Failed(Failure::Conflict))) => false,
             Some((_, Outcome::Failed(Failure::AccessChanged))) => true,
             Some((index, Outcome::Done(results))) => return Ok(Sent::Applied(index, results)),
             Some((_, Outcome::Failed(failure))) => return Err(failure.into()),

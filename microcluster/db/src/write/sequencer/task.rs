@@ -14,7 +14,7 @@ use super::lock_queue::{BATCH_REQUESTS_MAX, Group, Lease, Member, Queue, Turn, W
 use super::{NOT_LEADER, Sequencer};
 use crate::entry::{Batch, Claimant, Command, Execution, Grant, LockReply, Request, RequestId, Shares, SubmitError};
 use crate::raft::{GroupCommit, Status};
-use crate::state::{BATCH_TIME_MAX, Candidate, Executed, ResponseSender, Writer, WriterError};
+use crate::state::{BATCH_TIME_MAX, Candidate, Executed, Level, ResponseSender, Writer, WriterError};
 use crate::support::errors::chain;
 use crate::write::durations::{CATCH_UP_MAX, LONG_TURN, QUEUE_CHECK_INTERVAL};
 use crate::write::fairness::add_usage;
@@ -180,7 +180,9 @@ impl SequencerTask {
             queue.return_overtaken(requests.iter().map(|request| request.id));
             self.sequencer.metrics.requests_per_commit.observe(requests.len() as f64);
             let callers = ids(&requests).into_iter().zip(responders);
-            let command = Batch { requests }.encode_executed(Execution { is_group: true, is_isolated });
+            // On a new connection, isolated SQL may have another outcome than in its first run.
+            let has_succeeded = !is_isolated && shared.has_version(Level::OUTCOME_CHECKS);
+            let command = Batch { requests }.encode_executed(Execution { is_group: true, is_isolated, has_succeeded });
             self.replicate(encoded(command)?, callers).await?;
             index += 1;
         }
@@ -227,7 +229,9 @@ impl SequencerTask {
             // In a later term, the entry might not follow the state that it ran on.
             Some(Ok(executed)) if self.sequencer.consensus.term() == term => executed,
             failed => {
-                if let Some(Err(error)) = failed {
+                if let Some(Err(error)) = failed
+                    && !matches!(error, WriterError::Diverged)
+                {
                     tracing::warn!(error = %chain(&error), "the leader cannot execute writes");
                 }
                 writes.into_iter().for_each(|write| write.fail(NOT_LEADER));

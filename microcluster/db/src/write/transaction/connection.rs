@@ -61,6 +61,7 @@ impl ConnectionSlot {
         let opened = operation.enter(|| {
             let mut connection: Connection = shared.readers.connect(|path| attempt(|| connections.take(path)))?;
             let index = attempt(|| connection.begin(begin))?;
+            attempt(|| connection.executor.load_declarations(shared.access_index.current(), index))?;
             *slot = Some(connection);
             rusqlite::Result::Ok(index)
         });

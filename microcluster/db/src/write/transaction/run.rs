@@ -82,6 +82,7 @@ impl Run {
         access: Access,
         replayed: Option<(i64, Seed)>,
     ) -> Result<Run, Error> {
+        shared.divergence.check(scope)?;
         let mut run = Run {
             session: Arc::clone(session),
             shared: Arc::clone(shared),

@@ -108,6 +108,10 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Pipeline<'_, S> {
     }
 
     fn send_next(&mut self) -> Result<(), RpcError> {
+        // A joiner must not execute the cluster's history, which ran with other versions of SQLite and the application.
+        if self.next.as_ref().is_some_and(|(_, next)| next.has_entries() && next.previous.is_none()) {
+            return Err(self.network.require_snapshot());
+        }
         // openraft purges no entry that a stream has yet to send, so a slow follower would let the log grow without
         // bound. After an error, it purges them and sends a snapshot.
         if self

@@ -55,10 +55,15 @@ pub fn register_functions(
 /// [`register_functions`] or an SQLite auto-extension defines. Call it before the daemon starts.
 ///
 /// Every member repeats each write. So you declare that the result depends only on the arguments, and is the same on
-/// all members and in all later versions of the application. Otherwise the replicas diverge. All members must run a
-/// version with the definition and this call before the first write uses the name.
+/// all members and in all later versions of the application. Otherwise the replicas diverge. While any member runs a
+/// version without this call, writes that need the name are rejected.
 pub fn declare_deterministic(name: &str) {
     DECLARED.write().insert(name.to_ascii_lowercase());
+}
+
+/// The names of [`declare_deterministic`], in lower case.
+pub fn declared_names() -> BTreeSet<String> {
+    DECLARED.read().clone()
 }
 
 fn register(define: Arc<Define>) -> Result<(), Error> {

@@ -209,7 +209,7 @@ fn stored(connection: &Connection, name: &str) -> Result<Option<(bool, String)>>
     connection.query_row(sql, [name], row).optional()
 }
 
-fn is_definition(words: &[Word]) -> bool {
+pub(super) fn is_definition(words: &[Word]) -> bool {
     words.iter().find(|word| !word.is(";")).is_some_and(|verb| verb.is("create") || verb.is("alter"))
 }
 

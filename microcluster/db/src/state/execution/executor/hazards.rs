@@ -9,7 +9,7 @@ use rusqlite::hooks::Action;
 use super::Executor;
 use crate::entry::Failure;
 use crate::state::execution::authorizer::BOOKKEEPING_PREFIX;
-use crate::state::execution::determinism::{Hazard, LARGE_ROWID, check_rowids, unknown_name};
+use crate::state::execution::determinism::{Hazard, LARGE_ROWID, MissingDeclarations, check_rowids, unknown_name};
 
 /// How many written rows of one statement are listed.
 const LISTED_MAX: usize = 256;
@@ -46,6 +46,21 @@ impl Rowids {
 }
 
 impl Executor {
+    /// Reads the members' declarations from the state at the log index `applied`, unless the cluster's own tables have
+    /// not changed since the last call.
+    pub fn load_declarations(&self, access_index: u64, applied: u64) -> rusqlite::Result<()> {
+        if self.missing_read_at.get() != Some(access_index) {
+            let missing = self.as_engine(MissingDeclarations::read)?;
+            if *self.missing.borrow() != missing {
+                self.missing.replace(missing);
+                self.has_unsafe_statements.set(true);
+            }
+            // A later entry is not complete yet.
+            self.missing_read_at.set((access_index <= applied).then_some(access_index));
+        }
+        Ok(())
+    }
+
     /// Begins the first run of a write: forgets the hazards of earlier statements.
     pub fn clear_hazard(&self) {
         self.hazard.take();
@@ -96,7 +111,10 @@ impl Executor {
         let suspects = self.guard.take_suspects()?;
         let tables = self.guard.touched();
         let found = self.as_engine(|connection| {
-            let rejection = self.unlisted.rejection(connection, sql, &suspects, &tables)?;
+            let rejection = match self.unlisted.rejection(connection, sql, &suspects, &tables)? {
+                None => self.missing.borrow().rejection(connection, sql, &suspects, &tables)?,
+                rejection => rejection,
+            };
             Ok(rejection.map(Hazard::Random).or_else(|| suspects.hazard(connection, sql)))
         });
         found.unwrap_or_else(|error| Some(unchecked(&error)))

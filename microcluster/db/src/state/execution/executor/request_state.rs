@@ -49,6 +49,8 @@ pub(super) struct RequestState {
     pub sequences: Option<Sequences>,
     /// Other statements follow the failed one.
     pub has_more: bool,
+    /// No statement has failed, and only the checks at the end of the request remain.
+    has_run_all: bool,
     /// The request only adds rows, and these may refer to rows that it adds later.
     pub is_unordered: bool,
     /// The tables to which an unordered request has added rows.
@@ -93,6 +95,11 @@ impl Executor {
     /// Whether the last script failed before its last statement.
     pub fn has_unrun_statements(&self) -> bool {
         self.request_state.borrow().has_more
+    }
+
+    /// Whether all statements of the last request have succeeded. It may still have failed a check at its end.
+    pub fn has_run_all_statements(&self) -> bool {
+        self.request_state.borrow().has_run_all
     }
 
     /// Whether the last text may have failed only because its rows refer to rows that it adds later.
@@ -195,6 +202,7 @@ impl Executor {
 
     /// Called after the last statement: adds virtual tables, restores sequences, and checks foreign keys.
     pub(super) fn finish_request(&self, scope: Scope) -> Result<(), Stop> {
+        self.request_state.borrow_mut().has_run_all = true;
         if self.rules.get() == Rules::First {
             return Ok(());
         }

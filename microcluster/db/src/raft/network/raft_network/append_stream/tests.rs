@@ -48,6 +48,7 @@ async fn follower(respond: Respond) -> (NetworkFactory, Network, Calls) {
         log: open(&Disk::default(), tiny()).unwrap(),
         dir: Default::default(),
         transfers: Default::default(),
+        joiner_waits: Arc::default(),
         timings: Default::default(),
         visible: Arc::default(),
         metrics: Arc::default(),
