@@ -8,6 +8,7 @@ mod change;
 mod cluster;
 mod control;
 mod daemon;
+mod divergence;
 mod envelope;
 mod event;
 mod expiry_warnings;
@@ -46,6 +47,7 @@ pub use daemon::{
     CertificateExpiry, DaemonConfig, DaemonConfigUpdate, DaemonStatus, DatabaseStatus, KeyPair, Leader, MemberVerdict,
     RepairProgress, ServerConfig, ServerStatus, Verdict, Verification,
 };
+pub use divergence::{DivergenceReport, ReplacedReplica};
 pub use envelope::{Empty, Envelope, EnvelopeType};
 pub use event::{ClusterEvent, EventKind};
 pub use hook::{Hook, NewMemberHook, RemovalHook};

@@ -16,6 +16,7 @@ mod modules;
 mod outdated_member;
 mod pre_init_listener;
 mod rebuild;
+mod rebuild_limit;
 mod rebuild_turn;
 mod registration;
 mod reset;

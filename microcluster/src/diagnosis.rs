@@ -12,6 +12,7 @@
 mod backups;
 mod connectivity;
 mod disks;
+mod divergence;
 mod evidence;
 mod expiry;
 mod findings;
@@ -25,6 +26,7 @@ mod shortages;
 mod survey;
 
 pub use disks::bytes;
+pub use divergence::repair_warnings;
 pub use findings::{exported, of, upgrade};
 pub(crate) use metric::ProblemMetric;
 pub use problem::Problem;

@@ -1,6 +1,7 @@
 //! The state directory: its file layout.
 
 mod database_volume;
+mod diverged_rebuilds;
 mod exclusive_lock;
 mod files;
 mod reset;
@@ -18,6 +19,7 @@ use crate::config::MemberConfig;
 use crate::error::Chain;
 use crate::state_files;
 
+pub(crate) use diverged_rebuilds::DivergedRebuild;
 pub(crate) use exclusive_lock::{GO_ADVICE, OpenError, reject_go_directory};
 pub(crate) use files::{
     FileError, Links, MODE_PUBLIC, MODE_SECRET, StagedFile, failed, ignore_missing, read_file, remove_directory,

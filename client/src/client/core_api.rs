@@ -254,14 +254,22 @@ impl Client {
         self.long_post("/core/1.0/database/verify", ()).await
     }
 
-    /// Takes one step to give all members the data of `source`, when [`Client::verify_database`] finds no majority.
+    /// Takes one step to give all members the data of `source`, where the cluster does not repair itself.
     /// Call it until the repair is complete. Each rebuilt member keeps its old database in `database.damaged`.
     ///
     /// # Errors
-    /// See [`Error`]; 409 if `source` is corrupt, is not a voter or differs from a majority, and 503 while a member
+    /// See [`Error`]; 409 if `source` is corrupt, may never vote or is outvoted by a majority, and 503 while a member
     /// cannot be compared.
     pub async fn repair_database(&self, source: &Name) -> Result<RepairProgress, Error> {
         self.long_post(&format!("/core/1.0/database/repair/{source}"), ()).await
+    }
+
+    /// Dismisses the warnings about members that were rebuilt because their rows differed. Their old databases stay.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn dismiss_repair_warnings(&self) -> Result<(), Error> {
+        self.empty(Method::DELETE, "/core/1.0/database/repair-warnings", ()).await
     }
 }
 

@@ -61,6 +61,8 @@ pub enum EventKind {
     MemberDiverged,
     /// The rebuild of a member has started. The detail is the reason.
     MemberRebuilding = 14,
+    /// A member's rows differ from the cluster's. Without a member, the detail lists members that have no majority.
+    ReplicasDiffer = 15,
     /// A kind that was added in a later version.
     // Serde needs it last, and applications can see its released discriminant through a cast.
     #[serde(other)]
@@ -99,6 +101,8 @@ impl fmt::Display for ClusterEvent {
                 f,
                 "{member} had writes that the cluster lost in a rollback ({detail}); they are in its database.damaged"
             ),
+            EventKind::ReplicasDiffer if self.member.is_none() => write!(f, "replicas differ: {detail}"),
+            EventKind::ReplicasDiffer => write!(f, "the data of {member} has diverged: {detail}"),
             EventKind::MemberSilent => write!(f, "{member} is unresponsive"),
             EventKind::MemberBack => write!(f, "{member} is responding again"),
             EventKind::MemberHangs => write!(f, "{member} responds, but its disk is stalled"),

@@ -74,6 +74,11 @@ pub struct MemberProbe {
     /// expiry is in `report`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unusable_certificates: BTreeMap<String, String>,
+    /// What the member knows about replicas that differ.
+    pub divergence: crate::DivergenceReport,
+    /// A warning for each applied migration that the member's release has edited or replaced without accepting that.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub changed_migrations: Vec<String>,
     /// The fields of this record that the member could not collect, with the reasons.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub missing: BTreeMap<String, String>,

@@ -53,6 +53,11 @@ pub(crate) async fn take(state: &State, node: &Node, is_local: bool) -> Result<C
         // `--local` may rescue a last copy whose indexes are corrupt. Checksums are verified in either case.
         node.system_db.internal().damage().of_state().map_or(Ok(()), |reason| Err(CreateError::Unsound(reason)))?;
         node.system_db.linearize().await.map_err(CreateError::NoQuorum)?;
+        node.system_db
+            .internal()
+            .divergence()
+            .withdrawal()
+            .map_or(Ok(()), |reason| Err(CreateError::Unsound(reason)))?;
     }
     // A cluster that cannot write, for example with a full disk, still needs its backup.
     let identity = match Identity::local(node).await {

@@ -24,6 +24,8 @@ use crate::trust_store::Trust;
 /// How long the list of members waits for the leader before it shows the local replica.
 pub(super) const LINEARIZE_TIMEOUT: Duration = Duration::from_millis(900);
 
+const WITHDRAWAL_INTERVAL: Duration = Duration::from_millis(100);
+
 /// The maximum number of members whose addresses are sent to a client.
 const CONTACTS_MAX: usize = 16;
 
@@ -109,7 +111,17 @@ impl LocalMember {
 
     /// Fails if this member's database is unusable.
     pub fn check_intact(&self) -> Result<(), String> {
+        if let Some(reason) = self.system_db.internal().divergence().withdrawal() {
+            return Err(format!("the data of this member has diverged: {reason}"));
+        }
         self.damage().map_or(Ok(()), |damage| Err(format!("the database is missing or corrupt: {damage}")))
+    }
+
+    /// Waits while this member rejects the application's reads, because its data has diverged.
+    pub async fn wait_while_withdrawn(&self) {
+        while self.system_db.internal().divergence().withdrawal().is_some() {
+            tokio::time::sleep(WITHDRAWAL_INTERVAL).await;
+        }
     }
 
     /// Catches up with the leader. `timeout` is for a LAN, and grows with the distance to the leader.

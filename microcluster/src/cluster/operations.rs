@@ -2,6 +2,7 @@
 
 pub mod certificates;
 pub mod divergence_check;
+pub mod divergence_report;
 pub mod events;
 pub mod fleet;
 pub mod graceful_stop;

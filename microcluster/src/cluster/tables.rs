@@ -2,6 +2,7 @@
 
 pub mod abandoned_joins;
 pub mod columns;
+pub mod comparison;
 pub mod data_deletion;
 pub mod departures;
 pub mod marks;

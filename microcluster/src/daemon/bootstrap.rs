@@ -246,7 +246,7 @@ impl CoreShared {
             }
             certificates::put(tx, &cluster)?;
             owner.iter().try_for_each(|owner| owner.insert(tx))?;
-            members::insert(tx, &first)
+            members::set_declarations(tx, members::insert(tx, &first)?, Some(&db::declared_names()))
         });
         entry.await?;
         node.users.refresh().await?;

@@ -99,7 +99,11 @@ impl CoreShared {
             extensions,
             secret: token.secret.clone(),
         };
-        let further = JoinerVersions { modules, serves_since: Some(serves_since(self.state.settings())) };
+        let further = JoinerVersions {
+            modules,
+            serves_since: Some(serves_since(self.state.settings())),
+            declarations: Some(crate::db::declared_names()),
+        };
         let joiner = Presented { request: joiner, further };
         let response = request_admission(token, &server.identity(), &joiner, sqlite).await?;
         Ok(JoinRecord {

@@ -15,7 +15,7 @@ use super::{CoreShared, TaskMessage};
 use crate::api::{Api, ListenerKind};
 use crate::backup::{Restores, run_backup_schedule};
 use crate::changes::{Feeds, Histories};
-use crate::cluster::divergence_check::detect_divergence;
+use crate::cluster::divergence_check::{detect_divergence, follow_comparisons};
 use crate::cluster::{
     LocalMember, Node, NodeParts, Peers, Versions, announce_address, coordinate_upgrades, correct_clock_skew,
     discover_peers, install_certificates, maintain_feeds, publish_failure_domain, reconcile_membership,
@@ -248,6 +248,7 @@ impl CoreShared {
             it.node.upgrades.wait_until_upgraded().await;
             it.node.system_db.internal().review_sql(has_migrations, &task).await;
         });
+        supervisor.spawn(tasks, "comparison results", &node.local, follow_comparisons);
         supervisor.spawn(tasks, "rebuild turn", &context, |it, _| rebuild_in_turn(it.state, it.node, it.control));
         supervisor.spawn(tasks, "index mismatches", &node.source_check, |check, task| check.compare_mismatches(task));
         supervisor.spawn(tasks, "DNS name", &context, |it, task| follow_host(it.state, it.node, task));

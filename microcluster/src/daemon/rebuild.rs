@@ -21,7 +21,7 @@ use crate::cluster::join::JoinRecord;
 use crate::cluster::join::rebuild_admission::{Readmission, RebuildRequest};
 use crate::cluster::{Node, Peers, was_removed};
 use crate::db::offline_recovery::RecoveryId;
-use crate::db::{AsInternal, NodeId, RecoveryGeneration};
+use crate::db::{AsInternal, NodeId, RecoveryGeneration, declared_names};
 use crate::error::{Chain, Fatal};
 use crate::state::{InitError, Lifecycle, LifecycleError, State};
 use crate::state_dir::read_file;
@@ -125,7 +125,10 @@ impl CoreShared {
             self.state.set_lifecycle(Lifecycle::Initialising(None));
             self.stop_member(Duration::ZERO).await;
             let dir = self.state.dir().clone();
-            match blocking("damaged database", move || dir.set_aside_corrupt_database()).await? {
+            let needed_bytes = readmission.needed_bytes;
+            let set_aside =
+                move || dir.set_aside_corrupt_database().and_then(|()| dir.make_space_for_rebuild(needed_bytes));
+            match blocking("damaged database", set_aside).await? {
                 Ok(()) => return Ok(readmission),
                 Err(error) => self.state.set_rebuild_obstacle(Some(Chain(&error).to_string())),
             }
@@ -139,7 +142,7 @@ impl CoreShared {
         // Closes the old files.
         drop(corrupt.node.take());
         self.state.count_rebuild().await;
-        let Readmission { welcome, secret } = readmission;
+        let Readmission { welcome, secret, .. } = readmission;
         let record = JoinRecord {
             id: welcome.member_id,
             name: corrupt.name,
@@ -228,6 +231,7 @@ impl CorruptMember {
                 member_id: self.id,
                 reason: Some(damage.to_owned()),
                 free_bytes,
+                declarations: Some(declared_names()),
                 ..RebuildRequest::default()
             };
             // Members that are asked at the same time give the same response.

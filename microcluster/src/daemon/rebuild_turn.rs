@@ -1,4 +1,4 @@
-//! A member with a corrupt replica keeps voting and serving until the leader says that its rebuild can start.
+//! A member with a corrupt or diverged replica keeps its vote until the leader says that its rebuild can start.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,9 +8,10 @@ use microcluster_client::{Backoff, Empty};
 use tokio::sync::mpsc;
 
 use super::TaskMessage;
-use crate::cluster::Node;
+use super::rebuild_limit::{planned_rebuild, record_rebuild};
 use crate::cluster::join::rebuild_admission::RebuildRequest;
 use crate::cluster::join::rebuild_turns::Obstacle;
+use crate::cluster::{Node, divergence_check};
 use crate::db::{AsInternal, Level, NodeId, ResponseTimeout};
 use crate::state::State;
 use crate::tasks::blocking;
@@ -20,21 +21,24 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from
 /// continues, and a later request uses its result.
 const ASK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Waits until the replica is corrupt and its turn has come, and then starts the rebuild.
+/// Waits until the replica is corrupt or has diverged, and its turn has come, and then starts the rebuild.
 pub(super) async fn rebuild_in_turn(state: State, node: Arc<Node>, control: mpsc::Sender<TaskMessage>) {
     let database = node.system_db.internal();
+    let mut divergence = database.divergence().subscribe();
     loop {
-        database.damage().found().await;
-        let mut backoff = BACKOFF;
+        tokio::select! {
+            () = database.damage().found() => {}
+            true = async { divergence.wait_for(Option::is_some).await.is_ok() } => {}
+        }
+        let (mut backoff, mut has_compared) = (BACKOFF, false);
         loop {
             // Wait first, so that a comparison that has found the corruption through this member can finish.
             backoff.wait().await;
-            let turn = ask_for_turn(&state, &node).await;
-            // Confirm the corruption: a fault that affected all members may have cleared, and the leader may have
-            // noticed that first.
-            let may_start = turn.is_ok() && database.confirm_damage().await;
-            // A snapshot or a restore may have replaced the file.
-            let Some(reason) = database.damage().reason() else { break };
+            let turn = prepare_rebuild(&state, &node, &mut has_compared).await;
+            let may_start = turn == Ok(true);
+            // A snapshot or a restore may have replaced the file, or an operator may have accepted its rows.
+            let diverged = || Some(database.divergence().current()?.reason);
+            let Some(reason) = database.damage().reason().or_else(diverged) else { break };
             state.set_rebuild_obstacle(turn.err());
             if may_start {
                 control.send(TaskMessage::Rebuild(reason)).await.ok();
@@ -52,6 +56,29 @@ pub(super) async fn rebuild_in_turn(state: State, node: Arc<Node>, control: mpsc
     }
 }
 
+/// Returns whether the rebuild can start now, or its obstacle.
+async fn prepare_rebuild(state: &State, node: &Node, has_compared: &mut bool) -> Result<bool, String> {
+    let database = node.system_db.internal();
+    let planned = planned_rebuild(state, node).await?;
+    ask_for_turn(state, node).await?;
+    // A failed write does not say which tables differ. The comparison may outlast the turn, so that is asked for again.
+    let lacks_tables = planned.as_ref().is_some_and(|planned| planned.has_diverged && planned.tables.is_empty());
+    if lacks_tables && !*has_compared && !database.damage().is_known() {
+        divergence_check::verify(node, &node.upgrades).await.map_err(|error| error.to_string())?;
+        *has_compared = true;
+        return Ok(false);
+    }
+    // Confirm the corruption: a fault that affected all members may have cleared, and the leader may have noticed that
+    // first.
+    if !database.divergence().is_known() && !database.confirm_damage().await {
+        return Ok(false);
+    }
+    if let Some(planned) = planned {
+        record_rebuild(node, planned).await?;
+    }
+    Ok(true)
+}
+
 /// The disk space for the new database, or why the disk cannot hold one.
 pub(super) async fn space_for_rebuild(state: &State) -> Result<u64, String> {
     let dir = state.dir().clone();
@@ -65,7 +92,11 @@ pub(super) fn turn_request(member_id: NodeId) -> RebuildRequest {
 
 async fn ask_for_turn(state: &State, node: &Node) -> Result<(), String> {
     let (database, (id, address)) = (node.system_db.internal(), leader(node)?);
+    let has_diverged = !database.damage().is_known();
     // This member has offered its leadership to any sound voter.
+    if id == node.id && has_diverged {
+        return Err(Obstacle::DivergedSource.to_string());
+    }
     if id == node.id {
         return Err(database.damage().of_state().map_or(Obstacle::OwnLog, |_| Obstacle::NoSource).to_string());
     }
@@ -83,7 +114,7 @@ async fn ask_for_turn(state: &State, node: &Node) -> Result<(), String> {
         let is_converting = !database.has_version(Level::FLOOR);
         return if is_fit || is_converting { Ok(()) } else { Err(Obstacle::NoSource.to_string()) };
     }
-    ask_leader(node, RebuildRequest { free_bytes: Some(free_bytes), ..turn_request(node.id) }).await
+    ask_leader(node, RebuildRequest { free_bytes: Some(free_bytes), has_diverged, ..turn_request(node.id) }).await
 }
 
 async fn ask_leader(node: &Node, request: RebuildRequest) -> Result<(), String> {

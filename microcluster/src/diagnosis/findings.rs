@@ -6,7 +6,7 @@ use microcluster_client::{DaemonReport, Member, MemberReport, MemberStatus, Name
 
 use super::problem::Problem;
 use super::survey::Survey;
-use super::{backups, connectivity, disks, evidence, expiry, member, probes, rebuilds, shortages};
+use super::{backups, connectivity, disks, divergence, evidence, expiry, member, probes, rebuilds, shortages};
 
 /// A cluster of so many members can survive the loss of one.
 const MEMBERS_SAFE: usize = 3;
@@ -47,6 +47,7 @@ fn of_cluster(survey: &Survey, now: Timestamp) -> Vec<Problem> {
     let (members, upgrade) = (&survey.members, pending_upgrade(survey));
     let mut problems = of_writes(survey, upgrade.is_some());
     problems.extend(rebuilds::of_cluster(survey));
+    problems.extend(divergence::of_cluster(survey));
     let joiners = survey.probes.iter().filter(|(name, _)| !survey.has_record(name));
     problems.extend(joiners.flat_map(|(_, record)| shortages::failed_snapshots(record)));
     let divergences = survey.reports().flat_map(|report| &report.divergences);

@@ -4,7 +4,7 @@ use microcluster_client::{DaemonReport, MemberProbe, Name, RunningStatement, Sta
 
 use super::problem::Problem;
 use super::survey::Survey;
-use super::{disks, evidence, expiry, probes, rebuilds, shortages};
+use super::{disks, divergence, evidence, expiry, probes, rebuilds, shortages};
 
 /// How many log entries a member may have to apply yet.
 const BACKLOG_MAX: u64 = 10_000;
@@ -17,6 +17,7 @@ pub(super) fn problems(survey: &Survey, name: &Name, now: Timestamp) -> Vec<Prob
             .or_else(|| shortages::of_member(name, record))
             .or_else(|| disks::of_member(name, record.disk?)),
     );
+    problems.extend(divergence::of_member(name, record));
     if survey.has_record(name) {
         problems.extend(shortages::failed_snapshots(record));
         // Corrupt tables explain what is missing.
@@ -57,7 +58,12 @@ fn symptoms(survey: &Survey, name: &Name, record: &MemberProbe) -> Vec<Problem> 
         problems.extend(lag.cloned().map(|lag| Problem::Lagging { member: member(), lag }));
     }
     let Some(report @ DaemonReport { status, .. }) = survey.report_of(name) else { return problems };
-    if status.quorum && !status.ready && report.upgrade.is_none() && report.lag.is_none() {
+    if status.quorum
+        && !status.ready
+        && record.divergence.reason.is_none()
+        && report.upgrade.is_none()
+        && report.lag.is_none()
+    {
         problems.push(Problem::NotStarted { member: subject(survey, name) });
     }
     let entries = status.database.last_log_index.saturating_sub(status.database.applied_index);

@@ -63,6 +63,13 @@ pub enum Problem {
          database.damaged on {member}."
     )]
     Diverged { member: String },
+    #[error("The data of {member} has diverged: {reason}. Its rebuild has to wait: {obstacle}")]
+    WrongRows { member: String, reason: String, obstacle: String },
+    #[error(
+        "The last comparison found different data on {members}. If microctl cluster verify does not repair that, decide \
+         whose data to keep, and run: microctl cluster repair --from NAME"
+    )]
+    ReplicasDiffer { members: String },
     #[error("{member} cannot switch to its next certificate: {reason}. Fix or delete server_next.crt there.")]
     Renewal { member: String, reason: String },
     #[error("Too many disks are full. Free disk space on: {full}")]
@@ -219,6 +226,7 @@ impl Problem {
             Problem::UnresponsiveHere { .. } => "unresponsive_here",
             Problem::Setting { .. } => "setting",
             Problem::Diverged { .. } => "diverged",
+            Problem::WrongRows { .. } | Problem::ReplicasDiffer { .. } => "replicas_differ",
             Problem::Renewal { .. } => "renewal",
             Problem::TooManyFullDisks { .. } => "too_many_full_disks",
             Problem::NoneApplies => "none_applies",
@@ -277,6 +285,8 @@ impl Problem {
             _ if self.stops_writes() => Rank::Outage,
             Problem::PossibleVoters { .. } => Rank::Outage,
             Problem::Corrupt { .. }
+            | Problem::WrongRows { .. }
+            | Problem::ReplicasDiffer { .. }
             | Problem::Rebuilding { .. }
             | Problem::Shortage { .. }
             | Problem::DiskFull { .. }
@@ -372,6 +382,8 @@ mod tests {
             Problem::UnresponsiveHere { member: text() },
             Problem::Setting { name: text(), values: text() },
             Problem::Diverged { member: text() },
+            Problem::WrongRows { member: text(), reason: text(), obstacle: text() },
+            Problem::ReplicasDiffer { members: text() },
             Problem::Renewal { member: text(), reason: text() },
             Problem::TooManyFullDisks { full: text() },
             Problem::NoneApplies,

@@ -81,7 +81,11 @@ impl State {
             let now = lifecycle.borrow_and_update().clone();
             let usable = async {
                 match now {
-                    Lifecycle::Member(node) => node.upgrades.wait_until_usable().await,
+                    Lifecycle::Member(node) => {
+                        node.upgrades.wait_until_usable().await;
+                        // The application would fail to start, and the daemon would exit before its rebuild.
+                        node.wait_while_withdrawn().await;
+                    }
                     Lifecycle::Uninitialised | Lifecycle::ShuttingDown => {}
                     // Wait for the next state.
                     Lifecycle::Starting

@@ -74,6 +74,7 @@ impl StateDir {
         remove_file(&self.join_record())?;
         remove_file(&self.known_members())?;
         remove_file(&self.rebuild_count())?;
+        remove_file(&self.path.join(state_files::DIVERGED_REBUILDS))?;
         for file in [self.recovery_archive(), self.rejected_archive(), self.last_recovery(), self.former_pairs()] {
             remove_file(&file)?;
         }
@@ -87,7 +88,9 @@ impl StateDir {
         }
         let recovery = [self.recovering(), self.recovered()];
         self.remove_database()?;
-        for directory in [self.truststore(), self.corrupt_database()].into_iter().chain(recovery) {
+        for directory in
+            [self.truststore(), self.corrupt_database()].into_iter().chain(recovery).chain(self.older_databases()?)
+        {
             remove_directory(&directory)?;
         }
         test_breakpoints::reached("database removed", &self.path);
@@ -104,8 +107,7 @@ impl StateDir {
         if self.has_database() {
             self.move_database(&self.kept_database())?;
         }
-        let corrupt = self.corrupt_database();
-        if corrupt.exists() {
+        for corrupt in [self.corrupt_database()].into_iter().filter(|it| it.exists()).chain(self.older_databases()?) {
             fs::rename(&corrupt, self.kept_database()).map_err(failed("rename", &corrupt))?;
             sync_directory(&former_databases(&self.path))?;
         }
@@ -144,7 +146,7 @@ impl StateDir {
     }
 
     /// Moves a corrupt database, if there is one, to `database.damaged`, where an operator can examine it. Replaces an
-    /// earlier one.
+    /// earlier one, unless that had diverged.
     pub fn set_aside_corrupt_database(&self) -> Result<(), FileError> {
         let (database, aside) = (self.database(), self.corrupt_database());
         if self.has_database() {
@@ -153,7 +155,7 @@ impl StateDir {
                 // A start after the first move has made this empty database.
                 self.remove_database()?;
             } else {
-                remove_directory(&aside)?;
+                self.retire_corrupt_database()?;
                 self.move_database(&aside)?;
             }
         }

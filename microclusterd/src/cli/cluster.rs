@@ -36,7 +36,7 @@ pub enum Command {
     },
     /// Compare all members' databases at one log index; fails unless all were compared and match
     Verify(Output),
-    /// Give all members the data of one member, when `cluster verify` finds no majority
+    /// Give all members the data of one member, when the cluster does not repair itself
     Repair(verify::Repair),
     /// Accept this stopped member's corrupt database as it is, when no member has a sound one
     Salvage(salvage::Arguments),

@@ -1,5 +1,6 @@
 //! `microctl status`: reports cluster health and how to fix any problems.
 
+mod changed_migrations;
 mod cluster_health;
 mod details;
 mod fault_tolerance;
@@ -43,6 +44,8 @@ impl Arguments {
                 // They would distract from an outage.
                 let is_outage = problems.iter().any(Problem::stops_writes);
                 let mut warnings = if is_outage { Vec::new() } else { mismatches::of_cluster(&survey.probes) };
+                warnings.extend(diagnosis::repair_warnings(&survey));
+                warnings.extend(changed_migrations::warnings(&survey.probes));
                 let tolerance = fault_tolerance::of(&survey, &problems);
                 warnings.extend(tolerance.and_then(fault_tolerance::warning));
                 let text = match format {

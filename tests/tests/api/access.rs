@@ -61,6 +61,7 @@ pub(super) const ROUTES: &[Row] = &[
     ("POST /core/1.0/restore", "", [400, 400, 403, 403, 403, 503]),
     ("POST /core/1.0/database/verify", "", [200, 200, 403, 403, 403, 503]),
     ("POST /core/1.0/database/repair/nobody", "", [404, 404, 403, 403, 403, 503]),
+    ("DELETE /core/1.0/database/repair-warnings", "", [200, 200, 403, 403, 403, 503]),
     ("GET /core/1.0/database/progress", "", [200, 200, 403, 403, 403, 503]),
     ("GET /core/1.0/database/activity", "", [200, 200, 403, 403, 403, 503]),
     ("DELETE /core/1.0/database/activity/nothing", "", [400, 400, 403, 403, 403, 503]),

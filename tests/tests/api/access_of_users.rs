@@ -49,6 +49,7 @@ const USERS: &[(&str, [u16; 5])] = &[
     ("POST /core/1.0/restore", [400, 403, 403, 403, 401]),
     ("POST /core/1.0/database/verify", [200, 403, 403, 403, 401]),
     ("POST /core/1.0/database/repair/nobody", [404, 403, 403, 403, 401]),
+    ("DELETE /core/1.0/database/repair-warnings", [200, 403, 403, 403, 401]),
     ("GET /core/1.0/database/progress", [200, 200, 403, 403, 401]),
     ("GET /core/1.0/database/activity", [200, 403, 403, 403, 401]),
     ("DELETE /core/1.0/database/activity/nothing", [400, 403, 403, 403, 401]),

@@ -38,6 +38,7 @@ fn requests() -> Vec<(&'static str, &'static str, Value)> {
         ("put", "/core/1.0/cluster/certificates/cluster", json!({"cert": "x", "key": "y"})),
         ("post", "/core/1.0/database/verify", Value::Null),
         ("post", "/core/1.0/database/repair/c1", Value::Null),
+        ("delete", "/core/1.0/database/repair-warnings", Value::Null),
         ("post", "/core/control/tokens", json!({"name": "new", "expire_after": 10_800_000_000_000_u64})),
         ("post", "/core/control/tokens", json!({"name": "new"})),
         ("get", "/core/control/tokens", Value::Null),

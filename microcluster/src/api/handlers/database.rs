@@ -6,10 +6,10 @@ use http::header::{CONNECTION, UPGRADE};
 use http::{StatusCode, Version};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use microcluster_client::{MemberVerdict, RepairProgress, StepProgress, Verdict, Verification};
+use microcluster_client::{Empty, MemberVerdict, RepairProgress, StepProgress, Verdict, Verification};
 
 use crate::api::context::RequestContext;
-use crate::api::envelope::ApiResponse;
+use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::PathName;
 use crate::cluster::join::divergence_repair;
 use crate::cluster::{Node, divergence_check};
@@ -68,14 +68,14 @@ async fn serve(node: &Node, upgrade: OnUpgrade) {
 /// rebuilt.
 pub async fn database_verify(state: State) -> Result<ApiResponse<Verification>> {
     let node = state.node()?;
-    let db::Comparison { verification, warnings } = divergence_check::verify(&node, &node.upgrades).await?;
+    let db::Comparison { verification, warnings, replicas } = divergence_check::verify(&node, &node.upgrades).await?;
     let wrong: Vec<_> = verification.internal().wrong().map(|(id, _, _)| *id).collect();
     let members = verification.members.into_iter().map(|(id, peer, verdict)| {
         let (verdict, mut detail) = match verdict {
             db::Verdict::Same => {
                 (Verdict::Same, warnings.get(&id).map(|text| format!("warning: {text}")).unwrap_or_default())
             }
-            db::Verdict::Different => (Verdict::Different, "its content differs from that of the others".to_owned()),
+            db::Verdict::Different => (Verdict::Different, difference(replicas.get(&id))),
             db::Verdict::Damaged(detail) => (Verdict::Damaged, detail),
             db::Verdict::Unknown(detail) => (Verdict::Unknown, detail),
         };
@@ -83,7 +83,7 @@ pub async fn database_verify(state: State) -> Result<ApiResponse<Verification>> 
             detail.push_str(match wrong.contains(&id) {
                 true => "; it is rebuilt from the others",
                 false if verdict == Verdict::Damaged => "; no sound member was found",
-                false => "; no majority of the members agrees on the content",
+                false => "; no majority of the members agrees on the content, or no voter is in it",
             });
         }
         MemberVerdict { name: peer.name, address: peer.address, verdict, detail }
@@ -95,10 +95,25 @@ pub async fn database_verify(state: State) -> Result<ApiResponse<Verification>> 
     }))
 }
 
+fn difference(replica: Option<&db::ComparedReplica>) -> String {
+    let tables: Vec<&str> = replica.iter().flat_map(|replica| &replica.tables).map(String::as_str).collect();
+    match replica {
+        Some(replica) if tables.is_empty() && replica.has_diverged => "it is known to have diverged".to_owned(),
+        _ if tables.is_empty() => "its content differs from that of the others".to_owned(),
+        _ => format!("its content differs from that of the others in {}", tables.join(", ")),
+    }
+}
+
+/// DELETE `/core/1.0/database/repair-warnings`
+pub async fn repair_warnings_dismiss(state: State) -> Result<ApiResponse<Empty>> {
+    state.node()?.dismiss_replaced_replicas().await?;
+    Ok(EMPTY)
+}
+
 /// POST `/core/1.0/database/repair/{name}`: takes the next step of a repair from the named member.
 pub async fn database_repair(state: State, PathName(name): PathName) -> Result<ApiResponse<RepairProgress>> {
     let node = state.node()?;
-    Ok(ApiResponse(divergence_repair::repair(&node, &node.upgrades, name).await?))
+    Ok(ApiResponse(divergence_repair::repair(&node, &node.upgrades, &node.membership, name).await?))
 }
 
 /// GET `/core/1.0/database/progress`

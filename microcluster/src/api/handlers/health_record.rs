@@ -33,19 +33,21 @@ pub(super) async fn collect(state: &State, node: &Node, caller: &Caller, tests_w
         let tolerance = missing.note("fault_tolerance", node.membership.fault_tolerance(&links).await);
         Ok((links, tolerance.flatten()))
     };
-    let (write, connectivity, report, disk, credentials, certificates) = tokio::join!(
+    let (write, connectivity, report, disk, credentials, certificates, divergence) = tokio::join!(
         write,
         missing.collect("links", connectivity),
         missing.collect("report", Box::pin(status(state, node))),
         missing.collect("disk", async { Ok(node.disk_status().await) }),
         missing.collect("expiring_credentials", async { Ok(node.users.expiring_credentials().await? as u64) }),
         missing.collect("unusable_certificates", state.unusable_certificates(node)),
+        missing.collect("divergence", node.divergence_report()),
     );
     let mut record = MemberProbe::default();
     record.write = write;
     (record.links, record.fault_tolerance) = connectivity.unwrap_or_default();
     record.report = report.map(Box::new);
     record.disk = disk;
+    record.divergence = divergence.unwrap_or_default();
     record.expiring_credentials = credentials;
     record.unusable_certificates = certificates.unwrap_or_default();
     record.missing = missing.0.into_inner();
@@ -59,6 +61,7 @@ pub(super) async fn collect(state: &State, node: &Node, caller: &Caller, tests_w
     record.settings = uniform_settings(state);
     record.renewal_error = node.certificates.renewal_error();
     record.certificate_mismatches = state.certificate_mismatches();
+    record.changed_migrations = node.upgrades.changed_migrations();
     record.shortage = node.shortage();
     record.large_wal = database.wal_report();
     record.storage_errors = database.disk().failures();
@@ -88,7 +91,8 @@ pub(super) async fn status(state: &State, node: &Node) -> Result<DaemonReport> {
             && lag.is_none()
             && state.is_member()
             && state.is_started()
-            && node.shortage().or(node.damage()).is_none(),
+            && node.shortage().is_none()
+            && node.check_intact().is_ok(),
         role,
         leader,
         quorum,

@@ -25,10 +25,10 @@ pub async fn member_readmit(state: State, PathName(name): PathName, request: Req
         return Ok(EMPTY.into_response());
     }
     if request.asks_for_turn {
-        node.rebuild_turns.grant(request.member_id, request.free_bytes).await?;
+        node.rebuild_turns.grant(&request).await?;
         return Ok(EMPTY.into_response());
     }
     // The readmission cannot be undone, and this leader may share the member's fault.
-    node.rebuild_turns.prepare_source(request.free_bytes).await?;
+    node.rebuild_turns.check_source(request.free_bytes).await?;
     Ok(ApiResponse(node.joins.readmit(name, request).await?).into_response())
 }

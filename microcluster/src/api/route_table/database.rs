@@ -122,12 +122,18 @@ pub(super) fn routes() -> Vec<Route> {
             .leader()
             .long()
             .details(
-                "For replicas that differ without a majority. Each request takes one step: it makes the named member \
-                 the leader, or has one other member rebuilt. Repeat it until `is_complete` is `true`.",
+                "For replicas that the cluster does not repair by itself. Each request takes one step: it makes the \
+                 named member the leader, or has the others rebuilt. Repeat it until `is_complete` is `true`.",
             )
             .fails(404, "There is no member of that name.")
-            .fails(409, "The member is corrupt, is not a voter, or differs from a majority.")
+            .fails(409, "The member is corrupt, may never vote, or is outvoted; or another differs again.")
             .fails(503, "A member cannot be compared."),
+        delete(
+            "/core/1.0/database/repair-warnings",
+            "Dismiss the warnings about repaired replicas",
+            database::repair_warnings_dismiss,
+        )
+        .details("For all members that were rebuilt because their rows differed. Their old databases stay."),
         get("/core/control/sql", "Dump the database as SQL over the control socket", control_sql::control_sql_dump)
             .with_secrets()
             .on_socket()

@@ -58,6 +58,7 @@ const EXPECTED: &[(&str, &str, &str, Access, Phase, Done)] = &[
     ("/core/1.0/restore", "POST", "ut", Access::Member, Phase::Member, Done::Target),
     ("/core/1.0/database/verify", "POST", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/database/repair/{name}", "POST", "ut", Access::Member, Phase::Member, Done::Leader),
+    ("/core/1.0/database/repair-warnings", "DELETE", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/database/progress", "GET", "ut", Access::Member, Phase::Always, Done::Target),
     ("/core/1.0/database/activity", "GET", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/database/activity/{id}", "DELETE", "ut", Access::Member, Phase::Member, Done::Here),

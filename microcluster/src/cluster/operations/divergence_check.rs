@@ -1,4 +1,5 @@
-//! The leader periodically compares all replicas, and triggers a rebuild of those that differ from the majority.
+//! Compares all replicas, and stores the result. A member that finds itself wrong there records its divergence, and
+//! then asks for its rebuild (`daemon/rebuild_turn.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,8 +7,10 @@ use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::cluster::local::LocalMember;
+use crate::cluster::operations::events;
 use crate::cluster::operations::upgrade::Upgrades;
-use crate::db::{self, AsInternal, Comparison, Verdict};
+use crate::cluster::tables::comparison::{Rows, StoredComparison};
+use crate::db::{self, AsInternal, Comparison, Consistency, Divergence, Level, Verdict};
 use crate::supervisor::Task;
 
 /// The maximum delay from startup to the first comparison, so that it also runs on a daemon that restarts daily.
@@ -51,6 +54,86 @@ pub async fn verify(local: &LocalMember, upgrades: &Upgrades) -> Result<Comparis
     if let Some(findings) = comparison.warnings.get(&local.id) {
         tracing::warn!(findings, "SQLite's integrity check has findings that ordinary SQL can cause");
     }
-    local.system_db.internal().condemn(&comparison.verification).await;
+    let database = local.system_db.internal();
+    // A member of 0.1.15 can only be rebuilt immediately.
+    if !database.has_version(Level::OUTCOME_CHECKS) {
+        database.condemn(&comparison.verification).await;
+        return Ok(comparison);
+    }
+    report_corruption(local, &comparison).await;
+    let before = stored(local).await?;
+    store(local, &before, before.followed_by(&comparison)).await?;
     Ok(comparison)
+}
+
+/// The result of the last comparison, from the local replica.
+pub async fn stored(local: &LocalMember) -> Result<StoredComparison, db::Error> {
+    local.system_db.read(Consistency::Local, StoredComparison::read).await
+}
+
+/// Tells the corrupt members what the comparison has found.
+pub(super) async fn report_corruption(local: &LocalMember, comparison: &Comparison) {
+    for (id, peer, verdict) in &comparison.verification.members {
+        if let Verdict::Damaged(reason) = verdict {
+            local.system_db.internal().report_damage(*id, peer, reason.clone()).await;
+        }
+    }
+}
+
+/// Replaces the stored result, and adds an event if members newly differ without a majority.
+pub(super) async fn store(
+    local: &LocalMember,
+    before: &StoredComparison,
+    now: StoredComparison,
+) -> Result<(), db::Error> {
+    if (&now.members, now.repair) == (&before.members, before.repair) {
+        return Ok(());
+    }
+    let undecided = |comparison: &StoredComparison| {
+        let members = comparison.differing(|_| true).into_iter().filter(|member| member.rows == Rows::Undecided);
+        members.map(|member| member.name.as_str()).collect::<Vec<_>>().join(", ")
+    };
+    let (names, mut statements) = (undecided(&now), vec![now.store()]);
+    if !names.is_empty() && names != undecided(before) {
+        statements.push(events::replicas_differ(None, &format!("{names}, at log entry {}", now.index)));
+    }
+    local.system_db.batch(statements).await?;
+    adopt(local, &now).await
+}
+
+/// Records in this member's replica what a comparison says about it.
+pub(super) async fn adopt(local: &LocalMember, comparison: &StoredComparison) -> Result<(), db::Error> {
+    let database = local.system_db.internal();
+    let Some(own) = comparison.members.get(&local.id) else { return Ok(()) };
+    match (own.rows, database.divergence().is_known()) {
+        (Rows::Wrong, false) => {
+            let reason = format!("its content differed from that of the other members at log entry {}", own.index);
+            database.mark_diverged(Divergence { index: own.index, reason }).await
+        }
+        (Rows::Correct, true) => database.accept_replica(own.index).await,
+        _ => Ok(()),
+    }
+}
+
+/// Adopts each stored comparison, and adds an event when this member diverges.
+pub(crate) async fn follow_comparisons(local: Arc<LocalMember>, task: Arc<Task>) {
+    let mut settings = local.system_db.watch(["core_cluster_settings"]);
+    let (mut divergence, mut reported) = (local.system_db.internal().divergence().subscribe(), None);
+    loop {
+        let followed = async {
+            adopt(&local, &stored(&local).await?).await?;
+            let current = divergence.borrow_and_update().clone();
+            if let Some(Divergence { reason, .. }) = current.as_ref().filter(|_| current != reported) {
+                local.system_db.batch(vec![events::replicas_differ(Some(&local.name), reason)]).await?;
+            }
+            reported = current;
+            Ok::<_, db::Error>(())
+        };
+        task.note(followed.await);
+        tokio::select! {
+            () = task.retry_due() => {}
+            changed = settings.changed() => if changed.is_err() { return },
+            changed = divergence.changed() => if changed.is_err() { return },
+        }
+    }
 }

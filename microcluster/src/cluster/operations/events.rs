@@ -142,6 +142,15 @@ pub(crate) fn record_rebuild(tx: &db::Transaction<'_>, member: &Name, reason: &s
     tx.execute(&sql, (member.as_str(), reason)).map(drop)
 }
 
+/// Records that a member has diverged, or that several differ without a majority. Idempotent.
+pub(crate) fn replicas_differ(member: Option<&Name>, detail: &str) -> db::Statement {
+    let sql = format!(
+        "INSERT INTO {TABLE} (at, kind, member, detail) SELECT {NOW}, 'replicas-differ', ?1, ?2
+         WHERE NOT EXISTS (SELECT 1 FROM {TABLE} WHERE kind = 'replicas-differ' AND member IS ?1 AND detail = ?2)"
+    );
+    db::Statement::new(sql).bind(member.map(Name::as_str)).bind(detail)
+}
+
 /// Reads the events for this member's subscribers, and records this member's leadership and divergence events.
 pub(crate) async fn run_event_log(events: Arc<Events>, task: Arc<Task>) {
     let kept = async {

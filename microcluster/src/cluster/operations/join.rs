@@ -10,6 +10,8 @@ pub mod rebuild_admission;
 pub mod rebuild_turns;
 pub mod tokens;
 
+use std::collections::BTreeSet;
+
 use microcluster_client::{Address, InitConfig, MemberLocal, Name, Secret};
 use serde::{Deserialize, Serialize};
 
@@ -52,6 +54,9 @@ pub(crate) struct JoinerVersions {
     /// The lowest level of a cluster in which the joiner serves. Earlier releases serve at their own level alone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serves_since: Option<Level>,
+    /// The SQL functions and collations that the joiner declares. 0.1.15 neither sends nor reads them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub declarations: Option<BTreeSet<String>>,
 }
 
 /// What an admitted joiner sends with the request to confirm it or to drop it.

@@ -17,6 +17,7 @@
 mod absent_members;
 mod conversion;
 mod coordinator;
+mod declarations;
 mod feed_triggers;
 mod journals;
 mod migration_readiness;
@@ -73,6 +74,8 @@ pub(crate) struct Upgrades {
     has_caught_up: AtomicBool,
     /// Holds the migrations of a new cluster back until it has the imported tables.
     awaits_import: AtomicBool,
+    /// This process has recorded its SQL functions and collations.
+    has_declared: AtomicBool,
     /// Held while `standing` is updated.
     refreshing: tokio::sync::Mutex<()>,
     /// Wakes the upgrade coordinator after another member was upgraded.
@@ -198,6 +201,7 @@ impl Upgrades {
             last_check: Mutex::default(),
             has_caught_up: AtomicBool::new(false),
             awaits_import: AtomicBool::new(false),
+            has_declared: AtomicBool::new(false),
             refreshing: tokio::sync::Mutex::new(()),
             upgraded: Notify::new(),
             // Raft has not filled in its status yet, so read the index from the watch.
@@ -294,6 +298,7 @@ impl Upgrades {
                 let is_last = |members: &[Name]| members.iter().all(|member| *member == self.local.name);
                 match self.refresh().await {
                     Ok(Standing::Ahead(waits)) if is_patient && waits.error.is_none() && is_last(&waits.members) => {}
+                    Ok(_) if is_patient && self.has_to_declare() => {}
                     Ok(Standing::Current | Standing::Ahead(_)) => return,
                     Ok(Standing::Waits(_) | Standing::TooOld(_) | Standing::Mismatch(_)) | Err(_) => {}
                 }

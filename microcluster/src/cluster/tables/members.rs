@@ -284,6 +284,26 @@ pub(crate) fn set_modules(tx: &Transaction<'_>, id: NodeId, modules: &ModuleVers
     tx.execute("UPDATE core_cluster_members SET modules = ?2 WHERE id = ?1", (id.cast_signed(), modules)).map(drop)
 }
 
+/// Records the SQL functions and collations of a member, if the table has the column. Writes need not wait for a member
+/// without a list.
+pub(crate) fn set_declarations(
+    tx: &Transaction<'_>,
+    id: NodeId,
+    names: Option<&BTreeSet<String>>,
+) -> Result<(), Error> {
+    if crate::db::level_in(tx)?.internal < Level::DECLARATIONS {
+        return Ok(());
+    }
+    // Serializing strings to JSON cannot fail.
+    let names = names.map(|names| serde_json::to_string(names).unwrap_or_default());
+    let values = (id.cast_signed(), names.as_deref());
+    let outdated = "SELECT 1 FROM core_cluster_members WHERE id = ?1 AND declarations IS NOT ?2";
+    if !tx.query(outdated, values, |_| Ok(()))?.is_empty() {
+        tx.execute("UPDATE core_cluster_members SET declarations = ?2 WHERE id = ?1", values)?;
+    }
+    Ok(())
+}
+
 /// An SQL expression that is true if a member is behind this level in any version. Members that are being removed do
 /// not count, nor those in `absent`.
 pub(crate) fn any_behind(level: &Level, absent: impl Iterator<Item = NodeId>) -> String {

@@ -377,9 +377,12 @@ CREATE TABLE core_cluster_migrations (
 ";
 
 /// [`Level::DECLARATIONS`](crate::db::Level::DECLARATIONS).
+///
+/// `declarations` lists the SQL functions and collations that a member declares, as a JSON array. It is NULL until the
+/// member has recorded them, and after an upgrade has left the member out.
 const DECLARATIONS: &str = "
 ALTER TABLE core_cluster_migrations ADD COLUMN has_run INTEGER NOT NULL DEFAULT 1;
--- Members record their SQL functions and collations.
+ALTER TABLE core_cluster_members ADD COLUMN declarations TEXT;
 ALTER TABLE core_cluster_tickets ADD COLUMN failure_domain INTEGER;
 ";
 

@@ -17,13 +17,15 @@ const RETRY_TIME: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Use it when `microctl cluster verify` finds no majority. The other members are rebuilt one at a time while the cluster \
-stays available. Each keeps its old database in database.damaged in its state directory. If the command is \
-interrupted, run it again.")]
+Use it when `microctl status` or `microctl cluster verify` asks for it. The other members are rebuilt one at a time. \
+Each keeps its old database in database.damaged in its state directory. If the command is interrupted, run it again.")]
 pub struct Repair {
     /// The member whose data is correct
-    #[arg(long, value_name = "NAME")]
-    from: Name,
+    #[arg(long, value_name = "NAME", required_unless_present = "dismiss")]
+    from: Option<Name>,
+    /// Only dismiss the warnings about earlier repairs; the old databases stay
+    #[arg(long, conflicts_with = "from")]
+    dismiss: bool,
     /// How long to wait for the repair to finish
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_duration)]
     timeout: Duration,
@@ -47,18 +49,25 @@ pub(super) async fn verify(client: &Client, output: Output) -> anyhow::Result<()
             )
         }
         (false, _) if !verification.digest.is_empty() || names(&[Verdict::Different]).is_empty() => {
-            bail!("different or corrupt databases: {wrong}. They are being rebuilt; run the command again afterwards")
+            bail!(
+                "different or corrupt databases: {wrong}. They are being rebuilt, or `microctl status` says why not; \
+                 run the command again afterwards"
+            )
         }
         (false, _) => bail!(
-            "different or corrupt databases, and no majority agrees: {wrong}. Decide which member has the correct \
-             data, and run `microctl cluster repair --from NAME`"
+            "different or corrupt databases, and no majority with a voter agrees: {wrong}. Decide which member has \
+             the correct data, and run `microctl cluster repair --from NAME`"
         ),
     }
 }
 
 impl Repair {
     pub(super) async fn run(self, client: &Client) -> anyhow::Result<()> {
-        let Repair { from, timeout } = self;
+        let Repair { from: Some(from), timeout, dismiss: false } = self else {
+            client.dismiss_repair_warnings().await?;
+            note("dismissed the warnings about earlier repairs");
+            return Ok(());
+        };
         let started_at = Instant::now();
         let (mut step, mut progressed_at) = (String::new(), started_at);
         loop {

@@ -179,6 +179,7 @@ impl Joins {
             return Err(AdmitError::CertificateName { name: request.name, names });
         }
         let sqlite = state.sqlite.unwrap_or(Level::FIRST_SQLITE);
+        let declarations = state.further.declarations.clone();
         let joiner = Joiner::new(request, certificate.fingerprint, sqlite, state.further);
         let MemberLocal { name, address, .. } = joiner.identity.clone();
         // This check runs without the lock, so that rejected joiners do not delay others. It precedes the reachability
@@ -226,6 +227,7 @@ impl Joins {
             }
             let id = members::insert(tx, &NewMember::joining(&joiner, &situation.cluster, token_id))?;
             members::set_join(tx, id, join)?;
+            members::set_declarations(tx, id, declarations.as_ref())?;
             registrations::mark_member(tx, token_id, id)?;
             Ok(id)
         });

@@ -1,4 +1,4 @@
-//! Repairs replicas that differ without a majority, from a member that the operator names.
+//! Repairs replicas from a member that the operator names, where the automatic repair declines.
 //!
 //! A repair is a series of idempotent steps that the leader derives from a fresh comparison, so it can be interrupted
 //! and resumed at any time. The leader first has to hold the right data, because members are rebuilt from its snapshot.
@@ -9,9 +9,12 @@ use std::collections::BTreeSet;
 use microcluster_client::{Name, RepairProgress};
 
 use crate::cluster::local::LocalMember;
+use crate::cluster::operations::divergence_check;
+use crate::cluster::operations::membership::MembershipChanges;
 use crate::cluster::operations::upgrade::Upgrades;
+use crate::cluster::tables::comparison::{RepairOrder, StoredComparison};
 use crate::cluster::tables::members::RowRole;
-use crate::db::{self, AsInternal, Verdict};
+use crate::db::{self, AsInternal, Comparison, Level, NodeId, Verdict};
 use crate::error::Error;
 
 /// Why a repair cannot proceed.
@@ -34,19 +37,29 @@ pub(crate) enum RepairError {
     )]
     Outvoted { name: Name },
     #[error(
-        "{name} has to become the leader, but it is not a voter; run `microctl cluster role NAME --never-vote` for a \
-         voter until {name} is promoted, and try again"
+        "{name} has to become the leader, but it is marked never to vote; change that with `microctl cluster role`, and \
+         try again"
     )]
-    NotVoter { name: Name },
+    NeverVotes { name: Name },
+    #[error(
+        "{name} differs again after its rebuild; install a release whose SQL functions and collations give the same \
+         results on all members, and run the command again"
+    )]
+    DiffersAgain { name: String },
     #[error(transparent)]
     Database(#[from] db::Error),
 }
 
 /// Takes the next step towards all members having the data of `source`. Runs on the leader.
-pub async fn repair(local: &LocalMember, upgrades: &Upgrades, source: Name) -> Result<RepairProgress, RepairError> {
+pub async fn repair(
+    local: &LocalMember,
+    upgrades: &Upgrades,
+    membership: &MembershipChanges,
+    source: Name,
+) -> Result<RepairProgress, RepairError> {
     local.system_db.linearize().await?;
     let rows = local.member_rows().await?;
-    let Some(source_id) = rows.iter().find(|row| row.identity.name == source).map(|row| row.id) else {
+    let Some(source_row) = rows.iter().find(|row| row.identity.name == source) else {
         return Err(RepairError::Unknown { name: source });
     };
     if let Some(row) = rows.iter().find(|row| row.role == RowRole::Rebuilding) {
@@ -55,7 +68,9 @@ pub async fn repair(local: &LocalMember, upgrades: &Upgrades, source: Name) -> R
     if upgrades.applies_differently().await? {
         return Err(RepairError::Upgrading);
     }
-    let (by_majority, by_source) = local.system_db.internal().verify_both_ways(source_id).await?;
+    let (database, source_id) = (local.system_db.internal(), source_row.id);
+    let (by_majority, comparison) = database.verify_both_ways(source_id).await?;
+    let by_source = &comparison.verification;
     for (id, peer, verdict) in &by_source.members {
         match verdict.clone() {
             Verdict::Unknown(reason) => return Err(RepairError::NotCompared { name: peer.name.clone(), reason }),
@@ -69,30 +84,57 @@ pub async fn repair(local: &LocalMember, upgrades: &Upgrades, source: Name) -> R
         let reason = "it has not finished joining".to_owned();
         return Err(RepairError::NotCompared { name: source.to_string(), reason });
     }
-    if by_majority.digest.is_some() && by_majority.digest != by_source.digest {
+    // A member that knows of its divergence and is still here has not been repaired automatically.
+    let has_diverged = comparison.replicas.get(&source_id).is_some_and(|replica| replica.has_diverged);
+    let before = divergence_check::stored(local).await?;
+    let is_chosen = has_diverged || before.repair.is_some_and(|repair| repair.source == source_id);
+    if !is_chosen && by_majority.digest.is_some() && by_majority.digest != by_source.digest {
         return Err(RepairError::Outvoted { name: source });
     }
-    let Some((id, peer, verdict)) = by_source.members.iter().find(|(.., verdict)| *verdict != Verdict::Same) else {
-        return Ok(RepairProgress::complete());
-    };
-    if by_source.internal().verdict(local.id) != Some(&Verdict::Same) {
-        if !local.system_db.status().voters.contains(&source_id) {
-            return Err(RepairError::NotVoter { name: source });
-        }
-        local.system_db.internal().transfer_leadership_to(&BTreeSet::from([source_id])).await?;
+    let needs_transfer = by_source.internal().verdict(local.id) != Some(&Verdict::Same);
+    if needs_transfer && source_row.marks.never_votes {
+        return Err(RepairError::NeverVotes { name: source });
+    }
+    divergence_check::report_corruption(local, &comparison).await;
+    let takes_turns = database.has_version(Level::OUTCOME_CHECKS);
+    if takes_turns {
+        order_rebuilds(local, &before, &comparison, source_id).await?;
+    }
+    if needs_transfer {
+        // Keeps the reconciler from taking the vote back. The next leader drops the extra voter.
+        let _membership = membership.turn.lock().await;
+        let successor = BTreeSet::from([source_id]);
+        membership.ensure_voters(&local.system_db.status().voters | &successor).await?;
+        database.transfer_leadership_to(&successor).await?;
         return Ok(RepairProgress::pending(format!("transferring leadership to {source}")));
     }
-    // Replaying the log could produce yet another state.
-    local.system_db.internal().require_snapshot_for_joiners().await?;
-    let database = local.system_db.internal();
-    match verdict {
-        // A corrupt member keeps serving until its rebuild can finish.
-        Verdict::Damaged(reason) if database.has_version(db::Level::INTEGRITY_CHECKS) => {
-            database.report_damage(*id, peer, reason.clone()).await;
-        }
-        _ => database.condemn_member(*id, peer, format!("an operator is repairing the cluster from {source}")).await,
+    let Some((id, peer, verdict)) = by_source.members.iter().find(|(.., verdict)| *verdict != Verdict::Same) else {
+        return Ok(match comparison.replicas.values().any(|replica| replica.has_diverged) {
+            true => RepairProgress::pending(format!("accepting the data of {source}")),
+            false => RepairProgress::complete(),
+        });
+    };
+    // A member of 0.1.15 asks for its rebuild only if it is corrupt, and one of 0.1.13 never does.
+    if !takes_turns && (*verdict == Verdict::Different || !database.has_version(Level::INTEGRITY_CHECKS)) {
+        database.condemn_member(*id, peer, format!("an operator is repairing the cluster from {source}")).await;
     }
     Ok(RepairProgress::pending(format!("rebuilding {}", peer.name)))
+}
+
+/// Stores the operator's choice, after which the members that differ ask for their rebuilds.
+async fn order_rebuilds(
+    local: &LocalMember,
+    before: &StoredComparison,
+    comparison: &Comparison,
+    source: NodeId,
+) -> Result<(), RepairError> {
+    let members = &comparison.verification.members;
+    let started = RepairOrder { source, last_id: members.iter().map(|(id, ..)| *id).max().unwrap_or(source) };
+    let order = before.repair.filter(|repair| repair.source == source).unwrap_or(started);
+    let again = members.iter().find(|(id, _, verdict)| *id > order.last_id && *verdict != Verdict::Same);
+    let ordered = StoredComparison { repair: again.is_none().then_some(order), ..before.clone() };
+    divergence_check::store(local, before, ordered.followed_by(comparison)).await?;
+    again.map_or(Ok(()), |(_, peer, _)| Err(RepairError::DiffersAgain { name: peer.name.clone() }))
 }
 
 impl From<RepairError> for Error {

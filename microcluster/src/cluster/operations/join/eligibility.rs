@@ -26,7 +26,7 @@ pub(crate) struct Joiner {
 
 impl Joiner {
     pub fn new(request: JoinRequest, fingerprint: Fingerprint, sqlite: u64, further: JoinerVersions) -> Self {
-        let JoinerVersions { modules, serves_since } = further;
+        let JoinerVersions { modules, serves_since, .. } = further;
         let (schema_internal, schema_external) = (request.schema_internal_version, request.schema_external_version);
         let JoinRequest { name, address, certificate, extensions, secret, .. } = request;
         let identity = MemberLocal { name, address, certificate };

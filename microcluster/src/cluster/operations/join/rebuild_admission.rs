@@ -13,7 +13,7 @@ use crate::cluster::operations::events;
 use crate::cluster::operations::join::admission::Joins;
 use crate::cluster::tables::members::{self, MemberRow, NewMember, RowRole};
 use crate::cluster::tables::tokens::{self, TokenRow};
-use crate::db::{self, Level, NodeId};
+use crate::db::{self, AsInternal, Level, NodeId};
 use crate::join_token;
 
 /// What a member with corrupt files sends.
@@ -33,6 +33,12 @@ pub(crate) struct RebuildRequest {
     /// The disk space for the new database, from a member that still votes. 0.1.14 neither sends nor reads it.
     #[serde(default)]
     pub free_bytes: Option<u64>,
+    /// Its files are intact, but its rows are wrong.
+    #[serde(default)]
+    pub has_diverged: bool,
+    /// The SQL functions and collations that it declares. 0.1.15 neither sends nor reads them.
+    #[serde(default)]
+    pub declarations: Option<BTreeSet<String>>,
 }
 
 impl RebuildRequest {
@@ -46,6 +52,9 @@ impl RebuildRequest {
 pub(crate) struct Readmission {
     pub welcome: JoinResponse,
     pub secret: Secret,
+    /// The disk space that the snapshot needs. 0.1.15 does not send it.
+    #[serde(default)]
+    pub needed_bytes: u64,
 }
 
 /// Why a member cannot join again.
@@ -95,6 +104,7 @@ impl Joins {
             let new = members::insert(tx, &NewMember::rebuilding(row, db::level_in(tx)?, token_id))?;
             members::set_join(tx, new, row.join)?;
             row.marks.store(tx, new)?;
+            members::set_declarations(tx, new, request.declarations.as_ref())?;
             if row.host.is_some() {
                 members::set_host(tx, new, row.host.as_ref())?;
             }
@@ -114,7 +124,7 @@ impl Joins {
         let rows = self.local.member_rows().await.map_err(&database)?;
         tracing::warn!(member = %name, ?gone, new, "readmitting a member with corrupt files");
         let welcome = self.join_response(new, &rows).await.map_err(&database)?;
-        Ok(Readmission { welcome, secret })
+        Ok(Readmission { welcome, secret, needed_bytes: self.system_db.internal().space_for_snapshot().await })
     }
 }
 

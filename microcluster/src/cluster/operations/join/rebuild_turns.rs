@@ -1,4 +1,4 @@
-//! The leader lets members with a corrupt replica be rebuilt one at a time.
+//! The leader lets members with a corrupt or diverged replica be rebuilt one at a time.
 //!
 //! A rebuild takes a member's vote and its copy out of service. So the member keeps both until the leader is known to
 //! be sound, both have space for the snapshot, and the other voters have a majority without it.
@@ -11,6 +11,8 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::cluster::local::LocalMember;
+use crate::cluster::operations::divergence_check;
+use crate::cluster::operations::join::rebuild_admission::RebuildRequest;
 use crate::cluster::operations::source_check::SourceCheck;
 use crate::cluster::tables::members::RowRole;
 use crate::db::{self, AsInternal, NodeId, ResponseTimeout};
@@ -34,6 +36,16 @@ pub(crate) enum Obstacle {
          cluster salvage"
     )]
     OwnLog,
+    #[error(
+        "no member with the correct data leads. If all voters have diverged, decide whose data to keep, and run: \
+         microctl cluster repair --from NAME"
+    )]
+    DivergedSource,
+    #[error(
+        "it differs again after a rebuild, so its SQL functions or collations probably differ from those of the other \
+         members. Install another binary there, or decide whose data to keep and run: microctl cluster repair --from NAME"
+    )]
+    SameBinary,
     #[error(
         "it needs {} MiB more free disk space, because it keeps its old files in database.damaged; free some space, or \
          enlarge the disk",
@@ -66,7 +78,8 @@ impl RebuildTurns {
     }
 
     /// Succeeds if the rebuild of a running member can start now.
-    pub async fn grant(&self, id: NodeId, free_bytes: Option<u64>) -> Result<(), Obstacle> {
+    pub async fn grant(&self, request: &RebuildRequest) -> Result<(), Obstacle> {
+        let RebuildRequest { member_id: id, free_bytes, has_diverged, .. } = *request;
         if self.local.system_db.internal().damage().of_state().is_some() {
             return Err(Obstacle::NoSource);
         }
@@ -74,13 +87,18 @@ impl RebuildTurns {
         // A holder that asks again has not used its turn, and may no longer qualify.
         granted.take_if(|(holder, _)| *holder == id);
         self.local.system_db.linearize().await?;
+        divergence_check::adopt(&self.local, &divergence_check::stored(&self.local).await?).await?;
+        // A corrupt member is better off even with a diverged copy.
+        if has_diverged && self.local.system_db.internal().divergence().is_known() {
+            return Err(Obstacle::DivergedSource);
+        }
         let holder = granted.filter(|(_, at)| at.elapsed() < TURN_LIFETIME).map(|(holder, _)| holder);
         let mut others = self.local.member_rows().await?.into_iter().filter(|row| row.id != id);
         if let Some(row) = others.find(|row| row.role == RowRole::Rebuilding || Some(row.id) == holder) {
             return Err(Obstacle::Busy(row.identity.name));
         }
         self.check_majority_without(id).await?;
-        self.prepare_source(free_bytes).await?;
+        self.check_source(free_bytes).await?;
         *granted = Some((id, Instant::now()));
         Ok(())
     }
@@ -90,9 +108,9 @@ impl RebuildTurns {
         self.granted.lock().await.take_if(|(holder, _)| *holder == id);
     }
 
-    /// Checks this leader's replica, and makes it the source of the rebuild. Replaying the log would not reproduce a
-    /// replica that an operator has salvaged. `free_bytes` is the space of the member that is rebuilt.
-    pub async fn prepare_source(&self, free_bytes: Option<u64>) -> Result<(), Obstacle> {
+    /// Checks that this leader's replica can be the source of a rebuild. `free_bytes` is the space of the member that
+    /// is rebuilt.
+    pub async fn check_source(&self, free_bytes: Option<u64>) -> Result<(), Obstacle> {
         let needed = self.local.system_db.internal().space_for_snapshot().await;
         if let Some(missing @ 1..) = free_bytes.map(|free| needed.saturating_sub(free)) {
             return Err(Obstacle::NoSpace(missing));
@@ -101,7 +119,7 @@ impl RebuildTurns {
             return Err(Obstacle::NoSpaceOnLeader(self.local.name.clone(), missing));
         }
         self.source.run().await?;
-        Ok(self.local.system_db.internal().require_snapshot_for_joiners().await?)
+        self.local.system_db.internal().divergence().withdrawal().map_or(Ok(()), |_| Err(Obstacle::DivergedSource))
     }
 
     async fn check_majority_without(&self, id: NodeId) -> Result<(), Obstacle> {

@@ -29,7 +29,7 @@ const CONCURRENT_REQUESTS_MAX: usize = 8;
 #[serde(default)]
 pub(crate) struct Candidacy {
     is_stopping: bool,
-    /// It is neither unready nor corrupt.
+    /// It is not unready, corrupt or diverged.
     is_fit: bool,
     keeps_vote: bool,
     /// It lacks the resources for writes, or has not applied the requested entry.
@@ -152,7 +152,7 @@ impl MembershipChanges {
         let intent = self.stop_intent();
         Candidacy {
             is_stopping: intent.is_some(),
-            is_fit: !is_unready && db.damage().reason().is_none(),
+            is_fit: !is_unready && db.damage().reason().is_none() && db.divergence().withdrawal().is_none(),
             keeps_vote: intent == Some(StopIntent::KeepVote),
             is_unready,
             obstacle: obstacle.map(str::to_owned),

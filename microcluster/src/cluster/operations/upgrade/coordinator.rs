@@ -72,7 +72,7 @@ pub(crate) async fn coordinate_upgrades(upgrades: Arc<Upgrades>, task: Arc<Task>
         changes.mark_unchanged();
         let pause = match task.note(coordinator.step().await) {
             Some(Standing::TooOld(too_old)) => return Err(too_old),
-            Some(Standing::Current) if coordinator.is_recorded => {
+            Some(Standing::Current) if coordinator.is_recorded && !upgrades.has_to_declare() => {
                 match upgrades.other_versions(&mut restores).await {
                     Ok(()) => continue,
                     Err(db::Error::ShuttingDown) => return Ok(()),
@@ -120,6 +120,10 @@ impl Coordinator {
             Standing::Waits(_) => upgrades.serving_voters().await?,
         };
         upgrades.system_db.internal().avoid_leadership(!serving.is_empty());
+        // Before the versions, which can start a migration that needs the new names.
+        if upgrades.has_to_declare() {
+            upgrades.record_declarations().await?;
+        }
         if !self.is_recorded {
             self.is_recorded = upgrades.record_versions().await?;
         }
@@ -235,6 +239,7 @@ impl Coordinator {
             finally
         };
         let finally = check.record.additions(lists, &to).map_or_else(String::new, |record| record + ";\n") + &finally;
+        upgrades.forget_absent_declarations(&view).await?;
         let unless = members::any_behind(&to, view.absent.keys().copied());
         let upgrade = Upgrade { unless: &unless, finally: &finally, ..upgrades.updates(from.clone(), to.clone()) };
         match upgrades.upgrade_with_feeds(upgrade).await {
