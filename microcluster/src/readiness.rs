@@ -23,8 +23,8 @@ pub(crate) use client_release::{Held, KeepClients, release_clients_while_unready
 
 /// How long a check may take.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a status waits for all checks.
-const REPORT_TIMEOUT: Duration = TIMEOUT.saturating_add(Duration::from_secs(1));
+/// How long a status waits for the application.
+pub(crate) const REPORT_TIMEOUT: Duration = TIMEOUT.saturating_add(Duration::from_secs(1));
 /// How long outcomes are used again, so that frequent questions cost nothing.
 const AGE_MAX: Duration = Duration::from_secs(1);
 /// The checks of the daemon itself.

@@ -57,7 +57,10 @@ fn of_cluster(survey: &Survey, now: Timestamp) -> Vec<Problem> {
         let name = &member.member.name;
         // A write that fails and is repeated looks like one that hangs.
         let is_failing = survey.probes.get(name).is_some_and(|record| !record.storage_errors.is_empty());
-        if member.disk_hangs && !is_failing && !shortages::is_impaired(survey, name) {
+        // The list keeps a stall until the leader's next heartbeat, for example after a full disk was cleared.
+        let has_recovered = survey.probes.get(name).is_some_and(|record| record.write.error.is_none())
+            && probes::lag(survey, name).is_none();
+        if member.disk_hangs && !has_recovered && !is_failing && !shortages::is_impaired(survey, name) {
             problems.push(Problem::DiskHangs { member: name.to_string() });
         }
         problems.extend(connectivity::of_member(survey, member, upgrade.is_some()));

@@ -14,6 +14,7 @@ use microcluster_client::{Client, Error, ServerStatus, Timestamp};
 use self::details::Details;
 use super::certificates::mismatches;
 use super::exit_code::advice;
+use super::member_selection::Target;
 use super::output::{Format, Look, Rendered, note, tell};
 use super::program_name::named;
 
@@ -32,13 +33,16 @@ pub struct Arguments {
     #[arg(short, long, value_enum, value_name = "FORMAT", hide_possible_values = true)]
     #[arg(help = "Output format: table, compact, csv (no header), spreadsheet, json or yaml; implies --details")]
     format: Option<Format>,
+    #[command(flatten)]
+    target: Target,
 }
 
 impl Arguments {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         let format = self.format.or(self.details.then_some(Format::Table));
-        let (text, is_fine) = match client.daemon_report().await {
+        let (text, is_fine) = match self.target.if_named(client).daemon_report().await {
             Ok(report) => {
+                self.target.announce(client, &report.status.name);
                 let (survey, now) = (Survey::take(client, report).await, Timestamp::now());
                 let problems = diagnosis::of(&survey, now);
                 // They would distract from an outage.
@@ -67,6 +71,7 @@ impl Arguments {
                 };
                 (text, problems.is_empty())
             }
+            Err(error) if self.target.is_named() => return Err(error.into()),
             Err(error) => {
                 // A daemon without a cluster has only its public status.
                 let status = client.status().await?;

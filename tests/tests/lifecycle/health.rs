@@ -198,7 +198,7 @@ async fn a_hung_member_job_is_reported_although_it_blocks_the_application() {
     status_shows(cluster.member(0).dir(), HEALTHY).await;
     fs::write(cluster.member(1).dir().join("hang"), "").unwrap();
     cluster.member(0).state().database().unwrap().execute("INSERT INTO hosts VALUES ('a')", ()).await.unwrap();
-    all_report(&cluster, 1, &["check", "task"], &[]).await;
+    all_report(&cluster, 1, &["check", "incomplete_diagnosis", "task"], &[]).await;
     status_shows(cluster.member(0).dir(), "\"member job hosts\" is failing on n2: its run has not finished").await;
     drop(release);
     status_shows(cluster.member(0).dir(), HEALTHY).await;

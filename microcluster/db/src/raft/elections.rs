@@ -197,7 +197,7 @@ impl Elections {
             sleep_until(last_contact + self.vote_lease).await;
         }
         if self.floor.may_lead().await && before.0.state == ServerState::Follower {
-            self.become_candidate(before).await;
+            self.become_candidate(before, false).await;
         }
     }
 
@@ -212,18 +212,21 @@ impl Elections {
         }
         let before = self.situation();
         if self.vote.lock().is_free() && self.may_campaign() && self.would_be_elected().await {
-            self.become_candidate(before).await;
+            // The first election after a start replaces no leader.
+            let had_leader = before.1.is_some() || self.leadership.candidacies.load(Ordering::Relaxed) > 0;
+            self.become_candidate(before, had_leader).await;
         }
     }
 
     /// Starts the next term, unless the situation has changed since `before`, or another election is going on.
-    async fn become_candidate(&self, before: (Role, Option<Instant>)) {
+    async fn become_candidate(&self, before: (Role, Option<Instant>), is_unplanned: bool) {
         let vote = Vote::new(before.0.vote.leader_id.term + 1, self.node_id);
         if self.situation() != before || !self.vote.lock().begin_candidacy(vote) {
             return;
         }
         tracing::info!(?vote, "this member is a candidate");
         self.leadership.candidacies.fetch_add(1, Ordering::Relaxed);
+        self.leadership.unplanned_candidacies.fetch_add(is_unplanned.into(), Ordering::Relaxed);
         if let Err(error) = self.raft.trigger().elect(false).await {
             tracing::debug!(%error, "this member could not become a candidate");
         }

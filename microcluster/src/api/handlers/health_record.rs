@@ -20,7 +20,8 @@ use crate::diagnosis::COLLECTION_TIMEOUT;
 use crate::error::{Chain, Error, Result};
 use crate::jobs::{self, Progress};
 use crate::oidc::Issuers;
-use crate::readiness::Health;
+use crate::readiness::{Health, REPORT_TIMEOUT};
+use crate::runtimes::run_on;
 use crate::state::State;
 
 pub(super) async fn collect(state: &State, node: &Node, caller: &Caller, tests_write: bool) -> MemberProbe {
@@ -33,7 +34,7 @@ pub(super) async fn collect(state: &State, node: &Node, caller: &Caller, tests_w
         let tolerance = missing.note("fault_tolerance", node.membership.fault_tolerance(&links).await);
         Ok((links, tolerance.flatten()))
     };
-    let (write, connectivity, report, disk, credentials, certificates, divergence) = tokio::join!(
+    let (write, connectivity, report, disk, credentials, certificates, divergence, _) = tokio::join!(
         write,
         missing.collect("links", connectivity),
         missing.collect("report", Box::pin(status(state, node))),
@@ -41,6 +42,7 @@ pub(super) async fn collect(state: &State, node: &Node, caller: &Caller, tests_w
         missing.collect("expiring_credentials", async { Ok(node.users.expiring_credentials().await? as u64) }),
         missing.collect("unusable_certificates", state.unusable_certificates(node)),
         missing.collect("divergence", node.divergence_report()),
+        missing.collect("application", check_application(state, node)),
     );
     let mut record = MemberProbe::default();
     record.write = write;
@@ -71,6 +73,20 @@ pub(super) async fn collect(state: &State, node: &Node, caller: &Caller, tests_w
     record.lag = database.lag().map(|lag| lag.to_string());
     record.tasks = state.supervisor().report();
     record
+}
+
+/// The record comes from the control runtime, so it says nothing about the runtime that serves the clients.
+async fn check_application(state: &State, node: &Node) -> Result<()> {
+    // A hook that blocks it is reported by name.
+    let is_explained = || node.hooks.runner.blocked().is_some();
+    let runtime = state.runtimes().app;
+    if is_explained()
+        || tokio::time::timeout(REPORT_TIMEOUT, run_on(&runtime, async {})).await.is_ok()
+        || is_explained()
+    {
+        return Ok(());
+    }
+    Err(Error::unavailable(format!("its threads have been blocked or busy for {REPORT_TIMEOUT:?}")))
 }
 
 /// The member's status, without slow writes.
