@@ -161,7 +161,7 @@ async fn each_piece_of_evidence_that_is_withheld_is_a_problem() {
             let mut rest = fields.clone();
             rest.remove(field);
             // These may be empty on a healthy member, so the member has to declare their loss.
-            if ["links", "fault_tolerance", "tasks", "certificate_mismatches"].contains(&field.as_str()) {
+            if ["links", "divergence", "fault_tolerance", "tasks", "certificate_mismatches"].contains(&field.as_str()) {
                 rest.insert("missing".to_owned(), serde_json::json!({field: "it failed"}));
             }
             survey.probes.insert(name.clone(), serde_json::from_value(rest.into()).unwrap());
