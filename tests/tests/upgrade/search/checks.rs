@@ -131,7 +131,7 @@ fn warnings_in(status: &str) -> Warnings {
 fn kept_sums(member: &Member) -> Vec<i64> {
     let sum = |entry: std::io::Result<std::fs::DirEntry>| {
         let state = entry.ok().filter(|entry| entry.file_name() != "database")?.path().join("state");
-        let file = state.join(std::fs::read_to_string(state.join("current")).ok()?.trim());
+        let file = state.join(std::fs::read_to_string(state.join("current")).ok()?.split_whitespace().next()?);
         let copy = Connection::open_with_flags(file, OpenFlags::SQLITE_OPEN_READ_WRITE).unwrap();
         copy.query_row(SUM, [], |row| row.get(0)).unwrap()
     };
