@@ -14,9 +14,13 @@ const INSERT: &str = "INSERT INTO t VALUES (1), (2)";
 
 /// Gives one member a row that makes [`INSERT`] fail there.
 async fn plant_row(cluster: &mut Cluster, id: NodeId) {
+    alter_file(cluster, id, "INSERT INTO t VALUES (2)").await;
+}
+
+async fn alter_file(cluster: &mut Cluster, id: NodeId, sql: &str) {
     cluster.kill(id).await;
     let path = state_file::current(&cluster.dir(id).join("state")).unwrap();
-    Connection::open(path).unwrap().execute("INSERT INTO t VALUES (2)", []).unwrap();
+    Connection::open(path).unwrap().execute(sql, []).unwrap();
     cluster.forget_checksums(id);
     cluster.start(id).await;
 }
@@ -85,6 +89,20 @@ fn followers_that_cannot_repeat_a_write_vote_but_do_not_outvote_the_leader() {
         until("the diverged members serve", || async { cluster.db(2).linearize().await.is_ok() }).await;
         cluster.start(1).await;
         until("the correct member leads again", || async { cluster.db(1).status().is_leader() }).await;
+    });
+}
+
+#[test]
+fn a_missing_name_is_a_divergence_in_sql_that_needs_a_new_connection() {
+    virtual_time::run(async || {
+        let mut cluster = Cluster::with_schema(3, &format!("{SCHEMA}; CREATE VIRTUAL TABLE f USING fts5(a)")).await;
+        alter_file(&mut cluster, 2, "DROP TABLE other").await;
+        lead(&cluster, 1).await;
+        let db = cluster.db(1);
+        db.execute("INSERT INTO other SELECT a FROM f WHERE f MATCH 'x'", ()).await.unwrap();
+        let entries = db.inner.log.entries(db.seen_index()..db.seen_index() + 1).await.unwrap();
+        assert!(Execution::of(command_of(&entries[0]).unwrap()).unwrap().is_isolated);
+        until("the member notices", || async { has_diverged(&cluster.db(2)) }).await;
     });
 }
 

@@ -157,8 +157,7 @@ impl Applier {
             "a kept transaction has the outcome of each request"
         );
         debug_assert!(!execution.is_isolated || requests.len() == 1, "an isolated request has an entry of its own");
-        // On a new connection, isolated SQL may have another outcome than in its first run.
-        execution.has_succeeded = logs_outcomes && !execution.is_isolated;
+        execution.has_succeeded = logs_outcomes;
         let command = Batch { requests }.encode_executed(execution)?;
         propose(command.clone(), candidates);
 

@@ -4,6 +4,7 @@
 use super::{Applier, ApplyError, Place};
 use crate::entry::{Body, Error, Failure, Request};
 use crate::state::divergence::Divergence;
+use crate::state::execution::determinism::unknown_name;
 
 /// What an [`Applier`] does with such a request.
 #[derive(Clone, Copy, Debug)]
@@ -38,7 +39,9 @@ impl Applier {
     pub(super) fn contradicts_first_run(&self, request: &Request, place: Place, failure: &Failure) -> bool {
         // A transaction's fence, and the checks after its last statement, run only when it is applied.
         let is_new_check = place.is_in_group() && (self.executor.has_run_all_statements() || failure.is_closed_fence());
-        place.execution.is_some_and(|execution| execution.has_succeeded)
+        // Isolated SQL sees other counters on its new connection, so all members may fail alike, but not for a name.
+        let lacks_name = matches!(failure, Failure::Sql { message } if unknown_name(message).is_some());
+        place.execution.is_some_and(|execution| execution.has_succeeded && (lacks_name || !execution.is_isolated))
             && !matches!(request.body.sql(), Body::Rejected(_))
             && !is_new_check
     }

@@ -180,8 +180,7 @@ impl SequencerTask {
             queue.return_overtaken(requests.iter().map(|request| request.id));
             self.sequencer.metrics.requests_per_commit.observe(requests.len() as f64);
             let callers = ids(&requests).into_iter().zip(responders);
-            // On a new connection, isolated SQL may have another outcome than in its first run.
-            let has_succeeded = !is_isolated && shared.has_version(Level::OUTCOME_CHECKS);
+            let has_succeeded = shared.has_version(Level::OUTCOME_CHECKS);
             let command = Batch { requests }.encode_executed(Execution { is_group: true, is_isolated, has_succeeded });
             self.replicate(encoded(command)?, callers).await?;
             index += 1;
