@@ -251,3 +251,17 @@ tests:
             exp_annotations:
               summary: The database of b was rebuilt
               description: "`microctl events` shows the reason. Check the disk of that member."
+  - interval: 1m
+    input_series:
+      - series: microcluster_problems{job="db", instance="a", kind="replicas_differ"}
+        values: 1x20
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: MicroclusterHasProblem
+      - eval_time: 10m
+        alertname: MicroclusterReplicasDiffer
+        exp_alerts:
+          - exp_labels: { severity: critical, job: db }
+            exp_annotations:
+              summary: The members of db have different data
+              description: "`microctl cluster verify` shows them, and `microctl cluster repair` makes them equal."
