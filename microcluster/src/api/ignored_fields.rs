@@ -68,8 +68,8 @@ impl IgnoredFields {
                 None if value.is_null() || value == "" => {}
                 None if self.0.len() == WARNINGS_MAX => return,
                 None => self.0.push(format!(
-                    "ignored the unknown field \"{prefix}{name:.NAME_LENGTH_MAX$}\"; check its spelling in the REST API \
-                     reference"
+                    "ignored the unknown field \"{prefix}{name:.NAME_LENGTH_MAX$}\"; check its spelling in the REST \
+                     API reference"
                 )),
             }
         }

@@ -19,7 +19,7 @@ const MARK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Completes when the daemon was `asked` to stop, and may do so.
 pub(super) async fn run(state: State, asked: CancellationToken) {
     asked.cancelled().await;
-    // From here on an exit is no crash, even if a service manager loses patience. A hung disk must not prevent the stop.
+    // From here on an exit is no crash, even if a service manager times out. A hung disk must not prevent the stop.
     timeout(MARK_TIMEOUT, incident_metrics::mark_running(&state, false)).await.ok();
     let (delay, drain_timeout) = (state.settings().shutdown_delay, state.settings().drain_timeout);
     let (Some(health), Ok(node)) = (state.shared::<Health>(), state.node()) else { return };

@@ -29,8 +29,8 @@ pub fn repair_warnings(survey: &Survey) -> Vec<String> {
         for ReplacedReplica { reason, tables, path, .. } in &record.divergence.replaced {
             let kept = path.as_ref().map_or_else(|| "has been deleted".to_owned(), |path| format!("is in {path}"));
             warnings.push(format!(
-                "Warning: {member} was rebuilt because its data had diverged{}: {reason}. Its old database {kept}. After \
-                 checking the data, run: microctl cluster repair --dismiss",
+                "Warning: {member} was rebuilt because its data had diverged{}: {reason}. Its old database {kept}. \
+                 After checking the data, run: microctl cluster repair --dismiss",
                 in_tables(tables)
             ));
         }

@@ -1,6 +1,6 @@
 //! Exports the problems that `status` reports as a metric of the daemon.
 //!
-//! A diagnosis fetches the records of the members, and can take seconds. So a scrape returns the previous diagnosis, and
+//! A diagnosis fetches the members' records, and can take seconds. So a scrape returns the previous diagnosis, and
 //! starts the next one. A daemon that nobody scrapes does nothing.
 
 use std::collections::BTreeMap;

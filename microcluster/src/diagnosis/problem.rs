@@ -66,8 +66,8 @@ pub enum Problem {
     #[error("The data of {member} has diverged: {reason}. Its rebuild has to wait: {obstacle}")]
     WrongRows { member: String, reason: String, obstacle: String },
     #[error(
-        "The last comparison found different data on {members}. If microctl cluster verify does not repair that, decide \
-         whose data to keep, and run: microctl cluster repair --from NAME"
+        "The last comparison found different data on {members}. If microctl cluster verify does not repair that, \
+         decide whose data to keep, and run: microctl cluster repair --from NAME"
     )]
     ReplicasDiffer { members: String },
     #[error("{member} cannot switch to its next certificate: {reason}. Fix or delete server_next.crt there.")]

@@ -109,7 +109,7 @@ impl Survey {
         self.online().filter_map(|name| self.report_of(name))
     }
 
-    /// The slow writes of a member. One that has finished since the first report still explains the skipped test writes.
+    /// A member's slow writes. One that has finished since the first report still explains the skipped test writes.
     pub(super) fn slow_writes(&self, name: &Name) -> Vec<&RunningStatement> {
         let (reports, mut seen) = (self.report_of(name).into_iter().chain([&self.report]), BTreeSet::new());
         let writes = reports.flat_map(|report| &report.slow_writes);

@@ -130,9 +130,10 @@ impl MemberJob {
             // This run serves the requests so far.
             self.requested.notified().now_or_never();
             let index = *node.app_db.applied_index_watch().borrow();
+            let watch = self.watch_run(state, node, task, std::mem::take(&mut is_periodic), members.clone());
             let outcome = tokio::select! {
                 biased;
-                never = self.watch_run(state, node, task, std::mem::take(&mut is_periodic), members.clone()) => match never {},
+                never = watch => match never {},
                 outcome = self.run(state, node, is_upgrading) => outcome,
             };
             let Some(outcome) = outcome else {

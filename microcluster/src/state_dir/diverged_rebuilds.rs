@@ -70,7 +70,7 @@ impl StateDir {
     pub fn make_space_for_rebuild(&self, needed_bytes: u64) -> Result<(), FileError> {
         for older in self.older_databases()? {
             if self.free_database_bytes()? < needed_bytes {
-                tracing::warn!(path = %older.display(), "deleting a diverged database, because a rebuild needs its space");
+                tracing::warn!(path = %older.display(), "deleting a diverged database to make space for a rebuild");
                 remove_directory(&older)?;
             }
         }

@@ -145,8 +145,10 @@ fn a_write_is_rejected_wherever_it_needs_a_name_that_a_member_lacks() {
     .unwrap();
     crate::declare_deterministic("recent");
     virtual_time::run(async || {
-        let schema = "CREATE TABLE t(recent); CREATE TABLE checked(a CHECK (recent(a))); CREATE TABLE sorted(a COLLATE recent);
-            CREATE TABLE keyed(a); CREATE INDEX i ON keyed(recent(a)); CREATE TABLE computed(a, b AS (recent(a)) STORED);
+        let schema = "CREATE TABLE t(recent); CREATE TABLE checked(a CHECK (recent(a)));
+            CREATE TABLE sorted(a COLLATE recent);
+            CREATE TABLE keyed(a); CREATE INDEX i ON keyed(recent(a));
+            CREATE TABLE computed(a, b AS (recent(a)) STORED);
             CREATE TABLE preset(a, b DEFAULT (recent(1))); CREATE VIEW v AS SELECT recent(1);
             CREATE TABLE watched(a); CREATE TRIGGER w AFTER INSERT ON watched BEGIN SELECT recent(1); END";
         let cluster = Cluster::with_schema(1, schema).await;

@@ -15,7 +15,7 @@ const MEMBERS: [&str; 3] = ["c1", "c2", "c3"];
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Incident {
-    /// All that `status` reports, in its order, as `KIND:EXPORTER`. The exporter is `member`, `leader`, `all` or `none`.
+    /// All that `status` reports, in order, as `KIND:EXPORTER`. The exporter is `member`, `leader`, `all` or `none`.
     expect: String,
     /// Whether the affected member must be the leader, or must not.
     leads: Option<bool>,

@@ -37,8 +37,8 @@ pub(crate) enum RepairError {
     )]
     Outvoted { name: Name },
     #[error(
-        "{name} has to become the leader, but it is marked never to vote; change that with `microctl cluster role`, and \
-         try again"
+        "{name} has to become the leader, but it is marked never to vote; change that with `microctl cluster role`, \
+         and try again"
     )]
     NeverVotes { name: Name },
     #[error(

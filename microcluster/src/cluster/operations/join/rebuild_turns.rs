@@ -43,7 +43,8 @@ pub(crate) enum Obstacle {
     DivergedSource,
     #[error(
         "it differs again after a rebuild, so its SQL functions or collations probably differ from those of the other \
-         members. Install another binary there, or decide whose data to keep and run: microctl cluster repair --from NAME"
+         members. Install another binary there, or decide whose data to keep and run: \
+         microctl cluster repair --from NAME"
     )]
     SameBinary,
     #[error(
