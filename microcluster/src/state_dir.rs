@@ -44,8 +44,8 @@ const BACKUP: &str = "tar.gz";
 #[derive(Clone, Debug)]
 pub(crate) struct StateDir {
     path: Arc<PathBuf>,
-    /// Open only for its lock.
-    _lock: Arc<File>,
+    /// Locked while the daemon runs.
+    lock: Arc<File>,
     /// Locked while a key pair is read or replaced.
     key_pairs: Arc<Mutex<()>>,
 }

@@ -60,14 +60,14 @@ impl StateDir {
         for directory in directories.iter().chain([&path]) {
             remove_temporary_files(directory).map_err(io)?;
         }
-        Ok(StateDir { path: Arc::new(path), _lock: Arc::new(lock), key_pairs: Arc::default() })
+        Ok(StateDir { path: Arc::new(path), lock: Arc::new(lock), key_pairs: Arc::default() })
     }
 
     /// Records whether a daemon is running, and returns the previous mark. The mark is the length of the lock file,
     /// which needs no disk space.
     pub fn mark_running(&self, is_running: bool) -> io::Result<bool> {
-        let was_running = self._lock.metadata()?.len() > 0;
-        self._lock.set_len(is_running.into())?;
+        let was_running = self.lock.metadata()?.len() > 0;
+        self.lock.set_len(is_running.into())?;
         Ok(was_running)
     }
 }
