@@ -19,7 +19,7 @@ async fn a_rolling_upgrade_raises_no_new_problem_and_hides_none() {
     for index in 0..3 {
         let member = &mut cluster.members[index];
         assert!(member.stop().await.success());
-        member.run_program(&binary("microclusterd"));
+        member.run_program(binary("microclusterd"));
         member.start_again().await;
         microctl(member, &["cluster", "upgrade", "--wait", "50s"]).await.done();
         for member in &cluster.members {
