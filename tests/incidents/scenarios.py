@@ -1,7 +1,9 @@
 """Causes each incident and each kind of planned work in the table of doc/alerts.md."""
 
+import contextlib
 import shutil
 import signal
+import sqlite3
 import subprocess
 from collections.abc import Callable
 
@@ -150,6 +152,21 @@ def lost_log(cluster: Cluster) -> None:
     member.catch_up()
     cluster.set_free_bytes(member)
     cluster.recover()
+
+
+@row("all replicas differ")
+def replicas_differ(cluster: Cluster) -> None:
+    for member in cluster.form()[1:]:
+        member.stop()
+        with contextlib.closing(sqlite3.connect(member.state_file(), isolation_level=None)) as database:
+            database.execute("UPDATE t SET a = ?", [member.name])
+        for checksums in member.files.glob("snapshot-sums-*"):
+            checksums.unlink()
+        member.start()
+        member.microctl("cluster", "upgrade", "--wait", "100s", "--require-quorum")
+    with contextlib.suppress(RuntimeError):
+        cluster.members[0].microctl("cluster", "verify")
+    cluster.persist()
 
 
 @row("a clock is wrong")
