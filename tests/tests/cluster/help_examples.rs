@@ -163,7 +163,10 @@ async fn the_examples_of_cluster_upgrade_work() {
         (upgraded == 2 && report.blocked_by.len() == 1).then_some(()).ok_or(format!("{report:?}"))
     })
     .await;
-    for example in examples("cluster upgrade").await {
+    // The gate stays closed until the upgrade leaves c3 out.
+    let mut examples = examples("cluster upgrade").await;
+    examples.sort_by_key(|example| example.contains("--require-quorum"));
+    for example in examples {
         site.run(&cluster.members[0], &example).await;
     }
 }
