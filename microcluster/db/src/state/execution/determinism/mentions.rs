@@ -40,6 +40,11 @@ pub(super) fn checks(words: &[Word]) -> impl Iterator<Item = &[Word]> {
     (1..words.len()).filter(|at| words[at - 1].is("check")).map(|at| in_parentheses(&words[at..]))
 }
 
+/// The expressions of a table's generated columns, each from its opening parenthesis on.
+pub(super) fn generated_columns(words: &[Word]) -> impl Iterator<Item = &[Word]> {
+    (1..words.len()).filter(|at| words[at - 1].is("as")).map(|at| in_parentheses(&words[at..]))
+}
+
 /// Whether a join compares `column` through `USING`, which SQLite does not report as a read.
 pub(super) fn joins_using(words: &[Word], column: &str) -> bool {
     let lists = (1..words.len()).filter(|at| words[at - 1].is("using") && words[*at].is("("));

@@ -85,6 +85,7 @@ fn is_needed_by(connection: &Connection, tables: &AccessedTables, name: &str) ->
             let is_needed = match row.get_ref(0)?.as_str()? {
                 "index" => is_written && (is_named || mentions::calls(&definition, name)),
                 "trigger" => is_written && is_named,
+                "table" if mentions::generated_columns(&definition).any(|it| mentions::calls(it, name)) => true,
                 _ => is_named || is_written && mentions::checks(&definition).any(|check| mentions::calls(check, name)),
             };
             if is_needed {
