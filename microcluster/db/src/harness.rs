@@ -247,6 +247,10 @@ impl Cluster {
             cluster.db(1).internal().add_learner(id, peer(id)).await.unwrap();
         }
         cluster.db(1).internal().set_voters((1..=size).collect()).await.unwrap();
+        // A majority may have committed that without the first joiner, whose replication pauses after its snapshot.
+        let last = cluster.db(1).inner.log.ends().1;
+        until("all members have the log", || async { cluster.all().iter().all(|db| db.inner.log.ends().1 >= last) })
+            .await;
         cluster
     }
 

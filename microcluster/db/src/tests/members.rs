@@ -279,16 +279,14 @@ async fn a_damaged_or_partial_snapshot_is_never_installed() {
 /// The log restores the state. If the log begins later, the member reports that its files do not fit together.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_missing_state_file_is_restored_from_the_log_or_reported() {
-    let mut cluster = Cluster::new(3).await;
-    cluster.db(1).execute("CREATE TABLE t(a)", ()).await.unwrap();
-    let leader = cluster.leader().await;
-    let victim = leader % 3 + 1;
+    // After a join, no member has the start of the log.
+    let (mut cluster, victim) = (Cluster::with_schema(1, "CREATE TABLE t(a)").await, 1);
     cluster.kill(victim).await;
     let files = cluster.state_files(victim, |name| name.contains(".db"));
     assert!(!files.is_empty());
     files.iter().for_each(|file| std::fs::remove_file(file).unwrap());
     cluster.start(victim).await;
-    cluster.wait_same().await;
+    cluster.db(victim).execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
     let applied = cluster.shorten_log_now(victim).await;
     cluster.kill(victim).await;
     let files = cluster.state_files(victim, |name| name.contains(".db"));

@@ -24,7 +24,7 @@ use site::{MEMBERS, Site};
 
 /// How many cases of each activity run by default.
 const SAMPLE: usize = 7;
-const STATE_SYNC: &str = "Sync state-1.db";
+const STATE_SYNC: &str = "Sync state-";
 
 #[derive(Debug, Clone, Copy)]
 struct Case {
@@ -114,7 +114,7 @@ async fn run_case(case: Case) -> Vec<String> {
         return Vec::new();
     };
     let mut events = vec!["cases".to_owned(), format!("{operation:?}")];
-    if format!("{operation:?} {file}") == STATE_SYNC {
+    if format!("{operation:?} {file}").starts_with(STATE_SYNC) && file.ends_with(".db") {
         events.push(STATE_SYNC.to_owned());
     }
     if case.is_lasting && site.check_cause_is_named(case.fault).await {
@@ -143,7 +143,7 @@ fn all_members_return_from_a_failed_sync_of_a_partial_checkpoint() {
     virtual_time::run(async || {
         let mut site = Site::start(1).await;
         let (subject, prepared) = Activity::Checkpoint.prepare(&mut site).await;
-        MEMBERS.iter().for_each(|id| site.inject(*id, Injection::at_sync_of("state-1.db")));
+        MEMBERS.iter().for_each(|id| site.inject(*id, Injection::at_sync_of(".db")));
         Activity::Checkpoint.run(&mut site, subject, prepared).await;
         let stopped = site.reap_stopped_members().await;
         site.end_faults().await;

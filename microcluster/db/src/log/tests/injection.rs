@@ -30,8 +30,8 @@ pub(crate) struct Injection {
     skip: u64,
     /// Whether later operations fail too: all syncs if the first was one, and otherwise all but syncs.
     is_lasting: bool,
-    /// If set, only the syncs of this file are opportunities.
-    synced_file: Option<&'static str>,
+    /// If set, only the syncs of files with this suffix are opportunities.
+    synced_suffix: Option<&'static str>,
     is_armed: bool,
     /// The first operation that has failed, and its file.
     pub first: Option<(Operation, String)>,
@@ -74,12 +74,12 @@ impl StorageFault {
 impl Injection {
     pub fn new(fault: StorageFault, skip: u64, is_lasting: bool) -> Injection {
         let run = (Operation::Other, String::new(), 0);
-        let (synced_file, first, failed_syncs, log_failures) = Default::default();
-        Injection { fault, skip, is_lasting, synced_file, is_armed: true, first, failed_syncs, run, log_failures }
+        let (synced_suffix, first, failed_syncs, log_failures) = Default::default();
+        Injection { fault, skip, is_lasting, synced_suffix, is_armed: true, first, failed_syncs, run, log_failures }
     }
 
-    pub fn at_sync_of(name: &'static str) -> Injection {
-        Injection { synced_file: Some(name), ..Injection::new(StorageFault::Io, 0, false) }
+    pub fn at_sync_of(suffix: &'static str) -> Injection {
+        Injection { synced_suffix: Some(suffix), ..Injection::new(StorageFault::Io, 0, false) }
     }
 
     pub(super) fn disarm(&mut self) {
@@ -88,7 +88,7 @@ impl Injection {
 
     /// Fails if the fault hits this operation.
     pub(super) fn check(&mut self, operation: Operation, name: &str) -> io::Result<()> {
-        let is_selected = self.synced_file.is_none_or(|file| (operation, name) == (Operation::Sync, file));
+        let is_selected = self.synced_suffix.is_none_or(|it| operation == Operation::Sync && name.ends_with(it));
         if !self.is_armed || !is_selected || !self.fault.can_fail(operation) || !self.hits(operation, name) {
             return Ok(());
         }
