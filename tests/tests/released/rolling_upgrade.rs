@@ -72,7 +72,7 @@ async fn clients_notice_no_upgrade_from_the_previous_release() {
     assert!(cluster.members.iter().all(|member| !member.log().contains("does not match its checksum")));
 }
 
-/// Each joiner replays a log that both versions have written.
+/// Each joiner receives data that both versions have written.
 #[tokio::test]
 #[ignore = "builds a released commit once, which takes minutes: run it by hand before a release"]
 async fn both_versions_join_restart_and_leave_during_an_upgrade() {
