@@ -163,10 +163,15 @@ async fn the_examples_of_cluster_upgrade_work() {
         (upgraded == 2 && report.blocked_by.len() == 1).then_some(()).ok_or(format!("{report:?}"))
     })
     .await;
-    // The gate stays closed until the upgrade leaves c3 out.
-    let mut examples = examples("cluster upgrade").await;
-    examples.sort_by_key(|example| example.contains("--require-quorum"));
-    for example in examples {
+    let (gates, others): (Vec<_>, Vec<_>) =
+        examples("cluster upgrade").await.into_iter().partition(|example| example.contains("--require-quorum"));
+    for example in others {
+        site.run(&cluster.members[0], &example).await;
+    }
+    // A member may run without a module, so c3 is not left behind, and the gate waits for it.
+    cluster.members[2].arguments(["--apiserver", &address_free().to_string()]);
+    cluster.members[2].spawn();
+    for example in gates {
         site.run(&cluster.members[0], &example).await;
     }
 }
