@@ -45,7 +45,6 @@ pub use atomic_file::NewFile;
 pub use bucket::{BackupBucket, Restorable};
 pub(crate) use create::take;
 pub use file_version::FileVersion;
-pub(crate) use file_version::RestoredFileVersion;
 pub use import::copy_sqlite_file;
 pub(crate) use import::{Import, restore_initial};
 pub use offline_check::{BackupError, ValidatedBackup, check_backup, describe_backup, validate_backup};

@@ -181,8 +181,9 @@ impl Builder {
     /// ignored.
     #[cfg(feature = "s3")]
     #[doc(alias("pitr", "s3"))]
-    pub fn backups_to(self, bucket: BackupBucket, schedule: BackupSchedule) -> Self {
-        self.shared(Arc::new(Shipping::new(bucket, schedule)))
+    pub fn backups_to(mut self, bucket: BackupBucket, schedule: BackupSchedule) -> Self {
+        self.application.optional.shipping = Some(Arc::new(Shipping::new(bucket, schedule)));
+        self
     }
 
     /// Registers a sequence whose numbers must never be reused, even after a restore from a backup. See [`Counter`].

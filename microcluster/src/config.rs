@@ -111,6 +111,8 @@ pub(crate) struct Settings {
     pub shutdown_delay: Duration,
     /// A voter does not pass its vote on when it stops.
     pub keeps_vote: bool,
+    /// Clients keep their connections while this member is not ready.
+    pub keeps_clients_while_unready: bool,
     /// How long a hook of the application may take.
     pub hook_timeout: Duration,
     /// How long `on_start` may take, if that differs.

@@ -135,6 +135,7 @@ pub mod db;
 // L3
 pub mod changes;
 mod cluster;
+mod components;
 mod events;
 mod hooks;
 mod jobs;

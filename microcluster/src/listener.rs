@@ -133,7 +133,7 @@ impl Listener {
     {
         let (tasks, control) = (Tasks::new(purpose), api.runtimes().control);
         let limits = limits.for_memory(api.memory_budget().limit());
-        let supervisor = api.shared::<Supervisor>().unwrap_or_default();
+        let supervisor = api.components().supervisor.clone();
         let accepting = accept(Server { api, limits, tasks: tasks.clone() });
         let released = CancellationToken::new();
         let release = released.clone().drop_guard();

@@ -175,7 +175,8 @@ impl Presence {
     }
 
     fn memory(&self) -> Result<Arc<Memory>> {
-        self.state.shared::<Memory>().filter(|memory| memory.has_group(&self.group)).ok_or_else(|| {
+        let heartbeats = &self.state.components().heartbeats;
+        heartbeats.has_group(&self.group).then(|| heartbeats.clone()).ok_or_else(|| {
             Error::internal(format!(
                 "there is no presence group {:?}; declare it with Builder::on_absent or Builder::presence",
                 self.group

@@ -19,7 +19,7 @@ use crate::state::{Lifecycle, LifecycleError, State};
 use crate::tasks::{join_all, panic_message};
 
 use client_release::ClientRelease;
-pub(crate) use client_release::{Held, KeepClients, release_clients_while_unready};
+pub(crate) use client_release::{Held, release_clients_while_unready};
 
 /// How long a check may take.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -133,7 +133,7 @@ impl State {
     /// Returns the name of each `/readyz` check, with the reason if it fails. Use this to respond to load balancers in
     /// a custom format. The results are cached for up to a second.
     pub async fn checks(&self) -> Vec<(String, Option<String>)> {
-        let Some(health) = self.shared::<Health>() else { return Vec::new() };
+        let health = &self.components().health;
         health.outcomes(self).await.into_iter().map(|outcome| (outcome.name, outcome.failure)).collect()
     }
 

@@ -52,6 +52,7 @@ impl Runtimes {
     }
 
     /// Runs everything on the current runtime.
+    #[cfg(test)]
     pub fn current() -> Runtimes {
         Runtimes { app: Handle::current(), raft: Handle::current(), control: Handle::current(), watchdog: None }
     }

@@ -30,12 +30,12 @@ use tokio_util::sync::CancellationToken;
 use crate::audit::AuditLog;
 use crate::changes::{FeedChange, Feeds, Follower};
 use crate::cluster::{Credential, Departure, Node, User};
+use crate::components::Components;
 use crate::config::Settings;
 use crate::db::{AsInternal, Budgets, Database, Fence};
 use crate::error::Error;
 use crate::fair_share::FairShare;
 use crate::metrics::Metrics;
-use crate::oidc::Issuers;
 use crate::runtimes::Runtimes;
 use crate::state_dir::StateDir;
 use crate::supervisor::Supervisor;
@@ -88,7 +88,7 @@ struct HookCall {
 
 struct DaemonParts {
     settings: Settings,
-    values: SharedValues,
+    components: Components,
     /// The path prefixes of the APIs.
     roots: BTreeSet<String>,
     dir: StateDir,
@@ -114,7 +114,7 @@ struct DaemonParts {
 impl State {
     pub(crate) fn new(
         settings: Settings,
-        values: SharedValues,
+        components: Components,
         roots: BTreeSet<String>,
         dir: StateDir,
         server_certificate: CertificateCell,
@@ -127,7 +127,7 @@ impl State {
             server_addresses: ServerAddresses::new(dir.clone()),
             server_certificates: ServerCertificates::new(dir.clone(), server_certificate.clone()),
             settings,
-            values,
+            components,
             roots,
             dir,
             lifecycle: watch::Sender::new(Lifecycle::Starting),
@@ -150,7 +150,7 @@ impl State {
         let (commands, _) = mpsc::channel(1);
         let dir = StateDir::open(path).expect("a state directory");
         let (settings, certificate) = (Settings::new(path.to_owned()), CertificateCell::new(pair));
-        let state = State::new(settings, SharedValues::default(), BTreeSet::new(), dir, certificate, commands, None);
+        let state = State::new(settings, Components::for_test(), BTreeSet::new(), dir, certificate, commands, None);
         state.set_lifecycle(Lifecycle::Uninitialised);
         state
     }
@@ -302,7 +302,7 @@ impl State {
 
     /// Looks up the user with this bearer token, checking with the cluster if this member does not know it. Returns
     /// `None` if the token is unknown, revoked or expired. Use this for services that validate the tokens they receive.
-    /// Also accepts tokens from OIDC [`Issuers`].
+    /// Also accepts tokens from OIDC [`Issuers`](crate::Issuers).
     ///
     /// # Errors
     /// 503 while the daemon is not a cluster member, or if it does not know the token and has no quorum.
@@ -322,12 +322,12 @@ impl State {
 
     /// Whether this daemon trusts any issuer.
     pub(crate) fn has_issuers(&self) -> bool {
-        self.shared::<Issuers>().is_some()
+        self.components().issuers.is_some()
     }
 
     /// The credential that a token of an issuer is. `None` for a token that names no issuer of this daemon.
     pub(crate) async fn issued_credential(&self, token: &str) -> Result<Option<Arc<Credential>>, Error> {
-        let Some(issuers) = self.shared::<Issuers>() else { return Ok(None) };
+        let Some(issuers) = &self.components().issuers else { return Ok(None) };
         let node = self.joined_node()?;
         let user = issuers.verify(token, node.now()).await?;
         Ok(user.map(|user| Arc::new(Credential::issued(user, token, node.now()))))
@@ -336,13 +336,13 @@ impl State {
     /// Returns the value of this type that the application passed to [`crate::Builder::shared`].
     #[must_use]
     pub fn shared<T: Send + Sync + 'static>(&self) -> Option<Arc<T>> {
-        self.0.values.find()
+        self.components().application_values.find()
     }
 
     /// Returns the parts of this type that modules contributed with [`crate::Module::part`], ordered by module name.
     #[must_use]
     pub fn parts<T: Send + Sync + 'static>(&self) -> Vec<Arc<T>> {
-        self.0.values.parts().into_iter().map(|(_, part)| part).collect()
+        self.components().application_values.parts().into_iter().map(|(_, part)| part).collect()
     }
 
     /// The metrics registry, which lives as long as the daemon.
@@ -419,6 +419,10 @@ impl State {
         &self.0.roots
     }
 
+    pub(crate) fn components(&self) -> &Components {
+        &self.0.components
+    }
+
     pub(crate) fn budgets(&self) -> &Budgets {
         &self.0.budgets
     }
@@ -429,11 +433,11 @@ impl State {
     }
 
     pub(crate) fn runtimes(&self) -> Runtimes {
-        self.shared::<Runtimes>().map_or_else(Runtimes::current, Arc::unwrap_or_clone)
+        self.components().runtimes.clone()
     }
 
     pub(crate) fn supervisor(&self) -> Supervisor {
-        self.shared().map(Arc::unwrap_or_clone).unwrap_or_default()
+        self.components().supervisor.clone()
     }
 
     /// The audit log, if the daemon has one.
@@ -544,7 +548,7 @@ impl State {
         let (commands, _) = mpsc::channel(1);
         State::new(
             Settings::new(path.to_owned()),
-            SharedValues::default(),
+            Components::for_test(),
             BTreeSet::new(),
             dir,
             CertificateCell::new(pair),

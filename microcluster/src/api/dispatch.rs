@@ -38,6 +38,7 @@ use super::route::{Connection, ListenerKind, Peer, Route};
 use super::route_table::{health_routes, table};
 use super::stages::{self, Exchange};
 use crate::cluster::Credential;
+use crate::components::Components;
 use crate::error::Error;
 use crate::memory_budget::MemoryBudget;
 use crate::metrics::Gauge;
@@ -145,9 +146,8 @@ impl Api {
         &self.state.budgets().memory
     }
 
-    /// The daemon's shared value of this type.
-    pub fn shared<T: Send + Sync + 'static>(&self) -> Option<Arc<T>> {
-        self.state.shared()
+    pub fn components(&self) -> &Components {
+        self.state.components()
     }
 
     /// Fires when the connection should close because this daemon is not ready.
@@ -338,8 +338,8 @@ fn watched(mut route: Route) -> Route {
 }
 
 fn unknown_path(context: &RequestContext, path: &str) -> Error {
-    let others = context.state.shared::<OtherListeners>().filter(|_| is_on_socket(context));
-    Error::not_found(match others.as_ref().and_then(|others| others.advice(path)) {
+    let others = is_on_socket(context).then(|| &context.state.components().other_listeners);
+    Error::not_found(match others.and_then(|others| others.advice(path)) {
         Some(advice) => format!("no route matches {path} on the control socket; {advice}"),
         None => format!("no route matches {path}"),
     })

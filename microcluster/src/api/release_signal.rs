@@ -18,7 +18,7 @@ impl ReleaseSignal {
             ListenerKind::Tls => !connection.certificate.is_some_and(is_member),
             ListenerKind::Unix | ListenerKind::PreInit => false,
         };
-        ReleaseSignal(state.shared::<Health>().filter(|_| is_client).map(|health| health.release.subscribe(held)))
+        ReleaseSignal(is_client.then(|| state.components().health.release.subscribe(held)))
     }
 
     /// Completes at the next release.

@@ -15,9 +15,6 @@ type Reader = dyn Fn(&Connection) -> Result<Option<u64>, ReadError> + Send + Syn
 #[derive(Clone)]
 pub struct FileVersion(Arc<Reader>);
 
-/// The application's [`FileVersion`] for restores.
-pub(crate) struct RestoredFileVersion(pub FileVersion);
-
 impl FileVersion {
     /// Reads `PRAGMA user_version`. If that is 0, SQLite's default, the version is inferred.
     #[must_use]

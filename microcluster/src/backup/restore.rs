@@ -16,7 +16,7 @@ use rusqlite::Connection;
 use tokio::sync::Mutex;
 
 use super::checksummed_archive::ArchiveError;
-use super::file_version::{FileVersion, RestoredFileVersion};
+use super::file_version::FileVersion;
 use super::restore_source::{SourceError, unpack};
 use super::schema_inference::SchemaError;
 use super::storage_probe::storage_fault;
@@ -67,8 +67,6 @@ pub(crate) struct Restores {
 pub(crate) enum RestoreError {
     #[error("another restore is running on this member; wait for it to finish")]
     Running,
-    #[error("the daemon is still starting; retry the restore")]
-    Starting,
     #[error("the file cannot be restored: {}", Chain(.0))]
     Source(#[from] SourceError),
     #[error("the file cannot be restored: {}", Chain(.0))]
@@ -146,7 +144,7 @@ pub(crate) async fn restore(
     version: Option<u64>,
 ) -> Result<RestoreReport, RestoreError> {
     let takeover = if with_users { Takeover::Users } else { Takeover::Nothing };
-    let of_application = || state.shared::<RestoredFileVersion>().map(|version| version.0.clone());
+    let of_application = || state.components().optional.file_version.clone();
     let versioning = Versioning { version: version.map(FileVersion::from).or_else(of_application), may_assume: true };
     let fill = move |path: &Path| {
         let backup = unpack(source, path)?;
@@ -207,10 +205,9 @@ pub(super) async fn restore_file(
     versioning: Versioning,
     fill: impl FnOnce(&Path) -> Result<Option<BackupDescription>, RestoreError> + Send + 'static,
 ) -> Result<RestoreReport, RestoreError> {
-    // The daemon adds this value when it starts.
-    let restores = state.shared::<Restores>().ok_or(RestoreError::Starting)?;
+    let restores = &state.components().restores;
     let _running = restores.running.try_lock().map_err(|_| RestoreError::Running)?;
-    let replaced = replace_tables(node, &restores, takeover, versioning, Box::new(fill)).await;
+    let replaced = replace_tables(node, restores, takeover, versioning, Box::new(fill)).await;
     if takeover == Takeover::Users {
         state.reload_server_certificates().await;
     }
@@ -418,7 +415,6 @@ impl From<RestoreError> for Error {
         let message = error.to_string();
         match error {
             RestoreError::Running => Error::conflict(message),
-            RestoreError::Starting => Error::unavailable(message).retry_after(10),
             RestoreError::Source(error) if is_disk_full(&error) => {
                 Error::new(StatusCode::INSUFFICIENT_STORAGE, message)
             }

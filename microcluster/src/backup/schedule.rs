@@ -125,15 +125,14 @@ pub(crate) async fn run_backup_schedule(state: State, node: Arc<Node>) {
 
 /// Runs the backups to a bucket, if the daemon has one. Never returns.
 async fn ship(state: &State, node: &Node) {
-    match state.shared::<Shipping>() {
+    match &state.components().optional.shipping {
         Some(shipping) => shipping.ship_log(state, node).await,
         None => std::future::pending().await,
     }
 }
 
 async fn make_all(state: &State, node: &Node) {
-    // The start of the daemon has added it.
-    let backups = state.shared::<Backups>().unwrap_or_default();
+    let backups = &state.components().backups;
     if let Err(e) = node.system_db.internal().forget_unreplaced() {
         tracing::debug!(error = %e, "cannot remove the files of an interrupted restore");
     }

@@ -37,14 +37,15 @@ impl Builder {
     /// While a request or its stream is open, the function runs again every 3 seconds. A different result, a 401 or a
     /// 403 [revokes](crate::Revocation) the request, and so does a duration of 24 hours.
     #[doc(alias = "OnAuthenticate")]
-    pub fn authenticate<F, R>(self, authenticate: F) -> Self
+    pub fn authenticate<F, R>(mut self, authenticate: F) -> Self
     where
         F: Fn(State, Caller, RequestHead) -> R + Send + Sync + 'static,
         R: Future<Output = Result<Option<User>>> + Send + 'static,
     {
         let erased =
             Authenticator(Box::new(move |state, caller, head| Box::pin(authenticate(state, caller, head.into()))));
-        self.shared(Arc::new(erased))
+        self.application.optional.authenticator = Some(Arc::new(erased));
+        self
     }
 
     /// Enables single sign-on for the users of these OpenID Connect (OIDC) issuers. See [`Issuers`]. Configure the same

@@ -7,7 +7,7 @@ use axum::Router;
 use axum::extract::DefaultBodyLimit;
 
 use super::Builder;
-use crate::backup::{FileVersion, Import, RestoredFileVersion};
+use crate::backup::{FileVersion, Import};
 use crate::extension::{Access, Resources, Server, service};
 use crate::state::LazyDatabase;
 
@@ -75,8 +75,9 @@ impl Builder {
 
     /// Sets how `microctl restore` finds the schema version of an SQLite file or SQL script, unless the operator passes
     /// `--schema-version`. By default the daemon infers it from the file's tables.
-    pub fn schema_version_of_file(self, version: FileVersion) -> Self {
-        self.shared(Arc::new(RestoredFileVersion(version)))
+    pub fn schema_version_of_file(mut self, version: FileVersion) -> Self {
+        self.application.optional.file_version = Some(version);
+        self
     }
 }
 

@@ -9,7 +9,7 @@ use tokio::sync::Semaphore;
 use super::Builder;
 use crate::error::Result;
 use crate::metrics::Metrics;
-use crate::readiness::{Check, KeepClients};
+use crate::readiness::Check;
 use crate::state::{CpuProfiler, LogLevels, Measurement, State};
 
 /// # Monitoring and request handling
@@ -44,8 +44,9 @@ impl Builder {
     /// daemon closes them, so that a load balancer can choose a healthy member. Use this if clients need this very
     /// member, for example to stream local reads during a partition. Ordinary requests are served in either case.
     #[doc(alias = "goaway")]
-    pub fn keep_clients_while_unready(self) -> Self {
-        self.shared(Arc::new(KeepClients))
+    pub fn keep_clients_while_unready(mut self) -> Self {
+        self.application.settings.keeps_clients_while_unready = true;
+        self
     }
 
     /// Adds a collector that runs on each scrape of `/core/1.0/metrics`, for values such as a table's row count.
@@ -107,15 +108,21 @@ impl Builder {
 
     /// Lets operators change the application's log levels at runtime, as in `microctl log debug`. `change` applies the
     /// new levels, if any are given. It returns the levels in effect, or the reason why the new ones are invalid.
-    pub fn log_levels(self, change: impl Fn(Option<&str>) -> Result<String, String> + Send + Sync + 'static) -> Self {
-        self.shared(Arc::new(LogLevels(Arc::new(change))))
+    pub fn log_levels(
+        mut self,
+        change: impl Fn(Option<&str>) -> Result<String, String> + Send + Sync + 'static,
+    ) -> Self {
+        self.application.optional.log_levels = Some(LogLevels(Arc::new(change)));
+        self
     }
 
     /// Provides the profiler for `microctl debug --cpu-profile`. `sample` runs on a thread where it may block, and
     /// never concurrently. It samples the process for the given time, and returns folded stacks (`a;b;c COUNT` on each
     /// line) or the reason for a failure.
-    pub fn cpu_profiler(self, sample: impl Fn(Duration) -> Result<String, String> + Send + Sync + 'static) -> Self {
-        self.shared(Arc::new(CpuProfiler { sample: Box::new(sample), turn: Arc::default() }))
+    pub fn cpu_profiler(mut self, sample: impl Fn(Duration) -> Result<String, String> + Send + Sync + 'static) -> Self {
+        self.application.optional.cpu_profiler =
+            Some(Arc::new(CpuProfiler { sample: Box::new(sample), turn: Arc::default() }));
+        self
     }
 
     /// Declares a setting that must be equal on all members. `microctl status` reports members whose values differ.

@@ -7,6 +7,7 @@ use tokio::signal::unix::SignalKind;
 use super::{StartError, signals};
 use crate::backup::{Credentials, Import};
 use crate::changes::{Feed, Histories};
+use crate::components::OptionalComponents;
 use crate::config::Settings;
 use crate::db::{Counter, ModuleSchemas, SchemaUpdate};
 use crate::extension::Server;
@@ -27,6 +28,7 @@ pub(crate) struct Application {
     pub listen: Option<String>,
     /// The values that the handlers share.
     pub values: SharedValues,
+    pub optional: OptionalComponents,
     /// The servers, by name.
     pub servers: Vec<(String, Server)>,
     pub hooks: ApplicationHooks,

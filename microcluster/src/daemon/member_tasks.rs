@@ -171,7 +171,7 @@ impl CoreShared {
         supervisor
             .spawn(tasks, "users", node, |node, task| refresh_users(node.users.clone(), node.liveness.clone(), task));
         supervisor.spawn(tasks, "issuers", &self.state, |state, _| async move {
-            if let Some(issuers) = state.shared::<Issuers>() {
+            if let Some(issuers) = &state.components().issuers {
                 issuers.refresh_keys(state.state_dir()).await;
             }
         });
@@ -204,13 +204,12 @@ impl CoreShared {
             tasks.spawn("job runner", supervisor.critical("job runner", Box::pin(runner)));
         }
         spawn_member_jobs(&self.state, node, tasks);
-        if let Some(heartbeats) = self.state.shared::<Memory>() {
-            supervisor.spawn(tasks, "presence", &node.system_db, move |db, _| heartbeats.clone().track_uptime(db));
-        }
+        let heartbeats = self.state.components().heartbeats.clone();
+        supervisor.spawn(tasks, "presence", &node.system_db, move |db, _| heartbeats.clone().track_uptime(db));
         supervisor.spawn(tasks, "feeds", &node.upgrades, maintain_feeds);
         supervisor.spawn(tasks, "events", &node.events, run_event_log);
         supervisor.spawn(tasks, "vacuum", node, |node, task| vacuum_when_due(node.system_db.clone(), node.id, task));
-        let mut counters = self.state.shared::<Restores>().map_or_else(Vec::new, |restores| restores.counters());
+        let mut counters = self.state.components().restores.counters();
         counters.extend(node.feeds.counters().into_iter().chain([node.events.history.counter()]));
         supervisor.spawn(tasks, "counters", node, move |node, task| {
             record_recovery_counters(node.system_db.clone(), node.upgrades.clone(), counters.clone(), task)
@@ -238,7 +237,7 @@ impl CoreShared {
         // Backups start only now, because a bootstrap that is rolled back must not have claimed an S3 prefix.
         supervisor.spawn(tasks, "backups", &context, |it, _| run_backup_schedule(it.state, it.node));
         supervisor.spawn(tasks, "declarations", &context, |it, task| async move {
-            let Some(restores) = it.state.shared::<Restores>() else { return };
+            let restores = &it.state.components().restores;
             if let Err(error) = restores.check_declarations(it.node).await {
                 task.warn(&format!("cannot check the application's counters and credential tables: {error}"));
             }

@@ -31,7 +31,7 @@ impl Core {
         shared.changes.shutdown(INIT_STOP_TIMEOUT).await;
         // The next job runner starts the jobs once they have stopped here.
         tokio::join!(shared.on_stop(drain), shared.has_ended_jobs(drain));
-        let (shipping, mut has_led) = (shared.state.shared::<Shipping>(), false);
+        let (shipping, mut has_led) = (shared.state.components().optional.shipping.clone(), false);
         if let Ok(node) = shared.state.node() {
             has_led = node.system_db.status().is_leader();
             if let Some(shipping) = &shipping {
@@ -72,8 +72,8 @@ impl Core {
 impl CoreShared {
     /// Waits for the jobs that run on this member, which end by themselves when the daemon stops.
     async fn has_ended_jobs(&self, limit: Duration) {
-        let progress = self.state.shared::<Progress>().unwrap_or_default();
-        let member_jobs = self.state.shared::<MemberJobs>().unwrap_or_default();
+        let progress = &self.state.components().job_progress;
+        let member_jobs = &self.state.components().member_jobs;
         tokio::time::timeout(limit, async { tokio::join!(progress.has_ended(), member_jobs.are_idle()) }).await.ok();
     }
 

@@ -22,7 +22,8 @@ pub(super) async fn run(state: State, asked: CancellationToken) {
     // From here on an exit is no crash, even if a service manager times out. A hung disk must not prevent the stop.
     timeout(MARK_TIMEOUT, incident_metrics::mark_running(&state, false)).await.ok();
     let (delay, drain_timeout) = (state.settings().shutdown_delay, state.settings().drain_timeout);
-    let (Some(health), Ok(node)) = (state.shared::<Health>(), state.node()) else { return };
+    let Ok(node) = state.node() else { return };
+    let health = &state.components().health;
     if delay.is_zero() || !state.is_started() {
         return;
     }

@@ -22,19 +22,19 @@ use super::{
     Application, COMMANDS_MAX, Core, CoreShared, Handle, StartError, auto_init, dns_refresh, identity_check,
     registration,
 };
-use crate::api::{Api, Description, HeldSessions, ListenerKind, OtherListeners};
+use crate::api::{Api, Description, ListenerKind, OtherListeners};
 use crate::audit::AuditLog;
 use crate::backup::{Backups, Restores};
 use crate::changes::Feeds;
 use crate::cluster::{ModuleTables, Node, Peers, Standing};
+use crate::components::Components;
 use crate::config::{MemberConfig, Settings};
 use crate::db;
 use crate::db::AsInternal;
-use crate::diagnosis::ProblemMetric;
 use crate::error::Chain;
 use crate::extension::{self, Described};
 use crate::hooks::Runner;
-use crate::jobs::{self, Job, MemberJobs, Progress};
+use crate::jobs::{self, Job, MemberJobs};
 use crate::listener::{self, Listener, Proxies, group_id, raise_files_max};
 use crate::memory_release::release_free_memory;
 use crate::presence::Memory;
@@ -66,28 +66,15 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
     let application = application.with_modules()?;
     jobs::check(&application.jobs).map_err(StartError::invalid)?;
     Feeds::check(&application.feeds, &application.all_updates()).map_err(StartError::invalid)?;
-    let Application { settings, mut values, mut checks, jobs, credentials, module_schemas, .. } = application;
-    values.insert(Arc::new(ModuleTables::new(settings.modules.keys(), &module_schemas, &credentials.tables)));
-    values.insert(Arc::new(Restores::new(application.counters, credentials)));
+    let Application { settings, values, mut checks, jobs, credentials, module_schemas, .. } = application;
     let no_threads = |source| StartError::File { action: "start", path: "threads".into(), source };
     let supervisor = Supervisor::default();
     let (runtimes, threads) = Runtimes::start(&supervisor).map_err(no_threads)?;
-    values.insert(Arc::new(runtimes));
-    values.insert(Arc::new(Backups::default()));
-    values.insert(Arc::new(PendingRebuild::default()));
-    values.insert(Arc::new(Progress::default()));
-    values.insert(Arc::new(supervisor));
     let (member_jobs, jobs) = MemberJobs::split_off(jobs);
-    values.insert(Arc::new(member_jobs));
-    values.insert(Arc::new(HeldSessions::default()));
-    let presence_groups = jobs.iter().filter_map(Job::presence_group).map(str::to_owned);
-    values.insert(Arc::new(Memory::new(presence_groups)));
-    values.insert(Arc::new(Proxies::parse(&settings.proxies).map_err(StartError::invalid)?));
+    let proxies = Arc::new(Proxies::parse(&settings.proxies).map_err(StartError::invalid)?);
     let previous_cluster = Arc::new(PreviousCluster::default());
     checks.extend(settings.unattended.may_bootstrap().then(|| previous_cluster.clone().check()));
-    values.insert(Arc::new(Health::new(checks).map_err(StartError::invalid)?));
-    values.insert(Arc::new(ProblemMetric::default()));
-    values.insert(Arc::new(Measurements(application.measurements)));
+    let readiness = Health::new(checks).map_err(StartError::invalid)?;
     let described = extension::check(&application.servers, application.pre_init_listen.as_deref());
     let described = described.map_err(StartError::invalid)?;
     let settings = complete_settings(settings, &described, application.listen.as_deref())?;
@@ -103,11 +90,31 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
     let (commands_in, commands) = mpsc::channel(COMMANDS_MAX);
     let (control, internal) = mpsc::channel(COMMANDS_MAX);
     let Described { core: routes, roots, additional, .. } = described;
-    values.insert(Arc::new(Description::new(&routes)));
     let additional_routes = additional.iter().map(|server| (&server.name, &server.routes[..]));
-    values.insert(Arc::new(OtherListeners::new(&routes, additional_routes)));
+    let components = Components {
+        supervisor,
+        runtimes,
+        proxies: proxies.clone(),
+        // The type is public, so applications and modules can also set and read it as a shared value.
+        issuers: values.find(),
+        module_tables: ModuleTables::new(settings.modules.keys(), &module_schemas, &credentials.tables),
+        sql_sessions: Arc::default(),
+        openapi: Description::new(&routes),
+        other_listeners: OtherListeners::new(&routes, additional_routes),
+        job_progress: Arc::default(),
+        member_jobs,
+        heartbeats: Arc::new(Memory::new(jobs.iter().filter_map(Job::presence_group).map(str::to_owned))),
+        backups: Backups::default(),
+        restores: Restores::new(application.counters, credentials),
+        pending_rebuild: PendingRebuild::default(),
+        health: Arc::new(readiness),
+        problem_metric: Arc::default(),
+        measurements: Measurements(application.measurements),
+        optional: application.optional,
+        application_values: values,
+    };
     let audit = application.audit_log.map(open_audit_log).transpose()?;
-    let state = State::new(settings, values, roots, dir, CertificateCell::new(server), commands_in, audit);
+    let state = State::new(settings, components, roots, dir, CertificateCell::new(server), commands_in, audit);
     let loading = state.clone();
     blocking("servers.yaml", move || loading.server_addresses().load()).await?.map_err(|e| with_remedy(e.into()))?;
     state.load_rebuild_count().await;
@@ -120,7 +127,6 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
     let api = Api::core(ListenerKind::Unix, &routes, &state, &requests);
     let control_socket =
         Listener::unix(socket.clone(), group, api).map_err(|source| StartError::Socket { path: socket, source })?;
-    let proxies = state.shared::<Proxies>().unwrap_or_default();
     let health = health.map(|tcp| Listener::health(tcp, proxies, Api::of([], &state, &Tasks::new("health checks"))));
     let shared = Arc::new(CoreShared {
         state: state.clone(),

@@ -65,7 +65,7 @@ pub(crate) struct RunOutcome {
 
 /// Starts the member jobs. They stop with `node`, and start again with its successor after a rebuild or a move.
 pub(crate) fn spawn_member_jobs(state: &State, node: &Arc<Node>, tasks: &Tasks) {
-    for job in &state.shared::<MemberJobs>().unwrap_or_default().0 {
+    for job in &state.components().member_jobs.0 {
         let (name, context) = (format!("member job {}", job.job.name), (job.clone(), state.clone(), node.clone()));
         state.supervisor().spawn(tasks, &name, &context, |(job, state, node), task| async move {
             let span = tracing::info_span!("job", job = &*job.job.name, member = node.name.as_str());

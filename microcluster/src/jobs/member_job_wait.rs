@@ -62,7 +62,7 @@ impl State {
 
 /// Waits for the run on this member.
 pub(crate) async fn wait_for_local_run(state: &State, request: &RunRequest) -> Result<RunOutcome> {
-    let (node, jobs) = (state.node()?, state.shared::<MemberJobs>().unwrap_or_default());
+    let (node, jobs) = (state.node()?, &state.components().member_jobs);
     let Some(job) = jobs.0.iter().find(|job| *job.job.name == request.job) else {
         return Err(request.no_such_job(&node.name));
     };

@@ -61,10 +61,10 @@ pub(crate) async fn run_jobs(jobs: Vec<Job>, state: State, node: Arc<Node>, task
         () = stopping.cancelled() => return,
         () = is_ready => {}
     }
-    let Some(progress) = state.shared::<Progress>().filter(|_| matches!(state.lifecycle(), Lifecycle::Member(_)))
-    else {
+    if !matches!(state.lifecycle(), Lifecycle::Member(_)) {
         return;
-    };
+    }
+    let progress = state.components().job_progress.clone();
     let mut runner = JobRunner { jobs, state, node, progress, tasks: tasks.clone(), held: None };
     tokio::select! {
         // Everything ends with the tasks.

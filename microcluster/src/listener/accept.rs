@@ -33,7 +33,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub(super) async fn unix_loop(listener: UnixListener, server: Server) {
     let (slots, tasks) = (ConnectionSlots::new(server.limits), &server.tasks);
     let busy_poll = BusyPoll::default();
-    let (supervisor, owner) = (server.api.shared::<Supervisor>().unwrap_or_default(), tasks.clone());
+    let (supervisor, owner) = (server.api.components().supervisor.clone(), tasks.clone());
     let polling = supervisor.restarting("busy polling", &busy_poll, |busy_poll, _| busy_poll.run());
     tasks.spawn_on(&server.api.runtimes().app, "busy polling", async move {
         tokio::select! {
@@ -192,7 +192,7 @@ async fn handshake(
 ) -> io::Result<(TlsStream<Movable<TcpStream>>, SocketAddr)> {
     configure_tcp(&tcp)?;
     let accepted = async move {
-        let client = server.api.shared::<Proxies>().unwrap_or_default().client_of(&mut tcp, peer).await?;
+        let client = server.api.components().proxies.client_of(&mut tcp, peer).await?;
         reject_plain_http(&mut tcp).await?;
         io::Result::Ok((acceptor.accept(Movable::new(tcp, running)).await?, client))
     };

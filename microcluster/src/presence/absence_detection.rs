@@ -161,10 +161,7 @@ impl Watcher<'_> {
             }
         });
         let responses = join_all(queries).await;
-        let mut reports = Vec::new();
-        if let Some(memory) = self.state.shared::<Memory>() {
-            reports.push(memory.respond(&self.db, query).await);
-        }
+        let mut reports = vec![self.state.components().heartbeats.respond(&self.db, query).await];
         for (id, response) in responses {
             reports.push(response.unwrap_or_else(|error| {
                 tracing::debug!(member = id, %error, "cannot query a member for present names");

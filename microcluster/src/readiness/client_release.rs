@@ -24,9 +24,6 @@ pub(crate) struct ClientRelease {
     streams: watch::Sender<()>,
 }
 
-/// Among a daemon's shared values if it keeps its clients while it is unready.
-pub(crate) struct KeepClients;
-
 /// What a client holds open.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Held {
@@ -57,7 +54,10 @@ impl ClientRelease {
 /// Runs the readiness checks while clients are connected. Releases the clients repeatedly for as long as a check fails,
 /// because the load balancer may notice later than this daemon, and send them back.
 pub(crate) async fn release_clients_while_unready(state: State) {
-    let (Some(health), None) = (state.shared::<Health>(), state.shared::<KeepClients>()) else { return };
+    if state.settings().keeps_clients_while_unready {
+        return;
+    }
+    let health = &state.components().health;
     let release = &health.release;
     let (mut unready_since, mut is_logged) = (None, false);
     loop {

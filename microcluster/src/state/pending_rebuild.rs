@@ -20,13 +20,11 @@ pub(crate) struct PendingRebuild {
 impl State {
     pub(crate) fn set_pending_rebuild(&self, rebuild: Option<(Name, String)>) {
         self.set_rebuild_obstacle(None);
-        if let Some(pending) = self.shared::<PendingRebuild>() {
-            *pending.damage.lock() = rebuild;
-        }
+        *self.components().pending_rebuild.damage.lock() = rebuild;
     }
 
     pub(crate) fn set_rebuild_obstacle(&self, obstacle: Option<String>) {
-        let Some(pending) = self.shared::<PendingRebuild>() else { return };
+        let pending = &self.components().pending_rebuild;
         let before = std::mem::replace(&mut *pending.obstacle.lock(), obstacle.clone());
         if obstacle.is_some() && obstacle != before {
             tracing::warn!(obstacle, "the rebuild of this member has to wait");
@@ -34,7 +32,7 @@ impl State {
     }
 
     pub(crate) fn rebuild_obstacle(&self) -> Option<String> {
-        self.shared::<PendingRebuild>()?.obstacle.lock().clone()
+        self.components().pending_rebuild.obstacle.lock().clone()
     }
 
     /// The count is stored, because a rebuild at startup would otherwise hide in the reset of the counter.
@@ -61,7 +59,7 @@ impl State {
     }
 
     pub(crate) fn pending_rebuild(&self) -> Option<StepProgress> {
-        let (name, damage) = self.shared::<PendingRebuild>()?.damage.lock().clone()?;
+        let (name, damage) = self.components().pending_rebuild.damage.lock().clone()?;
         let mut step = StepProgress::default();
         (step.member, step.action, step.damage) = (name.to_string(), "waiting to be rebuilt".to_owned(), Some(damage));
         step.error = self.rebuild_obstacle();

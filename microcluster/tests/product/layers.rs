@@ -22,7 +22,7 @@ const LAYERS: &[&[&str]] = &[
     ],
     &["diagnosis", "oidc", "s3", "state_dir", "tls", "join_token", "trust_store", "http_client"],
     &["db"],
-    &["changes", "cluster", "events", "hooks", "jobs", "presence", "readiness", "state"],
+    &["changes", "cluster", "components", "events", "hooks", "jobs", "presence", "readiness", "state"],
     &["api", "backup", "extension", "module", "recovery"],
     &["app", "builder", "daemon", "listener"],
     &["testing"],
@@ -95,6 +95,7 @@ const SIBLINGS: &[(&str, &str)] = &[
     ("events", "changes"),
     ("state", "changes"),
     ("state", "cluster"),
+    ("state", "components"),
     ("readiness", "state"),
     ("hooks", "cluster"),
     ("module", "backup"),
@@ -122,11 +123,12 @@ fn no_module_uses_what_lies_above_it() {
         let relative = file.strip_prefix(&source).expect("it is below the source");
         let first = relative.components().next().expect("it has a name").as_os_str();
         let module = Path::new(first).file_stem().and_then(|stem| stem.to_str()).expect("a name in UTF-8");
-        if module == "lib" {
+        if module == "lib" || module == "components" {
             continue;
         }
         let layer = layer(module).unwrap_or_else(|| panic!("{module} has no layer: give it one in this test"));
-        for used in used_modules(&fs::read_to_string(&file).expect("a source file")) {
+        let text = fs::read_to_string(&file).expect("a source file");
+        for used in used_modules(&text).into_iter().chain(modules_of_used_components(&text)) {
             let Some(lower) = self::layer(&used) else { continue };
             let is_sibling = SIBLINGS.contains(&(module, used.as_str()));
             if used != module && (lower > layer || (lower == layer && !is_sibling)) {
@@ -135,6 +137,21 @@ fn no_module_uses_what_lies_above_it() {
         }
     }
     assert!(wrong.is_empty(), "arrows upwards or between siblings:\n{}", wrong.join("\n"));
+}
+
+/// Only the application's values are found by type at run time.
+#[test]
+fn the_sdk_looks_up_none_of_its_own_components() {
+    let (source, mut files) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), Vec::new());
+    collect(&source, &mut files);
+    files.retain(|file| !names_after(".shared::<", &fs::read_to_string(file).expect("a source file")).is_empty());
+    assert_eq!(files, [source.join("extension/extract.rs")], "add a field to `Components`");
+}
+
+#[test]
+fn a_component_counts_as_a_use_of_its_module() {
+    let code = "state\n    .components()\n    .optional\n    .shipping; f(&state.components().health)";
+    assert_eq!(modules_of_used_components(code), ["backup", "readiness"]);
 }
 
 /// A component receives the components that it uses. Only the metrics read all of them.
@@ -362,6 +379,19 @@ fn read_path<'a>(mut code: &'a str, mut path: Vec<String>, paths: &mut Vec<Vec<S
     }
     paths.push(path);
     code
+}
+
+/// The modules that define the fields of `Components` which the code reads.
+fn modules_of_used_components(code: &str) -> Vec<String> {
+    let definition = include_str!("../../src/components.rs");
+    let imports = paths_in(definition, &[]);
+    let module = |field: String| {
+        let declaration = definition.split_once(&format!("pub {field}: ")).expect("a field").1.lines().next();
+        let type_name = first_name(declaration.and_then(|it| it.rsplit('<').next()).expect("a type"));
+        imports.iter().find(|path| path.last() == Some(&type_name)).expect("an import")[0].clone()
+    };
+    let code = code.split_whitespace().collect::<Vec<_>>().join(" ").replace(" .", ".").replace(".optional.", ".");
+    code.split(".components().").skip(1).map(first_name).map(module).collect()
 }
 
 /// Test builds call into the test modules, for a simulated clock or disk.

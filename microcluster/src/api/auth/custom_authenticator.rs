@@ -26,7 +26,8 @@ impl Authenticator {
         if is_on_socket(context) || context.user.is_some() || !(route.is_for_users() || route.check.is_some()) {
             return None;
         }
-        let (authenticator, node) = (context.state.shared::<Authenticator>()?, context.state.joined_node().ok()?);
+        let (authenticator, node) =
+            (context.state.components().optional.authenticator.clone()?, context.state.joined_node().ok()?);
         match context.connected() {
             Caller::Anonymous => Some(authenticator),
             Caller::Certificate(certificate) if !node.trust.is_trusted(&certificate) => Some(authenticator),

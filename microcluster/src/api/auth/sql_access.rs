@@ -72,7 +72,7 @@ async fn restrict(state: &State, user: &User, database: Database) -> Result<Data
     let grants = Box::pin(granted(state, user)).await?;
     let union = grants.union(user);
     let permissions = Arc::clone(&union.permissions);
-    let database = database.internal().restricted(union.enforced(&*module_tables(state)?));
+    let database = database.internal().restricted(union.enforced(&state.components().module_tables));
     if let Some(revocation) = Revocation::on_first_use(&permissions) {
         let used = Arc::new(UsedPermissions { state: state.clone(), user: user.clone(), permissions });
         for premise in grants.premises(user) {
@@ -129,10 +129,6 @@ pub(crate) async fn granted(state: &State, user: &User) -> Result<Arc<GrantTable
         ));
     }
     Ok(stored)
-}
-
-pub(crate) fn module_tables(state: &State) -> Result<Arc<ModuleTables>, Error> {
-    state.shared().ok_or_else(|| Error::internal("the daemon does not know the tables of its modules"))
 }
 
 impl Describe for CallerDatabase {}

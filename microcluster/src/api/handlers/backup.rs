@@ -69,7 +69,7 @@ pub async fn backup_take_over(state: State) -> Result<ApiResponse<BucketStatus>>
 
 fn shipping(state: &State) -> Result<Arc<Shipping>> {
     let missing = || Error::conflict("the leader has no S3 bucket; start all members with --backup-to");
-    state.shared::<Shipping>().ok_or_else(missing)
+    state.components().optional.shipping.clone().ok_or_else(missing)
 }
 
 /// POST `/core/1.0/restore`: the body is a backup, an SQLite file, or an SQL script. `users=1` also restores a backup's

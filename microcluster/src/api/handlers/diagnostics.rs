@@ -65,7 +65,7 @@ pub async fn profile_run(state: State, flags: Flags) -> Result<Response> {
         return Err(Error::bad_request(format!("a CPU profile takes 1 to {PROFILE_SECONDS_MAX} seconds")));
     }
     let missing = "this daemon has no CPU profiler; build it with the feature `profiler` of microclusterd";
-    let profiler = state.shared::<CpuProfiler>().ok_or_else(|| Error::not_found(missing))?;
+    let profiler = state.components().optional.cpu_profiler.clone().ok_or_else(|| Error::not_found(missing))?;
     let busy = |_| Error::conflict("another CPU profile is running; retry when it has finished");
     let turn = profiler.turn.clone().try_lock_owned().map_err(busy)?;
     let stacks = blocking("CPU profile", move || {

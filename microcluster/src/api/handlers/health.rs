@@ -19,10 +19,7 @@ pub(in crate::api) async fn live_show(state: State) -> Response {
 
 /// GET `/readyz`: whether this daemon can accept requests.
 pub(in crate::api) async fn ready_check(state: State, caller: Caller, uri: Uri) -> Response {
-    let outcomes = match state.shared::<Health>() {
-        Some(health) => health.outcomes(&state).await,
-        None => Vec::new(),
-    };
+    let outcomes = state.components().health.outcomes(&state).await;
     let question = HealthQuery::parse(uri.query().unwrap_or_default());
     // Reasons can name members and paths, so only authenticated clients see them.
     let may_know = matches!(caller, Caller::Socket | Caller::Member(_) | Caller::User(_));

@@ -91,7 +91,7 @@ async fn check_application(state: &State, node: &Node) -> Result<()> {
 
 /// The member's status, without slow writes.
 pub(super) async fn status(state: &State, node: &Node) -> Result<DaemonReport> {
-    let health = state.shared::<Health>().unwrap_or_default();
+    let health = &state.components().health;
     let ((quorum, lag), failed_checks) = tokio::join!(node.quorum_and_lag(), health.failed_checks(state));
     let raft = node.system_db.status();
     let (role, members) = node.own_role().await?;
@@ -143,12 +143,10 @@ pub(super) async fn status(state: &State, node: &Node) -> Result<DaemonReport> {
     report.not_reached_by = node.liveness.not_reached_by();
     report.has_unknown_leader = node.liveness.has_unknown_leader(state.settings().heartbeat_interval);
     report.cluster_name = node.settings.cluster_name().await?;
-    report.backups = state.shared::<Backups>().and_then(|backups| backups.status(state));
-    report.bucket = state.shared::<Shipping>().map(|shipping| shipping.status(node.now()));
-    report.failed_issuers = state.shared::<Issuers>().map(|issuers| issuers.failures()).unwrap_or_default();
-    if let Some(progress) = state.shared::<Progress>() {
-        report.jobs = jobs::report(node, &progress).await?;
-    }
+    report.backups = state.components().backups.status(state);
+    report.bucket = state.components().optional.shipping.as_ref().map(|shipping| shipping.status(node.now()));
+    report.failed_issuers = state.components().issuers.as_ref().map(|issuers| issuers.failures()).unwrap_or_default();
+    report.jobs = jobs::report(node, &state.components().job_progress).await?;
     report.tasks = state.supervisor().report();
     Ok(report)
 }
@@ -165,7 +163,8 @@ fn state_name(state: &RaftState) -> &'static str {
 
 /// The settings that must be equal on all members. The S3 backups compare theirs continuously.
 pub(super) fn uniform_settings(state: &State) -> BTreeMap<String, String> {
-    let issuers = state.shared::<Issuers>().map(|issuers| issuers.summary()).filter(|summary| !summary.is_empty());
+    let issuers =
+        state.components().issuers.as_ref().map(|issuers| issuers.summary()).filter(|summary| !summary.is_empty());
     let mut settings = state.settings().uniform.clone();
     settings.insert("--issuers".to_owned(), issuers.unwrap_or_else(|| "none".to_owned()));
     settings

@@ -74,7 +74,7 @@ pub async fn votes_transfer(state: State) -> Result<ApiResponse<Votes>> {
 
 /// GET `/core/internal/jobs`: the jobs that run on this member. The next job runner waits until they have stopped.
 pub async fn jobs_show(state: State) -> ApiResponse<Running> {
-    ApiResponse(state.shared::<Progress>().map(|progress| progress.running()).unwrap_or_default())
+    ApiResponse(state.components().job_progress.running())
 }
 
 /// POST `/core/internal/member-jobs`: waits until this member has run a job for a log index.
@@ -84,14 +84,13 @@ pub async fn member_job_wait(state: State, Body(request): Body<RunRequest>) -> R
 
 /// GET `/core/internal/backup`: whether this member is taking a scheduled backup. Other members wait for their turn.
 pub async fn backup_phase_show(state: State) -> ApiResponse<BackupPhase> {
-    ApiResponse(state.shared::<Backups>().map(|backups| backups.phase()).unwrap_or_default())
+    ApiResponse(state.components().backups.phase())
 }
 
 /// POST `/core/internal/presence`: asks which of the given names have recently sent this member a heartbeat, or passes
 /// a heartbeat to the leader.
 pub async fn presence_show(state: State, Body(query): Body<PresenceQuery>) -> Result<ApiResponse<PresenceReport>> {
-    let Some(memory) = state.shared::<Memory>() else { return Ok(ApiResponse(PresenceReport::default())) };
-    Ok(ApiResponse(memory.respond(&state.node()?.system_db, &query).await))
+    Ok(ApiResponse(state.components().heartbeats.respond(&state.node()?.system_db, &query).await))
 }
 
 /// POST `/core/internal/truststore`: a hint that there is a new member. The member table is authoritative.

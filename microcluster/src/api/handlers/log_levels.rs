@@ -21,7 +21,7 @@ fn change(state: &State, new: Option<&str>) -> Result<ApiResponse<LogLevels>> {
     let fixed = || {
         Error::not_found("this application does not support changing log levels at runtime (see Builder::log_levels)")
     };
-    let log = state.shared::<state::LogLevels>().ok_or_else(fixed)?;
+    let log = state.components().optional.log_levels.as_ref().ok_or_else(fixed)?;
     let levels = (log.0)(new).map_err(Error::bad_request)?;
     if new.is_some() {
         tracing::info!(levels, "log levels changed");

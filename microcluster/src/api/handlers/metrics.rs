@@ -31,11 +31,9 @@ impl State {
         metrics::process::measure(&core);
         crate::memory_budget::measure(&self.budgets().memory, &core);
         core.gauge("microcluster_build_info", "Application version").with("version", self.version()).set(1.0);
-        if let Some(health) = self.shared::<Health>() {
-            for outcome in health.outcomes(self).await {
-                let checks = core.gauge("microcluster_check_ok", "1 if the /readyz check passes, otherwise 0");
-                checks.with("check", outcome.name).set(number(outcome.failure.is_none().into()));
-            }
+        for outcome in self.components().health.outcomes(self).await {
+            let checks = core.gauge("microcluster_check_ok", "1 if the /readyz check passes, otherwise 0");
+            checks.with("check", outcome.name).set(number(outcome.failure.is_none().into()));
         }
         if let Some(audit) = self.audit() {
             let lost = core.counter(
@@ -49,24 +47,18 @@ impl State {
             for certificate in self.certificate_validities(&node).await {
                 measure_certificate(&core, &certificate);
             }
-            if let Some(shipping) = self.shared::<Shipping>() {
+            if let Some(shipping) = &self.components().optional.shipping {
                 shipping.measure(node.now(), &core);
             }
         }
-        if let Some(issuers) = self.shared::<Issuers>() {
+        if let Some(issuers) = &self.components().issuers {
             issuers.measure(&core);
         }
-        if let Some(backups) = self.shared::<Backups>() {
-            backups.measure(self, &core);
-        }
-        if let Some(problems) = self.shared::<ProblemMetric>() {
-            problems.measure(self.dir().control_socket(), &core);
-        }
+        self.components().backups.measure(self, &core);
+        self.components().problem_metric.measure(self.dir().control_socket(), &core);
         // A daemon has this certificate before it is a member.
         measure_certificate(&core, &Validity::of("server", &self.server_certificate().current().certificate));
-        if let Some(measurements) = self.shared::<Measurements>() {
-            measurements.run(self, &application).await;
-        }
+        self.components().measurements.run(self, &application).await;
         let text = Metrics::text(&[&core, self.metrics(), &application]);
         text.map_err(|_| Error::internal("cannot encode the metrics"))
     }

@@ -176,8 +176,7 @@ fn part(statement: SqlStatement) -> Result<Statement> {
 /// the text itself, of any length, and `product=1` leaves out the cluster's own tables.
 pub async fn database_dump(state: State, CallerDatabase(database): CallerDatabase, flags: Flags) -> Result<Response> {
     let application_only = flags.has("product");
-    let restores = state.shared::<Restores>().filter(|_| application_only);
-    let without_rows = restores.map(|restores| restores.credential_tables()).unwrap_or_default();
+    let without_rows = if application_only { state.components().restores.credential_tables() } else { Vec::new() };
     let contents = Contents { schema_only: flags.has("schema"), application_only, without_rows, only: None };
     if !flags.has("stream") {
         return dump(&database, contents.schema_only).await;

@@ -5,7 +5,6 @@ use microcluster_client::{Empty, SqlGrant, SqlPermissions, TablePattern};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::api::auth::sql_access::module_tables;
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::Body;
 use crate::error::Result;
@@ -37,7 +36,7 @@ pub async fn sql_grant_set(
         .read(request.read.unwrap_or_default())
         .write(request.write.unwrap_or_default())
         .schema(request.schema.unwrap_or_default());
-    let modules = module_tables(&state)?;
+    let modules = &state.components().module_tables;
     state.node()?.users.grant_sql(SqlGrant::new(group, permissions), &modules).await?;
     Ok(EMPTY)
 }

@@ -21,7 +21,7 @@ use crate::state::State;
 
 /// GET `/core/1.0/issuers`
 pub async fn issuers_list(state: State) -> ApiResponse<Vec<Issuer>> {
-    ApiResponse(state.shared::<Issuers>().map(|issuers| issuers.public()).unwrap_or_default())
+    ApiResponse(state.components().issuers.as_ref().map(|issuers| issuers.public()).unwrap_or_default())
 }
 
 /// GET `/core/1.0/whoami`

@@ -15,10 +15,8 @@ use crate::error::{Error, Result};
 use crate::state::State;
 
 /// GET `/core/1.0/openapi.json`: without an envelope, as tools expect it.
-pub(super) async fn description_show(state: State) -> Result<Response> {
-    let missing = || Error::internal("the daemon has no OpenAPI description");
-    let description = state.shared::<Description>().ok_or_else(missing)?;
-    Ok(json_response(StatusCode::OK, description.text()))
+pub(super) async fn description_show(state: State) -> Response {
+    json_response(StatusCode::OK, state.components().openapi.text())
 }
 
 /// The description for clients. It is made when the first client asks for it.

@@ -47,7 +47,7 @@ pub(in crate::api) async fn session_run(
     Body(input): Body<SessionInput>,
 ) -> Result<Response> {
     let member = context.state.node()?.name.clone();
-    let sessions = context.state.shared::<HeldSessions>().ok_or_else(|| Error::internal("there are no sessions"))?;
+    let sessions = context.state.components().sql_sessions.clone();
     let mut open = resume(&sessions, &context, input.session.as_deref(), with_timeout(database, &flags)?)?;
     let Some(query) = input.query else { return respond(&[], &[], &flags) };
     if let Some(millis) = flags.number("timeout_ms")? {
