@@ -48,6 +48,7 @@ mod error;
 mod invitation;
 mod key_formats;
 mod names;
+mod query_string;
 #[cfg(feature = "schema")]
 mod schema;
 mod secret;
@@ -64,6 +65,7 @@ pub mod internal {
     pub use crate::call_scope::{CallScope, Effect};
     pub use crate::client::call_chain::PeerCall;
     pub use crate::client::target::REQUIRE_TARGET;
+    pub use crate::query_string::QueryString;
 }
 
 #[doc(hidden)]

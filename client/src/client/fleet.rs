@@ -5,7 +5,7 @@ use http::Method;
 use super::Client;
 use crate::{
     Approval, Error, Fingerprint, MemberReport, MemberUpdate, Name, RegistrationRecord, RoleWish, Secret, TicketRecord,
-    TicketRequest,
+    TicketRequest, path_segment,
 };
 
 /// # Fleet provisioning
@@ -107,6 +107,5 @@ impl Client {
 
 /// A path with a filter in its query.
 fn filtered(path: &str, filter: &str) -> String {
-    let encoded: String = form_urlencoded::byte_serialize(filter.as_bytes()).collect();
-    format!("{path}?filter={encoded}")
+    format!("{path}?filter={}", path_segment(filter))
 }

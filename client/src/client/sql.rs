@@ -11,7 +11,7 @@ use hyper::body::Incoming;
 
 use super::Client;
 use super::core_api::DUMP_BYTES_MAX;
-use crate::{Error, RunningStatement, SqlBatch, SqlDump, SqlResults, SqlStatement};
+use crate::{Error, RunningStatement, SqlBatch, SqlDump, SqlResults, SqlStatement, path_segment};
 
 const ACTIVITY: &str = "/core/1.0/database/activity";
 
@@ -58,8 +58,7 @@ impl Client {
     /// # Errors
     /// See [`Error`]; 404 if it has finished or is already committed.
     pub async fn cancel_statement(&self, id: &str) -> Result<(), Error> {
-        let id: String = id.bytes().map(|byte| format!("%{byte:02X}")).collect();
-        self.empty(Method::DELETE, &format!("{ACTIVITY}/{id}"), ()).await
+        self.empty(Method::DELETE, &format!("{ACTIVITY}/{}", path_segment(id)), ()).await
     }
 
     /// Runs the next chunk of a long SQL script as one atomic transaction. Use

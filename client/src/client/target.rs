@@ -5,6 +5,7 @@ use std::fmt::Display;
 use http::{HeaderName, HeaderValue};
 
 use super::Client;
+use crate::query_string::QueryString;
 use crate::{Error, Name};
 
 /// With this header, a request fails instead of running on another member than its target.
@@ -50,7 +51,7 @@ impl Client {
             if path.contains('#') {
                 return invalid("a `#` would cut off the path and its target; encode it with `path_segment`".into());
             }
-            match query.unwrap_or_default().split('&').find_map(|pair| pair.strip_prefix("target=")) {
+            match QueryString(query.unwrap_or_default()).values("target").next() {
                 Some(named) if named == target.as_str() => return Ok(format!("{origin}{path}")),
                 Some(_) => return invalid(format!("the path has another target than {target}; remove it")),
                 None => {}

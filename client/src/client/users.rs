@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use super::Client;
 use crate::{
     CredentialRecord, Empty, Error, InvitationRequest, Issuer, Name, Secret, SignedIn, SqlGrant, SqlPermissions,
-    UserRecord, UserRemoval, UserRequest, WhoAmI,
+    UserRecord, UserRemoval, UserRequest, WhoAmI, path_segment,
 };
 
 const SQL_GRANTS: &str = "/core/1.0/sql-grants";
@@ -133,11 +133,7 @@ impl Client {
 }
 
 fn sql_grant_path(group: &str) -> String {
-    let encoded = |byte: u8| match byte {
-        b'0'..=b'9' | b'A'..=b'Z' | b'a'..=b'z' | b'-' | b':' => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    };
-    format!("{SQL_GRANTS}/{}", group.bytes().map(encoded).collect::<String>())
+    format!("{SQL_GRANTS}/{}", path_segment(group))
 }
 
 /// The header for a bearer token.

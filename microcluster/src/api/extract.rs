@@ -1,9 +1,10 @@
 //! Extractors for Core API handlers: the state, a JSON body, path parameters and query parameters.
 
-use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
+use axum::extract::{FromRequest, FromRequestParts, Path, Request};
 use futures_util::FutureExt;
 use http::Uri;
 use http::request::Parts;
+use microcluster_client::internal::QueryString;
 use microcluster_client::{Address, Name};
 use serde::de::DeserializeOwned;
 
@@ -79,12 +80,12 @@ impl FromRequestParts<State> for Flags {
 impl Flags {
     /// Whether a flag is set: `name=1` or `name=true`.
     pub fn has(&self, name: &str) -> bool {
-        self.values(name).any(|value| value == "1" || value.eq_ignore_ascii_case("true"))
+        self.query().flag(name)
     }
 
     /// The boolean parameter `name`, if present. Accepts the same forms as Go.
     pub fn boolean(&self, name: &str) -> Result<Option<bool>, Error> {
-        match self.values(name).next() {
+        match self.query().values(name).next().as_deref() {
             None | Some("") => Ok(None),
             Some("1" | "t" | "T" | "true" | "TRUE" | "True") => Ok(Some(true)),
             Some("0" | "f" | "F" | "false" | "FALSE" | "False") => Ok(Some(false)),
@@ -94,27 +95,23 @@ impl Flags {
 
     /// The numeric parameter `name`, if present.
     pub fn number(&self, name: &str) -> Result<Option<u64>, Error> {
-        let number = self.values(name).next().map(str::parse).transpose();
+        let number = self.query().values(name).next().map(|value| value.parse()).transpose();
         number.map_err(|_| Error::bad_request(format!("query parameter {name} is not a number")))
     }
 
     /// The address parameter `name`, if present. Its colons and brackets may be percent-encoded.
     pub fn address(&self, name: &str) -> Result<Option<Address>, Error> {
-        let address = self.text(name)?.map(|text| text.parse()).transpose();
+        let address = self.text(name).map(|text| text.parse()).transpose();
         address.map_err(|e: microcluster_client::AddressError| unreadable(name, &e.to_string()))
     }
 
     /// The string parameter `name`, if present. It may be percent-encoded.
-    pub fn text(&self, name: &str) -> Result<Option<String>, Error> {
-        let pairs = Query::<Vec<(String, String)>>::try_from_uri(&self.0);
-        let pairs = pairs.map_err(|e| unreadable(name, &e.body_text()))?;
-        let given = pairs.0.into_iter().find(|(key, value)| key == name && !value.is_empty());
-        Ok(given.map(|(_, value)| value))
+    pub fn text(&self, name: &str) -> Option<String> {
+        self.query().value(name).map(String::from)
     }
 
-    fn values(&self, name: &str) -> impl Iterator<Item = &str> {
-        let pairs = self.0.query().into_iter().flat_map(|query| query.split('&'));
-        pairs.filter_map(|pair| pair.split_once('=')).filter(move |(key, _)| *key == name).map(|(_, value)| value)
+    fn query(&self) -> QueryString<'_> {
+        QueryString::of(&self.0)
     }
 }
 

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use axum::extract::FromRequestParts;
 use http::request::Parts;
+use microcluster_client::internal::QueryString;
 use microcluster_client::sql::tokens::tokens;
 use rusqlite::Connection;
 use schemars::JsonSchema;
@@ -226,10 +227,9 @@ impl List {
 
     /// The address of the page after the cursor.
     fn next(&self, cursor: &Cursor) -> String {
-        let is_cursor = |pair: &&str| matches!(pair.split('=').next(), Some(AFTER | AFTER_KEY));
-        let kept = self.query.split('&').filter(|pair| !pair.is_empty() && !is_cursor(pair));
         let cursor = cursor.parameter();
-        let query: Vec<&str> = kept.chain([cursor.as_str()]).collect();
+        let mut query = QueryString(&self.query).select(|name| !matches!(name, AFTER | AFTER_KEY));
+        query.push(&cursor);
         format!("{}?{}", self.path, query.join("&"))
     }
 }

@@ -6,8 +6,8 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
-use axum::extract::Query;
 use http::request::Parts;
+use microcluster_client::internal::QueryString;
 use serde::de::value::{Error as ValueError, MapDeserializer, SeqDeserializer};
 use serde::de::{DeserializeOwned, Deserializer, Error as _, IntoDeserializer, Visitor};
 use serde::forward_to_deserialize_any;
@@ -19,8 +19,8 @@ use crate::error::Error;
 pub(super) const TARGET: &str = "target";
 
 pub(super) fn parse<T: DeserializeOwned>(parts: &Parts) -> Result<T, Error> {
-    let Query(pairs) =
-        Query::<Vec<(String, String)>>::try_from_uri(&parts.uri).map_err(|e| Error::bad_request(e.body_text()))?;
+    let pairs: Vec<(String, String)> =
+        QueryString::of(&parts.uri).pairs().map(|(name, value)| (name.into(), value.into())).collect();
     let read = |skips_target| serde_path_to_error::deserialize(&mut Pairs::new(&pairs, skips_target));
     // A map, an enum or a flattened struct does not list its keys, so only an attempt shows whether it takes `target`.
     let parsed = read(false).or_else(|error| if targets_this_member(parts, &pairs) { read(true) } else { Err(error) });

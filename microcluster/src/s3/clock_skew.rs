@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use http::header::{AUTHORIZATION, DATE};
 use http::{Request, Response};
+use microcluster_client::internal::QueryString;
 use object_store::aws::AwsCredential;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use ring::{digest, hmac};
@@ -50,7 +51,7 @@ fn sign_again<B>(request: &mut Request<B>, credential: &AwsCredential, region: &
     let (uri, header) = (request.uri(), |name: &str| request.headers().get(name)?.to_str().ok());
     let signed = header("authorization")?.split_once("SignedHeaders=")?.1.split_once(',')?.0;
     let encode = |text: &str| utf8_percent_encode(text, RESERVED).to_string();
-    let pairs = url::form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
+    let pairs = QueryString(uri.query().unwrap_or_default()).pairs();
     let mut pairs: Vec<_> = pairs.map(|(name, value)| (encode(&name), encode(&value))).collect();
     pairs.sort();
     let query: Vec<String> = pairs.iter().map(|(name, value)| format!("{name}={value}")).collect();

@@ -15,6 +15,7 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use md5::{Digest, Md5};
+use microcluster_client::internal::QueryString;
 use object_store::ClientOptions;
 use object_store::aws::{AwsAuthorizer, AwsCredential};
 use object_store::client::{
@@ -174,12 +175,12 @@ impl BucketLink {
 }
 
 fn extra_time(request: &Parts) -> Duration {
-    let names_upload = request.uri.query().is_some_and(|query| query.contains("uploadId="));
+    let names_upload = QueryString::of(&request.uri).value("uploadId").is_some();
     if request.method == Method::POST && names_upload { COMPLETION_TIME } else { Duration::ZERO }
 }
 
 fn is_listing(request: &Parts) -> bool {
-    request.uri.query().is_some_and(|query| query.split('&').any(|pair| pair == "list-type=2"))
+    QueryString::of(&request.uri).value("list-type").as_deref() == Some("2")
 }
 
 /// The `Content-Range` of a response with `bytes` bytes to a request for a range.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::extract::Request;
 use axum::response::Response;
 use http::Uri;
-use microcluster_client::internal::REQUIRE_TARGET;
+use microcluster_client::internal::{QueryString, REQUIRE_TARGET};
 use microcluster_client::{Address, Name};
 
 use super::proxy::{Proxied, is_forwarded};
@@ -95,9 +95,7 @@ async fn to_member(node: &Arc<Node>, name: &Name, request: Request) -> Result<Re
 
 /// The member that `?target=` names.
 fn target(uri: &Uri) -> Result<Option<Name>, Error> {
-    let pairs = uri.query().unwrap_or_default().split('&').filter_map(|pair| pair.split_once('='));
-    let mut values = pairs.filter(|(key, value)| *key == "target" && !value.is_empty()).map(|(_, value)| value);
-    let name = values.next().map(str::parse).transpose();
+    let name = QueryString::of(uri).value("target").map(|name| name.parse()).transpose();
     name.map_err(|e: microcluster_client::NameError| Error::bad_request(format!("invalid target: {e}")))
 }
 

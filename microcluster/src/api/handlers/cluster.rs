@@ -35,7 +35,7 @@ const REMOVAL_PAUSE: Duration = Duration::from_millis(50);
 /// GET `/core/1.0/cluster`, with `?filter=EXPRESSION` only some of the members.
 pub async fn members_list(state: State, flags: Flags) -> Result<ApiResponse<Vec<MemberReport>>> {
     let node = state.node()?;
-    Ok(ApiResponse(match flags.text("filter")? {
+    Ok(ApiResponse(match flags.text("filter") {
         Some(filter) => members_where(&node, &node.liveness, filter).await?,
         None => node.liveness.members().await?,
     }))

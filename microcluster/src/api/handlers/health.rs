@@ -4,6 +4,7 @@
 use axum::response::{IntoResponse, Response};
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use http::{StatusCode, Uri};
+use microcluster_client::internal::QueryString;
 
 use crate::api::Caller;
 use crate::readiness::{Health, Outcome};
@@ -33,21 +34,23 @@ fn respond(status: StatusCode, text: String) -> Response {
 
 /// The query of a request.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct HealthQuery<'a> {
+struct HealthQuery {
     /// Lists all checks, even if none has failed.
     verbose: bool,
     /// The checks that do not count.
-    exclude: Vec<&'a str>,
+    exclude: Vec<String>,
 }
 
-impl HealthQuery<'_> {
+impl HealthQuery {
     /// Reads `verbose` and `exclude=NAME,NAME`, which may be repeated. Other parameters are ignored.
-    fn parse(query: &str) -> HealthQuery<'_> {
+    fn parse(query: &str) -> HealthQuery {
         let mut question = HealthQuery::default();
-        for (name, value) in query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, ""))) {
-            match name {
-                "verbose" => question.verbose = !matches!(value, "0" | "false"),
-                "exclude" => question.exclude.extend(value.split(',').filter(|name| !name.is_empty())),
+        for (name, value) in QueryString(query).pairs() {
+            match &*name {
+                "verbose" => question.verbose = !matches!(&*value, "0" | "false"),
+                "exclude" => {
+                    question.exclude.extend(value.split(',').filter(|name| !name.is_empty()).map(String::from))
+                }
                 _ => {}
             }
         }
@@ -60,7 +63,7 @@ impl HealthQuery<'_> {
         for Outcome { name, failure } in outcomes {
             lines.push(match failure {
                 None => format!("ok        {name}\n"),
-                Some(_) if self.exclude.contains(&name.as_str()) => format!("excluded  {name}\n"),
+                Some(_) if self.exclude.contains(name) => format!("excluded  {name}\n"),
                 Some(reason) => {
                     is_ready = false;
                     if may_know { format!("failed    {name}: {reason}\n") } else { format!("failed    {name}\n") }

@@ -61,7 +61,7 @@ pub async fn hook_run(
 /// `peers`, it pings those members.
 pub async fn candidacy_show(state: State, flags: Flags) -> Result<ApiResponse<Candidacy>> {
     let node = state.joined_node()?;
-    let peers = flags.text("peers")?.unwrap_or_default();
+    let peers = flags.text("peers").unwrap_or_default();
     let peers = peers.split_terminator(',').map(str::parse).collect::<Result<_, _>>();
     let peers = peers.map_err(|_| Error::bad_request("query parameter peers is not a list of member IDs"))?;
     Ok(ApiResponse(node.membership.own_candidacy(flags.number("index")?, &peers).await))

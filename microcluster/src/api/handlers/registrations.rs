@@ -14,7 +14,7 @@ use crate::state::State;
 /// GET `/core/1.0/registrations`, with `?filter=EXPRESSION` only some of the machines.
 pub async fn registrations_list(state: State, flags: Flags) -> Result<ApiResponse<Vec<RegistrationRecord>>> {
     let machines = state.node()?.fleet.registrations().await?;
-    Ok(ApiResponse(match flags.text("filter")? {
+    Ok(ApiResponse(match flags.text("filter") {
         Some(filter) => matching(Subject::Machine, filter, machines).await?,
         None => machines,
     }))

@@ -5,6 +5,7 @@ use std::time::Instant;
 use axum::response::Response;
 use http::Method;
 use microcluster_client::Timestamp;
+use microcluster_client::internal::QueryString;
 use serde::Serialize;
 
 use super::exchange::Exchange;
@@ -141,10 +142,7 @@ impl Drop for Audited {
 /// other, and an application may have secrets in its own.
 fn known_query(route: &Route, query: &str) -> String {
     let Some(operation) = route.operation.as_ref().filter(|_| route.is_core()) else { return String::new() };
-    let is_known = |pair: &&str| {
-        let name = pair.split_once('=').map_or(*pair, |(name, _)| name);
-        name == "target" || operation.parameters.iter().any(|parameter| parameter.name == name)
-    };
-    let known = query.split('&').filter(is_known).collect::<Vec<_>>().join("&");
+    let is_known = |name: &str| name == "target" || operation.parameters.iter().any(|parameter| parameter.name == name);
+    let known = QueryString(query).select(is_known).join("&");
     if known.is_empty() { known } else { format!("?{known}") }
 }

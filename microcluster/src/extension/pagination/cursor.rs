@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use microcluster_client::path_segment;
 
 use crate::db::Value;
 use crate::error::{Error, Result};
@@ -10,8 +10,6 @@ use crate::error::{Error, Result};
 pub(super) const AFTER: &str = "after";
 /// No ordinary column has this name, so 0.1.14 rejects it as an unknown filter.
 pub(super) const AFTER_KEY: &str = "after-key";
-
-const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// The key of the last row that the client has seen.
 #[derive(Clone, Debug)]
@@ -31,7 +29,7 @@ impl Cursor {
     /// `name=value`
     pub fn parameter(&self) -> String {
         match self {
-            Cursor::Text(text) => format!("{AFTER}={}", utf8_percent_encode(text, RESERVED)),
+            Cursor::Text(text) => format!("{AFTER}={}", path_segment(text)),
             Cursor::Typed(key) => format!("{AFTER_KEY}={}", key.iter().map(encode).collect::<Vec<_>>().join(".")),
         }
     }

@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 use http::header::RETRY_AFTER;
 use http::{Method, StatusCode, Uri};
 use microcluster_client::Name;
+use microcluster_client::internal::QueryString;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -163,7 +164,7 @@ fn removed_by(method: &Method, uri: &Uri) -> Option<Name> {
 async fn with_member_id(node: &Node, mut request: Request) -> Result<Request, Error> {
     let Some(name) = removed_by(request.method(), request.uri()) else { return Ok(request) };
     let query = request.uri().query().unwrap_or_default().to_owned();
-    if query.split('&').any(|pair| pair.starts_with("id=")) {
+    if QueryString(&query).values("id").next().is_some() {
         return Ok(request);
     }
     node.linearize_within(CATCH_UP_TIMEOUT).await.ok();
@@ -177,10 +178,9 @@ async fn with_member_id(node: &Node, mut request: Request) -> Result<Request, Er
 /// Whether the request forces the removal of the other member of a two-member cluster. If that member leads and is
 /// unresponsive, this one handles the request. The other cannot have completed the removal alone.
 fn is_for_survivor(node: &Node, request: &Request) -> bool {
-    let (query, nodes) = (request.uri().query().unwrap_or_default(), node.system_db.status().nodes);
     removed_by(request.method(), request.uri()).is_some()
-        && query.split('&').any(|pair| matches!(pair, "force=1" | "force=true"))
-        && nodes.len() == 2
+        && QueryString::of(request.uri()).flag("force")
+        && node.system_db.status().nodes.len() == 2
 }
 
 /// Whether the other members confirm that this one was removed. It cannot follow the leader once it has left Raft.

@@ -6,7 +6,7 @@ use anyhow::{Context as _, bail};
 use microcluster::axum::body::{Body, to_bytes};
 use microcluster::axum::http::header::ACCEPT;
 use microcluster::axum::http::{HeaderValue, Method, StatusCode};
-use microcluster_client::Client;
+use microcluster_client::{Client, path_segment};
 use serde_json::Value;
 use tokio::task::JoinSet;
 
@@ -49,10 +49,8 @@ pub(super) async fn list(client: &Client, resource: &str) -> anyhow::Result<Vec<
 }
 
 pub(super) async fn object(client: &Client, resource: &str, namespace: &str, name: &str) -> anyhow::Result<Value> {
-    // A form encodes a space as a plus, and a path does not.
-    let escaped = |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>().replace('+', "%20");
-    let scope = if namespace.is_empty() { String::new() } else { format!("/namespaces/{}", escaped(namespace)) };
-    let path = format!("{}{scope}/{}/{}", prefix(client, resource).await?, plural(resource), escaped(name));
+    let scope = if namespace.is_empty() { String::new() } else { format!("/namespaces/{}", path_segment(namespace)) };
+    let path = format!("{}{scope}/{}/{}", prefix(client, resource).await?, plural(resource), path_segment(name));
     get(client, &path, "application/json").await?
 }
 
