@@ -35,7 +35,7 @@ pub fn product(builder: Builder) -> Builder {
         .endpoint(Endpoint::new("settings/{key}").put(config_file::setting_put));
     config_file::add(servers::add(builder))
         .version(env!("CARGO_PKG_VERSION"))
-        .serves_sqlite_since(3_054_001)
+        .serves_sqlite_since_version(3, 54, 1)
         .schema(SCHEMA)
         .api_extensions(["custom_extension_a_0", "custom_extension_a_1"])
         .hooks(hooks::LoggingHooks)

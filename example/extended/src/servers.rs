@@ -11,9 +11,12 @@ pub(crate) fn add(builder: Builder) -> Builder {
     let metrics = Endpoint::new("metrics").get(metrics().access(Access::Open));
     builder
         // Falls back to the cluster certificate, which is the same on all members.
-        .server("public", Server::listen("").resources(Resources::at("1.0").endpoint(name)))
+        .server("public", Server::without_address().resources(Resources::at("1.0").endpoint(name)))
         // Presents `certificates/metrics.crt`, which each member generates.
-        .server("metrics", Server::listen("").dedicated_certificate().resources(Resources::at("").endpoint(metrics)))
+        .server(
+            "metrics",
+            Server::without_address().dedicated_certificate().resources(Resources::at("").endpoint(metrics)),
+        )
 }
 
 /// GET `/1.0/name`: the name of this member.

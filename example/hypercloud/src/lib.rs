@@ -70,7 +70,7 @@ pub fn product(builder: Builder, settings: Settings) -> Builder {
     let for_all = routes(&Access::User, &Access::group(COLLECTORS));
     let builder = builder
         .version(env!("CARGO_PKG_VERSION"))
-        .serves_sqlite_since(3_054_001)
+        .serves_sqlite_since_version(3, 54, 1)
         .schema(schema())
         .module(api)
         .hooks(Zone)

@@ -31,7 +31,7 @@ pub const SCHEMA: [&str; 2] = [
 pub fn product(builder: Builder) -> Builder {
     builder
         .version(env!("CARGO_PKG_VERSION"))
-        .serves_sqlite_since(3_054_001)
+        .serves_sqlite_since_version(3, 54, 1)
         .schema(SCHEMA)
         .feed("inventory", ["machines", "reservations"])
         .on_absent("machines", machines::machine_absent)

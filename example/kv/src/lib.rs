@@ -49,7 +49,7 @@ pub fn product(builder: Builder, metrics_address: Option<String>) -> Builder {
         .endpoint(Endpoint::new("watch").get(feed("kv").proxy_target()));
     let builder = builder
         .version(env!("CARGO_PKG_VERSION"))
-        .serves_sqlite_since(3_054_001)
+        .serves_sqlite_since_version(3, 54, 1)
         .schema(schema())
         .feed("kv", Feed::of(["kv"]).kept(Kept { changes: CHANGES_KEPT, ..Kept::default() }))
         .api_extensions(["kv"])

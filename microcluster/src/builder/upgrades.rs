@@ -34,12 +34,17 @@ impl Builder {
         self
     }
 
-    /// Declares that the application's statements store the same rows with every SQLite version from `number` up to
-    /// this release's (3_054_001 means 3.54.1). An upgraded member then serves requests immediately alongside members
-    /// with such a version. By default a member with a newer SQLite waits for the others.
+    /// Declares that the application's statements store the same rows with every SQLite version from the given one up
+    /// to this release's. An upgraded member then serves requests immediately alongside members with such a version. By
+    /// default a member with a newer SQLite waits for the others.
     ///
     /// The members still compare their replicas before the cluster changes its version, and those that differ are
     /// rebuilt.
+    pub fn serves_sqlite_since_version(self, major: u8, minor: u8, patch: u8) -> Self {
+        self.serves_sqlite_since(u64::from(major) * 1_000_000 + u64::from(minor) * 1_000 + u64::from(patch))
+    }
+
+    /// Like [`Builder::serves_sqlite_since_version`], with SQLite's version number: 3_054_001 means 3.54.1.
     pub fn serves_sqlite_since(mut self, number: u64) -> Self {
         self.application.settings.serves_since.sqlite = Some(number);
         self

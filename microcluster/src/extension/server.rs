@@ -119,8 +119,7 @@ impl Server {
     /// Creates a server with its own address (`ip:port`). An operator can change the address through
     /// `/core/1.0/daemon/servers`, or with `microctl servers set NAME=ADDRESS`.
     ///
-    /// With an empty address, the server stays closed until an operator sets one, and closes again after
-    /// `microctl servers set NAME=`.
+    /// An empty address means [`Server::without_address`].
     ///
     /// ```compile_fail
     /// # use microcluster::Server;
@@ -129,6 +128,12 @@ impl Server {
     pub fn listen(address: impl Into<String>) -> AdditionalServer {
         let listener = OwnListener { address: address.into(), ..OwnListener::default() };
         AdditionalServer { listener, pre_init: false, resources: Vec::new() }
+    }
+
+    /// Creates a server that stays closed until an operator gives it an address with `microctl servers set
+    /// NAME=ADDRESS`. It closes again after `microctl servers set NAME=`.
+    pub fn without_address() -> AdditionalServer {
+        Server::listen("")
     }
 
     /// Like [`Server::listen`], on a socket that the application has bound: one from systemd, one with special options,

@@ -63,8 +63,8 @@ fn application(builder: Builder) -> Builder {
         .hooks(Welcome)
         .reconcile_hooks(true)
         .server("demo", Server::core_api().serve_unix().resources(with_peers))
-        .server("dedicated", Server::listen("").dedicated_certificate().resources(hello()))
-        .server("fallback", Server::listen("").resources(hello()))
+        .server("dedicated", Server::without_address().dedicated_certificate().resources(hello()))
+        .server("fallback", Server::without_address().resources(hello()))
 }
 
 /// GET `/1.0/hello`: a greeting that names the member and its process.

@@ -48,7 +48,7 @@ pub fn main() -> ExitCode {
         // Like a full build without --apiserver. The cluster may have the tables from a time with that flag.
         #[cfg(not(feature = "apiserver"))]
         let builder = builder.without_module("apiserver");
-        builder.version(env!("CARGO_PKG_VERSION")).serves_sqlite_since(3_054_001)
+        builder.version(env!("CARGO_PKG_VERSION")).serves_sqlite_since_version(3, 54, 1)
     };
     flags.options.run_nonblocking(flags.state_dir, describe)
 }

@@ -54,7 +54,7 @@ fn main() -> ExitCode {
     }
     let minik8s = Minik8s { listen: http.to_string(), hosts, settings: Settings { data_as_text, node_timeout } };
     options.run(state_dir.unwrap_or_default(), |builder| {
-        let builder = builder.version(env!("CARGO_PKG_VERSION")).serves_sqlite_since(3_054_001);
+        let builder = builder.version(env!("CARGO_PKG_VERSION")).serves_sqlite_since_version(3, 54, 1);
         builder.module(ApiServer::new().listen(apiserver.to_string())).module(minik8s)
     })
 }
