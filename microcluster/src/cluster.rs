@@ -50,8 +50,8 @@ pub(crate) use operations::upgrade::{
 };
 pub use operations::users::User;
 pub(crate) use operations::users::{
-    Credential, GrantError, GrantTable, ModuleTables, Owner, Revoked, SESSION_LIFETIME, TOKEN_PREFIX, UserError,
-    includes, refresh_users,
+    Credential, FirstAdminCredential, GrantError, GrantTable, ModuleTables, Revoked, SESSION_LIFETIME, TOKEN_PREFIX,
+    UserError, includes, refresh_users,
 };
 pub(crate) use operations::vacuum::vacuum_when_due;
 pub(crate) use operations::{certificates, divergence_check, fleet, join, member_config, recovery_members};

@@ -11,10 +11,10 @@ use crate::api::{Authenticator, Description, HeldSessions, OtherListeners};
 use crate::backup::{Backups, FileVersion, Restores, Shipping};
 use crate::cluster::ModuleTables;
 use crate::diagnosis::ProblemMetric;
-use crate::jobs::{MemberJobs, Progress};
+use crate::jobs::{JobProgress, MemberJobs};
 use crate::listener::Proxies;
 use crate::oidc::Issuers;
-use crate::presence::Memory;
+use crate::presence::RecentHeartbeats;
 use crate::readiness::Health;
 use crate::runtimes::Runtimes;
 use crate::state::{CpuProfiler, LogLevels, Measurements, PendingRebuild, SharedValues};
@@ -31,9 +31,9 @@ pub(crate) struct Components {
     pub openapi: Description,
     pub other_listeners: OtherListeners,
 
-    pub job_progress: Arc<Progress>,
+    pub job_progress: Arc<JobProgress>,
     pub member_jobs: MemberJobs,
-    pub heartbeats: Arc<Memory>,
+    pub heartbeats: Arc<RecentHeartbeats>,
 
     pub backups: Backups,
     pub restores: Restores,
@@ -80,7 +80,7 @@ impl Components {
             other_listeners: OtherListeners::new(&[], std::iter::empty()),
             job_progress: Arc::default(),
             member_jobs: MemberJobs::default(),
-            heartbeats: Arc::new(Memory::new(std::iter::empty())),
+            heartbeats: Arc::new(RecentHeartbeats::new(std::iter::empty())),
             backups: Backups::default(),
             restores: Restores::new(Vec::new(), crate::backup::Credentials::default()),
             pending_rebuild: PendingRebuild::default(),

@@ -43,7 +43,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, Span};
 
 use self::application_parts::ApplicationParts;
-use self::member_tasks::Running;
+use self::member_tasks::RunningMember;
 use self::pre_init_listener::PreInit;
 use self::second_cluster_guard::PreviousCluster;
 use self::servers::Servers;
@@ -233,7 +233,7 @@ struct CoreShared {
     /// A bootstrap, join, reset or rebuild, and tasks that run until the daemon stops.
     changes: Tasks,
     /// The running parts of a member. `None` while the daemon is not a member.
-    running: Mutex<Option<Running>>,
+    running: Mutex<Option<RunningMember>>,
     pre_init: Mutex<PreInit>,
     servers: Arc<Servers>,
     /// Set during a rebuild, in which the database is allowed to stop.

@@ -15,8 +15,8 @@ mod runner_election;
 mod runner_failover;
 mod scheduler;
 
-pub(crate) use definition::{Job, Kind, check};
+pub(crate) use definition::{Job, JobKind, check};
 pub(crate) use member_job::{MemberJobs, RunOutcome, spawn_member_jobs};
 pub(crate) use member_job_wait::{RunRequest, wait_for_local_run};
-pub(crate) use progress::{Progress, Running, report};
+pub(crate) use progress::{JobProgress, RunningJobs, report};
 pub(crate) use runner_failover::run_jobs;

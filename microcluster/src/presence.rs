@@ -20,7 +20,7 @@ use crate::state::State;
 
 use absence_detection::{Handler, watch};
 use heartbeats::ROUTE;
-pub(crate) use heartbeats::{Memory, PresenceQuery, PresenceReport};
+pub(crate) use heartbeats::{PresenceQuery, PresenceReport, RecentHeartbeats};
 
 /// The most names in a group.
 const NAMES_MAX: usize = 10_000;
@@ -141,7 +141,7 @@ impl Presence {
     }
 
     /// Returns when a leader has confirmed the heartbeat.
-    async fn deliver(&self, memory: &Memory, beat: &PresenceQuery) -> Result<()> {
+    async fn deliver(&self, memory: &RecentHeartbeats, beat: &PresenceQuery) -> Result<()> {
         let node = self.state.joined_node()?;
         let mut changes = node.system_db.status_watch();
         loop {
@@ -174,7 +174,7 @@ impl Presence {
         Ok(db.query(Consistency::Local, sql, (&self.group,), |row| row.get(0)).await?)
     }
 
-    fn memory(&self) -> Result<Arc<Memory>> {
+    fn memory(&self) -> Result<Arc<RecentHeartbeats>> {
         let heartbeats = &self.state.components().heartbeats;
         heartbeats.has_group(&self.group).then(|| heartbeats.clone()).ok_or_else(|| {
             Error::internal(format!(

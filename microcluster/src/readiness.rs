@@ -19,7 +19,7 @@ use crate::state::{Lifecycle, LifecycleError, State};
 use crate::tasks::{join_all, panic_message};
 
 use client_release::ClientRelease;
-pub(crate) use client_release::{Held, release_clients_while_unready};
+pub(crate) use client_release::{ClientHandle, release_clients_while_unready};
 
 /// How long a check may take.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,7 +39,7 @@ pub(crate) struct Check {
 
 /// The outcome of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Outcome {
+pub(crate) struct CheckOutcome {
     pub name: String,
     /// Why the check failed.
     pub failure: Option<String>,
@@ -49,7 +49,7 @@ pub(crate) struct Outcome {
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     checks: Vec<Check>,
-    last: Mutex<Option<(Instant, Vec<Outcome>)>>,
+    last: Mutex<Option<(Instant, Vec<CheckOutcome>)>>,
     pub release: ClientRelease,
     /// Set during the shutdown delay.
     pub is_draining: AtomicBool,
@@ -64,7 +64,7 @@ impl Check {
         Check { name: name.to_owned(), run: Arc::new(move |state| Box::pin(check(state))) }
     }
 
-    async fn outcome(&self, state: &State) -> Outcome {
+    async fn outcome(&self, state: &State) -> CheckOutcome {
         let (run, app, state) = (Arc::clone(&self.run), state.runtimes().app, state.clone());
         // The caller may be on the control runtime, which a check must not block.
         let checked = AssertUnwindSafe(run_on(&app, async move { run(state).await })).catch_unwind();
@@ -75,7 +75,7 @@ impl Check {
             Ok(Err(panic)) => Some(format!("the check panicked: {}", panic_message(&*panic))),
             Err(_) => Some(format!("the check took more than {TIMEOUT:?}")),
         };
-        Outcome { name: self.name.clone(), failure }
+        CheckOutcome { name: self.name.clone(), failure }
     }
 }
 
@@ -110,21 +110,21 @@ impl Health {
 
     /// Whether this daemon can take requests: the outcomes of all checks, up to a second old. A stop counts
     /// immediately.
-    pub async fn outcomes(&self, state: &State) -> Vec<Outcome> {
+    pub async fn outcomes(&self, state: &State) -> Vec<CheckOutcome> {
         let mut last = self.last.lock().await;
         let mut outcomes = match &*last {
             Some((at, outcomes)) if at.elapsed() < AGE_MAX => outcomes.clone(),
             _ => {
                 let checks = join_all(self.checks.iter().map(|check| check.outcome(state)));
                 let (built_in, checks) = tokio::join!(own(state), checks);
-                let outcomes: Vec<Outcome> = built_in.into_iter().chain(checks).collect();
+                let outcomes: Vec<CheckOutcome> = built_in.into_iter().chain(checks).collect();
                 *last = Some((Instant::now(), outcomes.clone()));
                 outcomes
             }
         };
         let is_stopping = state.stopping().is_cancelled() || self.is_draining.load(Ordering::Relaxed);
         let stops = is_stopping.then(|| LifecycleError::ShuttingDown.to_string());
-        outcomes.insert(0, Outcome { name: OWN[0].to_owned(), failure: stops });
+        outcomes.insert(0, CheckOutcome { name: OWN[0].to_owned(), failure: stops });
         outcomes
     }
 }
@@ -153,7 +153,7 @@ impl State {
 }
 
 /// The checks of the daemon itself, except whether it stops.
-async fn own(state: &State) -> Vec<Outcome> {
+async fn own(state: &State) -> Vec<CheckOutcome> {
     let (member, has_quorum) = match state.lifecycle() {
         Lifecycle::Member(node) => {
             let applies = node.shortage().map_or(Ok(()), |shortage| {
@@ -172,7 +172,7 @@ async fn own(state: &State) -> Vec<Outcome> {
         _ => (!has_quorum).then(|| "too few members of the cluster can be reached".to_owned()),
     };
     let failures = [started, member.err().map(|e| e.message().to_owned()), quorum];
-    OWN[1..].iter().zip(failures).map(|(name, failure)| Outcome { name: (*name).to_owned(), failure }).collect()
+    OWN[1..].iter().zip(failures).map(|(name, failure)| CheckOutcome { name: (*name).to_owned(), failure }).collect()
 }
 
 impl fmt::Debug for Check {
@@ -213,7 +213,7 @@ mod tests {
         });
         let odd = Check::new("odd", async |_| -> Result<()> { panic!("on purpose") });
         let health = Health::new(vec![disk, odd]).unwrap();
-        let failure = |outcomes: &[Outcome], name: &str| {
+        let failure = |outcomes: &[CheckOutcome], name: &str| {
             outcomes.iter().find(|outcome| outcome.name == name).unwrap().failure.clone().unwrap_or_default()
         };
         let outcomes = health.outcomes(&state).await;

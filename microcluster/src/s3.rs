@@ -22,7 +22,7 @@ use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutMode};
 
 use retries::{FAIL_FAST, RETRY_TRANSIENT};
-use settings::Settings;
+use settings::S3Settings;
 use signing_and_retries::Transport;
 
 pub(crate) use address::{AddressError, S3Address};
@@ -63,7 +63,7 @@ pub(crate) struct Multipart {
 impl S3 {
     /// Creates a client with the server and the credentials that the environment names. Blocks.
     pub fn from_environment(address: S3Address) -> Result<S3, SettingsError> {
-        let settings = Settings::read(&address, &|name| std::env::var(name).ok())?;
+        let settings = S3Settings::read(&address, &|name| std::env::var(name).ok())?;
         let builder = AmazonS3Builder::new()
             .with_bucket_name(&address.bucket)
             // With this style, the library uses the endpoint as it is.

@@ -302,7 +302,7 @@ impl State {
 
     /// Looks up the user with this bearer token, checking with the cluster if this member does not know it. Returns
     /// `None` if the token is unknown, revoked or expired. Use this for services that validate the tokens they receive.
-    /// Also accepts tokens from OIDC [`Issuers`](crate::Issuers).
+    /// Also accepts tokens from OIDC [`Issuers`](crate::authentication::Issuers).
     ///
     /// # Errors
     /// 503 while the daemon is not a cluster member, or if it does not know the token and has no quorum.

@@ -86,13 +86,13 @@ impl Client {
         const PATH: &str = "/core/internal/sql?stream=1&product=1";
         let response = self.query_raw(Method::GET, PATH, Bytes::new()).await?;
         if response.headers().get(CONTENT_TYPE).is_some_and(|kind| kind == "application/sql") {
-            return Ok(SqlDumpStream { client: self.clone(), source: Source::Stream(response.into_body()) });
+            return Ok(SqlDumpStream { client: self.clone(), source: DumpSource::Stream(response.into_body()) });
         }
         // A rejection, or the whole dump from a daemon of an earlier version.
         let client = self.response_limit(DUMP_BYTES_MAX);
         let body = client.within_timeout(client.content(response)).await?;
         let dump: SqlDump = client.metadata(PATH, &body)?;
-        Ok(SqlDumpStream { client, source: Source::Whole(Some(dump.text.into())) })
+        Ok(SqlDumpStream { client, source: DumpSource::Whole(Some(dump.text.into())) })
     }
 }
 
@@ -100,11 +100,11 @@ impl Client {
 #[derive(Debug)]
 pub struct SqlDumpStream {
     client: Client,
-    source: Source,
+    source: DumpSource,
 }
 
 #[derive(Debug)]
-enum Source {
+enum DumpSource {
     Stream(Incoming),
     Whole(Option<Bytes>),
 }
@@ -116,8 +116,8 @@ impl SqlDumpStream {
     /// Fails if the connection is lost. The dump received so far is then incomplete.
     pub async fn next(&mut self) -> Option<Result<Bytes, Error>> {
         match &mut self.source {
-            Source::Whole(text) => text.take().map(Ok),
-            Source::Stream(body) => next_chunk(&self.client, body).await,
+            DumpSource::Whole(text) => text.take().map(Ok),
+            DumpSource::Stream(body) => next_chunk(&self.client, body).await,
         }
     }
 }

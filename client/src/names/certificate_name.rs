@@ -21,10 +21,10 @@ use crate::names::serde_as_text;
 /// ```
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[doc(alias("SAN", "SubjectAltName"))]
-pub struct CertificateName(Kind);
+pub struct CertificateName(SubjectName);
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-enum Kind {
+enum SubjectName {
     /// In lower case, because DNS ignores the case.
     Dns(String),
     Ip(IpAddr),
@@ -44,15 +44,15 @@ impl CertificateName {
     #[must_use]
     pub fn ip(&self) -> Option<IpAddr> {
         match self.0 {
-            Kind::Ip(ip) => Some(ip),
-            Kind::Dns(_) => None,
+            SubjectName::Ip(ip) => Some(ip),
+            SubjectName::Dns(_) => None,
         }
     }
 }
 
 impl From<IpAddr> for CertificateName {
     fn from(ip: IpAddr) -> Self {
-        CertificateName(Kind::Ip(ip))
+        CertificateName(SubjectName::Ip(ip))
     }
 }
 
@@ -71,7 +71,7 @@ impl FromStr for CertificateName {
         };
         // `DnsName` accepts a final dot, but the only valid one was removed above.
         match domain.filter(|domain| !domain.ends_with('.')).map(DnsName::try_from) {
-            Some(Ok(_)) => Ok(CertificateName(Kind::Dns(name.to_ascii_lowercase()))),
+            Some(Ok(_)) => Ok(CertificateName(SubjectName::Dns(name.to_ascii_lowercase()))),
             _ => Err(CertificateNameError { text: text.to_owned() }),
         }
     }
@@ -82,8 +82,8 @@ serde_as_text!(CertificateName);
 impl fmt::Display for CertificateName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
-            Kind::Dns(name) => name.fmt(f),
-            Kind::Ip(ip) => ip.fmt(f),
+            SubjectName::Dns(name) => name.fmt(f),
+            SubjectName::Ip(ip) => ip.fmt(f),
         }
     }
 }

@@ -43,7 +43,7 @@ use super::entry::{Error, Parameters, QueryResult, RecoveryId, Scope, Statement}
 use super::log::LogStore;
 use super::raft::{Consensus, PeerStream, RecoveryGeneration, Status};
 use super::rpc_server::{self, Service};
-use super::state::activity::{Kind, Listing};
+use super::state::activity::{ActivityKind, Listing};
 use super::state::disk::damage::Fault;
 use super::state::disk::free_space::RESERVE_BYTES;
 use super::state::operation::Operation;
@@ -342,7 +342,7 @@ impl Database {
             // The time in the queue does not count.
             operation.discount(operation.elapsed());
             match activity {
-                Some(activity) => activity.start(Kind::Read, client, operation),
+                Some(activity) => activity.start(ActivityKind::Read, client, operation),
                 None => Listing::hidden(operation),
             }
         };

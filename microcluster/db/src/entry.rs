@@ -40,7 +40,7 @@ pub(crate) use error::{is_checksum_mismatch, is_corruption, is_local_fault};
 pub(crate) use execution_header::Execution;
 pub use failure::KeyReused;
 pub(crate) use failure::{CLOSED_FENCE, Failure};
-pub(crate) use lock_messages::{Claimant, Grant, LockCall, LockReply, Outcomes, Shares, Terms, TransactionGroup};
+pub(crate) use lock_messages::{Claimant, LockCall, LockGrant, LockReply, Outcomes, Shares, Terms, TransactionGroup};
 pub(crate) use monotonic_clock::ClusterClock;
 pub use named_parameters::Named;
 pub(crate) use parameters::places;
@@ -61,7 +61,7 @@ pub(crate) use request::{
     command_of, is_mark, is_restore, now_ms,
 };
 pub use restore_parameters::{Counter, RestoreParameters};
-pub(crate) use seed::{Key, Seed};
+pub(crate) use seed::{RandomKey, Seed};
 pub use shortage::Shortage;
 pub(crate) use size_limits::{PATTERN_BYTES_MAX, REQUEST_BYTES_MAX, RESULT_BYTES_MAX, VALUE_BYTES_MAX};
 pub(crate) use snapshot::IncomingSnapshot;

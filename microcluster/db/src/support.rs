@@ -6,10 +6,10 @@ pub mod backoff;
 pub mod client_key;
 pub mod disk_health;
 pub mod errors;
+pub mod expiring_map;
 pub(crate) mod files;
 #[cfg(any(test, feature = "harness"))]
 pub mod fuzz;
-pub mod held;
 pub(crate) mod internal_handle;
 pub mod latencies;
 pub mod memory_budget;

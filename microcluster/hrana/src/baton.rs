@@ -19,11 +19,11 @@ const PORTABLE: u8 = 1;
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Baton {
     pub nonce: Nonce,
-    pub place: Place,
+    pub place: StreamLocation,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum StreamLocation {
     /// The stream is in this member's memory.
     Held(Name),
     /// The stream has no other state, so any member can resume it.
@@ -55,18 +55,18 @@ impl Owner {
 }
 
 impl Baton {
-    pub fn new(place: Place) -> Baton {
+    pub fn new(place: StreamLocation) -> Baton {
         Baton { nonce: rand::random(), place }
     }
 
     pub fn encode(&self, owner: &Owner) -> String {
         let mut bytes = self.nonce.to_vec();
         match &self.place {
-            Place::Held(member) => {
+            StreamLocation::Held(member) => {
                 bytes.push(HELD);
                 bytes.extend(member.as_str().as_bytes());
             }
-            Place::Portable(counters) => {
+            StreamLocation::Portable(counters) => {
                 bytes.push(PORTABLE);
                 bytes.extend(counters.iter().flat_map(|counter| counter.to_be_bytes()));
             }
@@ -82,10 +82,10 @@ impl Baton {
             let (content, checksum) = bytes.split_last_chunk()?;
             let (nonce, place) = content.split_first_chunk().filter(|_| *checksum == owner.checksum(content))?;
             let place = match place.split_first()? {
-                (&HELD, member) => Place::Held(str::from_utf8(member).ok()?.parse().ok()?),
+                (&HELD, member) => StreamLocation::Held(str::from_utf8(member).ok()?.parse().ok()?),
                 (&PORTABLE, counters) => {
                     let counters: [[u8; 8]; 3] = counters.as_chunks().0.try_into().ok()?;
-                    Place::Portable(counters.map(i64::from_be_bytes))
+                    StreamLocation::Portable(counters.map(i64::from_be_bytes))
                 }
                 _ => return None,
             };

@@ -14,12 +14,12 @@ use microcluster::{Access, Action, Caller, Endpoint, Json, Resources, Revocation
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use crate::baton::{Baton, Counters, Owner, Place};
+use crate::baton::{Baton, Counters, Owner, StreamLocation};
 use crate::error::{self, Error, Failure};
 use crate::request::Pipeline;
 use crate::response::{self, Reply};
 use crate::stream::Stream;
-use crate::streams::{Open, Streams};
+use crate::streams::{OpenStream, Streams};
 
 /// As for SQL through the REST API.
 const BODY_BYTES_MAX: usize = 16 << 20;
@@ -94,7 +94,7 @@ async fn serve(
     let Json(body) = Json::<Box<RawValue>>::from_request(Request::from_parts(head.clone(), body), &()).await?;
     let pipeline = (route.parse)(body.get())?;
     let baton = pipeline.baton.as_deref().map(|text| Baton::decode(text, &owner)).transpose()?;
-    if let Some(Baton { place: Place::Held(member), .. }) = &baton
+    if let Some(Baton { place: StreamLocation::Held(member), .. }) = &baton
         && state.name().as_ref() != Some(member)
     {
         // Forwarded, so that a load balancer needs no sticky sessions.
@@ -135,11 +135,11 @@ async fn serve(
 }
 
 impl Call {
-    fn open(&self, baton: Option<Baton>, closes: bool) -> Result<Open, Failure> {
+    fn open(&self, baton: Option<Baton>, closes: bool) -> Result<OpenStream, Failure> {
         let (nonce, counters, is_lost) = match baton {
             None => (None, Counters::default(), false),
-            Some(Baton { nonce, place: Place::Portable(counters) }) => (Some(nonce), counters, false),
-            Some(Baton { nonce, place: Place::Held(_) }) => match self.streams.take(&nonce, &self.owner)? {
+            Some(Baton { nonce, place: StreamLocation::Portable(counters) }) => (Some(nonce), counters, false),
+            Some(Baton { nonce, place: StreamLocation::Held(_) }) => match self.streams.take(&nonce, &self.owner)? {
                 None => (Some(nonce), Counters::default(), true),
                 Some(mut open) => {
                     if open.stream.renew_permissions(&self.database) {
@@ -157,20 +157,20 @@ impl Call {
         let pool = self.streams.pool(&self.owner);
         let mut stream = Stream::new(&self.database, pool, counters, self.streams.settings.result_limit);
         stream.is_lost = is_lost;
-        Ok(Open { stream, owner: self.owner.clone(), revocation: self.revocation.clone(), _slot: slot })
+        Ok(OpenStream { stream, owner: self.owner.clone(), revocation: self.revocation.clone(), _slot: slot })
     }
 
     /// Holds the stream if it has state, and returns its baton; `None` if it is closed.
-    fn next_baton(&self, open: Open) -> Option<String> {
+    fn next_baton(&self, open: OpenStream) -> Option<String> {
         if open.stream.is_closed() {
             return None;
         }
         if let Some(counters) = open.stream.portable() {
-            return Some(Baton::new(Place::Portable(counters)).encode(&self.owner));
+            return Some(Baton::new(StreamLocation::Portable(counters)).encode(&self.owner));
         }
         // A daemon that has just left its cluster has no name. Its baton must fail rather than start a new stream.
         let Some(member) = self.state.name() else { return Some("expired".into()) };
-        let baton = Baton::new(Place::Held(member));
+        let baton = Baton::new(StreamLocation::Held(member));
         // A lost stream needs no memory: the next request will not find it either.
         if !open.stream.is_lost {
             self.streams.hold(baton.nonce, open, &self.state);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use microcluster::axum::http::StatusCode;
 use microcluster::{FairShare, Revocation, Share, State};
 use microcluster_db::internal::SessionPool;
-use microcluster_db::internal::support::held::Held;
+use microcluster_db::internal::support::expiring_map::ExpiringMap;
 use parking_lot::Mutex;
 
 use crate::Hrana;
@@ -25,14 +25,14 @@ const ADVICE: &str = "A driver forgets a pragma outside a transaction: to rebuil
 pub(crate) struct Streams {
     pub settings: Hrana,
     slots: FairShare,
-    held: Held<Nonce, Open>,
+    held: ExpiringMap<Nonce, OpenStream>,
     used: Mutex<UsedBatons>,
     /// Go's driver closes a stream in a later request, when its pragma has already succeeded.
     pools: Mutex<HashMap<Owner, Arc<SessionPool>>>,
 }
 
 /// A stream with what admitted it. Dropping it rolls its transaction back.
-pub(crate) struct Open {
+pub(crate) struct OpenStream {
     pub stream: Stream,
     pub owner: Owner,
     /// That of the request whose permissions the stream has.
@@ -51,7 +51,7 @@ impl Streams {
     pub fn new(settings: Hrana) -> Streams {
         let used = UsedBatons { current: HashSet::new(), previous: HashSet::new(), started_at: Instant::now() };
         let slots = FairShare::new(settings.streams_max);
-        Streams { slots, held: Held::default(), used: used.into(), pools: Mutex::default(), settings }
+        Streams { slots, held: ExpiringMap::default(), used: used.into(), pools: Mutex::default(), settings }
     }
 
     /// The pool of all streams that `owner` opens on this member.
@@ -74,7 +74,7 @@ impl Streams {
     }
 
     /// Keeps the stream until its next request, its timeout, its revocation or the daemon's shutdown.
-    pub fn hold(&self, nonce: Nonce, open: Open, state: &State) {
+    pub fn hold(&self, nonce: Nonce, open: OpenStream, state: &State) {
         let (timeout, revocation, stopping) =
             (self.settings.stream_timeout, open.revocation.clone(), state.cancellation());
         tokio::spawn(self.held.hold(nonce, open, async move {
@@ -87,7 +87,7 @@ impl Streams {
     }
 
     /// Removes a held stream, so that its baton works only once. `None` if this member does not have it.
-    pub fn take(&self, nonce: &Nonce, owner: &Owner) -> Result<Option<Open>, Error> {
+    pub fn take(&self, nonce: &Nonce, owner: &Owner) -> Result<Option<OpenStream>, Error> {
         if self.held.has(nonce, |open| open.owner != *owner) {
             return Err(Baton::invalid());
         }

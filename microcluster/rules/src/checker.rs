@@ -10,7 +10,7 @@ pub(crate) use node::{Call, Loop, LoopKind, Node, NodeKind};
 
 use crate::cost::size_of;
 use crate::syntax::{Expression, ExpressionKind};
-use crate::types::{Kind, Type};
+use crate::types::{Type, TypeKind};
 use crate::value::Value;
 use crate::{CompileError, Environment, escape};
 
@@ -38,13 +38,15 @@ impl Checker<'_> {
     fn check(&mut self, expression: &Expression) -> Result<Node, CompileError> {
         let constant = |kind, value, size| Ok(Node::new(NodeKind::Constant(value), Type::of(kind).at_most(size)));
         match &expression.kind {
-            ExpressionKind::Null => constant(Kind::Null, Value::Null, 0),
-            ExpressionKind::Bool(value) => constant(Kind::Bool, Value::Bool(*value), 0),
-            ExpressionKind::Int(value) => constant(Kind::Int, Value::Int(*value), 0),
-            ExpressionKind::Uint(value) => constant(Kind::Uint, Value::Uint(*value), 0),
-            ExpressionKind::Double(value) => constant(Kind::Double, Value::Double(*value), 0),
-            ExpressionKind::Text(text) => constant(Kind::String, Value::text(text), text.chars().count() as u64),
-            ExpressionKind::Bytes(bytes) => constant(Kind::Bytes, Value::Bytes(bytes[..].into()), bytes.len() as u64),
+            ExpressionKind::Null => constant(TypeKind::Null, Value::Null, 0),
+            ExpressionKind::Bool(value) => constant(TypeKind::Bool, Value::Bool(*value), 0),
+            ExpressionKind::Int(value) => constant(TypeKind::Int, Value::Int(*value), 0),
+            ExpressionKind::Uint(value) => constant(TypeKind::Uint, Value::Uint(*value), 0),
+            ExpressionKind::Double(value) => constant(TypeKind::Double, Value::Double(*value), 0),
+            ExpressionKind::Text(text) => constant(TypeKind::String, Value::text(text), text.chars().count() as u64),
+            ExpressionKind::Bytes(bytes) => {
+                constant(TypeKind::Bytes, Value::Bytes(bytes[..].into()), bytes.len() as u64)
+            }
             ExpressionKind::Name(name) => self.name(expression, name),
             ExpressionKind::Select { operand, field, optional } => self.select(expression, operand, field, *optional),
             ExpressionKind::Index { operand, index, optional } => self.index(expression, operand, index, *optional),
@@ -123,11 +125,10 @@ impl Checker<'_> {
     ) -> Result<Node, CompileError> {
         let (operand, index) = (self.check(operand)?, self.check(index)?);
         let value = match &operand.result.unwrapped().kind {
-            Kind::List(list) => {
-                matches!(index.result.kind, Kind::Int | Kind::Dyn | Kind::Free).then(|| list.element.clone())
-            }
-            Kind::Map(map) => map.key.join(&index.result).map(|_| map.value.clone()),
-            Kind::Dyn | Kind::Free => Some(Type::any()),
+            TypeKind::List(list) => matches!(index.result.kind, TypeKind::Int | TypeKind::Dyn | TypeKind::Free)
+                .then(|| list.element.clone()),
+            TypeKind::Map(map) => map.key.join(&index.result).map(|_| map.value.clone()),
+            TypeKind::Dyn | TypeKind::Free => Some(Type::any()),
             _ => None,
         };
         let value = value
@@ -142,7 +143,7 @@ impl Checker<'_> {
             NodeKind::Variable(_) => false,
             NodeKind::Local(position) => self.locals[*position].is_made,
             NodeKind::Field { operand, optional, .. } | NodeKind::Index { operand, optional, .. } => {
-                *optional || matches!(operand.result.kind, Kind::Optional(_))
+                *optional || matches!(operand.result.kind, TypeKind::Optional(_))
             }
             _ => true,
         }
@@ -162,7 +163,7 @@ impl Checker<'_> {
     fn condition(&mut self, expression: &Expression, user: &str) -> Result<Node, CompileError> {
         let node = self.check(expression)?;
         match node.result.kind {
-            Kind::Bool | Kind::Dyn | Kind::Free => Ok(node),
+            TypeKind::Bool | TypeKind::Dyn | TypeKind::Free => Ok(node),
             _ => Err(expression.error(format!("'{user}' requires a bool, not {}", node.result))),
         }
     }
@@ -178,7 +179,7 @@ impl Checker<'_> {
 
     fn list(&mut self, elements: &[(Expression, bool)]) -> Result<Node, CompileError> {
         let mut nodes = Vec::with_capacity(elements.len());
-        let mut element = Type::of(Kind::Free).at_most(0);
+        let mut element = Type::of(TypeKind::Free).at_most(0);
         for (expression, optional) in elements {
             let node = self.element(expression, *optional)?;
             element = self.common(expression, &element, node.result.value_of(*optional))?;
@@ -198,10 +199,13 @@ impl Checker<'_> {
 
     fn map(&mut self, entries: &[(Expression, Expression, bool)]) -> Result<Node, CompileError> {
         let mut nodes = Vec::with_capacity(entries.len());
-        let (mut key, mut value) = (Type::of(Kind::Free).at_most(0), Type::of(Kind::Free).at_most(0));
+        let (mut key, mut value) = (Type::of(TypeKind::Free).at_most(0), Type::of(TypeKind::Free).at_most(0));
         for (name, expression, optional) in entries {
             let nodes_of_entry = (self.check(name)?, self.element(expression, *optional)?, *optional);
-            if !matches!(nodes_of_entry.0.result.kind, Kind::Bool | Kind::Int | Kind::Uint | Kind::String | Kind::Dyn) {
+            if !matches!(
+                nodes_of_entry.0.result.kind,
+                TypeKind::Bool | TypeKind::Int | TypeKind::Uint | TypeKind::String | TypeKind::Dyn
+            ) {
                 return Err(name.error(format!("a map cannot have keys of type {}", nodes_of_entry.0.result)));
             }
             key = self.common(name, &key, &nodes_of_entry.0.result)?;
@@ -232,7 +236,7 @@ impl Checker<'_> {
     /// An element of a list or map. One that is written with `?` must be an optional.
     fn element(&mut self, expression: &Expression, optional: bool) -> Result<Node, CompileError> {
         let node = self.check(expression)?;
-        if optional && !matches!(node.result.kind, Kind::Optional(_) | Kind::Dyn) {
+        if optional && !matches!(node.result.kind, TypeKind::Optional(_) | TypeKind::Dyn) {
             return Err(expression.error(format!("'?' takes an optional, not {}", node.result)));
         }
         Ok(node)
@@ -258,24 +262,26 @@ fn type_named(name: &str) -> Option<Node> {
         "google.protobuf.Duration" => "duration",
         _ => plain.into_iter().find(|known| *known == name)?,
     };
-    Some(Node::new(NodeKind::Constant(Value::Type(value)), Type::of(Kind::Type)))
+    Some(Node::new(NodeKind::Constant(Value::Type(value)), Type::of(TypeKind::Type)))
 }
 
 /// The name under which a type has a field. After a dot, a reserved word such as `namespace` needs no escape.
 fn declared_name(operand: &Type, field: &str) -> String {
     let escaped = escape(field).filter(|escaped| *escaped == format!("__{field}__"));
-    escaped.filter(|_| matches!(operand.kind, Kind::Object(_))).unwrap_or_else(|| field.to_owned())
+    escaped.filter(|_| matches!(operand.kind, TypeKind::Object(_))).unwrap_or_else(|| field.to_owned())
 }
 
 /// The type of a field. Maps have every field, as far as types tell.
 fn field_type(expression: &Expression, operand: &Type, field: &str) -> Result<Type, CompileError> {
     match &operand.kind {
-        Kind::Object(object) => {
+        TypeKind::Object(object) => {
             let field = object.fields.get(field).ok_or_else(|| expression.error(format!("undefined field '{field}'")));
             field.map(|field| field.value.clone())
         }
-        Kind::Map(map) if matches!(map.key.kind, Kind::String | Kind::Dyn | Kind::Free) => Ok(map.value.clone()),
-        Kind::Dyn | Kind::Free => Ok(Type::any()),
+        TypeKind::Map(map) if matches!(map.key.kind, TypeKind::String | TypeKind::Dyn | TypeKind::Free) => {
+            Ok(map.value.clone())
+        }
+        TypeKind::Dyn | TypeKind::Free => Ok(Type::any()),
         _ => Err(expression.error(format!("{operand} has no fields"))),
     }
 }
@@ -283,14 +289,14 @@ fn field_type(expression: &Expression, operand: &Type, field: &str) -> Result<Ty
 impl Type {
     /// The type within an optional, or the type itself.
     fn unwrapped(&self) -> &Type {
-        if let Kind::Optional(inner) = &self.kind { inner } else { self }
+        if let TypeKind::Optional(inner) = &self.kind { inner } else { self }
     }
 
     /// What a field or element of this type is: optional if `?` asks for it, or if this type is.
     fn wrapping(&self, value: Type, optional: bool) -> Type {
         match (&self.kind, &value.kind) {
-            (_, Kind::Optional(_)) => value,
-            (Kind::Optional(_), _) => Type::optional(value),
+            (_, TypeKind::Optional(_)) => value,
+            (TypeKind::Optional(_), _) => Type::optional(value),
             _ if optional => Type::optional(value),
             _ => value,
         }

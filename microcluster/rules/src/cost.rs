@@ -7,7 +7,7 @@
 //! aborts the evaluation. Estimates are lower than in Kubernetes where it loses track of a size and assumes no limit,
 //! as for `string(7)`.
 
-use crate::types::{Kind, Type};
+use crate::types::{Type, TypeKind};
 
 /// How the cost of a function grows with its arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,14 +56,15 @@ pub(crate) struct Size {
 impl Size {
     /// The largest size that the type declares.
     pub(crate) fn declared(of: &Type) -> Self {
-        let element = if let Kind::List(list) = &of.kind { size_of(&list.element) } else { 0 };
+        let element = if let TypeKind::List(list) = &of.kind { size_of(&list.element) } else { 0 };
         Self { whole: size_of(of), element }
     }
 }
 
 /// The largest size of a value. Numbers and others have none.
 pub(crate) fn size_of(of: &Type) -> u64 {
-    let has_size = matches!(of.kind, Kind::String | Kind::Bytes | Kind::Dyn | Kind::List(_) | Kind::Map(_));
+    let has_size =
+        matches!(of.kind, TypeKind::String | TypeKind::Bytes | TypeKind::Dyn | TypeKind::List(_) | TypeKind::Map(_));
     if has_size { of.size_max } else { 0 }
 }
 

@@ -12,7 +12,7 @@ use crate::cost::Size;
 use crate::functions::Arguments;
 use crate::rule::Name;
 use crate::syntax::HEIGHT_MAX;
-use crate::types::Kind;
+use crate::types::TypeKind;
 use crate::value::{Key, Map, Value};
 use crate::{Budget, Environment, EvaluationError};
 
@@ -85,8 +85,8 @@ impl<'a, 'b> Machine<'a, 'b> {
         }
         let given = self.values.iter().find(|(given, _)| given == name).map(|(_, json)| *json);
         match (&declared.kind, given) {
-            (Kind::Optional(_), None) => Ok(Value::Optional(None)),
-            (Kind::Optional(inner), Some(json)) => Value::from_json(json, inner).map(Value::some),
+            (TypeKind::Optional(_), None) => Ok(Value::Optional(None)),
+            (TypeKind::Optional(inner), Some(json)) => Value::from_json(json, inner).map(Value::some),
             (_, Some(json)) => Value::from_json(json, declared),
             (_, None) => Err(EvaluationError::NoValue(name.clone())),
         }

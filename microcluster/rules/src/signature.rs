@@ -2,7 +2,7 @@
 //!
 //! `A` and `B` stand for any type, `T` for any ordered type, and `number` for the three numeric types.
 
-use crate::types::{Kind, Type};
+use crate::types::{Type, TypeKind};
 
 #[derive(Debug)]
 pub(crate) struct Signature {
@@ -41,7 +41,7 @@ impl Signature {
     }
 
     /// The kinds of the parameters, to choose among functions while a rule runs.
-    pub(crate) fn kinds(&self) -> impl ExactSizeIterator<Item = &Kind> {
+    pub(crate) fn kinds(&self) -> impl ExactSizeIterator<Item = &TypeKind> {
         self.parameters.iter().map(|parameter| &parameter.kind)
     }
 }
@@ -58,7 +58,7 @@ fn split(parameters: &'static str) -> impl Iterator<Item = &'static str> {
 
 fn parse_type(text: &'static str) -> Option<Type> {
     if let Some(variable) = VARIABLES.iter().position(|variable| *variable == text) {
-        return Some(Type::of(Kind::Variable(variable)));
+        return Some(Type::of(TypeKind::Variable(variable)));
     }
     if let Some((name, inner)) = text.strip_suffix('>').and_then(|text| text.split_once('<')) {
         let mut inner = split(inner).map(parse_type);
@@ -71,24 +71,24 @@ fn parse_type(text: &'static str) -> Option<Type> {
         };
     }
     let kinds = [
-        Kind::Dyn,
-        Kind::Null,
-        Kind::Bool,
-        Kind::Int,
-        Kind::Uint,
-        Kind::Double,
-        Kind::String,
-        Kind::Bytes,
-        Kind::Timestamp,
-        Kind::Duration,
-        Kind::Type,
-        Kind::Url,
-        Kind::Ip,
-        Kind::Cidr,
-        Kind::Quantity,
-        Kind::Semver,
-        Kind::Format,
-        Kind::Number,
+        TypeKind::Dyn,
+        TypeKind::Null,
+        TypeKind::Bool,
+        TypeKind::Int,
+        TypeKind::Uint,
+        TypeKind::Double,
+        TypeKind::String,
+        TypeKind::Bytes,
+        TypeKind::Timestamp,
+        TypeKind::Duration,
+        TypeKind::Type,
+        TypeKind::Url,
+        TypeKind::Ip,
+        TypeKind::Cidr,
+        TypeKind::Quantity,
+        TypeKind::Semver,
+        TypeKind::Format,
+        TypeKind::Number,
     ];
     kinds.into_iter().find(|kind| kind.name() == text).map(Type::of)
 }
@@ -96,7 +96,7 @@ fn parse_type(text: &'static str) -> Option<Type> {
 /// Does the argument fit the parameter? Notes what the variables in the parameter stand for.
 fn bind(parameter: &Type, argument: &Type, bindings: &mut Bindings) -> bool {
     match (&parameter.kind, &argument.kind) {
-        (Kind::Variable(variable), _) => {
+        (TypeKind::Variable(variable), _) => {
             let bound = match &bindings[*variable] {
                 Some(bound) => bound.join(argument),
                 None => Some(argument.clone()),
@@ -105,31 +105,33 @@ fn bind(parameter: &Type, argument: &Type, bindings: &mut Bindings) -> bool {
             bindings[*variable] = bound;
             fits
         }
-        (Kind::Dyn, _) | (_, Kind::Dyn | Kind::Free) => true,
-        (Kind::Number, Kind::Int | Kind::Uint | Kind::Double) => true,
-        (Kind::List(parameter), Kind::List(argument)) => bind(&parameter.element, &argument.element, bindings),
-        (Kind::Map(parameter), Kind::Map(argument)) => {
+        (TypeKind::Dyn, _) | (_, TypeKind::Dyn | TypeKind::Free) => true,
+        (TypeKind::Number, TypeKind::Int | TypeKind::Uint | TypeKind::Double) => true,
+        (TypeKind::List(parameter), TypeKind::List(argument)) => bind(&parameter.element, &argument.element, bindings),
+        (TypeKind::Map(parameter), TypeKind::Map(argument)) => {
             bind(&parameter.key, &argument.key, bindings) && bind(&parameter.value, &argument.value, bindings)
         }
-        (Kind::Optional(parameter), Kind::Optional(argument)) => bind(parameter, argument, bindings),
-        (Kind::List(_) | Kind::Map(_) | Kind::Optional(_) | Kind::Object(_) | Kind::Number, _) => false,
+        (TypeKind::Optional(parameter), TypeKind::Optional(argument)) => bind(parameter, argument, bindings),
+        (TypeKind::List(_) | TypeKind::Map(_) | TypeKind::Optional(_) | TypeKind::Object(_) | TypeKind::Number, _) => {
+            false
+        }
         (parameter, argument) => std::mem::discriminant(parameter) == std::mem::discriminant(argument),
     }
 }
 
 /// Do values of this kind have an order?
-pub(crate) fn has_order(kind: &Kind) -> bool {
-    use Kind::*;
+pub(crate) fn has_order(kind: &TypeKind) -> bool {
+    use TypeKind::*;
     matches!(kind, Bool | Int | Uint | Double | String | Bytes | Timestamp | Duration | Dyn | Free)
 }
 
 /// The type with its variables replaced. A variable that no argument binds stands for any type.
 fn resolve(result: &Type, bindings: &Bindings) -> Type {
     match &result.kind {
-        Kind::Variable(variable) => bindings[*variable].clone().unwrap_or(Type::of(Kind::Free)),
-        Kind::List(list) => Type::list(resolve(&list.element, bindings)),
-        Kind::Map(map) => Type::map_of(resolve(&map.key, bindings), resolve(&map.value, bindings)),
-        Kind::Optional(value) => Type::optional(resolve(value, bindings)),
+        TypeKind::Variable(variable) => bindings[*variable].clone().unwrap_or(Type::of(TypeKind::Free)),
+        TypeKind::List(list) => Type::list(resolve(&list.element, bindings)),
+        TypeKind::Map(map) => Type::map_of(resolve(&map.key, bindings), resolve(&map.value, bindings)),
+        TypeKind::Optional(value) => Type::optional(resolve(value, bindings)),
         _ => result.clone(),
     }
 }

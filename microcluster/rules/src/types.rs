@@ -12,13 +12,13 @@ pub(crate) const UNLIMITED: u64 = u64::MAX;
 /// The type of a value, with its maximum size.
 #[derive(Clone, Debug)]
 pub struct Type {
-    pub(crate) kind: Kind,
+    pub(crate) kind: TypeKind,
     /// Bytes of a text, elements of a list, entries of a map.
     pub(crate) size_max: u64,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum Kind {
+pub(crate) enum TypeKind {
     /// Any type: checked while the rule runs.
     Dyn,
     /// The element of an empty list: fits every type, and takes the other one where two types meet.
@@ -88,64 +88,64 @@ pub(crate) struct Field {
 }
 
 impl Type {
-    pub(crate) const fn of(kind: Kind) -> Self {
+    pub(crate) const fn of(kind: TypeKind) -> Self {
         Self { kind, size_max: UNLIMITED }
     }
 
     /// A dynamically typed value (`dyn` in CEL).
     #[doc(alias = "dyn")]
     pub fn any() -> Self {
-        Self::of(Kind::Dyn)
+        Self::of(TypeKind::Dyn)
     }
 
     /// `true` or `false`.
     pub fn bool() -> Self {
-        Self::of(Kind::Bool)
+        Self::of(TypeKind::Bool)
     }
 
     /// A signed 64-bit integer.
     pub fn int() -> Self {
-        Self::of(Kind::Int)
+        Self::of(TypeKind::Int)
     }
 
     /// A 64-bit floating-point number.
     pub fn double() -> Self {
-        Self::of(Kind::Double)
+        Self::of(TypeKind::Double)
     }
 
     /// A string.
     pub fn string() -> Self {
-        Self::of(Kind::String)
+        Self::of(TypeKind::String)
     }
 
     /// A byte string, encoded as base64 in JSON.
     pub fn bytes() -> Self {
-        Self::of(Kind::Bytes)
+        Self::of(TypeKind::Bytes)
     }
 
     /// A timestamp. In JSON, a string such as `2024-02-29T12:30:45Z` or `2024-02-29`.
     pub fn timestamp() -> Self {
-        Self::of(Kind::Timestamp).at_most(32)
+        Self::of(TypeKind::Timestamp).at_most(32)
     }
 
     /// A duration. In JSON, a string such as `1h30m`.
     pub fn duration() -> Self {
-        Self::of(Kind::Duration).at_most(32)
+        Self::of(TypeKind::Duration).at_most(32)
     }
 
     /// A list.
     pub fn list(element: Type) -> Self {
-        Self::of(Kind::List(Arc::new(ListType { element, order: Order::Listed })))
+        Self::of(TypeKind::List(Arc::new(ListType { element, order: Order::Listed })))
     }
 
     /// A list whose order does not matter.
     pub fn set(element: Type) -> Self {
-        Self::of(Kind::List(Arc::new(ListType { element, order: Order::Set })))
+        Self::of(TypeKind::List(Arc::new(ListType { element, order: Order::Set })))
     }
 
     /// An unordered list of objects that are identified by their `keys` fields.
     pub fn keyed_list(element: Type, keys: impl IntoIterator<Item = String>) -> Self {
-        Self::of(Kind::List(Arc::new(ListType { element, order: Order::Keyed(keys.into_iter().collect()) })))
+        Self::of(TypeKind::List(Arc::new(ListType { element, order: Order::Keyed(keys.into_iter().collect()) })))
     }
 
     /// A map from strings to values of one type. Cost estimates treat the keys as empty, because their total size does
@@ -155,7 +155,7 @@ impl Type {
     }
 
     pub(crate) fn map_of(key: Type, value: Type) -> Self {
-        Self::of(Kind::Map(Arc::new(MapType { key, value })))
+        Self::of(TypeKind::Map(Arc::new(MapType { key, value })))
     }
 
     /// An object with named fields. Rules access fields by their [escaped](escape) names, and cannot access any others.
@@ -164,12 +164,12 @@ impl Type {
             let key = name.into();
             escape(&key).map(|name| (name, Field { key, value }))
         };
-        Self::of(Kind::Object(Arc::new(ObjectType { fields: fields.into_iter().filter_map(field).collect() })))
+        Self::of(TypeKind::Object(Arc::new(ObjectType { fields: fields.into_iter().filter_map(field).collect() })))
     }
 
     /// An optional value. Rules test it with `hasValue()` before they use it.
     pub fn optional(value: Type) -> Self {
-        Self::of(Kind::Optional(Arc::new(value)))
+        Self::of(TypeKind::Optional(Arc::new(value)))
     }
 
     /// Limits the type to this many bytes, elements or entries.
@@ -183,21 +183,21 @@ impl Type {
     pub(crate) fn join(&self, other: &Type) -> Option<Type> {
         let size_max = self.size_max.max(other.size_max);
         let joined = match (&self.kind, &other.kind) {
-            (Kind::Free, _) => return Some(other.clone()),
-            (_, Kind::Free) => return Some(self.clone()),
-            (Kind::Dyn, _) | (_, Kind::Dyn) => Kind::Dyn,
-            (Kind::Null, kind) | (kind, Kind::Null) if kind.may_be_null() => kind.clone(),
-            (Kind::List(a), Kind::List(b)) if Arc::ptr_eq(a, b) => self.kind.clone(),
-            (Kind::List(a), Kind::List(b)) => {
+            (TypeKind::Free, _) => return Some(other.clone()),
+            (_, TypeKind::Free) => return Some(self.clone()),
+            (TypeKind::Dyn, _) | (_, TypeKind::Dyn) => TypeKind::Dyn,
+            (TypeKind::Null, kind) | (kind, TypeKind::Null) if kind.may_be_null() => kind.clone(),
+            (TypeKind::List(a), TypeKind::List(b)) if Arc::ptr_eq(a, b) => self.kind.clone(),
+            (TypeKind::List(a), TypeKind::List(b)) => {
                 let order = if a.order == b.order { a.order.clone() } else { Order::Listed };
-                Kind::List(Arc::new(ListType { element: a.element.join(&b.element)?, order }))
+                TypeKind::List(Arc::new(ListType { element: a.element.join(&b.element)?, order }))
             }
-            (Kind::Map(a), Kind::Map(b)) if Arc::ptr_eq(a, b) => self.kind.clone(),
-            (Kind::Map(a), Kind::Map(b)) => {
-                Kind::Map(Arc::new(MapType { key: a.key.join(&b.key)?, value: a.value.join(&b.value)? }))
+            (TypeKind::Map(a), TypeKind::Map(b)) if Arc::ptr_eq(a, b) => self.kind.clone(),
+            (TypeKind::Map(a), TypeKind::Map(b)) => {
+                TypeKind::Map(Arc::new(MapType { key: a.key.join(&b.key)?, value: a.value.join(&b.value)? }))
             }
-            (Kind::Optional(a), Kind::Optional(b)) => Kind::Optional(Arc::new(a.join(b)?)),
-            (Kind::Object(a), Kind::Object(b)) => return Arc::ptr_eq(a, b).then(|| self.clone()),
+            (TypeKind::Optional(a), TypeKind::Optional(b)) => TypeKind::Optional(Arc::new(a.join(b)?)),
+            (TypeKind::Object(a), TypeKind::Object(b)) => return Arc::ptr_eq(a, b).then(|| self.clone()),
             (a, b) if std::mem::discriminant(a) == std::mem::discriminant(b) => a.clone(),
             _ => return None,
         };
@@ -208,46 +208,46 @@ impl Type {
 impl fmt::Display for Type {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.kind {
-            Kind::List(list) => write!(f, "list<{}>", list.element),
-            Kind::Map(map) => write!(f, "map<{}, {}>", map.key, map.value),
-            Kind::Optional(value) => write!(f, "optional<{value}>"),
-            Kind::Variable(index) => f.write_str(["A", "B"][index % 2]),
+            TypeKind::List(list) => write!(f, "list<{}>", list.element),
+            TypeKind::Map(map) => write!(f, "map<{}, {}>", map.key, map.value),
+            TypeKind::Optional(value) => write!(f, "optional<{value}>"),
+            TypeKind::Variable(index) => f.write_str(["A", "B"][index % 2]),
             kind => f.write_str(kind.name()),
         }
     }
 }
 
-impl Kind {
+impl TypeKind {
     fn may_be_null(&self) -> bool {
-        use Kind::*;
+        use TypeKind::*;
         matches!(self, Null | Object(_) | Timestamp | Duration | Optional(_) | Url | Ip | Cidr | Quantity | Semver)
     }
 
     /// The name of the type, without those of its parts.
     pub(crate) fn name(&self) -> &'static str {
         match self {
-            Kind::Dyn | Kind::Free | Kind::Variable(_) => "dyn",
-            Kind::Null => "null",
-            Kind::Bool => "bool",
-            Kind::Int => "int",
-            Kind::Uint => "uint",
-            Kind::Double => "double",
-            Kind::String => "string",
-            Kind::Bytes => "bytes",
-            Kind::Timestamp => "timestamp",
-            Kind::Duration => "duration",
-            Kind::Type => "type",
-            Kind::Url => "url",
-            Kind::Ip => "ip",
-            Kind::Cidr => "cidr",
-            Kind::Quantity => "quantity",
-            Kind::Semver => "semver",
-            Kind::Format => "format",
-            Kind::List(_) => "list",
-            Kind::Map(_) => "map",
-            Kind::Object(_) => "object",
-            Kind::Optional(_) => "optional",
-            Kind::Number => "number",
+            TypeKind::Dyn | TypeKind::Free | TypeKind::Variable(_) => "dyn",
+            TypeKind::Null => "null",
+            TypeKind::Bool => "bool",
+            TypeKind::Int => "int",
+            TypeKind::Uint => "uint",
+            TypeKind::Double => "double",
+            TypeKind::String => "string",
+            TypeKind::Bytes => "bytes",
+            TypeKind::Timestamp => "timestamp",
+            TypeKind::Duration => "duration",
+            TypeKind::Type => "type",
+            TypeKind::Url => "url",
+            TypeKind::Ip => "ip",
+            TypeKind::Cidr => "cidr",
+            TypeKind::Quantity => "quantity",
+            TypeKind::Semver => "semver",
+            TypeKind::Format => "format",
+            TypeKind::List(_) => "list",
+            TypeKind::Map(_) => "map",
+            TypeKind::Object(_) => "object",
+            TypeKind::Optional(_) => "optional",
+            TypeKind::Number => "number",
         }
     }
 }
@@ -258,7 +258,7 @@ mod tests {
 
     #[test]
     fn joins_types_that_fit() {
-        let empty = Type::list(Type::of(Kind::Free));
+        let empty = Type::list(Type::of(TypeKind::Free));
         assert_eq!(empty.join(&Type::list(Type::int())).unwrap().to_string(), "list<int>");
         assert_eq!(Type::any().join(&Type::int()).unwrap().to_string(), "dyn");
         assert!(Type::int().join(&Type::double()).is_none());

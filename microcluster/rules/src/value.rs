@@ -23,7 +23,7 @@ pub(crate) use map::{Key, Map};
 pub(crate) use text::Text;
 
 use crate::functions::NamedFormat;
-use crate::types::{Kind, Order};
+use crate::types::{Order, TypeKind};
 use network::Cidr;
 use quantity::Quantity;
 use time::{Duration, Timestamp};
@@ -67,11 +67,11 @@ impl<'a> Value<'a> {
     }
 
     /// Does the value have this type? Looks at the value alone, not at what it contains.
-    pub(crate) fn is(&self, kind: &Kind) -> bool {
+    pub(crate) fn is(&self, kind: &TypeKind) -> bool {
         match (kind, self) {
-            (Kind::Dyn | Kind::Free | Kind::Variable(_), _) => true,
-            (Kind::Number, Self::Int(_) | Self::Uint(_) | Self::Double(_)) => true,
-            (Kind::Object(_), Self::Map(_)) => true,
+            (TypeKind::Dyn | TypeKind::Free | TypeKind::Variable(_), _) => true,
+            (TypeKind::Number, Self::Int(_) | Self::Uint(_) | Self::Double(_)) => true,
+            (TypeKind::Object(_), Self::Map(_)) => true,
             (kind, value) => kind.name() == value.type_name(),
         }
     }

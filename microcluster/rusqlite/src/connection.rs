@@ -18,7 +18,7 @@ use crate::error::{of_session, unavailable};
 use crate::migration::Migration;
 use crate::mirror::Mirror;
 use crate::pragma::switch;
-use crate::registry::{Source, has_option};
+use crate::registry::{DaemonSource, has_option};
 use crate::runtime::{CALLS, wait_for};
 use crate::statement::{CachedStatement, Statement};
 
@@ -32,7 +32,7 @@ type Call<'a, T> = Pin<Box<dyn Future<Output = Result<T, SessionError>> + Send +
 pub struct Connection {
     /// Locked only by the running call.
     session: Arc<Mutex<Session>>,
-    source: Source,
+    source: DaemonSource,
     path: Option<String>,
     pub(crate) mirror: Mirror,
     /// `None` unless the application has chosen one.
@@ -67,7 +67,7 @@ impl Connection {
         let path = Some(path.as_ref()).filter(is_file).filter(|_| !flags.contains(OpenFlags::SQLITE_OPEN_MEMORY));
         let is_read_only =
             flags.contains(OpenFlags::SQLITE_OPEN_READ_ONLY) || path.is_some_and(|path| has_option(path, "mode=ro"));
-        let source = Source::of(path, flags.contains(OpenFlags::SQLITE_OPEN_CREATE) && !is_read_only)?;
+        let source = DaemonSource::of(path, flags.contains(OpenFlags::SQLITE_OPEN_CREATE) && !is_read_only)?;
         let connection = Connection {
             session: Arc::new(Mutex::new(wait_for(&CALLS, source.database())?.session())),
             source,

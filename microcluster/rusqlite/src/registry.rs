@@ -18,11 +18,11 @@ use crate::error::unavailable;
 /// How long a statement waits for the daemon to start. The SDK waits equally long for a quorum.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 
-static SOURCES: Mutex<BTreeMap<PathBuf, Source>> = Mutex::new(BTreeMap::new());
+static SOURCES: Mutex<BTreeMap<PathBuf, DaemonSource>> = Mutex::new(BTreeMap::new());
 
 /// The daemon of a connection.
 #[derive(Clone)]
-pub(crate) struct Source {
+pub(crate) struct DaemonSource {
     daemon: LazyDatabase,
     /// Keeps a temporary cluster running.
     #[cfg_attr(not(feature = "test-util"), allow(dead_code))]
@@ -30,7 +30,7 @@ pub(crate) struct Source {
 }
 
 pub(crate) fn insert(path: &Path, daemon: LazyDatabase) {
-    SOURCES.lock().insert(key(path), Source { daemon, temporary: None });
+    SOURCES.lock().insert(key(path), DaemonSource { daemon, temporary: None });
 }
 
 /// The absolute path of the file that a path or a URI names. The URI of a shared database in memory names itself.
@@ -56,16 +56,16 @@ fn split_uri(path: &Path) -> Option<(&str, &str)> {
     Some(uri.split_once('?').unwrap_or((uri, "")))
 }
 
-impl Source {
+impl DaemonSource {
     /// `None` stands for a database in memory.
-    pub fn of(path: Option<&Path>, may_create: bool) -> Result<Source> {
+    pub fn of(path: Option<&Path>, may_create: bool) -> Result<DaemonSource> {
         let path = path.map(key);
         let known = path.as_ref().and_then(|path| SOURCES.lock().get(path).cloned());
-        known.map_or_else(|| Source::missing(path, may_create), Ok)
+        known.map_or_else(|| DaemonSource::missing(path, may_create), Ok)
     }
 
     #[cfg(not(feature = "test-util"))]
-    fn missing(path: Option<PathBuf>, _may_create: bool) -> Result<Source> {
+    fn missing(path: Option<PathBuf>, _may_create: bool) -> Result<DaemonSource> {
         let cause = match path {
             Some(path) => format!("no daemon has the path {}: pass it to `rusqlite::cluster::start`", path.display()),
             None => "a database in memory cannot be replicated".to_owned(),
@@ -77,7 +77,7 @@ impl Source {
 
     /// Starts a temporary cluster. That of a path lasts until its directory is deleted.
     #[cfg(feature = "test-util")]
-    fn missing(path: Option<PathBuf>, may_create: bool) -> Result<Source> {
+    fn missing(path: Option<PathBuf>, may_create: bool) -> Result<DaemonSource> {
         use microcluster::db::WriteTimeouts;
         use microcluster::testing::Cluster;
 
@@ -98,7 +98,7 @@ impl Source {
         let start = move || crate::runtime::CALLS.block_on(Cluster::start(1, move |it| it.write_timeouts(timeouts)));
         // The future is not `Send`, and the caller may be on an async thread.
         let cluster = std::thread::spawn(start).join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        let source = Source { daemon: cluster.member(0).state().into(), temporary: Some(Arc::new(cluster)) };
+        let source = DaemonSource { daemon: cluster.member(0).state().into(), temporary: Some(Arc::new(cluster)) };
         let Some(path) = path else { return Ok(source) };
         let mut sources = SOURCES.lock();
         sources.retain(|path, source| source.temporary.is_none() || has_directory(path));

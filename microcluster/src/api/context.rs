@@ -20,7 +20,7 @@ use crate::cluster::Credential;
 use crate::error::Error;
 use crate::fair_share::ClientKey;
 use crate::memory_budget::RequestMemory;
-use crate::readiness::Held;
+use crate::readiness::ClientHandle;
 use crate::state::State;
 use crate::tasks::Tasks;
 
@@ -140,7 +140,7 @@ impl RequestContext {
     /// Completes when an endless response to this request has to close.
     pub(super) fn streams_closing(&self) -> impl Future<Output = ()> + Send + use<> {
         let (tasks, revocation) = (self.tasks.clone(), self.revocation.clone());
-        let mut release = ReleaseSignal::new(&self.state, &self.connection, Held::Stream);
+        let mut release = ReleaseSignal::new(&self.state, &self.connection, ClientHandle::Stream);
         async move {
             tokio::select! {
                 () = release.released() => {}

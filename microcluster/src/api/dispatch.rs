@@ -42,7 +42,7 @@ use crate::components::Components;
 use crate::error::Error;
 use crate::memory_budget::MemoryBudget;
 use crate::metrics::Gauge;
-use crate::readiness::Held;
+use crate::readiness::ClientHandle;
 use crate::runtimes::{Runtimes, WatchedHandler};
 use crate::state::State;
 use crate::tasks::Tasks;
@@ -152,7 +152,7 @@ impl Api {
 
     /// Fires when the connection should close because this daemon is not ready.
     pub fn release_signal(&self, connection: &Connection) -> ReleaseSignal {
-        ReleaseSignal::new(&self.state, connection, Held::Connection)
+        ReleaseSignal::new(&self.state, connection, ClientHandle::Connection)
     }
 
     /// Whether the request may run on the control runtime.

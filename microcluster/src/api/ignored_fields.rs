@@ -25,7 +25,7 @@ const NAME_LENGTH_MAX: usize = 48;
 /// As [`Body`], with the fields that `T` lacks. `T` must serialize each field that has a value.
 ///
 /// With `IS_MAP`, `null` is an object without fields: clients of the Go daemon write an empty map like this.
-pub(super) struct Change<T, const IS_MAP: bool = false>(pub T, pub IgnoredFields);
+pub(super) struct CheckedBody<T, const IS_MAP: bool = false>(pub T, pub IgnoredFields);
 
 /// One warning for each field.
 #[must_use]
@@ -40,7 +40,7 @@ pub(super) struct Changed<T> {
     warnings: Vec<String>,
 }
 
-impl<T: DeserializeOwned + Serialize, const IS_MAP: bool> FromRequest<State> for Change<T, IS_MAP> {
+impl<T: DeserializeOwned + Serialize, const IS_MAP: bool> FromRequest<State> for CheckedBody<T, IS_MAP> {
     type Rejection = Error;
 
     fn from_request(request: Request, _state: &State) -> impl Future<Output = Result<Self, Error>> + Send {
@@ -50,7 +50,7 @@ impl<T: DeserializeOwned + Serialize, const IS_MAP: bool> FromRequest<State> for
             let (change, mut ignored) = (parse_object::<T>(json)?, IgnoredFields(Vec::new()));
             let understood = serde_json::to_value(&change).map_err(|e| Error::internal(e.to_string()))?;
             ignored.find("", &parse_object(json)?, &understood);
-            Ok(Change(change, ignored))
+            Ok(CheckedBody(change, ignored))
         })
     }
 }
@@ -82,7 +82,7 @@ impl<T: Serialize> IntoResponse for Changed<T> {
     }
 }
 
-impl<T: JsonSchema, const IS_MAP: bool> Describe for Change<T, IS_MAP> {
+impl<T: JsonSchema, const IS_MAP: bool> Describe for CheckedBody<T, IS_MAP> {
     fn describe_request(types: &mut Types) {
         Body::<T>::describe_request(types);
     }

@@ -3,7 +3,7 @@
 use tokio::sync::watch;
 
 use crate::api::route::{Connection, ListenerKind};
-use crate::readiness::{Health, Held};
+use crate::readiness::{ClientHandle, Health};
 use crate::state::State;
 
 /// Never fires for other members, on the control socket or on the pre-init address: those clients want this daemon.
@@ -11,7 +11,7 @@ use crate::state::State;
 pub(crate) struct ReleaseSignal(Option<watch::Receiver<()>>);
 
 impl ReleaseSignal {
-    pub fn new(state: &State, connection: &Connection, held: Held) -> ReleaseSignal {
+    pub fn new(state: &State, connection: &Connection, held: ClientHandle) -> ReleaseSignal {
         let is_member = |certificate| state.joined_node().is_ok_and(|node| node.trust.is_trusted(&certificate));
         let is_client = match connection.listener {
             ListenerKind::Additional => true,

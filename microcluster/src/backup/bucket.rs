@@ -24,11 +24,11 @@ use crate::error::chain;
 use crate::s3::{AddressError, S3, S3Address, S3Error, SettingsError};
 use crate::tasks::TaskLost;
 use clock_steps::Ambiguous;
-use encryption::{DecryptError, Key, KeyError};
+use encryption::{DecryptError, KeyError, OperatorKey};
 
 pub(super) use encryption::Encryption;
 pub(super) use object_names::{Full, Part, Run, timestamp};
-pub(super) use owner::Owner;
+pub(super) use owner::BucketOwner;
 pub(super) use point_in_time_selection::Coverage;
 pub use point_in_time_selection::Restorable;
 
@@ -54,7 +54,7 @@ pub struct BackupBucket {
     pub(super) s3: Arc<S3>,
     /// The name of the single backup that the address refers to.
     file: Option<String>,
-    key: Option<Key>,
+    key: Option<OperatorKey>,
     /// Whether a manual backup may be stored among those of another cluster.
     is_forced: bool,
 }
@@ -138,7 +138,7 @@ impl BackupBucket {
     /// # Errors
     /// If the file cannot be read, or the key is too short.
     pub fn encrypted(self, key_file: impl AsRef<Path>) -> Result<BackupBucket, BackupError> {
-        Ok(BackupBucket { key: Some(Key::read(key_file.as_ref()).map_err(BucketError::from)?), ..self })
+        Ok(BackupBucket { key: Some(OperatorKey::read(key_file.as_ref()).map_err(BucketError::from)?), ..self })
     }
 
     /// Lets [`BackupBucket::store`] write where the backups belong to another cluster or have another key. It still
@@ -161,7 +161,7 @@ impl BackupBucket {
 
     /// Identifies the key without revealing it. Empty without a key.
     pub(super) fn key_id(&self) -> &[u8] {
-        self.key.as_ref().map_or(&[], Key::id)
+        self.key.as_ref().map_or(&[], OperatorKey::id)
     }
 
     /// The key ID in hexadecimal.

@@ -39,7 +39,7 @@ pub(super) struct Lineage {
 
 /// Where the last backup was written.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Place {
+struct BackupLocation {
     dir: PathBuf,
     /// Whether the directory was on another file system than `/`.
     is_mounted: bool,
@@ -131,7 +131,7 @@ impl BackupFiles {
         let noted = self.recorded()?;
         let always_names_owner =
             self.lineage.owner.is_some() && noted.as_ref().is_none_or(|last| last.always_names_owner);
-        let place = Place { dir: self.dir.clone(), is_mounted, always_names_owner };
+        let place = BackupLocation { dir: self.dir.clone(), is_mounted, always_names_owner };
         if noted.as_ref() != Some(&place) {
             // A path that is not UTF-8 has no JSON form, and is not recorded.
             let text = serde_json::to_string(&place).unwrap_or_default();
@@ -149,7 +149,7 @@ impl BackupFiles {
         Ok(old)
     }
 
-    fn recorded(&self) -> Result<Option<Place>, FileError> {
+    fn recorded(&self) -> Result<Option<BackupLocation>, FileError> {
         Ok(read_file(&self.record)?.and_then(|text| serde_json::from_str(&text).ok()))
     }
 
@@ -282,7 +282,7 @@ pub(super) mod tests {
         files.tidy(7, NOW.parse().unwrap()).unwrap();
         files.prepare().unwrap();
         let is_mounted = is_mounted(&files.dir).unwrap();
-        let place = Place { dir: files.dir.clone(), is_mounted: true, always_names_owner: true };
+        let place = BackupLocation { dir: files.dir.clone(), is_mounted: true, always_names_owner: true };
         fs::write(&files.record, serde_json::to_string(&place).unwrap()).unwrap();
         let prepared = files.prepare();
         assert_eq!(prepared.is_ok(), is_mounted, "{prepared:?}");

@@ -8,7 +8,7 @@ use microcluster_client::BackupDescription;
 
 use super::checksummed_archive::{self, ArchiveError};
 use super::restore::{is_disk_full, prepare};
-use super::restore_source::{Kind, SourceError, unpack_kind};
+use super::restore_source::{SourceError, SourceFormat, unpack_kind};
 use crate::db::without_depth_limit;
 use crate::error::Chain;
 use crate::tar_gz;
@@ -42,12 +42,13 @@ pub struct ValidatedBackup {
 pub fn validate_backup(path: &Path, scratch: &Path, progress: impl FnMut(u64)) -> Result<ValidatedBackup, BackupError> {
     let database = scratch.join("state.db");
     let validate = || {
-        let description = unpack_kind(Kind::Backup(open_archive(path, progress)?), &database).map_err(|error| {
-            if !is_disk_full(&error) {
-                return unusable(path, &error);
-            }
-            BackupError { reason: format!("cannot unpack the backup in {}: {}", scratch.display(), Chain(&error)) }
-        })?;
+        let description =
+            unpack_kind(SourceFormat::Backup(open_archive(path, progress)?), &database).map_err(|error| {
+                if !is_disk_full(&error) {
+                    return unusable(path, &error);
+                }
+                BackupError { reason: format!("cannot unpack the backup in {}: {}", scratch.display(), Chain(&error)) }
+            })?;
         let (prepared, _) = prepare(&database, false).map_err(|error| unusable(path, &error))?;
         let description = description.ok_or_else(|| unusable(path, &SourceError::Empty))?;
         Ok(ValidatedBackup { description, warnings: prepared.warnings })
@@ -78,18 +79,18 @@ pub fn describe_backup(path: &Path) -> Result<Option<BackupDescription>, BackupE
 /// The decompressed content of a backup.
 fn open_archive<'a>(path: &Path, read: impl FnMut(u64) + 'a) -> Result<Box<dyn Read + 'a>, BackupError> {
     let file = Counting { file: open(path)?, bytes: 0, read };
-    let other = match Kind::of(file).map_err(|e| unusable(path, &e))? {
-        Kind::Backup(unzipped) => return Ok(unzipped),
-        Kind::Empty => "it is empty",
-        Kind::Sqlite(_) => "it is an SQLite file, which `microctl restore` accepts as it is",
-        Kind::SqlText(_) => "it is not an archive; `microctl restore` accepts an SQL script as it is",
+    let other = match SourceFormat::of(file).map_err(|e| unusable(path, &e))? {
+        SourceFormat::Backup(unzipped) => return Ok(unzipped),
+        SourceFormat::Empty => "it is empty",
+        SourceFormat::Sqlite(_) => "it is an SQLite file, which `microctl restore` accepts as it is",
+        SourceFormat::SqlText(_) => "it is not an archive; `microctl restore` accepts an SQL script as it is",
     };
     Err(BackupError { reason: format!("{} is not a backup that can be restored: {other}", path.display()) })
 }
 
 /// As [`describe_backup`], for the first bytes of a file.
 pub(super) fn describe(source: impl Read) -> Result<Option<BackupDescription>, SourceError> {
-    let Kind::Backup(unzipped) = Kind::of(source)? else { return Ok(None) };
+    let SourceFormat::Backup(unzipped) = SourceFormat::of(source)? else { return Ok(None) };
     Ok(Some(tar_gz::describe(unzipped, checksummed_archive::DESCRIPTION, checksummed_archive::FORMAT)?))
 }
 

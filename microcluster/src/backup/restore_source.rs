@@ -33,54 +33,54 @@ pub(crate) enum SourceError {
 }
 
 /// The format of a file, with its decompressed content.
-pub(super) enum Kind<'a> {
+pub(super) enum SourceFormat<'a> {
     Empty,
     Backup(Box<dyn Read + 'a>),
     Sqlite(Box<dyn Read + 'a>),
     SqlText(Box<dyn Read + 'a>),
 }
 
-impl<'a> Kind<'a> {
-    pub fn of(source: impl Read + 'a) -> Result<Kind<'a>, SourceError> {
+impl<'a> SourceFormat<'a> {
+    pub fn of(source: impl Read + 'a) -> Result<SourceFormat<'a>, SourceError> {
         let (begin, source) = begun(source)?;
         if begin.is_empty() {
-            return Ok(Kind::Empty);
+            return Ok(SourceFormat::Empty);
         }
         if !begin.starts_with(GZIP) {
-            return Ok(Kind::plain(&begin, source));
+            return Ok(SourceFormat::plain(&begin, source));
         }
         let (begin, unzipped) = begun(checksummed_archive::unzipped(source)).map_err(checksummed_archive::corrupt)?;
         match begin.get(TAR.0..).is_some_and(|rest| rest.starts_with(TAR.1)) {
-            true => Ok(Kind::Backup(unzipped)),
-            false => Ok(Kind::plain(&begin, unzipped)),
+            true => Ok(SourceFormat::Backup(unzipped)),
+            false => Ok(SourceFormat::plain(&begin, unzipped)),
         }
     }
 
-    fn plain(begin: &[u8], source: Box<dyn Read + 'a>) -> Kind<'a> {
-        if begin.starts_with(SQLITE) { Kind::Sqlite(source) } else { Kind::SqlText(source) }
+    fn plain(begin: &[u8], source: Box<dyn Read + 'a>) -> SourceFormat<'a> {
+        if begin.starts_with(SQLITE) { SourceFormat::Sqlite(source) } else { SourceFormat::SqlText(source) }
     }
 }
 
 /// Writes the database in `source` as an SQLite file. Returns the description of a backup.
 pub(super) fn unpack(source: impl Read, to: &Path) -> Result<Option<BackupDescription>, SourceError> {
-    unpack_kind(Kind::of(source)?, to)
+    unpack_kind(SourceFormat::of(source)?, to)
 }
 
 /// As [`unpack`], for a source whose format is known.
-pub(super) fn unpack_kind(source: Kind<'_>, to: &Path) -> Result<Option<BackupDescription>, SourceError> {
+pub(super) fn unpack_kind(source: SourceFormat<'_>, to: &Path) -> Result<Option<BackupDescription>, SourceError> {
     let dir = to.parent().unwrap_or(Path::new(".")).to_owned();
     let file = || Ok::<_, io::Error>(Bounded::new(File::create(to)?, Some(dir.clone())));
     match source {
-        Kind::Empty => Err(SourceError::Empty),
-        Kind::Backup(unzipped) => {
+        SourceFormat::Empty => Err(SourceError::Empty),
+        SourceFormat::Backup(unzipped) => {
             let may_write = |description: &BackupDescription| Ok(check_space(&dir, description.database_bytes)?);
             checksummed_archive::read::<SourceError>(unzipped, &mut file()?, may_write).map(Some)
         }
-        Kind::Sqlite(mut source) => {
+        SourceFormat::Sqlite(mut source) => {
             io::copy(&mut source, &mut file()?)?;
             Ok(None)
         }
-        Kind::SqlText(source) => {
+        SourceFormat::SqlText(source) => {
             load_sql(source, to)?;
             Ok(None)
         }

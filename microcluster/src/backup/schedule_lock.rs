@@ -43,13 +43,13 @@ enum Next {
 }
 
 /// It is this member's turn until this is dropped.
-pub(super) struct Held<'a>(&'a ScheduleLock);
+pub(super) struct BackupLockGuard<'a>(&'a ScheduleLock);
 
 impl ScheduleLock {
     /// Waits until no other member makes a backup.
-    pub async fn take(&self, node: &Node) -> Held<'_> {
+    pub async fn take(&self, node: &Node) -> BackupLockGuard<'_> {
         let begun = Instant::now();
-        let held = Held(self);
+        let held = BackupLockGuard(self);
         while begun.elapsed() < WAIT_MAX {
             self.set(Phase::Asks);
             match next(&node.name, &phases(node).await) {
@@ -74,7 +74,7 @@ impl ScheduleLock {
     }
 }
 
-impl Drop for Held<'_> {
+impl Drop for BackupLockGuard<'_> {
     fn drop(&mut self) {
         self.0.set(Phase::Idle);
     }

@@ -29,7 +29,7 @@ use crate::db::AsInternal;
 use crate::s3::S3Error;
 use crate::state::State;
 use crate::tasks::TaskLost;
-use status::{Known, Work};
+use status::{ShippingState, Work};
 
 /// A cluster without writes records that in the bucket after this time.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
@@ -43,7 +43,7 @@ const LOG_INTERVALS_PER_CHECK: u32 = 12;
 pub(crate) struct Shipping {
     bucket: BackupBucket,
     schedule: BackupSchedule,
-    known: watch::Sender<Known>,
+    known: watch::Sender<ShippingState>,
     /// Counts the requests to ship immediately. Each attempt records the count that it has seen.
     requests: watch::Sender<u64>,
 }
@@ -132,7 +132,7 @@ impl Shipping {
             let (mut backoff, mut requests) = (BACKOFF, self.requests.subscribe());
             loop {
                 let request = *requests.borrow_and_update();
-                self.known.send_modify(Known::start_run);
+                self.known.send_modify(ShippingState::start_run);
                 match self.start_run(state, node).await {
                     Ok((shipper, expectation, shipped)) => {
                         tokio::join!(shipper.ship_log(shipped, &hold), shipper.upload_full_backups(expectation));

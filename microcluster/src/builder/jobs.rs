@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::Builder;
 use crate::error::Result;
-use crate::jobs::{Job, Kind};
+use crate::jobs::{Job, JobKind};
 use crate::presence::absence_job;
 use crate::state::State;
 
@@ -46,7 +46,7 @@ impl Builder {
         F: Fn(State) -> R + Send + Sync + 'static,
         R: Future<Output = Result<()>> + Send + 'static,
     {
-        self.add_job(Job::new(name, Kind::Interval(interval), work))
+        self.add_job(Job::new(name, JobKind::Interval(interval), work))
     }
 
     /// Adds a long-running task, which runs on one member for as long as that member is the job runner.
@@ -75,7 +75,7 @@ impl Builder {
         F: Fn(State) -> R + Send + Sync + 'static,
         R: Future<Output = Result<()>> + Send + 'static,
     {
-        self.add_job(Job::new(name, Kind::Continuous, work))
+        self.add_job(Job::new(name, JobKind::Continuous, work))
     }
 
     /// Adds a job that runs on every member, to keep its machine in step with the database.
@@ -116,7 +116,7 @@ impl Builder {
         F: Fn(State) -> R + Send + Sync + 'static,
         R: Future<Output = Result<()>> + Send + 'static,
     {
-        self.add_job(Job::new(name, Kind::Member(interval), work).watching(tables))
+        self.add_job(Job::new(name, JobKind::Member(interval), work).watching(tables))
     }
 
     /// Declares a presence group, with a handler that is called for each name that misses its heartbeat. See

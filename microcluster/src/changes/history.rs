@@ -81,9 +81,9 @@ pub struct Columns<'a> {
 ///     }
 /// }
 /// ```
-pub struct History<T>(Arc<Inner<T>>);
+pub struct History<T>(Arc<HistoryState<T>>);
 
-pub(super) struct Inner<T> {
+pub(super) struct HistoryState<T> {
     pub table: String,
     number: String,
     page_sql: String,
@@ -145,7 +145,7 @@ impl<T> fmt::Debug for History<T> {
 }
 
 impl<T> History<T> {
-    pub(super) fn inner(&self) -> &Inner<T> {
+    pub(super) fn inner(&self) -> &HistoryState<T> {
         &self.0
     }
 }
@@ -162,7 +162,7 @@ impl<T: Send + Sync + 'static> History<T> {
         let carried: Vec<String> = columns.carried.iter().map(|name| identifier(name)).collect();
         let sizes: String = carried.iter().map(|name| format!(" + ifnull(octet_length({name}), 0)")).collect();
         let all: String = carried.iter().map(|name| format!(", {name}")).collect();
-        History(Arc::new(Inner {
+        History(Arc::new(HistoryState {
             page_sql: format!("SELECT {number}, {time}{all} FROM {table} WHERE {number} > ?1 ORDER BY {number}"),
             // Two queries, because each alone reads one row.
             bounds_sql: format!(
@@ -314,7 +314,7 @@ impl<T: Send + Sync + 'static> History<T> {
     }
 }
 
-impl<T: Send + Sync + 'static> Inner<T> {
+impl<T: Send + Sync + 'static> HistoryState<T> {
     async fn read_changes(
         self: &Arc<Self>,
         database: &Database,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
-use super::history::{Inner, with_permit};
+use super::history::{HistoryState, with_permit};
 use crate::db::{AsInternal, Consistency, Database, Error};
 use crate::supervisor::Task;
 
@@ -43,7 +43,7 @@ impl Default for Kept {
 
 /// Shortens a history for as long as the database is open, and this member leads.
 pub(super) async fn shorten<T>(
-    history: &Inner<T>,
+    history: &HistoryState<T>,
     database: &Database,
     readers: &Semaphore,
     task: &Task,
@@ -82,7 +82,7 @@ pub(super) async fn shorten<T>(
 }
 
 async fn shorten_now<T>(
-    history: &Inner<T>,
+    history: &HistoryState<T>,
     database: &Database,
     readers: &Semaphore,
     chunks: &mut Chunks,

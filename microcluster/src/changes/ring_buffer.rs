@@ -47,7 +47,7 @@ struct Content<T> {
 
 /// Where a follower is that has seen the changes up to a number.
 #[derive(Debug)]
-pub(super) enum Place<T> {
+pub(super) enum BufferPosition<T> {
     /// The next change, with its number.
     Next(i64, Arc<T>),
     /// The next change has this number, and none of the follower's topics.
@@ -166,22 +166,24 @@ impl<T> Ring<T> {
     }
 
     /// What follows the change with a number. A follower of topics is not shown most of the changes of others.
-    pub fn after(&self, number: i64, topics: Option<&[String]>) -> Place<T> {
+    pub fn after(&self, number: i64, topics: Option<&[String]>) -> BufferPosition<T> {
         let content = self.content.lock();
         if number > content.end {
-            return Place::Ahead;
+            return BufferPosition::Ahead;
         }
         let (next, unchecked) = match topics.map(|topics| content.topics.next(topics, number)) {
             Some(Ok(next)) => (next, None),
             Some(Err(_)) | None => (Some(number + 1).filter(|next| *next <= content.end), topics),
         };
-        let Some(next) = next else { return Place::End(content.end) };
+        let Some(next) = next else { return BufferPosition::End(content.end) };
         let behind = usize::try_from(content.end - next).map_or(usize::MAX, |behind| behind.saturating_add(1));
         let place = content.changes.len().checked_sub(behind);
         match place.and_then(|place| content.changes.get(place)) {
-            Some((change, _)) if unchecked.is_some_and(|topics| !self.has_topic(change, topics)) => Place::Other(next),
-            Some((change, _)) => Place::Next(next, Arc::clone(change)),
-            None => Place::Behind,
+            Some((change, _)) if unchecked.is_some_and(|topics| !self.has_topic(change, topics)) => {
+                BufferPosition::Other(next)
+            }
+            Some((change, _)) => BufferPosition::Next(next, Arc::clone(change)),
+            None => BufferPosition::Behind,
         }
     }
 }
@@ -196,8 +198,8 @@ mod tests {
 
     fn place(ring: &Ring<i64>, number: i64) -> String {
         match ring.after(number, None) {
-            Place::Next(_, change) => change.to_string(),
-            Place::End(_) => "End".into(),
+            BufferPosition::Next(_, change) => change.to_string(),
+            BufferPosition::End(_) => "End".into(),
             other => format!("{other:?}"),
         }
     }

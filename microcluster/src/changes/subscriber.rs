@@ -10,7 +10,7 @@ use futures_util::{Stream, stream};
 use tokio::sync::{OwnedSemaphorePermit, watch};
 
 use super::history::History;
-use super::ring_buffer::{Head, Place};
+use super::ring_buffer::{BufferPosition, Head};
 use super::topics::Subscription;
 use crate::db::{AsInternal, Authorization, Database, Error};
 
@@ -61,7 +61,7 @@ impl<T: Send + Sync + 'static> Follower<T> {
         };
         let page = VecDeque::new();
         let mut subscriber = Follower { history, database, after, alarm, page, is_given: false, _place: place };
-        while subscriber.page.is_empty() && matches!(subscriber.find().await?, Place::Behind) {
+        while subscriber.page.is_empty() && matches!(subscriber.find().await?, BufferPosition::Behind) {
             subscriber.read_page().await?;
         }
         Ok(subscriber)
@@ -95,7 +95,7 @@ impl<T: Send + Sync + 'static> Follower<T> {
     pub async fn next_in_memory(&mut self) -> Result<Option<Arc<T>>, FollowError> {
         while self.page.is_empty() {
             match self.find().await? {
-                Place::Next(number, change) => {
+                BufferPosition::Next(number, change) => {
                     // Another task has read the change.
                     if let Some(check) =
                         Authorization::current().and_then(|it| self.database.internal().access_check(&it))
@@ -105,9 +105,9 @@ impl<T: Send + Sync + 'static> Follower<T> {
                     self.after = number;
                     return Ok(Some(change));
                 }
-                Place::Other(number) => self.after = number,
-                Place::End(_) | Place::Ahead => self.changed().await?,
-                Place::Behind => break,
+                BufferPosition::Other(number) => self.after = number,
+                BufferPosition::End(_) | BufferPosition::Ahead => self.changed().await?,
+                BufferPosition::Behind => break,
             }
         }
         Ok(None)
@@ -132,7 +132,7 @@ impl<T: Send + Sync + 'static> Follower<T> {
     }
 
     /// Finds the next change in memory. Fails if the cluster never gave the subscriber's number.
-    async fn find(&mut self) -> Result<Place<T>, FollowError> {
+    async fn find(&mut self) -> Result<BufferPosition<T>, FollowError> {
         loop {
             let ring = &self.history.inner().ring;
             let (head, topics) = match &mut self.alarm {
@@ -148,10 +148,10 @@ impl<T: Send + Sync + 'static> Follower<T> {
                 }
             }
             let place = ring.after(self.after, topics);
-            self.is_given &= matches!(place, Place::Ahead);
+            self.is_given &= matches!(place, BufferPosition::Ahead);
             match place {
-                Place::End(end) => self.after = end,
-                Place::Ahead if !self.is_given => {
+                BufferPosition::End(end) => self.after = end,
+                BufferPosition::Ahead if !self.is_given => {
                     self.confirm().await?;
                     continue;
                 }

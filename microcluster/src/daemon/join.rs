@@ -15,8 +15,8 @@ use tokio::net::TcpListener;
 use self::handshake_responder::answering;
 use self::request_admission::{Presented, request_admission};
 use self::request_confirmation::request_confirmation;
-use self::resume_or_undo::Outcome;
-pub(super) use self::resume_or_undo::Step;
+pub(super) use self::resume_or_undo::JoinStep;
+use self::resume_or_undo::StepOutcome;
 use super::CoreShared;
 use super::bootstrap::{failure_of, is_transient};
 use super::hedged_calls::HedgedCalls;
@@ -66,7 +66,7 @@ impl CoreShared {
         match admitted.unwrap_or_else(|e| Err(InitError::Tls(e.into()))) {
             Ok(record) => {
                 self.reached("presented");
-                self.run_join_steps(record, Step::Record, Some(tcp)).await
+                self.run_join_steps(record, JoinStep::Record, Some(tcp)).await
             }
             Err(e) => {
                 drop(tcp);
@@ -79,7 +79,7 @@ impl CoreShared {
     /// Resumes a join that was interrupted when the daemon stopped.
     pub(super) async fn resume_join(&self, record: JoinRecord) {
         tracing::info!(member = %record.name, id = record.id, "resuming a join");
-        if let Err(e) = self.run_join_steps(record, Step::Reopen, None).await {
+        if let Err(e) = self.run_join_steps(record, JoinStep::Reopen, None).await {
             tracing::error!(error = %Chain(&e), "the join failed");
         }
     }
@@ -126,7 +126,7 @@ impl CoreShared {
     pub(super) async fn run_join_steps(
         &self,
         record: JoinRecord,
-        first: Step,
+        first: JoinStep,
         tcp: Option<TcpListener>,
     ) -> Result<(), InitError> {
         let mut joining = Joining { core: self, record, tcp, node: None, cause: None };
@@ -134,11 +134,11 @@ impl CoreShared {
         while !step.is_final() {
             tracing::debug!(?step, member = %joining.record.name, "joining");
             let outcome = joining.run(step).await;
-            if let (Some(done), Outcome::Done) = (step.done(), outcome) {
+            if let (Some(done), StepOutcome::Done) = (step.done(), outcome) {
                 self.reached(done);
             }
             let next = step.next(outcome);
-            if next == Step::Suspended && !self.changes.is_stopping() {
+            if next == JoinStep::Suspended && !self.changes.is_stopping() {
                 // Only a leader can say that this node is not a member. Until one responds, the join is retried.
                 tokio::time::sleep(RETRY_PAUSE).await;
                 step = step.again();
@@ -147,8 +147,8 @@ impl CoreShared {
             }
         }
         match (step, joining.cause) {
-            (Step::Joined, _) => Ok(()),
-            (Step::NotJoined, Some(cause)) => Err(cause),
+            (JoinStep::Joined, _) => Ok(()),
+            (JoinStep::NotJoined, Some(cause)) => Err(cause),
             _ => Err(InitError::Interrupted),
         }
     }
@@ -162,33 +162,33 @@ impl CoreShared {
 }
 
 impl Joining<'_> {
-    async fn run(&mut self, step: Step) -> Outcome {
+    async fn run(&mut self, step: JoinStep) -> StepOutcome {
         let done = match step {
-            Step::Record => self.core.write_record(&self.record).await,
-            Step::Open | Step::Reopen => self.open().await,
-            Step::Prepare => self.prepare().await,
-            Step::Confirm => self.confirm(false).await,
-            Step::Await => self.await_membership().await,
-            Step::Commit => self.commit().await,
-            Step::Withdraw => self.withdraw().await,
-            Step::Undo => {
+            JoinStep::Record => self.core.write_record(&self.record).await,
+            JoinStep::Open | JoinStep::Reopen => self.open().await,
+            JoinStep::Prepare => self.prepare().await,
+            JoinStep::Confirm => self.confirm(false).await,
+            JoinStep::Await => self.await_membership().await,
+            JoinStep::Commit => self.commit().await,
+            JoinStep::Withdraw => self.withdraw().await,
+            JoinStep::Undo => {
                 self.undo().await;
                 Ok(())
             }
-            Step::Joined | Step::NotJoined | Step::Suspended => Ok(()),
+            JoinStep::Joined | JoinStep::NotJoined | JoinStep::Suspended => Ok(()),
         };
         match done {
-            Ok(()) => Outcome::Done,
+            Ok(()) => StepOutcome::Done,
             Err(e) => {
                 tracing::warn!(?step, error = %Chain(&e), "a step of the join failed");
                 let outcome = match e {
-                    InitError::Gone | InitError::NotTakenIn { .. } => Outcome::Gone,
-                    InitError::Hook(HookError::Stopped { .. }) => Outcome::Failed,
-                    InitError::Hook(_) | InitError::Migration { .. } => Outcome::Rejected,
-                    _ => Outcome::Failed,
+                    InitError::Gone | InitError::NotTakenIn { .. } => StepOutcome::Gone,
+                    InitError::Hook(HookError::Stopped { .. }) => StepOutcome::Failed,
+                    InitError::Hook(_) | InitError::Migration { .. } => StepOutcome::Rejected,
+                    _ => StepOutcome::Failed,
                 };
                 // An error during the withdrawal must not replace the error that caused it.
-                if step != Step::Withdraw {
+                if step != JoinStep::Withdraw {
                     self.cause = Some(e);
                 }
                 outcome

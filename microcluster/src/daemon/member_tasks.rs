@@ -29,7 +29,7 @@ use crate::hooks::Runner;
 use crate::jobs::{run_jobs, spawn_member_jobs};
 use crate::listener::Listener;
 use crate::oidc::Issuers;
-use crate::presence::Memory;
+use crate::presence::RecentHeartbeats;
 use crate::runtimes::Runtimes;
 use crate::state::{InitError, State};
 use crate::supervisor::Task;
@@ -41,7 +41,7 @@ use crate::trust_store::Trust;
 const TRANSPORTS_STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The running parts of a member, or of a joiner that the others can reach.
-pub(super) struct Running {
+pub(super) struct RunningMember {
     pub node: Arc<Node>,
     listener: Listener,
     tasks: Tasks,
@@ -66,7 +66,7 @@ struct TaskContext {
     tasks: Tasks,
 }
 
-impl Running {
+impl RunningMember {
     /// Stops the requests, then the background tasks, then the database and Raft's connections.
     /// `last_work` runs just before the database closes.
     pub async fn stop(self, drain: Duration, last_work: impl Future<Output = ()>) {
@@ -158,7 +158,7 @@ impl CoreShared {
         let tasks = Tasks::new("background tasks");
         self.servers.attach(node);
         self.spawn_node_tasks(node, &tasks);
-        *self.running.lock().await = Some(Running { node: node.clone(), listener, tasks });
+        *self.running.lock().await = Some(RunningMember { node: node.clone(), listener, tasks });
         Ok(())
     }
 
@@ -225,7 +225,7 @@ impl CoreShared {
     /// Starts the tasks that run only once a bootstrap or a join is complete.
     pub(super) async fn watch_membership(&self, node: &Arc<Node>) {
         let running = self.running.lock().await;
-        let Some(Running { tasks, .. }) = &*running else { return };
+        let Some(RunningMember { tasks, .. }) = &*running else { return };
         let (supervisor, context) = (self.state.supervisor(), self.task_context(node, tasks));
         supervisor.spawn(tasks, "address", &context, |it, task| async move {
             let fatal = announce_address(it.node.announcer.clone(), task).await;

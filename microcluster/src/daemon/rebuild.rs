@@ -14,7 +14,7 @@ use microcluster_client::{Address, Backoff, Empty, Error, Fingerprint, Name};
 use serde::de::DeserializeOwned;
 
 use super::hedged_calls::HedgedCalls;
-use super::join::Step;
+use super::join::JoinStep;
 use super::rebuild_turn::{space_for_rebuild, turn_request};
 use super::{Core, CoreShared};
 use crate::cluster::join::JoinRecord;
@@ -161,7 +161,7 @@ impl CoreShared {
         };
         self.write_record(&record).await?;
         self.is_rebuilding.store(false, Ordering::Relaxed);
-        self.run_join_steps(record, Step::Reopen, None).await
+        self.run_join_steps(record, JoinStep::Reopen, None).await
     }
 }
 

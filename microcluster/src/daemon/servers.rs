@@ -47,13 +47,13 @@ pub(super) struct Servers {
 
 #[derive(Default)]
 struct Opened {
-    servers: BTreeMap<Name, Open>,
+    servers: BTreeMap<Name, OpenServer>,
     /// The daemon is stopping, so no more servers are opened.
     is_stopped: bool,
 }
 
 /// A server that listens.
-struct Open {
+struct OpenServer {
     address: Address,
     listener: Listener,
     /// Its websockets, and requests that continue after their clients have disconnected.
@@ -244,7 +244,7 @@ impl Servers {
         open: &mut Opened,
         server: &Additional,
         address: Address,
-    ) -> Result<Option<Open>, OpenServerError> {
+    ) -> Result<Option<OpenServer>, OpenServerError> {
         let name = &server.name;
         if open.is_stopped || open.servers.get(name).is_some_and(|present| present.address == address) {
             return Ok(None);
@@ -270,10 +270,10 @@ impl Servers {
         let api = Api::of(server.routes.iter().cloned(), &self.state, &requests).with_origins(&server.origins);
         let listener = Listener::additional(tcp, config, server.http2_streams_max, api);
         tracing::info!(server = %name, %address, "a server is open");
-        Ok(open.servers.insert(name.clone(), Open { address, listener, requests, certificate }))
+        Ok(open.servers.insert(name.clone(), OpenServer { address, listener, requests, certificate }))
     }
 
-    fn close(&self, name: Name, server: Open) -> impl Future<Output = ()> + Send + use<> {
+    fn close(&self, name: Name, server: OpenServer) -> impl Future<Output = ()> + Send + use<> {
         let described = self.described.iter().find(|described| described.name == name);
         let drain = described.and_then(|described| described.drain_timeout);
         let drain = drain.unwrap_or(self.state.settings().drain_timeout);

@@ -8,7 +8,7 @@ use crate::cluster::StopIntent;
 use crate::db::AsInternal;
 use crate::error::Chain;
 use crate::hooks::Event;
-use crate::jobs::{MemberJobs, Progress};
+use crate::jobs::{JobProgress, MemberJobs};
 use crate::state::Lifecycle;
 use crate::tasks::blocking;
 

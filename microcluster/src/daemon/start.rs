@@ -37,7 +37,7 @@ use crate::hooks::Runner;
 use crate::jobs::{self, Job, MemberJobs};
 use crate::listener::{self, Listener, Proxies, group_id, raise_files_max};
 use crate::memory_release::release_free_memory;
-use crate::presence::Memory;
+use crate::presence::RecentHeartbeats;
 use crate::readiness::{Health, release_clients_while_unready};
 use crate::recovery;
 use crate::runtimes::Runtimes;
@@ -103,7 +103,7 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
         other_listeners: OtherListeners::new(&routes, additional_routes),
         job_progress: Arc::default(),
         member_jobs,
-        heartbeats: Arc::new(Memory::new(jobs.iter().filter_map(Job::presence_group).map(str::to_owned))),
+        heartbeats: Arc::new(RecentHeartbeats::new(jobs.iter().filter_map(Job::presence_group).map(str::to_owned))),
         backups: Backups::default(),
         restores: Restores::new(application.counters, credentials),
         pending_rebuild: PendingRebuild::default(),

@@ -26,14 +26,14 @@ use crate::tls::{PairFiles, TlsVersion};
 /// ```
 #[derive(Clone, Debug)]
 pub struct Server {
-    pub(super) place: Place,
+    pub(super) place: ServerPlacement,
     pub(super) pre_init: bool,
     pub(super) resources: Vec<Resources>,
 }
 
 /// Where a server's resources are served.
 #[derive(Clone, Debug)]
-pub(crate) enum Place {
+pub(crate) enum ServerPlacement {
     /// On the listeners of the Core API.
     CoreApi {
         unix: bool,
@@ -153,12 +153,12 @@ impl Server {
     /// The order does not matter, because the router chooses the most specific path.
     pub(super) fn routes(&self) -> Vec<Route> {
         let listeners = match self.place {
-            Place::CoreApi { unix } => {
+            ServerPlacement::CoreApi { unix } => {
                 let unix = unix.then_some(ListenerKind::Unix);
                 let pre_init = self.pre_init.then_some(ListenerKind::PreInit);
                 [Some(ListenerKind::Tls), unix, pre_init].into_iter().flatten().collect()
             }
-            Place::Own(_) => vec![ListenerKind::Additional],
+            ServerPlacement::Own(_) => vec![ListenerKind::Additional],
         };
         self.resources.iter().flat_map(|resources| resources.routes(&listeners)).collect()
     }
@@ -303,13 +303,13 @@ impl AdditionalServer {
 impl From<CoreApiServer> for Server {
     fn from(server: CoreApiServer) -> Server {
         let CoreApiServer { unix, pre_init, resources } = server;
-        Server { place: Place::CoreApi { unix }, pre_init, resources }
+        Server { place: ServerPlacement::CoreApi { unix }, pre_init, resources }
     }
 }
 
 impl From<AdditionalServer> for Server {
     fn from(server: AdditionalServer) -> Server {
         let AdditionalServer { listener, pre_init, resources } = server;
-        Server { place: Place::Own(listener), pre_init, resources }
+        Server { place: ServerPlacement::Own(listener), pre_init, resources }
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use microcluster_client::{Address, AddressError, Name, NameError};
 
-use super::server::{OwnListener, Place, Server};
+use super::server::{OwnListener, Server, ServerPlacement};
 use crate::api::{AllowedOrigin, ForeignOrigins, HostError, OriginError, OriginPolicy, Route};
 use crate::error::Chain;
 use crate::tls::{PairFiles, PairFilesError, TlsVersion};
@@ -129,7 +129,7 @@ pub(crate) fn check(servers: &[(String, Server)], pre_init: Option<&str>) -> Res
         }
         check_resources(&name, server)?;
         match &server.place {
-            Place::CoreApi { .. } => {
+            ServerPlacement::CoreApi { .. } => {
                 for resources in &server.resources {
                     for path in resources.paths() {
                         check_alongside_core(&name, &path)?;
@@ -139,7 +139,7 @@ pub(crate) fn check(servers: &[(String, Server)], pre_init: Option<&str>) -> Res
                 }
                 described.core.extend(server.routes().into_iter().map(|route| route.tag(name.as_ref())));
             }
-            Place::Own(own) => {
+            ServerPlacement::Own(own) => {
                 let mut paths = Paths::default();
                 for path in server.resources.iter().flat_map(|resources| resources.paths()) {
                     paths.add(&name, path)?;
@@ -189,7 +189,7 @@ fn check_resources(name: &Name, server: &Server) -> Result<(), DescriptionError>
             let reason = "a service cannot be mounted at a path with variables".into();
             return Err(DescriptionError::Path { name: name.clone(), path, reason });
         }
-        if let Place::Own(own) = &server.place
+        if let ServerPlacement::Own(own) = &server.place
             && (own.without_tls || own.without_client_certificates)
         {
             if own.without_tls && (own.dedicated || !own.named.is_empty()) {
@@ -199,7 +199,7 @@ fn check_resources(name: &Name, server: &Server) -> Result<(), DescriptionError>
                 return Err(DescriptionError::Unrecognised { name: name.clone(), path });
             }
         }
-        if matches!(server.place, Place::Own(_))
+        if matches!(server.place, ServerPlacement::Own(_))
             && let Some(path) = resources.forwarded()
         {
             return Err(DescriptionError::PassedOn { name: name.clone(), path });

@@ -13,7 +13,7 @@ use super::response::Response;
 use crate::api::{End, READ_BUFFER_BYTES, ReleaseSignal, RequestContext, RequestScope, Revocation, StreamOwner};
 use crate::error::{Chain, Error, Result};
 use crate::memory_budget::MemoryReservation;
-use crate::readiness::Held;
+use crate::readiness::ClientHandle;
 use crate::tasks::{Tasks, panic_message};
 
 /// The WebSocket library's limit on one frame.
@@ -146,7 +146,7 @@ impl<S: Send + Sync> FromRequestParts<S> for WebSocketUpgrade {
         let context = RequestContext::of(&parts.extensions)?;
         let (tasks, stream_owner) = (context.tasks.clone(), context.connection.stream_owner.clone());
         let revocation = context.revocation()?;
-        let release = ReleaseSignal::new(&context.state, &context.connection, Held::Stream);
+        let release = ReleaseSignal::new(&context.state, &context.connection, ClientHandle::Stream);
         Ok(WebSocketUpgrade { upgrade, tasks, stream_owner, revocation, release, breaks_off: false })
     }
 }

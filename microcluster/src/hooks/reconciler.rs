@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Runner;
 use super::order_and_failures::Event;
-use crate::cluster::known_members::{Change, RecordError, read_members};
+use crate::cluster::known_members::{DueHook, RecordError, read_members};
 use crate::cluster::members::JoinId;
 use crate::cluster::{HookError, Node, departures};
 use crate::db::{self, Consistency};
@@ -129,16 +129,16 @@ impl Runner {
         };
         for change in record.changes(&rows, join, announces) {
             match change {
-                Change::Left(join, departure) => {
+                DueHook::Left(join, departure) => {
                     let force = node.system_db.read(Consistency::Local, move |db| departures::was_forced(db, join));
                     run(Event::MemberLeft { force: force.await?, departure }).await?;
                     record.forget(join);
                 }
-                Change::Updated { join, before, after } => {
+                DueHook::Updated { join, before, after } => {
                     run(Event::OnMemberUpdate { before, after: after.clone() }).await?;
                     record.note(join, &after, true);
                 }
-                Change::Joined(join, member) => {
+                DueHook::Joined(join, member) => {
                     record.note(join, &member, false);
                     known.store(&record).await?;
                     run(Event::OnNewMember { member: member.clone() }).await?;

@@ -24,7 +24,7 @@ const INTERVAL_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 #[derive(Clone)]
 pub(crate) struct Job {
     pub name: Arc<str>,
-    pub kind: Kind,
+    pub kind: JobKind,
     /// The tables that a member job watches.
     pub tables: Vec<String>,
     pub watched: Arc<WatchedHandler>,
@@ -33,7 +33,7 @@ pub(crate) struct Job {
 
 /// When a job runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum JobKind {
     /// Once per interval.
     Interval(Duration),
     /// For as long as the member runs the jobs.
@@ -45,7 +45,7 @@ pub(crate) enum Kind {
 }
 
 impl Job {
-    pub fn new<F, R>(name: &str, kind: Kind, work: F) -> Job
+    pub fn new<F, R>(name: &str, kind: JobKind, work: F) -> Job
     where
         F: Fn(State) -> R + Send + Sync + 'static,
         R: Future<Output = Result<()>> + Send + 'static,
@@ -60,7 +60,7 @@ impl Job {
         F: Fn(State) -> R + Send + Sync + 'static,
         R: Future<Output = Result<()>> + Send + 'static,
     {
-        Job::new(&format!("{ABSENCE_PREFIX}{group}"), Kind::Absence, work)
+        Job::new(&format!("{ABSENCE_PREFIX}{group}"), JobKind::Absence, work)
     }
 
     pub fn watching(self, tables: impl IntoIterator<Item: AsRef<str>>) -> Job {
@@ -70,14 +70,14 @@ impl Job {
     /// `None` for a job that keeps running.
     pub fn interval(&self) -> Option<Duration> {
         match self.kind {
-            Kind::Interval(interval) | Kind::Member(interval) => Some(interval),
-            Kind::Continuous | Kind::Absence => None,
+            JobKind::Interval(interval) | JobKind::Member(interval) => Some(interval),
+            JobKind::Continuous | JobKind::Absence => None,
         }
     }
 
     /// The presence group of the job, if it has one.
     pub fn presence_group(&self) -> Option<&str> {
-        self.name.strip_prefix(ABSENCE_PREFIX).filter(|_| self.kind == Kind::Absence)
+        self.name.strip_prefix(ABSENCE_PREFIX).filter(|_| self.kind == JobKind::Absence)
     }
 }
 
@@ -106,7 +106,7 @@ pub(crate) fn check(jobs: &[Job]) -> Result<(), String> {
         if !names.insert(name) {
             return Err(format!("duplicate {what} {own_name:?}; rename one of them"));
         }
-        if let Kind::Interval(interval) | Kind::Member(interval) = kind
+        if let JobKind::Interval(interval) | JobKind::Member(interval) = kind
             && !(INTERVAL_MIN..=INTERVAL_MAX).contains(interval)
         {
             let days = INTERVAL_MAX.as_secs() / 86_400;
@@ -122,26 +122,29 @@ pub(crate) fn check(jobs: &[Job]) -> Result<(), String> {
 mod tests {
     use super::*;
 
-    fn job(name: &str, kind: Kind) -> Job {
+    fn job(name: &str, kind: JobKind) -> Job {
         Job::new(name, kind, async |_| Ok(()))
     }
 
     #[test]
     fn a_wrong_description_names_the_job_and_the_remedy() {
-        let second = Kind::Interval(Duration::from_secs(1));
-        assert_eq!(check(&[job("a", second), job("b.1", Kind::Continuous), job("on_absent a", Kind::Absence)]), Ok(()));
+        let second = JobKind::Interval(Duration::from_secs(1));
+        assert_eq!(
+            check(&[job("a", second), job("b.1", JobKind::Continuous), job("on_absent a", JobKind::Absence)]),
+            Ok(())
+        );
         let long = "x".repeat(65);
         for (jobs, expected) in [
-            (vec![job("a", second), job("a", Kind::Continuous)], "duplicate job \"a\""),
+            (vec![job("a", second), job("a", JobKind::Continuous)], "duplicate job \"a\""),
             (
-                vec![job("on_absent a", Kind::Absence), job("on_absent a", Kind::Absence)],
+                vec![job("on_absent a", JobKind::Absence), job("on_absent a", JobKind::Absence)],
                 "duplicate presence group \"a\"",
             ),
             (vec![job("", second)], "1 to 64 letters"),
             (vec![job("a b", second)], "\"a b\" is not a valid job name"),
             (vec![job(&long, second)], "1 to 64 letters"),
-            (vec![job("a", Kind::Interval(Duration::ZERO))], "interval of 0ns; use 10ms to 365 days"),
-            (vec![job("a", Kind::Interval(Duration::MAX))], "to 365 days"),
+            (vec![job("a", JobKind::Interval(Duration::ZERO))], "interval of 0ns; use 10ms to 365 days"),
+            (vec![job("a", JobKind::Interval(Duration::MAX))], "to 365 days"),
         ] {
             let rejected = check(&jobs).unwrap_err();
             assert!(rejected.contains(expected), "{rejected}");

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-use super::definition::{Job, Kind};
+use super::definition::{Job, JobKind};
 use super::execution::{Ended, run_once};
 use crate::aligned_timers::due;
 use crate::cluster::Node;
@@ -77,7 +77,8 @@ pub(crate) fn spawn_member_jobs(state: &State, node: &Arc<Node>, tasks: &Tasks) 
 impl MemberJobs {
     /// Separates the member jobs from those of the job runner.
     pub fn split_off(jobs: Vec<Job>) -> (MemberJobs, Vec<Job>) {
-        let (member_jobs, others): (Vec<_>, _) = jobs.into_iter().partition(|job| matches!(job.kind, Kind::Member(_)));
+        let (member_jobs, others): (Vec<_>, _) =
+            jobs.into_iter().partition(|job| matches!(job.kind, JobKind::Member(_)));
         let new = |job| Arc::new(MemberJob { job, phase: watch::Sender::default(), requested: Notify::new() });
         (MemberJobs(member_jobs.into_iter().map(new).collect()), others)
     }

@@ -19,7 +19,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The jobs that run on one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Running {
+pub(crate) struct RunningJobs {
     /// This member's generation as the job runner; `None` if it runs no jobs.
     pub generation: Option<u64>,
     #[serde(default)]
@@ -28,16 +28,16 @@ pub(crate) struct Running {
 
 /// The jobs that run on this member.
 #[derive(Debug, Default)]
-pub(crate) struct Progress {
+pub(crate) struct JobProgress {
     jobs: Mutex<BTreeMap<String, JobStatus>>,
     generation: watch::Sender<Option<u64>>,
 }
 
-impl Progress {
+impl JobProgress {
     /// What this member reports.
-    pub fn running(&self) -> Running {
+    pub fn running(&self) -> RunningJobs {
         let generation = *self.generation.borrow();
-        Running { generation, jobs: generation.map(|_| self.jobs.lock().clone()).unwrap_or_default() }
+        RunningJobs { generation, jobs: generation.map(|_| self.jobs.lock().clone()).unwrap_or_default() }
     }
 
     /// Waits until this member runs no jobs.
@@ -64,18 +64,18 @@ impl Progress {
 }
 
 /// Asks another member what it runs. Returns `None` if the member does not respond.
-pub(super) async fn ask(node: &Node, member: NodeId) -> Option<Running> {
+pub(super) async fn ask(node: &Node, member: NodeId) -> Option<RunningJobs> {
     let status = node.system_db.status();
     let peer = status.nodes.get(&member)?;
     let client = node.peers.client_of_peer(peer)?.timeout(RESPONSE_TIMEOUT).notification();
     tokio::select! {
-        response = client.query::<Running>(Method::GET, ROUTE, ()) => response.ok(),
+        response = client.query::<RunningJobs>(Method::GET, ROUTE, ()) => response.ok(),
         () = node.system_db.internal().gone(member, &peer.address, ResponseTimeout::BEST_EFFORT) => None,
     }
 }
 
 /// The jobs of the cluster for the status of a member.
-pub(crate) async fn report(node: &Node, progress: &Progress) -> Result<BTreeMap<String, JobStatus>, Error> {
+pub(crate) async fn report(node: &Node, progress: &JobProgress) -> Result<BTreeMap<String, JobStatus>, Error> {
     if node.upgrades.check_serving().is_err() {
         // The tables may be missing until the upgrade.
         return Ok(BTreeMap::new());

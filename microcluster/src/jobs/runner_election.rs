@@ -20,7 +20,7 @@ pub(super) struct RunnerLease {
 
 /// The next step of a member that has jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum ElectionStep {
     /// Run the jobs.
     Run,
     /// Run the jobs, and record that the leader does.
@@ -34,19 +34,19 @@ pub(super) enum Step {
 }
 
 /// The next step of a member that serves, and that runs the jobs of `generation`, if any.
-pub(super) fn step(part: RunnerLease, generation: Option<u64>, raft: &Status) -> Step {
+pub(super) fn step(part: RunnerLease, generation: Option<u64>, raft: &Status) -> ElectionStep {
     if !raft.has_quorum {
         // Another member may have taken over.
-        return Step::Leave;
+        return ElectionStep::Leave;
     }
     let runs = generation == Some(part.generation);
     let leader_has_it = part.term == raft.term && raft.leader == Some(part.member);
     match (raft.is_leader(), runs, leader_has_it) {
-        (true, true, true) | (false, true, false) => Step::Run,
-        (true, true, false) => Step::Record,
-        (true, false, _) => Step::Take,
-        (false, false, false) => Step::TakeIfFree,
-        (false, _, true) => Step::Leave,
+        (true, true, true) | (false, true, false) => ElectionStep::Run,
+        (true, true, false) => ElectionStep::Record,
+        (true, false, _) => ElectionStep::Take,
+        (false, false, false) => ElectionStep::TakeIfFree,
+        (false, _, true) => ElectionStep::Leave,
     }
 }
 
@@ -126,24 +126,24 @@ mod tests {
     #[test]
     fn the_leader_takes_the_part_once_in_each_term() {
         let first = RunnerLease::default();
-        assert_eq!(step(first, None, &raft(Some(OWN), 1)), Step::Take);
+        assert_eq!(step(first, None, &raft(Some(OWN), 1)), ElectionStep::Take);
         let part = RunnerLease { member: OWN, term: 1, generation: 1 };
-        assert_eq!(step(part, Some(1), &raft(Some(OWN), 1)), Step::Run);
-        assert_eq!(step(part, None, &raft(Some(OWN), 1)), Step::Take, "its jobs had to end meanwhile");
-        assert_eq!(step(part, Some(1), &raft(Some(OWN), 2)), Step::Record, "the same leader in a new term");
+        assert_eq!(step(part, Some(1), &raft(Some(OWN), 1)), ElectionStep::Run);
+        assert_eq!(step(part, None, &raft(Some(OWN), 1)), ElectionStep::Take, "its jobs had to end meanwhile");
+        assert_eq!(step(part, Some(1), &raft(Some(OWN), 2)), ElectionStep::Record, "the same leader in a new term");
         let of_other = RunnerLease { member: 2, term: 1, generation: 2 };
-        assert_eq!(step(of_other, Some(1), &raft(Some(OWN), 2)), Step::Take);
+        assert_eq!(step(of_other, Some(1), &raft(Some(OWN), 2)), ElectionStep::Take);
     }
 
     #[test]
     fn a_follower_runs_the_jobs_only_while_the_leader_does_not() {
         let part = RunnerLease { member: 2, term: 5, generation: 3 };
-        assert_eq!(step(part, None, &raft(Some(2), 5)), Step::Leave, "the leader runs them");
-        assert_eq!(step(part, None, &raft(Some(2), 6)), Step::TakeIfFree, "it led before a restart");
-        assert_eq!(step(part, None, &raft(Some(3), 6)), Step::TakeIfFree, "a new leader");
+        assert_eq!(step(part, None, &raft(Some(2), 5)), ElectionStep::Leave, "the leader runs them");
+        assert_eq!(step(part, None, &raft(Some(2), 6)), ElectionStep::TakeIfFree, "it led before a restart");
+        assert_eq!(step(part, None, &raft(Some(3), 6)), ElectionStep::TakeIfFree, "a new leader");
         let own = RunnerLease { member: OWN, term: 5, generation: 3 };
-        assert_eq!(step(own, Some(3), &raft(Some(2), 6)), Step::Run, "until the new leader takes the part");
-        assert_eq!(step(own, Some(3), &raft(None, 6)), Step::Leave, "without a quorum");
-        assert_eq!(step(part, Some(2), &raft(Some(2), 5)), Step::Leave, "the leader has taken the part");
+        assert_eq!(step(own, Some(3), &raft(Some(2), 6)), ElectionStep::Run, "until the new leader takes the part");
+        assert_eq!(step(own, Some(3), &raft(None, 6)), ElectionStep::Leave, "without a quorum");
+        assert_eq!(step(part, Some(2), &raft(Some(2), 5)), ElectionStep::Leave, "the leader has taken the part");
     }
 }

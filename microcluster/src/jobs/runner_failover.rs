@@ -9,8 +9,8 @@ use tokio_util::task::TaskTracker;
 
 use super::definition::Job;
 use super::execution::GRACE;
-use super::progress::{Progress, ask};
-use super::runner_election::{RunnerLease, Step, TABLE, step};
+use super::progress::{JobProgress, ask};
+use super::runner_election::{ElectionStep, RunnerLease, TABLE, step};
 use super::scheduler::Runs;
 use crate::cluster::Node;
 use crate::db;
@@ -34,13 +34,13 @@ struct JobRunner {
     jobs: Vec<Job>,
     state: State,
     node: Arc<Node>,
-    progress: Arc<Progress>,
+    progress: Arc<JobProgress>,
     tasks: Tasks,
-    held: Option<Held>,
+    held: Option<RunnerRole>,
 }
 
 /// The job runner role, while this member has it.
-struct Held {
+struct RunnerRole {
     generation: u64,
     /// Cancels the jobs.
     cancelled: CancellationToken,
@@ -111,19 +111,19 @@ impl JobRunner {
     async fn go_on(&mut self, raft: &db::Status, is_due: bool) -> Result<Option<Duration>, db::Error> {
         let part = RunnerLease::read(&self.node.system_db).await?;
         let next = step(part, self.held.as_ref().map(|held| held.generation), raft);
-        if !matches!(next, Step::Run | Step::Record) {
+        if !matches!(next, ElectionStep::Run | ElectionStep::Record) {
             self.end().await;
         }
         match next {
-            Step::Run if raft.is_leader() => Ok(None),
-            Step::Run => Ok(Some(self.confirm().await)),
-            Step::Record => part.record_term(&self.node.system_db, raft.term).await.map(|()| None),
-            Step::Take => self.take(part, raft.term).await,
+            ElectionStep::Run if raft.is_leader() => Ok(None),
+            ElectionStep::Run => Ok(Some(self.confirm().await)),
+            ElectionStep::Record => part.record_term(&self.node.system_db, raft.term).await.map(|()| None),
+            ElectionStep::Take => self.take(part, raft.term).await,
             // First the leader has its time.
-            Step::TakeIfFree if !is_due => Ok(Some(RUNNER_CHECK_INTERVAL)),
-            Step::TakeIfFree if self.runs_elsewhere(part).await => Ok(Some(RUNNER_CHECK_INTERVAL)),
-            Step::TakeIfFree => self.take(part, 0).await,
-            Step::Leave => Ok(None),
+            ElectionStep::TakeIfFree if !is_due => Ok(Some(RUNNER_CHECK_INTERVAL)),
+            ElectionStep::TakeIfFree if self.runs_elsewhere(part).await => Ok(Some(RUNNER_CHECK_INTERVAL)),
+            ElectionStep::TakeIfFree => self.take(part, 0).await,
+            ElectionStep::Leave => Ok(None),
         }
     }
 
@@ -171,7 +171,7 @@ impl JobRunner {
                 });
             self.tasks.spawn("job", runs.track_future(run));
         }
-        self.held = Some(Held { generation, cancelled, runs, confirmed: Instant::now() });
+        self.held = Some(RunnerRole { generation, cancelled, runs, confirmed: Instant::now() });
     }
 
     /// Cancels the jobs, if this member runs them, and waits for them to stop.

@@ -8,9 +8,9 @@ use microcluster_client::Timestamp;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-use super::definition::{Job, Kind};
+use super::definition::{Job, JobKind};
 use super::execution::{Ended, run_once};
-use super::progress::Progress;
+use super::progress::JobProgress;
 use super::retry_backoff::pause;
 use super::runner_election::{fence_of_job, fence_of_part};
 use crate::aligned_timers::due;
@@ -31,13 +31,13 @@ pub(super) struct Runs {
     pub generation: u64,
     /// Cancelled when the member has to stop its jobs.
     pub cancelled: CancellationToken,
-    pub progress: Arc<Progress>,
+    pub progress: Arc<JobProgress>,
     pub task: Arc<Task>,
 }
 
 /// What the replicated state says of a job. It has no row before the first failure.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Record {
+struct JobRecord {
     cut_off: u64,
     failing_since: Option<Timestamp>,
 }
@@ -51,7 +51,7 @@ impl Runs {
 
     /// Returns `None` when the member has to stop the job.
     async fn repeat(&self) -> Option<()> {
-        let mut record = self.retry(|| Record::read(&self.node.system_db, &self.job.name)).await?;
+        let mut record = self.retry(|| JobRecord::read(&self.node.system_db, &self.job.name)).await?;
         let (mut failures, mut last_run) = (0, Duration::ZERO);
         loop {
             self.progress.change(&self.job.name, |job| {
@@ -74,7 +74,7 @@ impl Runs {
             }
             failures = if error.is_some() { failures + 1 } else { 0 };
             let ended_at = now();
-            let next = Record {
+            let next = JobRecord {
                 cut_off: record.cut_off + u64::from(is_cut_off),
                 failing_since: error.as_ref().map(|_| record.failing_since.unwrap_or(ended_at)),
             };
@@ -92,7 +92,7 @@ impl Runs {
                 let pause = pause(self.job.interval().unwrap_or_default(), failures);
                 tracing::warn!(job = &*self.job.name, error, failures, again_in = ?pause, "a job failed");
                 self.unless_cancelled(tokio::time::sleep(pause)).await?;
-            } else if let Kind::Interval(interval) = self.job.kind {
+            } else if let JobKind::Interval(interval) = self.job.kind {
                 self.unless_cancelled(due(interval)).await?;
             } else {
                 tracing::info!(job = &*self.job.name, "a leader task has returned, and runs again after a failover");
@@ -103,8 +103,8 @@ impl Runs {
 
     /// Clears the failure of a job that keeps running, because such a run may never return. Sets `is_cleared` before it
     /// writes, since the caller may drop it at any time.
-    async fn clear_failure(&self, record: &Record, last_run: Duration, is_cleared: &mut bool) -> Infallible {
-        if record.failing_since.is_some() && !matches!(self.job.kind, Kind::Interval(_)) {
+    async fn clear_failure(&self, record: &JobRecord, last_run: Duration, is_cleared: &mut bool) -> Infallible {
+        if record.failing_since.is_some() && !matches!(self.job.kind, JobKind::Interval(_)) {
             tokio::time::sleep(last_run.saturating_mul(2).clamp(STABLE_AFTER_MIN, STABLE_AFTER_MAX)).await;
             *is_cleared = true;
             self.progress.change(&self.job.name, |job| (job.failing_since, job.error) = (None, None));
@@ -134,14 +134,14 @@ impl Runs {
     }
 }
 
-impl Record {
-    async fn read(db: &Database, job: &str) -> Result<Record, Error> {
+impl JobRecord {
+    async fn read(db: &Database, job: &str) -> Result<JobRecord, Error> {
         let sql = "SELECT cut_off, failing_since FROM core_cluster_jobs WHERE name = ?1";
         // At least as new as the entry with which this member became the job runner.
         let row = db.query_row(Consistency::AtLeast(db.seen_index()), sql, (job,), |row| {
             let since: Option<String> = row.get(1)?;
             let failing_since = since.and_then(|time| time.parse().ok());
-            Ok(Record { cut_off: row.get::<_, i64>(0)?.cast_unsigned(), failing_since })
+            Ok(JobRecord { cut_off: row.get::<_, i64>(0)?.cast_unsigned(), failing_since })
         });
         Ok(row.await?.unwrap_or_default())
     }

@@ -13,7 +13,7 @@ use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 
 use super::busy_poll::BusyPoll;
-use super::connection_drain::Running;
+use super::connection_drain::ConnectionActivity;
 use super::connection_slots::{Class, ConnectionSlots, Slot};
 use super::handshake_failures::{FailureLog, reject_plain_http};
 use super::idle_eviction::EvictingPool;
@@ -45,7 +45,7 @@ pub(super) async fn unix_loop(listener: UnixListener, server: Server) {
     while !tasks.is_stopping() {
         let accepted = accept_with_spare(&listener, &mut spare);
         let Some(stream) = accept(accepted, &mut is_failing, tasks).await else { continue };
-        let Some(slot) = slots.take(Class::Local, Running::polled(busy_poll.clone())) else { continue };
+        let Some(slot) = slots.take(Class::Local, ConnectionActivity::polled(busy_poll.clone())) else { continue };
         let peer = match stream.peer_cred() {
             Ok(peer) => Peer::Process { user: peer.uid(), process: peer.pid() },
             Err(e) => {
@@ -69,7 +69,7 @@ pub(super) async fn tls_loop(listener: TcpListener, acceptor: Acceptor, kind: Li
     while !tasks.is_stopping() {
         let Some((tcp, address)) = accept(listener.accept(), &mut is_failing, tasks).await else { continue };
         let (acceptor, server, slots, failures) = (acceptor.clone(), server.clone(), slots.clone(), failures.clone());
-        let (running, evicted) = (Running::default(), CancellationToken::new());
+        let (running, evicted) = (ConnectionActivity::default(), CancellationToken::new());
         let lease = handshakes.take(&running, &evicted);
         tasks.spawn("TLS connection", async move {
             #[cfg(feature = "test-util")]
@@ -113,7 +113,7 @@ pub(super) async fn plain_loop(listener: TcpListener, proxies: Arc<Proxies>, ser
     while !tasks.is_stopping() {
         let Some((mut tcp, address)) = accept(listener.accept(), &mut is_failing, tasks).await else { continue };
         let class = Class::Client(ClientKey::of_address(address.ip()));
-        let Some(slot) = slots.take(class, Running::default()) else { continue };
+        let Some(slot) = slots.take(class, ConnectionActivity::default()) else { continue };
         if let Err(e) = configure_tcp(&tcp) {
             tracing::debug!(peer = %address, error = %e, "connection closed immediately");
             continue;
@@ -186,7 +186,7 @@ async fn handshake(
     acceptor: Acceptor,
     mut tcp: TcpStream,
     peer: SocketAddr,
-    running: Running,
+    running: ConnectionActivity,
     evicted: &CancellationToken,
     server: &Server,
 ) -> io::Result<(TlsStream<Movable<TcpStream>>, SocketAddr)> {

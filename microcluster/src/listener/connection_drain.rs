@@ -23,7 +23,7 @@ pub(super) const QUIET_TIME: Duration = Duration::from_millis(250);
 
 /// The activity of one connection. Clones share the counts.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Running(Arc<Counts>);
+pub(super) struct ConnectionActivity(Arc<Counts>);
 
 #[derive(Debug, Default)]
 struct Counts {
@@ -53,7 +53,7 @@ struct Counts {
 
 /// One request, until its response is sent.
 #[derive(Debug)]
-pub(super) struct Request(Running);
+pub(super) struct Request(ConnectionActivity);
 
 /// The maximum size of a response chunk. It is small, because a chunk counts as sent as soon as hyper accepts it.
 const CHUNK: usize = 16 << 10;
@@ -67,10 +67,10 @@ struct Counted {
     pause: Option<Arc<ReaderPause>>,
 }
 
-impl Running {
+impl ConnectionActivity {
     /// For a connection of the control socket, whose requests count for busy polling.
-    pub fn polled(busy_poll: BusyPoll) -> Running {
-        Running(Arc::new(Counts { busy_poll: Some(busy_poll), ..Counts::default() }))
+    pub fn polled(busy_poll: BusyPoll) -> ConnectionActivity {
+        ConnectionActivity(Arc::new(Counts { busy_poll: Some(busy_poll), ..Counts::default() }))
     }
 
     /// Counts a request until it is dropped.
@@ -265,7 +265,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_is_busy_until_the_response_is_sent() {
-        let running = Running::default();
+        let running = ConnectionActivity::default();
         let is_over = async |limit: Duration| tokio::time::timeout(limit, running.quiet()).await.is_ok();
         let request = running.begin();
         assert!(!is_over(QUIET_TIME * 2).await, "the request runs");
@@ -278,7 +278,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_is_busy_until_the_client_has_read_everything() {
-        let running = Running::default();
+        let running = ConnectionActivity::default();
         let is_over = async |limit: Duration| tokio::time::timeout(limit, running.quiet()).await.is_ok();
         let mut body = running.begin().responded(Response::new(Body::from(vec![7; CHUNK * 2 + 1]))).into_body();
         for left in [CHUNK * 2 + 1, CHUNK + 1, 1] {
@@ -297,7 +297,7 @@ mod tests {
     #[tokio::test]
     async fn a_connection_is_busy_while_bytes_move() {
         const MOVES: u64 = 6;
-        let running = Running::default();
+        let running = ConnectionActivity::default();
         let moving = async {
             for _ in 0..MOVES {
                 tokio::time::sleep(QUIET_TIME / 4).await;

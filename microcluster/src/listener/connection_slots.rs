@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use super::connection_drain::Running;
+use super::connection_drain::ConnectionActivity;
 use super::idle_eviction::{EvictingPool, Lease};
 use super::limits::Limits;
 use super::warning_limit::WarningLimit;
@@ -49,18 +49,18 @@ pub(super) struct ConnectionSlots {
 pub(super) struct Slot {
     slots: Arc<ConnectionSlots>,
     pub class: Class,
-    held: Mutex<Held>,
+    held: Mutex<SlotLease>,
     forwarded: Mutex<Option<Share>>,
     /// Whether the limits of unauthenticated clients no longer apply.
     is_permanent: AtomicBool,
     on_permanent: AtomicWaker,
-    pub running: Running,
+    pub running: ConnectionActivity,
     /// Cancelled when the connection has to close to make space.
     pub evicted: CancellationToken,
 }
 
 #[derive(Debug)]
-enum Held {
+enum SlotLease {
     Fair { _share: Share },
     Local { _lease: Lease },
     Anonymous { _lease: Lease, requests: Arc<Semaphore> },
@@ -83,7 +83,7 @@ impl ConnectionSlots {
     }
 
     /// Takes a slot of the client's class, or a reserve slot.
-    pub fn take(self: &Arc<Self>, class: Class, running: Running) -> Option<Arc<Slot>> {
+    pub fn take(self: &Arc<Self>, class: Class, running: ConnectionActivity) -> Option<Arc<Slot>> {
         let evicted = CancellationToken::new();
         let held = self.hold(class, &running, &evicted)?;
         let (is_permanent, held, forwarded) = (held.is_permanent().into(), Mutex::new(held), Mutex::default());
@@ -99,19 +99,19 @@ impl ConnectionSlots {
         }))
     }
 
-    fn hold(&self, class: Class, running: &Running, evicted: &CancellationToken) -> Option<Held> {
+    fn hold(&self, class: Class, running: &ConnectionActivity, evicted: &CancellationToken) -> Option<SlotLease> {
         let held = match class {
-            Class::Member(member) => self.members.take(member).map(|_share| Held::Fair { _share }),
-            Class::Client(client) => self.clients.take(client).map(|_share| Held::Fair { _share }),
-            Class::Local => self.local.take(running, evicted).map(|_lease| Held::Local { _lease }),
-            Class::Anonymous => self.anonymous.take(running, evicted).map(|_lease| Held::Anonymous {
+            Class::Member(member) => self.members.take(member).map(|_share| SlotLease::Fair { _share }),
+            Class::Client(client) => self.clients.take(client).map(|_share| SlotLease::Fair { _share }),
+            Class::Local => self.local.take(running, evicted).map(|_lease| SlotLease::Local { _lease }),
+            Class::Anonymous => self.anonymous.take(running, evicted).map(|_lease| SlotLease::Anonymous {
                 _lease,
                 requests: Arc::new(Semaphore::new(self.limits.unauthenticated_streams)),
             }),
         };
         held.or_else(|| {
             self.warn_of_full_pool();
-            self.reserve.take(running, evicted).map(|_lease| Held::Reserve { _lease })
+            self.reserve.take(running, evicted).map(|_lease| SlotLease::Reserve { _lease })
         })
     }
 
@@ -125,9 +125,9 @@ impl ConnectionSlots {
     }
 }
 
-impl Held {
+impl SlotLease {
     fn is_permanent(&self) -> bool {
-        matches!(self, Held::Fair { .. } | Held::Local { .. })
+        matches!(self, SlotLease::Fair { .. } | SlotLease::Local { .. })
     }
 }
 
@@ -194,12 +194,12 @@ impl ConnectionSlot for Slot {
         }
         let mut held = self.held.lock();
         match (&*held, user) {
-            (Held::Fair { .. } | Held::Local { .. }, _) => return Admission::Granted,
-            (Held::Anonymous { requests, .. }, None) => return Admission::Limited(Arc::clone(requests)),
-            (Held::Reserve { .. }, None) => {}
+            (SlotLease::Fair { .. } | SlotLease::Local { .. }, _) => return Admission::Granted,
+            (SlotLease::Anonymous { requests, .. }, None) => return Admission::Limited(Arc::clone(requests)),
+            (SlotLease::Reserve { .. }, None) => {}
             (_, Some(user)) => {
                 if let Some(_share) = self.slots.clients.take(user) {
-                    *held = Held::Fair { _share };
+                    *held = SlotLease::Fair { _share };
                     self.is_permanent.store(true, Ordering::Relaxed);
                     self.on_permanent.wake();
                     return Admission::Granted;
@@ -224,7 +224,7 @@ mod tests {
     #[test]
     fn a_busy_user_takes_no_slots_from_members_or_other_users() {
         let slots = ConnectionSlots::new(Limits { connections: 18, ..Limits::default() });
-        let connect = |class| slots.take(class, Running::default()).unwrap();
+        let connect = |class| slots.take(class, ConnectionActivity::default()).unwrap();
         let sign_in = |name: &str| {
             let slot = connect(Class::Anonymous);
             assert!(matches!(slot.admit(None), Admission::Limited(_)));
@@ -240,7 +240,7 @@ mod tests {
     #[test]
     fn forwarded_requests_leave_half_of_the_slots_to_their_member() {
         let slots = ConnectionSlots::new(Limits { connections: 18, ..Limits::default() });
-        let connect = || slots.take(Class::Member(ClientKey::of("c2")), Running::default()).unwrap();
+        let connect = || slots.take(Class::Member(ClientKey::of("c2")), ConnectionActivity::default()).unwrap();
         let forward = |client| {
             Some(connect()).filter(|it| matches!(it.admit_forwarded(ClientKey::of(client)), Admission::Granted))
         };
@@ -251,7 +251,8 @@ mod tests {
 
     #[test]
     fn a_connection_without_valid_tokens_has_the_anonymous_limits_again() {
-        let slot = ConnectionSlots::new(Limits::default()).take(Class::Anonymous, Running::default()).unwrap();
+        let slot =
+            ConnectionSlots::new(Limits::default()).take(Class::Anonymous, ConnectionActivity::default()).unwrap();
         for user in ["first", "second"] {
             assert!(matches!(slot.admit(Some(ClientKey::of(user))), Admission::Granted));
             slot.make_anonymous();
@@ -262,7 +263,7 @@ mod tests {
     #[test]
     fn a_user_can_sign_in_while_busy_anonymous_clients_hold_their_pool() {
         let slots = ConnectionSlots::new(Limits { unauthenticated_clients: 1, ..Limits::default() });
-        let connect = || slots.take(Class::Anonymous, Running::default()).unwrap();
+        let connect = || slots.take(Class::Anonymous, ConnectionActivity::default()).unwrap();
         let first = connect();
         let _request = first.running.begin();
         assert!(matches!(connect().admit(None), Admission::Full));

@@ -32,7 +32,7 @@ use tokio::time::Instant;
 use self::empty_frames::EmptyFrames;
 use self::rounds::Rationed;
 use self::settings::{ROUND_BYTES, connection_window};
-use super::connection_drain::Running;
+use super::connection_drain::ConnectionActivity;
 use super::connection_slots::{Class, Slot};
 use super::limits::Limits;
 use crate::api::{Backlog, ByteStream, ReaderPause};
@@ -135,7 +135,7 @@ impl Http2<'_> {
 }
 
 /// Completes when a member has stopped responding. Other clients get no pings, because a slow reader replies late.
-async fn unresponsive(mut pings: PingPong, running: &Running) {
+async fn unresponsive(mut pings: PingPong, running: &ConnectionActivity) {
     loop {
         tokio::time::sleep(PING_INTERVAL).await;
         tokio::select! {

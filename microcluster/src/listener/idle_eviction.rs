@@ -7,7 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::connection_drain::Running;
+use super::connection_drain::ConnectionActivity;
 
 /// Clones share the pool.
 #[derive(Clone, Debug)]
@@ -18,7 +18,7 @@ struct Holders {
     max: usize,
     next_number: u64,
     /// Oldest first.
-    by_number: BTreeMap<u64, (Running, CancellationToken)>,
+    by_number: BTreeMap<u64, (ConnectionActivity, CancellationToken)>,
 }
 
 /// A slot in the pool. Dropping it frees the slot.
@@ -34,7 +34,7 @@ impl EvictingPool {
     }
 
     /// Takes a slot, unless the pool is full of busy connections. `evicted` is cancelled on eviction.
-    pub fn take(&self, running: &Running, evicted: &CancellationToken) -> Option<Lease> {
+    pub fn take(&self, running: &ConnectionActivity, evicted: &CancellationToken) -> Option<Lease> {
         let mut holders = self.0.lock();
         if holders.by_number.len() >= holders.max {
             let (&oldest_idle, _) = holders.by_number.iter().find(|(_, (running, _))| !running.is_busy())?;
@@ -60,7 +60,7 @@ mod tests {
     #[test]
     fn evicts_the_oldest_idle_connection_and_no_busy_one() {
         let pool = EvictingPool::new(2);
-        let connections: [(Running, CancellationToken); 4] = Default::default();
+        let connections: [(ConnectionActivity, CancellationToken); 4] = Default::default();
         let take = |index: usize| pool.take(&connections[index].0, &connections[index].1);
         let _request = connections[0].0.begin();
         let leases = [take(0), take(1), take(2)];

@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::runtime::{Handle, Id};
 
-use super::connection_drain::Running;
+use super::connection_drain::ConnectionActivity;
 
 pub(super) trait Socket: AsFd + AsyncRead + AsyncWrite + Unpin + Sized {
     /// Registers the socket with the current runtime.
@@ -41,12 +41,12 @@ pub(super) struct Movable<S> {
     socket: Option<S>,
     /// The runtime that accepted the socket, until it has moved.
     origin: Option<Id>,
-    running: Running,
+    running: ConnectionActivity,
     resets_on_close: bool,
 }
 
 impl<S: Socket> Movable<S> {
-    pub fn new(socket: S, running: Running) -> Self {
+    pub fn new(socket: S, running: ConnectionActivity) -> Self {
         Movable { socket: Some(socket), origin: Some(Handle::current().id()), running, resets_on_close: false }
     }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
-use super::connection_drain::Running;
+use super::connection_drain::ConnectionActivity;
 use super::connection_slots::Slot;
 use super::limits::LINGER_PAUSE_MAX;
 
@@ -27,12 +27,12 @@ pub(super) struct StallTimeout<S> {
     lingering: Option<(Instant, Pin<Box<Sleep>>)>,
     /// Since when a write has waited for the client, and its timeout.
     waiting: Option<(Instant, Pin<Box<Sleep>>)>,
-    running: Running,
+    running: ConnectionActivity,
     _slot: Option<Arc<Slot>>,
 }
 
 impl<S> StallTimeout<S> {
-    pub fn new(stream: S, limit: Duration, running: Running) -> Self {
+    pub fn new(stream: S, limit: Duration, running: ConnectionActivity) -> Self {
         StallTimeout { stream, limit, peeked: Vec::new(), lingering: None, waiting: None, running, _slot: None }
     }
 
@@ -168,7 +168,7 @@ mod tests {
     #[tokio::test]
     async fn a_write_fails_if_the_client_stops_reading() {
         let (mut client, server) = duplex(64);
-        let mut server = StallTimeout::new(server, Duration::from_millis(200), Running::default());
+        let mut server = StallTimeout::new(server, Duration::from_millis(200), ConnectionActivity::default());
         let writing = tokio::spawn(async move {
             server.write_all(&[1; 1024]).await.unwrap();
             // The client does not read from here on.
@@ -186,7 +186,7 @@ mod tests {
     async fn the_first_bytes_tell_the_version_and_are_kept() {
         for (begun, is_http2) in [(&b""[..], None), (b"PRI * H", None), (b"PO", Some(false)), (PREFACE, Some(true))] {
             let (mut client, server) = duplex(64);
-            let mut server = StallTimeout::new(server, Duration::ZERO, Running::default());
+            let mut server = StallTimeout::new(server, Duration::ZERO, ConnectionActivity::default());
             client.write_all(begun).await.unwrap();
             let found = tokio::time::timeout(Duration::from_secs(1), server.is_http2()).await;
             assert_eq!(found.ok().map(Result::unwrap), is_http2, "{begun:?}");

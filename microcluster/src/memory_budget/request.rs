@@ -20,7 +20,7 @@ tokio::task_local! {
 
 /// The large chunks that responses are sending. A change that is sent to a thousand subscribers is in memory only once,
 /// and so it counts only once.
-static HELD: LazyLock<Mutex<HashMap<HeldKey, Weak<Held>>>> = LazyLock::new(Mutex::default);
+static HELD: LazyLock<Mutex<HashMap<HeldKey, Weak<ReservedChunk>>>> = LazyLock::new(Mutex::default);
 
 /// The memory of a request. Clones share it, and the last one returns it to the budget.
 #[derive(Clone, Debug)]
@@ -78,12 +78,12 @@ pub struct MemoryReservation {
 }
 
 /// A chunk of a response, and its reservation.
-struct Held {
+struct ReservedChunk {
     data: Bytes,
     _memory: MemoryReservation,
 }
 
-struct HeldBytes(Arc<Held>);
+struct HeldBytes(Arc<ReservedChunk>);
 
 /// The address and the length of a chunk.
 type HeldKey = (usize, usize);
@@ -216,14 +216,14 @@ impl RequestMemory {
 
     /// Counts `data` until the returned value and all its slices are dropped.
     pub fn hold(&self, bound: Bound, data: Bytes) -> Result<Bytes, OverBudget> {
-        let key = Held::key(&data);
+        let key = ReservedChunk::key(&data);
         let known = key.and_then(|key| HELD.lock().get(&key)?.upgrade());
         if let Some(held) = known {
             return Ok(Bytes::from_owner(HeldBytes(held)));
         }
         let mut memory = MemoryReservation { request: Some(self.clone()), bytes: 0 };
         memory.grow_within(bound, data.len())?;
-        let held = Held { data, _memory: memory };
+        let held = ReservedChunk { data, _memory: memory };
         let Some(key) = key else { return Ok(Bytes::from_owner(held)) };
         let held = Arc::new(held);
         HELD.lock().insert(key, Arc::downgrade(&held));
@@ -251,16 +251,16 @@ impl Account {
     }
 }
 
-impl Held {
+impl ReservedChunk {
     /// `None` for a chunk that is too small for a look-up to pay.
     fn key(data: &Bytes) -> Option<HeldKey> {
         (data.len() > STEP_BYTES).then(|| (data.as_ptr().addr(), data.len()))
     }
 }
 
-impl Drop for Held {
+impl Drop for ReservedChunk {
     fn drop(&mut self) {
-        let Some(key) = Held::key(&self.data) else { return };
+        let Some(key) = ReservedChunk::key(&self.data) else { return };
         let mut held = HELD.lock();
         // Another response may have listed the same chunk in the meantime.
         if held.get(&key).is_some_and(|listed| listed.strong_count() == 0) {
@@ -269,7 +269,7 @@ impl Drop for Held {
     }
 }
 
-impl AsRef<[u8]> for Held {
+impl AsRef<[u8]> for ReservedChunk {
     fn as_ref(&self) -> &[u8] {
         &self.data
     }
@@ -334,6 +334,6 @@ mod tests {
         assert_eq!(budget.used(), 10 * MIB + STEP_BYTES);
         drop(slices);
         assert_eq!(budget.used(), 0);
-        assert!(!HELD.lock().contains_key(&Held::key(&chunk).unwrap()));
+        assert!(!HELD.lock().contains_key(&ReservedChunk::key(&chunk).unwrap()));
     }
 }

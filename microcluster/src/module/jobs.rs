@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::Module;
 use crate::error::Result;
-use crate::jobs::{Job, Kind};
+use crate::jobs::{Job, JobKind};
 use crate::presence::absence_job;
 use crate::state::State;
 
@@ -17,7 +17,7 @@ impl Module {
         F: Fn(State) -> R + Send + Sync + 'static,
         R: Future<Output = Result<()>> + Send + 'static,
     {
-        self.add_job(Job::new(name, Kind::Interval(interval), work))
+        self.add_job(Job::new(name, JobKind::Interval(interval), work))
     }
 
     /// Adds a long-running task on the job runner, like [`Builder::leader_task`](crate::Builder::leader_task).
@@ -26,7 +26,7 @@ impl Module {
         F: Fn(State) -> R + Send + Sync + 'static,
         R: Future<Output = Result<()>> + Send + 'static,
     {
-        self.add_job(Job::new(name, Kind::Continuous, work))
+        self.add_job(Job::new(name, JobKind::Continuous, work))
     }
 
     /// Adds a job that runs on every member, like [`Builder::member_job`](crate::Builder::member_job).
@@ -41,7 +41,7 @@ impl Module {
         F: Fn(State) -> R + Send + Sync + 'static,
         R: Future<Output = Result<()>> + Send + 'static,
     {
-        self.add_job(Job::new(name, Kind::Member(interval), work).watching(tables))
+        self.add_job(Job::new(name, JobKind::Member(interval), work).watching(tables))
     }
 
     /// Declares a presence group with a handler for absent names, like

@@ -11,10 +11,10 @@ const KEYS_MAX: usize = 64;
 
 /// The keys for signatures.
 #[derive(Debug, Default)]
-pub(super) struct Keys(Vec<Key>);
+pub(super) struct Keys(Vec<SigningKey>);
 
 #[derive(Debug)]
-struct Key {
+struct SigningKey {
     id: Option<String>,
     /// The one algorithm for which the issuer allows the key.
     algorithm: Option<String>,
@@ -35,7 +35,7 @@ impl Keys {
     /// Reads a set of keys, and leaves out those of other kinds and for other uses.
     pub fn parse(document: &[u8]) -> Keys {
         let set: Value = serde_json::from_slice(document).unwrap_or_default();
-        Keys(set["keys"].as_array().into_iter().flatten().filter_map(Key::parse).take(KEYS_MAX).collect())
+        Keys(set["keys"].as_array().into_iter().flatten().filter_map(SigningKey::parse).take(KEYS_MAX).collect())
     }
 
     pub fn is_empty(&self) -> bool {
@@ -44,7 +44,7 @@ impl Keys {
 
     /// Whether one of the keys has made a signature.
     pub fn have_signed(&self, key_id: Option<&str>, algorithm: &str, message: &[u8], signature: &[u8]) -> bool {
-        let is_meant = |key: &&Key| {
+        let is_meant = |key: &&SigningKey| {
             let has_id = key_id.zip(key.id.as_deref()).is_none_or(|(wanted, id)| wanted == id);
             has_id && key.algorithm.as_deref().is_none_or(|allowed| allowed == algorithm)
         };
@@ -52,8 +52,8 @@ impl Keys {
     }
 }
 
-impl Key {
-    fn parse(key: &Value) -> Option<Key> {
+impl SigningKey {
+    fn parse(key: &Value) -> Option<SigningKey> {
         let text = |name: &str| key[name].as_str().map(str::to_owned);
         let bytes = |name: &str| URL_SAFE_NO_PAD.decode(key[name].as_str()?.trim_end_matches('=')).ok();
         // Some issuers write a zero in front of a number, which `ring` rejects.
@@ -66,7 +66,7 @@ impl Key {
             _ => return None,
         };
         let is_for_signatures = key["use"].as_str().is_none_or(|usage| usage == "sig");
-        is_for_signatures.then(|| Key { id: text("kid"), algorithm: text("alg"), public })
+        is_for_signatures.then(|| SigningKey { id: text("kid"), algorithm: text("alg"), public })
     }
 }
 

@@ -32,13 +32,13 @@ pub(super) struct KeyRefresher {
     name: Name,
     url: String,
     web: Web,
-    known: watch::Sender<Known>,
+    known: watch::Sender<KnownKeys>,
     /// A request waits for new keys.
     wanted: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct KnownKeys {
     keys: Arc<Keys>,
     /// When the last finished attempt began.
     asked_at: Option<Instant>,
@@ -101,7 +101,7 @@ impl KeyRefresher {
                 (Some(_), None) => tracing::info!(issuer = %self.name, "an issuer is responding again"),
                 _ => {}
             }
-            self.known.send_replace(Known { keys, asked_at, failure });
+            self.known.send_replace(KnownKeys { keys, asked_at, failure });
             sleep(PAUSE_MIN).await;
             timeout(interval, self.wanted.notified()).await.ok();
         }

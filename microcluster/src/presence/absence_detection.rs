@@ -13,7 +13,7 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use http::Method;
 
-use super::heartbeats::{Memory, PresenceQuery, PresenceReport, ROUTE};
+use super::heartbeats::{PresenceQuery, PresenceReport, ROUTE, RecentHeartbeats};
 use crate::aligned_timers::due;
 use crate::db::{AsInternal, Consistency, Database, Level, Statement};
 use crate::error::{Error, Result};

@@ -21,7 +21,7 @@ const GAP_MAX: Duration = Duration::from_millis(1500);
 
 /// The last beats on this member.
 #[derive(Debug)]
-pub(crate) struct Memory {
+pub(crate) struct RecentHeartbeats {
     /// The groups of the application. During an upgrade, a leader also receives the beats of others.
     declared: Vec<String>,
     /// By group and name.
@@ -68,11 +68,11 @@ pub(crate) struct PresenceReport {
     pub is_complete: bool,
 }
 
-impl Memory {
+impl RecentHeartbeats {
     /// An empty memory for these groups.
-    pub fn new(groups: impl IntoIterator<Item = String>) -> Memory {
+    pub fn new(groups: impl IntoIterator<Item = String>) -> RecentHeartbeats {
         let declared = groups.into_iter().collect();
-        Memory { declared, beats: Mutex::default(), uptime: Mutex::default(), queried: Notify::new() }
+        RecentHeartbeats { declared, beats: Mutex::default(), uptime: Mutex::default(), queried: Notify::new() }
     }
 
     /// Measures how long this member has been able to accept heartbeats, until the database closes.
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn a_name_is_present_for_one_period_after_its_last_beat() {
-        let (memory, start) = (Memory::new(["agents".to_owned()]), Instant::now());
+        let (memory, start) = (RecentHeartbeats::new(["agents".to_owned()]), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         let query = PresenceQuery { group: "agents".into(), names: vec!["a".into(), "b".into()], beat_period_ms: None };
         memory.note("agents", "a", Duration::from_secs(15), at(0));

@@ -26,7 +26,7 @@ pub(crate) struct ClientRelease {
 
 /// What a client holds open.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Held {
+pub(crate) enum ClientHandle {
     Connection,
     /// An endless response or a WebSocket.
     Stream,
@@ -34,10 +34,10 @@ pub(crate) enum Held {
 
 impl ClientRelease {
     /// The receiver changes at each release.
-    pub fn subscribe(&self, held: Held) -> watch::Receiver<()> {
+    pub fn subscribe(&self, held: ClientHandle) -> watch::Receiver<()> {
         match held {
-            Held::Connection => self.connections.subscribe(),
-            Held::Stream => self.streams.subscribe(),
+            ClientHandle::Connection => self.connections.subscribe(),
+            ClientHandle::Stream => self.streams.subscribe(),
         }
     }
 

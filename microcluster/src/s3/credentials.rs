@@ -26,7 +26,7 @@ const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// A source of credentials.
 #[derive(Debug, PartialEq)]
-enum Source {
+enum CredentialSource {
     Keys(AwsCredential),
     File(CredentialsFile),
     /// The library gets temporary credentials from STS with these settings.
@@ -42,10 +42,10 @@ pub(super) fn provider(
     web: &Web,
 ) -> Result<AwsCredentialProvider, SettingsError> {
     let (settings, web) = match source(variable, region)? {
-        Source::Keys(keys) => return Ok(Arc::new(StaticCredentialProvider::new(keys))),
-        Source::File(file) => return Ok(Arc::new(file)),
-        Source::WebIdentity(settings) => (settings, web.clone()),
-        Source::LocalService(settings) => (settings, Web::new(None)?),
+        CredentialSource::Keys(keys) => return Ok(Arc::new(StaticCredentialProvider::new(keys))),
+        CredentialSource::File(file) => return Ok(Arc::new(file)),
+        CredentialSource::WebIdentity(settings) => (settings, web.clone()),
+        CredentialSource::LocalService(settings) => (settings, Web::new(None)?),
     };
     // The library exposes its providers only through a client, whose bucket does not matter here.
     let builder = AmazonS3Builder::new().with_bucket_name("unused").with_retry(FAIL_FAST);
@@ -67,18 +67,18 @@ pub(super) async fn current(provider: &AwsCredentialProvider) -> Result<Arc<AwsC
     }
 }
 
-fn source(variable: Variable<'_>, region: &str) -> Result<Source, SettingsError> {
+fn source(variable: Variable<'_>, region: &str) -> Result<CredentialSource, SettingsError> {
     if let Some((key_id, secret_key)) = pair(variable, "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")? {
-        return Ok(Source::Keys(AwsCredential { key_id, secret_key, token: variable("AWS_SESSION_TOKEN") }));
+        return Ok(CredentialSource::Keys(AwsCredential { key_id, secret_key, token: variable("AWS_SESSION_TOKEN") }));
     }
     let profile = variable("AWS_PROFILE").unwrap_or_else(|| "default".to_owned());
     if let Some(path) = variable("AWS_SHARED_CREDENTIALS_FILE") {
-        return CredentialsFile::open(path.into(), profile).map(Source::File);
+        return CredentialsFile::open(path.into(), profile).map(CredentialSource::File);
     }
     if let Some(token_file) = variable("AWS_WEB_IDENTITY_TOKEN_FILE") {
         let incomplete = SettingsError::Incomplete { set: "AWS_WEB_IDENTITY_TOKEN_FILE", missing: "AWS_ROLE_ARN" };
         let sts = endpoint(variable, &["AWS_ENDPOINT_URL_STS", "AWS_ENDPOINT_URL"])?;
-        return Ok(Source::WebIdentity(vec![
+        return Ok(CredentialSource::WebIdentity(vec![
             (Key::RoleArn, variable("AWS_ROLE_ARN").ok_or(incomplete)?),
             (Key::WebIdentityTokenFile, readable(token_file)?),
             (Key::RoleSessionName, variable("AWS_ROLE_SESSION_NAME").unwrap_or_else(|| "microcluster".to_owned())),
@@ -87,9 +87,9 @@ fn source(variable: Variable<'_>, region: &str) -> Result<Source, SettingsError>
     }
     let in_home = variable("HOME").map(|home| Path::new(&home).join(".aws/credentials"));
     if let Some(path) = in_home.filter(|path| path.exists()) {
-        return CredentialsFile::open(path, profile).map(Source::File);
+        return CredentialsFile::open(path, profile).map(CredentialSource::File);
     }
-    local_service(variable).map(Source::LocalService)
+    local_service(variable).map(CredentialSource::LocalService)
 }
 
 fn local_service(variable: Variable<'_>) -> Result<Vec<(Key, String)>, SettingsError> {
@@ -210,7 +210,7 @@ impl HttpService for TokenTransport {
 mod tests {
     use super::*;
 
-    fn source_of(variables: &[(&str, &str)]) -> Result<Source, SettingsError> {
+    fn source_of(variables: &[(&str, &str)]) -> Result<CredentialSource, SettingsError> {
         let variable = |name: &str| variables.iter().find(|(key, _)| *key == name).map(|(_, value)| value.to_string());
         source(&variable, "eu-west-1")
     }
@@ -228,7 +228,7 @@ mod tests {
                 "{half}"
             );
         }
-        let expected = Source::LocalService(vec![(Key::MetadataEndpoint, mock.1.to_owned())]);
+        let expected = CredentialSource::LocalService(vec![(Key::MetadataEndpoint, mock.1.to_owned())]);
         assert_eq!(source_of(&[mock, enabled]).unwrap(), expected);
     }
 

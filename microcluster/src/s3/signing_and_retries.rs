@@ -27,7 +27,7 @@ use super::clock_skew::ClockSkew;
 use super::credentials;
 use super::error::{Rejection, S3Error, element};
 use super::retries::http_error;
-use super::settings::Settings;
+use super::settings::S3Settings;
 use crate::error::Chain;
 use crate::tasks::blocking;
 
@@ -45,7 +45,7 @@ pub(super) struct Transport(Arc<BucketLink>);
 
 #[derive(Debug)]
 struct BucketLink {
-    settings: Settings,
+    settings: S3Settings,
     address: S3Address,
     skew: ClockSkew,
     has_responded: AtomicBool,
@@ -53,7 +53,7 @@ struct BucketLink {
 }
 
 impl Transport {
-    pub fn new(address: &S3Address, settings: Settings) -> Transport {
+    pub fn new(address: &S3Address, settings: S3Settings) -> Transport {
         Transport(Arc::new(BucketLink {
             settings,
             address: address.clone(),

@@ -13,7 +13,7 @@ use tracing::Span;
 
 use super::{LifecycleError, State};
 use crate::cluster::dns::{Advertised, HostError};
-use crate::cluster::{ConfigError, HookError, Owner};
+use crate::cluster::{ConfigError, FirstAdminCredential, HookError};
 use crate::db::{self, NodeId};
 use crate::join_token::{JoinToken, TokenError};
 use crate::state_dir::FileError;
@@ -86,7 +86,7 @@ pub(crate) struct InitRequest {
     /// The display name of the new cluster.
     pub cluster_name: Option<ClusterName>,
     /// The first admin of the new cluster.
-    pub owner: Option<Owner>,
+    pub owner: Option<FirstAdminCredential>,
     /// The failure domain of the new member, if it is not the one that the application gives.
     pub failure_domain: Option<u64>,
     /// The request comes from a bootstrap file, so no operator has decided that a new cluster is needed now.

@@ -54,7 +54,7 @@ enum LogFormat {
 }
 
 /// The log of the process.
-pub(super) struct Running {
+pub(super) struct ProcessLog {
     /// Shows and changes the levels.
     pub levels: SetLevels,
     /// The file, if the log goes into one.
@@ -64,7 +64,7 @@ pub(super) struct Running {
     stderr: Queue,
 }
 
-impl Running {
+impl ProcessLog {
     /// Writes the remaining lines, and `message` to standard error. Returns soon, even if nobody reads them.
     pub fn finish(self, message: Option<&str>) {
         if self.file.is_some() {
@@ -79,7 +79,7 @@ impl Running {
 
 impl Log {
     /// Sets up the log of the process. `MICROCLUSTERD_LOG` replaces the levels of `--verbose` and `--debug`.
-    pub(super) fn init(&self) -> anyhow::Result<Running> {
+    pub(super) fn init(&self) -> anyhow::Result<ProcessLog> {
         let open =
             |path: &Path| LogFile::open(path).with_context(|| format!("cannot open the log file {}", path.display()));
         let file = self.log_file.as_deref().map(open).transpose()?;
@@ -91,7 +91,7 @@ impl Log {
             None => stderr.clone(),
         };
         queue_panics(lines.clone(), stderr.clone());
-        Ok(Running { levels: levels.install(self.layer(lines.clone()))?, file, lines, stderr })
+        Ok(ProcessLog { levels: levels.install(self.layer(lines.clone()))?, file, lines, stderr })
     }
 
     /// Formats the lines.

@@ -19,7 +19,7 @@ use super::confirmation::{confirm, is_asking};
 use super::exit_code::Usage;
 use super::member_selection::Target;
 use super::output::{Listing, Output, note, print, print_bytes, tell, whole_seconds};
-use super::progress::{Progress, with_steps};
+use super::progress::{ProgressLine, with_steps};
 use super::restore::show_warnings;
 use progress::Meter;
 
@@ -223,7 +223,7 @@ pub(super) async fn checked(file: &Path) -> anyhow::Result<BackupDescription> {
     let path = file.to_owned();
     let size = fs::metadata(file).map_or(0, |file| file.len());
     let check = move || {
-        let mut progress = Progress::new("checked", Some(size));
+        let mut progress = ProgressLine::new("checked", Some(size));
         check_backup(&path, |bytes| progress.show(bytes))
     };
     Ok(blocking("backup check", check).await??)
@@ -234,7 +234,7 @@ pub(super) async fn validated(file: &Path) -> anyhow::Result<BackupDescription> 
     let (path, scratch) = (file.to_owned(), bucket::private_folder()?);
     let size = fs::metadata(file).map_or(0, |file| file.len());
     let validate = move || {
-        let mut progress = Progress::new("checked", Some(size));
+        let mut progress = ProgressLine::new("checked", Some(size));
         validate_backup(&path, scratch.path(), |bytes| progress.show(bytes))
     };
     let backup = blocking("backup check", validate).await??;

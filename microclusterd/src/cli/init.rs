@@ -81,12 +81,12 @@ pub struct Arguments {
     /// Settings for the application's hooks, as comma-separated KEY=VALUE pairs; a comma that is not followed by KEY=
     /// is part of the value
     #[arg(long, value_name = "K=V", value_parser = settings)]
-    config: Vec<Settings>,
+    config: Vec<ConfigArgument>,
 }
 
 /// The settings of one `--config`.
 #[derive(Debug, Clone, PartialEq)]
-struct Settings(Vec<(String, String)>);
+struct ConfigArgument(Vec<(String, String)>);
 
 /// One of the two ways to become a member.
 #[derive(Debug, Args)]
@@ -219,7 +219,7 @@ fn secret(text: &str) -> Result<Secret, String> {
     }
 }
 
-fn settings(text: &str) -> Result<Settings, String> {
+fn settings(text: &str) -> Result<ConfigArgument, String> {
     let mut settings: Vec<(String, String)> = Vec::new();
     for chunk in text.split(',') {
         match (chunk.split_once('='), settings.last_mut()) {
@@ -228,7 +228,7 @@ fn settings(text: &str) -> Result<Settings, String> {
             _ => return Err(format!("{chunk:?} is not of the form key=value")),
         }
     }
-    Ok(Settings(settings))
+    Ok(ConfigArgument(settings))
 }
 
 #[cfg(test)]

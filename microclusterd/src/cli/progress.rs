@@ -36,7 +36,7 @@ async fn show_steps(client: &Client) -> Infallible {
 }
 
 /// A line on standard error that is redrawn in place. It shows nothing unless that is a terminal.
-pub(super) struct Progress {
+pub(super) struct ProgressLine {
     action: &'static str,
     total: Option<u64>,
     is_terminal: bool,
@@ -45,9 +45,9 @@ pub(super) struct Progress {
     shown: Option<Instant>,
 }
 
-impl Progress {
-    pub fn new(action: &'static str, total: Option<u64>) -> Progress {
-        Progress { action, total, is_terminal: io::stderr().is_terminal(), start: None, shown: None }
+impl ProgressLine {
+    pub fn new(action: &'static str, total: Option<u64>) -> ProgressLine {
+        ProgressLine { action, total, is_terminal: io::stderr().is_terminal(), start: None, shown: None }
     }
 
     pub fn is_visible(&self) -> bool {
@@ -87,7 +87,7 @@ impl Progress {
     }
 }
 
-impl Drop for Progress {
+impl Drop for ProgressLine {
     fn drop(&mut self) {
         self.clear();
     }

@@ -370,12 +370,12 @@ impl Remote {
         store(&self.dir, FILE, self)
     }
 
-    fn public(&self, name: &Name) -> Listed {
+    fn public(&self, name: &Name) -> ListedRemote {
         let Remote { user, endpoints, fingerprint, .. } = self;
         let (user, addresses) = (user.clone(), endpoints.all());
         let expires_at = Tokens::read(&self.dir).map_or(self.expires_at, |tokens| tokens.expires_at);
         let expires_at = Timestamp::from_unix_seconds(expires_at.unix_seconds()).unwrap_or(expires_at);
-        Listed { name: name.clone(), user, addresses, fingerprint: *fingerprint, expires_at }
+        ListedRemote { name: name.clone(), user, addresses, fingerprint: *fingerprint, expires_at }
     }
 }
 
@@ -456,7 +456,7 @@ async fn certificate(client: &Client, name: &str) -> anyhow::Result<Fingerprint>
 
 /// A remote cluster in the listing.
 #[derive(Serialize)]
-struct Listed {
+struct ListedRemote {
     name: Name,
     user: String,
     addresses: Vec<HostAddress>,
@@ -464,7 +464,7 @@ struct Listed {
     expires_at: Timestamp,
 }
 
-fn listing(remotes: &[Listed]) -> Listing {
+fn listing(remotes: &[ListedRemote]) -> Listing {
     let rows = remotes.iter().map(|remote| {
         let addresses: Vec<_> = remote.addresses.iter().map(ToString::to_string).collect();
         [remote.name.to_string(), remote.user.clone(), addresses.join(" "), remote.expires_at.to_string()]

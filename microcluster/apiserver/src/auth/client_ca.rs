@@ -11,7 +11,7 @@ use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, UnixTime};
 
-use crate::auth::decision_cache::{Cache, Key};
+use crate::auth::decision_cache::{Cache, DecisionKey};
 use crate::auth::requester::Requester;
 
 /// How long the result for a chain is reused, so that most requests verify no signature.
@@ -46,7 +46,7 @@ impl ClientCa {
 
     /// Checks the issuers, the dates and the key usage of a client's certificate.
     pub fn verify(&self, certificates: &ClientCertificates) -> ChainResult {
-        let key = Key::of(certificates.chain());
+        let key = DecisionKey::of(certificates.chain());
         self.cache.find(&key).unwrap_or_else(|| {
             let result = self.verify_chain(certificates.chain());
             self.cache.insert(key, result.clone());

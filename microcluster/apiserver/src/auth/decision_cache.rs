@@ -12,22 +12,22 @@ const ENTRIES_MAX: usize = 8192;
 
 /// The digest of what a result depends on, so that the cache holds no tokens and its entries have a fixed size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Key([u8; 32]);
+pub(crate) struct DecisionKey([u8; 32]);
 
 #[derive(Debug)]
 pub(crate) struct Cache<V> {
     lifetime: Duration,
-    entries: Mutex<HashMap<Key, (Instant, V)>>,
+    entries: Mutex<HashMap<DecisionKey, (Instant, V)>>,
 }
 
-impl Key {
-    pub fn of(parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Key {
+impl DecisionKey {
+    pub fn of(parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> DecisionKey {
         let mut digest = Sha256::new();
         for part in parts {
             digest.update(part.as_ref().len().to_be_bytes());
             digest.update(part);
         }
-        Key(digest.finalize().into())
+        DecisionKey(digest.finalize().into())
     }
 }
 
@@ -36,11 +36,11 @@ impl<V: Clone> Cache<V> {
         Cache { lifetime, entries: Mutex::default() }
     }
 
-    pub fn find(&self, key: &Key) -> Option<V> {
+    pub fn find(&self, key: &DecisionKey) -> Option<V> {
         self.entries.lock().get(key).filter(|(at, _)| at.elapsed() < self.lifetime).map(|(_, value)| value.clone())
     }
 
-    pub fn insert(&self, key: Key, value: V) {
+    pub fn insert(&self, key: DecisionKey, value: V) {
         let mut entries = self.entries.lock();
         if entries.len() >= ENTRIES_MAX {
             entries.clear();
@@ -49,7 +49,7 @@ impl<V: Clone> Cache<V> {
     }
 
     /// The cached value, or else the result of `fetch`. Errors are not cached.
-    pub async fn or_fetch<E>(&self, key: Key, fetch: impl Future<Output = Result<V, E>>) -> Result<V, E> {
+    pub async fn or_fetch<E>(&self, key: DecisionKey, fetch: impl Future<Output = Result<V, E>>) -> Result<V, E> {
         if let Some(value) = self.find(&key) {
             return Ok(value);
         }
@@ -67,9 +67,9 @@ mod tests {
     async fn values_are_cached_for_their_lifetime_and_errors_never() {
         let (lasting, expiring) = (Cache::new(Duration::MAX), Cache::new(Duration::ZERO));
         for (cache, expected) in [(lasting, 1), (expiring, 2)] {
-            let fetch = |result: Result<u8, ()>| cache.or_fetch(Key::of(["a"]), async move { result });
+            let fetch = |result: Result<u8, ()>| cache.or_fetch(DecisionKey::of(["a"]), async move { result });
             assert_eq!([fetch(Err(())).await, fetch(Ok(1)).await, fetch(Ok(2)).await], [Err(()), Ok(1), Ok(expected)]);
         }
-        assert_ne!(Key::of(["ab", "c"]), Key::of(["a", "bc"]));
+        assert_ne!(DecisionKey::of(["ab", "c"]), DecisionKey::of(["a", "bc"]));
     }
 }

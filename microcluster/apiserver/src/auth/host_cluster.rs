@@ -17,7 +17,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::auth::decision_cache::{Cache, Key};
+use crate::auth::decision_cache::{Cache, DecisionKey};
 use crate::auth::requester::{MASTERS, Requester};
 use crate::kind::crd::Builtin;
 use crate::wire::api_error::{ApiError, Result, Subject};
@@ -25,7 +25,7 @@ use crate::wire::name_syntax::is_dns_label;
 use crate::wire::object::{is_deleting, items};
 use authentication::{Authentication, CONFIG_MAP};
 use client::{Client, Purpose};
-use credentials::{Connection, Source};
+use credentials::{Connection, HostConfigSource};
 
 /// How long the host's verdicts are cached by default, as in Kubernetes' own extension servers.
 const CACHE_TIME: Duration = Duration::from_secs(10);
@@ -45,7 +45,7 @@ const REVIEW_GROUPS: [&str; 2] = ["authentication.k8s.io", "authorization.k8s.io
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct HostCluster {
-    source: Source,
+    source: HostConfigSource,
     connection: Arc<Connection>,
     cache_time: Duration,
 }
@@ -62,7 +62,7 @@ impl HostCluster {
     /// # Errors
     /// Fails if the file, or a file that it names, is unreadable, invalid or uses an unsupported setting.
     pub fn kubeconfig(path: impl Into<PathBuf>) -> Result<HostCluster, HostClusterError> {
-        HostCluster::open(Source::Kubeconfig(path.into()))
+        HostCluster::open(HostConfigSource::Kubeconfig(path.into()))
     }
 
     /// Uses the service account of the pod in which this process runs. This function blocks, but does not connect to
@@ -71,7 +71,7 @@ impl HostCluster {
     /// # Errors
     /// Fails outside a pod, or if the pod has no service account token.
     pub fn in_cluster() -> Result<HostCluster, HostClusterError> {
-        HostCluster::open(Source::in_cluster().map_err(HostClusterError)?)
+        HostCluster::open(HostConfigSource::in_cluster().map_err(HostClusterError)?)
     }
 
     /// Sets how long the results of `TokenReview` and `SubjectAccessReview` are cached, and thus how long a change in
@@ -80,7 +80,7 @@ impl HostCluster {
         HostCluster { cache_time, ..self }
     }
 
-    fn open(source: Source) -> Result<HostCluster, HostClusterError> {
+    fn open(source: HostConfigSource) -> Result<HostCluster, HostClusterError> {
         let connection = source.connect(None).map_err(HostClusterError)?;
         Ok(HostCluster { source, connection, cache_time: CACHE_TIME })
     }
@@ -164,7 +164,7 @@ impl Host {
         let user = self.authenticate(|authentication| authentication.front_proxy()?.user(chain, headers)).await?;
         // The host shows its operator only the status code.
         if let Err(reason) = &user
-            && let key = Key::of(["front proxy"])
+            && let key = DecisionKey::of(["front proxy"])
             && self.recent_warnings.find(&key).is_none()
         {
             self.recent_warnings.insert(key, ());
@@ -200,7 +200,7 @@ impl Host {
                 Requester { name: username, uid, groups, extra, ..Requester::default() }.in_host()
             }))
         };
-        self.tokens.or_fetch(Key::of([token]), review).await
+        self.tokens.or_fetch(DecisionKey::of([token]), review).await
     }
 
     /// Whether a `SubjectAccessReview` with the attributes in `spec` allows the user's request.
@@ -211,7 +211,7 @@ impl Host {
         }
         (spec["user"], spec["uid"]) = (json!(user.name), json!(user.uid));
         (spec["groups"], spec["extra"]) = (json!(user.groups), json!(user.extra));
-        let key = Key::of([spec.to_string()]);
+        let key = DecisionKey::of([spec.to_string()]);
         let review = async {
             let status = self.client.review(Purpose::Access, spec).await;
             Ok(status.map_err(|reason| unavailable("authorize the request", &reason))?["allowed"] == true)
@@ -231,7 +231,7 @@ impl Host {
             let found = found.map_err(|reason| unavailable("check the namespace", &reason))?.ok_or_else(missing)?;
             if is_deleting(&found) { Err(ApiError::terminating(object, namespace)) } else { Ok(()) }
         };
-        self.active_namespaces.or_fetch(Key::of([namespace]), check).await
+        self.active_namespaces.or_fetch(DecisionKey::of([namespace]), check).await
     }
 
     /// Runs a check with the host's settings. If it fails, the host may have rotated a CA, so it runs again with fresh

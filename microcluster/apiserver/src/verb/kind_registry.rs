@@ -16,7 +16,7 @@ use crate::wire::api_error::Result;
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
     pub builtin: Builtin,
-    kinds: Mutex<HashMap<String, Known>>,
+    kinds: Mutex<HashMap<String, CachedKind>>,
     /// All kinds, and a version of the store up to which they have all changes.
     catalog: Mutex<Option<(u64, Arc<Catalog>)>>,
     /// What the application adds to the definitions.
@@ -25,7 +25,7 @@ pub(crate) struct Registry {
 
 /// A kind as it was read last.
 #[derive(Clone, Debug)]
-struct Known {
+struct CachedKind {
     /// The version of the definition.
     version: u64,
     kind: Arc<Kind>,
@@ -147,7 +147,7 @@ impl Registry {
             return Some(known.kind.clone());
         }
         let kind = Arc::new(kind);
-        kinds.insert(definition.name.clone(), Known { version: definition.version, kind: kind.clone(), at: None });
+        kinds.insert(definition.name.clone(), CachedKind { version: definition.version, kind: kind.clone(), at: None });
         Some(kind)
     }
 }

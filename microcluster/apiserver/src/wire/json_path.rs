@@ -9,10 +9,10 @@ use crate::wire::nesting_limit::DEPTH_MAX;
 
 /// The steps from an object to some of its values.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct JsonPath(Vec<Step>);
+pub(crate) struct JsonPath(Vec<PathStep>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Step {
+enum PathStep {
     Field(String),
     /// Counted from the end, if it is negative.
     Item(i64),
@@ -26,7 +26,7 @@ enum Step {
     /// The value itself, and all values within it.
     Below,
     /// What one of several steps finds, one after the other.
-    Several(Vec<Step>),
+    Several(Vec<PathStep>),
     /// The items that have a value at the path, and if there is a test, one that passes it.
     Filter {
         path: JsonPath,
@@ -46,10 +46,10 @@ impl JsonPath {
         let (mut steps, mut rest) = (Vec::new(), text);
         while !rest.is_empty() {
             if let Some(after) = rest.strip_prefix("..") {
-                if steps.contains(&Step::Below) {
+                if steps.contains(&PathStep::Below) {
                     return None;
                 }
-                steps.push(Step::Below);
+                steps.push(PathStep::Below);
                 rest = if after.starts_with('[') { after } else { &rest[1..] };
             }
             let (step, after) = match rest.strip_prefix('[') {
@@ -81,22 +81,22 @@ impl JsonPath {
     /// The names of the fields, if the path has only fields.
     pub fn fields(&self) -> Option<Vec<&str>> {
         let names = self.0.iter().map(|step| match step {
-            Step::Field(name) => Some(name.as_str()),
+            PathStep::Field(name) => Some(name.as_str()),
             _ => None,
         });
         names.collect()
     }
 }
 
-impl Step {
+impl PathStep {
     fn take<'a>(&self, value: &'a Value) -> Vec<&'a Value> {
         match (self, value) {
-            (Step::Field(name), _) => value.get(name).into_iter().collect(),
-            (Step::Item(index), Value::Array(list)) => {
+            (PathStep::Field(name), _) => value.get(name).into_iter().collect(),
+            (PathStep::Item(index), Value::Array(list)) => {
                 let index = if *index < 0 { list.len() as i64 + index } else { *index };
                 usize::try_from(index).ok().and_then(|index| list.get(index)).into_iter().collect()
             }
-            (Step::Slice { from, to, step }, Value::Array(list)) => {
+            (PathStep::Slice { from, to, step }, Value::Array(list)) => {
                 let place = |index: i64| {
                     let index = if index < 0 { list.len() as i64 + index } else { index };
                     usize::try_from(index).unwrap_or_default().min(list.len())
@@ -104,15 +104,15 @@ impl Step {
                 let (from, to) = (place(from.unwrap_or_default()), to.map_or(list.len(), place));
                 list.get(from..to).unwrap_or_default().iter().step_by(*step).collect()
             }
-            (Step::Below, value) => {
+            (PathStep::Below, value) => {
                 let mut matches = Vec::new();
                 add_all(value, &mut matches);
                 matches
             }
-            (Step::Several(steps), value) => steps.iter().flat_map(|step| step.take(value)).collect(),
-            (Step::All, Value::Array(list)) => list.iter().collect(),
-            (Step::All, Value::Object(map)) => map.values().collect(),
-            (Step::Filter { path, test }, Value::Array(list)) => {
+            (PathStep::Several(steps), value) => steps.iter().flat_map(|step| step.take(value)).collect(),
+            (PathStep::All, Value::Array(list)) => list.iter().collect(),
+            (PathStep::All, Value::Object(map)) => map.values().collect(),
+            (PathStep::Filter { path, test }, Value::Array(list)) => {
                 let passes =
                     |candidate: &Value| test.as_ref().is_none_or(|(name, value)| compare(candidate, name, value));
                 list.iter().filter(|item| path.first(item).is_some_and(passes)).collect()
@@ -150,7 +150,7 @@ fn compare(candidate: &Value, name: &str, value: &Value) -> bool {
 }
 
 /// A field after its dot. A backslash takes the next character as it is.
-fn field(text: &str) -> Option<(Step, &str)> {
+fn field(text: &str) -> Option<(PathStep, &str)> {
     let (mut name, mut characters) = (String::new(), text.char_indices());
     let mut end = text.len();
     while let Some((index, character)) = characters.next() {
@@ -165,44 +165,44 @@ fn field(text: &str) -> Option<(Step, &str)> {
     }
     match name.as_str() {
         "" => None,
-        "*" => Some((Step::All, &text[end..])),
-        _ => Some((Step::Field(name), &text[end..])),
+        "*" => Some((PathStep::All, &text[end..])),
+        _ => Some((PathStep::Field(name), &text[end..])),
     }
 }
 
 /// What is between two brackets. Nothing stands for the first item.
-fn bracket(text: &str) -> Option<Step> {
+fn bracket(text: &str) -> Option<PathStep> {
     if text == "*" {
-        return Some(Step::All);
+        return Some(PathStep::All);
     }
     if let Ok(index) = if text.is_empty() { Ok(0) } else { text.parse() } {
-        return Some(Step::Item(index));
+        return Some(PathStep::Item(index));
     }
     if let Some(inside) = text.strip_prefix("?(").and_then(|text| text.strip_suffix(')')) {
         return filter(inside);
     }
     let parts: Vec<&str> = outside_quotes(text, ',');
     if parts.len() > 1 {
-        return parts.into_iter().map(|part| bracket(part.trim())).collect::<Option<_>>().map(Step::Several);
+        return parts.into_iter().map(|part| bracket(part.trim())).collect::<Option<_>>().map(PathStep::Several);
     }
-    quoted(text).map(|name| Step::Field(name.into())).or_else(|| slice(text))
+    quoted(text).map(|name| PathStep::Field(name.into())).or_else(|| slice(text))
 }
 
 /// `FROM:TO:STEP`, of which each can be missing.
-fn slice(text: &str) -> Option<Step> {
+fn slice(text: &str) -> Option<PathStep> {
     let number = |part: &str| if part.is_empty() { Some(None) } else { part.parse().ok().map(Some) };
     let numbers: Option<Vec<Option<i64>>> = text.split(':').map(str::trim).map(number).collect();
     match numbers?.as_slice() {
-        [from, to] => Some(Step::Slice { from: *from, to: *to, step: 1 }),
+        [from, to] => Some(PathStep::Slice { from: *from, to: *to, step: 1 }),
         [from, to, step] => {
             let step = usize::try_from(step.unwrap_or(1)).ok().filter(|step| *step > 0)?;
-            Some(Step::Slice { from: *from, to: *to, step })
+            Some(PathStep::Slice { from: *from, to: *to, step })
         }
         _ => None,
     }
 }
 
-fn filter(text: &str) -> Option<Step> {
+fn filter(text: &str) -> Option<PathStep> {
     let comparison = COMPARISONS.into_iter().filter_map(|name| Some((text.find(name)?, name)));
     // Of two at the same place, the longer one.
     let first = comparison.min_by_key(|(place, name)| (*place, usize::MAX - name.len()));
@@ -220,7 +220,7 @@ fn filter(text: &str) -> Option<Step> {
         return None;
     }
     let path = if path.is_empty() { JsonPath(Vec::new()) } else { JsonPath::parse(path)? };
-    Some(Step::Filter { path, test })
+    Some(PathStep::Filter { path, test })
 }
 
 /// The parts of a text between separators that are not in quotes.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::Database;
 use crate::raft::{Call, Reply};
-use crate::state::activity::{Kind, Running};
+use crate::state::activity::{ActivityKind, RunningOperation};
 use crate::support::internal_handle::{AsInternal, Internal};
 use crate::support::tasks::join_all;
 
@@ -30,19 +30,19 @@ impl Database {
 impl Internal<Database> {
     /// For how long the current write on this member has been running.
     pub fn running_write(&self) -> Duration {
-        let writes = self.inner.shared.activity.list().into_iter().filter(|running| running.kind != Kind::Read);
+        let writes = self.inner.shared.activity.list().into_iter().filter(|running| running.kind != ActivityKind::Read);
         writes.map(|running| running.elapsed).max().unwrap_or_default()
     }
 
     /// What is running on this member, with its name.
-    pub fn own_activity(&self) -> Vec<(String, Running)> {
+    pub fn own_activity(&self) -> Vec<(String, RunningOperation)> {
         let status = self.status();
         let name = status.nodes.get(&status.node_id).map(|peer| peer.name.clone()).unwrap_or_default();
         self.inner.shared.activity.list().into_iter().map(|running| (name.clone(), running)).collect()
     }
 
     /// What is running on each member that responds, with the member's name, longest first.
-    pub async fn activity(&self) -> Vec<(String, Running)> {
+    pub async fn activity(&self) -> Vec<(String, RunningOperation)> {
         let mut all = self.own_activity();
         for (name, reply) in self.ask_others(|| Call::Activity).await {
             if let Reply::Activity(list) = reply {

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Database;
 use crate::entry::Error;
-use crate::state::activity::Kind;
+use crate::state::activity::ActivityKind;
 use crate::state::operation::Operation;
 use crate::state::{Contents, Holder, dump};
 use crate::support::errors::chain;
@@ -72,7 +72,8 @@ impl Internal<Database> {
         let sink = Sink { sender, last, cancelled: self.inner.cancelled.clone(), runtime };
         let operation = Operation::new(DUMP_LIMIT).charged_to(&shared.quotas, self.caller.account());
         operation.note_statement(STATEMENT);
-        let (hold, listing) = (shared.wal.hold(Holder::Dump), shared.activity.start(Kind::Read, client, operation));
+        let (hold, listing) =
+            (shared.wal.hold(Holder::Dump), shared.activity.start(ActivityKind::Read, client, operation));
         self.inner.tasks.spawn_blocking(move || {
             let dumped = shared.readers.with_new(&listing.operation, |reader| {
                 reader.in_transaction(|connection| {

@@ -23,7 +23,7 @@ use crate::sql::{Directive, Pragma, TransactionControl, Verb, is_bare_vacuum, to
 use crate::state::reads::local_queries::Limits;
 use crate::timeouts::WriteTimeouts;
 use counters::Counters;
-use settings::{Setting, Settings, supported_pragma};
+use settings::{SessionSettings, Setting, supported_pragma};
 use transaction::TransactionState;
 
 pub use error::SessionError;
@@ -64,13 +64,13 @@ pub struct Session {
     database: Database,
     consistency: Consistency,
     limits: Limits,
-    settings: Settings,
+    settings: SessionSettings,
     counters: Counters,
     state: TransactionState,
 }
 
 /// How a session handles a statement.
-enum Step {
+enum StatementHandling {
     /// The statement has no effect and no rows.
     Nothing,
     Control(TransactionControl),
@@ -86,7 +86,7 @@ impl Database {
             database: self.clone().in_order_with(self),
             consistency: Consistency::Linearizable,
             limits: Limits::new(RESULT_BYTES_DEFAULT, usize::MAX),
-            settings: Settings::default(),
+            settings: SessionSettings::default(),
             counters: Counters::default(),
             state: TransactionState::default(),
         }
@@ -155,13 +155,13 @@ impl Session {
 
     async fn compile(&mut self, sql: &str) -> Result<Description, SessionError> {
         match self.settings.step(Statement::new(sql))? {
-            Step::Run(statement, _) if self.is_autocommit() => {
+            StatementHandling::Run(statement, _) if self.is_autocommit() => {
                 self.database.reach(self.consistency).await?;
                 Ok(self.describe_locally(&statement.sql).await?)
             }
-            Step::Run(statement, _) => self.describe_in_transaction(statement.sql).await,
+            StatementHandling::Run(statement, _) => self.describe_in_transaction(statement.sql).await,
             step => {
-                let is_read_only = !matches!(step, Step::Control(TransactionControl::BeginImmediate));
+                let is_read_only = !matches!(step, StatementHandling::Control(TransactionControl::BeginImmediate));
                 Ok(Description { is_read_only, ..Description::default() })
             }
         }
@@ -233,11 +233,11 @@ impl Session {
         self.check_may_set(&statement.sql)?;
         let step = self.settings.step(statement)?;
         if self.is_autocommit() {
-            self.settings.keep_foreign_keys_off(matches!(step, Step::Control(_)));
+            self.settings.keep_foreign_keys_off(matches!(step, StatementHandling::Control(_)));
         }
         // All but reads outside a transaction are boxed, so that the future stays small.
         let (mut statement, verb) = match step {
-            Step::Run(statement, verb) => (statement, verb),
+            StatementHandling::Run(statement, verb) => (statement, verb),
             other => {
                 Box::pin(self.carry_out(other)).await?;
                 return Ok(self.counters.note(Verb::None, StatementResult::default()));
@@ -257,36 +257,36 @@ impl Session {
     }
 }
 
-impl Settings {
+impl SessionSettings {
     /// Decides how a session with these settings handles a statement.
-    fn step(&self, mut statement: Statement) -> Result<Step, Error> {
+    fn step(&self, mut statement: Statement) -> Result<StatementHandling, Error> {
         let length = without_end(&statement.sql)?.len();
         statement.sql.truncate(length);
         let step = match Verb::of(&statement.sql) {
-            Verb::None => Some(Step::Nothing),
-            Verb::Other if is_bare_vacuum(&statement.sql) => Some(Step::Nothing),
+            Verb::None => Some(StatementHandling::Nothing),
+            Verb::Other if is_bare_vacuum(&statement.sql) => Some(StatementHandling::Nothing),
             Verb::Other => match unsupported_vacuum(&statement.sql) {
                 Some(message) => return Err(Error::Refused { message }),
-                None => parse_control(&statement.sql)?.map(Step::Control),
+                None => parse_control(&statement.sql)?.map(StatementHandling::Control),
             },
             Verb::Pragma => supported_pragma(&statement.sql)?.and_then(|pragma| self.pragma_step(&pragma)),
-            verb => return Ok(Step::Run(statement, verb)),
+            verb => return Ok(StatementHandling::Run(statement, verb)),
         };
         match step {
-            None => Ok(Step::Run(statement, Verb::Other)),
+            None => Ok(StatementHandling::Run(statement, Verb::Other)),
             Some(step) if statement.parameters.is_empty() => Ok(step),
             Some(_) => Err(rusqlite::Error::InvalidParameterCount(statement.parameters.len(), 0).into()),
         }
     }
 
-    fn pragma_step(&self, pragma: &Pragma) -> Option<Step> {
-        let query = |sql: String| Step::Run(Statement::new(sql), Verb::Other);
+    fn pragma_step(&self, pragma: &Pragma) -> Option<StatementHandling> {
+        let query = |sql: String| StatementHandling::Run(Statement::new(sql), Verb::Other);
         Some(match (Setting::named(&pragma.name), pragma.is_on()) {
-            (Some(setting), Some(is_on)) => Step::Set(setting, is_on),
+            (Some(setting), Some(is_on)) => StatementHandling::Set(setting, is_on),
             (Some(setting), None) => query(format!("SELECT {} AS {}", u8::from(self.is_on(setting)), setting.name())),
             (None, _) => {
                 Directive::of_pragma(&pragma.name, pragma.value.as_deref())?;
-                pragma.response().map_or(Step::Nothing, query)
+                pragma.response().map_or(StatementHandling::Nothing, query)
             }
         })
     }

@@ -99,15 +99,15 @@ impl<'a> RowReader<'a> {
     }
 
     /// `index` is below the count of the columns.
-    fn column(self, index: usize) -> Result<Column<'a>, RowError> {
+    fn column(self, index: usize) -> Result<RowValue<'a>, RowError> {
         match self {
             RowReader::Queried(row) => {
                 let unreadable = |e: rusqlite::Error| RowError(e.to_string());
                 let name = row.as_ref().column_name(index).map_err(unreadable)?;
-                Ok(Column { name, value: row.get_ref(index).map_err(unreadable)?, target: None })
+                Ok(RowValue { name, value: row.get_ref(index).map_err(unreadable)?, target: None })
             }
             RowReader::Returned { names, values } => {
-                Ok(Column { name: &names[index], value: values[index].borrowed(), target: None })
+                Ok(RowValue { name: &names[index], value: values[index].borrowed(), target: None })
             }
         }
     }
@@ -115,7 +115,7 @@ impl<'a> RowReader<'a> {
     /// A map keeps only the last of several columns with one name. The columns of a join's condition lose nothing.
     fn warn_of_equal_names(self) -> Result<(), RowError> {
         let mut columns: Vec<_> = (0..self.column_count()).map(|index| self.column(index)).collect::<Result<_, _>>()?;
-        while let Some(Column { name, value, .. }) = columns.pop() {
+        while let Some(RowValue { name, value, .. }) = columns.pop() {
             if columns.iter().any(|other| other.name == name && other.value != value) {
                 warn_once(format!("a query has two columns named {name:?}, but a map keeps one; rename one with AS"));
             }
@@ -124,7 +124,7 @@ impl<'a> RowReader<'a> {
     }
 
     /// The only column, for a type that is not made of several.
-    fn single(self) -> Result<Column<'a>, RowError> {
+    fn single(self) -> Result<RowValue<'a>, RowError> {
         match self.column_count() {
             1 => self.column(0),
             count => Err(RowError(format!("the query has {count} columns, but the type expects a single value"))),
@@ -253,7 +253,7 @@ impl<'de> MapAccess<'de> for Columns<'_> {
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, RowError> {
-        let column = Column { target: self.target, ..self.row.column(self.next)? };
+        let column = RowValue { target: self.target, ..self.row.column(self.next)? };
         self.next += 1;
         seed.deserialize(column).map_err(|e| e.in_column(column.name))
     }
@@ -269,13 +269,13 @@ impl<'de> SeqAccess<'de> for Columns<'_> {
 
 /// One value of a row.
 #[derive(Clone, Copy)]
-struct Column<'a> {
+struct RowValue<'a> {
     name: &'a str,
     value: ValueRef<'a>,
     target: Option<&'a Struct<'a>>,
 }
 
-impl<'a> Column<'a> {
+impl<'a> RowValue<'a> {
     fn text(&self) -> Result<Option<&'a str>, RowError> {
         let ValueRef::Text(text) = self.value else { return Ok(None) };
         std::str::from_utf8(text).map(Some).map_err(|e| RowError(format!("invalid UTF-8: {e}")))
@@ -289,7 +289,7 @@ impl<'a> Column<'a> {
     }
 }
 
-impl<'de> de::Deserializer<'de> for Column<'_> {
+impl<'de> de::Deserializer<'de> for RowValue<'_> {
     type Error = RowError;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, RowError> {

@@ -90,7 +90,7 @@ pub(crate) enum LockReply {
     /// The response to a call without a result.
     Done,
     /// The response to a `Claim`.
-    Claimed(Grant, Shares),
+    Claimed(LockGrant, Shares),
     /// The lease was renewed. Another write has `waited` for this long, if there is one.
     Renewed {
         waited: Option<Duration>,
@@ -108,7 +108,7 @@ pub(crate) struct Shares {
 
 /// The write lock, granted to a member.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct Grant {
+pub(crate) struct LockGrant {
     /// Identifies the lease.
     pub lease: u64,
     /// The member is on the latest state once it has applied the log up to this index.

@@ -15,7 +15,7 @@ use super::permissions::Permissions;
 use super::raft_types::{Command, Entry};
 use super::receipt::Receipt;
 use super::restore_parameters::RestoreParameters;
-use super::seed::{Key, Seed};
+use super::seed::{RandomKey, Seed};
 use super::statement::{QueryResult, Statement};
 
 /// The version of a batch that no member has run. Versions up to 0.1.2 logged all writes so.
@@ -137,7 +137,7 @@ pub(crate) struct IdempotencyKey {
 /// SQL whose random values come from a key.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Seeded {
-    pub key: Key,
+    pub key: RandomKey,
     /// The stream of each write of a transaction. Writes that failed or were undone have left gaps. Any other
     /// statement uses its position.
     pub streams: Vec<u64>,
@@ -269,7 +269,7 @@ impl Request {
         if self.body.seeded().is_some() {
             return self;
         }
-        let seeded = Seeded { key: Key::random(), streams: Vec::new(), body: self.body };
+        let seeded = Seeded { key: RandomKey::random(), streams: Vec::new(), body: self.body };
         Request { seed: 0, body: Body::Seeded(Box::new(seeded)), ..self }
     }
 }

@@ -6,26 +6,26 @@ use serde::{Deserialize, Serialize};
 
 /// A key of ChaCha20. It reveals every random value of its request, so `Debug` hides it.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Key(pub [u8; 32]);
+pub(crate) struct RandomKey(pub [u8; 32]);
 
 /// Selects the generator of `random()` and `randomblob()`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Seed {
     /// [`Request::seed`](super::Request::seed), for a request without a key.
     Predictable(u64),
-    Secret(Key),
+    Secret(RandomKey),
 }
 
-impl Key {
-    pub fn random() -> Key {
+impl RandomKey {
+    pub fn random() -> RandomKey {
         // `rand::random` would draw four bytes for each one.
         let mut key = [0_u8; 32];
         rand::fill(&mut key[..]);
-        Key(key)
+        RandomKey(key)
     }
 }
 
-impl fmt::Debug for Key {
+impl fmt::Debug for RandomKey {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("Key(..)")
     }

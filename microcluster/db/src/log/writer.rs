@@ -117,7 +117,7 @@ struct Writer {
     /// The group being built, if `open`.
     group: GroupEncoder,
     /// The place of the group that is being built; `None` if there is no such group.
-    open: Option<Place>,
+    open: Option<GroupPosition>,
     /// The records of the group, for the index.
     records: Vec<Record>,
     /// The callers that wait for the group.
@@ -131,7 +131,7 @@ struct Writer {
 
 /// The place of a group.
 #[derive(Clone, Copy)]
-enum Place {
+enum GroupPosition {
     /// After the last group.
     Tail,
     /// At the start of a new segment.
@@ -207,13 +207,13 @@ impl Writer {
         match &self.tail {
             Some(tail) if tail.position < self.options.segment_bytes => {
                 self.group.start(tail.segment, tail.position);
-                self.open = Some(Place::Tail);
+                self.open = Some(GroupPosition::Tail);
             }
             full => {
                 let summary = *self.shared.lock().index().summary();
                 self.group.start(full.as_ref().map_or(FIRST, |tail| tail.segment + 1), 0);
                 self.group.mark(&Mark::Begin(summary));
-                self.open = Some(Place::NewSegment);
+                self.open = Some(GroupPosition::NewSegment);
             }
         }
     }
@@ -250,12 +250,12 @@ impl Writer {
     }
 
     /// One write, one sync.
-    fn write(&mut self, place: Place) -> Result<(), LogError> {
+    fn write(&mut self, place: GroupPosition) -> Result<(), LogError> {
         // After a failed write or sync, the content of the file is unknown, so no group may follow.
         self.check()?;
         let storage = self.shared.storage();
         let mut tail = match (place, self.tail.take()) {
-            (Place::Tail, Some(tail)) => tail,
+            (GroupPosition::Tail, Some(tail)) => tail,
             (_, tail) => {
                 let segment = tail.map_or(FIRST, |tail| tail.segment + 1);
                 let name = segment_name(segment);
@@ -278,7 +278,7 @@ impl Writer {
         let stop = |error: &LogError| self.shared.disk.stop(error.with_causes());
         tail.file.sync().map_err(io("sync")).inspect_err(stop)?;
         self.shared.sync_times.observe(begun.elapsed().as_secs_f64());
-        if matches!(place, Place::NewSegment) {
+        if matches!(place, GroupPosition::NewSegment) {
             storage.sync_dir().map_err(io("sync the directory of")).inspect_err(stop)?;
         }
         // A sync of the state may have failed meanwhile.
@@ -291,10 +291,10 @@ impl Writer {
     }
 
     /// Adds the written group to the index. Returns the segments that are now obsolete.
-    fn publish(&mut self, place: Place) -> Result<Vec<u64>, LogError> {
+    fn publish(&mut self, place: GroupPosition) -> Result<Vec<u64>, LogError> {
         let mut state = self.shared.lock();
         if let Some(tail) = &self.tail {
-            if matches!(place, Place::NewSegment) {
+            if matches!(place, GroupPosition::NewSegment) {
                 state.index_mut().add_segment(tail.segment, Arc::clone(&tail.file));
             }
             if let Some(newest) = state.index_mut().newest_mut() {

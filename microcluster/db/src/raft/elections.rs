@@ -176,7 +176,7 @@ impl Elections {
     ) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
         let is_synced = self.log.vote().is_some_and(|stored| stored >= request.vote);
         self.vote.lock().grants += 1;
-        let _grant = Grant(self);
+        let _grant = PendingVote(self);
         let (vote, renewed_at) =
             self.raft.with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified())).await?;
         // openraft's own lease never expires, but it is waived for the successor of this leader.
@@ -396,9 +396,9 @@ impl OwnVote {
 }
 
 /// A vote for another member is on its way to the disk for as long as this guard lives.
-struct Grant<'a>(&'a Elections);
+struct PendingVote<'a>(&'a Elections);
 
-impl Drop for Grant<'_> {
+impl Drop for PendingVote<'_> {
     fn drop(&mut self) {
         self.0.vote.lock().grants -= 1;
     }

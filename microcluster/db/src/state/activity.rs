@@ -22,7 +22,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The running operations of this member.
 #[derive(Default)]
 pub struct Activity {
-    running: Mutex<BTreeMap<u32, Listed>>,
+    running: Mutex<BTreeMap<u32, ListedActivity>>,
     is_stopping: AtomicBool,
     is_closed: AtomicBool,
     slow_writes: AtomicU64,
@@ -32,7 +32,7 @@ pub struct Activity {
 /// What an operation does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs)]
-pub enum Kind {
+pub enum ActivityKind {
     Read,
     /// A plain write that the leader executes before it is logged. It holds the write lock.
     Write,
@@ -45,17 +45,17 @@ pub enum Kind {
 /// A running operation, as an operator sees it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[allow(missing_docs)]
-pub struct Running {
+pub struct RunningOperation {
     pub id: u32,
-    pub kind: Kind,
+    pub kind: ActivityKind,
     pub client: String,
     pub elapsed: Duration,
     /// The start of the current statement, without string and blob literals.
     pub statement: String,
 }
 
-struct Listed {
-    kind: Kind,
+struct ListedActivity {
+    kind: ActivityKind,
     client: String,
     operation: Arc<Operation>,
     is_reported: bool,
@@ -72,38 +72,38 @@ pub struct Listing {
 #[allow(missing_docs)]
 impl Activity {
     /// Adds an operation to the list.
-    pub fn start(self: &Arc<Self>, kind: Kind, client: String, operation: Operation) -> Listing {
+    pub fn start(self: &Arc<Self>, kind: ActivityKind, client: String, operation: Operation) -> Listing {
         let operation = Arc::new(operation);
         let mut running = self.running.lock();
-        if self.is_closed.load(Ordering::Relaxed) && kind != Kind::Read {
+        if self.is_closed.load(Ordering::Relaxed) && kind != ActivityKind::Read {
             operation.stop(Stopped::Shutdown);
         }
         // Random, so that an id names one operation in the whole cluster.
         let id = std::iter::repeat_with(rand::random).find(|id| !running.contains_key(id)).unwrap_or_default();
-        running.insert(id, Listed { kind, client, operation: Arc::clone(&operation), is_reported: false });
+        running.insert(id, ListedActivity { kind, client, operation: Arc::clone(&operation), is_reported: false });
         Listing { activity: Some(Arc::clone(self)), id, operation }
     }
 
-    pub fn list(&self) -> Vec<Running> {
+    pub fn list(&self) -> Vec<RunningOperation> {
         self.running.lock().iter().map(|(id, listed)| listed.running(*id)).collect()
     }
 
     /// Whether this member is applying committed entries.
     pub fn is_applying(&self) -> bool {
-        self.running.lock().values().any(|listed| listed.kind == Kind::Apply)
+        self.running.lock().values().any(|listed| listed.kind == ActivityKind::Apply)
     }
 
     /// The id and the duration of the oldest read, if it has run for longer than `least`.
     pub fn oldest_read(&self, least: Duration) -> Option<(u32, Duration)> {
         let running = self.running.lock();
-        let reads = running.iter().filter(|(_, listed)| listed.kind == Kind::Read);
+        let reads = running.iter().filter(|(_, listed)| listed.kind == ActivityKind::Read);
         let oldest = reads.map(|(id, listed)| (*id, listed.operation.elapsed())).max_by_key(|(_, elapsed)| *elapsed);
         oldest.filter(|(_, elapsed)| *elapsed > least)
     }
 
     /// Stops the reads that have run for longer than `least`.
     pub fn stop_reads(&self, least: Duration, reason: Stopped) {
-        for (id, listed) in self.running.lock().iter().filter(|(_, listed)| listed.kind == Kind::Read) {
+        for (id, listed) in self.running.lock().iter().filter(|(_, listed)| listed.kind == ActivityKind::Read) {
             let elapsed = listed.operation.elapsed();
             if elapsed > least && listed.operation.stopped().is_none() {
                 listed.operation.stop(reason);
@@ -118,7 +118,7 @@ impl Activity {
     pub fn cancel(&self, id: u32) -> bool {
         let mut is_found = false;
         for (own_id, listed) in self.running.lock().iter() {
-            if listed.kind != Kind::Apply && (*own_id == id || has_tag(&listed.client, id)) {
+            if listed.kind != ActivityKind::Apply && (*own_id == id || has_tag(&listed.client, id)) {
                 listed.operation.stop(Stopped::Cancelled);
                 is_found = true;
             }
@@ -137,7 +137,7 @@ impl Activity {
     pub fn close(&self) {
         let running = self.running.lock();
         self.is_closed.store(true, Ordering::Relaxed);
-        let writes = running.values().filter(|listed| listed.kind != Kind::Read);
+        let writes = running.values().filter(|listed| listed.kind != ActivityKind::Read);
         writes.for_each(|listed| listed.operation.stop(Stopped::Shutdown));
     }
 
@@ -164,14 +164,14 @@ impl Activity {
 
     fn check(&self) {
         let is_stopping = self.is_stopping.load(Ordering::Relaxed);
-        for (id, listed) in self.running.lock().iter_mut().filter(|(_, listed)| listed.kind != Kind::Read) {
+        for (id, listed) in self.running.lock().iter_mut().filter(|(_, listed)| listed.kind != ActivityKind::Read) {
             let elapsed = listed.operation.elapsed();
-            if is_stopping && listed.kind != Kind::Apply && elapsed > SHUTDOWN_GRACE {
+            if is_stopping && listed.kind != ActivityKind::Apply && elapsed > SHUTDOWN_GRACE {
                 listed.operation.stop(Stopped::Shutdown);
             }
             if elapsed > SLOW && !std::mem::replace(&mut listed.is_reported, true) {
                 self.slow_writes.fetch_add(1, Ordering::Relaxed);
-                let Running { kind, client, statement, .. } = listed.running(*id);
+                let RunningOperation { kind, client, statement, .. } = listed.running(*id);
                 let id = format!("{id:08x}");
                 tracing::warn!(id, ?kind, client, ?elapsed, statement, "a slow write is delaying other writes");
             }
@@ -179,10 +179,16 @@ impl Activity {
     }
 }
 
-impl Listed {
-    fn running(&self, id: u32) -> Running {
+impl ListedActivity {
+    fn running(&self, id: u32) -> RunningOperation {
         let statement = without_literals(&self.operation.statement());
-        Running { id, kind: self.kind, client: self.client.clone(), elapsed: self.operation.elapsed(), statement }
+        RunningOperation {
+            id,
+            kind: self.kind,
+            client: self.client.clone(),
+            elapsed: self.operation.elapsed(),
+            statement,
+        }
     }
 }
 
@@ -247,8 +253,8 @@ mod tests {
     #[test]
     fn committed_entries_cannot_be_cancelled() {
         let activity = Arc::<Activity>::default();
-        let [write, apply] =
-            [Kind::Write, Kind::Apply].map(|kind| activity.start(kind, String::new(), Operation::unlimited()));
+        let [write, apply] = [ActivityKind::Write, ActivityKind::Apply]
+            .map(|kind| activity.start(kind, String::new(), Operation::unlimited()));
         assert!(activity.cancel(write.id) && !activity.cancel(apply.id));
         assert_eq!((write.operation.stopped(), apply.operation.stopped()), (Some(Stopped::Cancelled), None));
         drop((write, apply));

@@ -51,7 +51,7 @@ struct Decoded<'a> {
 
 /// A request's position in the log.
 #[derive(Clone, Copy)]
-struct Place {
+struct RequestPosition {
     log_id: LogId,
     execution: Option<Execution>,
     /// An earlier transaction of the request's group has failed.
@@ -266,7 +266,7 @@ impl Applier {
     }
 
     /// Applies one request in a shared transaction. `None` if that must be rolled back.
-    fn apply_shared(&mut self, request: &Request, place: Place) -> Result<Option<Outcome>, ApplyError> {
+    fn apply_shared(&mut self, request: &Request, place: RequestPosition) -> Result<Option<Outcome>, ApplyError> {
         if let Some(outcome) = self.outcome_of_retry(request)? {
             return Ok(Some(outcome));
         }
@@ -326,7 +326,7 @@ impl Applier {
     fn run(
         &mut self,
         request: &Request,
-        place: Place,
+        place: RequestPosition,
         in_any_order: bool,
     ) -> rusqlite::Result<Result<Outcome, Failure>> {
         if request.scope == Scope::Core {
@@ -431,7 +431,7 @@ impl Applier {
     }
 }
 
-impl Place {
+impl RequestPosition {
     /// Whether the request was executed on a state other than the one that precedes it in the log: in another term, or
     /// after a transaction that failed.
     fn conflicts(self, request: &Request) -> bool {
@@ -469,7 +469,7 @@ impl Decoded<'_> {
     }
 
     /// The position of the first request.
-    fn start(&self) -> Place {
-        Place { log_id: self.entry.log_id, execution: self.execution, follows_failure: false }
+    fn start(&self) -> RequestPosition {
+        RequestPosition { log_id: self.entry.log_id, execution: self.execution, follows_failure: false }
     }
 }

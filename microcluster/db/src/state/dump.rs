@@ -48,13 +48,13 @@ impl Contents {
 pub(crate) type Sink<'a> = &'a mut dyn FnMut(&mut String) -> Result<(), Error>;
 
 /// A table of the schema.
-struct Table {
+struct DumpedTable {
     name: String,
     kind: String,
     sql: String,
 }
 
-impl Table {
+impl DumpedTable {
     /// Whether FTS5 has created the table. SQLite also reports an application's table as a shadow table if its name
     /// looks like one.
     fn is_made_by_fts5(&self) -> bool {
@@ -63,7 +63,7 @@ impl Table {
 }
 
 /// A column of a table that stores rows.
-pub(super) struct Column {
+pub(super) struct DumpedColumn {
     pub name: String,
     pub is_generated: bool,
     /// Whether it is generated on each read, and not stored.
@@ -141,13 +141,13 @@ pub(crate) fn write_dump(connection: &Connection, contents: Contents, sink: Sink
     sink(&mut text)
 }
 
-fn tables(connection: &Connection, contents: &Contents) -> rusqlite::Result<Vec<Table>> {
+fn tables(connection: &Connection, contents: &Contents) -> rusqlite::Result<Vec<DumpedTable>> {
     let sql = "SELECT s.name, l.type, s.sql FROM sqlite_schema s
         JOIN pragma_table_list l ON l.schema = 'main' AND l.name = s.name
         WHERE s.type = 'table' AND s.name NOT LIKE 'sqlite\\_%' ESCAPE '\\' ORDER BY s.rowid";
     let mut tables = connection
         .prepare(sql)?
-        .query_map([], |row| Ok(Table { name: row.get(0)?, kind: row.get(1)?, sql: row.get(2)? }))?
+        .query_map([], |row| Ok(DumpedTable { name: row.get(0)?, kind: row.get(1)?, sql: row.get(2)? }))?
         .collect::<rusqlite::Result<Vec<_>>>()?;
     tables.retain(|table| is_in(&table.name, contents));
     Ok(tables)
@@ -183,7 +183,7 @@ fn write_definition(sql: &str, text: &mut String) {
     let _ = writeln!(text, "{}", complete.next().unwrap_or_else(|| format!("{sql};")));
 }
 
-fn has_autoincrement(connection: &Connection, tables: &[Table]) -> rusqlite::Result<bool> {
+fn has_autoincrement(connection: &Connection, tables: &[DumpedTable]) -> rusqlite::Result<bool> {
     for table in tables.iter().filter(|table| table.kind != "virtual") {
         if let Some(key) = columns(connection, &table.name)?.iter().find(|column| column.is_key) {
             let (.., is_autoincrement) = connection.column_metadata(Some("main"), &table.name, &key.name)?;
@@ -257,11 +257,11 @@ fn write_rows(connection: &Connection, table: &str, text: &mut String, sink: Sin
 }
 
 /// The columns of a table in the main database, in their order.
-pub(super) fn columns(connection: &Connection, table: &str) -> rusqlite::Result<Vec<Column>> {
+pub(super) fn columns(connection: &Connection, table: &str) -> rusqlite::Result<Vec<DumpedColumn>> {
     let sql = "SELECT name, hidden <> 0, hidden = 2, pk > 0 FROM pragma_table_xinfo(?1, 'main') ORDER BY cid";
     let column = |row: &rusqlite::Row<'_>| {
         let (name, is_generated, is_virtual, is_key) = row.try_into()?;
-        Ok(Column { name, is_generated, is_virtual, is_key })
+        Ok(DumpedColumn { name, is_generated, is_virtual, is_key })
     };
     connection.prepare(sql)?.query_map([table], column)?.collect()
 }
@@ -270,7 +270,7 @@ pub(super) fn columns(connection: &Connection, table: &str) -> rusqlite::Result<
 pub(super) fn rowid_name(
     connection: &Connection,
     table: &str,
-    columns: &[Column],
+    columns: &[DumpedColumn],
 ) -> rusqlite::Result<Option<&'static str>> {
     // The primary key is the rowid if it has no index.
     let has_none = "SELECT (SELECT wr FROM pragma_table_list WHERE schema = 'main' AND name = ?1) OR (

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::activity::Kind;
+use crate::activity::ActivityKind;
 use crate::entry::{Batch, Body, Execution, Request, RequestId, Scope};
 use crate::harness::{Cluster, number, script, until};
 use crate::support::internal_handle::AsInternal;
@@ -23,7 +23,7 @@ async fn is_logged(db: &Database, text: &str) -> bool {
 }
 
 /// Waits until an operation of this kind runs the endless query on any member, and returns its id and its client.
-async fn running(db: &Database, kind: Kind) -> (u32, String) {
+async fn running(db: &Database, kind: ActivityKind) -> (u32, String) {
     let find = async || {
         let mut all = db.internal().activity().await.into_iter().map(|(_, running)| running);
         all.find(|running| running.kind == kind && running.statement.contains("RECURSIVE"))
@@ -145,12 +145,12 @@ fn only_the_queue_timeout_ends_the_wait_for_the_lock() {
 async fn any_member_lists_and_cancels_a_running_statement() {
     let cluster = Cluster::with_schema(3, "CREATE TABLE t(a)").await;
     let insert = format!("INSERT INTO t {ENDLESS}");
-    for kind in [Kind::Write, Kind::Transaction, Kind::Read] {
+    for kind in [ActivityKind::Write, ActivityKind::Transaction, ActivityKind::Read] {
         let (db, insert) = (cluster.db(2).with_timeout(LONG), insert.clone());
         let statement = tokio::spawn(Requester::described_as("the test".to_owned()).scope(async move {
             match kind {
-                Kind::Write => db.execute(&insert, ()).await.map(drop),
-                Kind::Transaction => db.local_transaction(move |tx| tx.execute(&insert, ())).await.map(drop),
+                ActivityKind::Write => db.execute(&insert, ()).await.map(drop),
+                ActivityKind::Transaction => db.local_transaction(move |tx| tx.execute(&insert, ())).await.map(drop),
                 _ => db.sql(ENDLESS, vec![], Consistency::Local).await.map(drop),
             }
         }));
@@ -172,7 +172,7 @@ async fn a_shutdown_cancels_a_slow_write() {
     let cluster = Cluster::with_schema(1, "CREATE TABLE t(a)").await;
     let db = cluster.db(1).with_timeout(LONG);
     let stop = async {
-        running(&db, Kind::Write).await;
+        running(&db, ActivityKind::Write).await;
         db.internal().cancel_slow_writes();
     };
     let (slow, ()) = tokio::join!(db.batch(vec![Statement::new(format!("INSERT INTO t {ENDLESS}"))]), stop);
@@ -187,10 +187,10 @@ async fn a_shutdown_interrupts_a_committed_entry_without_an_outcome() {
     let request = Request { id, completed_below: 1, time_ms: 0, seed: 0, only_in_term: None, scope: Scope::User, body };
     let command = Batch { requests: vec![request] }.encode_executed(Execution::default()).unwrap();
     drop(cluster.db(1).inner.consensus.propose(command).await.unwrap());
-    let (id, _) = running(&cluster.db(1), Kind::Apply).await;
+    let (id, _) = running(&cluster.db(1), ActivityKind::Apply).await;
     assert!(!cluster.db(1).internal().cancel(id).await);
     cluster.restart(1).await;
-    running(&cluster.db(1), Kind::Apply).await;
+    running(&cluster.db(1), ActivityKind::Apply).await;
     cluster.kill(1).await;
 }
 

@@ -19,7 +19,7 @@ use super::disk_reserve::{NO_SPACE, may_use_reserve};
 use super::lock_metrics::LockMetrics;
 use super::sequencer::Sequencer;
 use crate::entry::{
-    Body, Claimant, Error, Grant, LockCall, LockReply, Outcome, REQUEST_BYTES_MAX, Scope, Shares, TransactionGroup,
+    Body, Claimant, Error, LockCall, LockGrant, LockReply, Outcome, REQUEST_BYTES_MAX, Scope, Shares, TransactionGroup,
 };
 use crate::raft::{Consensus, Peers, ReadIndex, Status};
 use crate::state::{DiskSpace, Replica};
@@ -59,7 +59,7 @@ pub(crate) struct Recorded {
 
 /// The write lock, and the leader that has granted it.
 pub(crate) struct Lock {
-    pub grant: Grant,
+    pub grant: LockGrant,
     pub shares: Shares,
     leader: Leader,
 }

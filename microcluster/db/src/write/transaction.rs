@@ -38,7 +38,7 @@ use super::caller::Caller;
 use super::forwarder::Forwarder;
 use crate::entry::{Error, Scope};
 use crate::state::Replica;
-use crate::state::activity::Kind;
+use crate::state::activity::ActivityKind;
 use crate::state::operation::{CancelOnDrop, Operation, Stopped};
 use crate::support::client_key::ClientKey;
 use crate::support::own_tasks::OwnTasks;
@@ -243,7 +243,7 @@ impl Transactions {
     ) -> Result<Option<(Returned, u64)>, Error> {
         let Attempt { caller, body, client, account, runtime } = attempt;
         let operation = Operation::new(caller.timeouts.execution).charged_to(&self.shared.quotas, account);
-        let listing = self.shared.activity.start(Kind::Read, client, operation);
+        let listing = self.shared.activity.start(ActivityKind::Read, client, operation);
         let operation = Arc::clone(&listing.operation);
         let _cancel = CancelOnDrop::new(&operation);
         let (this, running) = (Arc::clone(self), Arc::clone(&operation));

@@ -6,7 +6,7 @@ use crate::cost::Cost;
 use crate::evaluate::Machine;
 use crate::functions;
 use crate::syntax::Expression;
-use crate::types::{Kind, Type};
+use crate::types::{Type, TypeKind};
 use crate::value::Value;
 use crate::{Budget, CompileError, Environment, Pattern, PatternError};
 
@@ -68,7 +68,7 @@ fn resolve(
     let mut result = result.unwrap_or(Type::any());
     if let Some(size) = result_size(name, &arguments) {
         result = result.at_most(size);
-        if let ("split" | "findAll", Kind::List(_)) = (name, &result.kind) {
+        if let ("split" | "findAll", TypeKind::List(_)) = (name, &result.kind) {
             // All parts together are as long as the text.
             result = Type::list(Type::string().at_most(0)).at_most(size);
         }

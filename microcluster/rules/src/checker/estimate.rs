@@ -3,7 +3,7 @@
 use super::{Call, Loop, LoopKind, Node, NodeKind};
 use crate::cost::{Cost, Size};
 use crate::functions::Function;
-use crate::types::Kind;
+use crate::types::TypeKind;
 
 /// What it costs to make a list, without its elements.
 const LIST: u64 = 10;
@@ -14,11 +14,11 @@ impl Node {
     /// The cost of a run with the largest values that the types allow.
     pub(crate) fn cost_estimate(&self) -> u64 {
         let node_cost = match &self.kind {
-            NodeKind::Constant(_) | NodeKind::List(_) if matches!(self.result.kind, Kind::List(_)) => LIST,
+            NodeKind::Constant(_) | NodeKind::List(_) if matches!(self.result.kind, TypeKind::List(_)) => LIST,
             NodeKind::Map(_) => MAP,
             NodeKind::Constant(_) | NodeKind::Has { .. } | NodeKind::And(_) | NodeKind::Or(_) => 0,
             NodeKind::Field { operand, optional: false, .. }
-                if matches!(operand.result.kind, Kind::Dyn | Kind::Optional(_)) =>
+                if matches!(operand.result.kind, TypeKind::Dyn | TypeKind::Optional(_)) =>
             {
                 0
             }
@@ -35,7 +35,7 @@ impl Node {
 
     /// The size of an argument. Kubernetes counts 1 for a number that the rule writes or computes, and 0 for a field.
     fn size(&self) -> Size {
-        let is_scalar = matches!(self.result.kind, Kind::Bool | Kind::Int | Kind::Uint | Kind::Double);
+        let is_scalar = matches!(self.result.kind, TypeKind::Bool | TypeKind::Int | TypeKind::Uint | TypeKind::Double);
         match self.kind {
             NodeKind::Constant(_) | NodeKind::Call(_) if is_scalar => Size { whole: 1, element: 0 },
             _ => Size::declared(&self.result),

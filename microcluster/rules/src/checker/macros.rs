@@ -4,7 +4,7 @@ use super::{Checker, Local, Loop, LoopKind, Node, NodeKind, declared_name, field
 use crate::CompileError;
 use crate::signature::has_order;
 use crate::syntax::{Expression, ExpressionKind};
-use crate::types::{Kind, Type};
+use crate::types::{Type, TypeKind};
 
 /// Macros that go through a list or map, each with its number of variables and whether a filter comes before the body.
 const LOOPS: [(&str, LoopKind, usize, bool); 17] = [
@@ -72,10 +72,10 @@ impl Checker<'_> {
         let range = self.check(range)?;
         let two_variables = variables.len() == 2;
         let (first, second) = match &range.result.kind {
-            Kind::List(list) if two_variables => (Type::int(), list.element.clone()),
-            Kind::List(list) => (list.element.clone(), Type::any()),
-            Kind::Map(map) => (map.key.clone(), map.value.clone()),
-            Kind::Dyn | Kind::Free => (Type::any(), Type::any()),
+            TypeKind::List(list) if two_variables => (Type::int(), list.element.clone()),
+            TypeKind::List(list) => (list.element.clone(), Type::any()),
+            TypeKind::Map(map) => (map.key.clone(), map.value.clone()),
+            TypeKind::Dyn | TypeKind::Free => (Type::any(), Type::any()),
             _ => return Err(expression.error(format!("{} is not iterable", range.result))),
         };
         let (first, second) = (self.part(&range, first), self.part(&range, second));
@@ -94,11 +94,11 @@ impl Checker<'_> {
             LoopKind::Filter => Type::list(first).at_most(size),
             LoopKind::Map => Type::list(body.result.clone()).at_most(size),
             LoopKind::MapValues => Type::map_of(first, body.result.clone()).at_most(size),
-            LoopKind::MapEntries if matches!(body.result.kind, Kind::Map(_) | Kind::Dyn) => {
+            LoopKind::MapEntries if matches!(body.result.kind, TypeKind::Map(_) | TypeKind::Dyn) => {
                 body.result.clone().at_most(size)
             }
             LoopKind::SortBy
-                if matches!(range.result.kind, Kind::List(_) | Kind::Dyn) && has_order(&body.result.kind) =>
+                if matches!(range.result.kind, TypeKind::List(_) | TypeKind::Dyn) && has_order(&body.result.kind) =>
             {
                 Type::list(first).at_most(size)
             }
@@ -138,8 +138,8 @@ impl Checker<'_> {
     ) -> Result<Node, CompileError> {
         let optional = self.check(optional)?;
         let value = match &optional.result.kind {
-            Kind::Optional(value) => (**value).clone(),
-            Kind::Dyn => Type::any(),
+            TypeKind::Optional(value) => (**value).clone(),
+            TypeKind::Dyn => Type::any(),
             _ => return Err(expression.error(format!("{} is not an optional", optional.result))),
         };
         self.locals.push(Local { name: variable_name(variable)?.into(), value, is_made: true });
@@ -147,7 +147,7 @@ impl Checker<'_> {
         self.locals.pop();
         let node = checked?;
         let wrapped = match &node.result.kind {
-            Kind::Optional(_) | Kind::Dyn if flat => node.result.clone(),
+            TypeKind::Optional(_) | TypeKind::Dyn if flat => node.result.clone(),
             _ if flat => return Err(result.error(format!("'optFlatMap' takes an optional, not {}", node.result))),
             _ => Type::optional(node.result.clone()),
         };

@@ -2,7 +2,7 @@
 
 use super::{Node, NodeKind};
 use crate::cost::{Size, joined, size_of};
-use crate::types::Kind;
+use crate::types::TypeKind;
 use crate::value::Value;
 
 /// The largest size of a function's result, as far as it follows from the arguments.
@@ -19,12 +19,12 @@ pub(super) fn result_size(function: &str, arguments: &[Node]) -> Option<u64> {
         "split" => number(2).unwrap_or(u64::MAX).min(size(0)),
         "slice" => number(2).unwrap_or(u64::MAX).min(size(0)).saturating_sub(number(1).unwrap_or(0)),
         "lists.range" => number(0)?,
-        "string" if matches!(arguments.first()?.result.kind, Kind::String | Kind::Bytes) => size(0),
+        "string" if matches!(arguments.first()?.result.kind, TypeKind::String | TypeKind::Bytes) => size(0),
         // The text of a number or time is short.
         "string" => size(0).max(40),
         "strings.quote" => size(0).saturating_mul(2).saturating_add(2),
         "format" => match &arguments.get(1)?.result.kind {
-            Kind::List(list) => size(0).saturating_add(size(1).saturating_mul(size_of(&list.element).max(40))),
+            TypeKind::List(list) => size(0).saturating_add(size(1).saturating_mul(size_of(&list.element).max(40))),
             _ => return None,
         },
         "charAt" => 4,

@@ -11,7 +11,7 @@ use crate::value::{Key, Map, Value, order};
 
 /// What the rounds of a loop have found so far.
 #[derive(Default)]
-struct Progress<'a> {
+struct LoopResult<'a> {
     error: Option<EvaluationError>,
     matches: usize,
     list: Vec<Value<'a>>,
@@ -31,7 +31,7 @@ impl<'a> Machine<'a, '_> {
             Value::Map(map) => Box::new(map.iter().map(|(key, _)| (key.value(), Ok(key.value())))),
             _ => return Err(EvaluationError::NoSuchOverload("a macro".into())),
         };
-        let mut progress = Progress::default();
+        let mut progress = LoopResult::default();
         for (key, value) in entries {
             if self.round(each, key, value?, &mut progress)? {
                 return Ok(Value::Bool(each.kind == LoopKind::Exists));
@@ -43,7 +43,7 @@ impl<'a> Machine<'a, '_> {
         progress.result(each.kind)
     }
 
-    fn sorted(&mut self, progress: Progress<'a>) -> Evaluated<'a> {
+    fn sorted(&mut self, progress: LoopResult<'a>) -> Evaluated<'a> {
         let count = progress.keys.len();
         self.budget.spend(count as u64 * u64::from(count.max(1).ilog2()))?;
         if progress.keys.iter().any(|key| order(key, &progress.keys[0]).is_none()) {
@@ -60,7 +60,7 @@ impl<'a> Machine<'a, '_> {
         each: &'a Loop,
         key: Value<'a>,
         value: Value<'a>,
-        progress: &mut Progress<'a>,
+        progress: &mut LoopResult<'a>,
     ) -> Result<bool, EvaluationError> {
         self.budget.spend(1)?;
         let before = self.locals.len();
@@ -78,7 +78,7 @@ impl<'a> Machine<'a, '_> {
         &mut self,
         each: &'a Loop,
         entry: Option<Key<'a>>,
-        progress: &mut Progress<'a>,
+        progress: &mut LoopResult<'a>,
     ) -> Result<bool, EvaluationError> {
         if let Some(filter) = &each.filter
             && !self.condition(filter)?
@@ -120,7 +120,7 @@ impl<'a> Machine<'a, '_> {
     }
 }
 
-impl<'a> Progress<'a> {
+impl<'a> LoopResult<'a> {
     /// The result if no round has decided it.
     fn result(self, kind: LoopKind) -> Evaluated<'a> {
         match kind {

@@ -73,7 +73,9 @@ fn compare<'a>(a: &mut Arguments<'a, '_>, test: fn(Ordering) -> bool) -> Result<
     match order(left, right) {
         Some(order) => Ok(Value::Bool(test(order))),
         // Comparisons with what is no number, such as 0.0 / 0.0, are false.
-        None if left.is(&crate::types::Kind::Number) && right.is(&crate::types::Kind::Number) => Ok(Value::Bool(false)),
+        None if left.is(&crate::types::TypeKind::Number) && right.is(&crate::types::TypeKind::Number) => {
+            Ok(Value::Bool(false))
+        }
         None => Err(a.no_overload()),
     }
 }

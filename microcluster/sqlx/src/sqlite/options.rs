@@ -41,7 +41,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// ```
 #[derive(Debug, Clone)]
 pub struct SqliteConnectOptions {
-    source: Source,
+    source: DatabaseSource,
     filename: PathBuf,
     pragmas: Vec<(String, Cow<'static, str>)>,
     pub(super) consistency: Consistency,
@@ -51,7 +51,7 @@ pub struct SqliteConnectOptions {
 }
 
 #[derive(Clone)]
-enum Source {
+enum DatabaseSource {
     Daemon(LazyDatabase),
     Handle(Database),
     Temporary(TemporaryCluster),
@@ -60,7 +60,7 @@ enum Source {
 }
 
 impl SqliteConnectOptions {
-    fn of(source: Source) -> Self {
+    fn of(source: DatabaseSource) -> Self {
         let consistency = Consistency::Linearizable;
         let (filename, pragmas, log) = (PathBuf::new(), Vec::new(), LogSettings::default());
         SqliteConnectOptions { source, filename, pragmas, consistency, is_deferred: false, log, pool: None }
@@ -73,7 +73,7 @@ impl SqliteConnectOptions {
     /// Connects to a daemon's database instead of the file. Pass its `Builder`, `State` or [`LazyDatabase`].
     #[must_use]
     pub fn cluster(mut self, daemon: impl Into<LazyDatabase>) -> Self {
-        self.source = Source::Daemon(daemon.into());
+        self.source = DatabaseSource::Daemon(daemon.into());
         self
     }
 
@@ -96,14 +96,14 @@ impl SqliteConnectOptions {
     /// The daemon's current database.
     pub(super) async fn database(&self) -> Result<Database, Error> {
         match &self.source {
-            Source::Handle(database) => Ok(database.clone()),
-            Source::Temporary(cluster) => cluster.database().await,
-            Source::File => {
+            DatabaseSource::Handle(database) => Ok(database.clone()),
+            DatabaseSource::Temporary(cluster) => cluster.database().await,
+            DatabaseSource::File => {
                 let message = "the driver opens no file: get the pool from `sqlx::cluster::start` or \
                                `sqlx::cluster::pool`, or add `.cluster(&daemon)` to the options";
                 Err(Error::Configuration(message.into()))
             }
-            Source::Daemon(daemon) => match daemon.get() {
+            DatabaseSource::Daemon(daemon) => match daemon.get() {
                 Ok(database) => Ok(database),
                 // Boxed, so that the future of every statement stays small.
                 Err(_) => Box::pin(wait_for_start(daemon)).await,
@@ -119,23 +119,23 @@ async fn wait_for_start(daemon: &LazyDatabase) -> Result<Database, Error> {
 
 impl From<LazyDatabase> for SqliteConnectOptions {
     fn from(daemon: LazyDatabase) -> Self {
-        SqliteConnectOptions::of(Source::Daemon(daemon))
+        SqliteConnectOptions::of(DatabaseSource::Daemon(daemon))
     }
 }
 
 impl From<Database> for SqliteConnectOptions {
     fn from(database: Database) -> Self {
-        SqliteConnectOptions::of(Source::Handle(database))
+        SqliteConnectOptions::of(DatabaseSource::Handle(database))
     }
 }
 
-impl fmt::Debug for Source {
+impl fmt::Debug for DatabaseSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Source::Daemon(_) => "LazyDatabase",
-            Source::Handle(_) => "Database",
-            Source::Temporary(_) => "Temporary",
-            Source::File => "File",
+            DatabaseSource::Daemon(_) => "LazyDatabase",
+            DatabaseSource::Handle(_) => "Database",
+            DatabaseSource::Temporary(_) => "Temporary",
+            DatabaseSource::File => "File",
         })
     }
 }

@@ -8,7 +8,7 @@ use sqlx_core::Error;
 use sqlx_core::column::{Column, ColumnIndex};
 use sqlx_core::row::Row;
 
-use super::type_info::Kind;
+use super::type_info::DataType;
 use super::{Sqlite, SqliteTypeInfo, SqliteValueRef};
 
 /// A row of a result.
@@ -29,7 +29,7 @@ pub struct SqliteColumn {
 impl SqliteColumn {
     pub(super) fn list(columns: Vec<db::Column>) -> Arc<[SqliteColumn]> {
         let convert = |(ordinal, column): (usize, db::Column)| {
-            let kind = column.declared_type.as_deref().and_then(Kind::declared).unwrap_or(Kind::Null);
+            let kind = column.declared_type.as_deref().and_then(DataType::declared).unwrap_or(DataType::Null);
             SqliteColumn { ordinal, name: column.name, type_info: SqliteTypeInfo(kind) }
         };
         columns.into_iter().enumerate().map(convert).collect()

@@ -7,11 +7,11 @@ use sqlx_core::type_info::TypeInfo;
 
 /// The storage class of a value, or the declared type of a column.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct SqliteTypeInfo(pub(super) Kind);
+pub struct SqliteTypeInfo(pub(super) DataType);
 
 /// SQLite's storage classes, and the declared types that sqlx distinguishes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) enum Kind {
+pub(super) enum DataType {
     Null,
     Integer,
     Real,
@@ -23,36 +23,36 @@ pub(super) enum Kind {
     DateTime,
 }
 
-impl Kind {
-    pub fn of(value: &Value) -> Kind {
+impl DataType {
+    pub fn of(value: &Value) -> DataType {
         match value {
-            Value::Null => Kind::Null,
-            Value::Integer(_) => Kind::Integer,
-            Value::Real(_) => Kind::Real,
-            Value::Text(_) => Kind::Text,
-            Value::Blob(_) => Kind::Blob,
+            Value::Null => DataType::Null,
+            Value::Integer(_) => DataType::Integer,
+            Value::Real(_) => DataType::Real,
+            Value::Text(_) => DataType::Text,
+            Value::Blob(_) => DataType::Blob,
         }
     }
 
     /// Recognises a few exact names, and otherwise follows SQLite's rules for column affinity.
-    pub fn declared(name: &str) -> Option<Kind> {
-        const NAMES: [(&str, Kind); 6] = [
-            ("BOOL", Kind::Boolean),
-            ("BOOLEAN", Kind::Boolean),
-            ("DATE", Kind::Date),
-            ("TIME", Kind::Time),
-            ("DATETIME", Kind::DateTime),
-            ("TIMESTAMP", Kind::DateTime),
+    pub fn declared(name: &str) -> Option<DataType> {
+        const NAMES: [(&str, DataType); 6] = [
+            ("BOOL", DataType::Boolean),
+            ("BOOLEAN", DataType::Boolean),
+            ("DATE", DataType::Date),
+            ("TIME", DataType::Time),
+            ("DATETIME", DataType::DateTime),
+            ("TIMESTAMP", DataType::DateTime),
         ];
-        const PARTS: [(&str, Kind); 8] = [
-            ("INT", Kind::Integer),
-            ("TEXT", Kind::Text),
-            ("CHAR", Kind::Text),
-            ("CLOB", Kind::Text),
-            ("BLOB", Kind::Blob),
-            ("REAL", Kind::Real),
-            ("FLOA", Kind::Real),
-            ("DOUB", Kind::Real),
+        const PARTS: [(&str, DataType); 8] = [
+            ("INT", DataType::Integer),
+            ("TEXT", DataType::Text),
+            ("CHAR", DataType::Text),
+            ("CLOB", DataType::Text),
+            ("BLOB", DataType::Blob),
+            ("REAL", DataType::Real),
+            ("FLOA", DataType::Real),
+            ("DOUB", DataType::Real),
         ];
         let contains =
             |part: &str| name.as_bytes().windows(part.len()).any(|w| w.eq_ignore_ascii_case(part.as_bytes()));
@@ -63,20 +63,20 @@ impl Kind {
 
 impl TypeInfo for SqliteTypeInfo {
     fn is_null(&self) -> bool {
-        self.0 == Kind::Null
+        self.0 == DataType::Null
     }
 
     fn name(&self) -> &str {
         match self.0 {
-            Kind::Null => "NULL",
-            Kind::Integer => "INTEGER",
-            Kind::Real => "REAL",
-            Kind::Text => "TEXT",
-            Kind::Blob => "BLOB",
-            Kind::Boolean => "BOOLEAN",
-            Kind::Date => "DATE",
-            Kind::Time => "TIME",
-            Kind::DateTime => "DATETIME",
+            DataType::Null => "NULL",
+            DataType::Integer => "INTEGER",
+            DataType::Real => "REAL",
+            DataType::Text => "TEXT",
+            DataType::Blob => "BLOB",
+            DataType::Boolean => "BOOLEAN",
+            DataType::Date => "DATE",
+            DataType::Time => "TIME",
+            DataType::DateTime => "DATETIME",
         }
     }
 }

@@ -27,7 +27,7 @@ use sqlx_core::encode::{Encode, IsNull};
 use sqlx_core::error::BoxDynError;
 use sqlx_core::types::Text;
 
-use super::type_info::Kind;
+use super::type_info::DataType;
 use super::{Sqlite, SqliteArgumentsBuffer, SqliteValueRef};
 
 /// Implements `Type`, with the type's own kind and the other kinds that it reads.
@@ -35,11 +35,11 @@ macro_rules! sql_type {
     ($(impl[$($generics:tt)*])? for $type:ty: $kind:ident $(| $other:ident)*) => {
         impl<$($($generics)*)?> sqlx_core::types::Type<$crate::Sqlite> for $type {
             fn type_info() -> $crate::sqlite::SqliteTypeInfo {
-                $crate::sqlite::SqliteTypeInfo(Kind::$kind)
+                $crate::sqlite::SqliteTypeInfo(DataType::$kind)
             }
 
             fn compatible(info: &$crate::sqlite::SqliteTypeInfo) -> bool {
-                matches!(info.0, Kind::$kind $(| Kind::$other)*)
+                matches!(info.0, DataType::$kind $(| DataType::$other)*)
             }
         }
     };

@@ -11,13 +11,13 @@ use sqlx_core::error::BoxDynError;
 use sqlx_core::value::ValueRef;
 
 use super::Sqlite;
-use super::type_info::{Kind, SqliteTypeInfo};
+use super::type_info::{DataType, SqliteTypeInfo};
 
 /// An owned value of a row.
 #[derive(Debug, Clone)]
 pub struct SqliteValue {
     value: Value,
-    column: Kind,
+    column: DataType,
 }
 
 /// A value borrowed from a row.
@@ -25,7 +25,7 @@ pub struct SqliteValue {
 pub struct SqliteValueRef<'r> {
     pub(super) value: &'r Value,
     /// The type of a NULL.
-    pub(super) column: Kind,
+    pub(super) column: DataType,
 }
 
 impl<'r> SqliteValueRef<'r> {
@@ -126,7 +126,7 @@ impl<'r> ValueRef<'r> for SqliteValueRef<'r> {
     }
 
     fn type_info(&self) -> Cow<'_, SqliteTypeInfo> {
-        Cow::Owned(SqliteTypeInfo(if self.is_null() { self.column } else { Kind::of(self.value) }))
+        Cow::Owned(SqliteTypeInfo(if self.is_null() { self.column } else { DataType::of(self.value) }))
     }
 
     fn is_null(&self) -> bool {

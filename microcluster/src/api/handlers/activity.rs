@@ -7,7 +7,7 @@ use crate::api::caller::Caller;
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::cluster::Node;
 use crate::db::AsInternal;
-use crate::db::activity::{Kind, Running, SLOW};
+use crate::db::activity::{ActivityKind, RunningOperation, SLOW};
 use crate::error::{Error, Result};
 use crate::state::State;
 
@@ -41,8 +41,8 @@ pub(super) fn own_slow_writes(node: &Node, caller: &Caller) -> Vec<RunningStatem
     slow_among(node.system_db.internal().own_activity(), caller)
 }
 
-fn slow_among(mut activity: Vec<(String, Running)>, caller: &Caller) -> Vec<RunningStatement> {
-    activity.retain(|(_, running)| running.kind != Kind::Read && running.elapsed > SLOW);
+fn slow_among(mut activity: Vec<(String, RunningOperation)>, caller: &Caller) -> Vec<RunningStatement> {
+    activity.retain(|(_, running)| running.kind != ActivityKind::Read && running.elapsed > SLOW);
     if matches!(caller, Caller::User(user) if !user.is_admin()) {
         // Viewers may not see SQL.
         for (_, running) in &mut activity {
@@ -52,14 +52,14 @@ fn slow_among(mut activity: Vec<(String, Running)>, caller: &Caller) -> Vec<Runn
     activity.into_iter().map(public).collect()
 }
 
-fn public((member, running): (String, Running)) -> RunningStatement {
+fn public((member, running): (String, RunningOperation)) -> RunningStatement {
     let mut statement = RunningStatement::default();
     statement.id = format!("{:08x}", running.id);
     statement.kind = match running.kind {
-        Kind::Read => StatementKind::Read,
-        Kind::Write => StatementKind::Write,
-        Kind::Transaction => StatementKind::Transaction,
-        Kind::Apply => StatementKind::Apply,
+        ActivityKind::Read => StatementKind::Read,
+        ActivityKind::Write => StatementKind::Write,
+        ActivityKind::Transaction => StatementKind::Transaction,
+        ActivityKind::Apply => StatementKind::Apply,
     };
     statement.elapsed_ms = u64::try_from(running.elapsed.as_millis()).unwrap_or(u64::MAX);
     (statement.member, statement.client, statement.sql) = (member, running.client, running.statement);

@@ -19,7 +19,7 @@ use crate::api::ListenerKind;
 use crate::api::context::RequestContext;
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, BothBodies, Flags, PathName};
-use crate::api::ignored_fields::{Change, Changed};
+use crate::api::ignored_fields::{Changed, CheckedBody};
 use crate::api::route::Outcome;
 use crate::cluster::fleet::filter::members_where;
 use crate::cluster::join::{Claim, JoinerVersions};
@@ -57,7 +57,7 @@ pub async fn member_show(state: State, PathName(name): PathName) -> Result<ApiRe
 pub async fn member_change(
     state: State,
     PathName(name): PathName,
-    Change(update, ignored): Change<MemberUpdate>,
+    CheckedBody(update, ignored): CheckedBody<MemberUpdate>,
 ) -> Result<Changed<MemberReport>> {
     state.node()?.fleet.update_labels(name.clone(), update).await?;
     Ok(ignored.added_to(member_show(state, PathName(name)).await?))
@@ -67,7 +67,7 @@ pub async fn member_change(
 pub async fn member_role_set(
     state: State,
     PathName(name): PathName,
-    Change(wish, ignored): Change<RoleWish>,
+    CheckedBody(wish, ignored): CheckedBody<RoleWish>,
 ) -> Result<Changed<Empty>> {
     state.node()?.fleet.set_voter_eligibility(name, wish).await?;
     Ok(ignored.added_to(EMPTY))
@@ -126,7 +126,7 @@ pub async fn settings_show(state: State) -> Result<ApiResponse<ClusterSettings>>
 /// PATCH `/core/1.0/settings`: missing fields stay as they are.
 pub async fn settings_change(
     state: State,
-    Change(update, ignored): Change<ClusterSettingsUpdate>,
+    CheckedBody(update, ignored): CheckedBody<ClusterSettingsUpdate>,
 ) -> Result<Changed<ClusterSettings>> {
     let node = state.node()?;
     let mut settings = node.settings.update(update).await?;

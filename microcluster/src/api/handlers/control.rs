@@ -10,7 +10,7 @@ use self::repeated_init::{in_progress, wait_until_free};
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, BothBodies};
 use crate::cluster::dns::Advertised;
-use crate::cluster::{Owner, StopIntent};
+use crate::cluster::{FirstAdminCredential, StopIntent};
 use crate::error::{Error, Result};
 use crate::join_token::JoinToken;
 use crate::state::{InitError, InitRequest, InitialRestore, LifecycleError, State};
@@ -123,7 +123,7 @@ fn parse(request: ControlRequest, options: BootstrapOptions) -> Result<InitReque
                 "an owner can be set only at bootstrap; add users to an existing cluster with `microctl users add`",
             ));
         }
-        certificate => Some(Owner::parse(certificate).map_err(|e| Error::bad_request(e.to_string()))?),
+        certificate => Some(FirstAdminCredential::parse(certificate).map_err(|e| Error::bad_request(e.to_string()))?),
     };
     let missing = |what: &str| Error::bad_request(format!("the {what} of the new member is missing"));
     let name = request.name.ok_or_else(|| missing("name"))?;

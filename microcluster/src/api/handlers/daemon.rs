@@ -11,7 +11,7 @@ use super::health_record;
 use crate::api::caller::Caller;
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::Flags;
-use crate::api::ignored_fields::{Change, Changed};
+use crate::api::ignored_fields::{Changed, CheckedBody};
 use crate::cluster::member_config::Missing;
 use crate::error::{Error, Result};
 use crate::state::{Lifecycle, LifecycleError, State};
@@ -59,7 +59,7 @@ pub async fn config_show(state: State) -> Result<ApiResponse<DaemonConfig>> {
 pub async fn config_replace(
     state: State,
     flags: Flags,
-    Change(update, ignored): Change<DaemonConfigUpdate>,
+    CheckedBody(update, ignored): CheckedBody<DaemonConfigUpdate>,
 ) -> Result<Changed<Empty>> {
     flags.boolean(RESTART)?;
     Ok(ignored.added_to(update_config(&state, update, Missing::Clear).await?))
@@ -69,7 +69,7 @@ pub async fn config_replace(
 pub async fn config_change(
     state: State,
     flags: Flags,
-    Change(update, ignored): Change<DaemonConfigUpdate>,
+    CheckedBody(update, ignored): CheckedBody<DaemonConfigUpdate>,
 ) -> Result<Changed<Empty>> {
     flags.boolean(RESTART)?;
     let update = DaemonConfigUpdate { name: None, address: None, ..update };
@@ -85,7 +85,7 @@ pub async fn servers_list(state: State) -> Result<ApiResponse<BTreeMap<Name, Ser
 /// PUT `/core/1.0/daemon/servers`
 pub async fn servers_replace(
     state: State,
-    Change(servers, ignored): Change<BTreeMap<Name, ServerConfig>, true>,
+    CheckedBody(servers, ignored): CheckedBody<BTreeMap<Name, ServerConfig>, true>,
 ) -> Result<Changed<Empty>> {
     let update = DaemonConfigUpdate { servers: Some(servers), ..DaemonConfigUpdate::default() };
     Ok(ignored.added_to(update_config(&state, update, Missing::Keep).await?))
@@ -94,7 +94,7 @@ pub async fn servers_replace(
 /// PATCH `/core/1.0/daemon/servers`
 pub async fn servers_move(
     state: State,
-    Change(moves, ignored): Change<BTreeMap<Name, Option<ServerConfig>>, true>,
+    CheckedBody(moves, ignored): CheckedBody<BTreeMap<Name, Option<ServerConfig>>, true>,
 ) -> Result<Changed<Empty>> {
     state.move_servers(moves).await?;
     Ok(ignored.added_to(EMPTY))

@@ -7,7 +7,7 @@ use http::{StatusCode, Uri};
 use microcluster_client::internal::QueryString;
 
 use crate::api::Caller;
-use crate::readiness::{Health, Outcome};
+use crate::readiness::{CheckOutcome, Health};
 use crate::state::State;
 
 /// GET `/livez`: succeeds unless the daemon needs a restart.
@@ -57,10 +57,10 @@ impl HealthQuery {
         question
     }
 
-    fn respond(&self, outcomes: &[Outcome], may_know: bool) -> (bool, String) {
+    fn respond(&self, outcomes: &[CheckOutcome], may_know: bool) -> (bool, String) {
         let mut lines = Vec::new();
         let mut is_ready = true;
-        for Outcome { name, failure } in outcomes {
+        for CheckOutcome { name, failure } in outcomes {
             lines.push(match failure {
                 None => format!("ok        {name}\n"),
                 Some(_) if self.exclude.contains(name) => format!("excluded  {name}\n"),
@@ -88,7 +88,7 @@ mod tests {
     #[test]
     fn the_response_lists_the_checks_after_a_failure_and_when_asked() {
         let outcome =
-            |name: &str, failure: Option<&str>| Outcome { name: name.into(), failure: failure.map(str::to_owned) };
+            |name: &str, failure: Option<&str>| CheckOutcome { name: name.into(), failure: failure.map(str::to_owned) };
         let outcomes = [outcome("quorum", None), outcome("disk", Some("/data is full"))];
         let asked = |query: &str, may_know| HealthQuery::parse(query).respond(&outcomes, may_know);
         assert_eq!(asked("", true), (false, "ok        quorum\nfailed    disk: /data is full\nnot ready\n".into()));

@@ -18,7 +18,7 @@ use crate::cluster::departures::Roster;
 use crate::db::{AsInternal, Consistency, RaftState};
 use crate::diagnosis::COLLECTION_TIMEOUT;
 use crate::error::{Chain, Error, Result};
-use crate::jobs::{self, Progress};
+use crate::jobs::{self, JobProgress};
 use crate::oidc::Issuers;
 use crate::readiness::{Health, REPORT_TIMEOUT};
 use crate::runtimes::run_on;

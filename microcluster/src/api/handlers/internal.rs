@@ -11,8 +11,8 @@ use crate::api::forwarding::leader_forwarding::{self, Outcome};
 use crate::backup::{BackupPhase, Backups};
 use crate::cluster::{Candidacy, HookError, Votes};
 use crate::error::{Error, Result};
-use crate::jobs::{Progress, RunOutcome, RunRequest, Running, wait_for_local_run};
-use crate::presence::{Memory, PresenceQuery, PresenceReport};
+use crate::jobs::{JobProgress, RunOutcome, RunRequest, RunningJobs, wait_for_local_run};
+use crate::presence::{PresenceQuery, PresenceReport, RecentHeartbeats};
 use crate::state::State;
 
 /// POST `/core/internal/heartbeat`: with `begin_round`, the leader runs a heartbeat round before the response.
@@ -73,7 +73,7 @@ pub async fn votes_transfer(state: State) -> Result<ApiResponse<Votes>> {
 }
 
 /// GET `/core/internal/jobs`: the jobs that run on this member. The next job runner waits until they have stopped.
-pub async fn jobs_show(state: State) -> ApiResponse<Running> {
+pub async fn jobs_show(state: State) -> ApiResponse<RunningJobs> {
     ApiResponse(state.components().job_progress.running())
 }
 

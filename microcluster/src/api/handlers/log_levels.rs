@@ -3,7 +3,7 @@
 use microcluster_client::LogLevels;
 
 use crate::api::envelope::ApiResponse;
-use crate::api::ignored_fields::{Change, Changed};
+use crate::api::ignored_fields::{Changed, CheckedBody};
 use crate::error::{Error, Result};
 use crate::state::{self, State};
 
@@ -13,7 +13,10 @@ pub async fn log_levels_show(state: State) -> Result<ApiResponse<LogLevels>> {
 }
 
 /// PUT `/core/1.0/daemon/log`
-pub async fn log_levels_set(state: State, Change(new, ignored): Change<LogLevels>) -> Result<Changed<LogLevels>> {
+pub async fn log_levels_set(
+    state: State,
+    CheckedBody(new, ignored): CheckedBody<LogLevels>,
+) -> Result<Changed<LogLevels>> {
     Ok(ignored.added_to(change(&state, Some(&new.levels))?))
 }
 

@@ -4,7 +4,7 @@ use microcluster_client::{Empty, Secret, TicketRecord, TicketRequest};
 
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::PathName;
-use crate::api::ignored_fields::{Change, Changed};
+use crate::api::ignored_fields::{Changed, CheckedBody};
 use crate::error::Result;
 use crate::state::State;
 
@@ -14,7 +14,10 @@ pub async fn tickets_list(state: State) -> Result<ApiResponse<Vec<TicketRecord>>
 }
 
 /// POST `/core/1.0/tickets`
-pub async fn ticket_add(state: State, Change(request, ignored): Change<TicketRequest>) -> Result<Changed<Secret>> {
+pub async fn ticket_add(
+    state: State,
+    CheckedBody(request, ignored): CheckedBody<TicketRequest>,
+) -> Result<Changed<Secret>> {
     Ok(ignored.added_to(ApiResponse(state.node()?.fleet.add_ticket(request).await?)))
 }
 

@@ -36,14 +36,14 @@ const FILE_BYTES_MAX: usize = 16 << 10;
 
 /// The operator's key.
 #[derive(Clone)]
-pub(super) struct Key {
+pub(super) struct OperatorKey {
     secret: Prk,
     /// Identifies the key, and marks objects in [`Format::Unnamed`].
     id: [u8; ID_BYTES],
     /// Marks objects in [`Format::Named`].
     named_id: [u8; ID_BYTES],
     /// For a UTF-16 file, the key that its text is. It only decrypts: the stored format treats such a file as binary.
-    as_text: Option<Box<Key>>,
+    as_text: Option<Box<OperatorKey>>,
 }
 
 /// The format of an encrypted object.
@@ -92,9 +92,9 @@ pub(in crate::backup) enum DecryptError {
     Corrupt,
 }
 
-impl Key {
+impl OperatorKey {
     /// Reads a key. Whitespace in a text file is ignored, so that an editor cannot change the key.
-    pub fn read(path: &Path) -> Result<Key, KeyError> {
+    pub fn read(path: &Path) -> Result<OperatorKey, KeyError> {
         let mut bytes = Zeroizing::new(Vec::with_capacity(FILE_BYTES_MAX + 1));
         let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
         let length = read.map_err(|source| KeyError::File { path: printable_path(path), source })?;
@@ -105,21 +105,21 @@ impl Key {
             bytes = without_whitespace(text.trim_start_matches('\u{feff}'));
         } else if let Ok(text) = text::read_to_string(bytes.as_slice(), FILE_BYTES_MAX).map(Zeroizing::new) {
             let secret = Some(without_whitespace(&text)).filter(|secret| secret.len() >= KEY_BYTES_MIN);
-            as_text = secret.map(|secret| Box::new(Key::derive(&secret)));
+            as_text = secret.map(|secret| Box::new(OperatorKey::derive(&secret)));
         }
         if bytes.len() < KEY_BYTES_MIN || length > FILE_BYTES_MAX {
             return Err(KeyError::Length { path: path.to_owned() });
         }
-        Ok(Key { as_text, ..Key::derive(&bytes) })
+        Ok(OperatorKey { as_text, ..OperatorKey::derive(&bytes) })
     }
 
-    fn derive(bytes: &[u8]) -> Key {
+    fn derive(bytes: &[u8]) -> OperatorKey {
         let id = |label: &[u8]| {
             let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, bytes), label);
             std::array::from_fn(|index| tag.as_ref()[index])
         };
         let secret = Salt::new(HKDF_SHA256, MAGIC).extract(bytes);
-        Key { secret, id: id(b"id"), named_id: id(b"named id"), as_text: None }
+        OperatorKey { secret, id: id(b"id"), named_id: id(b"named id"), as_text: None }
     }
 
     pub fn id(&self) -> &[u8] {
@@ -141,7 +141,7 @@ impl Key {
 }
 
 impl Encryption {
-    pub(super) fn of(start: &[u8], key: Option<&Key>) -> Encryption {
+    pub(super) fn of(start: &[u8], key: Option<&OperatorKey>) -> Encryption {
         if !start.starts_with(MAGIC) {
             return Encryption::Plain;
         }
@@ -156,7 +156,7 @@ fn authenticated(name: &str) -> &str {
     if name.ends_with(super::object_names::ARCHIVE) { name.rsplit('/').next().unwrap_or(name) } else { name }
 }
 
-impl fmt::Debug for Key {
+impl fmt::Debug for OperatorKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Key")
     }
@@ -199,7 +199,7 @@ pub(super) struct Encrypter {
 }
 
 impl Encrypter {
-    pub fn start(key: Option<&Key>, name: &str, to: &mut Vec<u8>) -> Encrypter {
+    pub fn start(key: Option<&OperatorKey>, name: &str, to: &mut Vec<u8>) -> Encrypter {
         let cipher = key.map(|key| {
             let (mut context, name) = (rand::random::<[u8; SALT_BYTES]>().to_vec(), authenticated(name));
             // S3 limits a name to 1,024 bytes.
@@ -234,7 +234,11 @@ pub(super) struct Decrypter {
 
 impl Decrypter {
     /// Reads the header at the start of the object `name`, and returns the bytes after it.
-    pub fn start<'a>(key: Option<&Key>, name: &str, start: &'a [u8]) -> Result<(Decrypter, &'a [u8]), DecryptError> {
+    pub fn start<'a>(
+        key: Option<&OperatorKey>,
+        name: &str,
+        start: &'a [u8],
+    ) -> Result<(Decrypter, &'a [u8]), DecryptError> {
         let (key, header) = match (key, start.strip_prefix(MAGIC)) {
             (None, None) => return Ok((Decrypter { cipher: None, pending: Vec::new() }, start)),
             (None, Some(_)) => return Err(DecryptError::NeedsKey),
@@ -290,13 +294,13 @@ mod tests {
     const NAME: &str = "log/run/1.gz";
     const HEADER_BYTES: usize = ID_END + SALT_BYTES + 2 + NAME.len();
 
-    fn key(content: &str) -> Result<Key, KeyError> {
+    fn key(content: &str) -> Result<OperatorKey, KeyError> {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), content).unwrap();
-        Key::read(file.path())
+        OperatorKey::read(file.path())
     }
 
-    fn encrypted(key: Option<&Key>, plain: &[u8]) -> Vec<u8> {
+    fn encrypted(key: Option<&OperatorKey>, plain: &[u8]) -> Vec<u8> {
         let mut object = Vec::new();
         let mut encrypter = Encrypter::start(key, NAME, &mut object);
         plain.chunks(50_000).for_each(|chunk| encrypter.push(chunk, &mut object));
@@ -304,7 +308,7 @@ mod tests {
         object
     }
 
-    fn decrypted(key: Option<&Key>, object: &[u8]) -> Result<Vec<u8>, DecryptError> {
+    fn decrypted(key: Option<&OperatorKey>, object: &[u8]) -> Result<Vec<u8>, DecryptError> {
         let (mut decrypter, rest) = Decrypter::start(key, NAME, object)?;
         let (first, second) = rest.split_at(rest.len() / 3);
         Ok([decrypter.push(first, false)?, decrypter.push(second, true)?].concat())
@@ -346,7 +350,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let utf16: Vec<u8> = format!("\u{feff}{TEXT}\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
         std::fs::write(file.path(), utf16).unwrap();
-        let utf16 = Key::read(file.path()).unwrap();
+        let utf16 = OperatorKey::read(file.path()).unwrap();
         assert_eq!(decrypted(Some(&utf16), &object).unwrap(), b"rows");
         assert_eq!(decrypted(Some(&utf16), &encrypted(Some(&utf16), b"rows")).unwrap(), b"rows");
         assert_eq!(decrypted(None, &object), Err(DecryptError::NeedsKey));

@@ -25,7 +25,7 @@ const OWNER_BYTES_MAX: u64 = 4 << 10;
 /// The content of `cluster.json`. Version 0.1.2 writes and reads only `cluster`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(in crate::backup) struct Owner {
+pub(in crate::backup) struct BucketOwner {
     pub cluster: String,
     pub incarnation: Option<String>,
     /// A random value that changes when the prefix is taken from another writer.
@@ -38,7 +38,7 @@ pub(in crate::backup) struct Owner {
     pub first_run: u32,
 }
 
-impl Owner {
+impl BucketOwner {
     pub fn is(&self, identity: &Identity) -> bool {
         self.cluster == identity.cluster && self.incarnation.as_ref().is_none_or(|own| *own == identity.incarnation)
     }
@@ -51,30 +51,30 @@ impl Owner {
 
 impl BackupBucket {
     /// Reads the owner. An unreadable object yields an owner that matches no cluster.
-    pub(in crate::backup) async fn owner(&self) -> Result<Option<Owner>, S3Error> {
+    pub(in crate::backup) async fn owner(&self) -> Result<Option<BucketOwner>, S3Error> {
         match self.s3.read(OWNER, 0..OWNER_BYTES_MAX).await {
             Ok(text) => Ok(Some(serde_json::from_slice(&text).unwrap_or_default())),
             Err(error) if error.is(Rejection::NoSuchKey) => Ok(None),
             // Some servers respond so for a missing key if the policy limits listings to a prefix.
             Err(error) if error.is(Rejection::Forbidden) && matches!(self.s3.find(OWNER).await, Ok(None)) => Ok(None),
-            Err(error) if error.is(Rejection::OutOfRange) => Ok(Some(Owner::default())),
+            Err(error) if error.is(Rejection::OutOfRange) => Ok(Some(BucketOwner::default())),
             Err(error) => Err(error),
         }
     }
 
     /// Records the owner of a prefix that has none, and returns whether no other cluster was faster.
-    pub(in crate::backup) async fn create_owner(&self, owner: &Owner) -> Result<bool, S3Error> {
+    pub(in crate::backup) async fn create_owner(&self, owner: &BucketOwner) -> Result<bool, S3Error> {
         self.s3.create(OWNER, owner.bytes()).await?;
         Ok(self.owner().await?.as_ref() == Some(owner))
     }
 
-    pub(in crate::backup) async fn replace_owner(&self, owner: &Owner) -> Result<(), S3Error> {
+    pub(in crate::backup) async fn replace_owner(&self, owner: &BucketOwner) -> Result<(), S3Error> {
         self.s3.write(OWNER, owner.bytes()).await
     }
 
     /// Rewrites the record of the same owner, which also resets its age for lifecycle rules. Some retention policies
     /// forbid overwriting; the old record then stays valid.
-    pub(in crate::backup) async fn renew_owner(&self, owner: &Owner) -> Result<(), S3Error> {
+    pub(in crate::backup) async fn renew_owner(&self, owner: &BucketOwner) -> Result<(), S3Error> {
         match self.replace_owner(owner).await {
             Err(error) if error.is(Rejection::Forbidden) => {
                 tracing::debug!(%error, "cannot renew the owner record");
@@ -88,7 +88,7 @@ impl BackupBucket {
     /// Fails if the prefix is encrypted and there is no key.
     pub(in crate::backup) async fn check_encryption(
         &self,
-        owner: Option<&Owner>,
+        owner: Option<&BucketOwner>,
         newest: Option<&Full>,
     ) -> Result<Encryption, BucketError> {
         let encryption = match (owner.and_then(|owner| owner.key.as_ref()), newest) {

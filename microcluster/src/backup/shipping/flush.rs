@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use super::ledger::Ledger;
 use super::log::{Next, Sent};
 use super::prefix_takeover::Fit;
-use super::status::Known;
+use super::status::ShippingState;
 use super::{RETRY_DELAY, ShipError, Shipping};
 use crate::backup::bucket::Encryption;
 use crate::backup::cluster_identity::Identity;
@@ -48,7 +48,8 @@ impl Shipping {
         node.system_db.linearize().await?;
         let applied = *node.system_db.applied_index_watch().borrow();
         let (request, mut updates) = (self.request(), self.known.subscribe());
-        let is_done = |known: &Known| known.has_full && known.shipped.0 >= applied && known.shipped.1 >= request;
+        let is_done =
+            |known: &ShippingState| known.has_full && known.shipped.0 >= applied && known.shipped.1 >= request;
         let outcome = async {
             let known = updates.wait_for(|known| is_done(known) || known.failed_request >= request).await;
             known.ok().filter(|known| !is_done(known)).map(|known| known.error().unwrap_or_default())
@@ -97,7 +98,7 @@ impl Shipping {
     /// Returns whether the bucket has all entries of this member.
     async fn ship_rest(&self, node: &Node) -> Result<bool, ShipError> {
         let applied = *node.system_db.applied_index_watch().borrow();
-        let is_shipped = |known: &Known| known.has_full && known.shipped.0 >= applied;
+        let is_shipped = |known: &ShippingState| known.has_full && known.shipped.0 >= applied;
         if is_shipped(&self.known.borrow()) {
             return Ok(true);
         }

@@ -5,7 +5,7 @@ use microcluster_client::{BackupIncident, BackupRange, Timestamp};
 use super::ledger::Ledger;
 use super::retention::expired;
 use super::{ShipError, Shipper, Shipping, sleep_unless_requested};
-use crate::backup::bucket::{Coverage, Full, Owner, timestamp};
+use crate::backup::bucket::{BucketOwner, Coverage, Full, timestamp};
 use crate::backup::cluster_identity::{Identity, random_id};
 use crate::db::AsInternal;
 use crate::s3::Object;
@@ -18,7 +18,7 @@ const RANGES_MAX: usize = 100;
 /// What the leader expects the prefix to contain.
 pub(super) struct Expectation {
     identity: Identity,
-    pub owner: Owner,
+    pub owner: BucketOwner,
     pub ledger: Ledger,
     /// The ledger as the database has it.
     saved: Ledger,
@@ -27,12 +27,12 @@ pub(super) struct Expectation {
 }
 
 impl Expectation {
-    pub fn new(identity: Identity, owner: Owner, ledger: Ledger) -> Expectation {
+    pub fn new(identity: Identity, owner: BucketOwner, ledger: Ledger) -> Expectation {
         Expectation { identity, owner, saved: ledger.clone(), ledger, scanned: None }
     }
 
     /// Whether this leader, or an earlier one of its cluster, wrote this owner record.
-    pub fn accepts(&self, stored: Option<&Owner>) -> bool {
+    pub fn accepts(&self, stored: Option<&BucketOwner>) -> bool {
         stored.is_some_and(|stored| {
             stored.is(&self.identity)
                 && stored.claim == self.owner.claim
@@ -84,7 +84,9 @@ impl Shipper<'_> {
             self.report_foreign_writer(expectation, message).await;
             // This leader still has its quorum, so it is the original. The new claim makes the copy stop.
             let first_run = newest.number.saturating_add(1);
-            bucket.replace_owner(&Owner { claim: Some(random_id()), first_run, ..expectation.owner.clone() }).await?;
+            bucket
+                .replace_owner(&BucketOwner { claim: Some(random_id()), first_run, ..expectation.owner.clone() })
+                .await?;
         }
         self.ended.cancel();
         Ok(None)

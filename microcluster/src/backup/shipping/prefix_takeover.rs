@@ -7,7 +7,7 @@ use tokio_util::sync::CancellationToken;
 use super::ledger::Ledger;
 use super::ownership_check::Expectation;
 use super::{ShipError, Shipper, Shipping};
-use crate::backup::bucket::{Encryption, Full, Owner, Part, Run, timestamp};
+use crate::backup::bucket::{BucketOwner, Encryption, Full, Part, Run, timestamp};
 use crate::backup::cluster_identity::{Identity, first_term, random_id};
 use crate::cluster::Node;
 use crate::db::AsInternal;
@@ -18,7 +18,7 @@ const RESTORE_GAP_MAX: Duration = Duration::from_secs(60);
 
 /// What a prefix contains.
 pub(super) struct Survey {
-    owner: Option<Owner>,
+    owner: Option<BucketOwner>,
     /// The newest full backup by a leader, and the newest manual one if there is none.
     newest: Option<Full>,
     pub fit: Fit,
@@ -67,14 +67,14 @@ impl Shipping {
 
         let stored = survey.owner.clone().unwrap_or_default();
         let next = survey.newest.as_ref().and_then(|full| full.run).map_or(1, |run| run.number.saturating_add(1));
-        let mut owner = Owner {
+        let mut owner = BucketOwner {
             cluster: identity.cluster.clone(),
             incarnation: Some(identity.incarnation.clone()),
             key: self.bucket.key_label(),
             ..stored
         };
         if is_taken {
-            owner = Owner { claim: Some(random_id()), writer: None, first_run: next, ..owner };
+            owner = BucketOwner { claim: Some(random_id()), writer: None, first_run: next, ..owner };
             (survey.fit, ledger.fulls, ledger.foreign_writer) = (Fit::Unknown, Vec::new(), None);
         }
         let (run, shipped) = match survey.fit {
@@ -178,7 +178,7 @@ impl Shipping {
             Some(owner) if owner.cluster != identity.cluster => return Err(ShipError::OtherCluster { address }),
             None if !is_proven => return Err(ShipError::OtherCluster { address }),
             None => true,
-            Some(Owner { incarnation: None, .. }) => first_term(node) == 0 || is_proven,
+            Some(BucketOwner { incarnation: None, .. }) => first_term(node) == 0 || is_proven,
             Some(owner) => owner.is(identity) && ledger.knows_writer(owner.writer.as_ref()),
         };
         match is_own_history && survey.fit != Fit::Diverged {

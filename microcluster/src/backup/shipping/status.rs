@@ -13,7 +13,7 @@ use crate::metrics::{Metrics, number};
 const LATE_AFTER: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
-pub(super) struct Known {
+pub(super) struct ShippingState {
     /// The fields that are the same on all members.
     pub shared: BucketStatus,
     /// Whether the verdicts are left to the leader. A leader without a bucket cannot give any.
@@ -42,7 +42,7 @@ pub(super) enum Work {
     Full,
 }
 
-impl Known {
+impl ShippingState {
     pub fn start_run(&mut self) {
         if let Some(range) = self.shared.ranges.last_mut().filter(|_| self.is_last_range_growing) {
             range.until = range.until.max(self.shared.restorable_until.unwrap_or(range.until));

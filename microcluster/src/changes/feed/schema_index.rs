@@ -8,7 +8,7 @@ use rusqlite::{Connection, Row};
 pub(super) struct SchemaIndex<'a> {
     pub connection: &'a Connection,
     /// The tables and views, by their names in lower case.
-    pub tables: HashMap<String, Listed>,
+    pub tables: HashMap<String, TableListRow>,
     /// The SQL of each index.
     pub indexes: HashMap<String, String>,
     /// The tables that have triggers of the application.
@@ -20,7 +20,7 @@ pub(super) struct SchemaIndex<'a> {
 
 /// A row of `PRAGMA table_list`.
 #[derive(Clone)]
-pub(super) struct Listed {
+pub(super) struct TableListRow {
     pub name: String,
     pub kind: String,
     pub without_rowid: bool,
@@ -30,8 +30,12 @@ pub(super) struct Listed {
 impl<'a> SchemaIndex<'a> {
     pub fn read(connection: &'a Connection) -> rusqlite::Result<SchemaIndex<'a>> {
         let listed = |row: &Row<'_>| {
-            let table =
-                Listed { name: text(row, 0)?, kind: row.get(1)?, without_rowid: row.get(2)?, is_strict: row.get(3)? };
+            let table = TableListRow {
+                name: text(row, 0)?,
+                kind: row.get(1)?,
+                without_rowid: row.get(2)?,
+                is_strict: row.get(3)?,
+            };
             Ok((table.name.to_ascii_lowercase(), table))
         };
         let sql = "SELECT name, type, wr, strict FROM pragma_table_list WHERE schema = 'main'";

@@ -1,6 +1,6 @@
 //! Inspects a table for a feed: its columns, its key, and which rows a `REPLACE` can delete.
 
-use super::schema_index::{Listed, SchemaIndex};
+use super::schema_index::{SchemaIndex, TableListRow};
 use crate::db::{identifier, tokens};
 
 /// SQLite's functions take that many arguments, two for each column.
@@ -34,11 +34,11 @@ impl From<rusqlite::Error> for TableError {
 
 /// A table as its triggers see it.
 #[derive(Debug)]
-pub(super) struct Table {
+pub(super) struct FeedTable {
     pub name: String,
-    pub columns: Vec<Column>,
+    pub columns: Vec<FeedColumn>,
     /// The columns that tell a row from all others.
-    pub key: Vec<Column>,
+    pub key: Vec<FeedColumn>,
     /// Conditions that match the rows conflicting with `NEW`, which a `REPLACE` of `NEW` deletes. Rows with the same
     /// key are excluded, because the change to `NEW` already covers them.
     pub conflicts: Vec<String>,
@@ -48,7 +48,7 @@ pub(super) struct Table {
 
 /// One column, or the rowid.
 #[derive(Clone, Debug)]
-pub(super) struct Column {
+pub(super) struct FeedColumn {
     pub name: String,
     /// Whether it can hold blobs.
     pub blobs: bool,
@@ -60,10 +60,10 @@ pub(super) struct Column {
     is_exact: bool,
 }
 
-impl Table {
-    pub fn read(schema: &SchemaIndex<'_>, name: &str) -> Result<Table, TableError> {
+impl FeedTable {
+    pub fn read(schema: &SchemaIndex<'_>, name: &str) -> Result<FeedTable, TableError> {
         let listed = schema.tables.get(&name.to_ascii_lowercase()).ok_or(TableError::Missing)?;
-        let Listed { name, kind, without_rowid, is_strict } = listed.clone();
+        let TableListRow { name, kind, without_rowid, is_strict } = listed.clone();
         if kind != "table" {
             let kind = if kind == "view" { "view".to_owned() } else { format!("{kind} table") };
             return Err(TableError::NoTable { kind });
@@ -76,22 +76,22 @@ impl Table {
             let (name, declared, place): (String, String, i64) = (row.get(0)?, row.get(1)?, row.get(2)?);
             // An INTEGER PRIMARY KEY without an index is another name of the rowid.
             let is_rowid = place > 0 && !without_rowid && !has_key_index;
-            let column = if is_rowid { Column::rowid(&name) } else { Column::new(name, &declared, is_strict) };
+            let column = if is_rowid { FeedColumn::rowid(&name) } else { FeedColumn::new(name, &declared, is_strict) };
             Ok((place, column))
         };
-        let columns: Vec<(i64, Column)> = statement.query_map([&name], read)?.collect::<rusqlite::Result<_>>()?;
+        let columns: Vec<(i64, FeedColumn)> = statement.query_map([&name], read)?.collect::<rusqlite::Result<_>>()?;
         if columns.len() > COLUMNS_MAX {
             return Err(TableError::Columns { count: columns.len() });
         }
-        let mut key: Vec<(i64, Column)> = columns.iter().filter(|(place, _)| *place > 0).cloned().collect();
+        let mut key: Vec<(i64, FeedColumn)> = columns.iter().filter(|(place, _)| *place > 0).cloned().collect();
         key.sort_by_key(|(place, _)| *place);
-        let mut key: Vec<Column> = key.into_iter().map(|(_, column)| column).collect();
-        let columns: Vec<Column> = columns.into_iter().map(|(_, column)| column).collect();
+        let mut key: Vec<FeedColumn> = key.into_iter().map(|(_, column)| column).collect();
+        let columns: Vec<FeedColumn> = columns.into_iter().map(|(_, column)| column).collect();
         let mut conflicts = Vec::new();
         if !without_rowid && (key.is_empty() || has_key_index) {
             let rowid = rowid_name(&columns)?;
             if key.is_empty() {
-                key.push(Column::rowid(rowid));
+                key.push(FeedColumn::rowid(rowid));
             } else {
                 conflicts.push(format!("{}.{rowid} = NEW.{rowid}", identifier(&name)));
             }
@@ -103,18 +103,18 @@ impl Table {
             }
         }
         let has_triggers = schema.triggered.contains(&name);
-        Ok(Table { name, columns, key, conflicts, has_triggers })
+        Ok(FeedTable { name, columns, key, conflicts, has_triggers })
     }
 }
 
-impl Column {
+impl FeedColumn {
     /// The declared type decides what a column can hold: section 3 of SQLite's "Datatypes", and "STRICT Tables".
-    fn new(name: String, declared: &str, is_strict: bool) -> Column {
+    fn new(name: String, declared: &str, is_strict: bool) -> FeedColumn {
         let declared = declared.to_ascii_uppercase();
         let has = |words: &[&str]| words.iter().any(|word| declared.contains(word));
         let (is_integer, is_text) = (has(&["INT"]), has(&["CHAR", "CLOB", "TEXT"]));
         let is_free = declared.is_empty() || has(&["BLOB"]) || (is_strict && declared == "ANY");
-        Column {
+        FeedColumn {
             name,
             blobs: !is_strict || is_free,
             reals: if is_strict { !is_integer && !is_text && declared != "BLOB" } else { is_integer || !is_text },
@@ -123,8 +123,8 @@ impl Column {
         }
     }
 
-    fn rowid(name: &str) -> Column {
-        Column { name: name.to_owned(), blobs: false, reals: false, is_long: false, is_exact: true }
+    fn rowid(name: &str) -> FeedColumn {
+        FeedColumn { name: name.to_owned(), blobs: false, reals: false, is_long: false, is_exact: true }
     }
 }
 
@@ -191,7 +191,7 @@ fn condition(sql: &str) -> Option<String> {
 }
 
 /// The name of the rowid that no column has.
-fn rowid_name(columns: &[Column]) -> Result<&'static str, TableError> {
+fn rowid_name(columns: &[FeedColumn]) -> Result<&'static str, TableError> {
     let is_free = |name: &&&str| !columns.iter().any(|column| column.name.eq_ignore_ascii_case(name));
     ["rowid", "_rowid_", "oid"].iter().find(is_free).copied().ok_or(TableError::Rowid)
 }

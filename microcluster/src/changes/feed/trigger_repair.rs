@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use rusqlite::Connection;
 
 use super::schema_index::SchemaIndex;
-use super::table::{Table, TableError, literal};
+use super::table::{FeedTable, TableError, literal};
 use super::triggers::Names;
 use crate::db::identifier;
 
@@ -35,7 +35,7 @@ pub(super) fn check_tables(connection: &Connection, feeds: &[(String, Vec<String
     let index = SchemaIndex::read(connection).map_err(TableError::from);
     for (feed, tables) in feeds {
         for table in tables {
-            let read = index.as_ref().map_err(TableError::clone).and_then(|index| Table::read(index, table));
+            let read = index.as_ref().map_err(TableError::clone).and_then(|index| FeedTable::read(index, table));
             read.map_err(|source| FeedError { feed: feed.clone(), table: table.clone(), source })?;
         }
     }
@@ -61,7 +61,7 @@ pub(super) fn plan(
     let mut expected = HashSet::new();
     let (mut keys, mut is_new_to_feed) = (1, false);
     for name in tables {
-        let table = Table::read(index, name).map_err(|source| rejected(name, source))?;
+        let table = FeedTable::read(index, name).map_err(|source| rejected(name, source))?;
         keys = keys.max(table.key.len());
         let triggers = names.triggers(&table, &wanted.to_string());
         is_new_to_feed |= !triggers.iter().any(|trigger| objects.contains_key(&trigger.name));

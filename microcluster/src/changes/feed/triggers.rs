@@ -3,7 +3,7 @@
 //! SQLite fires no delete trigger for a row that a `REPLACE` removes. A BEFORE trigger therefore notes the rows that
 //! conflict with the new one, and the AFTER trigger reports those that no longer exist.
 
-use super::table::{Column, Table, literal};
+use super::table::{FeedColumn, FeedTable, literal};
 use crate::db::identifier;
 
 /// A put of a row with longer values has no row: read it from its table.
@@ -38,7 +38,7 @@ impl Names {
     }
 
     /// All triggers of a table. `stamp` is a comment in each.
-    pub fn triggers(&self, table: &Table, stamp: &str) -> Vec<Trigger> {
+    pub fn triggers(&self, table: &FeedTable, stamp: &str) -> Vec<Trigger> {
         let writer = Writer { names: self, table };
         let notes_rows = !table.conflicts.is_empty();
         let (old, new) = (writer.key("OLD"), writer.key("NEW"));
@@ -85,7 +85,7 @@ impl Names {
 
 struct Writer<'a> {
     names: &'a Names,
-    table: &'a Table,
+    table: &'a FeedTable,
 }
 
 impl Writer<'_> {
@@ -182,7 +182,7 @@ impl Writer<'_> {
 
 /// A value for a JSON function, as the daemon's API writes values: a blob as `x'00ff'`, an infinite number as `Inf`,
 /// and a real with all its digits.
-fn value(row: &str, column: &Column) -> String {
+fn value(row: &str, column: &FeedColumn) -> String {
     let value = format!("{row}.{}", identifier(&column.name));
     let mut cases = String::new();
     if column.blobs {

@@ -40,17 +40,17 @@ pub(crate) enum RecordError {
 
 /// The content of the file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Record {
+pub(crate) struct KnownMembersFile {
     /// The join of the member that owns the record.
     owner: JoinId,
-    members: BTreeMap<JoinId, Known>,
+    members: BTreeMap<JoinId, KnownMember>,
     /// The number of the last abandoned join that `members` accounts for.
     #[serde(default)]
     last_abandoned: i64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Known {
+struct KnownMember {
     member: MemberLocal,
     /// False from just before `on_new_member` until it succeeds. The hook may have had effects by then, so such a
     /// member also gets a `post_remove`.
@@ -59,7 +59,7 @@ struct Known {
 
 /// A hook that is due.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Change {
+pub(crate) enum DueHook {
     Left(JoinId, Departure),
     Joined(JoinId, MemberLocal),
     /// The address or the certificate has changed.
@@ -75,16 +75,17 @@ pub(crate) struct KnownMembers {
     local: Arc<LocalMember>,
     /// Held while the record is compared and changed, which includes the hook in between.
     pub turn: tokio::sync::Mutex<()>,
-    record: Mutex<Option<Record>>,
+    record: Mutex<Option<KnownMembersFile>>,
     /// Why the last attempt for a member failed.
     pub failures: Mutex<BTreeMap<Name, String>>,
 }
 
-impl Record {
-    fn of(owner: &MemberRow, rows: &[MemberRow]) -> Record {
+impl KnownMembersFile {
+    fn of(owner: &MemberRow, rows: &[MemberRow]) -> KnownMembersFile {
         let others = rows.iter().filter(|row| row.id != owner.id && row.role != RowRole::Pending);
-        let members = others.map(|row| (row.join, Known { member: row.identity.clone(), is_told: true })).collect();
-        Record { owner: owner.join, members, last_abandoned: 0 }
+        let members =
+            others.map(|row| (row.join, KnownMember { member: row.identity.clone(), is_told: true })).collect();
+        KnownMembersFile { owner: owner.join, members, last_abandoned: 0 }
     }
 
     /// Adds the joiners that were dropped since the last call, so that each gets a `post_remove`.
@@ -92,7 +93,7 @@ impl Record {
         for joiner in abandoned.iter().filter(|joiner| joiner.number > self.last_abandoned) {
             self.members
                 .entry(joiner.join)
-                .or_insert_with(|| Known { member: joiner.identity.clone(), is_told: false });
+                .or_insert_with(|| KnownMember { member: joiner.identity.clone(), is_told: false });
         }
         self.last_abandoned = last_number(abandoned);
     }
@@ -110,14 +111,14 @@ impl Record {
 
     /// The hooks that are due for one member, in their order. A pending member counts only if the leader `announces`
     /// it. If the member reuses a name or an address, the hooks for the previous holder's departure or move come first.
-    pub fn changes(&self, rows: &[MemberRow], join: JoinId, announces: bool) -> Vec<Change> {
+    pub fn changes(&self, rows: &[MemberRow], join: JoinId, announces: bool) -> Vec<DueHook> {
         let find = |join: JoinId| rows.iter().find(|row| row.join == join);
         if find(self.owner).is_none_or(|own| own.role == RowRole::Leaving) || join == self.owner {
             return Vec::new();
         }
-        let left = |(join, known): (&JoinId, &Known)| {
+        let left = |(join, known): (&JoinId, &KnownMember)| {
             let is_name_in_use = rows.iter().any(|row| row.identity.name == known.member.name);
-            Change::Left(*join, Departure { member: known.member.clone(), is_name_in_use })
+            DueHook::Left(*join, Departure { member: known.member.clone(), is_name_in_use })
         };
         let departures = |is_wanted: &dyn Fn(&MemberLocal) -> bool| {
             let gone = self.members.iter().filter(|(join, known)| find(**join).is_none() && is_wanted(&known.member));
@@ -125,9 +126,9 @@ impl Record {
             let (members, joiners): (Vec<_>, Vec<_>) = gone.partition(|(_, known)| known.is_told);
             members.into_iter().chain(joiners).map(left).collect::<Vec<_>>()
         };
-        let updated = |(join, known): (&JoinId, &Known)| {
+        let updated = |(join, known): (&JoinId, &KnownMember)| {
             let row = find(*join).filter(|row| known.is_told && row.identity != known.member)?;
-            Some(Change::Updated { join: *join, before: known.member.clone(), after: row.identity.clone() })
+            Some(DueHook::Updated { join: *join, before: known.member.clone(), after: row.identity.clone() })
         };
         let known = self.members.get(&join);
         let Some(row) = find(join) else {
@@ -137,12 +138,12 @@ impl Record {
             return Vec::new();
         }
         let MemberLocal { name, address, .. } = &row.identity;
-        let own: Vec<Change> = match known.filter(|known| known.is_told) {
+        let own: Vec<DueHook> = match known.filter(|known| known.is_told) {
             Some(known) => updated((&join, known)).into_iter().collect(),
             None => {
                 let moved =
                     self.members.iter().filter(|(_, known)| known.member.address == *address).filter_map(updated);
-                moved.chain([Change::Joined(join, row.identity.clone())]).collect()
+                moved.chain([DueHook::Joined(join, row.identity.clone())]).collect()
             }
         };
         if own.is_empty() {
@@ -152,7 +153,7 @@ impl Record {
     }
 
     pub fn note(&mut self, join: JoinId, member: &MemberLocal, is_told: bool) {
-        self.members.insert(join, Known { member: member.clone(), is_told });
+        self.members.insert(join, KnownMember { member: member.clone(), is_told });
     }
 
     pub fn forget(&mut self, join: JoinId) {
@@ -171,7 +172,7 @@ impl KnownMembers {
     }
 
     /// The record, once it is loaded.
-    pub fn record(&self) -> Option<Record> {
+    pub fn record(&self) -> Option<KnownMembersFile> {
         self.record.lock().clone()
     }
 
@@ -187,18 +188,24 @@ impl KnownMembers {
         let file = self.local.dir.known_members();
         let path = file.display().to_string();
         let text = blocking("known members", move || read_file(&file)).await??;
-        let stored = text.map(|text| serde_json::from_str::<Record>(&text)).transpose();
+        let stored = text.map(|text| serde_json::from_str::<KnownMembersFile>(&text)).transpose();
         let stored = stored.map_err(|e| RecordError::Corrupt { path, reason: e.to_string() })?;
         // An earlier version leaves the file behind when it resets.
         match stored.filter(|record| record.owner == own.join) {
             Some(record) => *self.record.lock() = Some(record),
-            None => self.store(&Record { last_abandoned: last_number(&abandoned), ..Record::of(own, &rows) }).await?,
+            None => {
+                self.store(&KnownMembersFile {
+                    last_abandoned: last_number(&abandoned),
+                    ..KnownMembersFile::of(own, &rows)
+                })
+                .await?
+            }
         }
         Ok(())
     }
 
     /// Replaces the record. The caller holds `turn`.
-    pub async fn store(&self, record: &Record) -> Result<(), RecordError> {
+    pub async fn store(&self, record: &KnownMembersFile) -> Result<(), RecordError> {
         // A hook can outlast the reset of its member.
         if self.local.system_db.status().state == db::RaftState::Shutdown {
             return Err(db::Error::ShuttingDown.into());
@@ -216,7 +223,7 @@ impl KnownMembers {
         let mut members: Vec<MemberLocal> = match self.record() {
             Some(record) => {
                 let rows = self.local.system_db.read(Consistency::Local, members::all).await?;
-                let current = |(join, known): (JoinId, Known)| {
+                let current = |(join, known): (JoinId, KnownMember)| {
                     rows.iter().find(|row| row.join == join).map_or(known.member, |row| row.identity.clone())
                 };
                 record.members.into_iter().filter(|(_, known)| known.is_told).map(current).collect()
@@ -248,14 +255,14 @@ mod tests {
     use super::*;
     use crate::cluster::tables::members::tests::row;
 
-    fn due(record: &Record, rows: &[MemberRow]) -> Vec<JoinId> {
+    fn due(record: &KnownMembersFile, rows: &[MemberRow]) -> Vec<JoinId> {
         record.due(rows).into_iter().map(|(join, _)| join).collect()
     }
 
     #[test]
     fn pending_rebuilding_and_leaving_members_have_not_left() {
         let rows = [row(1, Voter), row(2, Voter), row(3, Voter), row(4, Pending)];
-        let mut record = Record::of(&rows[0], &rows);
+        let mut record = KnownMembersFile::of(&rows[0], &rows);
         assert!(due(&record, &rows).is_empty());
         record.note(4, &rows[3].identity, true);
         let rebuilt = MemberRow { id: 9, ..row(2, Rebuilding) };
@@ -267,28 +274,31 @@ mod tests {
     #[test]
     fn a_departure_comes_before_the_arrival_under_its_name() {
         let before = [row(1, Voter), row(2, Voter), row(3, Voter)];
-        let record = Record::of(&before[0], &before);
+        let record = KnownMembersFile::of(&before[0], &before);
         let rows = [row(1, Voter), MemberRow { id: 7, join: 7, ..row(2, Pending) }];
         let member = before[1].identity.clone();
-        let left = Change::Left(2, Departure { member: member.clone(), is_name_in_use: true });
-        assert_eq!(record.changes(&rows, 7, true), [left, Change::Joined(7, member)]);
+        let left = DueHook::Left(2, Departure { member: member.clone(), is_name_in_use: true });
+        assert_eq!(record.changes(&rows, 7, true), [left, DueHook::Joined(7, member)]);
         assert_eq!(record.changes(&rows, 7, false), []);
     }
 
     #[test]
     fn a_member_moves_before_another_arrives_at_its_address() {
         let mut rows = [row(1, Voter), row(2, Voter), row(3, Voter)];
-        let record = Record::of(&rows[0], &rows[..2]);
+        let record = KnownMembersFile::of(&rows[0], &rows[..2]);
         (rows[1].identity.address, rows[2].identity.address) = (rows[2].identity.address, rows[1].identity.address);
-        assert!(matches!(record.changes(&rows, 3, false)[..], [Change::Updated { join: 2, .. }, Change::Joined(3, _)]));
+        assert!(matches!(
+            record.changes(&rows, 3, false)[..],
+            [DueHook::Updated { join: 2, .. }, DueHook::Joined(3, _)]
+        ));
     }
 
     #[test]
     fn an_interrupted_call_is_repeated_or_undone() {
         let rows = [row(1, Voter), row(2, Voter)];
-        let mut record = Record::of(&rows[0], &rows[..1]);
+        let mut record = KnownMembersFile::of(&rows[0], &rows[..1]);
         record.note(2, &rows[1].identity, false);
-        assert!(matches!(record.changes(&rows, 2, false)[..], [Change::Joined(2, _)]));
-        assert!(matches!(record.changes(&rows[..1], 2, false)[..], [Change::Left(2, _)]));
+        assert!(matches!(record.changes(&rows, 2, false)[..], [DueHook::Joined(2, _)]));
+        assert!(matches!(record.changes(&rows[..1], 2, false)[..], [DueHook::Left(2, _)]));
     }
 }

@@ -20,7 +20,7 @@ pub(crate) use self::clock_skew::{ClockDifference, correct_clock_skew};
 use self::failure_detector::FailureDetector;
 pub(crate) use self::heartbeat::RoleChanges;
 pub use self::heartbeat::RoleStatus;
-use self::stalled_disk::{Progress, StalledDisks};
+use self::stalled_disk::{LogProgress, StalledDisks};
 pub(crate) use self::unknown_leader::MEMBERSHIP_PATH;
 use crate::cluster::local::LocalMember;
 use crate::cluster::tables::members::MemberRow;
@@ -97,7 +97,7 @@ impl Liveness {
     }
 
     /// Records the log progress of the members that have responded to a heartbeat.
-    pub fn record_progress(&self, last: u64, responses: &BTreeMap<NodeId, Progress>) {
+    pub fn record_progress(&self, last: u64, responses: &BTreeMap<NodeId, LogProgress>) {
         let (term, before) = (self.system_db.status().term, self.stalled());
         self.stalled.lock().note(term, last, responses, Instant::now());
         let now = self.stalled();

@@ -34,7 +34,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use self::journals::MigrationCheck;
-use self::version_compatibility::View;
+use self::version_compatibility::VersionView;
 use crate::changes::Feeds;
 use crate::cluster::local::LocalMember;
 use crate::cluster::observation::liveness::Liveness;
@@ -402,9 +402,9 @@ impl Upgrades {
         Upgrade { from, to, internal: INTERNAL, external, modules, unless: "false", first: "", finally: "" }
     }
 
-    async fn view(&self) -> Result<View, db::Error> {
+    async fn view(&self) -> Result<VersionView, db::Error> {
         let (voters, now) = (self.system_db.status().voters, self.local.now());
-        self.system_db.read(Consistency::Local, move |db| View::read(db, voters, now)).await
+        self.system_db.read(Consistency::Local, move |db| VersionView::read(db, voters, now)).await
     }
 }
 

@@ -35,11 +35,11 @@ use credential_cache::CredentialCache;
 pub use credential_cache::User;
 pub(crate) use credential_expiry::SESSION_LIFETIME;
 use credential_expiry::{CERTIFICATE_LIFETIME, INVITATION_LIFETIME, TOKEN_LIFETIME, until};
-pub(crate) use first_admin::Owner;
+pub(crate) use first_admin::FirstAdminCredential;
 use member_requirements::MemberRequirements;
 pub(crate) use pending_revocation::Revoked;
 pub(crate) use sql_grants::{GrantError, GrantTable, ModuleTables, includes};
-use table::{CredentialRow, Grant};
+use table::{CredentialGrant, CredentialRow};
 pub(crate) use token_hashing::TOKEN_PREFIX;
 use token_hashing::hash;
 
@@ -139,7 +139,7 @@ impl Users {
             let invitation = CredentialRow::new(CredentialKind::Invitation, hash(&secret), now, ends_at);
             CredentialRow { access_until: Some(access_until), ..invitation }
         };
-        let grant = Grant { user: name.clone(), groups, credential };
+        let grant = CredentialGrant { user: name.clone(), groups, credential };
         self.system_db.local_transaction(move |tx| table::grant(tx, &grant, now)).await?;
         tracing::info!(user = %name, is_token, "a user was granted access");
         self.notify_members().await;
@@ -205,7 +205,7 @@ impl Users {
         let expires_at = until(now, SESSION_LIFETIME)?.min(token.expires_at);
         let mut session = CredentialRow::new(CredentialKind::Session, hash(&secret), now, expires_at);
         session.made_from = Some(token.fingerprint);
-        let grant = Grant { user: token.user.name.clone(), groups: Vec::new(), credential: session };
+        let grant = CredentialGrant { user: token.user.name.clone(), groups: Vec::new(), credential: session };
         self.system_db.local_transaction(move |tx| table::begin_session(tx, &grant, now)).await?;
         self.notify_members().await;
         let User { name, groups, .. } = token.user.clone();

@@ -30,7 +30,7 @@
 
 /// What a joiner does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum JoinStep {
     Record,
     Open,
     /// As `Open`, but after a restart: the joiner may vote already, so it must keep its log.
@@ -53,7 +53,7 @@ pub(crate) enum Step {
 
 /// How a step ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub(crate) enum StepOutcome {
     Done,
     /// The leader says that this daemon is not joining.
     Gone,
@@ -63,54 +63,57 @@ pub(crate) enum Outcome {
     Failed,
 }
 
-impl Step {
+impl JoinStep {
     /// The step that follows.
-    pub fn next(self, outcome: Outcome) -> Step {
-        use Outcome::{Done, Failed, Gone, Rejected};
+    pub fn next(self, outcome: StepOutcome) -> JoinStep {
+        use StepOutcome::{Done, Failed, Gone, Rejected};
         match (self, outcome) {
-            (step @ (Step::Joined | Step::NotJoined | Step::Suspended), _) => step,
-            (Step::Record, Done) => Step::Open,
-            (Step::Open | Step::Reopen, Done) => Step::Prepare,
-            (Step::Prepare, Done) => Step::Confirm,
-            (Step::Confirm, Done) => Step::Await,
-            (Step::Await, Done) => Step::Commit,
-            (Step::Commit, Done) => Step::Joined,
-            (Step::Prepare | Step::Commit, Rejected) => Step::Withdraw,
-            (Step::Withdraw, Done) => Step::Undo,
-            (Step::Undo, Done) => Step::NotJoined,
+            (step @ (JoinStep::Joined | JoinStep::NotJoined | JoinStep::Suspended), _) => step,
+            (JoinStep::Record, Done) => JoinStep::Open,
+            (JoinStep::Open | JoinStep::Reopen, Done) => JoinStep::Prepare,
+            (JoinStep::Prepare, Done) => JoinStep::Confirm,
+            (JoinStep::Confirm, Done) => JoinStep::Await,
+            (JoinStep::Await, Done) => JoinStep::Commit,
+            (JoinStep::Commit, Done) => JoinStep::Joined,
+            (JoinStep::Prepare | JoinStep::Commit, Rejected) => JoinStep::Withdraw,
+            (JoinStep::Withdraw, Done) => JoinStep::Undo,
+            (JoinStep::Undo, Done) => JoinStep::NotJoined,
             // The joiner cannot vote yet. If the leader is unreachable, it drops the row after its timeout.
-            (Step::Record | Step::Open, Failed | Rejected) => Step::Undo,
+            (JoinStep::Record | JoinStep::Open, Failed | Rejected) => JoinStep::Undo,
             // The joiner may vote already; only the leader knows.
-            (Step::Reopen | Step::Prepare | Step::Confirm | Step::Await | Step::Commit, Failed)
-            | (Step::Withdraw | Step::Undo, Failed)
-            | (Step::Reopen | Step::Confirm | Step::Await | Step::Withdraw | Step::Undo, Rejected) => Step::Suspended,
-            (Step::Undo, Gone) => Step::NotJoined,
-            (_, Gone) => Step::Undo,
+            (JoinStep::Reopen | JoinStep::Prepare | JoinStep::Confirm | JoinStep::Await | JoinStep::Commit, Failed)
+            | (JoinStep::Withdraw | JoinStep::Undo, Failed)
+            | (
+                JoinStep::Reopen | JoinStep::Confirm | JoinStep::Await | JoinStep::Withdraw | JoinStep::Undo,
+                Rejected,
+            ) => JoinStep::Suspended,
+            (JoinStep::Undo, Gone) => JoinStep::NotJoined,
+            (_, Gone) => JoinStep::Undo,
         }
     }
 
     /// The name of the test breakpoint after this step, for the steps of a successful join.
     pub fn done(self) -> Option<&'static str> {
         match self {
-            Step::Record => Some("recorded"),
-            Step::Open => Some("opened"),
-            Step::Confirm => Some("confirmed"),
-            Step::Await => Some("awaited"),
+            JoinStep::Record => Some("recorded"),
+            JoinStep::Open => Some("opened"),
+            JoinStep::Confirm => Some("confirmed"),
+            JoinStep::Await => Some("awaited"),
             _ => None,
         }
     }
 
     /// The step with which a suspended join continues.
-    pub fn again(self) -> Step {
+    pub fn again(self) -> JoinStep {
         match self {
             // The leader may have removed this member meanwhile.
-            Step::Await | Step::Commit | Step::Withdraw => Step::Confirm,
+            JoinStep::Await | JoinStep::Commit | JoinStep::Withdraw => JoinStep::Confirm,
             step => step,
         }
     }
 
     pub fn is_final(self) -> bool {
-        matches!(self, Step::Joined | Step::NotJoined | Step::Suspended)
+        matches!(self, JoinStep::Joined | JoinStep::NotJoined | JoinStep::Suspended)
     }
 }
 
@@ -120,44 +123,63 @@ mod tests {
 
     #[test]
     fn the_steps_of_a_join_in_order() {
-        let mut step = Step::Record;
+        let mut step = JoinStep::Record;
         let mut taken = vec![step];
         while !step.is_final() {
-            step = step.next(Outcome::Done);
+            step = step.next(StepOutcome::Done);
             taken.push(step);
         }
         assert_eq!(
             taken,
-            [Step::Record, Step::Open, Step::Prepare, Step::Confirm, Step::Await, Step::Commit, Step::Joined]
+            [
+                JoinStep::Record,
+                JoinStep::Open,
+                JoinStep::Prepare,
+                JoinStep::Confirm,
+                JoinStep::Await,
+                JoinStep::Commit,
+                JoinStep::Joined
+            ]
         );
     }
 
     #[test]
     fn after_a_confirm_only_the_leader_can_undo_the_join() {
-        for step in [Step::Reopen, Step::Prepare, Step::Confirm, Step::Await, Step::Commit, Step::Withdraw] {
-            assert_eq!(step.next(Outcome::Failed), Step::Suspended, "{step:?}");
+        for step in [
+            JoinStep::Reopen,
+            JoinStep::Prepare,
+            JoinStep::Confirm,
+            JoinStep::Await,
+            JoinStep::Commit,
+            JoinStep::Withdraw,
+        ] {
+            assert_eq!(step.next(StepOutcome::Failed), JoinStep::Suspended, "{step:?}");
         }
-        assert_eq!(Step::Commit.next(Outcome::Rejected), Step::Withdraw, "the leader has to remove the member first");
-        assert_eq!(Step::Withdraw.next(Outcome::Done), Step::Undo);
-        for step in [Step::Record, Step::Open, Step::Confirm, Step::Await, Step::Withdraw] {
-            assert_eq!(step.next(Outcome::Gone), Step::Undo, "{step:?}");
+        assert_eq!(
+            JoinStep::Commit.next(StepOutcome::Rejected),
+            JoinStep::Withdraw,
+            "the leader has to remove the member first"
+        );
+        assert_eq!(JoinStep::Withdraw.next(StepOutcome::Done), JoinStep::Undo);
+        for step in [JoinStep::Record, JoinStep::Open, JoinStep::Confirm, JoinStep::Await, JoinStep::Withdraw] {
+            assert_eq!(step.next(StepOutcome::Gone), JoinStep::Undo, "{step:?}");
         }
-        for step in [Step::Record, Step::Open] {
-            assert_eq!(step.next(Outcome::Failed), Step::Undo, "{step:?}");
+        for step in [JoinStep::Record, JoinStep::Open] {
+            assert_eq!(step.next(StepOutcome::Failed), JoinStep::Undo, "{step:?}");
         }
-        assert_eq!(Step::Undo.next(Outcome::Done), Step::NotJoined);
+        assert_eq!(JoinStep::Undo.next(StepOutcome::Done), JoinStep::NotJoined);
     }
 
     /// The leader can remove a member while its join waits.
     #[test]
     fn a_suspended_join_asks_the_leader_again() {
         for (step, next) in [
-            (Step::Reopen, Step::Reopen),
-            (Step::Confirm, Step::Confirm),
-            (Step::Await, Step::Confirm),
-            (Step::Commit, Step::Confirm),
-            (Step::Withdraw, Step::Confirm),
-            (Step::Undo, Step::Undo),
+            (JoinStep::Reopen, JoinStep::Reopen),
+            (JoinStep::Confirm, JoinStep::Confirm),
+            (JoinStep::Await, JoinStep::Confirm),
+            (JoinStep::Commit, JoinStep::Confirm),
+            (JoinStep::Withdraw, JoinStep::Confirm),
+            (JoinStep::Undo, JoinStep::Undo),
         ] {
             assert_eq!(step.again(), next);
         }

@@ -3,7 +3,7 @@
 use microcluster_client::{CertificateName, HostAddress, InitConfig, Name};
 use serde::{Deserialize, Deserializer};
 
-use crate::cluster::Owner;
+use crate::cluster::FirstAdminCredential;
 use crate::cluster::dns::Advertised;
 use crate::state::InitRequest;
 use crate::yaml;
@@ -26,14 +26,15 @@ pub(super) struct BootstrapFile {
     #[serde(default, deserialize_with = "yaml::or_empty")]
     config: InitConfig,
     #[serde(skip)]
-    parsed_owner: Option<Owner>,
+    parsed_owner: Option<FirstAdminCredential>,
 }
 
 impl BootstrapFile {
     /// Parses the YAML. The error says what is wrong.
     pub fn parse(text: &str) -> Result<BootstrapFile, String> {
         let mut file: BootstrapFile = yaml::from_str(text).map_err(|e| e.to_string())?;
-        file.parsed_owner = file.owner.as_deref().map(Owner::parse).transpose().map_err(|e| e.to_string())?;
+        file.parsed_owner =
+            file.owner.as_deref().map(FirstAdminCredential::parse).transpose().map_err(|e| e.to_string())?;
         Ok(file)
     }
 

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use crate::cli::exit_code::Usage;
 use crate::cli::output::{Listing, note, whole_seconds};
 use crate::cli::parse_duration;
-use crate::cli::progress::Progress;
+use crate::cli::progress::ProgressLine;
 use crate::cli::signals::Interruption;
 
 /// The exit code of a shell's command after Ctrl-C.
@@ -47,7 +47,7 @@ impl RestorePoint {
             return Ok(LocalFile { path: source.to_owned(), _folder: None });
         };
         let folder = private_folder()?;
-        let mut progress = Progress::new("downloaded", None);
+        let mut progress = ProgressLine::new("downloaded", None);
         let show = move |bytes, total| {
             progress.set_total(total);
             progress.show(bytes);

@@ -8,14 +8,14 @@ use std::io::{self, Write};
 use flate2::write::GzDecoder;
 use microcluster_client::BackupDescription;
 
-use crate::cli::progress::Progress;
+use crate::cli::progress::ProgressLine;
 
 /// The description is the first file of the archive, after a header of this size.
 const TAR_HEADER_BYTES: usize = 512;
 const DESCRIPTION_BYTES_MAX: usize = 1 << 20;
 
 pub(super) struct Meter {
-    progress: Progress,
+    progress: ProgressLine,
     archive: GzDecoder<Archive>,
 }
 
@@ -29,7 +29,7 @@ struct Archive {
 
 impl Meter {
     pub fn new() -> Meter {
-        let mut progress = Progress::new("backed up", None);
+        let mut progress = ProgressLine::new("backed up", None);
         progress.show(0);
         Meter { progress, archive: GzDecoder::new(Archive::default()) }
     }

@@ -13,7 +13,7 @@ pub struct Label {
     name: Name,
     /// Labels to set, as KEY=VALUE; KEY= removes a label
     #[arg(required = true, value_name = "KEY=VALUE")]
-    labels: Vec<Change>,
+    labels: Vec<LabelChange>,
 }
 
 #[derive(Debug, Args)]
@@ -37,7 +37,7 @@ struct Eligibility {
 
 /// A new value for a label, or none.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Change {
+pub(super) struct LabelChange {
     key: LabelText,
     value: Option<LabelText>,
 }
@@ -69,13 +69,13 @@ impl Role {
     }
 }
 
-impl FromStr for Change {
+impl FromStr for LabelChange {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE, or KEY= to remove the label")?;
         let value = if value.is_empty() { None } else { Some(parsed(value)?) };
-        Ok(Change { key: parsed(key)?, value })
+        Ok(LabelChange { key: parsed(key)?, value })
     }
 }
 
@@ -115,9 +115,9 @@ pub(in crate::cli) fn text(labels: &Labels) -> String {
 
 /// A label for a ticket.
 pub(in crate::cli) fn pair(text: &str) -> Result<(LabelText, LabelText), String> {
-    match text.parse::<Change>()? {
-        Change { key, value: Some(value) } => Ok((key, value)),
-        Change { .. } => Err("expected KEY=VALUE".into()),
+    match text.parse::<LabelChange>()? {
+        LabelChange { key, value: Some(value) } => Ok((key, value)),
+        LabelChange { .. } => Err("expected KEY=VALUE".into()),
     }
 }
 

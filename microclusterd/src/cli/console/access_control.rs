@@ -29,11 +29,11 @@ pub(super) struct AccessControl {
     /// The path below which everything is, such as `/4f…`.
     folder: String,
     cookie: Secret,
-    keys: Mutex<Vec<Key>>,
+    keys: Mutex<Vec<LinkKey>>,
 }
 
 /// What a link has in it, until it is used.
-struct Key {
+struct LinkKey {
     text: Secret,
     /// The only user whose processes may use it; `None` for all who know it.
     user: Option<u32>,
@@ -61,7 +61,7 @@ impl AccessControl {
     fn link_for(&self, user: Option<u32>) -> String {
         let text = secret();
         let link = format!("http://{}/open/{text}", self.address);
-        self.keys.lock().push(Key { text: text.into(), user });
+        self.keys.lock().push(LinkKey { text: text.into(), user });
         link
     }
 
@@ -69,7 +69,7 @@ impl AccessControl {
     fn take(&self, text: &str, client: SocketAddr) -> bool {
         let text = Secret::from(text);
         let mut keys = self.keys.lock();
-        let is_for = |key: &Key| key.user.is_none_or(|user| peer_user::user_of(client, self.address) == Some(user));
+        let is_for = |key: &LinkKey| key.user.is_none_or(|user| peer_user::user_of(client, self.address) == Some(user));
         let position = keys.iter().position(|key| key.text == text && is_for(key));
         position.map(|index| keys.swap_remove(index)).is_some()
     }

@@ -25,7 +25,7 @@ pub(super) struct Contact {
 }
 
 /// The cluster, as one member sees it.
-pub(super) struct View {
+pub(super) struct ClusterView {
     pub report: DaemonReport,
     pub members: Vec<MemberReport>,
 }
@@ -55,9 +55,9 @@ impl Contact {
     }
 
     /// Asks the present member. If it does not serve, continues with a member that does better.
-    pub async fn look(&self) -> Result<View, Error> {
-        let mut view = View::of(&self.client()).await;
-        let ability = view.as_ref().ok().map(View::ability);
+    pub async fn look(&self) -> Result<ClusterView, Error> {
+        let mut view = ClusterView::of(&self.client()).await;
+        let ability = view.as_ref().ok().map(ClusterView::ability);
         if ability != Some(Ability::Serves)
             && let Some((client, other)) = self.best_member().await
             && Some(other.ability()) > ability
@@ -97,11 +97,11 @@ impl Contact {
     }
 
     /// The first member to respond that serves, or else the best one that responds.
-    async fn best_member(&self) -> Option<(Client, View)> {
+    async fn best_member(&self) -> Option<(Client, ClusterView)> {
         let others: Vec<_> = self.members.lock().iter().flat_map(|member| self.credential.client(member)).collect();
         let mut looks = JoinSet::new();
         for client in others.into_iter().chain([self.first.clone()]) {
-            looks.spawn(async move { View::of(&client).await.map(|view| (client, view)) });
+            looks.spawn(async move { ClusterView::of(&client).await.map(|view| (client, view)) });
         }
         let mut responses = Vec::new();
         while let Some(look) = looks.join_next().await {
@@ -125,11 +125,11 @@ impl Contact {
     }
 }
 
-impl View {
-    async fn of(client: &Client) -> Result<View, Error> {
+impl ClusterView {
+    async fn of(client: &Client) -> Result<ClusterView, Error> {
         let client = client.timeout(RESPONSE_TIMEOUT);
         let (report, members) = tokio::try_join!(client.daemon_report(), client.cluster_report())?;
-        Ok(View { report, members })
+        Ok(ClusterView { report, members })
     }
 
     fn ability(&self) -> Ability {

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::Console;
-use super::failover::{Contact, View};
+use super::failover::{ClusterView, Contact};
 use super::response::ApiResult;
 use crate::cli::exit_code::one_line;
 use crate::cli::program_name::named;
@@ -127,7 +127,7 @@ struct Stats {
 /// What the page has already.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Known {
+pub(super) struct PageVersion {
     moment: u64,
     event: i64,
 }
@@ -150,7 +150,10 @@ struct Event {
 }
 
 /// GET `/live`: the cluster now, and the moments and events that the page does not have yet.
-pub(super) async fn live_show(State(console): State<Arc<Console>>, Query(known): Query<Known>) -> ApiResult<News> {
+pub(super) async fn live_show(
+    State(console): State<Arc<Console>>,
+    Query(known): Query<PageVersion>,
+) -> ApiResult<News> {
     let seen = console.live.0.lock();
     let moments = seen.moments.iter().filter(|moment| moment.number > known.moment).cloned().collect();
     let events = seen.events.iter().filter(|event| event.number > known.event);
@@ -164,7 +167,7 @@ impl Live {
     pub async fn look(&self, contact: &Contact) {
         loop {
             match contact.look().await {
-                Ok(View { report, members }) => {
+                Ok(ClusterView { report, members }) => {
                     let client = contact.client();
                     // An error means that there is no quorum, which the survey reports.
                     let machines = async { client.timeout(INTERVAL).registrations().await.unwrap_or_default() };

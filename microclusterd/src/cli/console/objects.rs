@@ -27,28 +27,28 @@ const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 const SECRETS: &str = "secrets";
 
 /// Where the objects come from.
-enum Source {
+enum ObjectSource {
     Database(Client),
     ApiServer(Client),
 }
 
-impl Source {
+impl ObjectSource {
     /// `None` if the user can reach no objects.
-    async fn of(console: &Console) -> anyhow::Result<Option<Source>> {
+    async fn of(console: &Console) -> anyhow::Result<Option<ObjectSource>> {
         let client = console.client();
         if Caller::of(&client).await?.is_unrestricted() {
-            return Ok(Some(Source::Database(client)));
+            return Ok(Some(ObjectSource::Database(client)));
         }
-        Ok(console.contact.api_server().await?.map(Source::ApiServer))
+        Ok(console.contact.api_server().await?.map(ObjectSource::ApiServer))
     }
 
-    async fn required(console: &Console) -> anyhow::Result<Source> {
-        Source::of(console).await?.context("this member has no API server")
+    async fn required(console: &Console) -> anyhow::Result<ObjectSource> {
+        ObjectSource::of(console).await?.context("this member has no API server")
     }
 }
 
 #[derive(Serialize)]
-pub(super) struct Kind {
+pub(super) struct ObjectKind {
     /// The plural name, with the group.
     resource: String,
     /// None if the API server does not count that far.
@@ -56,13 +56,13 @@ pub(super) struct Kind {
 }
 
 /// GET `/objects`: the kinds that have objects which the user may list, the application's first.
-pub(super) async fn kinds_list(State(console): State<Arc<Console>>) -> ApiResult<Vec<Kind>> {
-    let mut kinds = match Source::of(&console).await? {
-        Some(Source::Database(client)) => database::kinds(&client).await?,
-        Some(Source::ApiServer(client)) => api_server::kinds(&client).await?,
+pub(super) async fn kinds_list(State(console): State<Arc<Console>>) -> ApiResult<Vec<ObjectKind>> {
+    let mut kinds = match ObjectSource::of(&console).await? {
+        Some(ObjectSource::Database(client)) => database::kinds(&client).await?,
+        Some(ObjectSource::ApiServer(client)) => api_server::kinds(&client).await?,
         None => Vec::new(),
     };
-    kinds.sort_by_cached_key(|Kind { resource, count }| {
+    kinds.sort_by_cached_key(|ObjectKind { resource, count }| {
         let is_built_in = [".k8s.io", ".cluster.microcluster"].iter().any(|group| resource.ends_with(group))
             || CORE_KINDS.contains(&resource.as_str());
         (is_built_in, std::cmp::Reverse(count.unwrap_or(u64::MAX)), resource.clone())
@@ -71,7 +71,7 @@ pub(super) async fn kinds_list(State(console): State<Arc<Console>>) -> ApiResult
 }
 
 #[derive(Serialize)]
-pub(super) struct Listed {
+pub(super) struct ListedObject {
     namespace: Value,
     name: Value,
     created: Value,
@@ -82,15 +82,15 @@ pub(super) struct Listed {
 pub(super) async fn objects_list(
     State(console): State<Arc<Console>>,
     Path(resource): Path<String>,
-) -> ApiResult<Vec<Listed>> {
-    Ok(Json(match Source::required(&console).await? {
-        Source::Database(client) => database::list(&client, &resource).await?,
-        Source::ApiServer(client) => api_server::list(&client, &resource).await?,
+) -> ApiResult<Vec<ListedObject>> {
+    Ok(Json(match ObjectSource::required(&console).await? {
+        ObjectSource::Database(client) => database::list(&client, &resource).await?,
+        ObjectSource::ApiServer(client) => api_server::list(&client, &resource).await?,
     }))
 }
 
 #[derive(Deserialize)]
-pub(super) struct Place {
+pub(super) struct ObjectLocation {
     #[serde(default)]
     namespace: String,
 }
@@ -99,11 +99,11 @@ pub(super) struct Place {
 pub(super) async fn object_show(
     State(console): State<Arc<Console>>,
     Path((resource, name)): Path<(String, String)>,
-    Query(Place { namespace }): Query<Place>,
+    Query(ObjectLocation { namespace }): Query<ObjectLocation>,
 ) -> ApiResult<String> {
-    let mut object = match Source::required(&console).await? {
-        Source::Database(client) => database::object(&client, &resource, &namespace, &name).await?,
-        Source::ApiServer(client) => api_server::object(&client, &resource, &namespace, &name).await?,
+    let mut object = match ObjectSource::required(&console).await? {
+        ObjectSource::Database(client) => database::object(&client, &resource, &namespace, &name).await?,
+        ObjectSource::ApiServer(client) => api_server::object(&client, &resource, &namespace, &name).await?,
     };
     if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
         // Kept for programs, and as long as the object itself.

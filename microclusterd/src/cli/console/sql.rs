@@ -35,20 +35,20 @@ pub(super) struct Query {
 
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Outcome {
+pub(super) enum SqlOutcome {
     /// Nothing has run, because the text may write.
     Asks {
         statements: usize,
     },
     Done {
-        results: Vec<Table>,
+        results: Vec<ResultTable>,
         milliseconds: f64,
     },
 }
 
 /// A result, with all values as texts, because scripts round large integers.
 #[derive(Debug, Serialize, PartialEq)]
-pub(super) struct Table {
+pub(super) struct ResultTable {
     columns: Vec<String>,
     rows: Vec<Vec<Option<String>>>,
     /// Whether a column has only numbers.
@@ -62,10 +62,10 @@ pub(super) struct Table {
 }
 
 /// POST `/query`
-pub(super) async fn query_run(State(console): State<Arc<Console>>, Json(query): Json<Query>) -> ApiResult<Outcome> {
+pub(super) async fn query_run(State(console): State<Arc<Console>>, Json(query): Json<Query>) -> ApiResult<SqlOutcome> {
     let writes = statements(&query.text).filter(|statement| may_write(statement.text)).count();
     if writes > 0 && !query.may_write {
-        return Ok(Json(Outcome::Asks { statements: writes }));
+        return Ok(Json(SqlOutcome::Asks { statements: writes }));
     }
     let begun = Instant::now();
     let results = console.client().timeout(RESPONSE_TIMEOUT).sql(&SqlRequest::new(query.text)).await;
@@ -74,8 +74,8 @@ pub(super) async fn query_run(State(console): State<Arc<Console>>, Json(query): 
         _ => error.into(),
     })?;
     let milliseconds = begun.elapsed().as_secs_f64() * 1e3;
-    let results = results.into_iter().map(|result| Table { csv: Some(spreadsheet(&result)), ..table(result) });
-    Ok(Json(Outcome::Done { results: results.collect(), milliseconds }))
+    let results = results.into_iter().map(|result| ResultTable { csv: Some(spreadsheet(&result)), ..table(result) });
+    Ok(Json(SqlOutcome::Done { results: results.collect(), milliseconds }))
 }
 
 /// The rows of a single statement.
@@ -99,7 +99,7 @@ fn may_write(statement: &str) -> bool {
     }
 }
 
-pub(super) fn table(result: SqlResult) -> Table {
+pub(super) fn table(result: SqlResult) -> ResultTable {
     let changed = (result.kind == SqlResultType::Exec).then_some(result.rows_affected);
     let (columns, mut rows) = (result.columns.unwrap_or_default(), result.rows.unwrap_or_default());
     let left_out = rows.len().saturating_sub(ROWS_MAX);
@@ -116,7 +116,7 @@ pub(super) fn table(result: SqlResult) -> Table {
         other => Some(other.to_string()),
     };
     let rows = rows.into_iter().map(|row| row.into_iter().map(text).collect()).collect();
-    Table { columns, rows, numbers, left_out, changed, csv: None }
+    ResultTable { columns, rows, numbers, left_out, changed, csv: None }
 }
 
 #[cfg(test)]

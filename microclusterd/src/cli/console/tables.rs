@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::Console;
 use super::caller_permissions::Caller;
 use super::response::ApiResult;
-use super::sql::{Table, rows, table};
+use super::sql::{ResultTable, rows, table};
 use crate::cli::sql::{RESPONSE_TIMEOUT, definition, is_system_table};
 
 const TABLES: &str =
@@ -43,7 +43,7 @@ pub(super) struct Range {
 #[derive(Serialize)]
 pub(super) struct Page {
     #[serde(flatten)]
-    table: Table,
+    table: ResultTable,
     /// For each value that is shortened, its full size in bytes.
     sizes: Vec<Vec<Option<u64>>>,
     schema: String,

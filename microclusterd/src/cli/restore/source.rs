@@ -16,7 +16,7 @@ use tokio::fs::File;
 use tokio::io::{AsyncRead, ReadBuf};
 
 use crate::cli::output::{note, tell};
-use crate::cli::progress::{Progress, with_steps};
+use crate::cli::progress::{ProgressLine, with_steps};
 
 const SQLITE: &[u8] = b"SQLite format 3\0";
 
@@ -53,7 +53,7 @@ async fn upload(
 ) -> anyhow::Result<RestoreReport> {
     // A pipe has no size.
     let size = file.metadata().await.ok().filter(fs::Metadata::is_file).map(|metadata| metadata.len());
-    let file = Upload { file, bytes: 0, progress: Some(Progress::new("sent", size)) };
+    let file = Upload { file, bytes: 0, progress: Some(ProgressLine::new("sent", size)) };
     let restored = async {
         match (bootstrap, version) {
             (Some((request, options)), _) => client.bootstrap_and_restore(request, options, file, users, version).await,
@@ -114,7 +114,7 @@ fn is_sqlite(file: &Path) -> bool {
 struct Upload {
     file: File,
     bytes: u64,
-    progress: Option<Progress>,
+    progress: Option<ProgressLine>,
 }
 
 impl AsyncRead for Upload {

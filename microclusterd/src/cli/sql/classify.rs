@@ -9,7 +9,7 @@ use microcluster_db::internal::Pragma;
 
 /// The kind of a statement in a long text.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum StatementClass {
     Begin,
     Commit,
     /// Rolls a transaction back.
@@ -49,17 +49,17 @@ impl fmt::Display for Setting {
 }
 
 /// Finds the kind of a statement by its first words.
-pub(super) fn kind(statement: &str) -> Kind {
+pub(super) fn kind(statement: &str) -> StatementClass {
     let mut words = tokens(statement).map(|(_, token)| token.to_ascii_lowercase());
     let mut next = || words.next().unwrap_or_default();
     let is_schema = |table: String| matches!(unquoted(&table).as_deref(), Some("sqlite_schema" | "sqlite_master"));
     match next().as_str() {
-        "begin" => Kind::Begin,
-        "commit" | "end" => Kind::Commit,
-        "rollback" => Kind::Rollback,
-        "insert" if next() == "into" && is_schema(next()) => Kind::Schema,
-        "pragma" => setting(statement).map_or(Kind::Other, Kind::Setting),
-        _ => Kind::Other,
+        "begin" => StatementClass::Begin,
+        "commit" | "end" => StatementClass::Commit,
+        "rollback" => StatementClass::Rollback,
+        "insert" if next() == "into" && is_schema(next()) => StatementClass::Schema,
+        "pragma" => setting(statement).map_or(StatementClass::Other, StatementClass::Setting),
+        _ => StatementClass::Other,
     }
 }
 
@@ -105,14 +105,14 @@ pub(super) struct Completeness {
 }
 
 impl Completeness {
-    pub fn note(&mut self, kind: &Kind, line: usize) -> anyhow::Result<()> {
+    pub fn note(&mut self, kind: &StatementClass, line: usize) -> anyhow::Result<()> {
         match kind {
-            Kind::Begin => {
+            StatementClass::Begin => {
                 // A complete dump may follow a truncated one.
                 self.check()?;
                 self.begin = Some(line);
             }
-            Kind::Commit | Kind::Rollback => self.begin = None,
+            StatementClass::Commit | StatementClass::Rollback => self.begin = None,
             _ => {}
         }
         self.last = line;
@@ -138,11 +138,11 @@ mod tests {
     fn the_first_words_decide_the_kind() {
         for text in ["BEGIN TRANSACTION;", "begin;", "COMMIT", "END TRANSACTION;", "BEGIN/**/;"] {
             let is_begin = begins_with(text, &["BEGIN"]);
-            assert_eq!(kind(text), if is_begin { Kind::Begin } else { Kind::Commit }, "{text}");
+            assert_eq!(kind(text), if is_begin { StatementClass::Begin } else { StatementClass::Commit }, "{text}");
         }
-        assert_eq!(kind("ROLLBACK; "), Kind::Rollback);
+        assert_eq!(kind("ROLLBACK; "), StatementClass::Rollback);
         for text in ["INSERT INTO sqlite_schema(type) VALUES ('x');", "insert into \"sqlite_master\" values (1);"] {
-            assert_eq!(kind(text), Kind::Schema, "{text}");
+            assert_eq!(kind(text), StatementClass::Schema, "{text}");
         }
         for (text, setting, is_default) in [
             ("PRAGMA foreign_keys=OFF;", "PRAGMA foreign_keys=OFF;", false),
@@ -152,7 +152,7 @@ mod tests {
             ("PRAGMA writable_schema=ON;", "PRAGMA writable_schema=ON;", false),
             ("PRAGMA legacy_alter_table='no';", "PRAGMA legacy_alter_table=OFF;", true),
         ] {
-            let Kind::Setting(found) = kind(text) else { panic!("{text}") };
+            let StatementClass::Setting(found) = kind(text) else { panic!("{text}") };
             assert_eq!((found.to_string().as_str(), found.is_default()), (setting, is_default), "{text}");
         }
         for text in [
@@ -164,7 +164,7 @@ mod tests {
             "('end')",
             "beginning",
         ] {
-            assert_eq!(kind(text), Kind::Other, "{text}");
+            assert_eq!(kind(text), StatementClass::Other, "{text}");
         }
     }
 

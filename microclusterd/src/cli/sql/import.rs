@@ -26,7 +26,7 @@ use super::script_chunks::REQUEST_BYTES_MAX;
 use super::{Form, hints, print_results};
 use crate::cli::output::note;
 use crate::escape;
-use columns::{COLUMNS, Column, Table};
+use columns::{COLUMNS, TargetColumn, TargetTable};
 use scan::Survey;
 use statements::{GROUP_ROWS, Grouping, Statements};
 
@@ -86,7 +86,7 @@ pub(super) async fn import(
 ) -> anyhow::Result<()> {
     let file = open(path)?;
     let existing = columns(client, table).await?;
-    let table = Table { name: table, columns: existing.as_deref() };
+    let table = TargetTable { name: table, columns: existing.as_deref() };
     let survey = Survey::of(&file, csv, table)?;
     if existing.is_none() {
         let columns = survey.columns.iter().flatten().map(|column| format!("{} {}", column.name, column.declared_type));
@@ -164,16 +164,16 @@ fn open(path: &Path) -> anyhow::Result<File> {
 }
 
 /// The columns of a table; `None` if there is no such table.
-async fn columns(client: &Client, table: &str) -> anyhow::Result<Option<Vec<Column>>> {
+async fn columns(client: &Client, table: &str) -> anyhow::Result<Option<Vec<TargetColumn>>> {
     let select = async |sql: &str| {
         let results = client.sql(&SqlRequest::new(sql).with_parameters(vec![json!({ "text": table })])).await?;
         anyhow::Ok(results.into_iter().flat_map(|result| result.rows.unwrap_or_default()).collect::<Vec<Vec<Value>>>())
     };
     let rows = select(COLUMNS).await?;
     // Only the type ANY depends on it.
-    let has_any = rows.iter().any(|row| Column::from_row(row, false).declared_type.eq_ignore_ascii_case("ANY"));
+    let has_any = rows.iter().any(|row| TargetColumn::from_row(row, false).declared_type.eq_ignore_ascii_case("ANY"));
     let is_strict = has_any && !select("SELECT 1 FROM pragma_table_list(?1) WHERE strict").await?.is_empty();
-    Ok((!rows.is_empty()).then(|| rows.iter().map(|row| Column::from_row(row, is_strict)).collect()))
+    Ok((!rows.is_empty()).then(|| rows.iter().map(|row| TargetColumn::from_row(row, is_strict)).collect()))
 }
 
 #[cfg(test)]

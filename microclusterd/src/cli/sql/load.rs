@@ -16,7 +16,7 @@ use super::classify::reject_invalid_in;
 use super::script_chunks::{Chunk, Chunker, REQUEST_BYTES_MAX};
 use super::{Form, hints, print_results, run};
 use crate::cli::output::{note, tell};
-use crate::cli::progress::Progress;
+use crate::cli::progress::ProgressLine;
 
 /// How long a chunk is retried while the cluster responds with 503, and the pause between two tries unless the daemon
 /// names one.
@@ -94,7 +94,7 @@ pub(super) struct Load {
     from_line: usize,
     /// The first line that is not loaded.
     next_line: usize,
-    progress: Progress,
+    progress: ProgressLine,
     /// A handle that shares its position with the input, if that is a regular file.
     file: Option<File>,
     bytes_read: u64,
@@ -114,7 +114,7 @@ impl Load {
             chunker: Chunker::new(from_line),
             from_line,
             next_line: from_line,
-            progress: Progress::new("loaded", size),
+            progress: ProgressLine::new("loaded", size),
             file: file.filter(|_| size.is_some()),
             bytes_read: 0,
             rows_affected: 0,

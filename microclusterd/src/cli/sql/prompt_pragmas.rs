@@ -3,21 +3,21 @@
 use microcluster_client::sql::statements;
 use microcluster_db::internal::Pragma;
 
-use super::classify::{Kind, Setting, kind};
+use super::classify::{Setting, StatementClass, kind};
 
 #[derive(Clone, Default, PartialEq)]
-pub(super) struct Settings {
+pub(super) struct PromptPragmas {
     /// The settings that differ from their defaults.
     changed: Vec<Setting>,
     is_query_only: bool,
 }
 
-impl Settings {
+impl PromptPragmas {
     /// Notes the pragmas of an input. Returns whether they change a setting.
     pub fn note(&mut self, input: &str) -> bool {
         let before = self.clone();
         for statement in statements(input) {
-            if let Kind::Setting(setting) = kind(statement.text) {
+            if let StatementClass::Setting(setting) = kind(statement.text) {
                 self.changed.retain(|held| held.name != setting.name);
                 self.changed.extend((!setting.is_default()).then_some(setting));
             }
@@ -40,7 +40,7 @@ mod tests {
 
     #[test]
     fn a_setting_holds_until_it_is_reset() {
-        let mut settings = Settings::default();
+        let mut settings = PromptPragmas::default();
         assert!(settings.note("pragma foreign_keys=0;") && !settings.note("DROP TABLE t;"));
         assert_eq!(settings.statements(), ["PRAGMA foreign_keys=OFF;"]);
         assert!(settings.note("PRAGMA foreign_keys=1;") && settings.statements().is_empty());

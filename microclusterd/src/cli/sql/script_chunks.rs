@@ -3,7 +3,7 @@
 use anyhow::bail;
 use microcluster_client::sql::{Span, Splitter};
 
-use super::classify::{Completeness, Kind, Setting, kind, reject_invalid};
+use super::classify::{Completeness, Setting, StatementClass, kind, reject_invalid};
 
 /// A chunk with this many bytes ends at the end of its last line. Other clients can write between two chunks.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -116,17 +116,17 @@ impl Chunker {
         let kind = kind(text);
         self.completeness.note(&kind, line)?;
         // A short script is one atomic chunk, so SQLite can judge its last statement.
-        if !has_semicolon && kind != Kind::Commit && end >= CHUNK_BYTES / 2 {
+        if !has_semicolon && kind != StatementClass::Commit && end >= CHUNK_BYTES / 2 {
             bail!("line {line}: the script is truncated here, or its last statement lacks a quote or a semicolon");
         }
         match kind {
             // Left out, because each chunk is a transaction of its own.
-            Kind::Begin | Kind::Commit => return Ok(None),
-            Kind::Rollback => bail!(
+            StatementClass::Begin | StatementClass::Commit => return Ok(None),
+            StatementClass::Rollback => bail!(
                 "line {line}: the script ends with ROLLBACK, because the tool that wrote it hit an error; rows may be \
                  missing"
             ),
-            Kind::Schema => {
+            StatementClass::Schema => {
                 if self.schema.text.is_empty() {
                     self.schema.text.push_str("PRAGMA writable_schema=ON;");
                 }
@@ -136,7 +136,7 @@ impl Chunker {
                 }
                 return Ok(None);
             }
-            Kind::Setting(setting) => {
+            StatementClass::Setting(setting) => {
                 self.settings.retain(|known| known.name != setting.name);
                 if !setting.is_default() {
                     self.foreign_keys_were_off |= setting.name == "foreign_keys";
@@ -148,8 +148,8 @@ impl Chunker {
                 }
                 return Ok(None);
             }
-            Kind::Other if line < self.from_line => return Ok(None),
-            Kind::Other => {}
+            StatementClass::Other if line < self.from_line => return Ok(None),
+            StatementClass::Other => {}
         }
         let length = self.chunk.text.len();
         let is_new_line = line > self.chunk.last;

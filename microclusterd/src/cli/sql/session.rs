@@ -12,7 +12,7 @@ use microcluster_client::{Client, Error, SqlResults};
 use serde::Deserialize;
 use serde_json::json;
 
-use super::prompt_pragmas::Settings;
+use super::prompt_pragmas::PromptPragmas;
 use super::{Form, hints, print_results};
 use crate::cli::exit_code::one_line;
 use crate::cli::output::Format;
@@ -35,7 +35,7 @@ pub(super) struct Session {
     is_in_transaction: bool,
     /// Whether the user has begun a transaction that the daemon does not have.
     has_failed: bool,
-    settings: Settings,
+    settings: PromptPragmas,
 }
 
 #[derive(Default, Deserialize)]
@@ -48,7 +48,7 @@ struct Envelope {
 impl Session {
     pub fn new(client: Client, form: Form, timeout: Option<Duration>) -> Session {
         let timeout = timeout.map(|timeout| format!("&timeout_ms={}", timeout.as_millis())).unwrap_or_default();
-        let settings = Settings::default();
+        let settings = PromptPragmas::default();
         Session {
             client,
             timeout,

@@ -12,7 +12,7 @@ use parking_lot::RwLock;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::credentials::{Connection, Source};
+use super::credentials::{Connection, HostConfigSource};
 use crate::wire::fair_queue::{ClientId, FairQueue};
 use crate::wire::limits::current_user;
 use crate::wire::object::text;
@@ -37,7 +37,7 @@ pub(super) enum Purpose {
 
 #[derive(Debug)]
 pub(super) struct Client {
-    source: Source,
+    source: HostConfigSource,
     connection: RwLock<Arc<Connection>>,
     is_source_failing: AtomicBool,
     /// By purpose.
@@ -60,7 +60,7 @@ struct Failure {
 }
 
 impl Client {
-    pub fn new(source: Source, connection: Arc<Connection>) -> Client {
+    pub fn new(source: HostConfigSource, connection: Arc<Connection>) -> Client {
         let lanes = std::array::from_fn(|_| Lane { slots: FairQueue::new(REQUESTS_MAX), is_failing: false.into() });
         Client { source, connection: connection.into(), is_source_failing: false.into(), lanes }
     }

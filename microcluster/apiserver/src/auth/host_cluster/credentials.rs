@@ -22,21 +22,21 @@ use crate::wire::object::{items, text};
 const ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 #[derive(Clone, Debug)]
-pub(super) enum Source {
+pub(super) enum HostConfigSource {
     Kubeconfig(PathBuf),
     Pod { server: String, dir: PathBuf },
 }
 
 /// A client for the host, with the settings that it was built from.
 pub(crate) struct Connection {
-    settings: Settings,
+    settings: HostSettings,
     pub web: Web,
     authorization: Option<HeaderValue>,
 }
 
 /// Certificates and keys are in PEM.
 #[derive(Default, PartialEq, Eq)]
-struct Settings {
+struct HostSettings {
     server: String,
     server_name: Option<String>,
     authorities: Option<String>,
@@ -46,28 +46,28 @@ struct Settings {
     namespace: Option<String>,
 }
 
-impl Source {
-    pub fn in_cluster() -> Result<Source, String> {
+impl HostConfigSource {
+    pub fn in_cluster() -> Result<HostConfigSource, String> {
         let variable = |name: &str| {
             let value = env::var(name).ok().filter(|value| !value.is_empty());
             value.ok_or_else(|| format!("{name} is not set, so this is not a pod; use a kubeconfig for the host"))
         };
         let (host, port) = (variable("KUBERNETES_SERVICE_HOST")?, variable("KUBERNETES_SERVICE_PORT")?);
         let host = if host.contains(':') { format!("[{host}]") } else { host };
-        Ok(Source::Pod { server: format!("https://{host}:{port}"), dir: ACCOUNT_DIR.into() })
+        Ok(HostConfigSource::Pod { server: format!("https://{host}:{port}"), dir: ACCOUNT_DIR.into() })
     }
 
     /// Reads the files. `known` is reused, with its open connections, if nothing has changed. Blocks.
     pub fn connect(&self, known: Option<Arc<Connection>>) -> Result<Arc<Connection>, String> {
-        let connect = |settings: Settings| match known.filter(|known| known.settings == settings) {
+        let connect = |settings: HostSettings| match known.filter(|known| known.settings == settings) {
             Some(known) => Ok(known),
             None => Connection::new(settings).map(Arc::new),
         };
         match self {
-            Source::Kubeconfig(path) => read_kubeconfig(path)
+            HostConfigSource::Kubeconfig(path) => read_kubeconfig(path)
                 .and_then(connect)
                 .map_err(|reason| format!("cannot use the kubeconfig {}: {reason}", path.display())),
-            Source::Pod { server, dir } => read_account(server, dir)
+            HostConfigSource::Pod { server, dir } => read_account(server, dir)
                 .and_then(connect)
                 .map_err(|reason| format!("cannot use the pod's service account: {reason}")),
         }
@@ -75,7 +75,7 @@ impl Source {
 }
 
 impl Connection {
-    fn new(settings: Settings) -> Result<Connection, String> {
+    fn new(settings: HostSettings) -> Result<Connection, String> {
         let is_https = |uri: Uri| uri.scheme_str() == Some("https") && uri.query().is_none();
         if !settings.server.parse::<Uri>().is_ok_and(is_https) {
             return Err(format!("the server {:?} must be https://HOST[:PORT]", settings.server));
@@ -126,13 +126,13 @@ impl fmt::Debug for Connection {
     }
 }
 
-fn read_account(server: &str, dir: &Path) -> Result<Settings, String> {
+fn read_account(server: &str, dir: &Path) -> Result<HostSettings, String> {
     let (authorities, token) = (Some(read(&dir.join("ca.crt"))?), Some(read(&dir.join("token"))?));
     let namespace = read(&dir.join("namespace")).ok();
-    Ok(Settings { server: server.to_owned(), authorities, token, namespace, ..Settings::default() })
+    Ok(HostSettings { server: server.to_owned(), authorities, token, namespace, ..HostSettings::default() })
 }
 
-fn read_kubeconfig(path: &Path) -> Result<Settings, String> {
+fn read_kubeconfig(path: &Path) -> Result<HostSettings, String> {
     let file = read_file(path).map_err(|error| error.to_string())?;
     // Without the parser's message, because it may quote a token.
     let config: Value = microcluster::yaml::from_str(&file).map_err(|error| match error.line {
@@ -168,7 +168,7 @@ fn read_kubeconfig(path: &Path) -> Result<Settings, String> {
         },
         None => file(part, field),
     };
-    Ok(Settings {
+    Ok(HostSettings {
         server: string(cluster, "server").unwrap_or_default(),
         server_name: string(cluster, "tls-server-name"),
         authorities: pem(cluster, "certificate-authority")?,
@@ -203,13 +203,13 @@ mod tests {
         dir
     }
 
-    fn kubeconfig(dir: &Path, cluster: &str, user: &str) -> Source {
+    fn kubeconfig(dir: &Path, cluster: &str, user: &str) -> HostConfigSource {
         let text = format!(
             "current-context: c\ncontexts: [{{name: c, context: {{cluster: h, user: u}}}}]\n\
              clusters: [{{name: h, cluster: {{{cluster}}}}}]\nusers: [{{name: u, user: {{{user}}}}}]"
         );
         fs::write(dir.join("config"), text).unwrap();
-        Source::Kubeconfig(dir.join("config"))
+        HostConfigSource::Kubeconfig(dir.join("config"))
     }
 
     const CLUSTER: &str = "server: 'https://host.example/', certificate-authority: ca.crt";
@@ -217,7 +217,7 @@ mod tests {
     #[test]
     fn a_rotated_token_gives_a_new_connection() {
         let dir = directory();
-        let pod = Source::Pod { server: "https://host.example".into(), dir: dir.path().into() };
+        let pod = HostConfigSource::Pod { server: "https://host.example".into(), dir: dir.path().into() };
         for source in [pod, kubeconfig(dir.path(), CLUSTER, "tokenFile: token")] {
             fs::write(dir.path().join("token"), "first\n").unwrap();
             let first = source.connect(None).unwrap();

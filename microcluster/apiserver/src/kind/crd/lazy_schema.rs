@@ -16,12 +16,12 @@ use crate::wire::types::Type;
 
 #[derive(Debug)]
 pub(crate) struct LazySchema {
-    source: Source,
+    source: SchemaSource,
     schema: OnceLock<Schema>,
 }
 
 #[derive(Debug)]
-enum Source {
+enum SchemaSource {
     /// The schema as the definition has it, in compressed JSON: ready for use it takes a hundred times as much memory.
     Definition(Box<[u8]>),
     Type(&'static Type),
@@ -36,12 +36,12 @@ impl LazySchema {
             encoder.flush()?;
             encoder.finish()
         });
-        LazySchema { source: Source::Definition(compressed.unwrap_or_default().into()), schema: OnceLock::new() }
+        LazySchema { source: SchemaSource::Definition(compressed.unwrap_or_default().into()), schema: OnceLock::new() }
     }
 
     /// The schema of one of Kubernetes' kinds.
     pub fn of_type(kind: &'static Type) -> LazySchema {
-        LazySchema { source: Source::Type(kind), schema: OnceLock::new() }
+        LazySchema { source: SchemaSource::Type(kind), schema: OnceLock::new() }
     }
 
     /// The same with the schema that was read from the source.
@@ -57,8 +57,8 @@ impl LazySchema {
     /// The schema as the definition has it.
     pub fn source(&self) -> Value {
         let compressed = match &self.source {
-            Source::Definition(compressed) => compressed,
-            Source::Type(kind) => return type_schema(kind),
+            SchemaSource::Definition(compressed) => compressed,
+            SchemaSource::Type(kind) => return type_schema(kind),
         };
         let mut text = Vec::new();
         // It was compressed above.
@@ -73,7 +73,7 @@ impl Deref for LazySchema {
     fn deref(&self) -> &Schema {
         self.schema.get_or_init(|| {
             let parse =
-                if matches!(self.source, Source::Type(_)) { Schema::of_kubernetes } else { Schema::parse_stored };
+                if matches!(self.source, SchemaSource::Type(_)) { Schema::of_kubernetes } else { Schema::parse_stored };
             parse(&self.source()).unwrap_or_else(|errors| {
                 tracing::error!(?errors, "the schema of a stored CRD is invalid");
                 Schema::unusable(errors)

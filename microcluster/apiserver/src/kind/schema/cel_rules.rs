@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 pub(super) use run::{run, run_at};
 
-use super::keywords::{Place, Reader, Source};
+use super::keywords::{LocatedSchema, Reader, SchemaPosition};
 use super::node::{Definition, Node};
 use crate::Cause;
 use crate::wire::field_path::Path;
@@ -16,7 +16,7 @@ use crate::wire::name_syntax::{reject, supported_values};
 pub(super) const KEYWORD: &str = "x-kubernetes-validations";
 
 impl Definition {
-    pub(super) fn read_all(reader: &mut Reader, source: Source<'_>, place: Place) -> Vec<Self> {
+    pub(super) fn read_all(reader: &mut Reader, source: LocatedSchema<'_>, place: SchemaPosition) -> Vec<Self> {
         let parent = Path::Field(source.path, KEYWORD);
         let mut definitions = Vec::new();
         for (index, definition) in reader.array(source, KEYWORD).iter().enumerate() {
@@ -28,7 +28,7 @@ impl Definition {
         definitions
     }
 
-    fn read(reader: &mut Reader, source: Source<'_>, place: Place) -> Self {
+    fn read(reader: &mut Reader, source: LocatedSchema<'_>, place: SchemaPosition) -> Self {
         let mut text = |keyword: &str| {
             let text = reader.text(source, keyword)?;
             if text.trim().is_empty() {
@@ -57,7 +57,7 @@ impl Definition {
     }
 }
 
-fn cause(reader: &mut Reader, source: Source<'_>) -> Cause {
+fn cause(reader: &mut Reader, source: LocatedSchema<'_>) -> Cause {
     let causes = [Cause::Duplicate, Cause::Forbidden, Cause::Invalid, Cause::Required];
     let Some(reason) = reader.text(source, "reason") else { return Cause::Invalid };
     causes.into_iter().find(|cause| cause.reason() == reason).unwrap_or_else(|| {
@@ -67,7 +67,7 @@ fn cause(reader: &mut Reader, source: Source<'_>) -> Cause {
 }
 
 /// Finds the fields that errors of the rules name: `.low` becomes `low`.
-pub(super) fn find_fields(reader: &mut Reader, source: Source<'_>, node: &mut Node) {
+pub(super) fn find_fields(reader: &mut Reader, source: LocatedSchema<'_>, node: &mut Node) {
     let parent = Path::Field(source.path, KEYWORD);
     let mut definitions = std::mem::take(&mut node.definitions);
     for (index, definition) in definitions.iter_mut().enumerate().filter(|(_, definition)| !definition.field.is_empty())

@@ -9,7 +9,7 @@ use microcluster_rules::{Environment, Rule, Type};
 use serde_json::{Value, json};
 
 use super::cel_rules::KEYWORD;
-use super::node::{Additional, Definition, FieldRule, Kind, Limits, List, Node};
+use super::node::{Additional, Definition, FieldRule, Limits, List, Node, SchemaType};
 use crate::wire::field_path::Path;
 use crate::wire::name_syntax::reject;
 use crate::wire::object::map;
@@ -73,12 +73,12 @@ impl Declarer {
     fn declare(&mut self, node: &mut Node, path: &Path<'_>, is_root: bool, count: Count) -> Option<Declared> {
         let declared = match node.kind {
             _ if node.int_or_string => Some(Declared { value: Type::any().at_most(text_size(node)), size_min: 1 }),
-            Some(Kind::Array) => self.list(node, path, count),
-            Some(Kind::Object) => self.object(node, path, is_root, count),
-            Some(Kind::String) => Some(text(node)),
-            Some(Kind::Boolean) => Some(Declared { value: Type::bool(), size_min: 4 }),
-            Some(Kind::Number) => Some(Declared { value: Type::double(), size_min: 1 }),
-            Some(Kind::Integer) => Some(Declared { value: Type::int(), size_min: 1 }),
+            Some(SchemaType::Array) => self.list(node, path, count),
+            Some(SchemaType::Object) => self.object(node, path, is_root, count),
+            Some(SchemaType::String) => Some(text(node)),
+            Some(SchemaType::Boolean) => Some(Declared { value: Type::bool(), size_min: 4 }),
+            Some(SchemaType::Number) => Some(Declared { value: Type::double(), size_min: 1 }),
+            Some(SchemaType::Integer) => Some(Declared { value: Type::int(), size_min: 1 }),
             None => self.untyped(node, path, count),
         };
         let definitions = std::mem::take(&mut node.definitions);
@@ -227,7 +227,9 @@ impl Declarer {
 /// with their declared lengths.
 fn declares_identity(node: &Node) -> bool {
     let has_texts = |node: &Node, names: [&str; 2]| {
-        names.into_iter().all(|name| node.properties.get(name).is_some_and(|field| field.kind == Some(Kind::String)))
+        names
+            .into_iter()
+            .all(|name| node.properties.get(name).is_some_and(|field| field.kind == Some(SchemaType::String)))
     };
     has_texts(node, ["apiVersion", "kind"])
         && node.properties.get("metadata").is_some_and(|metadata| has_texts(metadata, ["name", "generateName"]))

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::constraints;
-use super::keywords::{Reader, Source};
+use super::keywords::{LocatedSchema, Reader};
 use super::node::{Limits, Node};
 use crate::Cause;
 use crate::wire::field_path::Path;
@@ -27,7 +27,7 @@ const OUTSIDE: [(&str, &str); 13] = [
 ];
 
 /// Adds the alternatives of a schema to its limits. `outer` is the node that they restrict.
-pub(super) fn read(reader: &mut Reader, source: Source<'_>, outer: &Node, limits: &mut Limits) {
+pub(super) fn read(reader: &mut Reader, source: LocatedSchema<'_>, outer: &Node, limits: &mut Limits) {
     limits.all_of = list(reader, source, "allOf", outer);
     limits.any_of = list(reader, source, "anyOf", outer);
     limits.one_of = list(reader, source, "oneOf", outer);
@@ -37,7 +37,7 @@ pub(super) fn read(reader: &mut Reader, source: Source<'_>, outer: &Node, limits
     }
 }
 
-fn list(reader: &mut Reader, source: Source<'_>, keyword: &str, outer: &Node) -> Vec<Node> {
+fn list(reader: &mut Reader, source: LocatedSchema<'_>, keyword: &str, outer: &Node) -> Vec<Node> {
     let alternatives = reader.array(source, keyword);
     // Published definitions say this again for `x-kubernetes-int-or-string`, which says it already.
     if keyword == "anyOf" && outer.int_or_string && is_int_or_string(alternatives) {
@@ -59,7 +59,7 @@ fn is_int_or_string(alternatives: &[Value]) -> bool {
 
 /// An alternative, or a part of it. What it says about fields that the outer node does not have is without effect,
 /// because values lose these fields before.
-fn node(reader: &mut Reader, source: Source<'_>, outer: &Node) -> Node {
+fn node(reader: &mut Reader, source: LocatedSchema<'_>, outer: &Node) -> Node {
     for (keyword, absent) in OUTSIDE {
         let empty = [Value::Null, json!(""), json!(false), json!([])];
         if source.keywords.get(keyword).is_some_and(|value| !empty.contains(value)) {

@@ -2,10 +2,10 @@
 
 use microcluster_rules::formats;
 
-use super::keywords::{Reader, Source};
-use super::node::{Bound, Choices, Format, Kind, Limits, Sizes};
+use super::keywords::{LocatedSchema, Reader};
+use super::node::{Bound, Choices, Format, Limits, SchemaType, Sizes};
 
-pub(super) fn read(reader: &mut Reader, source: Source<'_>, kind: Option<Kind>) -> Limits {
+pub(super) fn read(reader: &mut Reader, source: LocatedSchema<'_>, kind: Option<SchemaType>) -> Limits {
     let mut sizes =
         |least: &str, most: &str| Sizes { least: reader.size(source, least), most: reader.size(source, most) };
     Limits {
@@ -39,13 +39,13 @@ pub(super) fn used(limits: Limits) -> Option<Box<Limits>> {
     used.then(|| Box::new(limits))
 }
 
-fn bound(reader: &mut Reader, source: Source<'_>, keyword: &str, exclusive: &str) -> Option<Bound> {
+fn bound(reader: &mut Reader, source: LocatedSchema<'_>, keyword: &str, exclusive: &str) -> Option<Bound> {
     let exclusive = reader.flag(source, exclusive);
     reader.number(source, keyword).map(|value| Bound { value, exclusive })
 }
 
 /// Formats of texts are checked for texts, and `int32` for numbers. Unknown formats are not checked.
-fn format(name: &str, kind: Option<Kind>) -> Format {
-    let is_text = matches!(kind, None | Some(Kind::String));
+fn format(name: &str, kind: Option<SchemaType>) -> Format {
+    let is_text = matches!(kind, None | Some(SchemaType::String));
     Format { name: name.into(), is_valid: if is_text { formats::by_name(name) } else { None } }
 }

@@ -11,14 +11,14 @@ use crate::{Cause, FieldError};
 
 /// One schema, and where it stands.
 #[derive(Clone, Copy)]
-pub(super) struct Source<'s> {
+pub(super) struct LocatedSchema<'s> {
     pub(super) keywords: &'s Map<String, Value>,
     pub(super) path: &'s Path<'s>,
 }
 
 /// Where a schema stands. This decides on what it may contain.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Place {
+pub(super) struct SchemaPosition {
     pub(super) level: Level,
     /// Within `apiVersion`, `kind` or `metadata` of an object.
     pub(super) in_metadata: bool,
@@ -44,7 +44,7 @@ pub(super) struct Reader {
 
 impl Reader {
     /// Rejects the value of a keyword.
-    pub(super) fn report(&mut self, source: Source<'_>, keyword: &str, cause: Cause, detail: &str) {
+    pub(super) fn report(&mut self, source: LocatedSchema<'_>, keyword: &str, cause: Cause, detail: &str) {
         let value = source.keywords.get(keyword).unwrap_or(&Value::Null);
         self.errors.push(reject(Path::Field(source.path, keyword), cause, value, detail));
     }
@@ -52,7 +52,7 @@ impl Reader {
     /// Reads a keyword. `null` counts as missing.
     fn read<'s, T>(
         &mut self,
-        source: Source<'s>,
+        source: LocatedSchema<'s>,
         keyword: &str,
         wanted: &str,
         read: impl Fn(&'s Value) -> Option<T>,
@@ -65,31 +65,31 @@ impl Reader {
         read
     }
 
-    pub(super) fn text<'s>(&mut self, source: Source<'s>, keyword: &str) -> Option<&'s str> {
+    pub(super) fn text<'s>(&mut self, source: LocatedSchema<'s>, keyword: &str) -> Option<&'s str> {
         self.read(source, keyword, "a string", Value::as_str).filter(|text| !text.is_empty())
     }
 
-    pub(super) fn flag(&mut self, source: Source<'_>, keyword: &str) -> bool {
+    pub(super) fn flag(&mut self, source: LocatedSchema<'_>, keyword: &str) -> bool {
         self.read(source, keyword, "true or false", Value::as_bool).unwrap_or(false)
     }
 
-    pub(super) fn number(&mut self, source: Source<'_>, keyword: &str) -> Option<f64> {
+    pub(super) fn number(&mut self, source: LocatedSchema<'_>, keyword: &str) -> Option<f64> {
         self.read(source, keyword, "a number", Value::as_f64)
     }
 
-    pub(super) fn size(&mut self, source: Source<'_>, keyword: &str) -> Option<i64> {
+    pub(super) fn size(&mut self, source: LocatedSchema<'_>, keyword: &str) -> Option<i64> {
         self.read(source, keyword, "an integer", Value::as_i64)
     }
 
-    pub(super) fn array<'s>(&mut self, source: Source<'s>, keyword: &str) -> &'s [Value] {
+    pub(super) fn array<'s>(&mut self, source: LocatedSchema<'s>, keyword: &str) -> &'s [Value] {
         self.read(source, keyword, "a list", |value| value.as_array().map(Vec::as_slice)).unwrap_or_default()
     }
 
-    pub(super) fn object<'s>(&mut self, source: Source<'s>, keyword: &str) -> Option<&'s Map<String, Value>> {
+    pub(super) fn object<'s>(&mut self, source: LocatedSchema<'s>, keyword: &str) -> Option<&'s Map<String, Value>> {
         self.read(source, keyword, "an object", Value::as_object)
     }
 
-    pub(super) fn texts(&mut self, source: Source<'_>, keyword: &str) -> Vec<String> {
+    pub(super) fn texts(&mut self, source: LocatedSchema<'_>, keyword: &str) -> Vec<String> {
         let texts: Option<_> =
             self.array(source, keyword).iter().map(|text| text.as_str().map(str::to_owned)).collect();
         texts.unwrap_or_else(|| {
@@ -98,7 +98,7 @@ impl Reader {
         })
     }
 
-    pub(super) fn pattern(&mut self, source: Source<'_>, keyword: &str) -> Option<(String, Pattern)> {
+    pub(super) fn pattern(&mut self, source: LocatedSchema<'_>, keyword: &str) -> Option<(String, Pattern)> {
         let text = self.text(source, keyword)?;
         if let Some(pattern) = self.patterns.get(text) {
             return Some((text.into(), pattern.clone()));
@@ -117,10 +117,10 @@ impl Reader {
     }
 
     /// The keywords of a schema within a schema.
-    pub(super) fn schema<'s>(&mut self, value: &'s Value, path: &'s Path<'s>) -> Option<Source<'s>> {
+    pub(super) fn schema<'s>(&mut self, value: &'s Value, path: &'s Path<'s>) -> Option<LocatedSchema<'s>> {
         if value.as_object().is_none() {
             self.errors.push(path.error(Cause::TypeInvalid, "must be an object"));
         }
-        value.as_object().map(|keywords| Source { keywords, path })
+        value.as_object().map(|keywords| LocatedSchema { keywords, path })
     }
 }

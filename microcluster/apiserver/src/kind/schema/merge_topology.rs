@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 
-use super::node::{Additional, Kind, List, Node};
+use super::node::{Additional, List, Node, SchemaType};
 use crate::wire::nesting_limit::DEPTH_MAX;
 
 /// Values further down are replaced as a whole. The record of owners is a part of the object itself, a few levels below
@@ -58,8 +58,8 @@ impl<'a> Shape<'a> {
     /// Whether the value is always a single part, also where objects have a map or a list.
     pub fn is_single(self) -> bool {
         let is_single = |node: &Node| match node.kind {
-            Some(Kind::Object) => node.atomic_map,
-            Some(Kind::Array) => matches!(node.list, List::Atomic),
+            Some(SchemaType::Object) => node.atomic_map,
+            Some(SchemaType::Array) => matches!(node.list, List::Atomic),
             Some(_) => true,
             None => node.int_or_string,
         };
@@ -100,11 +100,15 @@ impl<'a> Shape<'a> {
 
 /// The fields of the metadata that have parts.
 static METADATA: LazyLock<Node> = LazyLock::new(|| {
-    let text = || Node { kind: Some(Kind::String), ..Node::default() };
-    let texts =
-        || Node { kind: Some(Kind::Object), additional: Some(Additional::Node(Box::new(text()))), ..Node::default() };
-    let list = |items, list| Node { kind: Some(Kind::Array), items: Some(Box::new(items)), list, ..Node::default() };
-    let owner = Node { kind: Some(Kind::Object), atomic_map: true, ..Node::default() };
+    let text = || Node { kind: Some(SchemaType::String), ..Node::default() };
+    let texts = || Node {
+        kind: Some(SchemaType::Object),
+        additional: Some(Additional::Node(Box::new(text()))),
+        ..Node::default()
+    };
+    let list =
+        |items, list| Node { kind: Some(SchemaType::Array), items: Some(Box::new(items)), list, ..Node::default() };
+    let owner = Node { kind: Some(SchemaType::Object), atomic_map: true, ..Node::default() };
     let fields = [
         ("annotations", texts()),
         ("finalizers", list(text(), List::Set)),
@@ -112,5 +116,5 @@ static METADATA: LazyLock<Node> = LazyLock::new(|| {
         ("ownerReferences", list(owner, List::Map(vec!["uid".into()]))),
     ];
     let properties = fields.into_iter().map(|(name, node)| (name.to_owned(), node)).collect();
-    Node { kind: Some(Kind::Object), properties, ..Node::default() }
+    Node { kind: Some(SchemaType::Object), properties, ..Node::default() }
 });

@@ -11,7 +11,7 @@ use crate::Cause;
 #[derive(Debug, Default)]
 pub(super) struct Node {
     /// Missing within alternatives, and where any value may stand.
-    pub(super) kind: Option<Kind>,
+    pub(super) kind: Option<SchemaType>,
     pub(super) int_or_string: bool,
     pub(super) nullable: bool,
     /// Unknown fields stay.
@@ -37,7 +37,7 @@ pub(super) struct Node {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum SchemaType {
     Array,
     Boolean,
     Integer,
@@ -155,7 +155,7 @@ pub(super) struct Sizes {
     pub(super) most: Option<i64>,
 }
 
-impl Kind {
+impl SchemaType {
     pub(super) const ALL: [(&str, Self); 6] = [
         ("array", Self::Array),
         ("boolean", Self::Boolean),

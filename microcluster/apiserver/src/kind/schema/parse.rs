@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::keywords::{Level, Place, Reader, Source};
-use super::node::{Additional, Definition, Kind, List, Node};
+use super::keywords::{Level, LocatedSchema, Reader, SchemaPosition};
+use super::node::{Additional, Definition, List, Node, SchemaType};
 use super::{cel_rules, combinators, constraints, structural};
 use crate::wire::field_path::Path;
 use crate::wire::name_syntax::supported_values;
@@ -17,7 +17,7 @@ const NODE_BYTES: usize = 32;
 /// The root, and what is wrong with the schema.
 pub(super) fn parse(schema: &Value) -> (Node, Vec<FieldError>) {
     let mut reader = Reader::default();
-    let root = Place { level: Level::Root, in_metadata: false, no_defaults: None, has_previous: true };
+    let root = SchemaPosition { level: Level::Root, in_metadata: false, no_defaults: None, has_previous: true };
     let node = match reader.schema(schema, &Path::Root) {
         Some(source) => node(&mut reader, source, root),
         None => Node::default(),
@@ -25,7 +25,7 @@ pub(super) fn parse(schema: &Value) -> (Node, Vec<FieldError>) {
     (node, reader.errors)
 }
 
-fn node(reader: &mut Reader, source: Source<'_>, place: Place) -> Node {
+fn node(reader: &mut Reader, source: LocatedSchema<'_>, place: SchemaPosition) -> Node {
     structural::reject_unsupported(reader, source, place);
     let mut node = Node {
         kind: kind(reader, source),
@@ -45,7 +45,7 @@ fn node(reader: &mut Reader, source: Source<'_>, place: Place) -> Node {
     if let Some(items) = source.keywords.get("items") {
         let path = Path::Field(source.path, "items");
         let has_previous = place.has_previous && matches!(node.list, List::Map(_));
-        let place = Place { level: Level::Item, has_previous, ..place };
+        let place = SchemaPosition { level: Level::Item, has_previous, ..place };
         node.items = reader.schema(items, &path).map(|source| Box::new(self::node(reader, source, place)));
     }
     let mut limits = constraints::read(reader, source, node.kind);
@@ -58,19 +58,19 @@ fn node(reader: &mut Reader, source: Source<'_>, place: Place) -> Node {
     node
 }
 
-fn kind(reader: &mut Reader, source: Source<'_>) -> Option<Kind> {
+fn kind(reader: &mut Reader, source: LocatedSchema<'_>) -> Option<SchemaType> {
     let name = reader.text(source, "type")?;
-    let kind = Kind::ALL.into_iter().find(|(known, _)| *known == name);
+    let kind = SchemaType::ALL.into_iter().find(|(known, _)| *known == name);
     if name == "null" {
         reader.report(source, "type", Cause::Forbidden, "type cannot be set to null, use nullable as an alternative");
     }
     if kind.is_none() {
-        reader.report(source, "type", Cause::NotSupported, &supported_values(Kind::ALL.map(|(name, _)| name)));
+        reader.report(source, "type", Cause::NotSupported, &supported_values(SchemaType::ALL.map(|(name, _)| name)));
     }
     kind.map(|(_, kind)| kind)
 }
 
-fn list(reader: &mut Reader, source: Source<'_>) -> List {
+fn list(reader: &mut Reader, source: LocatedSchema<'_>) -> List {
     let keys = reader.texts(source, "x-kubernetes-list-map-keys");
     match reader.text(source, "x-kubernetes-list-type") {
         Some("set") => List::Set,
@@ -84,14 +84,19 @@ fn list(reader: &mut Reader, source: Source<'_>) -> List {
     }
 }
 
-fn properties(reader: &mut Reader, source: Source<'_>, place: Place, node: &Node) -> BTreeMap<String, Node> {
+fn properties(
+    reader: &mut Reader,
+    source: LocatedSchema<'_>,
+    place: SchemaPosition,
+    node: &Node,
+) -> BTreeMap<String, Node> {
     let mut properties = BTreeMap::new();
     let parent = Path::Field(source.path, "properties");
     let is_object = place.level == Level::Root || node.embedded;
     for (name, schema) in reader.object(source, "properties").into_iter().flatten() {
         let path = Path::Key(&parent, name);
         let metadata = is_object && ["apiVersion", "kind", "metadata"].contains(&name.as_str());
-        let place = Place {
+        let place = SchemaPosition {
             level: Level::Field,
             in_metadata: place.in_metadata || metadata,
             no_defaults: match (metadata, place.level) {
@@ -107,7 +112,7 @@ fn properties(reader: &mut Reader, source: Source<'_>, place: Place, node: &Node
     properties
 }
 
-fn additional(reader: &mut Reader, source: Source<'_>, place: Place) -> Option<Additional> {
+fn additional(reader: &mut Reader, source: LocatedSchema<'_>, place: SchemaPosition) -> Option<Additional> {
     let path = Path::Field(source.path, "additionalProperties");
     match source.keywords.get("additionalProperties")? {
         Value::Bool(true) => Some(Additional::Any),
@@ -117,7 +122,7 @@ fn additional(reader: &mut Reader, source: Source<'_>, place: Place) -> Option<A
                 .in_metadata
                 .then_some("must not be set inside additionalProperties applying to object metadata")
                 .or(place.no_defaults);
-            let place = Place { level: Level::Field, no_defaults, ..place };
+            let place = SchemaPosition { level: Level::Field, no_defaults, ..place };
             let source = reader.schema(schema, &path)?;
             Some(Additional::Node(Box::new(node(reader, source, place))))
         }

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::keywords::{Level, Place, Reader, Source};
-use super::node::{Additional, Kind, List, Node};
+use super::keywords::{Level, LocatedSchema, Reader, SchemaPosition};
+use super::node::{Additional, List, Node, SchemaType};
 use crate::Cause;
 use crate::wire::field_path::Path;
 use crate::wire::name_syntax::{reject, supported_values};
@@ -19,7 +19,7 @@ const LIST_TYPE: &str = "x-kubernetes-list-type";
 const KEYS: &str = "x-kubernetes-list-map-keys";
 const MAP_TYPES: [&str; 2] = ["atomic", "granular"];
 
-pub(super) fn reject_unsupported(reader: &mut Reader, source: Source<'_>, place: Place) {
+pub(super) fn reject_unsupported(reader: &mut Reader, source: LocatedSchema<'_>, place: SchemaPosition) {
     for keyword in UNSUPPORTED {
         if source.keywords.get(keyword).is_some_and(|value| !value.is_null() && *value != "") {
             reader.report(source, keyword, Cause::Forbidden, &format!("{keyword} is not supported"));
@@ -37,7 +37,7 @@ pub(super) fn reject_unsupported(reader: &mut Reader, source: Source<'_>, place:
     }
 }
 
-pub(super) fn check(reader: &mut Reader, source: Source<'_>, place: Place, node: &Node) {
+pub(super) fn check(reader: &mut Reader, source: LocatedSchema<'_>, place: SchemaPosition, node: &Node) {
     check_type(reader, source, place, node);
     check_fields(reader, source, place, node);
     check_list(reader, source, node);
@@ -46,7 +46,7 @@ pub(super) fn check(reader: &mut Reader, source: Source<'_>, place: Place, node:
     }
 }
 
-fn check_type(reader: &mut Reader, source: Source<'_>, place: Place, node: &Node) {
+fn check_type(reader: &mut Reader, source: LocatedSchema<'_>, place: SchemaPosition, node: &Node) {
     let missing = match place.level {
         _ if node.embedded => "must be object if x-kubernetes-embedded-resource is true",
         Level::Root => "must not be empty at the root",
@@ -58,14 +58,14 @@ fn check_type(reader: &mut Reader, source: Source<'_>, place: Place, node: &Node
         // A type that is unknown has its error already.
         None if source.keywords.get("type").is_some_and(|kind| *kind != "") => {}
         None if !is_untyped || node.embedded => reader.report(source, "type", Cause::Required, missing),
-        None | Some(Kind::Object) => {}
+        None | Some(SchemaType::Object) => {}
         Some(_) if node.embedded => reader.report(source, "type", Cause::Invalid, missing),
         Some(_) if place.level == Level::Root => {
             reader.report(source, "type", Cause::Invalid, "must be object at the root");
         }
         Some(_) => {}
     }
-    if node.kind == Some(Kind::Array) && node.items.is_none() {
+    if node.kind == Some(SchemaType::Array) && node.items.is_none() {
         reader.report(source, "items", Cause::Required, "must be specified");
     }
     if place.level == Level::Root && node.nullable {
@@ -77,7 +77,7 @@ fn check_type(reader: &mut Reader, source: Source<'_>, place: Place, node: &Node
     }
 }
 
-fn check_fields(reader: &mut Reader, source: Source<'_>, place: Place, node: &Node) {
+fn check_fields(reader: &mut Reader, source: LocatedSchema<'_>, place: SchemaPosition, node: &Node) {
     if source.keywords.contains_key("additionalProperties") {
         let any = matches!(node.additional, Some(Additional::Any));
         let mut report = |detail| reader.report(source, "additionalProperties", Cause::Forbidden, detail);
@@ -97,7 +97,7 @@ fn check_fields(reader: &mut Reader, source: Source<'_>, place: Place, node: &No
         reader.report(source, "properties", Cause::Required, &detail);
     }
     if let Some(map_type) = reader.text(source, "x-kubernetes-map-type") {
-        if node.kind != Some(Kind::Object) {
+        if node.kind != Some(SchemaType::Object) {
             reader.report(source, "type", Cause::Invalid, "must be object if x-kubernetes-map-type is specified");
         }
         if !MAP_TYPES.contains(&map_type) {
@@ -107,9 +107,11 @@ fn check_fields(reader: &mut Reader, source: Source<'_>, place: Place, node: &No
 }
 
 /// The metadata of all objects is known: a schema can only restrict the name.
-fn check_metadata(reader: &mut Reader, source: Source<'_>, place: Place, node: &Node) {
+fn check_metadata(reader: &mut Reader, source: LocatedSchema<'_>, place: SchemaPosition, node: &Node) {
     let properties = Path::Field(source.path, "properties");
-    for (name, wanted) in [("apiVersion", Kind::String), ("kind", Kind::String), ("metadata", Kind::Object)] {
+    for (name, wanted) in
+        [("apiVersion", SchemaType::String), ("kind", SchemaType::String), ("metadata", SchemaType::Object)]
+    {
         let path = Path::Key(&properties, name);
         if let Some((_, source)) = property(node, source, name, &path).filter(|(node, _)| node.kind != Some(wanted)) {
             reader.report(source, "type", Cause::Invalid, &format!("must be {}", wanted.name()));
@@ -125,10 +127,10 @@ fn check_metadata(reader: &mut Reader, source: Source<'_>, place: Place, node: &
     }
 }
 
-fn check_list(reader: &mut Reader, source: Source<'_>, node: &Node) {
+fn check_list(reader: &mut Reader, source: LocatedSchema<'_>, node: &Node) {
     let has_keys = source.keywords.get(KEYS).is_some_and(|keys| *keys != Value::Array(Vec::new()));
     let list_type = source.keywords.get(LIST_TYPE);
-    if list_type.is_some() && node.kind != Some(Kind::Array) {
+    if list_type.is_some() && node.kind != Some(SchemaType::Array) {
         reader.report(source, "type", Cause::Invalid, "must be array if x-kubernetes-list-type is specified");
     }
     if has_keys && !matches!(node.list, List::Map(_)) {
@@ -137,7 +139,7 @@ fn check_list(reader: &mut Reader, source: Source<'_>, node: &Node) {
     }
     let (Some(items), Some(Value::Object(keywords))) = (&node.items, source.keywords.get("items")) else { return };
     let path = Path::Field(source.path, "items");
-    let item = Source { keywords, path: &path };
+    let item = LocatedSchema { keywords, path: &path };
     if !matches!(node.list, List::Atomic) && items.nullable {
         let list_type = list_type.and_then(Value::as_str).unwrap_or_default();
         let detail = format!("cannot be nullable when {LIST_TYPE} is {list_type}");
@@ -150,7 +152,7 @@ fn check_list(reader: &mut Reader, source: Source<'_>, node: &Node) {
             if !matches!(items.list, List::Atomic) {
                 reader.report(item, LIST_TYPE, Cause::Invalid, detail);
             }
-            if items.kind == Some(Kind::Object) && !items.atomic_map {
+            if items.kind == Some(SchemaType::Object) && !items.atomic_map {
                 reader.report(item, "x-kubernetes-map-type", Cause::Invalid, detail);
             }
         }
@@ -159,13 +161,13 @@ fn check_list(reader: &mut Reader, source: Source<'_>, node: &Node) {
 }
 
 /// The keys of a list tell its elements apart, so that each element must have them.
-fn check_keys(reader: &mut Reader, source: Source<'_>, item: Source<'_>, items: &Node, keys: &[String]) {
+fn check_keys(reader: &mut Reader, source: LocatedSchema<'_>, item: LocatedSchema<'_>, items: &Node, keys: &[String]) {
     const IN_MAP: &str = "if parent array's x-kubernetes-list-type is map";
     const IS_KEY: &str = "this property is in x-kubernetes-list-map-keys, so it";
     if keys.is_empty() {
         return reader.report(source, KEYS, Cause::Required, "must not be empty if x-kubernetes-list-type is map");
     }
-    if items.kind != Some(Kind::Object) {
+    if items.kind != Some(SchemaType::Object) {
         return reader.report(item, "type", Cause::Invalid, &format!("must be object {IN_MAP}"));
     }
     if keys.iter().collect::<BTreeSet<_>>().len() < keys.len() {
@@ -179,7 +181,7 @@ fn check_keys(reader: &mut Reader, source: Source<'_>, item: Source<'_>, items: 
             reader.report(source, KEYS, Cause::Invalid, "entries must all be names of item properties");
             continue;
         };
-        if matches!(node.kind, Some(Kind::Array | Kind::Object)) {
+        if matches!(node.kind, Some(SchemaType::Array | SchemaType::Object)) {
             reader.report(source, "type", Cause::Invalid, &format!("must be a scalar type {IN_MAP}"));
         }
         if node.default.is_none() && !required.contains(key) {
@@ -193,7 +195,12 @@ fn check_keys(reader: &mut Reader, source: Source<'_>, item: Source<'_>, items: 
 }
 
 /// The node and the keywords of a property.
-fn property<'s>(node: &'s Node, source: Source<'s>, name: &str, path: &'s Path<'s>) -> Option<(&'s Node, Source<'s>)> {
+fn property<'s>(
+    node: &'s Node,
+    source: LocatedSchema<'s>,
+    name: &str,
+    path: &'s Path<'s>,
+) -> Option<(&'s Node, LocatedSchema<'s>)> {
     let keywords = source.keywords.get("properties")?.get(name)?.as_object()?;
-    Some((node.properties.get(name)?, Source { keywords, path }))
+    Some((node.properties.get(name)?, LocatedSchema { keywords, path }))
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Number, Value};
 
-use super::node::{Bound, Kind, Limits, Node, Sizes, is_whole};
+use super::node::{Bound, Limits, Node, SchemaType, Sizes, is_whole};
 use super::old_values::{OldItems, is_unchanged};
 use crate::wire::field_error::ERRORS_MAX;
 use crate::wire::field_path::Path;
@@ -30,7 +30,7 @@ pub(super) fn check(node: &Node, value: &Value, old: Option<&Value>, path: &Path
 
 fn check_all(node: &Node, value: &Value, old: Option<&Value>, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     if let Some(wanted) = rejected_type(node, value) {
-        let found = Kind::name_of(value);
+        let found = SchemaType::name_of(value);
         let message = format!("Invalid value: {found:?}: {} in body must be of type {wanted}: {found:?}", path.shown());
         errors.push(path.error(Cause::TypeInvalid, message));
         return;
@@ -69,7 +69,7 @@ fn rejected_type(node: &Node, value: &Value) -> Option<&'static str> {
     if node.int_or_string {
         return (!is_whole(value) && !value.is_string()).then_some("integer,string");
     }
-    node.kind.filter(|kind| !kind.takes(value)).map(Kind::name)
+    node.kind.filter(|kind| !kind.takes(value)).map(SchemaType::name)
 }
 
 fn check_limits(limits: &Limits, value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {

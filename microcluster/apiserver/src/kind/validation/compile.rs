@@ -45,7 +45,7 @@ struct Keywords {
 
 /// The type of the value that a check applies to.
 #[derive(Clone, Copy)]
-enum Place {
+enum CheckedType {
     Object(&'static Type),
     /// A whole list or map.
     Collection(&'static Field),
@@ -69,7 +69,7 @@ pub(super) fn compile(of: &'static Type, source: &Value, is_update: bool) -> Res
     let opaque: Vec<String> =
         paths.iter().filter(|(_, check)| check["opaque"] == true).map(|(field, _)| field.clone()).collect();
     for field in &opaque {
-        Place::Object(of).step(field)?;
+        CheckedType::Object(of).step(field)?;
         paths.remove(field);
     }
     let mut environment = Environment::new().with("self", object_type(of)).with("object", RuleType::any());
@@ -77,7 +77,7 @@ pub(super) fn compile(of: &'static Type, source: &Value, is_update: bool) -> Res
     if is_update {
         environment = environment.with("oldSelf", object_type(of));
     }
-    Ok(Entry { checks: Compiler { environment, is_update }.paths(Place::Object(of), &paths)?, opaque })
+    Ok(Entry { checks: Compiler { environment, is_update }.paths(CheckedType::Object(of), &paths)?, opaque })
 }
 
 struct Compiler {
@@ -86,7 +86,7 @@ struct Compiler {
 }
 
 impl Compiler {
-    fn paths(&self, place: Place, paths: &Map<String, Value>) -> Result<Vec<Check>> {
+    fn paths(&self, place: CheckedType, paths: &Map<String, Value>) -> Result<Vec<Check>> {
         let mut checks = Vec::new();
         for (path, source) in paths {
             let steps: Vec<&str> = path.split('.').filter(|step| *step != "$").collect();
@@ -95,13 +95,13 @@ impl Compiler {
         Ok(checks)
     }
 
-    fn path(&self, place: Place, steps: &[&str], source: &Value) -> Result<Vec<Check>> {
+    fn path(&self, place: CheckedType, steps: &[&str], source: &Value) -> Result<Vec<Check>> {
         let [step, rest @ ..] = steps else { return self.check(place, source) };
         let inner = self.path(place.step(step)?, rest, source)?;
         Ok(vec![if *step == "*" { Check::Each(inner) } else { Check::Field((*step).into(), inner) }])
     }
 
-    fn check(&self, place: Place, source: &Value) -> Result<Vec<Check>> {
+    fn check(&self, place: CheckedType, source: &Value) -> Result<Vec<Check>> {
         match source {
             Value::String(name) => self.check(place, table::named(name).ok_or_else(|| format!("no check {name}"))?),
             Value::Array(sources) => {
@@ -112,7 +112,7 @@ impl Compiler {
         }
     }
 
-    fn keywords(&self, place: Place, keywords: &Keywords) -> Result<Vec<Check>> {
+    fn keywords(&self, place: CheckedType, keywords: &Keywords) -> Result<Vec<Check>> {
         let cause = match keywords.reason.as_deref() {
             None => None,
             Some("Duplicate") => Some(Cause::Duplicate),
@@ -131,7 +131,7 @@ impl Compiler {
             checks.extend(self.path(place, &["*"], source)?);
         }
         if let Some(source) = &keywords.keys {
-            checks.push(Check::Keys(self.check(Place::Scalar(ValueType::Text), source)?));
+            checks.push(Check::Keys(self.check(CheckedType::Scalar(ValueType::Text), source)?));
         }
         Ok(match &keywords.when {
             Some(text) => vec![Check::When(self.rule(place, text)?, checks)],
@@ -139,13 +139,13 @@ impl Compiler {
         })
     }
 
-    fn conditions(&self, place: Place, keywords: &Keywords) -> Result<Vec<Condition>> {
+    fn conditions(&self, place: CheckedType, keywords: &Keywords) -> Result<Vec<Condition>> {
         let mut conditions = Vec::new();
         conditions.extend(keywords.required.then_some(Condition::Required));
         conditions.extend(keywords.forbidden.as_ref().map(|_| Condition::Forbidden));
         conditions.extend(keywords.choices.clone().map(Condition::Enum));
         conditions.extend(keywords.max_size.map(Condition::MaxSize));
-        let is_quantity = matches!(place, Place::Scalar(ValueType::Quantity));
+        let is_quantity = matches!(place, CheckedType::Scalar(ValueType::Quantity));
         let bounds = [
             (Relation::AtLeast, keywords.minimum),
             (Relation::Above, keywords.above),
@@ -167,7 +167,7 @@ impl Compiler {
         for (source, is_required) in [(&keywords.one_of, true), (&keywords.at_most_one, false)] {
             let fields = match (source, place) {
                 (None, _) => continue,
-                (Some(source), Place::Object(of)) if source == "all" => {
+                (Some(source), CheckedType::Object(of)) if source == "all" => {
                     of.fields.iter().map(|field| field.name.to_owned()).collect()
                 }
                 (Some(source), _) => place.paths(source)?.concat(),
@@ -186,7 +186,7 @@ impl Compiler {
         Ok(conditions)
     }
 
-    fn rule(&self, place: Place, text: &str) -> Result<Rule> {
+    fn rule(&self, place: CheckedType, text: &str) -> Result<Rule> {
         let mut environment = self.environment.clone().with("value", place.rule_type());
         if self.is_update {
             environment = environment.with("oldValue", place.rule_type());
@@ -195,19 +195,25 @@ impl Compiler {
     }
 }
 
-impl Place {
-    fn of_field(field: &'static Field) -> Place {
-        if matches!(field.shape, Shape::List | Shape::Map) { Place::Collection(field) } else { Place::of_item(field) }
+impl CheckedType {
+    fn of_field(field: &'static Field) -> CheckedType {
+        if matches!(field.shape, Shape::List | Shape::Map) {
+            CheckedType::Collection(field)
+        } else {
+            CheckedType::of_item(field)
+        }
     }
 
-    fn of_item(field: &'static Field) -> Place {
-        field.object().map_or(Place::Scalar(field.value), Place::Object)
+    fn of_item(field: &'static Field) -> CheckedType {
+        field.object().map_or(CheckedType::Scalar(field.value), CheckedType::Object)
     }
 
-    fn step(self, step: &str) -> Result<Place> {
+    fn step(self, step: &str) -> Result<CheckedType> {
         let next = match self {
-            Place::Object(of) => of.field(step).map(Place::of_field),
-            Place::Collection(field) if step == "*" || field.shape == Shape::Map => Some(Place::of_item(field)),
+            CheckedType::Object(of) => of.field(step).map(CheckedType::of_field),
+            CheckedType::Collection(field) if step == "*" || field.shape == Shape::Map => {
+                Some(CheckedType::of_item(field))
+            }
             _ => None,
         };
         next.ok_or_else(|| format!("no field {step}"))
@@ -217,7 +223,7 @@ impl Place {
     fn paths(self, source: &Value) -> Result<Vec<Vec<String>>> {
         let paths = Vec::<String>::deserialize(source).map_err(|error| error.to_string())?;
         let split = |path: &String| {
-            path.split('.').try_fold(self, Place::step)?;
+            path.split('.').try_fold(self, CheckedType::step)?;
             Ok(path.split('.').map(String::from).collect())
         };
         paths.iter().map(split).collect()
@@ -225,13 +231,15 @@ impl Place {
 
     fn rule_type(self) -> RuleType {
         match self {
-            Place::Object(of) => object_type(of),
-            Place::Collection(field) if field.shape == Shape::Map => RuleType::map(Place::of_item(field).rule_type()),
-            Place::Collection(field) => RuleType::list(Place::of_item(field).rule_type()),
-            Place::Scalar(ValueType::Int32 | ValueType::Int64) => RuleType::int(),
-            Place::Scalar(ValueType::Flag) => RuleType::bool(),
-            Place::Scalar(ValueType::Text | ValueType::Quantity | ValueType::Time) => RuleType::string(),
-            Place::Scalar(_) => RuleType::any(),
+            CheckedType::Object(of) => object_type(of),
+            CheckedType::Collection(field) if field.shape == Shape::Map => {
+                RuleType::map(CheckedType::of_item(field).rule_type())
+            }
+            CheckedType::Collection(field) => RuleType::list(CheckedType::of_item(field).rule_type()),
+            CheckedType::Scalar(ValueType::Int32 | ValueType::Int64) => RuleType::int(),
+            CheckedType::Scalar(ValueType::Flag) => RuleType::bool(),
+            CheckedType::Scalar(ValueType::Text | ValueType::Quantity | ValueType::Time) => RuleType::string(),
+            CheckedType::Scalar(_) => RuleType::any(),
         }
     }
 }
@@ -252,7 +260,7 @@ fn add_fields(of: &'static Type, fields: &mut Vec<(&'static str, RuleType)>) {
     for field in &of.fields {
         match (field.shape, field.object()) {
             (Shape::Inline, Some(inner)) => add_fields(inner, fields),
-            _ => fields.push((field.name, Place::of_field(field).rule_type())),
+            _ => fields.push((field.name, CheckedType::of_field(field).rule_type())),
         }
     }
 }

@@ -21,11 +21,12 @@ pub(super) const TABLES: [&str; 9] = [
     include_str!("tables/workloads.yaml"),
 ];
 
-static BLOCKS: LazyLock<HashMap<Key<'static>, Block>> = LazyLock::new(|| TABLES.into_iter().flat_map(blocks).collect());
+static BLOCKS: LazyLock<HashMap<EntryName<'static>, Block>> =
+    LazyLock::new(|| TABLES.into_iter().flat_map(blocks).collect());
 
 /// The name of a top-level entry. A named check has no `api_version`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Key<'a> {
+pub(super) struct EntryName<'a> {
     pub api_version: &'a str,
     pub name: &'a str,
     pub is_update: bool,
@@ -51,17 +52,17 @@ impl Block {
 
 /// The block with the checks of a type, or with those of its updates.
 pub(super) fn of_type(of: &'static Type, is_update: bool) -> Option<&'static Block> {
-    BLOCKS.get(&Key { api_version: of.api_version, name: of.name, is_update })
+    BLOCKS.get(&EntryName { api_version: of.api_version, name: of.name, is_update })
 }
 
 /// The source of a named check.
 pub(super) fn named(name: &str) -> Option<&Value> {
-    let blocks: &HashMap<Key<'_>, Block> = &BLOCKS;
-    blocks.get(&Key { api_version: "", name, is_update: false }).map(Block::source)
+    let blocks: &HashMap<EntryName<'_>, Block> = &BLOCKS;
+    blocks.get(&EntryName { api_version: "", name, is_update: false }).map(Block::source)
 }
 
 /// Splits a table at the lines that are not indented.
-pub(super) fn blocks(table: &'static str) -> impl Iterator<Item = (Key<'static>, Block)> {
+pub(super) fn blocks(table: &'static str) -> impl Iterator<Item = (EntryName<'static>, Block)> {
     let lines = table.match_indices('\n').map(|(end, _)| end + 1);
     let starts: Vec<usize> = lines.filter(|start| table[*start..].starts_with(char::is_alphabetic)).collect();
     let ends: Vec<usize> = starts.iter().copied().skip(1).chain([table.len()]).collect();
@@ -70,6 +71,6 @@ pub(super) fn blocks(table: &'static str) -> impl Iterator<Item = (Key<'static>,
         let heading = text.split(':').next().unwrap_or_default();
         let (heading, is_update) = heading.strip_suffix(" update").map_or((heading, false), |kind| (kind, true));
         let (api_version, name) = heading.rsplit_once('.').unwrap_or(("", heading));
-        (Key { api_version, name, is_update }, Block { text, source: OnceLock::new(), entry: OnceLock::new() })
+        (EntryName { api_version, name, is_update }, Block { text, source: OnceLock::new(), entry: OnceLock::new() })
     })
 }

@@ -17,7 +17,7 @@ use crate::wire::request::DeleteOptions;
 
 /// The state of an owner, as a dependent sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Owner {
+enum OwnerState {
     /// It exists, or the server does not have its kind.
     Present,
     /// It is being deleted, and waits for its dependents.
@@ -135,24 +135,24 @@ impl Collector {
             let group = text(reference, "/apiVersion").split_once('/').map_or("", |(group, _)| group);
             states.push(match found {
                 // The host may have orphaned the dependents, but cannot see this one.
-                _ if self.is_left_to_host(group) => Owner::Present,
-                None if owners.gone.as_deref() == Some(uid) => Owner::Absent,
+                _ if self.is_left_to_host(group) => OwnerState::Present,
+                None if owners.gone.as_deref() == Some(uid) => OwnerState::Absent,
                 found => self.owner(reference, found, &dependent.found.stored.namespace),
             });
         }
         let has = |state| states.contains(&state);
-        Ok(match has(Owner::Present) {
-            true if !has(Owner::Absent) && !has(Owner::Waiting) => DependentAction::Keep,
+        Ok(match has(OwnerState::Present) {
+            true if !has(OwnerState::Absent) && !has(OwnerState::Waiting) => DependentAction::Keep,
             true => {
                 let mut states = states.into_iter();
-                DependentAction::Forget(without_owners(target, &object, |_| states.next() != Some(Owner::Present)))
+                DependentAction::Forget(without_owners(target, &object, |_| states.next() != Some(OwnerState::Present)))
             }
-            false => DependentAction::Delete { in_foreground: dependent.is_owner && has(Owner::Waiting), object },
+            false => DependentAction::Delete { in_foreground: dependent.is_owner && has(OwnerState::Waiting), object },
         })
     }
 
     /// The state of an owner. An owner in another namespace counts as absent.
-    fn owner(&self, reference: &Value, found: Option<&Seen>, namespace: &str) -> Owner {
+    fn owner(&self, reference: &Value, found: Option<&Seen>, namespace: &str) -> OwnerState {
         let is_own = |kind: &&Arc<Kind>| {
             let mut versions = kind.versions.iter().map(|version| api_version(&kind.group, &version.name));
             // The application alone knows the objects that it serves.
@@ -163,13 +163,13 @@ impl Collector {
         match found {
             Some(seen) if !["", namespace].contains(&seen.namespace.as_str()) => {
                 // An object without a namespace cannot say in which one its owner is.
-                if namespace.is_empty() { Owner::Present } else { Owner::Absent }
+                if namespace.is_empty() { OwnerState::Present } else { OwnerState::Absent }
             }
-            Some(Seen { is_waiting: true, .. }) => Owner::Waiting,
-            Some(_) => Owner::Present,
+            Some(Seen { is_waiting: true, .. }) => OwnerState::Waiting,
+            Some(_) => OwnerState::Present,
             None => match self.kinds.iter().find(is_own) {
-                Some(kind) if !kind.is_namespaced || !namespace.is_empty() => Owner::Absent,
-                _ => Owner::Present,
+                Some(kind) if !kind.is_namespaced || !namespace.is_empty() => OwnerState::Absent,
+                _ => OwnerState::Present,
             },
         }
     }

@@ -28,7 +28,7 @@ use crate::wire::json_diff::without_nulls;
 use crate::wire::nesting_limit::readable;
 use crate::wire::object::{map, name, text, uid_of};
 
-use cache::{FullName, Known};
+use cache::{CachedComputation, FullName};
 pub(crate) use watches::ComputedChanges;
 use watches::Following;
 pub(crate) use write::Writer;
@@ -41,7 +41,7 @@ const HISTORY_BYTES_MAX: u64 = 16 << 20;
 pub(crate) struct Computed {
     source: AnySource,
     kept: Kept,
-    known: Mutex<Known>,
+    known: Mutex<CachedComputation>,
     /// When the newest finished list began. Only one list runs at a time.
     listed: tokio::sync::Mutex<Option<Instant>>,
     /// The newest version, for watches.

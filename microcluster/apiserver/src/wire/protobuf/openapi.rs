@@ -8,10 +8,10 @@ use serde_json::Value;
 use super::wire::{begin_bytes, write_bytes, write_double, write_number};
 
 /// A field of a message: its number, its name in JSON, and how its value is written.
-type Field = (u32, &'static str, Kind);
+type Field = (u32, &'static str, FieldEncoding);
 
 #[derive(Clone, Copy)]
-enum Kind {
+enum FieldEncoding {
     Text,
     Texts,
     Number,
@@ -33,7 +33,7 @@ enum Kind {
     Parameters,
 }
 
-use Kind::{
+use FieldEncoding::{
     Any, Anys, Flag, Message, Messages, Named, Number, OneText, Parameters, Real, SchemaOrFlag, Text, Texts, Wrapped,
 };
 
@@ -135,7 +135,7 @@ fn write(message: &'static [Field], value: &Value) -> Vec<u8> {
     bytes
 }
 
-fn write_field(number: u32, kind: Kind, value: &Value, bytes: &mut Vec<u8>) {
+fn write_field(number: u32, kind: FieldEncoding, value: &Value, bytes: &mut Vec<u8>) {
     let items = || value.as_array().into_iter().flatten();
     let text = |value: &Value| value.as_str().unwrap_or_default().as_bytes().to_vec();
     match kind {

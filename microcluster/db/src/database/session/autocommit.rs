@@ -5,8 +5,8 @@ use std::sync::Arc;
 use microcluster_client::sql::statements;
 
 use super::counters::{Counters, Substitutions};
-use super::settings::{Setting, Settings};
-use super::{Session, SessionError, Step};
+use super::settings::{SessionSettings, Setting};
+use super::{Session, SessionError, StatementHandling};
 use crate::database::{Consistency, WriteForm, WriteOptions};
 use crate::entry::{Description, Error, QueryResult, Statement, StatementResult, Value};
 use crate::sql::{Verb, contains, names_last_write, unused_temporary};
@@ -18,7 +18,7 @@ struct Request {
     parts: Vec<Statement>,
     slots: Vec<Slot>,
     /// The session's settings after the request.
-    settings: Settings,
+    settings: SessionSettings,
     /// The functions whose values are still the session's.
     known: &'static [&'static str],
 }
@@ -183,7 +183,7 @@ impl Session {
 }
 
 impl Request {
-    fn new(settings: Settings) -> Request {
+    fn new(settings: SessionSettings) -> Request {
         Request { parts: settings.directives(), slots: Vec::new(), settings, known: Counters::FUNCTIONS }
     }
 
@@ -194,14 +194,16 @@ impl Request {
             return Err(Error::from(rusqlite::Error::MultipleStatement).into());
         }
         let directive = match self.settings.step(statement.clone())? {
-            Step::Run(mut statement, verb) => {
+            StatementHandling::Run(mut statement, verb) => {
                 let substitutions = counters.substitute(&mut statement, verb, self.known);
                 self.known = std::cmp::min_by_key(self.known, Counters::known_after(verb), |known| known.len());
                 return self.add(statement, verb, substitutions);
             }
-            Step::Set(setting, is_on) => self.settings.set(setting, is_on).then(|| setting.directive(is_on)).flatten(),
-            Step::Control(control) => control.is_nested().then_some(statement),
-            Step::Nothing => None,
+            StatementHandling::Set(setting, is_on) => {
+                self.settings.set(setting, is_on).then(|| setting.directive(is_on)).flatten()
+            }
+            StatementHandling::Control(control) => control.is_nested().then_some(statement),
+            StatementHandling::Nothing => None,
         };
         let (part, substitutions) = (self.parts.len(), Substitutions::default());
         self.slots.push(Slot { part, verb: Verb::None, substitutions, returning: None });

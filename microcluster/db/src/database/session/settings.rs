@@ -8,7 +8,7 @@ use crate::state::execution::authorizer::denied_directive;
 
 /// The settings that differ from their defaults, one bit each.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Settings(u8);
+pub(super) struct SessionSettings(u8);
 
 impl Setting {
     /// The statement that changes the setting within a write. `None` if the session itself enforces it.
@@ -24,7 +24,7 @@ impl Setting {
     }
 }
 
-impl Settings {
+impl SessionSettings {
     /// A bit that no setting has.
     const FOREIGN_KEYS_KEPT_OFF: u8 = 1 << 7;
 
@@ -35,9 +35,9 @@ impl Settings {
     /// Makes `set` ignore attempts to enable foreign keys, if they are off now. Migration tools rely on that within a
     /// transaction: their scripts enable them between two table rebuilds, and the second would then delete child rows.
     pub fn keep_foreign_keys_off(&mut self, keeps: bool) {
-        self.0 &= !Settings::FOREIGN_KEYS_KEPT_OFF;
+        self.0 &= !SessionSettings::FOREIGN_KEYS_KEPT_OFF;
         if keeps && !self.is_on(Setting::ForeignKeys) {
-            self.0 |= Settings::FOREIGN_KEYS_KEPT_OFF;
+            self.0 |= SessionSettings::FOREIGN_KEYS_KEPT_OFF;
         }
     }
 
@@ -47,7 +47,7 @@ impl Settings {
 
     /// Returns whether the setting has changed.
     pub fn set(&mut self, setting: Setting, is_on: bool) -> bool {
-        let is_kept = setting == Setting::ForeignKeys && self.0 & Settings::FOREIGN_KEYS_KEPT_OFF != 0;
+        let is_kept = setting == Setting::ForeignKeys && self.0 & SessionSettings::FOREIGN_KEYS_KEPT_OFF != 0;
         let changes = self.is_on(setting) != is_on && !is_kept;
         if changes {
             self.0 ^= setting.bit();
@@ -75,12 +75,12 @@ impl Session {
 
     /// The lasting settings that differ from their defaults, one bit each.
     pub(crate) fn changed_settings(&self) -> u8 {
-        self.settings.0 & !(Settings::FOREIGN_KEYS_KEPT_OFF | Setting::DeferForeignKeys.bit())
+        self.settings.0 & !(SessionSettings::FOREIGN_KEYS_KEPT_OFF | Setting::DeferForeignKeys.bit())
     }
 
     /// Returns to earlier [settings](Session::changed_settings) outside a transaction, and counts the reset.
     pub(crate) fn reset_settings(&mut self, changed: u8) {
-        self.settings = Settings(changed);
+        self.settings = SessionSettings(changed);
         self.database.inner.shared.activity.count_session_reset();
     }
 }

@@ -6,7 +6,7 @@ use super::counters::Counters;
 use super::failed_writes::run_locked;
 use super::settings::Setting;
 use super::write_lock::begin;
-use super::{Session, SessionError, Step};
+use super::{Session, SessionError, StatementHandling};
 use crate::database::{Consistency, Database};
 use crate::entry::{Description, Error, Statement, StatementResult};
 use crate::sql::{TransactionControl, Verb};
@@ -23,14 +23,14 @@ pub(super) enum TransactionState {
         /// The last statement was a failed `COMMIT`. Drivers then send `ROLLBACK`, which SQLite would accept.
         follows_failed_commit: bool,
     },
-    Open(Box<Open>),
+    Open(Box<OpenTransaction>),
     /// The transaction is over, but the caller has not ended it.
     Failed {
         reason: String,
     },
 }
 
-pub(super) struct Open {
+pub(super) struct OpenTransaction {
     access: Access,
     /// The names of the savepoints, outermost first.
     savepoints: Vec<String>,
@@ -83,7 +83,7 @@ impl TransactionState {
         }
     }
 
-    fn open(&mut self) -> Result<&mut Open, SessionError> {
+    fn open(&mut self) -> Result<&mut OpenTransaction, SessionError> {
         match self {
             TransactionState::Open(open) => Ok(open),
             TransactionState::Failed { reason } => {
@@ -96,11 +96,11 @@ impl TransactionState {
 
 impl Session {
     /// Carries out a statement that SQLite does not run.
-    pub(super) async fn carry_out(&mut self, step: Step) -> Result<(), SessionError> {
+    pub(super) async fn carry_out(&mut self, step: StatementHandling) -> Result<(), SessionError> {
         let done = match step {
-            Step::Control(control) => self.control(control).await,
-            Step::Set(setting, is_on) => self.set(setting, is_on).await,
-            Step::Nothing | Step::Run(..) => Ok(()),
+            StatementHandling::Control(control) => self.control(control).await,
+            StatementHandling::Set(setting, is_on) => self.set(setting, is_on).await,
+            StatementHandling::Nothing | StatementHandling::Run(..) => Ok(()),
         };
         self.checked(done).await
     }
@@ -128,7 +128,7 @@ impl Session {
         &mut self,
         batch: Vec<Statement>,
     ) -> Result<Vec<StatementResult>, SessionError> {
-        let step = |control: fn(String) -> TransactionControl| Step::Control(control(BATCH.to_owned()));
+        let step = |control: fn(String) -> TransactionControl| StatementHandling::Control(control(BATCH.to_owned()));
         self.state.open()?.is_in_batch = true;
         self.carry_out(step(TransactionControl::Savepoint)).await?;
         let results = self.run_each(batch).await;
@@ -153,18 +153,18 @@ impl Session {
         for (index, statement) in batch.into_iter().enumerate() {
             let at = |error: Error| SessionError::from(error).at(index);
             let result = match settings.step(statement).map_err(at)? {
-                Step::Run(mut statement, verb) => {
+                StatementHandling::Run(mut statement, verb) => {
                     let substitutions = self.counters.substitute(&mut statement, verb, Counters::FUNCTIONS);
                     let read = snapshot.select(&self.database, self.consistency, &statement, limits).await;
                     let Some(result) = read.map_err(at)? else { return Ok(None) };
                     substitutions.undo(result)
                 }
-                Step::Set(setting, is_on) => {
+                StatementHandling::Set(setting, is_on) => {
                     settings.set(setting, is_on);
                     StatementResult::default()
                 }
-                Step::Control(_) => return Ok(None),
-                Step::Nothing => StatementResult::default(),
+                StatementHandling::Control(_) => return Ok(None),
+                StatementHandling::Nothing => StatementResult::default(),
             };
             limits.bytes = limits.bytes.saturating_sub(result.size());
             results.push(self.counters.note(Verb::Other, result));
@@ -299,7 +299,7 @@ impl Session {
             TransactionControl::Release(name) | TransactionControl::RollbackTo(name) => return Err(missing(&name)),
         };
         let is_savepoint = !savepoints.is_empty();
-        self.state = TransactionState::Open(Box::new(Open {
+        self.state = TransactionState::Open(Box::new(OpenTransaction {
             access,
             savepoints,
             is_savepoint,
@@ -347,7 +347,7 @@ impl Session {
     }
 }
 
-impl Open {
+impl OpenTransaction {
     /// The position of the innermost savepoint with this name. A batch cannot end the savepoints around it.
     fn depth(&self, name: &str) -> Result<usize, SessionError> {
         let depth = self.savepoints.iter().rposition(|known| known.eq_ignore_ascii_case(name) || known == BATCH);

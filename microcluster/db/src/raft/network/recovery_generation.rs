@@ -17,14 +17,14 @@ use crate::state::Replica;
 /// The recovery that a member's database stems from.
 #[derive(Default)]
 pub struct RecoveryGeneration {
-    source: Source,
+    source: RecoveryEvidence,
     /// Whether the log already says what to do.
     is_reported: AtomicBool,
 }
 
 /// Where the recovery is known from.
 #[derive(Default)]
-enum Source {
+enum RecoveryEvidence {
     /// There is no database yet.
     #[default]
     Unknown,
@@ -41,23 +41,23 @@ enum Source {
 impl RecoveryGeneration {
     /// For a state. `has_begun` says whether the state or its log has any content.
     pub fn new(state: Arc<Replica>, has_begun: bool) -> RecoveryGeneration {
-        RecoveryGeneration { source: Source::State { state, has_begun }, is_reported: AtomicBool::default() }
+        RecoveryGeneration { source: RecoveryEvidence::State { state, has_begun }, is_reported: AtomicBool::default() }
     }
 
     /// For a lost database.
     pub fn noted(recovery: RecoveryId) -> RecoveryGeneration {
-        RecoveryGeneration { source: Source::Noted(recovery), is_reported: AtomicBool::default() }
+        RecoveryGeneration { source: RecoveryEvidence::Noted(recovery), is_reported: AtomicBool::default() }
     }
 
     /// What this member reports: the last recovery, or all zeros if there was none. `None` for a node that is still
     /// empty, because the member that admits it sends it a state.
     pub fn own(&self) -> Option<RecoveryId> {
         match &self.source {
-            Source::Unknown => None,
-            Source::State { state, has_begun } => {
+            RecoveryEvidence::Unknown => None,
+            RecoveryEvidence::State { state, has_begun } => {
                 (*has_begun || *state.applied.borrow() > 0).then(|| *state.recovery.borrow())
             }
-            Source::Noted(recovery) => Some(*recovery),
+            RecoveryEvidence::Noted(recovery) => Some(*recovery),
         }
     }
 

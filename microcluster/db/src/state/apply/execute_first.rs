@@ -16,12 +16,12 @@ use tokio::time::Instant;
 
 use super::deferred_keys::DeferredKeys;
 use super::isolated::catch_panic;
-use super::{Applier, ApplyError, Place, Position, RESET};
+use super::{Applier, ApplyError, Position, RESET, RequestPosition};
 use crate::entry::{
     Batch, Body, Command, CompletedWrite, Entry, Execution, Failure, LeaderId, LogId, NodeId, Outcome, Premises,
     Request, Scope,
 };
-use crate::state::activity::{Activity, Kind, Listing};
+use crate::state::activity::{Activity, ActivityKind, Listing};
 use crate::state::disk::corruption::means_corruption;
 use crate::state::execution::determinism::Hazard;
 use crate::state::execution::executor::cut;
@@ -77,7 +77,7 @@ impl Applier {
         let start = |candidate: &mut Candidate| {
             let account = (candidate.request.scope == Scope::User).then_some(shared);
             let operation = Operation::new(candidate.timeout).charged_to(quotas, account);
-            activity.start(Kind::Write, std::mem::take(&mut candidate.client), operation)
+            activity.start(ActivityKind::Write, std::mem::take(&mut candidate.client), operation)
         };
         let batch = Operation::unlimited().charged_to(quotas, None);
         batch.enter(|| operation::attempt(|| self.execute_batch(candidates, leader, start, propose)))
@@ -94,7 +94,7 @@ impl Applier {
         let index = self.position.last_applied.map_or(0, |log_id| log_id.index) + 1;
         let log_id = LogId::new(LeaderId { term, node_id }, index);
         let mut execution = Execution::default();
-        let place = Place { log_id, execution: Some(execution), follows_failure: false };
+        let place = RequestPosition { log_id, execution: Some(execution), follows_failure: false };
         let (mut requests, mut completed, started) = (Vec::new(), Vec::new(), Instant::now());
         // By the rules before the entry: a member that missed an upgrade must be able to decode the entry with it.
         let (mut is_kept, has_keys) = (true, self.executor.rules() >= Rules::SecureRandom);
@@ -217,7 +217,7 @@ impl Applier {
     fn try_request(
         &mut self,
         request: &Request,
-        place: Place,
+        place: RequestPosition,
         is_first: bool,
         operation: &Operation,
     ) -> Result<(Ran, bool), ApplyError> {
@@ -283,7 +283,7 @@ impl Applier {
     }
 
     /// Runs every attempt that applying the request would make.
-    fn run_request(&mut self, request: &Request, place: Place, is_first: bool) -> Result<Ran, ApplyError> {
+    fn run_request(&mut self, request: &Request, place: RequestPosition, is_first: bool) -> Result<Ran, ApplyError> {
         let was_reset = self.executor.asks_for_connection_state();
         if let Some(outcome) = self.apply_shared(request, place)? {
             let may_continue = match self.deferred_keys {
@@ -325,7 +325,7 @@ impl Applier {
     fn run_again(
         &mut self,
         request: &Request,
-        place: Place,
+        place: RequestPosition,
         in_any_order: bool,
     ) -> Result<Option<Failure>, ApplyError> {
         self.roll_back()?;

@@ -9,7 +9,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use rusqlite::Connection;
 
-use super::{Applier, ApplyError, Place, RESET, rolled_back};
+use super::{Applier, ApplyError, RESET, RequestPosition, rolled_back};
 use crate::entry::{CompletedWrite, Entry, Failure, Outcome, Request, is_corruption, is_local_fault};
 use crate::state::execution::executor::cut;
 use crate::state::execution::schema_copy::SchemaCopy;
@@ -18,7 +18,7 @@ use crate::support::errors::chain;
 
 impl Applier {
     /// Applies a request in a transaction of its own, and records its outcome.
-    pub(super) fn apply_alone(&mut self, request: &Request, place: Place) -> Result<Outcome, ApplyError> {
+    pub(super) fn apply_alone(&mut self, request: &Request, place: RequestPosition) -> Result<Outcome, ApplyError> {
         if let Some(outcome) = self.outcome_of_retry(request)? {
             return Ok(outcome);
         }
@@ -53,7 +53,7 @@ impl Applier {
         Ok((request.id, entry.log_id.index, outcome))
     }
 
-    fn run_alone(&mut self, request: &Request, place: Place) -> Result<Outcome, ApplyError> {
+    fn run_alone(&mut self, request: &Request, place: RequestPosition) -> Result<Outcome, ApplyError> {
         let failure = match self.run_in_transaction(request, place, false)? {
             Ok(outcome) => return Ok(outcome),
             Err(failure) => failure,
@@ -75,7 +75,7 @@ impl Applier {
     fn run_in_transaction(
         &mut self,
         request: &Request,
-        place: Place,
+        place: RequestPosition,
         in_any_order: bool,
     ) -> Result<Result<Outcome, Failure>, ApplyError> {
         self.executor.engine_execute("BEGIN IMMEDIATE", [])?;

@@ -1,7 +1,7 @@
 //! Notices that a request fails here although it has succeeded in its first run, for example because this binary lacks
 //! an SQL function. Clients have seen the first result, so this replica is the one that has diverged.
 
-use super::{Applier, ApplyError, Place};
+use super::{Applier, ApplyError, RequestPosition};
 use crate::entry::{Body, Error, Failure, Request};
 use crate::state::divergence::Divergence;
 use crate::state::execution::determinism::unknown_name;
@@ -36,7 +36,7 @@ impl Applier {
     }
 
     /// Whether the first run of a request has passed the point at which it has just failed.
-    pub(super) fn contradicts_first_run(&self, request: &Request, place: Place, failure: &Failure) -> bool {
+    pub(super) fn contradicts_first_run(&self, request: &Request, place: RequestPosition, failure: &Failure) -> bool {
         // A transaction's fence, and the checks after its last statement, run only when it is applied.
         let is_new_check = place.is_in_group() && (self.executor.has_run_all_statements() || failure.is_closed_fence());
         // Isolated SQL sees other counters on its new connection, so all members may fail alike, but not for a name.

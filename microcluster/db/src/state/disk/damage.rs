@@ -27,14 +27,14 @@ pub(crate) const SAVE: &str = "record whether its database is corrupt";
 /// Shared by everything that reads the state file.
 #[derive(Default)]
 pub struct Damage {
-    known: watch::Sender<Known>,
+    known: watch::Sender<KnownDamage>,
     /// Held during syncs. `None` if nothing may be stored.
     store: Mutex<Option<Store>>,
     check_due: Notify,
 }
 
 #[derive(Default)]
-struct Known {
+struct KnownDamage {
     verdict: Option<Arc<DamageVerdict>>,
     /// Counts all reports, including repeated ones.
     reports: u64,
@@ -96,7 +96,7 @@ impl Damage {
     /// Returns once there is a [reason](Damage::reason).
     pub async fn found(&self) {
         // The sender lives as long as `self`.
-        drop(self.known.subscribe().wait_for(Known::is_damaged).await);
+        drop(self.known.subscribe().wait_for(KnownDamage::is_damaged).await);
     }
 
     /// The verdict, if it rests on the integrity check alone. A changed collation or function can cause such a verdict
@@ -254,8 +254,11 @@ impl Damage {
         let mut store = self.store.lock();
         self.known.send_modify(|known| {
             known.faults.remove(&Fault::UnreadablePage);
-            *known =
-                Known { reports: known.reports + 1, faults: std::mem::take(&mut known.faults), ..Known::default() };
+            *known = KnownDamage {
+                reports: known.reports + 1,
+                faults: std::mem::take(&mut known.faults),
+                ..KnownDamage::default()
+            };
         });
         if let Some(store) = store.as_mut() {
             // The next start removes what remains of the former file.
@@ -274,7 +277,7 @@ impl Damage {
         }
     }
 
-    fn raise<'a>(&self, known: &'a mut Known, reason: String) -> &'a mut DamageVerdict {
+    fn raise<'a>(&self, known: &'a mut KnownDamage, reason: String) -> &'a mut DamageVerdict {
         (known.reports, known.is_in_doubt) = (known.reports + 1, false);
         Arc::make_mut(known.verdict.get_or_insert_with(|| {
             tracing::error!(reason, "the database of this member is corrupt; check its disk");
@@ -315,7 +318,7 @@ impl Damage {
     }
 }
 
-impl Known {
+impl KnownDamage {
     fn is_damaged(&self) -> bool {
         self.verdict.is_some() || !self.faults.is_empty()
     }

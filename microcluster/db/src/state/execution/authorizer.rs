@@ -62,10 +62,10 @@ pub(crate) enum Mode {
 /// The authorizer of one connection. Its user sets the mode, compiles a statement, and then asks for its tables or the
 /// reason for a rejection.
 #[derive(Debug, Clone)]
-pub(crate) struct Guard(Arc<Mutex<Inner>>);
+pub(crate) struct Guard(Arc<Mutex<AuthorizerState>>);
 
 #[derive(Debug)]
-struct Inner {
+struct AuthorizerState {
     mode: Mode,
     /// SQLite has compiled a statement since [`Guard::take_has_compiled`].
     has_compiled: bool,
@@ -101,7 +101,7 @@ struct Inner {
 impl Guard {
     /// Installs the authorizer; it starts in [`Mode::Engine`].
     pub fn install(connection: &mut Connection) -> rusqlite::Result<Guard> {
-        let guard = Guard(Arc::new(Mutex::new(Inner {
+        let guard = Guard(Arc::new(Mutex::new(AuthorizerState {
             mode: Mode::Engine,
             has_compiled: false,
             touched: AccessedTables::default(),
@@ -228,7 +228,7 @@ impl Guard {
     }
 }
 
-impl Inner {
+impl AuthorizerState {
     fn decide(&mut self, context: &AuthContext<'_>) -> Authorization {
         if self.mode == Mode::Engine {
             return Authorization::Allow;

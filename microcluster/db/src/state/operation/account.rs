@@ -40,12 +40,12 @@ pub struct Quotas {
 pub(super) struct Account {
     pub quotas: Arc<Quotas>,
     client: Option<ClientKey>,
-    memory: Mutex<Held>,
+    memory: Mutex<HeldMemory>,
     has_spilled: AtomicBool,
 }
 
 #[derive(Debug, Default)]
-struct Held {
+struct HeldMemory {
     /// What the operation keeps between two runs, such as the pages and the statements of a transaction.
     bytes: i64,
     charge: Option<Charge>,
@@ -90,7 +90,7 @@ impl Account {
     }
 }
 
-impl Held {
+impl HeldMemory {
     fn covered_bytes(&self) -> i64 {
         FREE_BYTES + self.charge.as_ref().map_or(0, |charge| charge.bytes() as i64)
     }

@@ -39,14 +39,14 @@ pub(super) struct Limits {
 }
 
 /// SQLite's own allocator.
-struct Inner {
+struct SqliteAllocator {
     malloc: unsafe extern "C" fn(c_int) -> *mut c_void,
     realloc: unsafe extern "C" fn(*mut c_void, c_int) -> *mut c_void,
     free: unsafe extern "C" fn(*mut c_void),
     size: unsafe extern "C" fn(*mut c_void) -> c_int,
 }
 
-static INNER: OnceLock<Inner> = OnceLock::new();
+static INNER: OnceLock<SqliteAllocator> = OnceLock::new();
 
 thread_local! {
     static LIMITS: Cell<Limits> = const { Cell::new(Limits::NONE) };
@@ -103,7 +103,7 @@ extern "C" fn install() {
         let mut methods = methods.assume_init();
         let (Some(malloc), Some(realloc)) = (methods.xMalloc, methods.xRealloc) else { return };
         let (Some(free), Some(size)) = (methods.xFree, methods.xSize) else { return };
-        INNER.get_or_init(|| Inner { malloc, realloc, free, size });
+        INNER.get_or_init(|| SqliteAllocator { malloc, realloc, free, size });
         methods.xMalloc = Some(limited_malloc);
         methods.xRealloc = Some(limited_realloc);
         methods.xFree = Some(counted_free);
@@ -141,7 +141,12 @@ unsafe extern "C" fn counted_free(memory: *mut c_void) {
 
 /// Makes the `call` that replaces `old_bytes` by `new_bytes`, if the budget allows it.
 #[inline]
-fn allocate(inner: &Inner, old_bytes: c_int, new_bytes: c_int, call: impl FnOnce() -> *mut c_void) -> *mut c_void {
+fn allocate(
+    inner: &SqliteAllocator,
+    old_bytes: c_int,
+    new_bytes: c_int,
+    call: impl FnOnce() -> *mut c_void,
+) -> *mut c_void {
     if new_bytes > old_bytes && !account::may_allocate(i64::from(new_bytes - old_bytes)) {
         return std::ptr::null_mut();
     }

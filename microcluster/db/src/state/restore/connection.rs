@@ -15,14 +15,14 @@ const STEPS_PER_CHECK: i32 = 10_000;
 const UNIX_EPOCH_JULIAN_DAY: f64 = 2_440_587.5;
 
 /// A table or a view.
-pub(super) struct Table {
+pub(super) struct RestoredTable {
     pub name: String,
-    pub kind: Kind,
+    pub kind: TableKind,
     pub sql: String,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum TableKind {
     Ordinary,
     /// Stores the content of a virtual table.
     Shadow,
@@ -30,9 +30,9 @@ pub(super) enum Kind {
     View,
 }
 
-impl Table {
+impl RestoredTable {
     pub fn stores_rows(&self) -> bool {
-        matches!(self.kind, Kind::Ordinary | Kind::Shadow)
+        matches!(self.kind, TableKind::Ordinary | TableKind::Shadow)
     }
 }
 
@@ -53,18 +53,18 @@ pub(super) fn open(path: &Path) -> rusqlite::Result<Connection> {
 }
 
 /// The tables and views, except SQLite's own.
-pub(super) fn tables(connection: &Connection) -> rusqlite::Result<Vec<Table>> {
+pub(super) fn tables(connection: &Connection) -> rusqlite::Result<Vec<RestoredTable>> {
     let sql = "SELECT s.name, l.type, s.sql FROM pragma_table_list l JOIN sqlite_schema s ON s.name = l.name
         WHERE l.schema = 'main' AND s.type IN ('table', 'view') AND s.name NOT LIKE 'sqlite\\_%' ESCAPE '\\'
         ORDER BY s.name";
     let table = |row: &rusqlite::Row<'_>| {
         let kind = match row.get_ref(1)?.as_str()? {
-            "shadow" => Kind::Shadow,
-            "virtual" => Kind::Virtual,
-            "view" => Kind::View,
-            _ => Kind::Ordinary,
+            "shadow" => TableKind::Shadow,
+            "virtual" => TableKind::Virtual,
+            "view" => TableKind::View,
+            _ => TableKind::Ordinary,
         };
-        Ok(Table { name: row.get(0)?, kind, sql: row.get(2)? })
+        Ok(RestoredTable { name: row.get(0)?, kind, sql: row.get(2)? })
     };
     connection.prepare(sql)?.query_map([], table)?.collect()
 }

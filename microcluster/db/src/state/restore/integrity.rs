@@ -5,14 +5,18 @@ use std::path::Path;
 
 use rusqlite::Connection;
 
-use super::connection::{self, Kind, Table, outcome};
+use super::connection::{self, RestoredTable, TableKind, outcome};
 use super::file_error::ApplicationFileError;
 use super::index_repair;
 use crate::state::integrity::{Findings, Mismatch};
 
 /// Fails if the file is corrupt, and returns warnings otherwise. For a cluster's file, intact tables are enough: its
 /// indexes are repaired. No connection may have the file open.
-pub(super) fn check(path: &Path, tables: &[Table], is_from_cluster: bool) -> Result<Vec<String>, ApplicationFileError> {
+pub(super) fn check(
+    path: &Path,
+    tables: &[RestoredTable],
+    is_from_cluster: bool,
+) -> Result<Vec<String>, ApplicationFileError> {
     let ((mut connection, mut findings), mut warnings) = (open_and_check(path)?, Vec::new());
     if let Some(reason) = findings.suspicion().filter(|_| is_from_cluster) {
         drop(connection);
@@ -24,7 +28,7 @@ pub(super) fn check(path: &Path, tables: &[Table], is_from_cluster: bool) -> Res
     if let Some(reason) = findings.suspicion() {
         return Err(ApplicationFileError::Corrupt { reason });
     }
-    for table in tables.iter().filter(|table| table.kind == Kind::Virtual) {
+    for table in tables.iter().filter(|table| table.kind == TableKind::Virtual) {
         let own = outcome(problems(&connection, "integrity_check", table))?.unwrap_or_else(|error| vec![error]);
         findings.warnings.retain(|problem| !own.contains(problem));
         warnings.extend(own.first().map(|problem| {
@@ -56,7 +60,7 @@ fn open_and_check(path: &Path) -> rusqlite::Result<(Connection, Findings)> {
 }
 
 /// The problems that one of SQLite's checks reports for a table.
-fn problems(connection: &Connection, pragma: &str, table: &Table) -> rusqlite::Result<Vec<String>> {
+fn problems(connection: &Connection, pragma: &str, table: &RestoredTable) -> rusqlite::Result<Vec<String>> {
     let mut lines = Vec::new();
     connection.pragma(None, pragma, &table.name, |row| {
         lines.push(row.get::<_, String>(0)?);

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use rusqlite::Connection;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 
-use super::connection::{self, Kind, Table, outcome};
+use super::connection::{self, RestoredTable, TableKind, outcome};
 use super::file_error::{ApplicationFileError, KEPT_BYTES_MAX, largest_rowid};
 use super::kept_cluster_tables::{drop_reserved, is_reserved};
 use super::{go_daemon, integrity, warnings};
@@ -65,7 +65,7 @@ fn prepare(path: &Path, kept: &[&str], cluster_schema: &[&str]) -> Result<Prepar
     if tables.is_empty() {
         return Err(ApplicationFileError::Empty);
     }
-    tables.iter().filter(|table| table.kind == Kind::Virtual).try_for_each(check_module)?;
+    tables.iter().filter(|table| table.kind == TableKind::Virtual).try_for_each(check_module)?;
     let has_table = |name: &str| tables.iter().any(|table| table.name == name);
     // Whatever a cluster has held must remain restorable, so some errors are only warnings for its files.
     let is_from_cluster = has_table("core_schema");
@@ -108,7 +108,7 @@ fn prepare(path: &Path, kept: &[&str], cluster_schema: &[&str]) -> Result<Prepar
 
 /// Rejects a virtual table that members cannot replicate. SQLite tells the authorizer the module when it compiles the
 /// definition.
-fn check_module(table: &Table) -> Result<(), ApplicationFileError> {
+fn check_module(table: &RestoredTable) -> Result<(), ApplicationFileError> {
     let mut scratch = Connection::open_in_memory()?;
     let module = Arc::new(Mutex::new(String::new()));
     let reported = Arc::clone(&module);

@@ -2,7 +2,7 @@
 
 use rusqlite::Connection;
 
-use super::connection::{Kind, Table, outcome};
+use super::connection::{RestoredTable, TableKind, outcome};
 use crate::entry::Scope;
 use crate::sql::identifier;
 use crate::state::dump::columns;
@@ -15,7 +15,7 @@ use crate::state::execution::replay::Rules;
 /// views and triggers may read.
 pub(super) fn find(
     mut connection: Connection,
-    tables: &[Table],
+    tables: &[RestoredTable],
     cluster_schema: &[&str],
 ) -> rusqlite::Result<Vec<String>> {
     let mut warnings = time_zones(&connection)?;
@@ -27,7 +27,7 @@ pub(super) fn find(
             warnings.push(vocabulary_keys::warning(&table.name));
             continue;
         }
-        if table.kind == Kind::Ordinary {
+        if table.kind == TableKind::Ordinary {
             warnings.extend(orphans(&connection, &table.name)?);
         }
         probes.push((table, statements(&connection, table)?));
@@ -44,7 +44,7 @@ pub(super) fn find(
         for (verb, mode, sql) in statements {
             guard.set_mode(mode);
             if let Err(error) = outcome(connection.prepare(&sql))? {
-                let kind = if table.kind == Kind::View { "view" } else { "table" };
+                let kind = if table.kind == TableKind::View { "view" } else { "table" };
                 let reason = guard.take_rejection().unwrap_or(error);
                 warnings.push(format!("{verb} on {kind} {} will fail: {reason}", table.name));
                 break;
@@ -55,10 +55,10 @@ pub(super) fn find(
 }
 
 /// Statements whose compilation resolves every function, collation, trigger and foreign key of the table.
-fn statements(connection: &Connection, table: &Table) -> rusqlite::Result<Vec<(&'static str, Mode, String)>> {
+fn statements(connection: &Connection, table: &RestoredTable) -> rusqlite::Result<Vec<(&'static str, Mode, String)>> {
     let name = identifier(&table.name);
     let mut statements = vec![("SELECT", Mode::Read, format!("SELECT * FROM {name}"))];
-    if table.kind == Kind::Ordinary {
+    if table.kind == TableKind::Ordinary {
         let write = Mode::Write(Scope::User);
         let stored = columns(connection, &table.name)?.into_iter().filter(|column| !column.is_generated);
         let assignments: Vec<String> = stored.map(|column| format!("{} = NULL", identifier(&column.name))).collect();

@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{Executed, Job, last_recovery, open_applier};
 use crate::entry::{Entry, NodeId, is_mark, is_restore};
-use crate::state::activity::Kind;
+use crate::state::activity::ActivityKind;
 use crate::state::apply::{Applier, Candidate, OnDivergence};
 use crate::state::disk::corruption::means_corruption;
 use crate::state::disk::page_checksums::{Attached, PageChecksums};
@@ -209,7 +209,7 @@ impl WriterThread {
 
     fn apply(&mut self, entries: &[Entry]) -> Result<(), WriterError> {
         let operation = Operation::unlimited().charged_to(&self.shared.quotas, None);
-        let listing = self.shared.activity.start(Kind::Apply, String::new(), operation);
+        let listing = self.shared.activity.start(ActivityKind::Apply, String::new(), operation);
         // An earlier attempt may have applied some of the entries.
         let mut done = entries.partition_point(|entry| Some(entry.log_id.index) <= self.applied_index());
         if let Some(last) = entries[..done].last()

@@ -53,13 +53,13 @@ impl RetryPolicy {
 /// A supervised task reports the result of each attempt here, and waits here for the next one.
 pub struct Task {
     pub name: String,
-    record: Mutex<Record>,
+    record: Mutex<TaskRecord>,
     rescheduled: Notify,
     #[cfg(feature = "test-util")]
     injected_panic: Notify,
 }
 
-struct Record {
+struct TaskRecord {
     policy: RetryPolicy,
     status: Option<TaskStatus>,
     failures: Option<Failures>,
@@ -162,7 +162,7 @@ impl Task {
     pub(super) fn new(name: &str) -> Task {
         Task {
             name: name.to_owned(),
-            record: Mutex::new(Record {
+            record: Mutex::new(TaskRecord {
                 policy: RetryPolicy::DEFAULT,
                 status: None,
                 failures: None,
@@ -208,7 +208,7 @@ impl Task {
 
     /// Also restarts the time for which errors are tolerated.
     pub(super) fn retry_now(&self) {
-        let (Record { policy, failures, .. }, now) = (&mut *self.record.lock(), Instant::now());
+        let (TaskRecord { policy, failures, .. }, now) = (&mut *self.record.lock(), Instant::now());
         if let Some(failures) = failures {
             (failures.first_at, failures.last_at, failures.retry_at) = (now, now, Some(now));
             failures.backoff = policy.backoff.clone();
@@ -218,7 +218,7 @@ impl Task {
 
     /// `None` before the first error.
     pub(super) fn status(&self) -> Option<TaskStatus> {
-        let Record { policy, status, failures, restart, attempt } = &*self.record.lock();
+        let TaskRecord { policy, status, failures, restart, attempt } = &*self.record.lock();
         if let Some((started_at, limit)) = attempt.filter(|(started_at, limit)| started_at.elapsed() > *limit) {
             let (mut status, elapsed) = (status.clone().unwrap_or_default(), started_at.elapsed());
             let overdue_at = Timestamp::now().unix_seconds() - elapsed.saturating_sub(limit).as_secs().cast_signed();
@@ -239,7 +239,7 @@ impl Task {
     }
 }
 
-impl Record {
+impl TaskRecord {
     /// Returns whether the error differs from the previous one.
     fn set_error(&mut self, error: &str) -> bool {
         let status = self.status.get_or_insert_default();

@@ -12,7 +12,9 @@ use tokio::time::{Instant, Interval, MissedTickBehavior};
 
 use super::lock_queue::{BATCH_REQUESTS_MAX, Group, Lease, Member, Queue, Turn, Write};
 use super::{NOT_LEADER, Sequencer};
-use crate::entry::{Batch, Claimant, Command, Execution, Grant, LockReply, Request, RequestId, Shares, SubmitError};
+use crate::entry::{
+    Batch, Claimant, Command, Execution, LockGrant, LockReply, Request, RequestId, Shares, SubmitError,
+};
 use crate::raft::{GroupCommit, Status};
 use crate::state::{BATCH_TIME_MAX, Candidate, Executed, Level, ResponseSender, Writer, WriterError};
 use crate::support::errors::chain;
@@ -154,7 +156,7 @@ impl SequencerTask {
         debug_assert!(self.settled_term == Some(term), "the lock is granted on a state with all earlier entries");
         queue.grant(Lease { id, term, renewed_at: Instant::now(), groups });
         let mut index = *shared.applied.borrow();
-        let (grant, catch_up) = (Grant { lease: id, index }, self.caught_up_at - Instant::now());
+        let (grant, catch_up) = (LockGrant { lease: id, index }, self.caught_up_at - Instant::now());
         let reply = LockReply::Claimed(grant, Shares { yielding: queue.yielding(&member.claimants), catch_up });
         if member.grant.send(Ok(reply)).is_err() {
             queue.take_lease(id);

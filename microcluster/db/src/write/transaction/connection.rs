@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::overlap::Changes;
-use crate::entry::{Error, Key, Permissions, Scope, Seed};
+use crate::entry::{Error, Permissions, RandomKey, Scope, Seed};
 use crate::sql::Verb;
 use crate::state::operation::{Operation, attempt, explain};
 use crate::state::{Analysis, DeferredKeys, Executor, KnownTables, Replica, Rules, read_applied_index};
@@ -152,7 +152,7 @@ impl Connection {
     /// A seed of the kind that all members know.
     pub fn new_seed(&self) -> Seed {
         match self.executor.rules() >= Rules::SecureRandom {
-            true => Seed::Secret(Key::random()),
+            true => Seed::Secret(RandomKey::random()),
             false => Seed::Predictable(rand::random()),
         }
     }

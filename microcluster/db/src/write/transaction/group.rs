@@ -26,7 +26,7 @@ use super::queue::{Job, Work};
 use super::run::{self, Run};
 use super::{Returned, Transaction, Transactions};
 use crate::entry::{Claimant, Error, Scope};
-use crate::state::activity::{Kind, Listing};
+use crate::state::activity::{ActivityKind, Listing};
 use crate::state::operation::{Operation, Stopped};
 use crate::state::{Entered, Preemptible};
 use crate::support::tasks;
@@ -86,7 +86,7 @@ pub(super) struct Ran {
 }
 
 /// The SQLite transaction of a group. Dropping it rolls back, and then releases the state file.
-struct Open {
+struct GroupTransaction {
     group: Arc<Group>,
     _entered: Entered,
 }
@@ -205,16 +205,16 @@ impl Group {
     }
 
     /// Begins the SQLite transaction. `None` if the writer thread keeps the file. Blocks.
-    fn open(self: &Arc<Self>) -> Option<Result<Open, Error>> {
+    fn open(self: &Arc<Self>) -> Option<Result<GroupTransaction, Error>> {
         let Transactions { shared, connections, .. } = &*self.transactions;
         let entered = shared.gate.enter_as_transaction(Arc::clone(self) as _, FILE_TIMEOUT)?;
-        let open = Open { group: Arc::clone(self), _entered: entered };
+        let open = GroupTransaction { group: Arc::clone(self), _entered: entered };
         let opened = self.session.open(connections, shared, "BEGIN IMMEDIATE");
         Some(opened.map(|index| self.state.lock().index = index).map(|()| open))
     }
 
     /// Runs closures until the group is full. Returns the first job instead if that is interactive.
-    fn run_jobs(self: &Arc<Self>) -> Option<(Open, Interactive, Run)> {
+    fn run_jobs(self: &Arc<Self>) -> Option<(GroupTransaction, Interactive, Run)> {
         let fail_first = |error| self.transactions.queue.pop(None).map(|job| job.finish(Err(error)));
         let (open, _thread) = (self.open()?.map_err(fail_first).ok()?, Thread::enter(self));
         loop {
@@ -253,7 +253,7 @@ impl Group {
         let timeouts = &job.caller.timeouts;
         let timeout = if job.is_interactive() { Contention::absolute_limit(timeouts) } else { timeouts.execution };
         let operation = Operation::new(timeout).charged_to(&shared.quotas, job.account);
-        let listing = shared.activity.start(Kind::Transaction, job.client.clone(), operation);
+        let listing = shared.activity.start(ActivityKind::Transaction, job.client.clone(), operation);
         let started = (work, job.caller.clone(), Arc::clone(&listing.operation));
         state.current = Some((job, listing));
         Some(started)
@@ -282,7 +282,7 @@ impl Group {
     }
 }
 
-impl Drop for Open {
+impl Drop for GroupTransaction {
     fn drop(&mut self) {
         self.group.session.close(&self.group.transactions.connections);
     }

@@ -9,7 +9,7 @@ use sqlx_core::Error;
 use sqlx_core::percent_encoding::percent_decode_str;
 use sqlx_core::url::form_urlencoded;
 
-use super::{Source, SqliteConnectOptions};
+use super::{DatabaseSource, SqliteConnectOptions};
 
 /// Pragmas about the file, which the cluster would reject with any but its own value.
 const FILE_PRAGMAS: [&str; 2] = ["journal_mode", "locking_mode"];
@@ -57,7 +57,7 @@ ignored_modes! {
 impl SqliteConnectOptions {
     /// Creates options without a database. Add one with [`cluster`](Self::cluster).
     pub fn new() -> Self {
-        SqliteConnectOptions::of(Source::File)
+        SqliteConnectOptions::of(DatabaseSource::File)
     }
 
     /// Stores a name for [`get_filename`](Self::get_filename). The driver never opens the file.
@@ -77,8 +77,8 @@ impl SqliteConnectOptions {
     #[must_use]
     pub fn in_memory(mut self, is_in_memory: bool) -> Self {
         match (&self.source, is_in_memory) {
-            (Source::File, true) => self.source = Source::Temporary(Default::default()),
-            (Source::Temporary(_), false) => self.source = Source::File,
+            (DatabaseSource::File, true) => self.source = DatabaseSource::Temporary(Default::default()),
+            (DatabaseSource::Temporary(_), false) => self.source = DatabaseSource::File,
             _ => {}
         }
         self

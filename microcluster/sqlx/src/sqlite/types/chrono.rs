@@ -6,7 +6,7 @@ use sqlx_core::error::BoxDynError;
 
 use super::timestamp::{self, Clock};
 use crate::sqlite::SqliteValueRef;
-use crate::sqlite::type_info::Kind;
+use crate::sqlite::type_info::DataType;
 
 /// The Julian day of 1970-01-01 00:00 UTC.
 const UNIX_EPOCH_DAY: f64 = 2_440_587.5;

@@ -6,7 +6,7 @@ use sqlx_core::decode::Decode;
 use sqlx_core::error::BoxDynError;
 use sqlx_core::types::{Json, JsonValue};
 
-use crate::sqlite::type_info::Kind;
+use crate::sqlite::type_info::DataType;
 use crate::sqlite::{Sqlite, SqliteValueRef};
 
 sql_type!(impl[T] for Json<T>: Text);

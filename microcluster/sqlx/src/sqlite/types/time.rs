@@ -9,7 +9,7 @@ use time::{Date, OffsetDateTime, PrimitiveDateTime, Time, UtcOffset};
 
 use super::timestamp::{self, Clock};
 use crate::sqlite::SqliteValueRef;
-use crate::sqlite::type_info::Kind;
+use crate::sqlite::type_info::DataType;
 
 const DATE: &[BorrowedFormatItem<'_>] = format_description!("[year]-[month]-[day]");
 const TIME: &[BorrowedFormatItem<'_>] = format_description!("[hour]:[minute]:[second].[subsecond]");

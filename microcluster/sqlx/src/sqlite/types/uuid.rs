@@ -4,7 +4,7 @@ use sqlx_core::error::BoxDynError;
 use sqlx_core::types::Uuid;
 use sqlx_core::types::uuid::fmt::{Hyphenated, Simple};
 
-use crate::sqlite::type_info::Kind;
+use crate::sqlite::type_info::DataType;
 
 sql_type!(for Uuid: Blob | Text);
 encode!(for Uuid: |id| id.as_bytes().to_vec());

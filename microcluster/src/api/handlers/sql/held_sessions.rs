@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use http::StatusCode;
-use microcluster_db::internal::support::held::Held;
+use microcluster_db::internal::support::expiring_map::ExpiringMap;
 
 use crate::api::auth::revocation::Revocation;
 use crate::db::Session;
@@ -17,7 +17,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
 pub(crate) struct HeldSessions {
     slots: FairShare,
-    held: Held<Key, OpenSession>,
+    held: ExpiringMap<Key, OpenSession>,
 }
 
 /// The owner and the ID of a session.
@@ -33,7 +33,7 @@ pub(super) struct OpenSession {
 
 impl Default for HeldSessions {
     fn default() -> Self {
-        HeldSessions { slots: FairShare::new(SESSIONS_MAX), held: Held::default() }
+        HeldSessions { slots: FairShare::new(SESSIONS_MAX), held: ExpiringMap::default() }
     }
 }
 

@@ -7,7 +7,7 @@ use microcluster_client::{Name, Role};
 
 use crate::cluster::observation::fan_out;
 use crate::cluster::observation::liveness::Liveness;
-use crate::cluster::observation::liveness::stalled_disk::Progress;
+use crate::cluster::observation::liveness::stalled_disk::LogProgress;
 use crate::cluster::tables::members::{self, MemberRow};
 use crate::cluster::tables::settings;
 use crate::db::{self, AsInternal, Consistency, DiskSpace, Lag, Level, NodeId, PingError, ResponseTimeout, Statement};
@@ -60,7 +60,7 @@ impl Liveness {
         let judged = rows.iter().map(|row| row.id).filter(|id| has_majority || unreachable.contains(id));
         self.record_pings(&judged.collect::<Vec<_>>(), &alive);
         let progress =
-            |(id, stored): (&NodeId, &u64)| Some((*id, Progress { stored: *stored, applied: *applied.get(id)? }));
+            |(id, stored): (&NodeId, &u64)| Some((*id, LogProgress { stored: *stored, applied: *applied.get(id)? }));
         let responding: Vec<MemberRow> = rows.iter().filter(|row| alive.contains(&row.id)).cloned().collect();
         let lag = async |row: &MemberRow| {
             self.system_db.internal().lag_of(row.id, &row.identity.address.to_string(), ResponseTimeout::LIVENESS).await

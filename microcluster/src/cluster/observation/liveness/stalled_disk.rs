@@ -13,7 +13,7 @@ const STALL_DURATION_MIN: Duration = Duration::from_secs(8);
 
 /// A member's position in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Progress {
+pub struct LogProgress {
     /// The last entry on its disk.
     pub stored: u64,
     /// The last entry that it has applied.
@@ -30,7 +30,7 @@ pub struct StalledDisks {
 /// Heartbeats without progress.
 #[derive(Debug)]
 struct Stall {
-    at: Progress,
+    at: LogProgress,
     /// The last entry of the leader at that time.
     last: u64,
     since: Instant,
@@ -40,7 +40,7 @@ struct Stall {
 
 impl StalledDisks {
     /// Records one round: the leader's last entry, and the progress of the members that have responded.
-    pub fn note(&mut self, term: u64, last: u64, responses: &BTreeMap<NodeId, Progress>, now: Instant) {
+    pub fn note(&mut self, term: u64, last: u64, responses: &BTreeMap<NodeId, LogProgress>, now: Instant) {
         if self.term != term {
             *self = StalledDisks { term, members: HashMap::new() };
         }
@@ -73,7 +73,7 @@ mod tests {
     fn a_member_hangs_that_lacks_entries_and_stores_none() {
         let (mut stalled, start) = (StalledDisks::default(), Instant::now());
         let mut round = |term, seconds, last, stored, applied| {
-            let responses = [(3, Progress { stored, applied })].into();
+            let responses = [(3, LogProgress { stored, applied })].into();
             stalled.note(term, last, &responses, start + Duration::from_secs(seconds));
             stalled.members(term)
         };
@@ -93,7 +93,7 @@ mod tests {
     fn a_silent_member_is_no_case_of_a_disk() {
         let (mut stalled, start) = (StalledDisks::default(), Instant::now());
         for second in [0, 10, 20] {
-            let responses = [(3, Progress { stored: 1, applied: 1 })].into();
+            let responses = [(3, LogProgress { stored: 1, applied: 1 })].into();
             stalled.note(1, 9, &responses, start + Duration::from_secs(second));
         }
         assert_eq!(stalled.members(1), [3].into());

@@ -12,17 +12,17 @@ const APPLICANTS_MAX: usize = 12;
 pub(super) struct Applicants(Mutex<Vec<Fingerprint>>);
 
 /// Frees a joiner's place when it is dropped.
-pub(super) struct Place<'a>(&'a Applicants, Fingerprint);
+pub(super) struct ApplicantSlot<'a>(&'a Applicants, Fingerprint);
 
 impl Applicants {
     /// `None` if the joiner has a place already, or none is free.
-    pub fn enter(&self, joiner: Fingerprint) -> Option<Place<'_>> {
+    pub fn enter(&self, joiner: Fingerprint) -> Option<ApplicantSlot<'_>> {
         let mut applicants = self.0.lock();
         if applicants.len() >= APPLICANTS_MAX || applicants.contains(&joiner) {
             return None;
         }
         applicants.push(joiner);
-        Some(Place(self, joiner))
+        Some(ApplicantSlot(self, joiner))
     }
 
     pub fn count(&self) -> usize {
@@ -30,7 +30,7 @@ impl Applicants {
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for ApplicantSlot<'_> {
     fn drop(&mut self) {
         self.0.0.lock().retain(|joiner| *joiner != self.1);
     }

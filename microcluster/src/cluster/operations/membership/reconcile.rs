@@ -48,7 +48,7 @@ enum Action {
 }
 
 /// The state that determines the leader's actions.
-struct View<'a> {
+struct MembershipView<'a> {
     rows: &'a [MemberRow],
     tokens: &'a [TokenRow],
     layout: &'a Layout,
@@ -150,7 +150,7 @@ impl MembershipChanges {
         if raft.voters != layout.voters || !raft.is_leader() || layout.leader != self.local.id {
             return Vec::new();
         }
-        plan(&View {
+        plan(&MembershipView {
             rows,
             tokens,
             layout,
@@ -228,7 +228,7 @@ fn overdue(
     pending_since.iter().filter(|(_, since)| is_over(since)).map(|(id, _)| *id).collect()
 }
 
-fn plan(view: &View<'_>) -> Vec<Action> {
+fn plan(view: &MembershipView<'_>) -> Vec<Action> {
     let mut actions = Vec::new();
     for row in view.rows {
         match row.role {
@@ -260,7 +260,7 @@ fn plan(view: &View<'_>) -> Vec<Action> {
     actions
 }
 
-fn plan_roles(view: &View<'_>) -> Vec<Action> {
+fn plan_roles(view: &MembershipView<'_>) -> Vec<Action> {
     let Layout { members, voters, leader, .. } = view.layout;
     let is_leaving = members.get(leader).is_some_and(|leader| leader.never_votes) || view.layout.is_blocked_by_leader();
     if is_leaving && !view.is_joint && view.layout.with(voters, Availability::Up).any(|id| !members[&id].never_votes) {
@@ -330,7 +330,7 @@ mod tests {
                     if self.unreachable.contains(&row.id) { Availability::Dead } else { Availability::Up };
                 row.role.is_full().then(|| (row.id, Candidate { availability, ..candidacy::candidate(row) }))
             };
-            plan(&View {
+            plan(&MembershipView {
                 rows: &self.rows,
                 tokens: &self.tokens,
                 layout: &Layout {

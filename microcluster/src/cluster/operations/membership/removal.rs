@@ -98,7 +98,7 @@ pub(super) struct RunningRemovals {
 }
 
 /// Keeps other removals of the same member waiting until it is dropped.
-struct Running<'a>(&'a RunningRemovals, JoinId);
+struct RemovalGuard<'a>(&'a RunningRemovals, JoinId);
 
 /// One removal of one member.
 struct Attempt<'a> {
@@ -375,17 +375,17 @@ impl Attempt<'_> {
 }
 
 impl RunningRemovals {
-    async fn begin(&self, join: JoinId) -> Running<'_> {
+    async fn begin(&self, join: JoinId) -> RemovalGuard<'_> {
         let mut running = self.members.subscribe();
         while !self.members.send_if_modified(|members| members.insert(join)) {
             // This cannot fail, because `self` owns the sender.
             running.wait_for(|members| !members.contains(&join)).await.ok();
         }
-        Running(self, join)
+        RemovalGuard(self, join)
     }
 }
 
-impl Drop for Running<'_> {
+impl Drop for RemovalGuard<'_> {
     fn drop(&mut self) {
         self.0.members.send_if_modified(|members| members.remove(&self.1));
     }

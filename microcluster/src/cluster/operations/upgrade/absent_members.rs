@@ -8,7 +8,7 @@ use std::time::Duration;
 use microcluster_client::{Name, Timestamp};
 use rusqlite::Connection;
 
-use super::{Upgrades, View};
+use super::{Upgrades, VersionView};
 use crate::cluster::tables::members::{MemberRow, highest};
 use crate::cluster::tables::settings;
 use crate::db::{self, AsInternal, Level, NodeId, Statement};
@@ -93,7 +93,7 @@ impl Upgrades {
     pub async fn skip_members(&self, names: &[Name]) -> Result<(), LeaveOutError> {
         self.system_db.linearize().await?;
 
-        let View { rows, cluster, .. } = self.view().await?;
+        let VersionView { rows, cluster, .. } = self.view().await?;
         let target = highest(&rows);
         let mut notes = Vec::new();
         for name in names.iter().cloned() {
@@ -117,7 +117,7 @@ impl Upgrades {
 
     /// Stops skipping the members that an operator has named if they respond again, and returns whether any do. Each
     /// upgraded member does this, because the leader may be such a member.
-    pub(super) async fn count_returned(&self, view: &View) -> Result<bool, db::Error> {
+    pub(super) async fn count_returned(&self, view: &VersionView) -> Result<bool, db::Error> {
         let mut is_any_back = false;
         for row in view.absent_by(Absence::Named) {
             if self.local.responds(row).await {
@@ -129,7 +129,7 @@ impl Upgrades {
     }
 
     /// Whether the members that this leader is about to skip are still unresponsive.
-    pub(super) async fn are_still_absent(&self, view: &View) -> Result<bool, db::Error> {
+    pub(super) async fn are_still_absent(&self, view: &VersionView) -> Result<bool, db::Error> {
         for row in view.absent_by(Absence::Unresponsive) {
             // After a full cluster shutdown all stored heartbeats are old, so this leader's own heartbeats must have
             // failed too.

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use microcluster_client::Backoff;
 
 use super::sqlite_row_reconciliation::LEFT_OUT;
-use super::{Standing, TooOld, Upgrades, View};
+use super::{Standing, TooOld, Upgrades, VersionView};
 use crate::cluster::observation::fan_out;
 use crate::cluster::tables::members::{self, MemberRow};
 use crate::cluster::tables::migrations::{self, MigrationRecord};
@@ -353,7 +353,7 @@ impl Upgrades {
 
     /// Drops joiners that do not respond, if only joiners delay the upgrade; returns whether it dropped any. They have
     /// no vote yet, and can use their tokens again.
-    async fn drop_unresponsive_joiners(&self, view: &View) -> Result<bool, db::Error> {
+    async fn drop_unresponsive_joiners(&self, view: &VersionView) -> Result<bool, db::Error> {
         let mut is_any_dropped = false;
         for row in view.delaying_joiners(&self.local.versions.level()) {
             if !self.local.responds(row).await {

@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::{Upgrades, View};
+use super::{Upgrades, VersionView};
 use crate::cluster::tables::members;
 use crate::db::{self, Level, NodeId, declared_names};
 
@@ -22,7 +22,7 @@ impl Upgrades {
     }
 
     /// Removes the lists of the members that an upgrade leaves out, because its migrations may need the new names.
-    pub(super) async fn forget_absent_declarations(&self, view: &View) -> Result<(), db::Error> {
+    pub(super) async fn forget_absent_declarations(&self, view: &VersionView) -> Result<(), db::Error> {
         let absent: Vec<NodeId> = view.absent.keys().copied().collect();
         let forget =
             move |tx: &db::Transaction<'_>| absent.iter().try_for_each(|id| members::set_declarations(tx, *id, None));

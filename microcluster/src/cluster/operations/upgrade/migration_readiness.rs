@@ -1,10 +1,10 @@
 //! Decides when a schema migration may run: once all members that count have it.
 
-use super::View;
+use super::VersionView;
 use crate::cluster::tables::members::{MemberRow, RowRole};
 use crate::db::Level;
 
-impl View {
+impl VersionView {
     /// The members that an upgrade waits for: all except those that are absent or being removed. Joiners count, because
     /// they may become members.
     pub fn counted(&self) -> impl Iterator<Item = &MemberRow> {

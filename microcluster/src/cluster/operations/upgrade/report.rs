@@ -6,7 +6,7 @@ use std::time::Duration;
 use microcluster_client::{MemberStatus, Name, ServerStatus, UpgradeMember, UpgradeReport};
 
 use super::absent_members::Absence;
-use super::{Standing, Upgrades, View};
+use super::{Standing, Upgrades, VersionView};
 use crate::cluster::local::LocalMember;
 use crate::cluster::observation::fan_out;
 use crate::cluster::tables::members::{MemberRow, RowRole, highest};
@@ -58,7 +58,13 @@ impl Upgrades {
     }
 }
 
-fn member(view: &View, row: &MemberRow, target: &Level, status: Option<&ServerStatus>, leads: bool) -> UpgradeMember {
+fn member(
+    view: &VersionView,
+    row: &MemberRow,
+    target: &Level,
+    status: Option<&ServerStatus>,
+    leads: bool,
+) -> UpgradeMember {
     let mut member = UpgradeMember::new(row.identity.name.clone());
     member.version = status.map(|status| status.version.clone());
     (member.answers, member.serves) = (status.is_some(), status.is_some_and(|status| status.ready));

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Upgrades, View};
+use super::{Upgrades, VersionView};
 use crate::cluster::tables::members::MemberRow;
 use crate::db::{self, AsInternal, Level, NodeId, Verdict};
 
@@ -28,7 +28,7 @@ impl Upgrades {
 
     /// Makes the rows of all members match those of the member that was upgraded last, before the cluster changes its
     /// SQLite version. Returns the SQL to run with that change, or `None` while some members' rows differ.
-    pub(super) async fn settle_rows(&self, view: &View) -> Result<Option<String>, db::Error> {
+    pub(super) async fn settle_rows(&self, view: &VersionView) -> Result<Option<String>, db::Error> {
         let Some(last) = upgraded_last(&view.rows) else { return Ok(Some(REINDEX.to_owned())) };
         let verification = self.system_db.internal().verify_against(last.id).await?;
         if verification.internal().verdict(last.id) != Some(&Verdict::Same) {
@@ -60,14 +60,14 @@ impl Upgrades {
     /// Whether this member has the cluster's SQLite, but its rows were not compared when the cluster changed its
     /// version.
     pub(super) async fn is_left_out(&self) -> Result<bool, db::Error> {
-        let View { rows, cluster, .. } = self.view().await?;
+        let VersionView { rows, cluster, .. } = self.view().await?;
         Ok(self.local.versions.sqlite == cluster.sqlite && is_left_out(&rows, self.local.id))
     }
 }
 
 /// Whether a member that now has the cluster's SQLite version has used a different one. Its row says so before and
 /// after the member records its version.
-pub(super) fn has_unchecked_rows(view: &View, id: NodeId, level: &Level) -> bool {
+pub(super) fn has_unchecked_rows(view: &VersionView, id: NodeId, level: &Level) -> bool {
     let had_other = view.rows.len() > 1 && view.row(id).is_some_and(|row| row.versions.sqlite != level.sqlite);
     level.sqlite == view.cluster.sqlite && (had_other || is_left_out(&view.rows, id))
 }

@@ -13,7 +13,7 @@ use crate::config::Settings;
 use crate::db::{Level, NodeId, level};
 
 /// The members and the cluster at one log entry.
-pub(super) struct View {
+pub(super) struct VersionView {
     pub rows: Vec<MemberRow>,
     pub cluster: Level,
     pub voters: BTreeSet<NodeId>,
@@ -21,11 +21,11 @@ pub(super) struct View {
     pub absent: BTreeMap<NodeId, Absence>,
 }
 
-impl View {
-    pub fn read(db: &Connection, voters: BTreeSet<NodeId>, now: Timestamp) -> rusqlite::Result<View> {
+impl VersionView {
+    pub fn read(db: &Connection, voters: BTreeSet<NodeId>, now: Timestamp) -> rusqlite::Result<VersionView> {
         let (rows, cluster) = (members::all(db)?, level(db)?);
         let absent = absent_members::find(db, &rows, &cluster, now)?;
-        Ok(View { rows, cluster, voters, absent })
+        Ok(VersionView { rows, cluster, voters, absent })
     }
 
     pub fn row(&self, id: NodeId) -> Option<&MemberRow> {
@@ -92,7 +92,7 @@ pub(super) mod tests {
     }
 
     /// A cluster with `cluster` migrations. Each member is given as its id, its role and its own number of migrations.
-    pub fn view(cluster: u64, members: &[(NodeId, RowRole, u64)], voters: &[NodeId]) -> View {
+    pub fn view(cluster: u64, members: &[(NodeId, RowRole, u64)], voters: &[NodeId]) -> VersionView {
         let row = |(id, role, external): &(NodeId, RowRole, u64)| {
             let mut row = row(*id, *role);
             let versions = &mut row.versions;
@@ -101,7 +101,7 @@ pub(super) mod tests {
             row
         };
         let (rows, voters) = (members.iter().map(row).collect(), voters.iter().copied().collect());
-        View { rows, cluster: level_of(cluster), voters, absent: BTreeMap::new() }
+        VersionView { rows, cluster: level_of(cluster), voters, absent: BTreeMap::new() }
     }
 
     #[test]

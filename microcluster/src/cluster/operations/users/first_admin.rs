@@ -4,7 +4,7 @@ use microcluster_client::{CredentialKind, Fingerprint, Name, Timestamp};
 
 use super::ADMINS;
 use super::credential_expiry::CERTIFICATE_LIFETIME;
-use super::table::{self, CredentialRow, Grant};
+use super::table::{self, CredentialGrant, CredentialRow};
 use crate::db::{self, Transaction};
 use crate::tls::{Certificate, CertificateError, DateError};
 
@@ -22,19 +22,22 @@ pub(crate) enum OwnerError {
 
 /// The credential of the first admin, for a new cluster.
 #[derive(Clone, Debug)]
-pub(crate) struct Owner {
+pub(crate) struct FirstAdminCredential {
     fingerprint: Fingerprint,
     expires_at: Timestamp,
 }
 
-impl Owner {
+impl FirstAdminCredential {
     /// Parses the first admin's certificate. Access expires with the certificate, or after a year if that is sooner.
-    pub fn parse(pem: &str) -> Result<Owner, OwnerError> {
+    pub fn parse(pem: &str) -> Result<FirstAdminCredential, OwnerError> {
         let certificate = Certificate::parse(pem)?;
         let now = Timestamp::now();
         certificate.check_dates(now)?;
         let latest = now.checked_add(CERTIFICATE_LIFETIME).unwrap_or(certificate.expires_at);
-        Ok(Owner { fingerprint: certificate.fingerprint, expires_at: certificate.expires_at.min(latest) })
+        Ok(FirstAdminCredential {
+            fingerprint: certificate.fingerprint,
+            expires_at: certificate.expires_at.min(latest),
+        })
     }
 
     /// Inserts the first admin.
@@ -43,6 +46,6 @@ impl Owner {
         let (Ok(name), Ok(group)) = (OWNER.parse::<Name>(), ADMINS.parse::<Name>()) else { return Ok(()) };
         let now = Timestamp::now();
         let credential = CredentialRow::new(CredentialKind::Certificate, self.fingerprint, now, self.expires_at);
-        table::grant(tx, &Grant { user: name, groups: vec![group], credential }, now)
+        table::grant(tx, &CredentialGrant { user: name, groups: vec![group], credential }, now)
     }
 }

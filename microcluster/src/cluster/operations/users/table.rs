@@ -26,7 +26,7 @@ pub(crate) struct CredentialRow {
 
 /// A credential for a user, who may be new.
 #[derive(Clone, Debug)]
-pub(super) struct Grant {
+pub(super) struct CredentialGrant {
     pub user: Name,
     /// The groups of a new user. For an existing user, this must be empty or equal to the current groups.
     pub groups: Vec<Name>,
@@ -58,7 +58,7 @@ pub(super) fn all(db: &Connection) -> rusqlite::Result<Rows> {
 }
 
 /// Inserts a credential, and its user if there is none of that name.
-pub(super) fn grant(tx: &Transaction<'_>, grant: &Grant, now: Timestamp) -> Result<(), db::Error> {
+pub(super) fn grant(tx: &Transaction<'_>, grant: &CredentialGrant, now: Timestamp) -> Result<(), db::Error> {
     delete_expired(tx, &grant.user, now)?;
     let mut wanted = grant.groups.clone();
     wanted.sort();
@@ -91,7 +91,7 @@ pub(super) fn grant(tx: &Transaction<'_>, grant: &Grant, now: Timestamp) -> Resu
 }
 
 /// Inserts a session, if its token is still valid. Evicts the user's oldest sessions if there are too many.
-pub(super) fn begin_session(tx: &Transaction<'_>, session: &Grant, now: Timestamp) -> Result<(), db::Error> {
+pub(super) fn begin_session(tx: &Transaction<'_>, session: &CredentialGrant, now: Timestamp) -> Result<(), db::Error> {
     let token = session.credential.made_from.map(|token| token.to_string());
     let is_valid =
         "SELECT count(*) FROM core_cluster_credentials WHERE user = ?1 AND fingerprint = ?2 AND expires_at > ?3";
@@ -275,7 +275,7 @@ mod tests {
 
     async fn granted(db: &Database, user: &str, groups: &[&str], credential: CredentialRow) -> Result<(), String> {
         let groups = groups.iter().map(|group| name(group)).collect();
-        let wanted = Grant { user: name(user), groups, credential };
+        let wanted = CredentialGrant { user: name(user), groups, credential };
         db.local_transaction(move |tx| grant(tx, &wanted, Timestamp::now())).await.map_err(|e| e.to_string())
     }
 
@@ -338,7 +338,7 @@ mod tests {
         let begin = async |number: i64| {
             let session = credential(CredentialKind::Session, &format!("session {number}"));
             let credential = CredentialRow { made_from: Some(token.fingerprint), ..session };
-            let session = Grant { user: name("alice"), groups: Vec::new(), credential };
+            let session = CredentialGrant { user: name("alice"), groups: Vec::new(), credential };
             db.local_transaction(move |tx| begin_session(tx, &session, Timestamp::now())).await
         };
         for number in 0..OWN_CREDENTIALS_MAX {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::lists::{FUNCTION, Listed, MigrationLists, version};
+use super::lists::{FUNCTION, ListedMigration, MigrationLists, version};
 use super::record::{MigrationRecord, Texts};
 use crate::db::Level;
 
@@ -32,7 +32,7 @@ pub enum Conflict {
 /// One list, and the record of tables that have its first `version` migrations.
 struct Pair<'a> {
     module: &'a str,
-    list: &'a [Listed],
+    list: &'a [ListedMigration],
     record: &'a MigrationRecord,
     version: u64,
 }
@@ -142,11 +142,11 @@ impl Pair<'_> {
         (!calls.is_empty()).then(|| format!("`{calls}`"))
     }
 
-    fn is_recorded(&self, listed: &Listed) -> bool {
+    fn is_recorded(&self, listed: &ListedMigration) -> bool {
         self.texts(listed.number()).contains(&listed.checksum)
     }
 
-    fn listed(&self, number: u64) -> Option<&Listed> {
+    fn listed(&self, number: u64) -> Option<&ListedMigration> {
         let index = self.list.partition_point(|listed| listed.number() < number);
         self.list.get(index).filter(|listed| listed.numbers.contains(&number))
     }

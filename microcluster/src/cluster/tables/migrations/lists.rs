@@ -15,10 +15,10 @@ pub(super) const SQUASH: &str = "squash:";
 const CHANGE_ID_LENGTH: usize = 12;
 
 /// This release's migrations by module. The application's own have the empty name.
-pub struct MigrationLists(pub(super) BTreeMap<String, Vec<Listed>>);
+pub struct MigrationLists(pub(super) BTreeMap<String, Vec<ListedMigration>>);
 
 /// A migration of this release. Those that a driver records are not listed.
-pub(super) struct Listed {
+pub(super) struct ListedMigration {
     /// Several if it squashes others.
     pub numbers: RangeInclusive<u64>,
     pub checksum: String,
@@ -28,7 +28,8 @@ pub(super) struct Listed {
 impl MigrationLists {
     pub fn new(application: &[SchemaUpdate], modules: &ModuleSchemas) -> Self {
         let modules = modules.iter().map(|(name, list)| (name.clone(), list.as_slice()));
-        let listed = |list: &[SchemaUpdate]| (1..).zip(list).filter_map(|(at, it)| Listed::new(at, it)).collect();
+        let listed =
+            |list: &[SchemaUpdate]| (1..).zip(list).filter_map(|(at, it)| ListedMigration::new(at, it)).collect();
         let lists = modules.chain([(String::new(), application)]);
         MigrationLists(lists.map(|(module, list)| (module, listed(list))).collect())
     }
@@ -39,8 +40,8 @@ impl MigrationLists {
     }
 }
 
-impl Listed {
-    fn new(number: u64, migration: &SchemaUpdate) -> Option<Listed> {
+impl ListedMigration {
+    fn new(number: u64, migration: &SchemaUpdate) -> Option<ListedMigration> {
         let migration = migration.internal();
         if migration.has_journal() || migration.is_placeholder() {
             return None;
@@ -52,7 +53,7 @@ impl Listed {
             }
             None => format!("{FUNCTION}{}", migration.function_name().unwrap_or_default().escape_default()),
         };
-        Some(Listed {
+        Some(ListedMigration {
             numbers: number + 1 - migration.span()..=number,
             checksum: if migration.span() > 1 { format!("{SQUASH}{checksum}") } else { checksum },
             accepted_changes: migration.accepted_changes().to_vec(),

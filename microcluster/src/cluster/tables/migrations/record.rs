@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use rusqlite::Connection;
 
-use super::lists::{FUNCTION, Listed, MigrationLists, SQUASH, version};
+use super::lists::{FUNCTION, ListedMigration, MigrationLists, SQUASH, version};
 use crate::cluster::tables::schema::has_table;
 use crate::db::{Level, level};
 
@@ -132,7 +132,7 @@ impl Texts {
         self.run().filter(move |run| !is_same(run))
     }
 
-    fn adopts(&self, listed: &Listed) -> bool {
+    fn adopts(&self, listed: &ListedMigration) -> bool {
         if listed.is_squash() { self.0.is_empty() } else { self.run_instead_of(&listed.checksum).next().is_none() }
     }
 }

@@ -10,14 +10,14 @@ use microcluster_client::{Client, path_segment};
 use serde_json::Value;
 use tokio::task::JoinSet;
 
-use super::{Kind, Listed, OBJECTS_MAX};
+use super::{ListedObject, OBJECTS_MAX, ObjectKind};
 
 const DISCOVERY: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 const METADATA: &str = "application/json;g=meta.k8s.io;v=v1;as=PartialObjectMetadataList";
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// The kinds that have objects, and that the user may list in all namespaces.
-pub(super) async fn kinds(client: &Client) -> anyhow::Result<Vec<Kind>> {
+pub(super) async fn kinds(client: &Client) -> anyhow::Result<Vec<ObjectKind>> {
     let mut calls = JoinSet::new();
     for (resource, prefix) in discover(client).await? {
         let (client, path) = (client.clone(), format!("{prefix}/{}?limit=1", plural(&resource)));
@@ -31,15 +31,15 @@ pub(super) async fn kinds(client: &Client) -> anyhow::Result<Vec<Kind>> {
             None | Some("") => Some(items(&page["items"]).count() as u64),
             Some(_) => page["metadata"]["remainingItemCount"].as_u64().map(|remaining| remaining + 1),
         };
-        kinds.extend((count != Some(0)).then_some(Kind { resource, count }));
+        kinds.extend((count != Some(0)).then_some(ObjectKind { resource, count }));
     }
     Ok(kinds)
 }
 
-pub(super) async fn list(client: &Client, resource: &str) -> anyhow::Result<Vec<Listed>> {
+pub(super) async fn list(client: &Client, resource: &str) -> anyhow::Result<Vec<ListedObject>> {
     let path = format!("{}/{}?limit={OBJECTS_MAX}", prefix(client, resource).await?, plural(resource));
     let page = get(client, &path, METADATA).await??;
-    let listed = items(&page["items"]).map(|item| &item["metadata"]).map(|metadata| Listed {
+    let listed = items(&page["items"]).map(|item| &item["metadata"]).map(|metadata| ListedObject {
         namespace: metadata["namespace"].as_str().unwrap_or_default().into(),
         name: metadata["name"].clone(),
         created: metadata["creationTimestamp"].clone(),

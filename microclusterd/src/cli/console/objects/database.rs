@@ -4,7 +4,7 @@ use anyhow::Context as _;
 use microcluster_client::{Client, SqlRequest};
 use serde_json::{Value, json};
 
-use super::{Kind, Listed, OBJECTS_MAX};
+use super::{ListedObject, OBJECTS_MAX, ObjectKind};
 use crate::cli::console::sql::rows;
 
 const HAS_OBJECTS: &str = "SELECT count(*) FROM sqlite_schema WHERE name = 'apiserver_objects'";
@@ -13,20 +13,20 @@ const LIST: &str = "SELECT namespace, name, json_extract(body, '$.metadata.creat
      FROM apiserver_objects WHERE resource = ?1 ORDER BY namespace, name LIMIT ?2";
 const ONE: &str = "SELECT body, version FROM apiserver_objects WHERE resource = ?1 AND namespace = ?2 AND name = ?3";
 
-pub(super) async fn kinds(client: &Client) -> anyhow::Result<Vec<Kind>> {
+pub(super) async fn kinds(client: &Client) -> anyhow::Result<Vec<ObjectKind>> {
     if rows(client, SqlRequest::new(HAS_OBJECTS)).await? != [[json!(1)]] {
         return Ok(Vec::new());
     }
     let kind =
-        |row: Vec<Value>| Some(Kind { resource: row.first()?.as_str()?.to_owned(), count: row.get(1)?.as_u64() });
+        |row: Vec<Value>| Some(ObjectKind { resource: row.first()?.as_str()?.to_owned(), count: row.get(1)?.as_u64() });
     Ok(rows(client, SqlRequest::new(KINDS)).await?.into_iter().filter_map(kind).collect())
 }
 
-pub(super) async fn list(client: &Client, resource: &str) -> anyhow::Result<Vec<Listed>> {
+pub(super) async fn list(client: &Client, resource: &str) -> anyhow::Result<Vec<ListedObject>> {
     let request = SqlRequest::new(LIST).with_parameters(vec![resource.into(), OBJECTS_MAX.into()]);
     let listed = |row: Vec<Value>| {
         let [namespace, name, created, deleting] = <[Value; 4]>::try_from(row).ok()?;
-        Some(Listed { namespace, name, created, is_deleting: deleting == 1 })
+        Some(ListedObject { namespace, name, created, is_deleting: deleting == 1 })
     };
     Ok(rows(client, request).await?.into_iter().filter_map(listed).collect())
 }

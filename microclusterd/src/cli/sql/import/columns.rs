@@ -3,12 +3,12 @@
 use anyhow::bail;
 use serde_json::Value;
 
-use super::records::{Cell, Record};
+use super::records::{Cell, InputRecord};
 use super::type_inference::{Profile, is_year};
-use super::values::Kind;
+use super::values::ColumnPurpose;
 use crate::cli::sql::number::Number;
 
-/// Selects the rows for [`Column::from_row`]. A `NOT NULL` column accepts NULL if it is the rowid, and may do so if the
+/// Selects the rows for [`TargetColumn::from_row`]. A `NOT NULL` column accepts NULL if it is the rowid, and may do so if the
 /// table has a conflict clause or a trigger that skips rows.
 pub(super) const COLUMNS: &str = r#"
     SELECT name, type, "notnull" OR pk, hidden, "notnull"
@@ -20,10 +20,10 @@ pub(super) const COLUMNS: &str = r#"
 const INDEX: &str = "index";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Column {
+pub(super) struct TargetColumn {
     pub name: String,
     pub declared_type: String,
-    pub kind: Kind,
+    pub kind: ColumnPurpose,
     /// NOT NULL, or part of the primary key.
     pub is_required: bool,
     pub is_generated: bool,
@@ -31,26 +31,26 @@ pub(super) struct Column {
     pub rejects_null: bool,
 }
 
-impl Column {
-    pub fn from_row(row: &[Value], is_strict: bool) -> Column {
+impl TargetColumn {
+    pub fn from_row(row: &[Value], is_strict: bool) -> TargetColumn {
         let text = |index: usize| {
             let value = row.get(index).map(|value| value.get("text").unwrap_or(value));
             value.and_then(Value::as_str).unwrap_or_default()
         };
         let flag = |index: usize| row.get(index).is_some_and(|value| *value != 0);
-        let kind = Kind::of(text(1), is_strict);
-        Column {
+        let kind = ColumnPurpose::of(text(1), is_strict);
+        TargetColumn {
             kind,
             is_required: flag(2),
             is_generated: flag(3),
             rejects_null: flag(4),
-            ..Column::new(text(0), text(1))
+            ..TargetColumn::new(text(0), text(1))
         }
     }
 
-    fn new(name: &str, declared_type: &str) -> Column {
-        let (name, kind) = (name.to_owned(), Kind::of(declared_type, false));
-        Column {
+    fn new(name: &str, declared_type: &str) -> TargetColumn {
+        let (name, kind) = (name.to_owned(), ColumnPurpose::of(declared_type, false));
+        TargetColumn {
             name,
             declared_type: declared_type.to_owned(),
             kind,
@@ -63,23 +63,23 @@ impl Column {
 
 /// The table that receives the rows.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Table<'a> {
+pub(super) struct TargetTable<'a> {
     pub name: &'a str,
     /// `None` if the import creates the table.
-    pub columns: Option<&'a [Column]>,
+    pub columns: Option<&'a [TargetColumn]>,
 }
 
-impl Table<'_> {
+impl TargetTable<'_> {
     /// The column for each field of the header; `None` for a field that is skipped.
     pub fn map_header(
         &self,
-        header: &Record,
+        header: &InputRecord,
         profiles: &[Profile],
         notes: &mut Vec<String>,
-    ) -> anyhow::Result<Vec<Option<Column>>> {
+    ) -> anyhow::Result<Vec<Option<TargetColumn>>> {
         let line = header.line;
         let has_index = name_of(&header.cells[0]).is_empty();
-        let mut columns: Vec<Option<Column>> = Vec::new();
+        let mut columns: Vec<Option<TargetColumn>> = Vec::new();
         for (position, (cell, profile)) in header.cells.iter().zip(profiles).enumerate() {
             let name = name_of(cell);
             let column = match (self.find(name), self.columns) {
@@ -103,7 +103,7 @@ impl Table<'_> {
                      and add --no-header",
                     self.name
                 ),
-                (None, None) => Some(Column::new(name, profile.declared_type())),
+                (None, None) => Some(TargetColumn::new(name, profile.declared_type())),
             };
             if let Some(column) = &column
                 && columns.iter().flatten().any(|other| other.name.eq_ignore_ascii_case(&column.name))
@@ -120,15 +120,23 @@ impl Table<'_> {
         header.iter().all(|cell| self.find(name_of(cell)).is_some())
     }
 
-    fn find(&self, name: &str) -> Option<Column> {
+    fn find(&self, name: &str) -> Option<TargetColumn> {
         let find = |name: &str| self.columns?.iter().find(|column| column.name.eq_ignore_ascii_case(name));
         find(name).or_else(|| find(name.trim())).cloned()
     }
 
     /// The column for an unnamed first field, in which pandas and R write the row labels.
-    fn index_column(&self, profile: &Profile, line: usize, notes: &mut Vec<String>) -> anyhow::Result<Option<Column>> {
-        let column =
-            if self.columns.is_some() { self.find(INDEX) } else { Some(Column::new(INDEX, profile.declared_type())) };
+    fn index_column(
+        &self,
+        profile: &Profile,
+        line: usize,
+        notes: &mut Vec<String>,
+    ) -> anyhow::Result<Option<TargetColumn>> {
+        let column = if self.columns.is_some() {
+            self.find(INDEX)
+        } else {
+            Some(TargetColumn::new(INDEX, profile.declared_type()))
+        };
         notes.push(match column {
             Some(_) => format!("Importing the unnamed first field into the column {INDEX}"),
             None if profile.has_only_digits() => "Skipping the row numbers in the unnamed first field".to_owned(),

@@ -110,7 +110,7 @@ impl Cell {
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Record {
+pub(super) struct InputRecord {
     /// The line on which the record starts.
     pub line: usize,
     /// At least one; a blank line has one blank cell.
@@ -137,12 +137,12 @@ impl Records {
     }
 
     /// The next record; `None` at the end of the file.
-    pub fn next(&mut self) -> anyhow::Result<Option<Record>> {
+    pub fn next(&mut self) -> anyhow::Result<Option<InputRecord>> {
         if self.text.fill_buf()?.is_empty() {
             return Ok(None);
         }
         self.record_bytes = 0;
-        let mut record = Record { line: self.line, cells: vec![self.cell()?] };
+        let mut record = InputRecord { line: self.line, cells: vec![self.cell()?] };
         while self.skip(self.dialect.separator)? {
             record.cells.push(self.cell()?);
         }

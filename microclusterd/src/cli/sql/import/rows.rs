@@ -4,7 +4,7 @@ use std::fs::File;
 
 use anyhow::bail;
 
-use super::records::{Cell, Dialect, Record, Records};
+use super::records::{Cell, Dialect, InputRecord, Records};
 use super::values::Quoting;
 
 /// Where the rows of a file are.
@@ -35,7 +35,7 @@ impl Rows {
     }
 
     /// The next row, with exactly `width` cells.
-    pub fn next(&mut self) -> anyhow::Result<Option<Record>> {
+    pub fn next(&mut self) -> anyhow::Result<Option<InputRecord>> {
         let Layout { quoting, header_line, width, keeps_empty_rows, .. } = self.layout;
         let is_empty = |cell: &Cell| cell.is_blank() || quoting == Quoting::AllFields && cell.text.is_empty();
         while let Some(mut record) = self.records.next()? {

@@ -5,11 +5,11 @@ use std::fs::File;
 
 use anyhow::{anyhow, bail};
 
-use super::columns::{Column, Table};
-use super::records::{Dialect, Record, Records, SEPARATORS};
+use super::columns::{TargetColumn, TargetTable};
+use super::records::{Dialect, InputRecord, Records, SEPARATORS};
 use super::rows::{Layout, Rows};
 use super::type_inference::Profile;
-use super::values::{Change, Quoting, Rules, Value};
+use super::values::{Quoting, Rules, Value, ValueConversion};
 use super::{Csv, EmptyRows};
 use crate::cli::output::needs_quotes;
 use crate::cli::sql::export::is_ambiguous;
@@ -20,13 +20,13 @@ pub(super) struct Survey {
     pub layout: Layout,
     pub rules: Rules,
     /// The column for each field; `None` for a field that is skipped.
-    pub columns: Vec<Option<Column>>,
+    pub columns: Vec<Option<TargetColumn>>,
     /// Everything that the import skips or converts, for the user.
     pub notes: Vec<String>,
 }
 
 impl Survey {
-    pub fn of(file: &File, options: &Csv, table: Table<'_>) -> anyhow::Result<Survey> {
+    pub fn of(file: &File, options: &Csv, table: TargetTable<'_>) -> anyhow::Result<Survey> {
         let mut survey = match (options.no_header, table.columns) {
             (false, _) => Survey::with_header(file, options, table)?,
             (true, Some(columns)) => Survey::without_header(file, options, columns)?,
@@ -56,7 +56,7 @@ impl Survey {
         Ok(survey)
     }
 
-    fn with_header(file: &File, options: &Csv, table: Table<'_>) -> anyhow::Result<Survey> {
+    fn with_header(file: &File, options: &Csv, table: TargetTable<'_>) -> anyhow::Result<Survey> {
         let dialect = Dialect::detect(file, options.separator, &[])?;
         let mut records = Records::open(file, dialect)?;
         let header = next_with_values(&mut records)?.ok_or_else(|| anyhow!("the file is empty"))?;
@@ -82,8 +82,8 @@ impl Survey {
     }
 
     /// The fields are all columns of the table, with or without the generated ones.
-    fn without_header(file: &File, options: &Csv, all: &[Column]) -> anyhow::Result<Survey> {
-        let writable: Vec<Column> = all.iter().filter(|column| !column.is_generated).cloned().collect();
+    fn without_header(file: &File, options: &Csv, all: &[TargetColumn]) -> anyhow::Result<Survey> {
+        let writable: Vec<TargetColumn> = all.iter().filter(|column| !column.is_generated).cloned().collect();
         let dialect = Dialect::detect(file, options.separator, &[writable.len(), all.len()])?;
         let first = next_with_values(&mut Records::open(file, dialect)?)?;
         let columns = if first.is_some_and(|first| first.cells.len() == all.len()) { all.to_vec() } else { writable };
@@ -104,7 +104,9 @@ impl Survey {
     /// In a new table, a column of values such as `1,50` could hold numbers or strings.
     fn check_decimal_commas(&mut self, profiles: &[Profile]) -> anyhow::Result<()> {
         for (column, profile) in self.columns.iter().zip(profiles) {
-            let (Some(Column { name, .. }), Some((text, line))) = (column, profile.decimal_comma()) else { continue };
+            let (Some(TargetColumn { name, .. }), Some((text, line))) = (column, profile.decimal_comma()) else {
+                continue;
+            };
             let ambiguity = format!("line {line}: {text:?} in column {name} could be a number or a string");
             if self.layout.dialect.separator != b',' {
                 bail!("{ambiguity}; pass --decimal-comma for numbers, or --as-is for strings");
@@ -116,11 +118,11 @@ impl Survey {
 
     fn check_values(&mut self, file: &File) -> anyhow::Result<()> {
         // For each column and change: the number of fields, and the first one.
-        let mut changes: BTreeMap<(&str, Change), (usize, String)> = BTreeMap::new();
+        let mut changes: BTreeMap<(&str, ValueConversion), (usize, String)> = BTreeMap::new();
         let mut rows = Rows::open(file, self.layout)?;
-        while let Some(Record { line, cells }) = rows.next()? {
+        while let Some(InputRecord { line, cells }) = rows.next()? {
             for (cell, column) in cells.iter().zip(&self.columns) {
-                let Some(Column { name, declared_type, kind, rejects_null, .. }) = column else { continue };
+                let Some(TargetColumn { name, declared_type, kind, rejects_null, .. }) = column else { continue };
                 let shown = || format!("{:?}", cell.text.chars().take(60).collect::<String>());
                 let (value, change) = self.rules.convert(cell, *kind).map_err(|misfit| {
                     anyhow!("line {line}: {} in the {declared_type} column {name} {}", shown(), misfit.explanation())
@@ -151,7 +153,7 @@ impl Survey {
     }
 }
 
-fn next_with_values(records: &mut Records) -> anyhow::Result<Option<Record>> {
+fn next_with_values(records: &mut Records) -> anyhow::Result<Option<InputRecord>> {
     while let Some(record) = records.next()? {
         if !record.cells.iter().all(|cell| cell.is_blank()) {
             return Ok(Some(record));
@@ -161,8 +163,8 @@ fn next_with_values(records: &mut Records) -> anyhow::Result<Option<Record>> {
 }
 
 /// A title has no separator, so each later line would be imported as one value.
-fn reject_title(first: &Record, records: &mut Records) -> anyhow::Result<()> {
-    let Some(Record { line, cells }) = next_with_values(records)? else { return Ok(()) };
+fn reject_title(first: &InputRecord, records: &mut Records) -> anyhow::Result<()> {
+    let Some(InputRecord { line, cells }) = next_with_values(records)? else { return Ok(()) };
     let is_inside = |separator: &char| !cells[0].is_quoted && cells[0].text.contains(*separator);
     if let Some(separator) = SEPARATORS.map(char::from).into_iter().find(is_inside) {
         bail!(

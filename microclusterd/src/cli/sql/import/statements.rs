@@ -7,7 +7,7 @@ use std::io::{self, Cursor, Read};
 use anyhow::anyhow;
 use microcluster_client::sql::tokens::identifier;
 
-use super::columns::Table;
+use super::columns::TargetTable;
 use super::rows::Rows;
 use super::scan::Survey;
 
@@ -38,7 +38,7 @@ pub(super) struct Statements {
 }
 
 impl Statements {
-    pub fn new(file: &File, survey: Survey, table: Table<'_>, grouping: Grouping) -> anyhow::Result<Statements> {
+    pub fn new(file: &File, survey: Survey, table: TargetTable<'_>, grouping: Grouping) -> anyhow::Result<Statements> {
         let (name, columns) = (identifier(table.name), survey.columns.iter().flatten());
         let names: Vec<String> = columns.clone().map(|column| identifier(&column.name)).collect();
         let mut text = String::new();

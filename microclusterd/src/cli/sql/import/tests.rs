@@ -54,8 +54,8 @@ fn script(database: &Connection, csv: &[u8], flags: &str) -> anyhow::Result<(Str
     file.write_all(csv)?;
     let options = Flags::try_parse_from(format!("import {flags}").split_whitespace())?.csv;
     let rows = tagged(&select(database, &COLUMNS.replace("?1", "'t'")));
-    let columns: Vec<Column> = rows.iter().map(|row| Column::from_row(row, false)).collect();
-    let table = Table { name: "t", columns: (!columns.is_empty()).then_some(&columns[..]) };
+    let columns: Vec<TargetColumn> = rows.iter().map(|row| TargetColumn::from_row(row, false)).collect();
+    let table = TargetTable { name: "t", columns: (!columns.is_empty()).then_some(&columns[..]) };
     let survey = Survey::of(&file, &options, table)?;
     let notes = survey.notes.join("\n");
     Ok((io::read_to_string(Statements::new(&file, survey, table, Grouping::Grouped { except: None })?)?, notes))

@@ -20,7 +20,7 @@ pub(super) enum Quoting {
 
 /// What a column is for, from its declared type. It refines SQLite's type affinity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum ColumnPurpose {
     Text,
     Blob,
     /// No affinity.
@@ -33,30 +33,30 @@ pub(super) enum Kind {
     Other,
 }
 
-impl Kind {
-    pub fn of(declared: &str, is_strict: bool) -> Kind {
+impl ColumnPurpose {
+    pub fn of(declared: &str, is_strict: bool) -> ColumnPurpose {
         let declared = declared.to_ascii_uppercase();
         let has = |parts: &[&str]| parts.iter().any(|part| declared.contains(part));
         match declared.as_str() {
-            "" => Kind::Any,
-            "ANY" if is_strict => Kind::Any,
-            _ if has(&["INT"]) => Kind::Number,
-            _ if has(&["CHAR", "CLOB", "TEXT"]) => Kind::Text,
-            _ if has(&["BLOB"]) => Kind::Blob,
-            _ if has(&["REAL", "FLOA", "DOUB"]) => Kind::Real,
-            _ if has(&["BOOL"]) => Kind::Boolean,
-            _ if has(&["DEC", "NUM", "MONEY"]) => Kind::Number,
-            _ => Kind::Other,
+            "" => ColumnPurpose::Any,
+            "ANY" if is_strict => ColumnPurpose::Any,
+            _ if has(&["INT"]) => ColumnPurpose::Number,
+            _ if has(&["CHAR", "CLOB", "TEXT"]) => ColumnPurpose::Text,
+            _ if has(&["BLOB"]) => ColumnPurpose::Blob,
+            _ if has(&["REAL", "FLOA", "DOUB"]) => ColumnPurpose::Real,
+            _ if has(&["BOOL"]) => ColumnPurpose::Boolean,
+            _ if has(&["DEC", "NUM", "MONEY"]) => ColumnPurpose::Number,
+            _ => ColumnPurpose::Other,
         }
     }
 
     /// Whether `--empty-text` applies.
     pub fn is_text(self) -> bool {
-        matches!(self, Kind::Text | Kind::Any)
+        matches!(self, ColumnPurpose::Text | ColumnPurpose::Any)
     }
 
     fn is_numeric(self) -> bool {
-        matches!(self, Kind::Number | Kind::Real | Kind::Boolean)
+        matches!(self, ColumnPurpose::Number | ColumnPurpose::Real | ColumnPurpose::Boolean)
     }
 }
 
@@ -90,7 +90,7 @@ impl fmt::Display for Value<'_> {
 
 /// A conversion that the user may not expect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Change {
+pub(super) enum ValueConversion {
     Blob,
     Boolean,
     /// The file quotes all fields, so it cannot distinguish an empty string from NULL.
@@ -99,16 +99,16 @@ pub(super) enum Change {
     Spelling,
 }
 
-impl Change {
+impl ValueConversion {
     pub fn explanation(self) -> &'static str {
         match self {
-            Change::Blob => "as a blob; quote such a value to keep it a string",
-            Change::Boolean => "as 1 or 0; --as-is keeps the words",
-            Change::QuotedNull => {
+            ValueConversion::Blob => "as a blob; quote such a value to keep it a string",
+            ValueConversion::Boolean => "as 1 or 0; --as-is keeps the words",
+            ValueConversion::QuotedNull => {
                 "as NULL, because the file quotes every field; --empty-text keeps empty strings in text columns"
             }
-            Change::EmptyNumber => "as NULL; --as-is keeps empty strings",
-            Change::Spelling => "as a number; a TEXT column keeps the spelling",
+            ValueConversion::EmptyNumber => "as NULL; --as-is keeps empty strings",
+            ValueConversion::Spelling => "as a number; a TEXT column keeps the spelling",
         }
     }
 }
@@ -148,10 +148,10 @@ pub(super) struct Rules {
     pub options: Csv,
 }
 
-type Converted<'a> = (Value<'a>, Option<Change>);
+type Converted<'a> = (Value<'a>, Option<ValueConversion>);
 
 impl Rules {
-    pub fn convert<'a>(&self, cell: &'a Cell, kind: Kind) -> Result<Converted<'a>, Misfit> {
+    pub fn convert<'a>(&self, cell: &'a Cell, kind: ColumnPurpose) -> Result<Converted<'a>, Misfit> {
         let text = cell.text.as_str();
         let is_checked = kind.is_numeric() && !self.options.as_is;
         Ok(match text {
@@ -159,39 +159,40 @@ impl Rules {
             "" if self.options.empty_text && kind.is_text() => (Value::Text(""), None),
             "" if !cell.is_quoted => (Value::Null, None),
             "" if self.quoting == Quoting::AllFields => {
-                (Value::Null, (!kind.is_numeric()).then_some(Change::QuotedNull))
+                (Value::Null, (!kind.is_numeric()).then_some(ValueConversion::QuotedNull))
             }
-            _ if is_checked && is_blank(text) => (Value::Null, cell.is_quoted.then_some(Change::EmptyNumber)),
-            _ if is_blob(text) && (!cell.is_quoted || kind == Kind::Blob && !self.is_string(cell)) => {
-                (Value::Blob(text), (!matches!(kind, Kind::Blob | Kind::Any)).then_some(Change::Blob))
-            }
-            _ if kind == Kind::Text => (Value::Text(text), None),
+            _ if is_checked && is_blank(text) => (Value::Null, cell.is_quoted.then_some(ValueConversion::EmptyNumber)),
+            _ if is_blob(text) && (!cell.is_quoted || kind == ColumnPurpose::Blob && !self.is_string(cell)) => (
+                Value::Blob(text),
+                (!matches!(kind, ColumnPurpose::Blob | ColumnPurpose::Any)).then_some(ValueConversion::Blob),
+            ),
+            _ if kind == ColumnPurpose::Text => (Value::Text(text), None),
             _ => return self.convert_number(cell, kind),
         })
     }
 
     /// For a column in which a field may be a number.
-    fn convert_number<'a>(&self, cell: &'a Cell, kind: Kind) -> Result<Converted<'a>, Misfit> {
+    fn convert_number<'a>(&self, cell: &'a Cell, kind: ColumnPurpose) -> Result<Converted<'a>, Misfit> {
         let text = cell.text.as_str();
         let unchanged = Ok((Value::Text(text), None));
         let Some(number) = self.number(cell) else {
             return match boolean(text, kind) {
                 _ if self.options.as_is || !kind.is_numeric() => unchanged,
-                Some(flag) => Ok((Value::Number(Numeric::Integer(flag.into())), Some(Change::Boolean))),
-                None if kind == Kind::Boolean => Err(Misfit::NotBoolean),
+                Some(flag) => Ok((Value::Number(Numeric::Integer(flag.into())), Some(ValueConversion::Boolean))),
+                None if kind == ColumnPurpose::Boolean => Err(Misfit::NotBoolean),
                 None if !self.options.decimal_comma && Number::parse_with_comma(text).is_some() => Err(Misfit::Comma),
                 None => Err(Misfit::NotNumber),
             };
         };
-        let fits = if kind == Kind::Real { number.fits_real() } else { number.is_exact };
+        let fits = if kind == ColumnPurpose::Real { number.fits_real() } else { number.is_exact };
         match kind {
-            Kind::Any | Kind::Blob if self.is_string(cell) || !number.is_plain || !fits => unchanged,
+            ColumnPurpose::Any | ColumnPurpose::Blob if self.is_string(cell) || !number.is_plain || !fits => unchanged,
             _ if !fits && !self.options.as_is => Err(Misfit::Rounded),
-            Kind::Other if !number.is_plain && !self.options.as_is => Err(Misfit::Code),
+            ColumnPurpose::Other if !number.is_plain && !self.options.as_is => Err(Misfit::Code),
             _ => {
                 let is_respelled =
                     !number.is_plain || !kind.is_numeric() && (number.has_trailing_zero || number.is_infinite());
-                Ok((Value::Number(number.value), is_respelled.then_some(Change::Spelling)))
+                Ok((Value::Number(number.value), is_respelled.then_some(ValueConversion::Spelling)))
             }
         }
     }
@@ -213,10 +214,12 @@ impl Rules {
     }
 }
 
-fn boolean(text: &str, kind: Kind) -> Option<bool> {
+fn boolean(text: &str, kind: ColumnPurpose) -> Option<bool> {
     match (text.trim_ascii().to_ascii_lowercase().as_str(), kind) {
-        ("true", Kind::Boolean | Kind::Number) | ("t" | "yes" | "y" | "on", Kind::Boolean) => Some(true),
-        ("false", Kind::Boolean | Kind::Number) | ("f" | "no" | "n" | "off", Kind::Boolean) => Some(false),
+        ("true", ColumnPurpose::Boolean | ColumnPurpose::Number)
+        | ("t" | "yes" | "y" | "on", ColumnPurpose::Boolean) => Some(true),
+        ("false", ColumnPurpose::Boolean | ColumnPurpose::Number)
+        | ("f" | "no" | "n" | "off", ColumnPurpose::Boolean) => Some(false),
         _ => None,
     }
 }

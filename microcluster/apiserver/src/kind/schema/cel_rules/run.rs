@@ -3,7 +3,7 @@
 use microcluster_rules::{Budget, EvaluationError};
 use serde_json::Value;
 
-use crate::kind::schema::node::{FieldRule, Kind, Node};
+use crate::kind::schema::node::{FieldRule, Node, SchemaType};
 use crate::kind::schema::old_values::{OldItems, is_unchanged};
 use crate::wire::field_error::ERRORS_MAX;
 use crate::wire::field_path::Path;
@@ -120,7 +120,7 @@ impl Run<'_> {
             Err(error) => {
                 let name = definition.message.as_ref().unwrap_or(&definition.rule);
                 let detail = format!("{error} evaluating rule: {name}");
-                self.errors.push(reject(path, Cause::Invalid, &Value::from(Kind::name_of(new)), &detail));
+                self.errors.push(reject(path, Cause::Invalid, &Value::from(SchemaType::name_of(new)), &detail));
             }
         }
         Ok(())

@@ -17,7 +17,7 @@ pub(super) type Objects = BTreeMap<FullName, Arc<Stored>>;
 const RUN_BITS: u32 = 20;
 
 #[derive(Debug)]
-pub(super) struct Known {
+pub(super) struct CachedComputation {
     run: u64,
     /// That of the newest change; 0 before the first list.
     version: u64,
@@ -36,14 +36,14 @@ struct Entry {
     at: Instant,
 }
 
-impl Default for Known {
+impl Default for CachedComputation {
     fn default() -> Self {
         let run = u64::from(rand::random::<u32>()) & ((1 << RUN_BITS) - 1);
-        Known { run, version: 0, objects: Arc::default(), changes: VecDeque::new(), bytes: 0, first: 0 }
+        CachedComputation { run, version: 0, objects: Arc::default(), changes: VecDeque::new(), bytes: 0, first: 0 }
     }
 }
 
-impl Known {
+impl CachedComputation {
     pub fn version(&self) -> u64 {
         self.version
     }
@@ -119,7 +119,7 @@ impl Known {
     }
 
     fn shorten(&mut self, kept: &Kept) {
-        let is_over = |known: &Known, oldest: &Entry| {
+        let is_over = |known: &CachedComputation, oldest: &Entry| {
             oldest.at.elapsed() > kept.age || known.changes.len() as u64 > kept.changes || known.bytes > kept.bytes
         };
         while self.changes.front().is_some_and(|oldest| is_over(self, oldest)) {
@@ -157,7 +157,7 @@ mod tests {
 
     #[test]
     fn every_version_can_be_shown_and_followed() {
-        let mut known = Known::default();
+        let mut known = CachedComputation::default();
         let lists = [
             &[("a", "1"), ("b", "1")][..],
             &[("a", "2"), ("b", "1"), ("c", "1")],
@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn lost_and_foreign_versions_are_rejected() {
-        let (mut known, mut other) = (Known::default(), Known::default());
+        let (mut known, mut other) = (CachedComputation::default(), CachedComputation::default());
         let kept = Kept { changes: 2, ..KEPT };
         let versions = ["1", "2", "3", "4"].map(|body| {
             known.take_over("r", listed(&[("a", body)]), &kept);

@@ -10,7 +10,7 @@ use tokio_util::codec::Decoder;
 
 use super::*;
 use crate::entry::{
-    Body, Command, Entry, Grant, LeaderId, Outcome, Outcomes, Peer, QueryResult, Request, RequestId, Scope, Shares,
+    Body, Command, Entry, LeaderId, LockGrant, Outcome, Outcomes, Peer, QueryResult, Request, RequestId, Scope, Shares,
     Statement, StoredMembership, TransactionGroup, Value,
 };
 use crate::support::fuzz::{almost, cases};
@@ -233,7 +233,7 @@ fn messages_keep_their_released_discriminants() {
         LockCall::Flush(group()),
     ];
     assert_eq!(calls.map(|call| encoded(call)[0]), [1, 2, 3, 4, 5, 6, 7]);
-    let claimed = LockReply::Claimed(Grant { lease: 7, index: 1 }, Shares::default());
+    let claimed = LockReply::Claimed(LockGrant { lease: 7, index: 1 }, Shares::default());
     let replies =
         [LockReply::Committed(Outcomes::default()), LockReply::Done, claimed, LockReply::Renewed { waited: None }];
     assert_eq!(replies.map(|reply| encoded(reply)[0]), [1, 2, 3, 4]);

@@ -28,7 +28,7 @@ const JSON_TABLES: [&str; 4] = ["json_each", "json_tree", "jsonb_each", "jsonb_t
 /// A row of `sqlite_schema`.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Object {
-    pub kind: Kind,
+    pub kind: CatalogKind,
     pub name: String,
     /// The table or view that it is, or belongs to.
     pub table: String,
@@ -36,7 +36,7 @@ pub(super) struct Object {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Kind {
+pub(super) enum CatalogKind {
     Table,
     Virtual,
     View,
@@ -75,30 +75,33 @@ impl Catalog {
         let object = |row: &rusqlite::Row<'_>| {
             let text = |index| row.get_ref(index).map(|value| String::from_utf8_lossy(value.as_bytes().unwrap_or(&[])));
             let kind = match (&*text(0)?, row.get(1)?) {
-                ("table", true) => Kind::Virtual,
-                ("table", false) => Kind::Table,
-                ("view", _) => Kind::View,
-                ("index", _) => Kind::Index,
-                _ => Kind::Trigger,
+                ("table", true) => CatalogKind::Virtual,
+                ("table", false) => CatalogKind::Table,
+                ("view", _) => CatalogKind::View,
+                ("index", _) => CatalogKind::Index,
+                _ => CatalogKind::Trigger,
             };
             let (name, table) = (text(2)?.to_ascii_lowercase(), text(3)?.to_ascii_lowercase());
             Ok(Object { kind, name, table, sql: text(4)?.into_owned() })
         };
         let objects: BTreeSet<Object> = connection.prepare(sql)?.query_map([], object)?.collect::<Result<_, _>>()?;
         catalog.tables = objects.iter().map(|object| object.table.clone()).collect();
-        let virtual_tables: HashSet<&str> =
-            objects.iter().filter(|object| object.kind == Kind::Virtual).map(|object| object.name.as_str()).collect();
+        let virtual_tables: HashSet<&str> = objects
+            .iter()
+            .filter(|object| object.kind == CatalogKind::Virtual)
+            .map(|object| object.name.as_str())
+            .collect();
         for object in &objects {
             match object.kind {
-                Kind::Table => catalog.add_table(connection, object, &virtual_tables)?,
-                Kind::Virtual => {
+                CatalogKind::Table => catalog.add_table(connection, object, &virtual_tables)?,
+                CatalogKind::Virtual => {
                     let words = words(&object.sql);
                     let sources =
                         virtual_table_sources(&words).map(|names| names.into_iter().map(Into::into).collect());
                     catalog.sources.insert(object.name.clone(), sources);
                 }
-                Kind::View | Kind::Trigger => catalog.add_view_or_trigger(object),
-                Kind::Index => {}
+                CatalogKind::View | CatalogKind::Trigger => catalog.add_view_or_trigger(object),
+                CatalogKind::Index => {}
             }
         }
         for table in virtual_tables {
@@ -113,7 +116,7 @@ impl Catalog {
         let Some(Some(mut sources)) = self.sources.get(table).cloned() else { return };
         let mut next = 0;
         while let Some(source) = sources.get(next) {
-            let view = objects.iter().find(|object| object.kind == Kind::View && object.name == *source);
+            let view = objects.iter().find(|object| object.kind == CatalogKind::View && object.name == *source);
             for word in view.iter().flat_map(|view| words(&view.sql)) {
                 if self.is_table(&word.text) && !sources.contains(&word.text) {
                     sources.push(word.text);
@@ -154,7 +157,7 @@ impl Catalog {
             let tables = implicitly_joined(&words).into_iter().filter(|name| self.is_table(name));
             let tables: Vec<String> = tables.map(Into::into).collect();
             self.joined.entry(object.name.clone()).or_default().extend(tables.iter().cloned());
-            if object.kind == Kind::View {
+            if object.kind == CatalogKind::View {
                 self.sources.insert(object.name.clone(), Some(tables));
             }
         }

@@ -29,7 +29,7 @@ use super::catalog::{
 };
 use super::denial::{Denial, require};
 use super::pragmas::{PUBLIC_PRAGMAS, WRITTEN_PRAGMAS, reads_setting};
-use super::schema_changes::Change;
+use super::schema_changes::DdlChange;
 use super::visible_schema::{VisibleSchema, may_query_schema};
 use super::{Guard, Mode, is_in};
 use crate::entry::{Error, Permissions, Scope, TableAccess};
@@ -130,7 +130,7 @@ impl Guard {
             self.take_touched();
             compiled.map_err(|error| self.take_denial().unwrap_or_else(|| error.to_string()))
         };
-        let change = Change { permissions: &permissions, before: &before, after: &after };
+        let change = DdlChange { permissions: &permissions, before: &before, after: &after };
         self.deny_if(self.in_mode(Mode::Engine, || change.check(connection, &compile)).err())
     }
 

@@ -5,7 +5,8 @@ use rusqlite::hooks::{AuthAction, AuthContext};
 
 use super::pragmas::{self, WRITTEN_PRAGMAS};
 use super::{
-    BOOKKEEPING_PREFIX, CORE_PREFIX, Inner, Mode, Rules, SEQUENCES, is_cluster_table, is_in, starts_with_ignoring_case,
+    AuthorizerState, BOOKKEEPING_PREFIX, CORE_PREFIX, Mode, Rules, SEQUENCES, is_cluster_table, is_in,
+    starts_with_ignoring_case,
 };
 use crate::entry::Scope;
 use crate::state::execution::determinism::allow_list::TABLE_MODULES;
@@ -27,7 +28,7 @@ const LOCAL_FUNCTIONS: &[&str] = &[
 const TEMPORARY: &str =
     "temporary tables, triggers and views are not allowed: they would be gone on a member that starts again";
 
-impl Inner {
+impl AuthorizerState {
     pub(super) fn rejection_of(&mut self, context: &AuthContext<'_>) -> Option<String> {
         let rejects_temporary = self.rules() < Rules::Savepoints;
         match context.action {

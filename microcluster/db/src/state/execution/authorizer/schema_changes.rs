@@ -6,7 +6,7 @@
 
 use rusqlite::Connection;
 
-use super::catalog::{Catalog, FEED_PREFIX, Kind, Object, SHADOW_TABLES, covers_whole_schema, is_reserved};
+use super::catalog::{Catalog, CatalogKind, FEED_PREFIX, Object, SHADOW_TABLES, covers_whole_schema, is_reserved};
 use super::denial::{Denial, require};
 use crate::entry::{Permissions, TableAccess};
 use crate::sql::{identifier, words};
@@ -14,15 +14,15 @@ use crate::sql::{identifier, words};
 /// Compiles a statement, with or without the client's restriction.
 type Compile<'a> = &'a dyn Fn(&str, bool) -> Result<(), String>;
 
-pub(super) struct Change<'a> {
+pub(super) struct DdlChange<'a> {
     pub permissions: &'a Permissions,
     pub before: &'a Catalog,
     pub after: &'a Catalog,
 }
 
-impl Change<'_> {
+impl DdlChange<'_> {
     pub fn check(&self, connection: &Connection, compile: Compile<'_>) -> Result<(), Denial> {
-        let Change { permissions, before, after } = *self;
+        let DdlChange { permissions, before, after } = *self;
         // Renaming a table or a column also rewrites the objects that use it.
         for object in before.objects.difference(&after.objects) {
             require(before, permissions, &object.table, TableAccess::Schema)?;
@@ -38,7 +38,7 @@ impl Change<'_> {
                         .map_err(|denial| format!("{denial} (referenced by {})", object.name))?;
                 }
             }
-            let mut sources = after.sources(&object.name).iter().filter(|_| object.kind == Kind::Virtual);
+            let mut sources = after.sources(&object.name).iter().filter(|_| object.kind == CatalogKind::Virtual);
             if let Some(source) = sources.find(|source| !after.tables.contains(*source)) {
                 return Err(format!("permission denied: {} reads {source}, which is not a table", object.name));
             }
@@ -48,7 +48,7 @@ impl Change<'_> {
         }
         let dropped: Vec<&String> = before.tables.difference(&after.tables).collect();
         let kept = after.objects.intersection(&before.objects).filter(|_| !dropped.is_empty());
-        for object in kept.filter(|object| !matches!(object.kind, Kind::Table | Kind::Index)) {
+        for object in kept.filter(|object| !matches!(object.kind, CatalogKind::Table | CatalogKind::Index)) {
             if let Some(word) = words(&object.sql).iter().find(|word| dropped.contains(&&word.text))
                 && self.uses(connection, object).iter().any(|sql| compile(sql, false).is_err())
             {
@@ -71,7 +71,8 @@ impl Change<'_> {
             return Err(format!("permission denied: the name {name} is reserved"));
         }
         // Tools name an index after its table, which may be `feed`. Unlike a table, it cannot receive a feed's changes.
-        let is_exempt = matches!(object.kind, Kind::Index | Kind::Trigger) && covers_whole_schema(self.permissions);
+        let is_exempt =
+            matches!(object.kind, CatalogKind::Index | CatalogKind::Trigger) && covers_whole_schema(self.permissions);
         if name.starts_with(FEED_PREFIX)
             && !is_exempt
             && self.permissions.granted_by(&object.table, FEED_PREFIX) < TableAccess::Schema
@@ -83,7 +84,7 @@ impl Change<'_> {
         // SQLite makes every table with such a name read-only.
         let shadows = SHADOW_TABLES.iter().map(|(suffix, _)| format!("{name}{suffix}"));
         shadows
-            .filter(|table| object.kind == Kind::Virtual && self.after.tables.contains(table))
+            .filter(|table| object.kind == CatalogKind::Virtual && self.after.tables.contains(table))
             .try_for_each(|table| require(self.after, self.permissions, &table, TableAccess::Schema))
     }
 
@@ -91,10 +92,10 @@ impl Change<'_> {
     fn uses(&self, connection: &Connection, object: &Object) -> Vec<String> {
         let select = |table: &String| format!("SELECT * FROM {}", identifier(table));
         match object.kind {
-            Kind::View => vec![select(&object.name)],
-            Kind::Virtual => self.after.sources(&object.name).iter().map(select).collect(),
-            Kind::Trigger => vec![firing(connection, object)],
-            Kind::Table | Kind::Index => Vec::new(),
+            CatalogKind::View => vec![select(&object.name)],
+            CatalogKind::Virtual => self.after.sources(&object.name).iter().map(select).collect(),
+            CatalogKind::Trigger => vec![firing(connection, object)],
+            CatalogKind::Table | CatalogKind::Index => Vec::new(),
         }
     }
 }

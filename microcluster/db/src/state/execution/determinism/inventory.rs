@@ -30,11 +30,11 @@ const REDEFINED: &[(&str, i32)] = &[
 pub(super) struct Signature {
     /// In lower case.
     pub name: String,
-    pub kind: Kind,
+    pub kind: DeclarationKind,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum DeclarationKind {
     Function { is_built_in: bool, arguments: i32, is_utf8: bool, is_deterministic: bool },
     Collation,
     Module,
@@ -65,9 +65,10 @@ impl Inventory {
         let redefined: BTreeSet<(&str, i32)> = REDEFINED.iter().copied().chain(math::signatures()).collect();
         for Signature { name, kind } in signatures(connection)? {
             match kind {
-                Kind::Function { is_built_in: true, .. } if FUNCTIONS.contains(&&*name) => {}
-                Kind::Function { arguments, is_utf8: true, .. } if redefined.contains(&(&*name, arguments)) => {}
-                Kind::Function { is_built_in, is_deterministic, .. } => {
+                DeclarationKind::Function { is_built_in: true, .. } if FUNCTIONS.contains(&&*name) => {}
+                DeclarationKind::Function { arguments, is_utf8: true, .. }
+                    if redefined.contains(&(&*name, arguments)) => {}
+                DeclarationKind::Function { is_built_in, is_deterministic, .. } => {
                     let origin = match inventory.functions.get(&name) {
                         _ if is_built_in || exclusion(&name).is_some() => Origin::Sqlite,
                         // One of its variants is enough to make a name unstable.
@@ -77,13 +78,13 @@ impl Inventory {
                     inventory.functions.insert(name, origin);
                 }
                 // A new connection lists `json_each` only if it is not SQLite's.
-                Kind::Module if !TABLE_MODULES.contains(&&*name) => {
+                DeclarationKind::Module if !TABLE_MODULES.contains(&&*name) => {
                     let is_own = EXCLUDED_MODULES.contains(&&*name);
                     let origin = if is_own { Origin::Sqlite } else { Origin::Process { is_stable: true } };
                     inventory.modules.insert(name, origin);
                 }
                 // SQL has to name these, so the allow-list needs no help.
-                Kind::Module | Kind::Collation => {}
+                DeclarationKind::Module | DeclarationKind::Collation => {}
             }
         }
         inventory.is_binary_replaced = !known_answers::are_given(connection, "binary")?;
@@ -103,11 +104,12 @@ pub(super) fn signatures(connection: &Connection) -> Result<Vec<Signature>> {
     connection.pragma_query(None, "function_list", |row| {
         let (is_built_in, arguments, is_utf8) = (row.get(1)?, row.get(4)?, row.get_ref(3)?.as_str()? == "utf8");
         let is_deterministic = row.get::<_, i32>(5)? & ffi::SQLITE_DETERMINISTIC != 0;
-        add(row.get(0)?, Kind::Function { is_built_in, arguments, is_utf8, is_deterministic });
+        add(row.get(0)?, DeclarationKind::Function { is_built_in, arguments, is_utf8, is_deterministic });
         Ok(())
     })?;
-    connection.pragma_query(None, "collation_list", |row| row.get(1).map(|name| add(name, Kind::Collation)))?;
-    connection.pragma_query(None, "module_list", |row| row.get(0).map(|name| add(name, Kind::Module)))?;
+    connection
+        .pragma_query(None, "collation_list", |row| row.get(1).map(|name| add(name, DeclarationKind::Collation)))?;
+    connection.pragma_query(None, "module_list", |row| row.get(0).map(|name| add(name, DeclarationKind::Module)))?;
     Ok(all)
 }
 
@@ -122,9 +124,9 @@ mod tests {
     #[test]
     fn everything_in_sqlite_is_allowed_or_excluded() {
         let is_known = |Signature { name, kind }: &Signature| match kind {
-            Kind::Function { .. } => FUNCTIONS.contains(&&**name) != exclusion(name).is_some(),
-            Kind::Collation => COLLATIONS.contains(&&**name),
-            Kind::Module => TABLE_MODULES.contains(&&**name) != EXCLUDED_MODULES.contains(&&**name),
+            DeclarationKind::Function { .. } => FUNCTIONS.contains(&&**name) != exclusion(name).is_some(),
+            DeclarationKind::Collation => COLLATIONS.contains(&&**name),
+            DeclarationKind::Module => TABLE_MODULES.contains(&&**name) != EXCLUDED_MODULES.contains(&&**name),
         };
         let connection = Connection::open_in_memory().unwrap();
         let unknown: Vec<_> = signatures(&connection).unwrap().into_iter().filter(|found| !is_known(found)).collect();
@@ -140,7 +142,7 @@ mod tests {
         super::super::install(&connection, &Arc::default(), &Arc::default()).unwrap();
         math::install(&connection).unwrap();
         let defined = signatures(&connection).unwrap().into_iter().filter_map(|Signature { name, kind }| match kind {
-            Kind::Function { is_built_in: false, arguments, .. } if exclusion(&name).is_none() => {
+            DeclarationKind::Function { is_built_in: false, arguments, .. } if exclusion(&name).is_none() => {
                 Some((name, arguments))
             }
             _ => None,

@@ -13,12 +13,12 @@ use crate::state::execution::replay::split_mix::SplitMix;
 pub(super) struct Random {
     seed: Seed,
     streams: Vec<u64>,
-    source: Source,
+    source: RandomSource,
 }
 
 /// Where the current statement gets its values.
 #[derive(Debug)]
-enum Source {
+enum RandomSource {
     /// This stream of the seed. Most statements never need its generator.
     Unused(u64),
     Secret(Box<ChaCha20Rng>),
@@ -28,36 +28,36 @@ enum Source {
 
 impl Default for Random {
     fn default() -> Random {
-        Random { seed: Seed::Predictable(0), streams: Vec::new(), source: Source::Query }
+        Random { seed: Seed::Predictable(0), streams: Vec::new(), source: RandomSource::Query }
     }
 }
 
 impl Random {
     pub fn new(seed: Seed, streams: &[u64]) -> Random {
-        Random { seed, streams: streams.to_vec(), source: Source::Query }
+        Random { seed, streams: streams.to_vec(), source: RandomSource::Query }
     }
 
     /// Starts the stream that the request lists at `index`, or else the stream with that number.
     pub fn begin_statement(&mut self, index: u64) {
-        self.source = Source::Unused(self.streams.get(index as usize).copied().unwrap_or(index));
+        self.source = RandomSource::Unused(self.streams.get(index as usize).copied().unwrap_or(index));
     }
 
     pub fn begin_query(&mut self) {
-        self.source = Source::Query;
+        self.source = RandomSource::Query;
     }
 
     pub fn fill(&mut self, bytes: &mut [u8]) {
         match &mut self.source {
-            Source::Secret(generator) => generator.fill_bytes(bytes),
-            Source::Predictable(generator) => generator.fill(bytes),
-            Source::Query => rand::rng().fill_bytes(bytes),
-            Source::Unused(stream) => {
+            RandomSource::Secret(generator) => generator.fill_bytes(bytes),
+            RandomSource::Predictable(generator) => generator.fill(bytes),
+            RandomSource::Query => rand::rng().fill_bytes(bytes),
+            RandomSource::Unused(stream) => {
                 self.source = match self.seed {
-                    Seed::Predictable(seed) => Source::Predictable(SplitMix::new(seed, *stream)),
+                    Seed::Predictable(seed) => RandomSource::Predictable(SplitMix::new(seed, *stream)),
                     Seed::Secret(key) => {
                         let mut generator = Box::new(ChaCha20Rng::from_seed(key.0));
                         generator.set_stream(*stream);
-                        Source::Secret(generator)
+                        RandomSource::Secret(generator)
                     }
                 };
                 self.fill(bytes);

@@ -106,7 +106,7 @@ fn the_generators_give_their_known_values() {
         environment.begin_statement(index);
         text(&connection, "hex(randomblob(3)) || ' ' || random() || ' ' || hex(randomblob(9))").unwrap()
     };
-    let zeros = Seed::Secret(crate::entry::Key([0; 32]));
+    let zeros = Seed::Secret(crate::entry::RandomKey([0; 32]));
     // ChaCha20 with the stream as its nonce. Each call starts at a multiple of four bytes.
     assert_eq!(values(zeros, &[], 0), "76B8E0 -1915616159613455968 5386BD28BDD219B8A0");
     assert_eq!(values(zeros, &[], 1), "EF3FDF -4812711971382618682 3DD33B8009631634D2");

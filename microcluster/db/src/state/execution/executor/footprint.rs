@@ -46,9 +46,9 @@ pub(crate) struct Search {
 
 /// The tables of one version of the schema that statements have named. `None` for a name that is no ordinary table.
 #[derive(Default)]
-pub(crate) struct KnownTables(HashMap<String, Option<Arc<Table>>>);
+pub(crate) struct KnownTables(HashMap<String, Option<Arc<TableFootprint>>>);
 
-struct Table {
+struct TableFootprint {
     /// It has rowids, and a write changes only the rows that the statement itself selects.
     is_plain: bool,
     /// Each with whether it is part of the primary key.
@@ -115,21 +115,21 @@ impl KnownTables {
         Ok(Some(names))
     }
 
-    fn get(&mut self, connection: &Connection, name: &str) -> rusqlite::Result<Option<Arc<Table>>> {
+    fn get(&mut self, connection: &Connection, name: &str) -> rusqlite::Result<Option<Arc<TableFootprint>>> {
         if let Some(known) = self.0.get(name) {
             return Ok(known.clone());
         }
         if self.0.len() >= KNOWN_MAX {
             self.0.clear();
         }
-        let table = Table::read(connection, name)?.map(Arc::new);
+        let table = TableFootprint::read(connection, name)?.map(Arc::new);
         self.0.insert(name.to_owned(), table.clone());
         Ok(table)
     }
 }
 
-impl Table {
-    fn read(connection: &Connection, name: &str) -> rusqlite::Result<Option<Table>> {
+impl TableFootprint {
+    fn read(connection: &Connection, name: &str) -> rusqlite::Result<Option<TableFootprint>> {
         if name.starts_with("sqlite_") || name.starts_with(BOOKKEEPING_PREFIX) {
             return Ok(None);
         }
@@ -146,7 +146,7 @@ impl Table {
             || has("conflict")
             || refers_to_itself && (has("cascade") || has("set"))
             || columns.iter().any(|(column, _)| column == "_rowid_");
-        Ok(Some(Table { is_plain: !is_special, columns }))
+        Ok(Some(TableFootprint { is_plain: !is_special, columns }))
     }
 
     /// Whether a condition with these names tests only the row's own values, and the `assigned` names leave its rowid.

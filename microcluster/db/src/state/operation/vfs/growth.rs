@@ -19,10 +19,10 @@ const FRAME_HEADER_BYTES: usize = 24;
 /// The growth of one open file.
 pub(super) struct Growth {
     unchecked_bytes: u64,
-    kind: Kind,
+    kind: GrowingFileKind,
 }
 
-enum Kind {
+enum GrowingFileKind {
     Temporary(Option<Charge>),
     Wal(Transaction),
     Other,
@@ -43,9 +43,9 @@ impl Growth {
     /// For a file that SQLite opens with these flags.
     pub fn new(flags: c_int) -> Growth {
         let kind = match flags {
-            _ if flags & ffi::SQLITE_OPEN_DELETEONCLOSE != 0 => Kind::Temporary(None),
-            _ if flags & ffi::SQLITE_OPEN_WAL != 0 => Kind::Wal(Transaction::Small),
-            _ => Kind::Other,
+            _ if flags & ffi::SQLITE_OPEN_DELETEONCLOSE != 0 => GrowingFileKind::Temporary(None),
+            _ if flags & ffi::SQLITE_OPEN_WAL != 0 => GrowingFileKind::Wal(Transaction::Small),
+            _ => GrowingFileKind::Other,
         };
         Growth { unchecked_bytes: 0, kind }
     }
@@ -53,7 +53,7 @@ impl Growth {
     /// Returns `SQLITE_OK` if SQLite may write `bytes` at `offset`.
     #[inline]
     pub fn before_write(&mut self, file: Inner, bytes: &[u8], offset: i64) -> c_int {
-        if let Kind::Wal(transaction) = &mut self.kind
+        if let GrowingFileKind::Wal(transaction) = &mut self.kind
             && bytes.len() == FRAME_HEADER_BYTES
             && bytes[4..8] != [0; 4]
         {
@@ -67,7 +67,7 @@ impl Growth {
     /// transaction that was rolled back on the disk until it next resets the log.
     pub fn end_transaction(&mut self, file: Inner) {
         self.unchecked_bytes = 0;
-        if let Kind::Wal(transaction) = &mut self.kind
+        if let GrowingFileKind::Wal(transaction) = &mut self.kind
             && let Transaction::Large { size_before } = std::mem::replace(transaction, Transaction::Small)
         {
             // After a failure, the file only stays larger.
@@ -88,18 +88,18 @@ impl Growth {
         let end = (offset + STEP_BYTES).max(size.unsigned_abs());
         let mut guarded = account::guarded_dir().filter(|_| end > size.unsigned_abs());
         match &mut self.kind {
-            Kind::Temporary(charge) => {
+            GrowingFileKind::Temporary(charge) => {
                 if !account::may_grow_temp_file(charge, end) {
                     return ffi::SQLITE_FULL;
                 }
                 guarded = guarded.filter(|dir| may_be_on_disk_of(file, dir));
             }
-            Kind::Wal(transaction @ Transaction::Small) => {
+            GrowingFileKind::Wal(transaction @ Transaction::Small) => {
                 *transaction = Transaction::Large { size_before: size };
                 account::note_spill();
             }
-            Kind::Wal(_) => account::note_spill(),
-            Kind::Other => {}
+            GrowingFileKind::Wal(_) => account::note_spill(),
+            GrowingFileKind::Other => {}
         }
         let fits = guarded.is_none_or(|dir| account::may_use_disk(&dir, end - size.unsigned_abs() + STEP_BYTES));
         if fits { ffi::SQLITE_OK } else { ffi::SQLITE_FULL }

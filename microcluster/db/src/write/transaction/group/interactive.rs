@@ -8,7 +8,7 @@ use std::sync::Arc;
 use futures_util::future::OptionFuture;
 use tokio::time::{Instant, sleep_until};
 
-use super::{Group, Open, Ran};
+use super::{Group, GroupTransaction, Ran};
 use crate::entry::{Error, Seed};
 use crate::state::operation::{Operation, Stopped};
 use crate::support::tasks;
@@ -48,7 +48,7 @@ enum Pause {
 }
 
 /// A rollback may wait for a running statement, so it must not run on the runtime's thread.
-struct RollBackElsewhere(Option<Open>);
+struct RollBackElsewhere(Option<GroupTransaction>);
 
 impl Drop for RollBackElsewhere {
     fn drop(&mut self) {
@@ -60,7 +60,12 @@ impl Drop for RollBackElsewhere {
 
 impl Group {
     /// Serves a transaction and its successors. Returns one that is suspended.
-    pub(super) async fn serve(&self, open: Open, mut current: Interactive, mut run: Run) -> Option<Interactive> {
+    pub(super) async fn serve(
+        &self,
+        open: GroupTransaction,
+        mut current: Interactive,
+        mut run: Run,
+    ) -> Option<Interactive> {
         let mut guard = RollBackElsewhere(Some(open));
         loop {
             let Pause::Ended { run: ended, commits } = current.serve(self, run).await? else {
@@ -97,7 +102,7 @@ impl Group {
     }
 
     /// Replays a suspended transaction on the committed state. Blocks.
-    pub(super) fn resume(self: &Arc<Self>, mut current: Interactive) -> Option<(Open, Interactive, Run)> {
+    pub(super) fn resume(self: &Arc<Self>, mut current: Interactive) -> Option<(GroupTransaction, Interactive, Run)> {
         // Without the lock, it must not take the state file from the writer thread.
         current.operation.stopped().is_none().then_some(())?;
         let expected = self.state.lock().index;

@@ -8,26 +8,26 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 /// Each key must be used only once.
-pub struct Held<K, V>(Arc<Mutex<HashMap<K, Timed<V>>>>);
+pub struct ExpiringMap<K, V>(Arc<Mutex<HashMap<K, Timed<V>>>>);
 
 /// Dropping the sender ends the timer.
 type Timed<V> = (V, oneshot::Sender<()>);
 
 /// Removes a value when its timer ends, or is dropped with the runtime.
-struct Removal<K: Hash + Eq, V>(Held<K, V>, K);
+struct Removal<K: Hash + Eq, V>(ExpiringMap<K, V>, K);
 
-impl<K, V> Default for Held<K, V> {
+impl<K, V> Default for ExpiringMap<K, V> {
     fn default() -> Self {
-        Held(Arc::default())
+        ExpiringMap(Arc::default())
     }
 }
 
-impl<K: Hash + Eq + Clone, V> Held<K, V> {
+impl<K: Hash + Eq + Clone, V> ExpiringMap<K, V> {
     /// Keeps a value until it is taken, or `expiry` completes. Returns the timer, which the caller spawns.
     pub fn hold<F: Future>(&self, key: K, value: V, expiry: F) -> impl Future<Output = ()> + use<K, V, F> {
         let (sender, taken) = oneshot::channel();
         self.0.lock().insert(key.clone(), (value, sender));
-        let removal = Removal(Held(Arc::clone(&self.0)), key);
+        let removal = Removal(ExpiringMap(Arc::clone(&self.0)), key);
         async move {
             let _removal = removal;
             tokio::select! {
