@@ -16,6 +16,10 @@ use tokio::time::{Instant, Sleep};
 pub const PING_INTERVAL: Duration = Duration::from_secs(3);
 /// How long a ping may stay unanswered while no other data moves.
 pub const PING_TIMEOUT: Duration = Duration::from_secs(5);
+/// How many HTTP/2 streams a daemon allows on a connection by default.
+pub const STREAMS_PER_CONNECTION: u32 = 256;
+/// How often a daemon sends a keepalive on an idle stream of changes.
+pub const FEED_KEEPALIVE: Duration = Duration::from_secs(15);
 /// The largest HTTP/2 window. As a connection's window, it leaves flow control to the streams, so that unread ones
 /// cannot block the others.
 pub const WINDOW_MAX: u32 = (1 << 31) - 1;

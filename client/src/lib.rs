@@ -61,7 +61,10 @@ mod types;
 /// For the other crates of this project. Not a stable API.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::activity::{Activity, PING_INTERVAL, PING_TIMEOUT, WINDOW_MAX, Watched, configure_tcp};
+    pub use crate::activity::{
+        Activity, FEED_KEEPALIVE, PING_INTERVAL, PING_TIMEOUT, STREAMS_PER_CONNECTION, WINDOW_MAX, Watched,
+        configure_tcp,
+    };
     pub use crate::call_scope::{CallScope, Effect};
     pub use crate::client::call_chain::PeerCall;
     pub use crate::client::target::REQUIRE_TARGET;

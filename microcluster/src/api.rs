@@ -49,6 +49,7 @@ pub(crate) use dispatch::other_listeners::OtherListeners;
 pub(crate) use dispatch::{Api, allow_header};
 pub(crate) use envelope::{enveloped, fit_to_status};
 pub(crate) use extract::parse_json;
+pub(crate) use forwarding::proxy::FORWARDING_HEADER_BYTES;
 pub(crate) use handlers::metrics::metrics_show;
 pub(crate) use handlers::sql::HeldSessions;
 pub(crate) use limits::admission_control::{application_key, user_key};

@@ -16,8 +16,7 @@ use crate::activity::{Activity, PING_INTERVAL, PING_TIMEOUT, WINDOW_MAX};
 use crate::call_scope::Effect;
 use crate::{Error, Server};
 
-/// Daemons allow 256 streams on a connection by default.
-const STREAMS_MAX: usize = 240;
+const STREAMS_MAX: usize = crate::activity::STREAMS_PER_CONNECTION as usize - 16;
 /// A response up to this size arrives in full, and frees its stream, even if nobody reads it.
 const STREAM_WINDOW: u32 = 2 << 20;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -16,8 +16,8 @@ use crate::{Backoff, Error};
 
 /// The sequence number of the last event that the client received. Also a response header.
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
-/// The daemon sends a keepalive every 15 s. After this long without data, the connection is considered dead.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
+/// After this long without data, the connection is considered dead.
+const IDLE_TIMEOUT: Duration = crate::activity::FEED_KEEPALIVE.saturating_mul(3);
 const RECONNECT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 
 /// An event subscription that reconnects automatically. See [`Client::follow`].

@@ -63,7 +63,8 @@ pub(crate) use request::{
 pub use restore_parameters::{Counter, RestoreParameters};
 pub(crate) use seed::{RandomKey, Seed};
 pub use shortage::Shortage;
-pub(crate) use size_limits::{PATTERN_BYTES_MAX, REQUEST_BYTES_MAX, RESULT_BYTES_MAX, VALUE_BYTES_MAX};
+pub use size_limits::REQUEST_BYTES_MAX;
+pub(crate) use size_limits::{PATTERN_BYTES_MAX, RESULT_BYTES_MAX, VALUE_BYTES_MAX};
 pub(crate) use snapshot::IncomingSnapshot;
 pub(crate) use spool::Spool;
 pub use statement::{QueryResult, Statement};

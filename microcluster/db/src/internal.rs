@@ -5,7 +5,7 @@ pub use crate::database::{
     ModuleSchemas, PingError, ReplicaCheck, RestoreError, Restored, SchemaCheck, SentKey, StateSize, Upgrade,
     WriteForm, WriteOptions, level_in, written_rows,
 };
-pub use crate::entry::{KeyReused, Permissions, Premise, RestoreParameters};
+pub use crate::entry::{KeyReused, Permissions, Premise, REQUEST_BYTES_MAX, RestoreParameters};
 pub use crate::point_in_time_replay::{Replay, ReplayError};
 pub use crate::pooled_session::{PooledSession, SessionPool};
 pub use crate::raft::{

@@ -7,6 +7,9 @@ use crate::state::operation::TIMEOUT_MAX;
 /// How long an interactive transaction may run, or be idle, while no other write waits.
 pub(crate) const UNCONTENDED_MAX: Duration = Duration::from_secs(60);
 
+/// How long a write may wait for the write lock, unless the application sets another time.
+pub(crate) const DEFAULT_QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// Raft timings for a LAN. `Timeouts` extends them by the measured round-trip time.
 #[derive(Debug, Clone)]
 #[allow(missing_docs)]
@@ -53,7 +56,7 @@ impl Default for WriteTimeouts {
     fn default() -> Self {
         WriteTimeouts {
             execution: Duration::from_secs(5),
-            queue: Duration::from_secs(30),
+            queue: DEFAULT_QUEUE_TIMEOUT,
             idle: Duration::from_secs(1),
             migration: Duration::from_secs(600),
             is_execution_set: false,

@@ -21,6 +21,10 @@ const INTERVAL: Duration = Duration::from_secs(10);
 /// An older diagnosis is not exported.
 const LIFETIME: Duration = Duration::from_secs(600);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const _: () = {
+    assert!(INTERVAL.as_millis() + REQUEST_TIMEOUT.as_millis() < LIFETIME.as_millis());
+    assert!(REQUEST_TIMEOUT.as_millis() > super::survey::COLLECTION_TIMEOUT.as_millis());
+};
 
 #[derive(Default)]
 pub(crate) struct ProblemMetric(Mutex<Diagnoses>);

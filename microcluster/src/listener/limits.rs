@@ -4,6 +4,7 @@ use std::time::Duration;
 
 /// The maximum size of a request head.
 pub(super) const HEAD_BYTES_MAX: u32 = 64 << 10;
+const _: () = assert!(HEAD_BYTES_MAX as usize > crate::api::FORWARDING_HEADER_BYTES);
 /// The longest pause in an upload that is discarded after its response.
 pub(super) const LINGER_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Clients may send this much on an HTTP/2 stream before they know the server's settings.
@@ -99,7 +100,7 @@ impl Default for Limits {
             body: Duration::from_secs(30),
             stall: Duration::from_secs(60),
             unauthenticated_age: Duration::from_secs(60),
-            streams: 256,
+            streams: microcluster_client::internal::STREAMS_PER_CONNECTION,
             stream_window: 1 << 20,
             unauthenticated_streams: 8,
             allows_half_close: false,

@@ -1,7 +1,7 @@
 //! The size limits of SQL: requests, results, values, rows and patterns.
 
 /// The largest request.
-pub(crate) const REQUEST_BYTES_MAX: usize = 16 << 20;
+pub const REQUEST_BYTES_MAX: usize = 16 << 20;
 /// The size limit of all results of a request.
 pub(crate) const RESULT_BYTES_MAX: usize = 16 << 20;
 /// The size limit of a value and of a row: twice the limit of a request and of its results. A few bytes of SQL can

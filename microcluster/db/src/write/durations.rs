@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use crate::timeouts::DEFAULT_QUEUE_TIMEOUT;
+
 // Fair turns
 
 /// The longest time for which a client yields. It is far below the queue timeout.
@@ -12,7 +14,7 @@ pub(super) const YIELD_MAX: Duration = Duration::from_secs(10);
 pub(super) const LONG_TURN: Duration = Duration::from_millis(200);
 /// How long a client is remembered after it has yielded. Its queued writes rank by that moment, and wait for at most
 /// the default queue timeout.
-pub(super) const CLIENT_RETENTION: Duration = Duration::from_secs(30);
+pub(super) const CLIENT_RETENTION: Duration = DEFAULT_QUEUE_TIMEOUT;
 /// How long the lock stays free if only clients wait that have just made a long write. Another client that writes
 /// sequentially would otherwise get just one short turn for each of their long ones.
 pub(super) const ANTICIPATION: Duration = Duration::from_millis(10);
@@ -27,6 +29,11 @@ pub(super) const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// How often the deadlines of the queue and the lease are checked during a turn. One timer serves all waiting writes,
 /// whose timeouts are seconds.
 pub(super) const QUEUE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+const _: () = {
+    assert!(2 * YIELD_MAX.as_millis() < DEFAULT_QUEUE_TIMEOUT.as_millis());
+    assert!(2 * AMEND_INTERVAL.as_millis() < LONG_TURN.as_millis());
+    assert!(CHARGED_MIN.as_millis() < LONG_TURN.as_millis() && LONG_TURN.as_millis() < YIELD_MAX.as_millis());
+};
 
 // Catching up
 
@@ -41,6 +48,7 @@ pub(super) const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 /// A follower may apply a write of up to this length under the lock. Otherwise its transactions would starve next to a
 /// series of such writes, because it starts each when the leader has finished it.
 pub(super) const CATCH_UP_MAX: Duration = Duration::from_secs(10);
+const _: () = assert!(CATCH_UP_TIMEOUT.as_millis() < CATCH_UP_MAX.as_millis());
 /// How much unused time for catching up a member can save, so that a hiccup causes no pause.
 pub(super) const CATCH_UP_SAVED_MAX: Duration = Duration::from_millis(250);
 /// The time that a healthy member needs to catch up. It does not count against its share.
@@ -61,3 +69,7 @@ pub(super) const JOB_CHECK_INTERVAL: Duration = Duration::from_millis(25);
 pub(super) const DELAY_MAX: Duration = Duration::from_millis(10);
 /// How long a call on trial may block the runtime's thread. A slower one starts again on a thread of its own.
 pub(super) const TRIAL_TIME_MAX: Duration = Duration::from_millis(2);
+const _: () = {
+    assert!(2 * JOB_CHECK_INTERVAL.as_millis() <= GROUP_TIME_MAX.as_millis());
+    assert!(TRIAL_TIME_MAX.as_millis() < DELAY_MAX.as_millis() && DELAY_MAX.as_millis() < GROUP_TIME_MAX.as_millis());
+};

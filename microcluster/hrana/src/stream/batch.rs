@@ -16,7 +16,7 @@ use crate::request::{Condition, Step};
 use crate::response::{BatchResult, StmtResult};
 
 /// The limit of one write. Steps that refer to stored SQL can have far more than their HTTP request.
-const ATOMIC_SQL_BYTES_MAX: usize = 16 << 20;
+const ATOMIC_SQL_BYTES_MAX: usize = microcluster_db::internal::REQUEST_BYTES_MAX;
 
 impl Stream {
     /// Fails as a whole only if an atomic batch fails for a reason other than one of its statements.

@@ -23,6 +23,7 @@ pub(crate) const LEADER_WAIT: Duration = Duration::from_secs(5);
 /// How long a forwarded request waits for this member to become the leader, because the sender may learn of the
 /// election first.
 const LEAD_WAIT: Duration = Duration::from_millis(500);
+const _: () = assert!(LEAD_WAIT.as_millis() < LEADER_WAIT.as_millis());
 /// A request with a longer body is not retried once it has started.
 const REPLAY_BYTES_MAX: usize = 1 << 20;
 /// The maximum number of retries after a leader was lost while it was handling the request.

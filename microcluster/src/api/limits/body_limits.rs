@@ -24,8 +24,8 @@ pub(crate) const BODY_MAX: usize = 1 << 20;
 pub(crate) const CONTROL_BODY_MAX: usize = 64 << 10;
 /// Enough for chains of certificates and a key.
 pub(crate) const CERTIFICATE_BODY_MAX: usize = 256 << 10;
-/// Enough for 16 MiB of SQL, because JSON writes a quote or a line end in two bytes.
-pub(crate) const SQL_BODY_MAX: usize = 33 << 20;
+/// Enough for the largest write, because JSON writes a quote or a line end in two bytes.
+pub(crate) const SQL_BODY_MAX: usize = 2 * crate::db::REQUEST_BYTES_MAX + BODY_MAX;
 /// No larger part of the memory budget fits into one client's share as a collected body.
 const COLLECTED_PART: usize = 6;
 

@@ -24,6 +24,7 @@ use crate::support::progress::Progress;
 pub(crate) const VERSION: u16 = 2;
 /// The largest frame: a log entry of the largest size, and some space.
 const FRAME_BYTES_MAX: usize = 40 << 20;
+const _: () = assert!(FRAME_BYTES_MAX > 2 * crate::entry::REQUEST_BYTES_MAX);
 /// Kind and call number.
 const HEADER_BYTES: usize = 9;
 /// A shorter entry is copied out of its frame. The log's cache counts only the entry's own size, but a slice would keep

@@ -18,6 +18,12 @@ const LOGS_BYTES: u64 = 32 << 20;
 const LOGS_ENOUGH_BYTES: u64 = 40 << 20;
 /// With less, the member takes no log entries at all: Raft would hang at the first one without space.
 pub(crate) const LAST_BYTES: u64 = 16 << 20;
+const _: () = {
+    assert!(LAST_BYTES < LOGS_BYTES && LOGS_BYTES < RESERVE_BYTES);
+    assert!(LOGS_BYTES < LOGS_ENOUGH_BYTES && RESERVE_BYTES < ENOUGH_BYTES);
+    assert!(ENOUGH_BYTES < RESERVE_BYTES + HEADROOM_BYTES);
+};
+
 /// How much space a member has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(missing_docs)]
