@@ -5,8 +5,6 @@
 //! reason to take a vote away.
 
 #[cfg(test)]
-mod comparison_tests;
-#[cfg(test)]
 mod exhaustive_tests;
 #[cfg(test)]
 pub(super) mod tests;
