@@ -35,11 +35,11 @@ pub struct BackupDescription {
     pub schema: BTreeMap<String, u64>,
     /// The size of the database in bytes.
     pub database_bytes: u64,
-    /// Identifies the cluster and its incarnation, which changes with each recovery from a lost quorum. Absent in the
-    /// backups of versions before 0.1.3.
+    /// Identifies the cluster and its incarnation, which changes with each recovery from a lost quorum. Absent in
+    /// older backups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
-    /// The version of microcluster in the application. Absent in the backups of 0.1.6 and earlier.
+    /// The version of microcluster in the application. Absent in older backups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sdk_version: Option<String>,
 }
@@ -83,7 +83,7 @@ pub struct RestoreReport {
     /// schema migrations first.
     pub is_upgrading: bool,
     /// How many of the application's migrations an SQLite database or an SQL script had, as stated or inferred. `null`
-    /// for a cluster's own file, and from daemons before 0.1.5.
+    /// for a cluster's own file, and from older daemons.
     pub schema_version: Option<u64>,
     /// Whether this member kept the replaced tables, which `microctl restore --undo` brings back.
     pub is_kept: bool,
@@ -116,7 +116,7 @@ pub struct BucketStatus {
     /// Why uploads to the bucket are failing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// The settings of the responding member. Absent before version 0.1.3.
+    /// The settings of the responding member. Older daemons omit them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub settings: Option<BucketSettings>,
     /// The recoverable time ranges within the retention period, oldest first.

@@ -38,7 +38,7 @@ pub struct BootstrapOptions {
     /// address changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host: Option<crate::HostAddress>,
-    /// The display name of the new cluster. Daemons before 0.1.14 ignore it.
+    /// The display name of the new cluster. Older daemons ignore it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_name: Option<crate::ClusterName>,
 }

@@ -34,7 +34,7 @@ pub(super) fn routes() -> Vec<Route> {
             .on(EVERYWHERE)
             .access(Access::Open)
             .phase(Phase::Always)
-            .details("The same on every daemon.")
+            .details("Covers the Core API, and the application's described routes on it.")
             .returns(Success::Json("This description as OpenAPI 3.1, without the envelope.")),
         get("/core/1.0/ready", "Show whether the daemon is ready", daemon::ready_show)
             .target()
