@@ -13,7 +13,7 @@ use crate::changes::{FollowError, Follower};
 use crate::error::{Error, Result};
 
 /// How often an idle stream sends a comment, so that proxies keep the connection open.
-const COMMENT_INTERVAL: Duration = Duration::from_secs(15);
+const COMMENT_INTERVAL: Duration = microcluster_client::internal::FEED_KEEPALIVE;
 const COMMENT: &[u8] = b":\n\n";
 /// The position from which a client resumes, and at which the response starts.
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
