@@ -36,7 +36,7 @@ pub(crate) struct Components {
     pub heartbeats: Arc<RecentHeartbeats>,
 
     pub backups: Backups,
-    pub restores: Restores,
+    pub restores: Arc<Restores>,
     pub pending_rebuild: PendingRebuild,
 
     pub health: Arc<Health>,
@@ -82,7 +82,7 @@ impl Components {
             member_jobs: MemberJobs::default(),
             heartbeats: Arc::new(RecentHeartbeats::new(std::iter::empty())),
             backups: Backups::default(),
-            restores: Restores::new(Vec::new(), crate::backup::Credentials::default()),
+            restores: Arc::new(Restores::new(Vec::new(), crate::backup::Credentials::default())),
             pending_rebuild: PendingRebuild::default(),
             health: Arc::default(),
             problem_metric: Arc::default(),

@@ -35,7 +35,6 @@ use self::limits::Limits;
 pub(crate) use self::proxy_protocol::Proxies;
 use self::serve::Server;
 use crate::api::{Api, ListenerKind};
-use crate::supervisor::Supervisor;
 use crate::tasks::Tasks;
 use crate::tls::Acceptor;
 

@@ -37,7 +37,6 @@ use crate::api::{Route, table};
 use crate::app::App;
 use crate::builder::{Builder, Daemon};
 use crate::daemon::{Handle, StartError};
-use crate::jobs::JobProgress;
 use crate::listener::partition::{self, Way};
 use crate::logging::tell_without_log;
 use crate::runtimes::Runtimes;

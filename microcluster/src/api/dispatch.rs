@@ -46,7 +46,6 @@ use crate::readiness::ClientHandle;
 use crate::runtimes::{Runtimes, WatchedHandler};
 use crate::state::State;
 use crate::tasks::Tasks;
-use other_listeners::OtherListeners;
 use request_metrics::Meter;
 
 /// The maximum number of requests with a token that are handled at the same time, because any client may send them.

@@ -3,7 +3,7 @@
 use tokio::sync::watch;
 
 use crate::api::route::{Connection, ListenerKind};
-use crate::readiness::{ClientHandle, Health};
+use crate::readiness::ClientHandle;
 use crate::state::State;
 
 /// Never fires for other members, on the control socket or on the pre-init address: those clients want this daemon.

@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 use microcluster_client::{BackupStatus, EventKind, Timestamp};
 use parking_lot::Mutex;
 
-use super::Shipping;
 use super::atomic_file::NewFile;
 use super::cluster_identity::{Identity, first_term};
 use super::create::{CreateError, check_source, take};

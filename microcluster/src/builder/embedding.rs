@@ -1,7 +1,6 @@
 //! Builder methods for an existing service: its router, its database handle and its SQLite file.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::DefaultBodyLimit;

@@ -13,7 +13,7 @@ use super::servers::reconcile_servers;
 use super::upgrade_hook::watch_versions;
 use super::{CoreShared, TaskMessage};
 use crate::api::{Api, ListenerKind};
-use crate::backup::{Restores, run_backup_schedule};
+use crate::backup::run_backup_schedule;
 use crate::changes::{Feeds, Histories};
 use crate::cluster::divergence_check::{detect_divergence, follow_comparisons};
 use crate::cluster::{
@@ -28,8 +28,6 @@ use crate::db::{Database, Options, RaftState, Timings};
 use crate::hooks::Runner;
 use crate::jobs::{run_jobs, spawn_member_jobs};
 use crate::listener::Listener;
-use crate::oidc::Issuers;
-use crate::presence::RecentHeartbeats;
 use crate::runtimes::Runtimes;
 use crate::state::{InitError, State};
 use crate::supervisor::Task;
@@ -237,7 +235,7 @@ impl CoreShared {
         // Backups start only now, because a bootstrap that is rolled back must not have claimed an S3 prefix.
         supervisor.spawn(tasks, "backups", &context, |it, _| run_backup_schedule(it.state, it.node));
         supervisor.spawn(tasks, "declarations", &context, |it, task| async move {
-            let restores = &it.state.components().restores;
+            let restores = it.state.components().restores.clone();
             if let Err(error) = restores.check_declarations(it.node).await {
                 task.warn(&format!("cannot check the application's counters and credential tables: {error}"));
             }

@@ -3,12 +3,10 @@
 use std::time::{Duration, Instant};
 
 use super::{Core, CoreShared};
-use crate::backup::Shipping;
 use crate::cluster::StopIntent;
 use crate::db::AsInternal;
 use crate::error::Chain;
 use crate::hooks::Event;
-use crate::jobs::{JobProgress, MemberJobs};
 use crate::state::Lifecycle;
 use crate::tasks::blocking;
 

@@ -9,7 +9,6 @@ use tokio_util::sync::CancellationToken;
 use super::systemd;
 use crate::cluster::StopIntent;
 use crate::db::AsInternal;
-use crate::readiness::Health;
 use crate::state::{State, incident_metrics};
 
 /// How often clients are released again, and the open transactions are counted.

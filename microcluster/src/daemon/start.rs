@@ -105,7 +105,7 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
         member_jobs,
         heartbeats: Arc::new(RecentHeartbeats::new(jobs.iter().filter_map(Job::presence_group).map(str::to_owned))),
         backups: Backups::default(),
-        restores: Restores::new(application.counters, credentials),
+        restores: Arc::new(Restores::new(application.counters, credentials)),
         pending_rebuild: PendingRebuild::default(),
         health: Arc::new(readiness),
         problem_metric: Arc::default(),

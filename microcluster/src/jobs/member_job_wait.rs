@@ -6,7 +6,7 @@ use http::Method;
 use microcluster_client::Name;
 use serde::{Deserialize, Serialize};
 
-use super::member_job::{CURRENT_JOB, MemberJobs, RunOutcome, stops_serving};
+use super::member_job::{CURRENT_JOB, RunOutcome, stops_serving};
 use crate::cluster::Node;
 use crate::cluster::members::{self, MemberRow, RowRole};
 use crate::db::{AsInternal, Consistency, Level, ResponseTimeout};

@@ -23,7 +23,6 @@ use super::reserved_descriptors::SpareFiles;
 use super::serve::Server;
 use crate::api::{ClientCertificates, Connection, ConnectionUser, ListenerKind, Peer, StreamOwner, user_key};
 use crate::fair_share::ClientKey;
-use crate::supervisor::Supervisor;
 use crate::tasks::Tasks;
 use crate::tls::Acceptor;
 

@@ -13,7 +13,7 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use http::Method;
 
-use super::heartbeats::{PresenceQuery, PresenceReport, ROUTE, RecentHeartbeats};
+use super::heartbeats::{PresenceQuery, PresenceReport, ROUTE};
 use crate::aligned_timers::due;
 use crate::db::{AsInternal, Consistency, Database, Level, Statement};
 use crate::error::{Error, Result};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use super::{AGE_MAX, Health};
+use super::AGE_MAX;
 use crate::aligned_timers;
 use crate::state::State;
 

@@ -11,7 +11,7 @@ use super::revocation::{RECHECK_INTERVAL, Revocation};
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
 use crate::api::openapi::Describe;
-use crate::cluster::{GrantTable, ModuleTables, User, includes};
+use crate::cluster::{GrantTable, User, includes};
 use crate::db::{self, AsInternal, Consistency, Database, Denial, Premise, Requirement, Review};
 use crate::error::Error;
 use crate::state::State;

@@ -51,7 +51,7 @@ const HOOKS_MAX: u32 = 2;
 /// A forwarded request with a longer [`PASSED_ON`] header is sent without its bearer token.
 const CALLER_WITH_TOKEN_BYTES_MAX: usize = 24 << 10;
 /// What a forwarded request with a token may gain in headers.
-pub(crate) const FORWARDING_HEADER_BYTES: usize = CALLER_WITH_TOKEN_BYTES_MAX + super::origin::CHAIN_BYTES_MAX;
+pub(crate) const FORWARDING_HEADER_BYTES: usize = CALLER_WITH_TOKEN_BYTES_MAX + origin::CHAIN_BYTES_MAX;
 
 /// Why a forwarded request has no response.
 pub(crate) enum Failure {

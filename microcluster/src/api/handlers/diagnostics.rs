@@ -13,7 +13,7 @@ use crate::api::envelope::ApiResponse;
 use crate::api::extract::Flags;
 use crate::db::AsInternal;
 use crate::error::{Error, Result};
-use crate::state::{CpuProfiler, State};
+use crate::state::State;
 use crate::tasks::blocking;
 
 const PROFILE_SECONDS_DEFAULT: u64 = 10;

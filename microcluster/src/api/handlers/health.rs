@@ -7,7 +7,7 @@ use http::{StatusCode, Uri};
 use microcluster_client::internal::QueryString;
 
 use crate::api::Caller;
-use crate::readiness::{CheckOutcome, Health};
+use crate::readiness::CheckOutcome;
 use crate::state::State;
 
 /// GET `/livez`: succeeds unless the daemon needs a restart.

@@ -12,15 +12,13 @@ use microcluster_client::{
 use super::activity::own_slow_writes;
 use super::database::steps;
 use crate::api::caller::Caller;
-use crate::backup::{Backups, Shipping};
 use crate::cluster::Node;
 use crate::cluster::departures::Roster;
 use crate::db::{AsInternal, Consistency, RaftState};
 use crate::diagnosis::COLLECTION_TIMEOUT;
 use crate::error::{Chain, Error, Result};
-use crate::jobs::{self, JobProgress};
-use crate::oidc::Issuers;
-use crate::readiness::{Health, REPORT_TIMEOUT};
+use crate::jobs::{self};
+use crate::readiness::REPORT_TIMEOUT;
 use crate::runtimes::run_on;
 use crate::state::State;
 

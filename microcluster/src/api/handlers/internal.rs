@@ -8,11 +8,11 @@ use crate::api::caller::Notification;
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, Flags, PathName};
 use crate::api::forwarding::leader_forwarding::{self, Outcome};
-use crate::backup::{BackupPhase, Backups};
+use crate::backup::BackupPhase;
 use crate::cluster::{Candidacy, HookError, Votes};
 use crate::error::{Error, Result};
-use crate::jobs::{JobProgress, RunOutcome, RunRequest, RunningJobs, wait_for_local_run};
-use crate::presence::{PresenceQuery, PresenceReport, RecentHeartbeats};
+use crate::jobs::{RunOutcome, RunRequest, RunningJobs, wait_for_local_run};
+use crate::presence::{PresenceQuery, PresenceReport};
 use crate::state::State;
 
 /// POST `/core/internal/heartbeat`: with `begin_round`, the leader runs a heartbeat round before the response.

@@ -5,7 +5,7 @@ use microcluster_client::LogLevels;
 use crate::api::envelope::ApiResponse;
 use crate::api::ignored_fields::{Changed, CheckedBody};
 use crate::error::{Error, Result};
-use crate::state::{self, State};
+use crate::state::State;
 
 /// GET `/core/1.0/daemon/log`
 pub async fn log_levels_show(state: State) -> Result<ApiResponse<LogLevels>> {

@@ -3,15 +3,11 @@
 use axum::response::{IntoResponse, Response};
 use http::header::CONTENT_TYPE;
 
-use crate::backup::{Backups, Shipping};
 use crate::cluster::certificates::Validity;
 use crate::cluster::measure_certificate;
-use crate::diagnosis::ProblemMetric;
 use crate::error::Error;
 use crate::metrics::{self, Metrics, number};
-use crate::oidc::Issuers;
-use crate::readiness::Health;
-use crate::state::{Measurements, State};
+use crate::state::State;
 
 /// GET `/core/1.0/metrics`
 pub(crate) async fn metrics_show(state: State) -> Result<Response, Error> {

@@ -19,7 +19,6 @@ use crate::api::auth::sql_access::CallerDatabase;
 use crate::api::envelope::json_response;
 use crate::api::extract::{Body, Flags};
 use crate::api::internal_error_mapping::of_given_sql;
-use crate::backup::Restores;
 use crate::db::{
     self, AsInternal, Contents, DUMP_BYTES_MAX, Database, QueryResult, Statement, WriteForm, written_rows,
 };

@@ -16,7 +16,6 @@ use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, Flags, PathName};
 use crate::cluster::{Revoked, SESSION_LIFETIME, UserError};
 use crate::error::{Error, Result};
-use crate::oidc::Issuers;
 use crate::state::State;
 
 /// GET `/core/1.0/issuers`

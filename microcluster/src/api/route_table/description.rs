@@ -11,7 +11,6 @@ use super::{CHAPTERS, table};
 use crate::api::envelope::json_response;
 use crate::api::openapi;
 use crate::api::route::Route;
-use crate::error::{Error, Result};
 use crate::state::State;
 
 /// GET `/core/1.0/openapi.json`: without an envelope, as tools expect it.
