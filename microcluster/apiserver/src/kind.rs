@@ -4,6 +4,7 @@
 pub(crate) mod conversion;
 pub(crate) mod crd;
 pub(crate) mod metadata_validation;
+pub(crate) mod plugin_warnings;
 pub(crate) mod pod_warnings;
 pub(crate) mod schema;
 pub(crate) mod selector;

@@ -218,6 +218,13 @@ impl Admission {
         if let (rbac::CLUSTER_ROLES, Some(old), Some(new)) = (resource, old, new.as_deref()) {
             self.remarks.lock().warnings.extend(rbac::overwrite_warning(old, new));
         }
+        if let (rbac::BINDINGS | rbac::CLUSTER_BINDINGS, Some(new)) = (resource, new.as_deref()) {
+            let warning = rbac::missing_role_warning(&self.rbac, &self.state, namespace, new).await?;
+            let warnings = &mut self.remarks.lock().warnings;
+            // An earlier attempt may have added it.
+            let warning = warning.filter(|warning| !warnings.contains(warning));
+            warnings.extend(warning);
+        }
         match new {
             Some(new) => check_grant(&self.rbac, &self.state, &self.user, (resource, namespace), old, new).await,
             None => Ok(()),

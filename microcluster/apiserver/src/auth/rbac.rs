@@ -6,6 +6,7 @@ mod built_in_roles;
 mod delegated;
 mod escalation;
 mod loader;
+mod missing_roles;
 mod node_authorizer;
 mod premise;
 mod role_aggregation;
@@ -34,8 +35,11 @@ use loader::Loader;
 
 pub(crate) use access_reviews::{REVIEWS, Review, ReviewKind, complete_review, user_info};
 pub(crate) use attributes::{Action, On};
-pub(crate) use built_in_roles::{BINDINGS, CLUSTER_BINDINGS, CLUSTER_ROLES, CustomKinds, KINDS, ROLES, built_in_roles};
+pub(crate) use built_in_roles::{
+    BINDINGS, CLUSTER_BINDINGS, CLUSTER_ROLES, CustomKinds, KINDS, ROLES, built_in_roles, migrated_roles,
+};
 pub(crate) use escalation::check_grant;
+pub(crate) use missing_roles::missing_role_warning;
 pub(crate) use premise::roles_unchanged;
 pub(crate) use role_aggregation::{Outdated, check_selectors, overwrite_warning};
 pub(crate) use role_evaluation::Roles;

@@ -27,7 +27,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use crate::auth::admission_rules::Admission;
-use crate::auth::rbac::built_in_roles;
+use crate::auth::rbac::migrated_roles;
 use crate::kind::crd::DEFINITIONS;
 use crate::wire::api_error::{ApiError, Result};
 use crate::wire::nesting_limit::readable;
@@ -46,7 +46,7 @@ pub(crate) use watch_source::Changes;
 
 /// The schema updates of the tables, oldest first. Append only.
 pub(crate) fn schema() -> [String; 7] {
-    let roles = serde_json::json!(built_in_roles()).to_string();
+    let roles = serde_json::json!(migrated_roles()).to_string();
     [
         include_str!("objects/schema.sql").into(),
         include_str!("objects/owners.sql").into(),

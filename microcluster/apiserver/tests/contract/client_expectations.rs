@@ -52,14 +52,20 @@ async fn each_namespace_has_the_certificate_of_the_cluster() {
 async fn clients_see_the_roles_of_the_server() {
     let (_cluster, api) = start(Limits::default()).await;
     let roles = "/apis/rbac.authorization.k8s.io/v1/clusterroles";
+    microcluster::testing::eventually("the controller stores its role", async || {
+        let (status, role) = api.call("GET", &format!("{roles}/system:auth-delegator"), Value::Null).await;
+        if status == 200 { Ok(()) } else { Err(role) }
+    })
+    .await;
     let (_, list) = api.call("GET", roles, Value::Null).await;
     let items = list["items"].as_array().cloned().unwrap_or_default();
     let names: Vec<&str> = items.iter().filter_map(|role| role["metadata"]["name"].as_str()).collect();
     let (generated, others): (Vec<&str>, Vec<&str>) = names.iter().partition(|name| name.ends_with(":custom-kinds"));
-    let parts = ["system:aggregate-to-admin", "system:aggregate-to-edit", "system:aggregate-to-view"];
+    let parts =
+        ["system:aggregate-to-admin", "system:aggregate-to-edit", "system:aggregate-to-view", "system:auth-delegator"];
     assert_eq!((others, generated.len()), ([&["admin", "cluster-admin", "edit"][..], &parts, &["view"]].concat(), 2));
     assert!(items.iter().all(|role| role["metadata"]["uid"].is_string()), "{list}");
-    assert_eq!(items.iter().filter(|role| role["rules"].is_array()).count(), 7, "{list}");
+    assert_eq!(items.iter().filter(|role| role["rules"].is_array()).count(), 8, "{list}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -281,6 +281,37 @@ async fn a_signer_can_trust_who_has_asked_and_approved() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn missing_roles_and_admission_plugins_get_a_warning() {
+    let (_cluster, api) = start().await;
+    let warns = async |method: &str, path: &str, object: Value, about: Option<&str>| {
+        let content_type = if method == "PATCH" { MERGE } else { JSON };
+        let warnings = api.warnings(method, path, content_type, object.to_string()).await;
+        assert_eq!(warnings.len(), usize::from(about.is_some()), "{object}: {warnings:?}");
+        assert!(about.is_none_or(|about| warnings[0].contains(about)), "{warnings:?}");
+    };
+    let rbac = "/apis/rbac.authorization.k8s.io/v1";
+    warns("POST", &format!("{rbac}/clusterroles"), json!({"metadata": {"name": "system:own"}}), None).await;
+    for (path, kind, role, is_missing) in [
+        ("clusterrolebindings", "ClusterRole", "system:kube-scheduler", true),
+        ("namespaces/a/rolebindings", "ClusterRole", "system:node", true),
+        ("namespaces/kube-system/rolebindings", "Role", "extension-apiserver-authentication-reader", true),
+        ("clusterrolebindings", "ClusterRole", "system:auth-delegator", false),
+        ("clusterrolebindings", "ClusterRole", "system:own", false),
+        ("clusterrolebindings", "ClusterRole", "created-later", false),
+    ] {
+        let binding = json!({"metadata": {"generateName": "b"}, "roleRef": {"kind": kind, "name": role}});
+        warns("POST", &format!("{rbac}/{path}"), binding, is_missing.then_some(role)).await;
+    }
+    let label = |mode: &str, level: &str| json!({"metadata": {"name": "n", "labels": {format!("pod-security.kubernetes.io/{mode}"): level}}});
+    warns("POST", "/api/v1/namespaces", label("enforce", "restricted"), Some("io/enforce")).await;
+    warns("PATCH", "/api/v1/namespaces/n", label("warn", "baseline"), Some("io/warn")).await;
+    warns("PATCH", "/api/v1/namespaces/n", label("audit", "privileged"), None).await;
+    let metadata = json!({"name": "c", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}});
+    let class = json!({"metadata": metadata, "provisioner": "a.example/b"});
+    warns("POST", "/apis/storage.k8s.io/v1/storageclasses", class, Some("storageClassName")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn kinds_without_an_effect_are_stored_with_a_warning() {
     let (_cluster, api) = start().await;
     let (plural, group) = ("validatingwebhookconfigurations", "admissionregistration.k8s.io");

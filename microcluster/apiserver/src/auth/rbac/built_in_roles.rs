@@ -95,6 +95,17 @@ pub(crate) type CustomKinds = BTreeMap<String, Vec<String>>;
 
 /// The objects of all built-in roles, without uid and creation time, for a cluster without custom kinds.
 pub(crate) fn built_in_roles() -> Vec<Value> {
+    let reviews = [
+        Rule::on_resources(&["create"], &["authentication.k8s.io"], &["tokenreviews"]),
+        Rule::on_resources(&["create"], &["authorization.k8s.io"], &["subjectaccessreviews"]),
+    ];
+    let mut roles = migrated_roles();
+    roles.push(object("system:auth-delegator", None, &reviews));
+    roles
+}
+
+/// The roles in the text of a released migration, which must not change. The role controller stores the others.
+pub(crate) fn migrated_roles() -> Vec<Value> {
     let mut roles = vec![object("cluster-admin", None, &Rule::everything())];
     let (mut selectors, mut aggregated) = (Vec::new(), Vec::new());
     for (level, rows) in LEVELS.into_iter().zip([VIEW, EDIT, ADMIN]) {

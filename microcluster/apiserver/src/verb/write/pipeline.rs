@@ -12,6 +12,7 @@ use super::target::Target;
 use super::{admission, admission_plugins, crd_lifecycle, delete};
 use crate::kind::crd::{self, Trait};
 use crate::kind::metadata_validation;
+use crate::kind::plugin_warnings::plugin_warnings;
 use crate::kind::pod_warnings::pod_warnings;
 use crate::kind::schema::Nulls;
 use crate::store::kinds::{self, compute_resources, namespaces, server_fields, services, signing_requests};
@@ -273,14 +274,17 @@ impl Pipeline<'_> {
         check_depth(new, self.old())
     }
 
-    /// Warns about the pod spec of a new object, or of one whose generation changes.
+    /// Warns about ignored metadata, and about the pod spec of a new object or of one whose generation changes.
     fn warn(&self, new: &Value) {
         let is_changed = self.old().is_none_or(|old| old["metadata"]["generation"] != new["metadata"]["generation"]);
         let Target { store, served, .. } = self.target;
-        if let Some(admission) = store.admission.as_ref().filter(|_| is_changed && served.kind.is_builtin()) {
+        if let Some(admission) = store.admission.as_ref().filter(|_| served.kind.is_builtin()) {
+            let mut found = plugin_warnings(&served.kind.resource, self.old(), new);
+            if is_changed {
+                found.extend(pod_warnings(&served.kind.resource, new));
+            }
             let warnings = &mut admission.remarks.lock().warnings;
             // An earlier attempt may have added them.
-            let found = pod_warnings(&served.kind.resource, new);
             warnings.retain(|warning| !found.contains(warning));
             warnings.extend(found);
         }

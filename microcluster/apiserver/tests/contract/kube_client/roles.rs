@@ -168,6 +168,22 @@ async fn view_edit_and_admin_allow_what_they_allow_in_kubernetes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_auth_delegator_reviews_tokens_and_access() {
+    let cluster = Cluster::start(1, |builder| builder.module(ApiServer::new())).await;
+    let server = client(cluster.member(0));
+    server.bind(None, "system:auth-delegator", "proxy").await;
+    let access = json!({"user": "ann", "resourceAttributes": {"verb": "get", "resource": "pods"}});
+    for (path, spec) in [
+        ("/apis/authentication.k8s.io/v1/tokenreviews", json!({"token": "unknown"})),
+        ("/apis/authorization.k8s.io/v1/subjectaccessreviews", access),
+    ] {
+        assert_eq!(server.create("proxy", path, json!({"spec": spec})).await.0, 201, "{path}");
+        assert_eq!(server.create("ann", path, json!({"spec": spec})).await.0, 403, "{path}");
+    }
+    assert!(!server.can("proxy", "get", "secrets").await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn generated_rules_cover_the_namespaced_custom_kinds() {
     let reboot = |_: microcluster_apiserver::Invocation<Host>| async { Ok(Value::Null) };
     let module = ApiServer::new().definition(Host::crd()).action("reboot", reboot);
