@@ -1,4 +1,4 @@
-//! Keeps the endpoints of each service in sync with its pods.
+//! Keeps the endpoints of each service in sync with its ready pods.
 
 use kube::{Api, Client, ResourceExt as _};
 use serde_json::json;
@@ -10,7 +10,7 @@ pub(super) async fn pass(client: Client) -> kube::Result<()> {
     let services = Api::<Service>::all(client.clone()).list(&Default::default()).await?;
     let pods = Api::<Pod>::all(client.clone()).list(&Default::default()).await?;
     for service in &services {
-        let selected = pods.iter().filter(|pod| pod.namespace() == service.namespace() && pod.is_alive());
+        let selected = pods.iter().filter(|pod| pod.namespace() == service.namespace() && pod.is_ready());
         let selected = selected.filter(|pod| selects(&service.spec.selector, *pod));
         let endpoints: Vec<Endpoint> = selected.filter_map(endpoint).collect();
         if service.status.clone().unwrap_or_default().endpoints != endpoints {

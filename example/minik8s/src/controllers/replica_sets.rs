@@ -38,8 +38,8 @@ fn belongs(pod: &Pod, set: &ReplicaSet) -> bool {
 async fn adjust(client: &Client, set: &ReplicaSet, pods: Vec<&Pod>) -> kube::Result<()> {
     let api = Api::<Pod>::namespaced(client.clone(), &set.namespace().unwrap_or_default());
     let (mut alive, dead): (Vec<&Pod>, Vec<&Pod>) = pods.into_iter().partition(|pod| pod.is_alive());
-    // Running pods stay, and of these the oldest.
-    alive.sort_by_key(|pod| (pod.phase() != "Running", pod.creation_timestamp()));
+    // Ready pods stay, then running ones, and of these the oldest.
+    alive.sort_by_key(|pod| (!pod.is_ready(), pod.phase() != "Running", pod.creation_timestamp()));
     let wanted = usize::try_from(set.spec.replicas).unwrap_or_default();
     for pod in dead.iter().chain(alive.iter().skip(wanted)).take(STEP_MAX) {
         match api.delete(&pod.name_any(), &DeleteParams::default()).await {
@@ -61,7 +61,7 @@ async fn adjust(client: &Client, set: &ReplicaSet, pods: Vec<&Pod>) -> kube::Res
     }
     tell(client, set, failure).await?;
     // As this pass has found them. What it has changed begins the next one.
-    let (count, ready) = (alive.len(), alive.iter().filter(|pod| pod.phase() == "Running").count());
+    let (count, ready) = (alive.len(), alive.iter().filter(|pod| pod.is_ready()).count());
     let status = set.status.clone().unwrap_or_default();
     if (status.replicas, status.ready_replicas) != (count as i64, ready as i64) {
         set_status(client, set, json!({"replicas": count, "readyReplicas": ready})).await?;

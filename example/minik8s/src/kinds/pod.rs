@@ -272,6 +272,12 @@ impl Pod {
         self.status.as_ref().map_or("Pending", |status| &status.phase)
     }
 
+    /// Whether all containers that the node reports are running. The phase stays `Running` between their restarts.
+    pub(crate) fn is_ready(&self) -> bool {
+        let mut containers = self.status.iter().flat_map(|status| &status.container_statuses);
+        self.phase() == "Running" && containers.all(|state| state.running && !state.restarting && !state.paused)
+    }
+
     /// Whether the pod runs, or will run.
     pub(crate) fn is_alive(&self) -> bool {
         ["Pending", "Running"].contains(&self.phase())

@@ -154,7 +154,7 @@ impl Pod {
         let states = || self.containers.iter().map(|running| &running.status);
         let phase = if states().any(|state| !state.error.is_empty()) {
             "Pending"
-        } else if states().any(|state| state.running || state.restarting) {
+        } else if self.containers.iter().any(|running| running.process.is_some() || running.status.restarting) {
             "Running"
         } else if states().all(|state| state.exit_code == 0) {
             "Succeeded"
@@ -181,9 +181,13 @@ impl Pod {
 }
 
 impl Running {
-    /// Notes whether the process has ended.
+    /// Notes whether the process runs or has exited.
     fn look(&mut self) {
-        let Some(ended) = self.process.as_mut().and_then(Process::ended) else { return };
+        let Some(process) = &mut self.process else { return };
+        let Some(ended) = process.ended() else {
+            (self.status.status, self.status.running) = ("running".into(), true);
+            return;
+        };
         self.process = None;
         self.status = ContainerStatus {
             status: "exited".into(),
@@ -200,7 +204,8 @@ impl Running {
             Ok(process) => {
                 let pid = process.id().unwrap_or_default().into();
                 self.process = Some(process);
-                ContainerStatus { status: "running".into(), running: true, pid, ..ContainerStatus::default() }
+                // It counts as running from the next pass on, so a command that fails immediately is never ready.
+                ContainerStatus { status: "created".into(), pid, ..ContainerStatus::default() }
             }
             Err(error) => ContainerStatus { status: "created".into(), error: error.to_string(), ..Default::default() },
         };

@@ -168,3 +168,33 @@ async fn pods_keep_their_number_while_a_node_and_the_leader_are_killed() {
     write(&client, "POST", "/apis/v1/namespaces/default/hpa", hpa).await;
     running(&client, 4, |_, _| true).await;
 }
+
+#[tokio::test]
+async fn a_pod_is_ready_only_while_all_its_containers_run() {
+    let cluster = Cluster::start(1, product(settings())).await;
+    let (client, _node) = (cluster.member(0).client(), Node::start(&cluster, "readiness", "disk=fast"));
+    let switch = Path::new(env!("CARGO_TARGET_TMPDIR")).join("minik8s-keep-running");
+    std::fs::write(&switch, "").unwrap();
+    let (labels, services) = (json!({"app": "web"}), "/api/v1/namespaces/default/services");
+    write(&client, "POST", services, json!({"metadata": {"name": "web"}, "spec": {"Selector": labels}})).await;
+    let containers = json!([
+        {"name": "steady", "command": ["sleep", "infinity"]},
+        {"name": "fragile", "command": ["sh", "-c", "while [ -e \"$0\" ]; do sleep 0.1; done; exit 1", switch]},
+    ]);
+    let template = json!({"metadata": {"labels": labels}, "spec": {"containers": containers}});
+    let spec = json!({"replicas": 1, "selector": {"matchLabels": labels}, "template": template});
+    write(&client, "POST", SETS, json!({"metadata": {"name": "web"}, "spec": spec})).await;
+    let has_ready = async |count: usize| {
+        has(&client, &format!("{SETS}/web"), "/status/readyReplicas", json!(count)).await;
+        eventually("the service lists the ready pods", async || {
+            let service = read(&client, &format!("{services}/web")).await;
+            if service["status"]["Endpoints"].as_array().map_or(0, Vec::len) == count { Ok(()) } else { Err(service) }
+        })
+        .await;
+    };
+    has_ready(1).await;
+    std::fs::remove_file(&switch).unwrap();
+    has_ready(0).await;
+    std::fs::write(&switch, "").unwrap();
+    has_ready(1).await;
+}
