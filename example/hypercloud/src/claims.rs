@@ -3,6 +3,7 @@
 mod control;
 mod decision;
 mod kind;
+mod quota;
 
 use k8s_openapi::api::core::v1::Namespace;
 use kube::api::{ListParams, ObjectList, ObjectMeta, PostParams};
@@ -62,7 +63,7 @@ pub(crate) async fn namespace_claim_check(
     Ok("Namespace Duplication verify Success")
 }
 
-/// Completes a new claim with its owner, and keeps others from taking it over.
+/// Completes a new claim with its owner, keeps others from taking it over, and checks its limits.
 pub(crate) async fn admit(mut change: Change<NamespaceClaim>) -> Result<Change<NamespaceClaim>, Refused> {
     let Some(claim) = &mut change.new else { return Ok(change) };
     let is_operator = change.user.is_in("admins") || change.user.is_in("system:masters");
@@ -84,7 +85,14 @@ pub(crate) async fn admit(mut change: Change<NamespaceClaim>) -> Result<Change<N
         Some(old) if old.resource_name != claim.resource_name => {
             return Err(Refused::field("resourceName", "is immutable; create a new claim"));
         }
+        Some(old) if quota::limits(old) == quota::limits(claim) => return Ok(change),
+        Some(old) if !is_operator && old.phase() == ClaimPhase::Approved => {
+            return Err(Refused::forbidden("only operators may change the limits of an approved claim"));
+        }
         Some(_) => {}
+    }
+    if let Some(fault) = quota::fault(&change.state.kube(), claim).await.map_err(of_kube)? {
+        return Err(Refused::field("spec.hard", fault));
     }
     Ok(change)
 }

@@ -61,8 +61,11 @@ pub fn schema() -> [String; 4] {
 
 /// Adds the application to a daemon builder.
 pub fn product(builder: Builder, settings: Settings) -> Builder {
-    let api =
-        ApiServer::new().definition(claims::definition()).admit(claims::admit).serve::<usages::Usage>(usages::Usages);
+    let api = ApiServer::new()
+        .kubernetes_kinds()
+        .definition(claims::definition())
+        .admit(claims::admit)
+        .serve::<usages::Usage>(usages::Usages);
     let api = match &settings.apiserver {
         Some(address) => api.listen(address),
         None => api,

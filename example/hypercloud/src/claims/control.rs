@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
-use k8s_openapi::api::core::v1::Namespace;
+use k8s_openapi::api::core::v1::{Namespace, ResourceQuota};
 use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule, RoleBinding, RoleRef, Subject};
 use kube::api::{ObjectMeta, Patch, PatchParams, PostParams};
 use kube::runtime::controller::{Action, Controller};
@@ -18,17 +18,17 @@ use microcluster::{Result, State};
 use microcluster_apiserver::Kube as _;
 use serde_json::json;
 
-use super::kind::{ClaimPhase, ClaimStatus, NamespaceClaim, OWNER};
+use super::kind::{ClaimPhase, ClaimStatus, FROM_CLAIM, NamespaceClaim, OWNER};
+use super::quota;
 use crate::response::of_kube;
 use crate::trials;
 
-/// The label of a namespace that names its claim.
-const FROM_CLAIM: &str = "fromClaim";
 /// The role of owners in their namespaces.
 const OWNER_ROLE: &str = "namespace-owner";
 /// The role of new users: they make claims.
 const NEW_USER_ROLE: &str = "clusterrole-new-user";
 const RBAC: &str = "rbac.authorization.k8s.io";
+const ALL_VERBS: &[&str] = &["get", "list", "watch", "create", "update", "patch", "delete", "deletecollection"];
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// The task on the leader.
@@ -37,15 +37,20 @@ pub(crate) async fn control(state: State) -> Result<()> {
     for role in [owner_role(), new_user_role()] {
         provide(&Api::all(client.clone()), &role).await.map_err(of_kube)?;
     }
+    upgrade_owner_role(&client).await.map_err(of_kube)?;
     let claims: Api<NamespaceClaim> = Api::all(client.clone());
-    let of_claim = |namespace: Namespace| namespace.labels().get(FROM_CLAIM).map(|claim| ObjectRef::new(claim));
     Controller::new(claims, watcher::Config::default())
-        .watches(Api::<Namespace>::all(client.clone()), watcher::Config::default(), of_claim)
+        .watches(Api::<Namespace>::all(client.clone()), watcher::Config::default(), claim_of)
+        .watches(Api::<ResourceQuota>::all(client.clone()), watcher::Config::default(), claim_of)
         .graceful_shutdown_on(async move { state.cancelled().await })
         .run(reconcile, retry, Arc::new(client))
         .for_each(|_| ready(()))
         .await;
     Ok(())
+}
+
+fn claim_of(object: impl ResourceExt) -> Option<ObjectRef<NamespaceClaim>> {
+    object.labels().get(FROM_CLAIM).map(|claim| ObjectRef::new(claim))
 }
 
 async fn reconcile(claim: Arc<NamespaceClaim>, client: Arc<Client>) -> kube::Result<Action> {
@@ -67,16 +72,31 @@ fn retry(claim: Arc<NamespaceClaim>, error: &kube::Error, _: Arc<Client>) -> Act
     Action::requeue(RETRY_AFTER)
 }
 
-/// Makes the namespace of an approved claim and then the binding of its owner, or notes that the namespace has gone.
+/// Creates the namespace of an approved claim, its quota, and then the binding of its owner. Afterwards it maintains
+/// the quota, until the namespace is deleted.
 async fn fulfil(client: &Client, claim: &NamespaceClaim, status: &ClaimStatus) -> kube::Result<()> {
     let namespaces: Api<Namespace> = Api::all(client.clone());
+    // In this order, so that a quota that was deleted with its namespace is not created again.
+    let stored_quota = quota::stored(client, claim).await?;
     let existing = namespaces.get_opt(&claim.resource_name).await?;
-    if let Some(made) = &status.namespace_uid {
-        if existing.is_none_or(|namespace| namespace.uid().as_ref() != Some(made)) {
-            let reason = "the namespace was deleted";
-            set_status(client, claim, ClaimPhase::NamespaceDeleted, reason, Some(made.clone())).await?;
+    let made = status.namespace_uid.clone();
+    if made.is_some() {
+        match existing.as_ref().filter(|namespace| namespace.uid() == made) {
+            None => {
+                return set_status(client, claim, ClaimPhase::NamespaceDeleted, "the namespace was deleted", made)
+                    .await;
+            }
+            Some(namespace) if namespace.metadata.deletion_timestamp.is_some() => return Ok(()),
+            Some(_) => {}
         }
-        return Ok(());
+    }
+    // An earlier release has accepted any limits.
+    if let Some(fault) = quota::fault(client, claim).await? {
+        let reason = format!("correct spec.hard, and approve the claim again: {fault}");
+        return set_status(client, claim, ClaimPhase::Error, &reason, made).await;
+    }
+    if made.is_some() {
+        return quota::update(client, claim, stored_quota).await;
     }
     let namespace = match existing {
         Some(namespace) if namespace.labels().get(FROM_CLAIM) == Some(&claim.name_any()) => namespace,
@@ -92,6 +112,7 @@ async fn fulfil(client: &Client, claim: &NamespaceClaim, status: &ClaimStatus) -
             created => created?,
         },
     };
+    quota::update(client, claim, stored_quota).await?;
     let bindings = Api::namespaced(client.clone(), &claim.resource_name);
     provide(&bindings, &binding_of(claim)).await?;
     set_status(client, claim, ClaimPhase::Approved, &status.reason, namespace.uid()).await
@@ -131,18 +152,45 @@ pub(crate) fn role_ref(name: &str) -> RoleRef {
     RoleRef { api_group: Some(RBAC.into()), kind: "ClusterRole".into(), name: name.into() }
 }
 
-/// What owners may do in their namespaces. They may see the namespace itself, but not make a trial longer.
+/// What owners may do in their namespaces. They may see the namespace and its quota, but change neither.
 fn owner_role() -> ClusterRole {
-    let everything = ["get", "list", "watch", "create", "update", "patch", "delete", "deletecollection"];
-    let kinds = ["configmaps", "secrets", "serviceaccounts", "events"];
-    let rules = vec![
-        rule(&["get"], "", &["namespaces"]),
-        rule(&everything, "", &kinds),
-        rule(&everything, "coordination.k8s.io", &["leases"]),
-        rule(&everything, RBAC, &["roles", "rolebindings"]),
-        rule(&["get", "list", "watch"], "metering.hypercloud", &["usages"]),
-    ];
+    let apps = ["deployments", "replicasets", "statefulsets", "daemonsets"];
+    let mut rules = rules_without_workloads();
+    rules.extend([
+        rule(ALL_VERBS, "", &["pods", "services", "persistentvolumeclaims", "replicationcontrollers"]),
+        rule(ALL_VERBS, "apps", &apps),
+        rule(&["get", "update", "patch"], "apps", &["deployments/scale", "replicasets/scale", "statefulsets/scale"]),
+        rule(ALL_VERBS, "autoscaling", &["horizontalpodautoscalers"]),
+        rule(ALL_VERBS, "batch", &["jobs", "cronjobs"]),
+        rule(ALL_VERBS, "networking.k8s.io", &["ingresses", "networkpolicies"]),
+        rule(ALL_VERBS, "policy", &["poddisruptionbudgets"]),
+        rule(&["get", "list", "watch"], "", &["resourcequotas"]),
+    ]);
     ClusterRole { metadata: named(OWNER_ROLE), rules: Some(rules), ..ClusterRole::default() }
+}
+
+fn rules_without_workloads() -> Vec<PolicyRule> {
+    vec![
+        rule(&["get"], "", &["namespaces"]),
+        rule(ALL_VERBS, "", &["configmaps", "secrets", "serviceaccounts", "events"]),
+        rule(ALL_VERBS, "coordination.k8s.io", &["leases"]),
+        rule(ALL_VERBS, RBAC, &["roles", "rolebindings"]),
+        rule(&["get", "list", "watch"], "metering.hypercloud", &["usages"]),
+    ]
+}
+
+/// Adds the workloads to the role that 0.1.15 has created, unless an operator has edited it. This happens only once, so
+/// an operator can remove them again.
+async fn upgrade_owner_role(client: &Client) -> kube::Result<()> {
+    let roles: Api<ClusterRole> = Api::all(client.clone());
+    let mut role = roles.get(OWNER_ROLE).await?;
+    if role.annotations_mut().insert("claim.tmax.io/role-version".into(), "2".into()).is_some() {
+        return Ok(());
+    }
+    if role.rules == Some(rules_without_workloads()) {
+        role.rules = owner_role().rules;
+    }
+    roles.replace(OWNER_ROLE, &PostParams::default(), &role).await.map(drop)
 }
 
 /// What new users may do: make claims, and see their own.

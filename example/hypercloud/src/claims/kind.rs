@@ -11,6 +11,8 @@ use serde_json::{Value, json};
 
 /// The annotation that names the user who gets the namespace.
 pub const OWNER: &str = "owner";
+/// The label of a namespace or a quota that names its claim.
+pub(super) const FROM_CLAIM: &str = "fromClaim";
 
 const GROUP: &str = "claim.tmax.io";
 const VERSION: &str = "v1alpha1";

@@ -5,6 +5,7 @@ mod buckets;
 mod claims;
 mod faults;
 mod live;
+mod quotas;
 mod routes;
 mod tenants;
 mod usages;
