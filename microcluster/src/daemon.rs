@@ -15,6 +15,7 @@ mod member_tasks;
 mod modules;
 mod outdated_member;
 mod pre_init_listener;
+mod previous_daemon;
 mod rebuild;
 mod rebuild_limit;
 mod rebuild_turn;

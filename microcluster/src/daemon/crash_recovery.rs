@@ -1,8 +1,6 @@
 //! Loads the state directory at startup: finishes or undoes what a crash interrupted (a reset, a recovery, a bootstrap
 //! or a join), and determines whether the daemon is a member, a joiner or uninitialised.
 
-use std::path::Path;
-
 use microcluster_client::Address;
 
 use super::StartError;
@@ -27,8 +25,7 @@ pub(super) enum Stored {
 
 /// Reads the state directory, and finishes or removes what a crash has left half done. The daemon's first certificate
 /// is valid for `pre_init_listeners`.
-pub(super) fn load(path: &Path, pre_init_listeners: &[Address]) -> Result<(StateDir, KeyPair, Stored), StartError> {
-    let dir = StateDir::open(path)?;
+pub(super) fn load(dir: StateDir, pre_init_listeners: &[Address]) -> Result<(StateDir, KeyPair, Stored), StartError> {
     if dir.is_resetting() {
         tracing::info!("finishing an interrupted reset");
         if dir.known_members().exists() && dir.daemon_config().exists() && dir.pending_post_remove()?.is_none() {
@@ -143,7 +140,7 @@ mod tests {
     fn the_directory_says_what_the_daemon_is() {
         let parent = tempfile::tempdir().unwrap();
         let load_as = |expected: &str| {
-            let (dir, _, stored) = load(parent.path(), &[]).unwrap();
+            let (dir, _, stored) = load(StateDir::open(parent.path()).unwrap(), &[]).unwrap();
             let name = match stored {
                 Stored::Nothing => "nothing",
                 Stored::Joiner(_) => "joiner",
@@ -172,18 +169,18 @@ mod tests {
         let dir = load_as("member");
         write_file(&dir.daemon_config(), b"id: x", MODE_PUBLIC).unwrap();
         drop(dir);
-        let rejected = load(parent.path(), &[]).map(|_| ()).unwrap_err();
+        let rejected = load(StateDir::open(parent.path()).unwrap(), &[]).map(|_| ()).unwrap_err();
         assert!(matches!(rejected, StartError::Content { .. }), "{rejected}");
     }
 
     #[test]
     fn an_interrupted_reset_is_finished() {
         let parent = tempfile::tempdir().unwrap();
-        let (dir, first, _) = load(parent.path(), &[]).unwrap();
+        let (dir, first, _) = load(StateDir::open(parent.path()).unwrap(), &[]).unwrap();
         write_file(&dir.path().join("resetting"), b"", MODE_PUBLIC).unwrap();
         write_file(&dir.daemon_config(), b"id: 1", MODE_PUBLIC).unwrap();
         drop(dir);
-        let (dir, second, stored) = load(parent.path(), &[]).unwrap();
+        let (dir, second, stored) = load(StateDir::open(parent.path()).unwrap(), &[]).unwrap();
         assert!(matches!(stored, Stored::Nothing));
         assert!(!dir.daemon_config().exists());
         assert_eq!(first.fingerprint(), second.fingerprint(), "the identity stays");
@@ -225,7 +222,7 @@ mod tests {
                 std::fs::write(parent.path().join(file), content).unwrap();
             }
             std::fs::write(parent.path().join(name), content).unwrap();
-            if let Err(e) = load(parent.path(), &[]) {
+            if let Err(e) = load(StateDir::open(parent.path()).unwrap(), &[]) {
                 let (message, stem) = (Chain(&e).to_string(), name.split('.').next().unwrap());
                 prop_assert!(message.contains(stem), "{} for {}", message, name);
                 let key = String::from_utf8(whole_member()[3].1.clone()).unwrap();

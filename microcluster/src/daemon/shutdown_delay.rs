@@ -13,13 +13,11 @@ use crate::state::{State, incident_metrics};
 
 /// How often clients are released again, and the open transactions are counted.
 const INTERVAL: Duration = Duration::from_millis(100);
-const MARK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Completes when the daemon was `asked` to stop, and may do so.
 pub(super) async fn run(state: State, asked: CancellationToken) {
     asked.cancelled().await;
-    // From here on an exit is no crash, even if a service manager times out. A hung disk must not prevent the stop.
-    timeout(MARK_TIMEOUT, incident_metrics::mark_running(&state, false)).await.ok();
+    incident_metrics::record_stop(&state).await;
     let (delay, drain_timeout) = (state.settings().shutdown_delay, state.settings().drain_timeout);
     let Ok(node) = state.node() else { return };
     let health = &state.components().health;

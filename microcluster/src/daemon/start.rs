@@ -14,6 +14,7 @@ use super::application_parts::ApplicationParts;
 use super::crash_recovery::{Stored, load};
 use super::identity_check::StoredMember;
 use super::member_tasks::Identity;
+use super::previous_daemon::lock_state_dir;
 use super::rebuild::CorruptMember;
 use super::second_cluster_guard::PreviousCluster;
 use super::servers::{Servers, check_plain_http, reload_certificates};
@@ -79,13 +80,13 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
     let described = described.map_err(StartError::invalid)?;
     let settings = complete_settings(settings, &described, application.listen.as_deref())?;
     let health = application.health_listen.map(|text| parse_listen(&text, "for health checks")).transpose()?;
-    let path = settings.state_dir.clone();
     let fallbacks =
         described.additional.iter().filter(|server| server.pre_init && !server.dedicated && !server.without_tls);
     let pre_init_listeners: Vec<Address> =
         fallbacks.filter_map(|server| server.address).chain(described.pre_init).collect();
+    let dir = lock_state_dir(&settings).await.map_err(with_remedy)?;
     let (dir, server, stored) =
-        blocking("state directory", move || load(&path, &pre_init_listeners).map_err(with_remedy)).await??;
+        blocking("state directory", move || load(dir, &pre_init_listeners).map_err(with_remedy)).await??;
     let group = socket_group_id(&settings)?;
     let (commands_in, commands) = mpsc::channel(COMMANDS_MAX);
     let (control, internal) = mpsc::channel(COMMANDS_MAX);

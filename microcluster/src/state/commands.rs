@@ -159,6 +159,8 @@ impl State {
 
     /// Begins to stop.
     pub(crate) async fn shut_down(&self) -> Result<(), LifecycleError> {
+        // Before the response, after which the caller may start the next daemon.
+        super::incident_metrics::record_stop(self).await;
         self.send(Command::Shutdown).await
     }
 

@@ -14,6 +14,7 @@ use crate::tasks::blocking;
 
 /// A failover takes less time than this, on a LAN.
 const OUTAGE_MIN: Duration = Duration::from_secs(5);
+const MARK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Exports whether the previous process crashed, and marks this one as running.
 pub(crate) async fn record_start(state: &State) {
@@ -22,8 +23,14 @@ pub(crate) async fn record_start(state: &State) {
     state.metrics().gauge("microcluster_started_after_crash", help).set(f64::from(has_crashed));
 }
 
+/// From here on an exit is no crash, even if a service manager times out, and a new daemon waits for this one.
+pub(crate) async fn record_stop(state: &State) {
+    // A hung disk must not prevent the stop.
+    tokio::time::timeout(MARK_TIMEOUT, mark_running(state, false)).await.ok();
+}
+
 /// Returns the previous mark. The daemon works without it, so a failure is only logged.
-pub(crate) async fn mark_running(state: &State, is_running: bool) -> bool {
+async fn mark_running(state: &State, is_running: bool) -> bool {
     let dir = state.dir().clone();
     let marked = blocking("crash marker", move || dir.mark_running(is_running)).await;
     marked.map_err(std::io::Error::other).flatten().unwrap_or_else(|error| {

@@ -72,6 +72,11 @@ impl StateDir {
     }
 }
 
+/// Whether the process that holds a state directory is a daemon that has started, and has not been asked to stop.
+pub(crate) fn is_marked_running(path: &Path) -> bool {
+    fs::metadata(path.join(state_files::LOCK)).is_ok_and(|lock| lock.len() > 0)
+}
+
 /// Fails for the state directory of a Go daemon. Its keys have the same file names, so a reset would delete them.
 pub(crate) fn reject_go_directory(path: &Path) -> Result<(), OpenError> {
     let has = |name: &str| path.join(state_files::DATABASE).join(name).exists();
