@@ -4,6 +4,7 @@ mod database_volume;
 mod diverged_rebuilds;
 mod exclusive_lock;
 mod files;
+mod kept_keys;
 mod reset;
 
 use std::collections::BTreeMap;

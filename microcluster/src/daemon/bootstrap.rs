@@ -122,6 +122,8 @@ impl CoreShared {
     async fn begin_initialisation(&self, request: &InitRequest) -> Result<KeyPair, InitError> {
         // Run the hooks before anything is changed, so that there is nothing to undo if a hook rejects.
         self.run_pre_hooks(request).await?;
+        let dir = self.state.dir().clone();
+        blocking("cluster certificate", move || dir.set_aside_cluster_pair()).await??;
         let names = listener_names::of_member(request.address, request.host.as_ref());
         self.state.server_certificates().set_membership(names, None);
         // The servers reject requests until the daemon is a member. This only checks that they can be opened.

@@ -77,11 +77,11 @@ fn load_required(dir: &StateDir, name: &str) -> Result<KeyPair, StartError> {
 fn remove_interrupted_bootstrap(dir: &StateDir) -> Result<(), FileError> {
     // Clients of the Go daemon create this directory. The call removes it only if it is empty.
     std::fs::remove_dir(dir.database()).ok();
-    let cluster = dir.key_pair("cluster");
-    if dir.has_database() || cluster.certificate.exists() || cluster.key.exists() {
+    dir.set_aside_cluster_pair()?;
+    if dir.has_database() {
         tracing::warn!(
             place = %dir.kept_database().display(),
-            "cleaning up after an interrupted bootstrap; its database, if any, is kept"
+            "cleaning up after an interrupted bootstrap; its database is kept"
         );
         dir.mark_reset_keeping_database()?;
         dir.reset()?;

@@ -45,6 +45,9 @@ pub(crate) fn reset(path: &Path, request: ResetRequest) -> Result<Forgotten, Rec
     finish(&dir)?;
     let name = member_config(dir.path()).ok().map(|config| config.name);
     let has_database = dir.has_database();
+    if !has_database && name.is_none() && !dir.join_record().exists() {
+        dir.set_aside_cluster_pair()?;
+    }
     let place = dir.kept_database();
     if request.delete_data { dir.mark_reset() } else { dir.mark_reset_keeping_database() }?;
     dir.reset()?;

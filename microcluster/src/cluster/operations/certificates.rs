@@ -6,6 +6,7 @@ mod cluster_rotation;
 mod expiry_warnings;
 mod install;
 mod member_rotation;
+mod placed_keys;
 mod removal;
 
 use std::collections::BTreeMap;
@@ -188,6 +189,10 @@ impl Certificates {
         let (mut changed, mut failed) = (false, None);
         for row in rows {
             if installed.contains(&row) || only.is_some_and(|name| name != row.name) {
+                continue;
+            }
+            if let Err(e) = self.keep_placed_key(&row, &installed).await {
+                failed = Some(e);
                 continue;
             }
             match self.install(&row).await {
