@@ -270,12 +270,8 @@ impl Core {
                         }
                         responder.send(Ok(())).ok();
                     }
-                    Command::SetServerCertificate { new, responder } => {
-                        // This runs on the main loop, so that no bootstrap or join starts with the old certificate.
-                        responder.send(self.shared.set_server_certificate(new).await).ok();
-                    }
                     Command::SetServers { servers, responder } => {
-                        // This also runs on the main loop, so that no bootstrap or join starts with the old addresses.
+                        // This runs on the main loop, so that no bootstrap or join starts with the old addresses.
                         responder.send(self.shared.servers.set_pre_init(servers).await).ok();
                     }
                     Command::SetAddress { to, on_rejection, span, responder } => {

@@ -67,6 +67,9 @@ pub(crate) use runner::Runner;
 pub trait Hooks: Send + Sync + 'static {
     /// Runs before a bootstrap or join, after the request is validated and before anything changes. [`State::new_name`]
     /// returns the name that this daemon is about to get.
+    ///
+    /// It can install the member's certificate, with [`App::update_certificate`](crate::App::update_certificate) and
+    /// the name `server`, or by writing `server.crt` and `server.key`. The certificate must contain the new name.
     fn pre_init(&self, state: &State, bootstrap: bool, config: &InitConfig) -> impl Future<Output = Result<()>> + Send {
         async { Ok(()) }
     }

@@ -5,6 +5,7 @@ mod connect;
 mod cpu_profiler;
 mod hook_context;
 pub(crate) mod incident_metrics;
+mod initial_certificate;
 mod lazy_database;
 mod lifecycle;
 mod log_levels;
@@ -97,6 +98,7 @@ struct DaemonParts {
     initialising: parking_lot::Mutex<Option<Arc<Node>>>,
     commands: mpsc::Sender<Command>,
     server_certificate: CertificateCell,
+    certificate_window: initial_certificate::CertificateWindow,
     server_addresses: ServerAddresses,
     server_certificates: ServerCertificates,
     metrics: Metrics,
@@ -134,6 +136,7 @@ impl State {
             initialising: parking_lot::Mutex::default(),
             commands,
             server_certificate,
+            certificate_window: initial_certificate::CertificateWindow::default(),
             metrics: Metrics::default(),
             audit,
             started: CancellationToken::new(),

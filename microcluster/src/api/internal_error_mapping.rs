@@ -413,6 +413,7 @@ impl From<InitError> for Error {
             | InitError::Listen { .. }
             | InitError::Import { .. }
             | InitError::Migration { .. }
+            | InitError::CertificateFiles { .. }
             | InitError::CertificateName { .. }
             | InitError::CertificateDates { .. } => Error::bad_request(message),
             InitError::OtherCluster { .. } => Error::forbidden(message),

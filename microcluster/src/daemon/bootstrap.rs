@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 use super::CoreShared;
 use super::member_tasks::{Identity, versions};
-use super::server_certificate::{check_server_can_carry, ensure_server_carries};
+use super::server_certificate::ensure_server_carries;
 use super::servers::NotOpened;
 use crate::backup::restore_initial;
 use crate::cluster::Node;
@@ -104,7 +104,6 @@ impl CoreShared {
         self.application.hooks.finish_own_removal(&self.state).await?;
         let address = self.state.settings().listens_on(request.address);
         self.check_address(address)?;
-        check_server_can_carry(&self.state, &request.name)?;
         self.make_way_for(address).await;
         let tcp =
             listener::bind(address.socket_addr()).await.map_err(|source| InitError::Listen { address, source })?;
@@ -121,7 +120,7 @@ impl CoreShared {
     /// succeed.
     async fn begin_initialisation(&self, request: &InitRequest) -> Result<KeyPair, InitError> {
         // Run the hooks before anything is changed, so that there is nothing to undo if a hook rejects.
-        self.run_pre_hooks(request).await?;
+        self.state.with_replaceable_certificate(Box::pin(self.run_pre_hooks(request))).await?;
         let dir = self.state.dir().clone();
         blocking("cluster certificate", move || dir.set_aside_cluster_pair()).await??;
         let names = listener_names::of_member(request.address, request.host.as_ref());

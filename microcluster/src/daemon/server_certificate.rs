@@ -5,7 +5,7 @@ use microcluster_client::{Address, Name, Timestamp};
 use super::CoreShared;
 use crate::cluster::Node;
 use crate::error::Chain;
-use crate::state::{InitError, Lifecycle, SetServerError, State};
+use crate::state::{InitError, State};
 use crate::state_dir::StateDir;
 use crate::tasks::blocking;
 use crate::tls::{Generate, KeyPair, LoadError, SharedPair, install, listener_names, load};
@@ -29,8 +29,7 @@ pub(super) fn load_or_make_server(dir: &StateDir, machine: &str, listeners: &[Ad
 
 /// Checks that this daemon's certificate is valid now and carries the member's name, or that the daemon may generate a
 /// new one. It never replaces an operator's certificate.
-pub(super) fn check_server_can_carry(state: &State, name: &Name) -> Result<(), InitError> {
-    let current = state.server_certificate().current();
+fn check_server_can_carry(state: &State, current: &KeyPair, name: &Name) -> Result<(), InitError> {
     if current.certificate.is_generated {
         return Ok(());
     }
@@ -48,12 +47,16 @@ pub(super) fn check_server_can_carry(state: &State, name: &Name) -> Result<(), I
 /// Returns a certificate that is valid now and carries the member's name. Generates it if necessary, but never replaces
 /// an operator's certificate.
 pub(super) async fn ensure_server_carries(state: &State, name: &Name) -> Result<KeyPair, InitError> {
-    let current = state.server_certificate().current();
-    let dates = current.certificate.check_dates(Timestamp::now());
-    if current.certificate.carries(name.as_str()) && dates.is_ok() {
-        return Ok(current);
+    // From the files, which an operator or a hook may have replaced or removed since the start.
+    let dir = state.dir().clone();
+    let stored = blocking("server certificate", move || load(&dir, "server")).await?;
+    if let Some(current) = stored.map_err(|e| InitError::CertificateFiles { reason: Chain(&e).to_string() })? {
+        if current.certificate.carries(name.as_str()) && current.certificate.check_dates(Timestamp::now()).is_ok() {
+            state.server_certificate().set(current.clone());
+            return Ok(current);
+        }
+        check_server_can_carry(state, &current, name)?;
     }
-    check_server_can_carry(state, name)?;
     let (dir, certificate_name) = (state.dir().clone(), name.clone());
     let pair = blocking("server certificate", move || -> Result<KeyPair, InitError> {
         let pair = KeyPair::generate(&Generate { name: certificate_name.as_str(), addresses: &[] })?;
@@ -66,20 +69,6 @@ pub(super) async fn ensure_server_carries(state: &State, name: &Name) -> Result<
 }
 
 impl CoreShared {
-    /// Installs a key pair from an operator, while this daemon belongs to no cluster.
-    pub(super) async fn set_server_certificate(&self, new: SharedPair) -> Result<(), SetServerError> {
-        match self.state.lifecycle() {
-            Lifecycle::Uninitialised => {}
-            Lifecycle::Member(node) => return Err(SetServerError::Member { name: node.name.clone() }),
-            other => return Err(other.not_now().into()),
-        }
-        let (dir, key_pair) = (self.state.dir().clone(), new.clone());
-        blocking("server certificate", move || install(&dir, "server", &key_pair, false)).await??;
-        tracing::info!(fingerprint = %new.pair.fingerprint(), "the server certificate was replaced");
-        self.state.server_certificate().set(new.pair);
-        Ok(())
-    }
-
     /// Installs the cluster-wide certificates, so that the servers present them by the time a join returns.
     pub(super) async fn install_joined_certificates(&self, node: &Node) {
         if let Err(error) = node.certificates.install_all().await {

@@ -18,7 +18,7 @@ use crate::db::{self, NodeId};
 use crate::join_token::{JoinToken, TokenError};
 use crate::state_dir::FileError;
 use crate::tasks::TaskLost;
-use crate::tls::{DateError, KeyPairError, SharedPair};
+use crate::tls::{DateError, KeyPairError};
 
 /// Commands to the main task of the daemon, which runs one at a time.
 pub(crate) enum Command {
@@ -54,8 +54,6 @@ pub(crate) enum Command {
         span: Span,
         responder: oneshot::Sender<Result<(), InitError>>,
     },
-    /// Use an operator's key pair as the daemon's own, before initialisation.
-    SetServerCertificate { new: SharedPair, responder: oneshot::Sender<Result<(), SetServerError>> },
     /// Replace the addresses that an operator has given to additional servers, before initialisation.
     SetServers { servers: BTreeMap<Name, ServerConfig>, responder: oneshot::Sender<Result<(), InitError>> },
     /// Stop. Acknowledged at the start.
@@ -147,11 +145,6 @@ impl State {
         self.send_and_wait(|responder| Command::ContinueAlone { lost, span: Span::current(), responder }).await
     }
 
-    /// Replaces the daemon's own certificate.
-    pub(crate) async fn set_server_certificate(&self, new: SharedPair) -> Result<(), SetServerError> {
-        self.send_and_wait(|responder| Command::SetServerCertificate { new, responder }).await
-    }
-
     /// Replaces the addresses of the additional servers, before initialisation.
     pub(crate) async fn set_pre_init_servers(&self, servers: BTreeMap<Name, ServerConfig>) -> Result<(), InitError> {
         self.send_and_wait(|responder| Command::SetServers { servers, responder }).await
@@ -236,6 +229,8 @@ pub(crate) enum InitError {
          generates one"
     )]
     CertificateDates { path: String, reason: DateError },
+    #[error("cannot load this daemon's key pair: {reason}")]
+    CertificateFiles { reason: String },
     #[error("{0}")]
     Config(#[from] ConfigError),
     #[error("cannot generate or read a certificate: {0}")]
