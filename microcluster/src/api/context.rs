@@ -13,6 +13,7 @@ use microcluster_client::NOTIFICATION_USER_AGENT;
 
 use super::auth::revocation::Revocation;
 use super::caller::{Caller, ClientAddress, ClientCertificates, Notification};
+use super::limits::body_limits::BodySizeLimit;
 use super::origin_policy::OriginPolicy;
 use super::release_signal::ReleaseSignal;
 use super::route::{Connection, Peer};
@@ -44,8 +45,7 @@ pub(crate) struct RequestContext {
     pub wants_framed_chunks: bool,
     /// Set once the request has passed the access checks.
     pub revocation: Option<Revocation>,
-    /// The maximum body size in bytes.
-    pub body_max: usize,
+    pub body_max: BodySizeLimit,
     /// How long a body that is collected in memory may take, unless it keeps arriving.
     pub body_timeout: Duration,
     /// The URI before the prefix of a mounted service was removed.

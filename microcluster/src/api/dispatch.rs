@@ -30,7 +30,7 @@ use super::envelope::log_error;
 use super::forwarding::leader_forwarding::mark_handled;
 use super::forwarding::proxy::is_forwarded;
 use super::limits::admission_control::{is_member, is_reserved};
-use super::limits::body_limits::BODY_MAX;
+use super::limits::body_limits::BodySizeLimit;
 use super::limits::unread_body::Unread;
 use super::origin_policy::OriginPolicy;
 use super::release_signal::ReleaseSignal;
@@ -231,7 +231,7 @@ impl Api {
             origins: self.origins.clone(),
             body_meter: None,
             wants_framed_chunks: false,
-            body_max: BODY_MAX,
+            body_max: BodySizeLimit::default(),
             full_uri: None,
             is_for_leader: false,
             forward_timeout: Duration::ZERO,

@@ -47,7 +47,8 @@ pub struct Action {
     before_init: bool,
     is_idempotent: bool,
     during_shutdown: bool,
-    body_max: usize,
+    /// `None` for that of the resources.
+    pub(super) body_max: Option<usize>,
     body_timeout: Option<Duration>,
     takes_raw_body: bool,
     has_typed_body: bool,
@@ -176,9 +177,10 @@ impl Action {
         Action { during_shutdown: true, ..self }
     }
 
-    /// Sets the maximum body size in bytes. Default: 1 MiB. A request with a larger body receives a 413.
+    /// Sets the maximum body size in bytes. A request with a larger body receives a 413. Default:
+    /// [that of the resources](crate::Resources::body_limit), or 1 MiB.
     pub fn body_limit(self, bytes: usize) -> Action {
-        Action { body_max: bytes, ..self }
+        Action { body_max: Some(bytes), ..self }
     }
 
     /// Sets how long an extractor waits for the body before the client receives a 408. Default: 30 s. A body that
@@ -240,7 +242,7 @@ impl Action {
             is_idempotent: false,
             during_shutdown: false,
             gates: Layers::default(),
-            body_max: BODY_MAX,
+            body_max: None,
             body_timeout: None,
             takes_raw_body,
             has_typed_body: false,
@@ -279,7 +281,7 @@ impl Action {
             leader: self.leader,
             target: self.target,
             target_warning: Arc::new(Once::new()),
-            body_max: self.body_max,
+            body_max: self.body_max.unwrap_or(BODY_MAX),
             body_timeout: self.body_timeout,
             may_collect_body: !self.takes_raw_body,
             has_typed_body: self.has_typed_body,

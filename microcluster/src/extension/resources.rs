@@ -43,6 +43,9 @@ pub struct Resources {
     mounts: Vec<Mount>,
     /// For the actions that have none of their own; `None` for members.
     access: Option<Access>,
+    /// For the actions that have none of their own.
+    body_max: Option<usize>,
+    proxies_target: bool,
     during_shutdown: bool,
     layers: Layers,
 }
@@ -112,6 +115,18 @@ impl Resources {
     pub fn access(mut self, access: Access) -> Resources {
         self.access.get_or_insert(access);
         self
+    }
+
+    /// Sets the maximum body size in bytes for the actions that have no [`body_limit`](Action::body_limit) of their
+    /// own, whether they are added before or after this call. Default: 1 MiB.
+    pub fn body_limit(self, bytes: usize) -> Resources {
+        Resources { body_max: Some(bytes), ..self }
+    }
+
+    /// Marks all actions of these resources as [`proxy_target`](Action::proxy_target), except those that are
+    /// [`leader_only`](Action::leader_only).
+    pub fn proxy_target(self) -> Resources {
+        Resources { proxies_target: true, ..self }
     }
 
     /// Marks all actions of these resources as [`allowed_during_shutdown`](Action::allowed_during_shutdown), so that a
@@ -195,7 +210,7 @@ impl Resources {
 
     /// The path of the first action that may run on another member than the one that gets the request.
     pub(super) fn forwarded(&self) -> Option<String> {
-        self.first_path(|action| action.target || action.leader)
+        self.first_path(|action| self.proxies_target || action.target || action.leader)
     }
 
     /// The path of the first action that is only for members.
@@ -216,7 +231,7 @@ impl Resources {
             for path in &endpoint.paths {
                 let path = full_path(&self.prefix, path);
                 for (method, action) in &endpoint.actions {
-                    routes.push(self.route(action, Some(method.clone()), path.clone(), listeners));
+                    routes.push(self.route(&self.with_defaults(action), Some(method.clone()), path.clone(), listeners));
                 }
                 if !self.layers.is_empty() {
                     let options = options(endpoint.actions.iter().map(|(method, _)| method));
@@ -229,7 +244,7 @@ impl Resources {
                 let below = full_path(&self.prefix, &mount.path);
                 let mut preflight = self.route(&preflight(), Some(Method::OPTIONS), path.clone(), listeners);
                 preflight.handler = self.layers.around(preflight.handler, true);
-                let route = self.route(&mount.action, None, path, listeners);
+                let route = self.route(&self.with_defaults(&mount.action), None, path, listeners);
                 let handler = without_its_prefix(route.handler, below);
                 routes.push(Route { handler, preflight: Some(Arc::new(preflight)), ..route });
             }
@@ -238,6 +253,14 @@ impl Resources {
             route.handler = self.layers.around(api::behind_layers(route.handler.clone()), route.method.is_none());
         }
         routes
+    }
+
+    /// Not for the daemon's own OPTIONS actions, which anyone may call.
+    fn with_defaults(&self, action: &Action) -> Action {
+        let mut action = action.clone();
+        action.body_max = action.body_max.or(self.body_max);
+        action.target |= self.proxies_target && !action.leader;
+        action
     }
 
     fn access_of<'a>(&'a self, action: &'a Action) -> &'a Access {

@@ -29,6 +29,20 @@ pub(crate) const SQL_BODY_MAX: usize = 2 * crate::db::REQUEST_BYTES_MAX + BODY_M
 /// No larger part of the memory budget fits into one client's share as a collected body.
 const COLLECTED_PART: usize = 6;
 
+/// The maximum size of a request's body.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BodySizeLimit {
+    pub bytes: usize,
+    /// Whether an application has chosen it, or can do so.
+    pub is_adjustable: bool,
+}
+
+impl Default for BodySizeLimit {
+    fn default() -> BodySizeLimit {
+        BodySizeLimit { bytes: BODY_MAX, is_adjustable: false }
+    }
+}
+
 /// Whether a handler's body has timed out.
 pub(crate) struct Expiry(Option<Arc<OnceLock<TooSlow>>>);
 
@@ -57,7 +71,7 @@ pub(crate) fn bound(route: &Route, request: &mut Request) -> Expiry {
 /// for a body that a layer inside a service has enlarged.
 pub(crate) fn limit_axum_extractors(request: &mut Request) {
     if let Ok(context) = RequestContext::of(request.extensions()) {
-        let bytes_max = context.body_max.max(context.state.budgets().memory.limit() / COLLECTED_PART);
+        let bytes_max = context.body_max.bytes.max(context.state.budgets().memory.limit() / COLLECTED_PART);
         DefaultBodyLimit::max(bytes_max).apply(request);
     }
 }
@@ -91,22 +105,22 @@ pub(crate) fn read_body(request: Request) -> impl Future<Output = Result<Bytes, 
 }
 
 pub(crate) async fn read(context: &RequestContext, body: Body) -> Result<Bytes, Error> {
-    read_within(bounds(context), limited(body, context.body_max)).await
+    read_within(bounds(context), limited(body, context.body_max.bytes)).await
 }
 
 /// The body's timeout and maximum size.
-fn bounds(context: &RequestContext) -> (Duration, usize) {
+fn bounds(context: &RequestContext) -> (Duration, BodySizeLimit) {
     (context.body_timeout, context.body_max)
 }
 
-async fn read_within((timeout, bytes_max): (Duration, usize), body: Body) -> Result<Bytes, Error> {
-    collect(Paced::new(body, timeout)).await.map_err(|error| rejection(error, bytes_max))
+async fn read_within((timeout, limit): (Duration, BodySizeLimit), body: Body) -> Result<Bytes, Error> {
+    collect(Paced::new(body, timeout)).await.map_err(|error| rejection(error, limit))
 }
 
 /// The response to a body that has failed.
-pub(crate) fn rejection(error: axum::Error, bytes_max: usize) -> Error {
+pub(crate) fn rejection(error: axum::Error, limit: BodySizeLimit) -> Error {
     match (cause::<LengthLimitError>(&error), cause::<TooSlow>(&error)) {
-        (Some(_), _) => too_large(bytes_max),
+        (Some(_), _) => too_large(limit),
         (_, Some(late)) => Error::from(*late),
         _ if let Some(over) = cause::<OverBudget>(&error) => Error::from(*over),
         _ => Error::bad_request("the request body is truncated").caused_by(error),
@@ -125,8 +139,9 @@ async fn collect(mut body: Paced) -> Result<Bytes, axum::Error> {
 }
 
 /// The response to a body that exceeds its size limit.
-pub(crate) fn too_large(max: usize) -> Error {
-    Error::too_large(format!("the request body is larger than {max} bytes"))
+pub(crate) fn too_large(BodySizeLimit { bytes, is_adjustable }: BodySizeLimit) -> Error {
+    let advice = if is_adjustable { ", the limit that the application sets with `body_limit`" } else { "" };
+    Error::too_large(format!("the request body is larger than {bytes} bytes{advice}"))
 }
 
 /// Searches the whole chain of causes, because intermediate layers may have wrapped the error.
@@ -155,6 +170,6 @@ mod tests {
     #[tokio::test]
     async fn a_body_over_its_bound_is_an_error() {
         let large = request("one two three").into_body();
-        assert_eq!(rejection(limited(large, 5).collect().await.unwrap_err(), 5).status(), 413);
+        assert_eq!(rejection(limited(large, 5).collect().await.unwrap_err(), BodySizeLimit::default()).status(), 413);
     }
 }

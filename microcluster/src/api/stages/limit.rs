@@ -65,10 +65,10 @@ fn limit_body(exchange: &mut Exchange<'_>, access: &Authorized) -> Result<(), Er
     let Exchange { route, context, request, unread, .. } = exchange;
     unread.lend(request, route.body_max);
     let length = request.headers().get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<usize>().ok());
+    context.body_max = body_limits::BodySizeLimit { bytes: route.body_max, is_adjustable: !route.is_core() };
     if length.is_some_and(|length| length > route.body_max) {
-        return Err(body_limits::too_large(route.body_max));
+        return Err(body_limits::too_large(context.body_max));
     }
-    context.body_max = route.body_max;
     context.body_timeout = route.body_timeout.unwrap_or(context.body_timeout);
     if access.is_revocable {
         cut_off_request(&access.revocation, request);
