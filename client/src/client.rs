@@ -67,6 +67,8 @@ pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 pub const TIMEOUT_INIT: Duration = Duration::from_secs(600);
 /// The `User-Agent` that marks a request as a notification. The receiver does not forward such a request.
 pub const NOTIFICATION_USER_AGENT: &str = "microcluster-notifier";
+/// The header of a 404 that has the path for which the daemon has no route.
+pub const UNKNOWN_ROUTE: http::HeaderName = http::HeaderName::from_static("microcluster-unknown-route");
 
 /// The default of [`Client::response_limit`].
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
@@ -236,8 +238,9 @@ fn rejection(status: http::StatusCode, headers: &HeaderMap, body: &[u8]) -> Erro
     }
     let failure = serde_json::from_slice::<Failure>(body).ok();
     let has_envelope = failure.as_ref().is_some_and(|failure| failure.error_code.is_some());
-    let mut message = match failure {
-        Some(failure) if !failure.error.is_empty() => failure.error,
+    let mut message = match (headers.get(UNKNOWN_ROUTE).and_then(|path| path.to_str().ok()), failure) {
+        (Some(path), _) => format!("no route matches {path}"),
+        (_, Some(failure)) if !failure.error.is_empty() => failure.error,
         _ => format!("the daemon responded with {status}"),
     };
     if status == http::StatusCode::BAD_GATEWAY && !has_envelope {

@@ -66,6 +66,7 @@ pub mod internal {
         configure_tcp,
     };
     pub use crate::call_scope::{CallScope, Effect};
+    pub use crate::client::UNKNOWN_ROUTE;
     pub use crate::client::call_chain::PeerCall;
     pub use crate::client::target::REQUIRE_TARGET;
     pub use crate::query_string::QueryString;

@@ -18,6 +18,7 @@ use axum::routing::any;
 use futures_util::future::BoxFuture;
 use http::header::{ALLOW, CONTENT_LENGTH, UPGRADE};
 use http::{HeaderName, HeaderValue, Method, StatusCode};
+use microcluster_client::internal::UNKNOWN_ROUTE;
 use microcluster_client::{CredentialKind, Fingerprint};
 use tokio::sync::Semaphore;
 use tower::Service;
@@ -253,7 +254,7 @@ impl PathRoutes {
         let mut unread = Unread::of(request);
         let mut response = match self.route(&method) {
             Some(route) => self.respond(route, context, request, &mut unread).await,
-            None if self.routes.is_empty() => unknown_path(context, request.uri().path()).into_response(),
+            None if self.routes.is_empty() => unknown_path(context, request.uri().path()),
             None => self.other_method(request),
         };
         unread.drain(request, context, &mut response).await;
@@ -336,12 +337,16 @@ fn watched(mut route: Route) -> Route {
     route
 }
 
-fn unknown_path(context: &RequestContext, path: &str) -> Error {
+const ECHOED_PATH_MAX: usize = 512;
+
+fn unknown_path(context: &RequestContext, path: &str) -> Response {
     let others = is_on_socket(context).then(|| &context.state.components().other_listeners);
-    Error::not_found(match others.and_then(|others| others.advice(path)) {
-        Some(advice) => format!("no route matches {path} on the control socket; {advice}"),
-        None => format!("no route matches {path}"),
-    })
+    if let Some(advice) = others.and_then(|others| others.advice(path)) {
+        return Error::not_found(format!("no route matches {path} on the control socket; {advice}")).into_response();
+    }
+    // Clients of the Go daemon compare this message, so the path goes into a header. Proxies limit their size.
+    let path = HeaderValue::from_str(path).ok().filter(|path| path.len() <= ECHOED_PATH_MAX);
+    (path.map(|path| [(UNKNOWN_ROUTE, path)]), Error::not_found("not found")).into_response()
 }
 
 /// The methods of a path, as the `Allow` header lists them.

@@ -469,7 +469,9 @@ async fn a_burst_of_cancelled_requests_keeps_the_connection() {
     bytes.extend(frame(1, 5, 6001, &[0x82, 0x86, 0x85]));
     let (mut stream, mut received) = (UnixStream::connect(&path).await.unwrap(), Vec::new());
     stream.write_all(&bytes).await.unwrap();
-    while !String::from_utf8_lossy(&received).contains("no route matches /index.html") {
+    // A frame's header ends with its stream.
+    let last_body = [&6001_u32.to_be_bytes()[..], br#"{"type":"error""#].concat();
+    while !received.windows(last_body.len()).any(|bytes| bytes == last_body) {
         assert_ne!(within(stream.read_buf(&mut received)).await.unwrap(), 0, "the connection has closed");
     }
     drop(stream);
