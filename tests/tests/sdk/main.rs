@@ -12,6 +12,7 @@ mod feeds;
 mod forwarding;
 mod from_go;
 mod go_hooks;
+mod go_sequences;
 mod handlers;
 mod invalid_configuration;
 mod jobs;
