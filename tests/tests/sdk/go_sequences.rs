@@ -106,11 +106,22 @@ async fn pre_init_installs_the_certificate_of_the_member() {
 
         let token = cluster.member(0).app().new_join_token(name.parse().unwrap(), None).await.unwrap();
         app.join(name.parse().unwrap(), address_free(), token, InitConfig::default()).await.unwrap();
-        let members = cluster.member(0).client().members().await.unwrap();
+        let members = cluster.member(0).client().cluster_members().await.unwrap();
         assert!(members.iter().any(|member| member.certificate.trim() == pair.cert.trim()), "{name}");
         cluster.member(0).app().remove_member(&name.parse().unwrap(), false).await.unwrap();
         stop(daemon).await;
     }
+}
+
+#[tokio::test]
+async fn pre_init_installs_the_certificate_of_a_member_that_initialises_itself() {
+    let (dir, pair) = (tempfile::tempdir().unwrap(), self_signed("n1"));
+    let builder = Daemon::builder(dir.path()).hooks(InstallsCertificate { pair: pair.clone(), as_files: false });
+    let daemon = builder.member_name("n1").auto_init(address_free().to_string()).start().await.unwrap();
+    let client = App::new(dir.path()).local_client();
+    let members = eventually("the daemon is a member", async || client.cluster_members().await).await;
+    assert_eq!(members[0].certificate.trim(), pair.cert.trim());
+    stop(daemon).await;
 }
 
 #[tokio::test]

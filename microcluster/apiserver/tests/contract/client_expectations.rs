@@ -52,7 +52,7 @@ async fn each_namespace_has_the_certificate_of_the_cluster() {
 async fn clients_see_the_roles_of_the_server() {
     let (_cluster, api) = start(Limits::default()).await;
     let roles = "/apis/rbac.authorization.k8s.io/v1/clusterroles";
-    microcluster::testing::eventually("the controller stores its role", async || {
+    eventually("the controller stores its role", async || {
         let (status, role) = api.call("GET", &format!("{roles}/system:auth-delegator"), Value::Null).await;
         if status == 200 { Ok(()) } else { Err(role) }
     })
