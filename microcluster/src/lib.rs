@@ -108,7 +108,7 @@ mod yaml;
 pub mod yaml;
 
 use microcluster_db::internal::support::{
-    aligned_timers, backoff, mistakes, state_files, supervisor, tasks, test_breakpoints,
+    aligned_timers, backoff, bulk_io, mistakes, state_files, supervisor, tasks, test_breakpoints,
 };
 
 // L1

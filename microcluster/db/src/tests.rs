@@ -13,6 +13,7 @@ mod documented_limits;
 mod exact_commits;
 mod fairness;
 mod fault_injection;
+mod file_removal;
 mod frameworks;
 mod grouped;
 mod limits;

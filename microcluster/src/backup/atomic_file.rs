@@ -7,6 +7,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use crate::bulk_io::{self, BulkWriter};
 use crate::state_dir::MODE_SECRET;
 
 /// The longest chain of symbolic links.
@@ -19,7 +20,7 @@ const ENDING: &str = ".new";
 /// Anything other than a regular file, such as `/dev/null` or a named pipe, receives the content directly.
 #[derive(Debug)]
 pub struct NewFile {
-    file: File,
+    file: BulkWriter,
     /// `None` if the content is written directly.
     names: Option<Names>,
 }
@@ -40,10 +41,10 @@ impl NewFile {
             Ok(found) if found.is_dir() => return Err(io::ErrorKind::IsADirectory.into()),
             Ok(found) if is_stdout(&found) => {
                 let file = io::stdout().as_fd().try_clone_to_owned()?.into();
-                return Ok(NewFile { file, names: None });
+                return Ok(NewFile { file: BulkWriter::new(file), names: None });
             }
             Ok(found) if !found.is_file() => {
-                return Ok(NewFile { file: OpenOptions::new().write(true).open(path)?, names: None });
+                return Ok(NewFile { file: BulkWriter::new(OpenOptions::new().write(true).open(path)?), names: None });
             }
             _ => {}
         }
@@ -62,7 +63,7 @@ impl NewFile {
             let is_taken = matches!(file.try_lock(), Err(TryLockError::WouldBlock));
             // Another process may have removed the file before it was locked.
             if !is_taken && file.metadata()?.nlink() > 0 {
-                return Ok(NewFile { file, names: Some(Names { temporary, path }) });
+                return Ok(NewFile { file: BulkWriter::new(file), names: Some(Names { temporary, path }) });
             }
         }
     }
@@ -79,11 +80,12 @@ impl NewFile {
     /// If the disk fails. An existing file is then unchanged.
     pub fn finish(mut self) -> io::Result<()> {
         let Some(Names { temporary, path }) = &self.names else { return self.file.flush() };
-        self.file.sync_all()?;
-        fs::rename(temporary, path)?;
-        let folder = File::open(folder(path))?;
+        self.file.file()?.sync_all()?;
+        bulk_io::replace_file(path, || {
+            fs::rename(temporary, path).and_then(|()| File::open(folder(path))?.sync_all())
+        })?;
         self.names = None;
-        folder.sync_all()
+        Ok(())
     }
 }
 
@@ -101,7 +103,7 @@ impl Drop for NewFile {
     fn drop(&mut self) {
         if let Some(Names { temporary, .. }) = &self.names {
             // Otherwise the next writer of the file removes it.
-            let _ = fs::remove_file(temporary);
+            let _ = bulk_io::remove_file(temporary);
         }
     }
 }
@@ -126,7 +128,7 @@ pub(super) fn remove_left(dir: &Path, is_left: impl Fn(&str) -> bool) -> io::Res
         if let Ok(file) = File::open(entry.path())
             && file.try_lock().is_ok()
         {
-            drop(fs::remove_file(entry.path()));
+            drop(bulk_io::remove_file(&entry.path()));
         }
     }
     Ok(())

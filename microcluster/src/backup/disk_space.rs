@@ -1,8 +1,10 @@
 //! Keeps disk space free for the database while a large file is written.
 
+use std::fs::File;
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use crate::bulk_io::BulkWriter;
 use crate::db::check_space;
 
 /// Free space is checked after every this many bytes.
@@ -17,6 +19,13 @@ pub(super) struct Bounded<W> {
     /// `None` for a disk without a database.
     dir: Option<PathBuf>,
     unchecked: u64,
+}
+
+impl Bounded<BulkWriter> {
+    /// Creates a file on the disk of `dir`.
+    pub fn create(path: &Path, dir: &Path) -> io::Result<Self> {
+        Ok(Bounded::new(BulkWriter::new(File::create(path)?), Some(dir.to_owned())))
+    }
 }
 
 impl<W> Bounded<W> {

@@ -1,7 +1,6 @@
 //! The inputs of a restore: a backup, an SQLite file or an SQL script, each optionally compressed. The first bytes
 //! identify the format.
 
-use std::fs::File;
 use std::io::{self, Cursor, Read};
 use std::path::Path;
 
@@ -69,7 +68,7 @@ pub(super) fn unpack(source: impl Read, to: &Path) -> Result<Option<BackupDescri
 /// As [`unpack`], for a source whose format is known.
 pub(super) fn unpack_kind(source: SourceFormat<'_>, to: &Path) -> Result<Option<BackupDescription>, SourceError> {
     let dir = to.parent().unwrap_or(Path::new(".")).to_owned();
-    let file = || Ok::<_, io::Error>(Bounded::new(File::create(to)?, Some(dir.clone())));
+    let file = || Bounded::create(to, &dir);
     match source {
         SourceFormat::Empty => Err(SourceError::Empty),
         SourceFormat::Backup(unzipped) => {

@@ -127,6 +127,12 @@ static int sync_file(long call, int file) {
 int fsync(int file) { return sync_file(SYS_fsync, file); }
 int fdatasync(int file) { return sync_file(SYS_fdatasync, file); }
 
+/* Only a call that waits reports lost pages. */
+int sync_file_range(int file, off64_t offset, off64_t count, unsigned flags) {
+    (void)offset, (void)count;
+    return flags & SYNC_FILE_RANGE_WAIT_BEFORE ? fdatasync(file) : -file_fails(WRITE, file);
+}
+
 int rename(const char *from, const char *to) {
     return fails(RENAME, from) ? -1 : (int)syscall(SYS_renameat2, AT_FDCWD, from, AT_FDCWD, to, 0);
 }

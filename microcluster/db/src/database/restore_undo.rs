@@ -8,13 +8,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rusqlite::Connection;
-use rusqlite::backup::Backup;
+use rusqlite::backup::{Backup, StepResult};
 
 use super::Database;
 use crate::state::disk::page_checksums::PageChecksums;
 use crate::state::operation::vfs::{self, MainFile};
 use crate::state::{Damage, SnapshotError, check_space, open_read_only, read_position, state_file};
+use crate::support::bulk_io::BulkWriter;
 use crate::support::errors::ignore_missing;
+use crate::support::files::File;
 use crate::support::internal_handle::Internal;
 use crate::support::state_files;
 
@@ -26,6 +28,8 @@ const MARK: &str = state_files::REPLACED_DONE;
 const VERDICT: &str = state_files::REPLACED_DAMAGE;
 /// The extension of a write-ahead log.
 const LOG: &str = "db-wal";
+/// The number of pages in one step of a copy.
+const PAGES_PER_STEP: i32 = 64;
 
 /// A state that a restore is about to replace.
 pub struct HeldState {
@@ -129,8 +133,12 @@ impl Internal<Database> {
             let mut target = vfs::open(to, Default::default(), None)?;
             // The restore syncs the file, and a failure is then not taken for one of the state.
             target.execute_batch("PRAGMA synchronous = OFF")?;
-            // All pages at once.
-            Backup::new(source, &mut target)?.step(-1)?;
+            let page_bytes: u32 = source.query_row("PRAGMA page_size", [], |row| row.get(0))?;
+            let (backup, mut file) = (Backup::new(source, &mut target)?, BulkWriter::new(File::open(to)?));
+            while backup.step(PAGES_PER_STEP)? == StepResult::More {
+                file.advance(u64::from(page_bytes * PAGES_PER_STEP.cast_unsigned()))?;
+            }
+            drop(backup);
             state_file::set_journal_mode(&target, "delete")?;
             Ok(true)
         })

@@ -6,6 +6,8 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::support::bulk_io;
+
 /// A directory of segments.
 pub(crate) trait Storage: Send + Sync + 'static {
     /// The names of all files, in any order.
@@ -79,7 +81,7 @@ impl Storage for Directory {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        fs::remove_file(self.0.join(name))
+        bulk_io::remove_file(&self.0.join(name))
     }
 
     fn sync_dir(&self) -> io::Result<()> {

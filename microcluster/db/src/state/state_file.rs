@@ -20,7 +20,7 @@ use crate::support::files::{self, File, with_suffix};
 use crate::support::state_files;
 
 pub(crate) use super::journal_mode::set_journal_mode;
-pub(crate) use crate::support::files::remove_database as remove;
+pub(crate) use crate::support::bulk_io::remove_database as remove;
 
 const POINTER: &str = state_files::CURRENT;
 

@@ -25,8 +25,6 @@ pub(crate) type ReadEntries = dyn FnMut(Range<u64>) -> io::Result<Vec<Entry>> + 
 const ENTRIES_MAX: u64 = 64;
 /// The size of the copy is measured after this many steps of SQLite's virtual machine.
 const STEPS_PER_CHECK: i32 = 1_000;
-/// The copy is synced after this many bytes. One large sync at the end would delay the syncs of the log.
-const SYNC_BYTES: u64 = 8 << 20;
 
 /// Writes a compact copy of the state to an empty file. The rows keep their rowids, also those of the schema.
 pub(crate) fn copy_compactly(state: &Path, to: &IncomingSnapshot, meter: Meter) -> Result<(), SnapshotError> {
@@ -34,17 +32,13 @@ pub(crate) fn copy_compactly(state: &Path, to: &IncomingSnapshot, meter: Meter) 
     let mut connection = vfs::open(state, OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX, None)?;
     install_for_schema(&connection)?;
     let order = without_depth_limit(|| SchemaOrder::of(&connection))?;
-    let mut synced = 0;
-    let mut sync = move || {
-        let unsynced = file.metadata()?.len().saturating_sub(synced);
-        if unsynced < SYNC_BYTES {
-            return Ok(());
-        }
-        synced += unsynced;
-        file.sync_data().and_then(|()| meter.advance(unsynced))
+    let mut reported = 0;
+    let mut report = move || {
+        let bytes = file.metadata()?.len();
+        meter.advance(bytes.saturating_sub(std::mem::replace(&mut reported, bytes)))
     };
     let (failed, failure) = mpsc::channel();
-    let should_stop = move || sync().map_err(|error| failed.send(error)).is_err();
+    let should_stop = move || report().map_err(|error| failed.send(error)).is_err();
     connection.progress_handler(STEPS_PER_CHECK, Some(should_stop))?;
     let copied = without_depth_limit(|| connection.execute("VACUUM INTO ?1", [to.path().to_string_lossy()]));
     if let Ok(error) = failure.try_recv() {

@@ -19,7 +19,7 @@ use super::disk::page_checksums::PageChecksums;
 use super::divergence::{Divergence, DivergenceWatch};
 use super::error::{ApplyError, WriterError};
 use super::execution::executor::vocabulary_keys;
-use super::operation::{Quotas, vfs};
+use super::operation::Quotas;
 use super::outcomes::waiters::Waiters;
 use super::position::Position;
 use super::reads::reader_pool::Readers;
@@ -138,7 +138,7 @@ impl Writer {
         disk: Arc<DiskHealth>,
         damage: &Arc<Damage>,
     ) -> Result<(Writer, Arc<Replica>, Position), WriterError> {
-        vfs::watch_directory(dir, &disk)?;
+        disk.watch(dir)?;
         state_file::complete_install(dir, &disk)?;
         let path = state_file::current(dir)?;
         // The pointer may be only in the page cache, and the disk may still name a file that is about to be removed.

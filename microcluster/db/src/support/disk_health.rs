@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::error::Error as StdError;
 use std::io;
-use std::path::Path;
-use std::sync::OnceLock;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -21,6 +21,9 @@ use super::files::File;
 
 /// How long an error that SQLite has met explains its failures, and is reported.
 const ERROR_LIFETIME: Duration = Duration::from_secs(10);
+
+/// By state directory. SQLite's VFS is global, and a process may run several members.
+static DIRECTORIES: Mutex<BTreeMap<PathBuf, Weak<DiskHealth>>> = Mutex::new(BTreeMap::new());
 
 /// The condition of one member's files, shared by all threads that use them.
 #[derive(Debug, Default)]
@@ -54,6 +57,24 @@ pub(crate) fn is_transient(error: &io::Error) -> bool {
 /// Whether the disk or the user's quota is full.
 pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+/// Which member a file belongs to.
+impl DiskHealth {
+    /// Takes the reports for the files that are opened in `dir` from now on.
+    pub(crate) fn watch(self: &Arc<Self>, dir: &Path) -> io::Result<()> {
+        // SQLite resolves links too.
+        let dir = dir.canonicalize()?;
+        let mut directories = DIRECTORIES.lock();
+        directories.retain(|_, health| health.strong_count() > 0);
+        directories.insert(dir, Arc::downgrade(self));
+        Ok(())
+    }
+
+    /// The watcher of a directory, by its canonical path.
+    pub(crate) fn of(dir: &Path) -> Option<Arc<DiskHealth>> {
+        DIRECTORIES.lock().get(dir)?.upgrade()
+    }
 }
 
 /// Failed syncs.

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 #[cfg(not(test))]
 pub(crate) use std::fs::{File, read_to_string, remove_file, rename};
 
-use super::errors::ignore_missing;
 #[cfg(test)]
 pub(crate) use crate::tests::power_loss::files::{File, open_for_writing, read_to_string, remove_file, rename};
 
@@ -20,13 +19,6 @@ pub(crate) fn open_for_writing(path: &Path) -> io::Result<File> {
 /// Returns once the content of a file, or the names in a directory, are on stable storage.
 pub(crate) fn sync(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
-}
-
-/// Removes a SQLite file, and SQLite's files next to it.
-pub(crate) fn remove_database(path: &Path) -> io::Result<()> {
-    ["", "-wal", "-shm", "-journal"]
-        .iter()
-        .try_for_each(|suffix| ignore_missing(remove_file(with_suffix(path, suffix).as_path())))
 }
 
 pub(crate) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {

@@ -6,6 +6,7 @@
 //!
 //! A fault is an error or a short write, once or for a while, on one member or on all. A failed sync drops its pages,
 //! as on Linux. Two of three cases end with a power loss. A run of the same operation on one file counts twice at most.
+//! Waiting for a write-back counts as a sync.
 
 mod activities;
 mod site;
@@ -135,6 +136,20 @@ async fn run_case(case: Case) -> Vec<String> {
     }
     site.check_data().await;
     events
+}
+
+/// A sync of the Raft log would wait for all of them.
+#[test]
+fn no_activity_collects_many_dirty_pages() {
+    for activity in [Activity::Checkpoint, Activity::ReceiveSnapshot, Activity::Vacuum, Activity::Backup] {
+        virtual_time::run(async || {
+            let mut site = Site::start(1).await;
+            site.cluster.db(1).execute("CREATE TABLE large AS SELECT zeroblob(300000)", ()).await.unwrap();
+            let (subject, prepared) = activity.prepare(&mut site).await;
+            activity.run(&mut site, subject, prepared).await;
+            assert!(site.dirty_bytes_max() < 64 << 10, "{activity:?}: {} bytes", site.dirty_bytes_max());
+        });
+    }
 }
 
 /// The page cache has the pages of a failed sync until the power fails, so a restart in between must write them again.

@@ -67,6 +67,23 @@ fn assert_gave_way(error: &Error, limit: &str) {
     assert!(message.contains(limit) && message.contains("--wal-limit"), "{message}");
 }
 
+#[test]
+#[ignore = "slow"]
+fn a_large_wal_shrinks_in_steps_until_the_writes_pause() {
+    super::virtual_time::run(async || {
+        let cluster = cluster_with_limit::<{ 96 << 20 }>().await;
+        cluster.db(1).execute("CREATE TABLE large AS SELECT zeroblob(50 << 20)", ()).await.unwrap();
+        let mut sizes = vec![write(&cluster).await];
+        while sizes[sizes.len() - 1] > 40 << 20 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+            sizes.push(write(&cluster).await);
+            assert!(sizes.len() < 100, "{sizes:?}");
+        }
+        assert!(sizes.len() > 3 && sizes.windows(2).all(|pair| pair[0] <= pair[1] + (3 << 20)), "{sizes:?}");
+        until("the rest is freed", || async { cluster.state_bytes(1, ".db-wal") < 16 << 20 }).await;
+    });
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_stalled_dump_is_named_and_then_stopped() {

@@ -18,6 +18,7 @@ use crate::backup::create::describe_state;
 use crate::backup::disk_space::Bounded;
 use crate::backup::offline_check::BackupError;
 use crate::backup::restore_source::{SourceError, unpack};
+use crate::bulk_io;
 use crate::cluster::{members, schema};
 use crate::db::{Replay, ReplayError, check_space, level};
 use crate::s3::Object;
@@ -129,7 +130,7 @@ impl BackupBucket {
     ) -> Result<(), BucketError> {
         let failed = |source| BucketError::Folder { folder: folder.to_owned(), source };
         check_space(folder, object.bytes).map_err(|error| failed(io::Error::other(error)))?;
-        let mut file = Bounded::new(File::create(path).map_err(failed)?, Some(folder.to_owned()));
+        let mut file = Bounded::create(path, folder).map_err(failed)?;
         let write = |chunk: Vec<u8>| {
             count(chunk.len());
             file.write_all(&chunk).map_err(failed)
@@ -216,7 +217,7 @@ impl RestorePoint {
         if !self.source.is_named_for(&description) {
             return Err(BucketError::Misnamed { url: self.url.clone(), made_at: description.made_at });
         }
-        fs::remove_file(full).map_err(failed)?;
+        bulk_io::remove_file(full).map_err(failed)?;
         let mut replay = Replay::open(&state, schema::INTERNAL.len() as u64).map_err(not_applied)?;
         replay.requires_all_names = description.sdk_version.is_some();
         while let Some(downloaded) = downloads.blocking_recv() {
@@ -246,8 +247,8 @@ impl RestorePoint {
     }
 
     fn write(&self, description: &BackupDescription, state: &Path, to: &Path) -> io::Result<()> {
-        let file = BufWriter::new(Bounded::new(File::create(to)?, Some(self.folder.clone())));
+        let file = BufWriter::new(Bounded::create(to, &self.folder)?);
         checksummed_archive::write(file, description, File::open(state)?)?.flush()?;
-        fs::remove_file(state)
+        bulk_io::remove_file(state)
     }
 }

@@ -55,6 +55,9 @@ struct Contents {
     live: Vec<u8>,
     durable: Vec<u8>,
     pending: Vec<Change>,
+    /// The bytes written since the last write-back or sync, and their maximum.
+    dirty_bytes: usize,
+    dirty_bytes_max: usize,
 }
 
 /// Names with their new inodes, changed atomically; `None` removes a name.
@@ -72,6 +75,8 @@ pub(crate) enum Operation {
     Open,
     Read,
     Write,
+    /// The start of a write-back.
+    WriteBack,
     Truncate,
     Sync,
     SyncDir,
@@ -134,6 +139,24 @@ impl Disk {
     /// Fails if the planned fault hits an operation that needs nothing else from this disk.
     pub(crate) fn inject(&self, operation: Operation, name: &str) -> io::Result<()> {
         self.lock().inject(operation, name)
+    }
+
+    /// Makes nothing durable. With `waits`, it fails as a sync does, and no later sync reports that.
+    pub(crate) fn start_write_back(&self, name: &str, waits: bool) -> io::Result<()> {
+        let state = &mut *self.lock();
+        let started = state.inject(if waits { Operation::Sync } else { Operation::WriteBack }, name);
+        if let Some(file) = state.names.get(name).and_then(|inode| state.files.get_mut(inode)) {
+            file.dirty_bytes = 0;
+            if waits && started.is_err() {
+                file.drop_dirty_pages();
+            }
+        }
+        started
+    }
+
+    /// The most bytes that any file has had to pass to the device at once.
+    pub(crate) fn dirty_bytes_max(&self) -> usize {
+        self.lock().files.values().map(|file| file.dirty_bytes_max).max().unwrap_or(0)
     }
 
     /// The bytes that a write has stored before it failed with `error`.
@@ -250,7 +273,7 @@ impl Disk {
         let mut state = self.lock();
         state.inodes += 1;
         let inode = state.inodes;
-        state.files.insert(inode, Contents { live: bytes.clone(), durable: bytes, pending: Vec::new() });
+        state.files.insert(inode, Contents { live: bytes.clone(), durable: bytes, ..Contents::default() });
         state.names.insert(name.to_owned(), inode);
         state.durable_names.insert(name.to_owned(), inode);
     }
@@ -306,10 +329,18 @@ impl State {
 impl Contents {
     fn write(&mut self, offset: usize, bytes: &[u8]) {
         write(&mut self.live, offset, bytes);
+        self.dirty_bytes += bytes.len();
+        self.dirty_bytes_max = self.dirty_bytes_max.max(self.dirty_bytes);
         self.pending.push(Change::Write(offset, bytes.to_vec()));
     }
 
+    /// As on Linux after a failed sync: the data stays readable and counts as written.
+    fn drop_dirty_pages(&mut self) {
+        self.pending.retain(|change| matches!(change, Change::SetLen(_)));
+    }
+
     fn write_back(&mut self) {
+        self.dirty_bytes = 0;
         for change in std::mem::take(&mut self.pending) {
             match change {
                 Change::Write(offset, bytes) => write(&mut self.durable, offset, &bytes),
@@ -465,8 +496,7 @@ impl LogFile for Handle {
         });
         let mut state = self.disk.lock();
         if synced.is_err() && *state.power() != Some(0) && state.boot == self.boot {
-            // As on Linux: after a failed sync, the data stays readable and counts as written.
-            state.files.get_mut(&self.inode).unwrap().pending.retain(|change| matches!(change, Change::SetLen(_)));
+            state.files.get_mut(&self.inode).unwrap().drop_dirty_pages();
         }
         synced
     }

@@ -58,14 +58,14 @@ impl StorageFault {
     }
 
     fn can_fail(self, operation: Operation) -> bool {
-        use Operation::{Create, Open, Other, Read, Remove, Rename, Sync, SyncDir, Truncate, Write};
+        use Operation::{Create, Open, Other, Read, Rename, Sync, SyncDir, Write, WriteBack};
         match self {
             Self::Io => operation != Other,
-            Self::NoSpace | Self::Quota => matches!(operation, Create | Write | Sync | SyncDir | Rename),
+            Self::NoSpace | Self::Quota => matches!(operation, Create | Write | WriteBack | Sync | SyncDir | Rename),
             Self::NoDescriptors => matches!(operation, Create | Open),
             Self::ReadOnly => !matches!(operation, Open | Read | Other),
             // A file that is open cannot go missing, and a removal has then reached its goal.
-            Self::NotFound => !matches!(operation, Read | Write | Truncate | Sync | SyncDir | Remove | Other),
+            Self::NotFound => matches!(operation, Create | Open | Rename),
             Self::ShortWrite => operation == Write,
         }
     }

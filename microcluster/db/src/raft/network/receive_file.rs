@@ -7,13 +7,10 @@ use super::connection::{Frames, next_frame};
 use super::message::{MessageError, kind};
 use super::send_snapshot::{CHUNK_TIMEOUT, bounded};
 use crate::entry::IncomingSnapshot;
+use crate::support::bulk_io::BulkWriter;
 use crate::support::files::open_for_writing;
 use crate::support::progress::Step;
 use crate::support::tasks;
-
-/// How many bytes are written between two syncs. With more, the disk would be busy for so long that the log has to
-/// wait.
-const SYNC_BYTES: u64 = 8 << 20;
 
 /// Writes chunks of `size` bytes in total to a new file in `dir`, and syncs it. `note` sees each chunk. Returns the
 /// file and how many bytes came. The outer error is the connection's, and the inner one the disk's.
@@ -27,10 +24,10 @@ pub(crate) async fn receive_file(
     let dir = dir.to_owned();
     let create = move || IncomingSnapshot::create(&dir).and_then(|new| Ok((open_for_writing(new.path())?, new)));
     let (mut file, incoming) = match tasks::io(create).await {
-        Ok(created) => created,
+        Ok((file, incoming)) => (BulkWriter::new(file), incoming),
         Err(error) => return Ok(Err(error)),
     };
-    let (mut received, mut synced) = (0_u64, 0_u64);
+    let mut received = 0_u64;
     while received < size {
         let frame = bounded(CHUNK_TIMEOUT, next_frame(frames)).await?;
         if frame.kind != kind::CHUNK {
@@ -39,18 +36,10 @@ pub(crate) async fn receive_file(
         received += frame.body.len() as u64;
         note(&frame.body);
         step.advance(frame.body.len() as u64);
-        let is_sync_due = received - synced >= SYNC_BYTES;
-        if is_sync_due {
-            synced = received;
-        }
-        let write = move || {
-            file.write_all(&frame.body)?;
-            if is_sync_due { file.sync_data().map(|()| file) } else { Ok(file) }
-        };
-        file = match tasks::io(write).await {
+        file = match tasks::io(move || file.write_all(&frame.body).map(|()| file)).await {
             Ok(file) => file,
             Err(error) => return Ok(Err(error)),
         };
     }
-    Ok(tasks::io(move || file.sync_all()).await.map(|()| (incoming, received)))
+    Ok(tasks::io(move || file.file()?.sync_all()).await.map(|()| (incoming, received)))
 }

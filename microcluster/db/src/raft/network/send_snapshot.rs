@@ -124,12 +124,8 @@ pub(crate) async fn send(
     tracing::info!(peer = target, %address, size, index, "sending a snapshot");
     let start = SnapshotStart { vote, meta, size, checksum };
     let sent = transmit(kind::SNAPSHOT, &start, file.path(), &mut frames, &mut writer).await;
-    if let Some(copy) = Arc::into_inner(file) {
-        // Dropping the copy removes the rest of it, and so does the next start.
-        let _ = tasks::io(move || copy.remove())
-            .await
-            .inspect_err(|error| tracing::debug!(%error, "cannot delete the snapshot copy incrementally"));
-    }
+    // On a full disk, removing the copy blocks until it is freed.
+    drop(tasks::blocking("removal of a snapshot", move || drop(file)).await);
     match sent.map_err(SendError::Broken)? {
         Reply::Snapshot(vote) => {
             transfer.arrived(target);

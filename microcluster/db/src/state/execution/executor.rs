@@ -119,7 +119,7 @@ impl Executor {
         set_journal_mode(&connection, "wal")?;
         connection.execute_batch(
             "PRAGMA synchronous = NORMAL; PRAGMA foreign_keys = ON;
-             PRAGMA wal_autocheckpoint = 0; PRAGMA journal_size_limit = 67108864; PRAGMA busy_timeout = 5000",
+             PRAGMA wal_autocheckpoint = 0; PRAGMA busy_timeout = 5000",
         )?;
         let environment = Arc::new(Environment::default());
         let work = Arc::new(Work::default());

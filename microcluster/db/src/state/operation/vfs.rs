@@ -1,6 +1,6 @@
 //! A SQLite VFS over the default one. It reports each failed file access to the operation of its thread, lets `growth`
 //! limit the size of files, verifies the pages of a member's state, and keeps every connection from changing that state
-//! after a failed sync.
+//! after a failed sync. It also starts the write-back of a member's files early.
 
 // SQLite's interface for file systems uses raw pointers. By its documentation, a registered VFS must live until the
 // process exits, each pointer that a method gets is valid during the call, and a file's is valid until its `xClose`.
@@ -11,6 +11,7 @@ mod main_file;
 mod member_files;
 mod verification;
 mod wrapper;
+mod write_back;
 
 use std::ffi::{CStr, CString, OsStr, c_int, c_void};
 use std::os::unix::ffi::OsStrExt;
@@ -25,9 +26,9 @@ use crate::state::disk::page_checksums::PageChecksums;
 use growth::Growth;
 use member_files::MemberFile;
 use verification::Verification;
+use write_back::WriteBack;
 
 pub(crate) use main_file::MainFile;
-pub(crate) use member_files::watch_directory;
 
 /// Replaces the clock of a VFS.
 pub(crate) type Clock = unsafe extern "C" fn(*mut ffi::sqlite3_vfs, *mut i64) -> c_int;
@@ -42,6 +43,7 @@ struct File {
     growth: Growth,
     /// `None` outside of the state directories.
     member: Option<Box<MemberFile>>,
+    write_back: Option<WriteBack>,
     /// Set for a member's state file and its write-ahead log.
     verification: Option<Verification>,
     /// For a database, its open write-ahead log; for that log, the database. Otherwise null.
@@ -178,7 +180,9 @@ unsafe extern "C" fn open_file(
     }
     let (file, base) = (file.cast::<File>(), ffi::sqlite3_file { pMethods: &raw const METHODS });
     let verified = path.and_then(PageChecksums::of).map(|checksums| Verification::new(checksums, FileKind::Database));
-    let own = File { base, growth: Growth::new(flags), member, verification: verified, partner: std::ptr::null_mut() };
+    let write_back = member.as_ref().and_then(|member| WriteBack::new(&member.path, flags));
+    let (growth, partner) = (Growth::new(flags), std::ptr::null_mut());
+    let own = File { base, growth, member, write_back, verification: verified, partner };
     // SAFETY: SQLite aligns the memory to 8 bytes, and `close` drops the value.
     unsafe { file.write(own) };
     if flags & ffi::SQLITE_OPEN_WAL != 0 {
@@ -200,6 +204,7 @@ unsafe extern "C" fn close(file: *mut ffi::sqlite3_file) -> c_int {
         if !own.partner.is_null() {
             (*own.partner).partner = std::ptr::null_mut();
         }
+        drop(own.write_back);
         let code = call!(inner(file), xClose());
         (*file).pMethods = std::ptr::null();
         code
@@ -244,9 +249,13 @@ unsafe extern "C" fn write(file: *mut ffi::sqlite3_file, bytes: *const c_void, c
             ffi::SQLITE_OK => change_file(member(file), ffi::SQLITE_IOERR_WRITE, write),
             code => code,
         };
-        match verification(file) {
+        let code = match verification(file) {
             Some(verified) => verified.write(written, offset.unsigned_abs(), write),
             None => write(),
+        };
+        match (code, member(file), &mut (*file.cast::<File>()).write_back) {
+            (ffi::SQLITE_OK, Some(member), Some(write_back)) => noted(write_back.after_write(member, written.len())),
+            _ => code,
         }
     }
 }
@@ -266,6 +275,9 @@ unsafe extern "C" fn truncate(file: *mut ffi::sqlite3_file, size: i64) -> c_int 
 unsafe extern "C" fn sync(file: *mut ffi::sqlite3_file, flags: c_int) -> c_int {
     // SAFETY: SQLite's own call for an open file, passed on unchanged.
     unsafe {
+        if let Some(write_back) = &mut (*file.cast::<File>()).write_back {
+            write_back.reset();
+        }
         let sync = || call!(inner(file), xSync(flags));
         access(ffi::SQLITE_IOERR_FSYNC, || member(file).map_or_else(sync, |member| member.sync(sync)))
     }

@@ -63,8 +63,10 @@ impl Wal {
     pub async fn admit_slow_read(&self) {
         if let Some(until) = self.reads_held_until() {
             let mut oversize = self.oversize.subscribe();
+            let is_reset =
+                |oversize: &Option<Oversize>| oversize.as_ref().is_none_or(|it| it.reads_held_until.is_none());
             // The read starts in either case.
-            drop(tokio::time::timeout_at(until, oversize.wait_for(Option::is_none)).await);
+            drop(tokio::time::timeout_at(until, oversize.wait_for(is_reset)).await);
         }
     }
 

@@ -22,8 +22,6 @@ use crate::support::progress::Meter;
 
 /// The number of pages in one step of the copy: 1 MiB.
 const PAGES_PER_STEP: i32 = 256;
-/// The copy is synced after this many steps. One large sync at the end would delay the syncs of the log.
-const STEPS_PER_SYNC: usize = 8;
 
 /// The state of this member as a source of snapshots. Pins a view only during the copy, because a view stops SQLite's
 /// write-ahead log from starting again.
@@ -139,14 +137,8 @@ impl PinnedSnapshot {
         let page_bytes: u32 = self.connection.query_row("PRAGMA page_size", [], |row| row.get(0))?;
         let backup = Backup::new(&self.connection, &mut target)?;
         let file = File::open(copy.path())?;
-        for step in 1.. {
-            if backup.step(PAGES_PER_STEP)? != StepResult::More {
-                break;
-            }
+        while backup.step(PAGES_PER_STEP)? == StepResult::More {
             meter.advance(u64::from(page_bytes * PAGES_PER_STEP.cast_unsigned()))?;
-            if step % STEPS_PER_SYNC == 0 {
-                file.sync_data()?;
-            }
         }
         drop(backup);
         target.close().map_err(|(_, error)| error)?;

@@ -9,6 +9,7 @@ use crate::state::error::SnapshotError;
 use crate::state::replica::Replica;
 use crate::state::state_file;
 use crate::support::aligned_timers::due;
+use crate::support::bulk_io;
 use crate::support::tasks::blocking;
 
 /// How often the disk is looked at while entries are applied.
@@ -29,6 +30,10 @@ pub(crate) fn check_space_for_vacuum(dir: &Path, needed: u64, space: DiskSpace) 
 }
 
 fn check_space_leaving(dir: &Path, needed: u64, left: u64) -> Result<(), SnapshotError> {
+    if free_bytes(dir)? >= needed.saturating_add(left) {
+        return Ok(());
+    }
+    bulk_io::free_now();
     let free = free_bytes(dir)?;
     if free < needed.saturating_add(left) {
         return Err(SnapshotError::DiskFull { needed, free });

@@ -1,11 +1,12 @@
 //! Background checkpoints: a separate thread copies SQLite's write-ahead log (WAL) into the state file, so that writes
 //! do not wait for it.
 //!
-//! A snapshot transfer, a check or a long read can delay a checkpoint, which then has many pages to copy. This thread
-//! copies most of them while the writer thread continues. The writer thread copies only the last few, and SQLite then
-//! resets the WAL.
+//! SQLite resets the WAL only if all of it is copied when a transaction starts. This thread copies in ever shorter
+//! rounds while the writer thread continues. If no round fits between two commits, the writer thread copies the last
+//! few pages itself.
 
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
@@ -26,10 +27,11 @@ use crate::support::disk_health::DiskHealth;
 use crate::support::errors::chain;
 use crate::support::worker::{Serve, Worker};
 
-/// A checkpoint begins after this many new pages of 4 KiB.
-const PAGES_PER_CHECKPOINT: i32 = 4_000;
-/// The writer thread copies up to this many pages itself.
-const PAGES_LEFT_MAX: i32 = 500;
+/// A checkpoint begins after a random number of new pages of 4 KiB. All members write the same pages, so with a fixed
+/// number they would checkpoint together, and every quorum would include a busy disk.
+const PAGES_PER_CHECKPOINT: Range<i32> = 3_000..6_000;
+/// If a read keeps more pages than this from being copied, the writer thread does not try either.
+const PAGES_PINNED_MAX: i32 = 500;
 /// The writer thread's connection waits this long for a lock.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 const JOBS_MAX: usize = 4;
@@ -56,9 +58,18 @@ struct Progress {
     pages: AtomicI32,
     /// The number of pages in the WAL when the last checkpoint began.
     begun_at: AtomicI32,
+    /// The number of pages after which the next one begins.
+    interval: AtomicI32,
     is_running: AtomicBool,
-    /// Few pages are left, and the writer thread copies them.
-    is_nearly_done: AtomicBool,
+    /// The number of pages that a checkpoint has copied, if the writer thread should copy the rest. Otherwise 0.
+    handed_over_at: AtomicI32,
+}
+
+impl Progress {
+    fn count_from(&self, pages: i32) {
+        self.begun_at.store(pages, Ordering::Relaxed);
+        self.interval.store(rand::random_range(PAGES_PER_CHECKPOINT), Ordering::Relaxed);
+    }
 }
 
 impl Checkpointer {
@@ -75,7 +86,7 @@ impl Checkpointer {
     pub fn follow(&self, connection: &mut Connection) -> rusqlite::Result<()> {
         let progress = Arc::clone(&self.progress);
         progress.pages.store(0, Ordering::Relaxed);
-        progress.begun_at.store(0, Ordering::Relaxed);
+        progress.count_from(0);
         connection.wal_hook(Some(move |_: &mut rusqlite::hooks::Wal, pages| {
             progress.pages.store(pages, Ordering::Relaxed);
             Ok(())
@@ -85,7 +96,8 @@ impl Checkpointer {
     /// Called by the writer thread after each transaction, with its connection. Fails only if the file is corrupt.
     pub fn after_commit(&self, connection: &Connection, path: &Path) -> Result<(), WriterError> {
         let progress = &*self.progress;
-        if progress.is_nearly_done.swap(false, Ordering::AcqRel) {
+        // With fewer pages than that, this commit has already reset the WAL.
+        if (1..=self.pages()).contains(&progress.handed_over_at.swap(0, Ordering::AcqRel)) {
             match checkpoint(connection, path) {
                 Err(error) if means_corruption(&error) => return Err(error),
                 copied => self.health.note(CHECKPOINT, &copied),
@@ -96,7 +108,7 @@ impl Checkpointer {
         if pages < begun_at {
             // The WAL has begun again from its start.
             progress.begun_at.store(0, Ordering::Relaxed);
-        } else if pages >= begun_at.saturating_add(PAGES_PER_CHECKPOINT) {
+        } else if pages >= begun_at.saturating_add(progress.interval.load(Ordering::Relaxed)) {
             self.begin(path);
         }
         Ok(())
@@ -107,8 +119,8 @@ impl Checkpointer {
         if self.progress.is_running.swap(true, Ordering::AcqRel) {
             return false;
         }
-        self.progress.begun_at.store(self.pages(), Ordering::Relaxed);
-        // If the queue is full, the next attempt comes after the same number of pages.
+        self.progress.count_from(self.pages());
+        // If the queue is full, the next attempt comes after the next interval.
         let is_sent = self.try_send(Job::Checkpoint { path: path.to_owned() });
         if !is_sent {
             self.progress.is_running.store(false, Ordering::Release);
@@ -194,25 +206,26 @@ impl Serve for Thread {
 
 impl Thread {
     fn copy_most(&mut self, path: &Path) -> Result<(), WriterError> {
-        let open = self.open(path)?;
-        let mut rest = i32::MAX;
+        let progress = Arc::clone(&self.progress);
+        let connection = &self.open(path)?.connection;
+        let (mut copied_before, mut pinned_before) = (0, i32::MAX);
         loop {
-            let left = checkpoint(&open.connection, path)?;
-            if left >= rest {
-                // A read or a snapshot pins the WAL. A later checkpoint continues.
+            let (pages, copied) = checkpoint(connection, path)?;
+            // SQLite syncs the file only with the last page, which the writer thread may copy.
+            MainFile::of(connection)?.sync()?;
+            let is_pinned = pages - copied > PAGES_PINNED_MAX;
+            if is_pinned && pages - copied >= pinned_before {
+                // A later checkpoint continues.
                 return Ok(());
             }
-            rest = left;
-            if rest <= PAGES_LEFT_MAX {
-                break;
+            let left = progress.pages.load(Ordering::Relaxed) - copied;
+            if !is_pinned && (left <= 0 || left > (copied - copied_before) / 2) {
+                // Even if no page is left, because an open transaction may add some.
+                progress.handed_over_at.store(copied, Ordering::Release);
+                return Ok(());
             }
+            (copied_before, pinned_before) = (copied, pages - copied);
         }
-        // SQLite syncs the file only with the last page. Without this sync, the writer thread would have to wait for
-        // all pages.
-        MainFile::of(&open.connection)?.sync()?;
-        // Even if no page is left, because the writer thread may have added some since.
-        self.progress.is_nearly_done.store(true, Ordering::Release);
-        Ok(())
     }
 
     fn sync(&mut self, path: &Path) -> Result<(), WriterError> {
@@ -243,41 +256,53 @@ impl Thread {
     }
 }
 
-/// Copies the pages that no read needs in the WAL, and returns how many are left.
-fn checkpoint(connection: &Connection, path: &Path) -> Result<i32, WriterError> {
+/// Copies the pages that no read needs in the WAL. Returns how many pages the WAL had, and how many of them are copied.
+fn checkpoint(connection: &Connection, path: &Path) -> Result<(i32, i32), WriterError> {
     check_growth(connection, path)?;
-    let left = connection.query_row("PRAGMA wal_checkpoint(PASSIVE)", [], |row| {
-        let (in_log, moved): (i32, i32) = (row.get(1)?, row.get(2)?);
-        Ok(in_log.saturating_sub(moved))
-    });
-    Ok(left?)
+    Ok(connection.query_row("PRAGMA wal_checkpoint(PASSIVE)", [], |row| Ok((row.get(1)?, row.get(2)?)))?)
 }
 
 /// Copies all pages and empties the WAL's file. Returns `false`, without waiting, if another connection prevents that.
 pub(crate) fn truncate(connection: &Connection, path: &Path) -> Result<bool, WriterError> {
+    copy_all(connection, path, "PRAGMA wal_checkpoint(TRUNCATE)")
+}
+
+/// Like [`truncate`], but the file keeps its size, and the next commit resets the WAL.
+pub(crate) fn restart(connection: &Connection, path: &Path) -> Result<bool, WriterError> {
+    copy_all(connection, path, "PRAGMA wal_checkpoint(RESTART)")
+}
+
+fn copy_all(connection: &Connection, path: &Path, pragma: &str) -> Result<bool, WriterError> {
     check_growth(connection, path)?;
-    let is_busy = without_waiting(connection, || {
-        connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get::<_, bool>(0))
-    });
+    let is_busy = without_waiting(connection, || connection.query_row(pragma, [], |row| row.get::<_, bool>(0)));
     Ok(!is_busy?)
 }
 
-/// Frees the end of the WAL's file, behind its last commit. No read needs that, but SQLite keeps it until the WAL is
-/// reset. If a transaction has filled the disk and rolled back, the checkpoint for that reset needs the space first.
+/// Frees the end of the WAL's file, behind its last commit. No read needs that, but SQLite keeps it. If a transaction
+/// has filled the disk and rolled back, the next checkpoint needs the space. `keep` gets the bytes in use, and returns
+/// the size below which the file is not cut this time. Returns whether unused bytes are left.
 ///
 /// Only the writer thread commits, so only it may call this.
-pub(crate) fn cut_unused(connection: &Connection, path: &Path) -> Result<(), WriterError> {
+pub(crate) fn cut_unused(
+    connection: &Connection,
+    path: &Path,
+    keep: impl FnOnce(u64) -> u64,
+) -> Result<bool, WriterError> {
     let counts = |row: &rusqlite::Row<'_>| Ok((row.get::<_, bool>(0)?, row.get::<_, i64>(1)?));
-    let (false, frames @ 0..) = connection.query_row("PRAGMA wal_checkpoint(NOOP)", [], counts)? else { return Ok(()) };
+    let (false, frames @ 0..) = connection.query_row("PRAGMA wal_checkpoint(NOOP)", [], counts)? else {
+        return Ok(false);
+    };
     let page_bytes: i64 = connection.query_row("PRAGMA page_size", [], |row| row.get(0))?;
     let used = WAL_HEADER_BYTES + frames.cast_unsigned() * (FRAME_HEADER_BYTES + page_bytes.cast_unsigned());
-    if state_file::wal_bytes(path) <= used {
-        return Ok(());
+    let kept = keep(used).max(used);
+    if state_file::wal_bytes(path) <= kept {
+        return Ok(false);
     }
     // With the write lock, no other connection has uncommitted pages there.
     let lock = without_waiting(connection, || Transaction::new_unchecked(connection, TransactionBehavior::Immediate))?;
-    state_file::cut_wal(path, used)?;
-    Ok(lock.rollback()?)
+    state_file::cut_wal(path, kept)?;
+    lock.rollback()?;
+    Ok(kept > used)
 }
 
 fn without_waiting<T>(connection: &Connection, work: impl FnOnce() -> rusqlite::Result<T>) -> rusqlite::Result<T> {
@@ -309,7 +334,7 @@ mod tests {
     use crate::harness::Cluster;
 
     /// More than twice the pages of a checkpoint.
-    const ROWS: usize = 600;
+    const ROWS: usize = 750;
     const ROW_BYTES: u64 = 80_000;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -9,6 +9,9 @@
 //!
 //! Growth that is no client's fault does not count: the largest transaction, and all that is written during a copy of
 //! the database. A dump may also use as much space as such a copy would. On a small disk, the limit is lower.
+//!
+//! Truncating a large file stalls the disk. So while writes keep coming and the disk has space, the file shrinks in
+//! steps after the reset.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,7 +20,7 @@ use std::time::Duration;
 use rusqlite::Connection;
 use tokio::time::Instant;
 
-use super::checkpoint::{Checkpointer, cut_unused, truncate};
+use super::checkpoint::{Checkpointer, cut_unused, restart, truncate};
 use crate::state::disk::corruption::means_corruption;
 use crate::state::disk::free_space::{ENOUGH_BYTES, free_bytes};
 use crate::state::error::WriterError;
@@ -39,6 +42,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// A full disk does not lower the limit below this.
 const LIMIT_BYTES_MIN: u64 = 8 << 20;
+/// From this size on, the unused end of the file is freed, however high the limit is.
+const REUSED_BYTES_MAX: u64 = 64 << 20;
+/// A larger file shrinks in steps, down to this size.
+const GRADUAL_BYTES_MIN: u64 = 32 << 20;
+/// One such step.
+const CUT_BYTES: u64 = 1 << 20;
+/// After this long without a commit, a stall is unlikely to delay a write.
+const IDLE_TIME: Duration = Duration::from_millis(200);
 
 /// Enforces the limit, on the writer thread.
 pub(crate) struct WalLimit {
@@ -54,6 +65,9 @@ pub(crate) struct WalLimit {
     /// Whether the checkpoint thread has started since the last slow read finished.
     is_copying: bool,
     next_attempt: Instant,
+    committed_at: Instant,
+    /// Whether the WAL has been reset, and its file has yet to shrink.
+    is_shrinking: bool,
 }
 
 impl WalLimit {
@@ -67,16 +81,21 @@ impl WalLimit {
             reads_held_at: 0,
             is_copying: false,
             next_attempt: Instant::now(),
+            committed_at: Instant::now(),
+            is_shrinking: false,
         }
     }
 
     /// Whether the last commit calls for a [`WalLimit::check`]. A small file that is being reused needs none.
     pub fn is_due(&mut self, path: &Path) -> bool {
-        if self.checked_at.elapsed() < CHECK_INTERVAL {
+        self.committed_at = Instant::now();
+        if self.committed_at - self.checked_at < CHECK_INTERVAL {
             return false;
         }
-        self.checked_at = Instant::now();
-        self.shared.wal.oversize.borrow().is_some() || state_file::wal_bytes(path) != self.bytes
+        self.checked_at = self.committed_at;
+        self.bytes >= REUSED_BYTES_MAX
+            || self.shared.wal.oversize.borrow().is_some()
+            || state_file::wal_bytes(path) != self.bytes
     }
 
     /// Takes the next step towards a reset, if the WAL needs one. With `needs_space`, it does at any size. The caller
@@ -91,10 +110,21 @@ impl WalLimit {
         let free = path.parent().and_then(|dir| free_bytes(dir).ok()).unwrap_or(u64::MAX);
         let space = free.saturating_add(bytes).saturating_sub(ENOUGH_BYTES);
         let limit = self.shared.budgets.wal_bytes.min((space / 2).max(LIMIT_BYTES_MIN));
-        if bytes >= limit / 2 || needs_space {
-            match cut_unused(connection, path) {
-                Ok(()) => bytes = state_file::wal_bytes(path),
-                Err(error) => tracing::debug!(error = %chain(&error), "cannot shorten the write-ahead log yet"),
+        let has_space = !needs_space && limit == self.shared.budgets.wal_bytes && free > bytes;
+        let is_gradual = has_space && bytes > GRADUAL_BYTES_MIN && self.committed_at.elapsed() < IDLE_TIME;
+        if self.is_shrinking || bytes >= REUSED_BYTES_MAX.min(limit / 2) || needs_space {
+            let keep = |used| if is_gradual && used < limit / 2 { bytes - CUT_BYTES } else { 0 };
+            let has_unused = cut_unused(connection, path, keep).unwrap_or_else(|error| {
+                tracing::debug!(error = %chain(&error), "cannot shorten the write-ahead log yet");
+                // A transaction may have the write lock.
+                self.is_shrinking && is_gradual
+            });
+            bytes = state_file::wal_bytes(path);
+            self.is_shrinking = has_unused && bytes > GRADUAL_BYTES_MIN;
+            if self.is_shrinking {
+                (self.bytes, self.excused) = (bytes, 0);
+                self.keep_checking(limit);
+                return Ok(());
             }
         }
         let grown = bytes.checked_sub(std::mem::replace(&mut self.bytes, bytes));
@@ -127,7 +157,9 @@ impl WalLimit {
         if !is_over && !self.is_mostly_copied(path) {
             return Ok(());
         }
-        match self.reset(connection, path, is_over.then_some(Stopped::WalLimit(limit))) {
+        let copy_all = if is_gradual { restart } else { truncate };
+        match self.reset(|| copy_all(connection, path), is_over.then_some(Stopped::WalLimit(limit))) {
+            Ok(true) if is_gradual => self.keep_checking(limit),
             Ok(true) => {
                 (self.bytes, self.excused) = (0, 0);
                 self.relax();
@@ -149,15 +181,19 @@ impl WalLimit {
         !self.is_copying
     }
 
-    /// Holds writes back until the WAL is truncated, and returns whether it is. Stops slow reads for `reason`, if any.
-    fn reset(&mut self, connection: &Connection, path: &Path, reason: Option<Stopped>) -> Result<bool, WriterError> {
+    /// Holds writes back until `copy_all` succeeds, and returns whether it has. Stops slow reads for `reason`, if any.
+    fn reset(
+        &mut self,
+        copy_all: impl Fn() -> Result<bool, WriterError>,
+        reason: Option<Stopped>,
+    ) -> Result<bool, WriterError> {
         let time_limit = if Instant::now() >= self.next_attempt { WRITES_HELD_MAX } else { Duration::ZERO };
         let mut deadline = Instant::now() + time_limit;
         let is_reset = loop {
             if self.checkpointer.is_running() {
                 deadline = Instant::now() + time_limit;
             } else {
-                match truncate(connection, path) {
+                match copy_all() {
                     Ok(false) => {}
                     done => break done,
                 }
@@ -188,6 +224,12 @@ impl WalLimit {
             change(oversize);
             is_new
         });
+    }
+
+    /// Lets reads run again, but has the large file checked even without further commits.
+    fn keep_checking(&mut self, limit: u64) {
+        self.relax();
+        self.update(limit, |_| ());
     }
 
     fn relax(&mut self) {

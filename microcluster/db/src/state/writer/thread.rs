@@ -30,6 +30,7 @@ use crate::state::vacuum::{ReadEntries, catch_up, finish};
 use crate::state::verification::digest;
 use crate::state::wal::checkpoint::{Checkpointer, check_growth, truncate};
 use crate::state::wal::limit::WalLimit;
+use crate::support::bulk_io;
 use crate::support::errors::chain;
 use crate::support::files;
 use crate::support::pace::Pace;
@@ -304,6 +305,9 @@ impl WriterThread {
     }
 
     fn limit_wal(&mut self, needs_space: bool) -> Result<(), WriterError> {
+        if needs_space {
+            bulk_io::free_now();
+        }
         if !self.applier.connection().is_autocommit() {
             return Ok(());
         }

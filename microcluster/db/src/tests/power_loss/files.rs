@@ -2,12 +2,14 @@
 
 use std::fs;
 use std::io::{self, Read, Seek, Write};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
 use super::vfs::{disk_in, disk_under, on_disk};
 use crate::log::{Disk, LogFile, Operation, Storage};
+use crate::support::bulk_io::{Flush, Flushable};
 
 /// While a file of this name exists, its directory has no space for files other than SQLite's.
 pub(crate) const NO_NEW_FILES: &str = "no-new-files";
@@ -84,6 +86,23 @@ impl File {
             Simulated::File(disk, name, _) => disk.inject(Operation::Read, name),
             _ => Ok(()),
         }
+    }
+}
+
+impl Flushable for File {
+    fn flush_pages(&self, flush: Flush) -> io::Result<()> {
+        match (&self.simulated, flush) {
+            (_, Flush::Sync) => self.sync_data(),
+            (Simulated::File(disk, name, _), _) => disk.start_write_back(name, flush == Flush::WaitAndStart),
+            // A real disk would be slow with the small steps of the tests.
+            _ => Ok(()),
+        }
+    }
+}
+
+impl AsFd for File {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.real.as_fd()
     }
 }
 

@@ -12,7 +12,7 @@ use crate::log::Disk;
 /// power loss leaves of it.
 pub(crate) struct Machine {
     pub log: Disk,
-    state: Disk,
+    pub state: Disk,
     folder: PathBuf,
     _root: Option<TempDir>,
 }

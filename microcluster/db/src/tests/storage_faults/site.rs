@@ -146,6 +146,10 @@ impl Site {
         self.machines[&id].log.injection()
     }
 
+    pub fn dirty_bytes_max(&self) -> usize {
+        self.machines.values().map(|machine| machine.state.dirty_bytes_max()).max().unwrap()
+    }
+
     pub async fn end_faults(&mut self) {
         // Until here, a lasting fault may have failed another sync.
         self.machines.values().for_each(|machine| machine.log.disarm());

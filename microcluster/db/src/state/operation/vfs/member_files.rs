@@ -1,23 +1,19 @@
 //! Connects the files that SQLite opens in a member's state directory to that member's [`DiskHealth`].
 
-use std::collections::BTreeMap;
 use std::ffi::c_int;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::{fs, io};
 
-use parking_lot::Mutex;
 use rusqlite::ffi;
 
 use crate::state::layout::{RESTORE_PREFIX, STATE_PREFIX};
+use crate::support::bulk_io::{Flush, Flushable};
 use crate::support::disk_health::DiskHealth;
 use crate::support::state_files;
 
 /// The name of a file that is created to learn why another cannot be.
 const PROBE: &str = state_files::DISK_PROBE;
-
-/// A VFS is global, and a process may run several members.
-static DIRECTORIES: Mutex<BTreeMap<PathBuf, Weak<DiskHealth>>> = Mutex::new(BTreeMap::new());
 
 /// A file in a member's state directory.
 pub(super) struct MemberFile {
@@ -35,19 +31,9 @@ enum Role {
     Copy,
 }
 
-/// Reports the files that are opened in `dir` from now on to `health`.
-pub(crate) fn watch_directory(dir: &Path, health: &Arc<DiskHealth>) -> io::Result<()> {
-    // SQLite resolves links too.
-    let dir = dir.canonicalize()?;
-    let mut directories = DIRECTORIES.lock();
-    directories.retain(|_, health| health.strong_count() > 0);
-    directories.insert(dir, Arc::downgrade(health));
-    Ok(())
-}
-
 impl MemberFile {
     pub fn at(path: &Path) -> Option<Box<MemberFile>> {
-        let health = DIRECTORIES.lock().get(path.parent()?)?.upgrade()?;
+        let health = DiskHealth::of(path.parent()?)?;
         let role = match path.file_name()?.to_str()? {
             name if name.starts_with(STATE_PREFIX) => Role::State,
             name if name.starts_with(RESTORE_PREFIX) => Role::Restore,
@@ -93,6 +79,17 @@ impl MemberFile {
         }
         let sync = || if sync() == ffi::SQLITE_OK { Ok(()) } else { Err(io::Error::last_os_error()) };
         self.health.sync(&self.path, sync).map_or(ffi::SQLITE_IOERR_FSYNC, |()| ffi::SQLITE_OK)
+    }
+
+    /// Writes the dirty pages back through `file`. A failure has the same consequences as that of a sync.
+    pub fn flush(&self, file: &impl Flushable, flush: Flush) -> c_int {
+        let flushed = match self.role {
+            Role::State if flush != Flush::Start => self.health.sync(&self.path, || flush.apply(file)).is_ok(),
+            // Whether a lost page of a restore is final depends on its phase, so its next sync has to report that.
+            Role::State | Role::Restore => Flush::Start.apply(file).is_ok(),
+            Role::Copy => flush.apply(file).map_err(|error| self.health.note_os_error(&self.path, error)).is_ok(),
+        };
+        if flushed { ffi::SQLITE_OK } else { ffi::SQLITE_IOERR_FSYNC }
     }
 
     /// Records the cause if `code`, which a method of the inner VFS has just returned, is a failure.

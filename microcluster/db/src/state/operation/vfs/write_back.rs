@@ -1,0 +1,84 @@
+//! Write-behind for the files that SQLite writes in a member's state directory.
+//!
+//! SQLite does not expose its descriptors, so this opens another. Closing any descriptor of a file drops all locks of
+//! the process on it. The connections to a file therefore share one, which the last of them closes.
+
+use std::collections::BTreeMap;
+use std::ffi::c_int;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use rusqlite::ffi;
+
+use super::member_files::MemberFile;
+use crate::support::bulk_io::{Flush, WriteBehind};
+use crate::support::files::File;
+
+/// A device and an inode.
+type FileId = (u64, u64);
+
+static DESCRIPTORS: Mutex<BTreeMap<FileId, SharedDescriptor>> = Mutex::new(BTreeMap::new());
+
+#[derive(Default)]
+struct SharedDescriptor {
+    connections: usize,
+    /// Opened for the first write-back.
+    file: Option<Arc<File>>,
+}
+
+/// One connection's writes to a file.
+pub(super) struct WriteBack {
+    id: FileId,
+    behind: WriteBehind,
+    /// Commits write to the write-ahead log, and must not wait for the device.
+    is_database: bool,
+}
+
+impl WriteBack {
+    /// For a file that SQLite has just opened with these flags, and not yet locked.
+    pub fn new(path: &Path, flags: c_int) -> Option<WriteBack> {
+        let id = id_of(path)?;
+        DESCRIPTORS.lock().entry(id).or_default().connections += 1;
+        Some(WriteBack { id, behind: WriteBehind::default(), is_database: flags & ffi::SQLITE_OPEN_MAIN_DB != 0 })
+    }
+
+    /// Returns the result of a write that has succeeded so far.
+    #[inline]
+    pub fn after_write(&mut self, member: &MemberFile, bytes: usize) -> c_int {
+        let Some(flush) = self.behind.count(bytes as u64) else { return ffi::SQLITE_OK };
+        // Without a descriptor, the next sync only takes longer.
+        let Some(file) = self.descriptor(&member.path) else { return ffi::SQLITE_OK };
+        member.flush(&*file, if self.is_database { flush } else { Flush::Start })
+    }
+
+    /// Called for a sync, which leaves no dirty pages.
+    pub fn reset(&mut self) {
+        self.behind = WriteBehind::default();
+    }
+
+    fn descriptor(&self, path: &Path) -> Option<Arc<File>> {
+        let mut descriptors = DESCRIPTORS.lock();
+        let shared = descriptors.get_mut(&self.id)?;
+        if shared.file.is_none() && id_of(path) == Some(self.id) {
+            shared.file = File::open(path).ok().map(Arc::new);
+        }
+        shared.file.clone()
+    }
+}
+
+/// Runs before SQLite closes its own descriptor, so a removed file is never freed under the mutex.
+impl Drop for WriteBack {
+    fn drop(&mut self) {
+        let mut descriptors = DESCRIPTORS.lock();
+        match descriptors.get_mut(&self.id) {
+            Some(shared) if shared.connections > 1 => shared.connections -= 1,
+            _ => drop(descriptors.remove(&self.id)),
+        }
+    }
+}
+
+fn id_of(path: &Path) -> Option<FileId> {
+    path.metadata().ok().map(|file| (file.dev(), file.ino()))
+}
