@@ -99,6 +99,10 @@ impl EtcdClient {
         self.call("KV/Put", put_request(NEXT_KEY.fetch_add(1, Ordering::Relaxed))).await.map(drop)
     }
 
+    pub async fn put(&mut self, [key, value]: [String; 2]) -> Result<()> {
+        self.call("KV/Put", [bytes_field(1, key.as_bytes()), bytes_field(2, value.as_bytes())].concat()).await.map(drop)
+    }
+
     /// Reads a key, and returns the revision of its last modification. A serializable read is local.
     pub async fn revision(&mut self, row: usize, is_serializable: bool) -> Result<u64> {
         let range =

@@ -1,4 +1,4 @@
-//! Clients that send requests without a pause or at random times, and their measurements.
+//! Clients that send requests without a pause or at a given rate, and their measurements.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,10 +24,20 @@ pub struct Load {
     clients: JoinSet<ClientResult>,
 }
 
+/// When requests are due, with their number per second.
+#[derive(Clone, Copy)]
+pub enum Arrivals {
+    /// A Poisson process.
+    Random(f64),
+    Even(f64),
+}
+
 pub struct Measured {
     /// Successful requests per second.
     pub rate: f64,
+    pub p50_ms: f64,
     pub p99_ms: f64,
+    pub p999_ms: f64,
     pub failed: u64,
     /// The lowest rate per client of any member, relative to the mean of all clients.
     pub smallest_share: f64,
@@ -43,11 +53,11 @@ impl Load {
         Load::of((0..clients).map(client).collect(), members.len(), workload, None)
     }
 
-    /// With a `rate`, that many requests per second arrive at random times, and each goes to the next idle sender. The
-    /// latency then includes the wait for a sender, so that a stall cannot hide the requests that it delays.
-    pub fn of(senders: Vec<Sender>, members: usize, workload: Workload, rate: Option<f64>) -> Load {
+    /// With `arrivals`, each request goes to the next idle sender. Its latency then counts from the time at which it
+    /// was due, so that a stall cannot hide the requests that it delays.
+    pub fn of(senders: Vec<Sender>, members: usize, workload: Workload, arrivals: Option<Arrivals>) -> Load {
         let is_stopped = Arc::new(AtomicBool::new(false));
-        let arrivals = rate.map(|rate| Arc::new(Mutex::new(random_arrivals(rate, Arc::clone(&is_stopped)))));
+        let arrivals = arrivals.map(|arrivals| Arc::new(Mutex::new(due_times(arrivals, Arc::clone(&is_stopped)))));
         let client = |(number, mut sender): (usize, Sender)| {
             let (is_stopped, arrivals) = (Arc::clone(&is_stopped), arrivals.clone());
             async move {
@@ -82,15 +92,19 @@ impl Load {
     }
 }
 
-/// The times of a Poisson process, each delivered when it is due. It has a thread of its own, because tokio's timers
+/// The times of the requests, each delivered when it is due. It has a thread of its own, because tokio's timers
 /// would round the times to milliseconds and thereby form batches.
-fn random_arrivals(rate: f64, is_stopped: Arc<AtomicBool>) -> mpsc::Receiver<Instant> {
+fn due_times(arrivals: Arrivals, is_stopped: Arc<AtomicBool>) -> mpsc::Receiver<Instant> {
+    let (Arrivals::Random(rate) | Arrivals::Even(rate)) = arrivals;
     assert!(rate > 0.0, "no request has succeeded, so the capacity is unknown");
     let (sender, receiver) = mpsc::channel(1 << 16);
     std::thread::spawn(move || {
         let mut due = Instant::now();
         while !is_stopped.load(Ordering::Relaxed) && sender.blocking_send(due).is_ok() {
-            due += Duration::from_secs_f64(-(1.0 - rand::random::<f64>()).ln() / rate);
+            due += Duration::from_secs_f64(match arrivals {
+                Arrivals::Random(_) => -(1.0 - rand::random::<f64>()).ln() / rate,
+                Arrivals::Even(_) => 1.0 / rate,
+            });
             std::thread::sleep(due.saturating_duration_since(Instant::now()));
         }
     });
@@ -118,9 +132,13 @@ impl Measured {
             let requests: usize = own().map(|(_, latencies, _)| latencies.len()).sum();
             (requests * clients.len()) as f64 / (own().count() * latencies.len()) as f64
         };
+        let permille =
+            |rank: usize| latencies.get(latencies.len() * rank / 1000).map_or(f64::NAN, |it| it.as_secs_f64() * 1e3);
         Measured {
             rate: latencies.len() as f64 / elapsed.as_secs_f64(),
-            p99_ms: latencies.get(latencies.len() * 99 / 100).map_or(f64::NAN, |p99| p99.as_secs_f64() * 1e3),
+            p50_ms: permille(500),
+            p99_ms: permille(990),
+            p999_ms: permille(999),
             failed: clients.iter().map(|(.., failed)| failed).sum(),
             smallest_share: (0..members.min(clients.len())).map(share).fold(f64::INFINITY, f64::min),
         }

@@ -4,10 +4,12 @@
 //! ratio is the median of the rounds' ratios.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod background;
 mod connection;
 mod distance;
 mod etcd;
 mod faults;
+mod fixed_rate;
 mod go_daemon;
 mod hrana;
 mod idle;
@@ -44,13 +46,13 @@ const LONG_TRANSACTIONS: usize = 20;
 /// Benchmark of inserts, reads, contended transactions, failover and overload
 #[derive(Parser)]
 struct Arguments {
-    /// Directory with `microclusterd` and `kvd` of another version, to compare with
+    /// Directory with `microclusterd`, `microctl` and `kvd` of another version, to compare with
     #[arg(long)]
     baseline: Option<PathBuf>,
-    /// The `etcd` binary, for the benchmarks `peers`, `failover` and `idle`
+    /// The `etcd` binary, for the benchmarks `peers`, `latency`, `failover` and `idle`
     #[arg(long)]
     etcd: Option<PathBuf>,
-    /// Directory with `microd` and `microctl` from the example of Canonical's Go microcluster, for the same benchmarks
+    /// Directory with the example `microd` and `microctl` of Canonical's Go microcluster, for all of those but `latency`
     #[arg(long)]
     go_daemon: Option<PathBuf>,
     /// Directory with PostgreSQL's programs, for the benchmark `pgbench`
@@ -59,6 +61,12 @@ struct Arguments {
     /// In the benchmark `pgbench`, make each sync take this many microseconds longer, as on a network disk
     #[arg(long)]
     sync_delay_us: Option<u32>,
+    /// In the benchmark `background`, the size of the data in megabytes
+    #[arg(long, default_value_t = 1_000)]
+    megabytes: u32,
+    /// In the benchmarks `latency` and `background`, a cgroup for the members, such as one that throttles the disk
+    #[arg(long)]
+    cgroup: Option<PathBuf>,
     /// Number of rounds
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
@@ -84,6 +92,8 @@ fn parse_seconds(text: &str) -> Result<Duration, &'static str> {
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Part {
     Peers,
+    Latency,
+    Background,
     Sql,
     Tasks,
     Sqlx,
@@ -114,6 +124,12 @@ async fn main() {
         if runs(Part::Failover) {
             faults::failover(&mut systems, arguments.rounds).await;
         }
+    }
+    if runs(Part::Latency) {
+        fixed_rate::compare(&with_peers(&arguments).await, &arguments).await;
+    }
+    if runs(Part::Background) {
+        background::compare(&arguments).await;
     }
     if runs(Part::Sql) {
         let systems = on_sockets(&arguments, "microclusterd", &["--hrana"]).await;

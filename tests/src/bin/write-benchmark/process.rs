@@ -2,6 +2,8 @@
 
 use std::fs::File;
 use std::io::{Read, Seek};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 /// Is killed when dropped. Prints the end of its log if the benchmark has failed.
@@ -45,6 +47,22 @@ impl Drop for Process {
 pub fn cpu_seconds(process: u32) -> f64 {
     // The fields utime and stime.
     (number(process, "stat", 13) + number(process, "stat", 14)) / rustix::param::clock_ticks_per_second() as f64
+}
+
+/// What the device of the temporary directory has received from all processes; NaN without a block device.
+/// `/proc/PID/io` would count a whole folio for each small write.
+pub fn device_mib() -> f64 {
+    let device = std::env::temp_dir().metadata().unwrap().dev();
+    let path = format!("/sys/dev/block/{}:{}/stat", rustix::fs::major(device), rustix::fs::minor(device));
+    let sectors = std::fs::read_to_string(path).ok().and_then(|text| text.split_whitespace().nth(6)?.parse().ok());
+    sectors.unwrap_or(f64::NAN) * 512.0 / f64::from(1 << 20)
+}
+
+pub fn move_to(cgroup: Option<&Path>, process: u32) {
+    if let Some(file) = cgroup.map(|cgroup| cgroup.join("cgroup.procs")) {
+        assert!(file.exists(), "--cgroup names no cgroup: {} is missing", file.display());
+        std::fs::write(file, process.to_string()).expect("cannot move a process into the cgroup");
+    }
 }
 
 pub fn resident_mib(process: u32) -> f64 {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::load::{Load, Measured};
+use crate::load::{Arrivals, Load, Measured};
 use crate::system::System;
 use crate::workload::Workload;
 use crate::{Arguments, median};
@@ -77,7 +77,12 @@ async fn measure(system: &System, (workload, count, clients): Case, capacity: f6
         sender.send(first, client).await.unwrap_or_else(|error| panic!("{}: {error}", system.name()));
         senders.push(sender);
     }
-    let load = Load::of(senders, members.len(), workload, (clients == Clients::Random).then_some(capacity / 5.0));
+    let load = Load::of(
+        senders,
+        members.len(),
+        workload,
+        (clients == Clients::Random).then_some(Arrivals::Random(capacity / 5.0)),
+    );
     tokio::time::sleep(duration).await;
     load.stop().await
 }

@@ -9,6 +9,7 @@ use crate::etcd::EtcdClient;
 /// The rows of `microctl_bench`, and the keys of etcd, that clients read and update.
 pub const ROWS: usize = 64;
 pub const SCHEMA: &str = "CREATE TABLE items (id INTEGER PRIMARY KEY, value TEXT NOT NULL);
+    CREATE TABLE pairs (key TEXT PRIMARY KEY, value TEXT NOT NULL);
     CREATE TABLE microctl_bench (id INTEGER PRIMARY KEY, n INTEGER NOT NULL);
     WITH RECURSIVE n (i) AS (VALUES (0) UNION ALL SELECT i + 1 FROM n LIMIT 64)
     INSERT INTO microctl_bench SELECT i, 0 FROM n";
@@ -21,6 +22,8 @@ const HRANA_CLOSE: &str = r#"{"type":"close"}"#;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Workload {
     Insert,
+    /// An insert with a random key, and a value of this many bytes.
+    RandomInsert(usize),
     /// An insert and an update in one request.
     Batch,
     ReadLocal,
@@ -53,6 +56,7 @@ impl Sender {
         match (self, workload) {
             (Sender::Member(member), _) => send_to_member(member, workload, row).await,
             (Sender::Etcd(etcd), Workload::Insert) => etcd.put_next().await,
+            (Sender::Etcd(etcd), Workload::RandomInsert(bytes)) => etcd.put(random_pair(bytes)).await,
             (Sender::Etcd(etcd), Workload::ReadLocal) => etcd.revision(row, true).await.map(drop),
             (Sender::Etcd(etcd), Workload::ReadLinearizable) => etcd.revision(row, false).await.map(drop),
             (Sender::Etcd(etcd), Workload::CompareAndSwap) => etcd.read_and_swap(row).await,
@@ -70,6 +74,10 @@ async fn send_to_member(member: &mut Connection, workload: Workload, row: usize)
     let read = |consistency| format!(r#"{{"query":"{READ}","parameters":[{row}],"consistency":"{consistency}"}}"#);
     let response = match workload {
         Workload::Insert => member.sql(insert()).await,
+        Workload::RandomInsert(bytes) => {
+            let pair = random_pair(bytes);
+            member.sql(format!(r#"{{"query":"INSERT INTO pairs VALUES (?, ?)","parameters":{pair:?}}}"#)).await
+        }
         Workload::Batch => {
             member
                 .sql(format!(r#"{{"statements":[{},{{"query":"{INCREMENT}","parameters":[{row}]}}]}}"#, insert()))
@@ -97,6 +105,10 @@ async fn send_to_member(member: &mut Connection, workload: Workload, row: usize)
         Workload::KvPut => member.send(Method::PUT, &format!("/1.0/kv/key{row}"), r#"{"value":"x"}"#).await,
     };
     response.map(drop)
+}
+
+fn random_pair(bytes: usize) -> [String; 2] {
+    [format!("{:016x}", rand::random::<u64>()), "v".repeat(bytes)]
 }
 
 pub fn first_result(response: &[u8]) -> Result<Value> {
