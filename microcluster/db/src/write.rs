@@ -22,6 +22,6 @@ pub(crate) use forwarder::{Forwarder, IN_FLIGHT_MAX};
 pub use lock_metrics::LockMetrics;
 pub(crate) use sequencer::Sequencer;
 pub use transaction::{
-    AsyncPrepared, AsyncSavepoint, AsyncTransaction, OptionalExtension, Prepared, Savepoint, Transaction,
+    AsyncPrepared, AsyncSavepoint, AsyncTransaction, OptionalExtension, Prepared, Savepoint, SystemTables, Transaction,
 };
 pub(crate) use transaction::{Start, Transactions};

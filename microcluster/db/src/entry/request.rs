@@ -109,6 +109,16 @@ pub(crate) enum Body {
     Client(Box<ClientWrite>),
     /// Any other SQL, with the key of its random values.
     Seeded(Box<Seeded>),
+    /// SQL that is followed by a statement of the daemon. Within a [`Seeded`], and around a [`ClientWrite`].
+    WithEpilogue(Box<WithEpilogue>),
+}
+
+/// Members send it from `Level::TRACKED_REQUESTS` on.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct WithEpilogue {
+    pub body: Body,
+    /// Runs without the request's restrictions, and has no result. If it fails, so does the request.
+    pub epilogue: Statement,
 }
 
 /// SQL that a client has sent. Members send it only once the cluster's level includes SQL permissions.
@@ -152,6 +162,7 @@ impl Body {
             Body::Script(script) => script.len(),
             Body::Client(write) => write.body.size(),
             Body::Seeded(seeded) => seeded.body.size(),
+            Body::WithEpilogue(both) => both.body.size() + both.epilogue.size(),
             Body::Restore(restore_parameters) => restore_parameters.size(),
             Body::Statements(statements) => statements.iter().map(Statement::size).sum(),
             Body::Settled(statements) | Body::Parts { parts: statements, .. } => {
@@ -169,10 +180,23 @@ impl Body {
         if let Body::Seeded(seeded) = self { Some(seeded) } else { None }
     }
 
-    /// The SQL, without the [`Seeded`] and the [`ClientWrite`] around it.
+    pub fn with_epilogue(self, epilogue: Statement) -> Body {
+        Body::WithEpilogue(Box::new(WithEpilogue { body: self, epilogue }))
+    }
+
+    pub fn epilogue(&self) -> Option<&Statement> {
+        match self {
+            Body::Seeded(seeded) => seeded.body.epilogue(),
+            Body::WithEpilogue(both) => Some(&both.epilogue),
+            _ => None,
+        }
+    }
+
+    /// The SQL, without the wrappers around it.
     pub fn sql(&self) -> &Body {
         match self {
             Body::Seeded(seeded) => seeded.body.sql(),
+            Body::WithEpilogue(both) => both.body.sql(),
             Body::Client(write) => &write.body,
             body => body,
         }
@@ -182,6 +206,7 @@ impl Body {
     pub fn sql_mut(&mut self) -> &mut Body {
         match self {
             Body::Seeded(seeded) => seeded.body.sql_mut(),
+            Body::WithEpilogue(both) => both.body.sql_mut(),
             Body::Client(write) => &mut write.body,
             body => body,
         }
@@ -198,6 +223,7 @@ impl Body {
     fn client(&self) -> Option<&ClientWrite> {
         match self {
             Body::Seeded(seeded) => seeded.body.client(),
+            Body::WithEpilogue(both) => both.body.client(),
             Body::Client(write) => Some(write),
             _ => None,
         }
@@ -209,6 +235,7 @@ impl Body {
             Body::Seeded(seeded) => {
                 Body::Seeded(Box::new(Seeded { body: seeded.body.without_permissions(), ..*seeded }))
             }
+            Body::WithEpilogue(both) => both.body.without_permissions().with_epilogue(both.epilogue),
             Body::Client(write) if write.key.is_none() => write.body,
             Body::Client(write) => Body::Client(Box::new(ClientWrite { permissions: None, ..*write })),
             body => body,

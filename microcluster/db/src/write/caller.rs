@@ -37,6 +37,12 @@ impl Caller {
         }
     }
 
+    /// This caller with the [fence of the current task](Fence::scope), if that applies.
+    pub fn with_task_fence(&self) -> Option<Box<Caller>> {
+        let fence = Fence::of_task().filter(|_| self.fence.is_none() && self.scope == Scope::User)?;
+        Some(Box::new(Caller { fence: Some(fence), ..self.clone() }))
+    }
+
     /// The body with the fence's condition.
     pub fn guard(&self, body: Body) -> Body {
         match &self.fence {

@@ -12,7 +12,7 @@ use crate::state::DiskSpace;
 pub(super) fn may_use_reserve(scope: Scope, body: &Body, space: DiskSpace) -> bool {
     let only_deletes = || match body.sql() {
         Body::Mark | Body::Rejected(_) => true,
-        Body::Restore(_) | Body::Client(_) | Body::Seeded(_) => false,
+        Body::Restore(_) | Body::Client(_) | Body::Seeded(_) | Body::WithEpilogue(_) => false,
         Body::Script(text) => are_deletions([text.as_str()]),
         Body::Statements(parts) => are_deletions(parts.iter().map(|part| &*part.sql)),
         Body::Settled(parts) | Body::Parts { parts, .. } => are_deletions(parts.iter().map(|part| &*part.sql)),

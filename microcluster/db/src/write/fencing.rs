@@ -7,6 +7,10 @@ use std::sync::Arc;
 
 use crate::entry::{Body, CLOSED_FENCE, Error, Statement, Value};
 
+tokio::task_local! {
+    static OF_TASK: Fence;
+}
+
 /// A condition that has to be true where a write is applied.
 #[derive(Clone, Debug)]
 pub struct Fence {
@@ -22,6 +26,20 @@ impl Fence {
         // released member can apply it.
         let sql = format!("SELECT json_type('{{}}', CASE WHEN {condition} THEN '$' ELSE '{CLOSED_FENCE}' END)");
         Fence { guard: Arc::new(Statement { sql, parameters }), rejection: rejection.into() }
+    }
+
+    /// Runs `work`, whose writes to the application's tables have this fence unless their handle has its own.
+    pub fn scope<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
+        OF_TASK.scope(self, work)
+    }
+
+    pub(super) fn of_task() -> Option<Fence> {
+        OF_TASK.try_with(Fence::clone).ok()
+    }
+
+    /// Like [`Fence::guard`], for a client that may not read the condition's tables. The condition has no result.
+    pub(super) fn guard_restricted(&self, body: Body) -> Body {
+        body.with_epilogue(Statement::clone(&self.guard))
     }
 
     /// The same request with the condition. It comes last, because the place of a statement decides its random numbers.
@@ -44,6 +62,7 @@ impl Fence {
                 seeded.body = self.guard(seeded.body);
                 Body::Seeded(seeded)
             }
+            Body::WithEpilogue(both) => self.guard(both.body).with_epilogue(both.epilogue),
             other @ (Body::Mark | Body::Restore(_) | Body::Rejected(_)) => other,
         }
     }

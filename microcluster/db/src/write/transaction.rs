@@ -18,6 +18,7 @@ mod queue;
 mod rows;
 mod run;
 mod savepoint;
+mod system_tables;
 mod task;
 mod thread_pool;
 mod trial;
@@ -55,6 +56,7 @@ pub use interactive::{AsyncPrepared, AsyncSavepoint, AsyncTransaction};
 pub use prepared::Prepared;
 pub use rows::OptionalExtension;
 pub use savepoint::Savepoint;
+pub use system_tables::SystemTables;
 
 /// How many closures run without the lock at the same time, for the application and for the cluster itself. They do not
 /// share slots, because a closure that never returns keeps its slot.

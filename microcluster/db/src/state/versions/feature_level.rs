@@ -94,6 +94,8 @@ impl Level {
 
     /// Members record the SQL functions and collations that their application declares.
     pub const DECLARATIONS: u64 = 22;
+    /// The cluster records tracked requests, a write can have an epilogue, and members list their running handlers.
+    pub const TRACKED_REQUESTS: u64 = 22;
     /// Entries say that their SQL has succeeded, and a member that has diverged stores that and waits for its rebuild.
     pub const OUTCOME_CHECKS: u64 = 22;
     /// The migration record says which of its texts have run.

@@ -41,9 +41,16 @@ impl Forwarder {
     pub async fn submit(self: &Arc<Self>, caller: &Caller, body: Body) -> Result<(u64, Vec<QueryResult>), Error> {
         caller.settled().await;
         caller.check_access()?;
-        let is_guarded = caller.fence.is_some() && !body.is_alone();
+        let fenced = caller.with_task_fence();
+        let caller = fenced.as_deref().unwrap_or(caller);
         let mut examined = to_examine(&body);
-        let (mut body, mut terms, started) = (caller.guard(body), caller.terms(), Instant::now());
+        let (is_guarded, mut body) = match &caller.fence {
+            Some(fence) if body.permissions().is_some() && self.shared.has_version(Level::TRACKED_REQUESTS) => {
+                (false, fence.guard_restricted(body))
+            }
+            fence => (fence.is_some() && !body.is_alone(), caller.guard(body)),
+        };
+        let (mut terms, started) = (caller.terms(), Instant::now());
         self.check(caller.scope, &body)?;
         let (authorization, mut reauthorized_at) = (Authorization::current(), None);
         let (index, mut results) = loop {

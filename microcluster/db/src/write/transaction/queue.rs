@@ -87,7 +87,8 @@ impl Transactions {
             });
         }
         let (id, (sender, done)) = (self.queue.next_id.fetch_add(1, Ordering::Relaxed), oneshot::channel());
-        let (client, caller, queued_at) = (caller.client(), caller.clone(), Instant::now());
+        let caller = caller.with_task_fence().map_or_else(|| caller.clone(), |fenced| *fenced);
+        let (client, queued_at) = (caller.client(), Instant::now());
         let slot = Arc::default();
         let commit = caller.order.clone().map(|order| (order, Arc::clone(&slot)));
         let job = Job {

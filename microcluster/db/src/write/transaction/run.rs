@@ -56,6 +56,8 @@ pub(super) struct Run {
     /// A checksum of the results of the writes, as long as the transaction may have to be replayed.
     pub digest: Cell<Option<u32>>,
     pub writes: RefCell<Vec<Write>>,
+    /// The daemon's own write, after all others.
+    pub epilogue: RefCell<Option<Statement>>,
     /// How many writes have started. Each gets the next stream of random values, also if it fails or is undone.
     attempts: Cell<u64>,
     pub writes_bytes: Cell<usize>,
@@ -94,6 +96,7 @@ impl Run {
             trial: None,
             digest: Cell::default(),
             writes: RefCell::default(),
+            epilogue: RefCell::default(),
             attempts: Cell::default(),
             writes_bytes: Cell::default(),
             results_bytes: Cell::default(),
@@ -121,11 +124,13 @@ impl Run {
     pub fn take_writes(&self) -> Option<Recorded> {
         let (statements, streams): (Vec<Statement>, _) =
             self.writes.take().into_iter().map(|write| (write.statement, write.stream)).unzip();
+        let epilogue = self.epilogue.take();
         let body = match self.asks_for_connection_state.get() {
-            _ if statements.is_empty() => return None,
+            _ if statements.is_empty() && epilogue.is_none() => return None,
             true => Body::Settled(statements),
             false => Body::Statements(statements.into()),
         };
+        let body = epilogue.into_iter().fold(body, Body::with_epilogue);
         let (seed, body) = match self.environment.1 {
             Seed::Predictable(seed) => (seed, body),
             Seed::Secret(key) => (0, Body::Seeded(Box::new(Seeded { key, streams, body }))),

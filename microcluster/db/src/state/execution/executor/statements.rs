@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use rusqlite::{CachedStatement, StatementStatus};
+use rusqlite::{CachedStatement, StatementStatus, params_from_iter};
 
 use super::rows::{Queried, query};
 use super::virtual_tables::schema_row;
@@ -29,6 +29,20 @@ enum Next {
 
 impl Executor {
     pub(super) fn run_body(&self, request: &Request, collected: &mut Collected) -> Result<(), Stop> {
+        self.run_sql(request, collected)?;
+        // A statement may have rolled the whole transaction back.
+        let epilogue = request.body.epilogue().filter(|_| self.is_in_transaction());
+        epilogue.map_or(Ok(()), |epilogue| Ok(self.run_epilogue(epilogue)?))
+    }
+
+    /// Runs the daemon's own statement at the end of a request or a closure.
+    pub fn run_epilogue(&self, Statement { sql, parameters }: &Statement) -> rusqlite::Result<()> {
+        self.as_engine(|connection| {
+            connection.prepare_cached(&self.privileged(sql))?.query(params_from_iter(parameters))?.next().map(drop)
+        })
+    }
+
+    fn run_sql(&self, request: &Request, collected: &mut Collected) -> Result<(), Stop> {
         match request.body.sql() {
             Body::Statements(statements) => (0..)
                 .zip(statements.iter())
@@ -40,7 +54,7 @@ impl Executor {
             }
             // `restore` runs the statements of a restore itself.
             Body::Mark | Body::Restore(_) => Ok(()),
-            Body::Client(_) | Body::Seeded(_) => Err(Stop::refused("the request is malformed")),
+            Body::Client(_) | Body::Seeded(_) | Body::WithEpilogue(_) => Err(Stop::refused("the request is malformed")),
             Body::Rejected(failure) => Err(Stop::Failure(failure.clone())),
         }
     }
