@@ -4,7 +4,7 @@
 use std::fmt;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use http::{HeaderName, HeaderValue, Method, StatusCode};
 
@@ -22,6 +22,9 @@ pub struct CallScope {
     proofs: Mutex<Vec<Proof>>,
     was_throttled: AtomicBool,
     has_dropped_writes: AtomicBool,
+    removes_member: AtomicBool,
+    /// Set for a tracked request. Its calls to other members carry it, and thus share its lock.
+    pub lock_group: OnceLock<HeaderValue>,
     /// The request's [`CallScope::CHAIN`] header.
     pub(crate) chain: Option<HeaderValue>,
 }
@@ -78,6 +81,18 @@ impl CallScope {
     #[must_use]
     pub fn has_dropped_writes(&self) -> bool {
         self.has_dropped_writes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_removal() {
+        if let Some(scope) = CallScope::current() {
+            scope.removes_member.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether the request has asked for a member's removal, which must not wait for it in turn.
+    #[must_use]
+    pub fn removes_member(&self) -> bool {
+        self.removes_member.load(Ordering::Relaxed)
     }
 
     /// Whether this status would tell the client that nothing was executed, although something may have been.

@@ -5,6 +5,9 @@ mod connect;
 mod failover;
 mod query;
 
+mod once;
+mod operations;
+
 mod list;
 mod subscribe;
 #[cfg(feature = "websocket")]
@@ -52,11 +55,13 @@ use tokio::sync::watch;
 pub use self::backup::BackupStream;
 use self::call_chain::PeerCall;
 use self::failover::Servers;
+pub use self::once::OnceRequest;
 use self::pool::ConnectionPool;
 pub use self::sql::SqlDumpStream;
 pub use self::subscribe::Follow;
 #[cfg(feature = "websocket")]
 pub use self::websocket::{Message, WebSocket};
+use crate::key_headers::{REQUIRE_KEY, require_key};
 use crate::{Error, Name, Secret};
 
 /// The default timeout of a call. It restarts whenever a part of a body is sent or received.
@@ -186,6 +191,9 @@ impl Client {
     fn put_headers(&self, headers: &mut HeaderMap) {
         for (name, value) in &self.headers {
             headers.insert(name, value.clone());
+        }
+        if self.headers.contains_key(REQUIRE_KEY) {
+            require_key(headers);
         }
         if let Some(token) = &self.renewed_token {
             headers.insert(AUTHORIZATION, users::authorization(&token.borrow()));

@@ -47,6 +47,7 @@ mod client;
 mod error;
 mod invitation;
 mod key_formats;
+mod key_headers;
 mod names;
 mod query_string;
 #[cfg(feature = "schema")]
@@ -70,13 +71,19 @@ pub mod internal {
     pub use crate::client::call_chain::PeerCall;
     pub use crate::client::target::REQUIRE_TARGET;
     pub use crate::query_string::QueryString;
+
+    /// The headers of requests with idempotency keys.
+    pub mod key_headers {
+        pub use crate::key_headers::*;
+    }
 }
 
 #[doc(hidden)]
 pub use backoff::Backoff;
 pub use client::target::path_segment;
 pub use client::{
-    BackupStream, Client, Follow, NOTIFICATION_USER_AGENT, RawResponse, SqlDumpStream, TIMEOUT_DEFAULT, TIMEOUT_INIT,
+    BackupStream, Client, Follow, NOTIFICATION_USER_AGENT, OnceRequest, RawResponse, SqlDumpStream, TIMEOUT_DEFAULT,
+    TIMEOUT_INIT,
 };
 #[cfg(feature = "websocket")]
 pub use client::{Message, WebSocket};
@@ -105,11 +112,12 @@ pub use types::{
     DaemonConfigUpdate, DaemonReport, DaemonStatus, DatabaseStatus, DiskStatus, DivergenceReport, Empty, Envelope,
     EnvelopeType, EventKind, FaultTolerance, HeartbeatInfo, Hook, HostRequest, InitConfig, InitConfigError,
     InvitationRequest, Issuer, JobStatus, JoinRequest, JoinResponse, KeyPair, Labels, Leader, LogLevels, Member,
-    MemberLocal, MemberProbe, MemberReport, MemberStatus, MemberUpdate, MemberVerdict, NewMemberHook, ProbeResult,
-    RegistrationRecord, RegistrationState, RemovalHook, RenewedCertificate, RepairProgress, ReplacedReplica,
-    ResetRequest, RestoreReport, Role, RoleWish, RunningStatement, ServerConfig, ServerReport, ServerStatus,
-    ShutdownReport, ShutdownRequest, SignedIn, SqlBatch, SqlDump, SqlGrant, SqlPermissions, SqlRequest, SqlResult,
-    SqlResultType, SqlResults, SqlStatement, StatementKind, StepProgress, TaskStatus, TicketRecord, TicketRequest,
-    Timestamp, TimestampError, TokenRecord, TokenRequest, UpgradeMember, UpgradeReport, UpgradeRequest, UpgradeStatus,
-    UserRecord, UserRemoval, UserRequest, Verdict, Verification, WhoAmI,
+    MemberLocal, MemberProbe, MemberReport, MemberStatus, MemberUpdate, MemberVerdict, NewMemberHook, OperationList,
+    OperationRecord, OperationState, ProbeResult, RegistrationRecord, RegistrationState, RemovalHook,
+    RenewedCertificate, RepairProgress, ReplacedReplica, ResetRequest, RestoreReport, Role, RoleWish, RunningRequest,
+    RunningStatement, ServerConfig, ServerReport, ServerStatus, ShutdownReport, ShutdownRequest, SignedIn, SqlBatch,
+    SqlDump, SqlGrant, SqlPermissions, SqlRequest, SqlResult, SqlResultType, SqlResults, SqlStatement, StatementKind,
+    StepProgress, TaskStatus, TicketRecord, TicketRequest, Timestamp, TimestampError, TokenRecord, TokenRequest,
+    UpgradeMember, UpgradeReport, UpgradeRequest, UpgradeStatus, UserRecord, UserRemoval, UserRequest, Verdict,
+    Verification, WhoAmI,
 };

@@ -8,6 +8,7 @@ use http::{HeaderValue, Request, StatusCode};
 use super::Client;
 use crate::Error;
 use crate::call_scope::CallScope;
+use crate::key_headers::LOCK_GROUP;
 
 /// These two limits stop a loop whose requests differ each time.
 const FAN_OUTS_MAX: usize = 4;
@@ -58,6 +59,9 @@ impl Client {
         }
         let chain = HeaderValue::try_from(chain).map_err(|e| Error::Request { path: path.into(), source: e.into() })?;
         request.headers_mut().insert(CallScope::CHAIN, chain);
+        if let Some(group) = scope.as_ref().and_then(|scope| scope.lock_group.get()) {
+            request.headers_mut().insert(LOCK_GROUP, group.clone());
+        }
         Ok(())
     }
 }

@@ -195,8 +195,7 @@ impl Client {
     /// # Errors
     /// See [`Error`]; 404 when no member has this name.
     pub async fn remove_cluster_member(&self, name: &Name, force: bool) -> Result<(), Error> {
-        let force = if force { "?force=1" } else { "" };
-        self.with_hook_timeout().empty(Method::DELETE, &format!("/core/1.0/cluster/{name}{force}"), ()).await
+        self.remove_cluster_member_with_warnings(name, force, false).await.map(drop)
     }
 
     /// [Removes a member](Client::remove_cluster_member) and deletes its data. An unreachable member
@@ -205,8 +204,34 @@ impl Client {
     /// # Errors
     /// See [`Error`]; 404 when no member has this name.
     pub async fn remove_cluster_member_and_data(&self, name: &Name, force: bool) -> Result<(), Error> {
-        let path = format!("/core/1.0/cluster/{name}?force={}&delete-data=1", u8::from(force));
-        self.with_hook_timeout().empty(Method::DELETE, &path, ()).await
+        self.remove_cluster_member_with_warnings(name, force, true).await.map(drop)
+    }
+
+    /// [Removes a member](Client::remove_cluster_member), and returns a warning for each of the application's requests
+    /// that has outlasted the member's drain timeout. A forced removal does not wait for them, and returns none.
+    ///
+    /// # Errors
+    /// See [`Error`]; 404 when no member has this name.
+    pub async fn remove_cluster_member_with_warnings(
+        &self,
+        name: &Name,
+        force: bool,
+        delete_data: bool,
+    ) -> Result<Vec<String>, Error> {
+        #[derive(serde::Deserialize)]
+        struct Warned {
+            warnings: Vec<String>,
+        }
+        let path = match (force, delete_data) {
+            (_, true) => format!("/core/1.0/cluster/{name}?force={}&delete-data=1", u8::from(force)),
+            (true, false) => format!("/core/1.0/cluster/{name}?force=1"),
+            (false, false) => format!("/core/1.0/cluster/{name}"),
+        };
+        crate::call_scope::CallScope::note_removal();
+        let client = self.with_hook_timeout();
+        let body = client.within_timeout(client.answer(Method::DELETE, &path, bytes::Bytes::new())).await?;
+        client.metadata::<serde::de::IgnoredAny>(&path, &body)?;
+        Ok(serde_json::from_slice(&body).map(|Warned { warnings }| warnings).unwrap_or_default())
     }
 
     /// Transfers leadership to the voter `name`, and returns when it leads.

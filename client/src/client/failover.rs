@@ -138,6 +138,25 @@ impl Client {
         }
     }
 
+    /// A copy whose current member other requests do not change.
+    pub(super) fn with_own_turn(&self) -> Client {
+        let own = |it: &Servers| Servers { all: it.all.clone(), current: it.current.load(Ordering::Relaxed).into() };
+        Client { servers: self.servers.as_deref().map(own).map(Arc::new), ..self.clone() }
+    }
+
+    pub(super) fn skip_member(&self) {
+        if let Some(servers) = &self.servers {
+            servers.current.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Continues with the member that has responded to `copy`.
+    pub(super) fn adopt_turn(&self, copy: &Client) {
+        if let (Some(own), Some(copy)) = (&self.servers, &copy.servers) {
+            own.current.store(copy.current.load(Ordering::Relaxed), Ordering::Relaxed);
+        }
+    }
+
     fn no_server(&self) -> Error {
         let source = std::io::ErrorKind::NotConnected.into();
         Error::Unreachable { server: self.shared.server().clone(), source }

@@ -22,11 +22,7 @@ impl Client {
         path: &str,
         body: impl Serialize,
     ) -> Result<T, Error> {
-        let body = match serde_json::to_vec(&body) {
-            Ok(json) if json == b"null" => Bytes::new(),
-            Ok(json) => json.into(),
-            Err(source) => return Err(Error::Request { path: path.into(), source: source.into() }),
-        };
+        let body = json_body(path, &body)?;
         let body = self.within_timeout(self.answer(method, path, body)).await?;
         self.metadata(path, &body)
     }
@@ -57,5 +53,14 @@ impl Client {
             head.headers.insert(USER_AGENT, HeaderValue::from_static(NOTIFICATION_USER_AGENT));
         }
         self.within_timeout(self.exchange(Request::from_parts(head, body))).await
+    }
+}
+
+/// `()` is no body.
+pub(super) fn json_body(path: &str, body: &impl Serialize) -> Result<Bytes, Error> {
+    match serde_json::to_vec(body) {
+        Ok(json) if json == b"null" => Ok(Bytes::new()),
+        Ok(json) => Ok(json.into()),
+        Err(source) => Err(Error::Request { path: path.into(), source: source.into() }),
     }
 }

@@ -79,6 +79,9 @@ pub struct MemberProbe {
     /// A warning for each applied migration that the member's release has edited or replaced without accepting that.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub changed_migrations: Vec<String>,
+    /// The application's mutating requests that have been running on the member for ten seconds or more.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub running_requests: Vec<crate::RunningRequest>,
     /// The fields of this record that the member could not collect, with the reasons.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub missing: BTreeMap<String, String>,

@@ -39,6 +39,9 @@ pub struct UpgradeReport {
     pub error: Option<String>,
     /// Human-readable descriptions of the interruptions that clients will see during the remaining steps.
     pub pauses: Vec<String>,
+    /// The application's mutating requests that have been running for ten seconds or more.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub running_requests: Vec<crate::RunningRequest>,
 }
 
 /// One member during an upgrade.

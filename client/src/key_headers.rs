@@ -1,0 +1,45 @@
+//! The headers with which clients and daemons agree that a request runs at most once.
+
+use http::{HeaderMap, HeaderName, HeaderValue};
+
+/// Identifies a request across its repetitions.
+pub const KEY: HeaderName = HeaderName::from_static("idempotency-key");
+/// With this header, a mutating request fails instead of running on a route that would ignore its key.
+pub const REQUIRE_KEY: HeaderName = HeaderName::from_static("microcluster-require-key");
+/// Has the operation's ID, in a response that is its outcome. A repetition would not change it.
+pub const OPERATION: HeaderName = HeaderName::from_static("microcluster-operation");
+/// Marks the outcome of an earlier request with the same key.
+pub const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
+/// In a member's call: the exclusive request that makes the call, and whose lock it shares.
+pub const LOCK_GROUP: HeaderName = HeaderName::from_static("microcluster-lock-group");
+
+/// Names the recovery that a member's database stems from.
+pub const RECOVERY: HeaderName = HeaderName::from_static("microcluster-recovery");
+/// Daemons before 0.1.16 ignore [`REQUIRE_KEY`], but reject any request whose first [`RECOVERY`] header is invalid.
+/// Later ones skip this value. Unlike a query for the version, this also works behind a load balancer.
+pub const NOT_FOR_OLD_DAEMONS: &str = "requires-key";
+/// Their response, with the status 400.
+pub(crate) const REJECTION_BY_OLD_DAEMON: &str = "the header microcluster-recovery is invalid";
+
+/// Makes every daemon reject the request, unless it honours the key.
+pub fn require_key(headers: &mut HeaderMap) {
+    headers.insert(REQUIRE_KEY, HeaderValue::from_static("1"));
+    let recovery = recovery(headers).cloned();
+    headers.insert(RECOVERY, HeaderValue::from_static(NOT_FOR_OLD_DAEMONS));
+    if let Some(recovery) = recovery {
+        headers.append(RECOVERY, recovery);
+    }
+}
+
+/// The [`RECOVERY`] header that a member has sent.
+#[must_use]
+pub fn recovery(headers: &HeaderMap) -> Option<&HeaderValue> {
+    headers.get_all(RECOVERY).iter().find(|value| *value != NOT_FOR_OLD_DAEMONS)
+}
+
+/// A new key of 128 random bits. `None` if the system provides no random numbers.
+#[must_use]
+pub fn random_key() -> Option<String> {
+    let random = ring::rand::generate(&ring::rand::SystemRandom::new()).ok()?;
+    Some(format!("{:032x}", u128::from_be_bytes(random.expose())))
+}

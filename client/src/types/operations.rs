@@ -1,0 +1,96 @@
+//! An application's requests: those that are running on a member, and those whose outcome the cluster records.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Timestamp;
+
+/// A mutating request whose handler is running.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RunningRequest {
+    /// The member that runs the handler.
+    pub member: String,
+    /// The method and the route's path, such as `POST /1.0/disks/{name}`.
+    pub route: String,
+    /// Who has sent it. Empty for users other than admins.
+    pub caller: String,
+    /// How long the handler has been running, in milliseconds.
+    pub elapsed_ms: u64,
+}
+
+/// The record of a tracked request, or of a write with an idempotency key.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct OperationRecord {
+    /// Identifies it in the cluster. Later operations have higher IDs.
+    pub id: u64,
+    /// The request's `Idempotency-Key`. Omitted if it had none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// Who has sent it.
+    pub caller: String,
+    /// The method and the path, without the query.
+    pub request: String,
+    /// The member that has started the handler.
+    pub member: String,
+    /// The lock that it holds while it runs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lock: Option<String>,
+    /// Whether it has an outcome.
+    pub state: OperationState,
+    /// The HTTP status of its response, once it has finished.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub status: Option<u16>,
+    /// Why it was interrupted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
+    /// When it started.
+    pub started_at: Timestamp,
+    /// When it finished, or when the interruption was recorded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ended_at: Option<Timestamp>,
+}
+
+/// The state of an [`OperationRecord`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum OperationState {
+    /// Its member has reported no outcome. That member may be down.
+    Running,
+    /// The handler has responded, with any status.
+    Finished,
+    /// It has no response, and may have done any part of its work.
+    Interrupted,
+    /// A state from a later version.
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
+/// The response of `GET /core/1.0/operations`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct OperationList {
+    /// The running operations and then the others, each with the newest first.
+    pub operations: Vec<OperationRecord>,
+    /// Whether there are more than the limit allows.
+    pub is_truncated: bool,
+}
+
+impl fmt::Display for RunningRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let RunningRequest { member, route, caller, elapsed_ms } = self;
+        let from = if caller.is_empty() { "" } else { " from " };
+        write!(f, "{route}{from}{caller}, running on {member} for {} s", elapsed_ms / 1000)
+    }
+}
