@@ -37,6 +37,8 @@ mod route_table;
 mod slots;
 mod stages;
 mod streams;
+mod tracking;
+mod unknown_outcome;
 
 pub(crate) use auth::custom_authenticator::Authenticator;
 pub use auth::revocation::Revocation;
@@ -71,8 +73,8 @@ pub(crate) use release_signal::ReleaseSignal;
 pub(crate) use request_scope::RequestScope;
 pub(crate) use route::Access as CoreAccess;
 pub(crate) use route::{
-    AccessCheck, Connection, ErrorForm, Handler, Head, ListenerKind, Owner, Peer, Phase, Route, WhileStopping, erase,
-    takes_raw_body,
+    AcceptedClient, AccessCheck, Connection, ErrorForm, Handler, Head, ListenerKind, Owner, Peer, Phase, Route,
+    Tracking, WhileStopping, erase, takes_raw_body,
 };
 pub(crate) use route_table::description::Description;
 #[cfg(any(test, feature = "test-util"))]
@@ -83,3 +85,7 @@ pub(crate) use streams::file_ranges::ServedFile;
 pub(crate) use streams::server_sent_events::{ServerSent, begins_after, stream_events};
 pub(crate) use streams::stream_shutdown::ENDLESS;
 pub(crate) use streams::websocket_close::{ByteStream, End, OwnedStream, READ_BUFFER_BYTES, StreamOwner};
+pub use tracking::Once;
+pub(crate) use tracking::{
+    Executions, KeyedRoutes, RunningHandlers, close_records, expire_records, takes_once, with_tracking,
+};

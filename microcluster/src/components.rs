@@ -7,7 +7,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::api::{Authenticator, Description, HeldSessions, OtherListeners};
+use crate::api::{Authenticator, Description, Executions, HeldSessions, KeyedRoutes, OtherListeners, RunningHandlers};
 use crate::backup::{Backups, FileVersion, Restores, Shipping};
 use crate::cluster::ModuleTables;
 use crate::diagnosis::ProblemMetric;
@@ -29,6 +29,9 @@ pub(crate) struct Components {
     pub module_tables: ModuleTables,
     pub sql_sessions: Arc<HeldSessions>,
     pub openapi: Description,
+    pub keyed_routes: KeyedRoutes,
+    pub running_handlers: RunningHandlers,
+    pub executions: Executions,
     pub other_listeners: OtherListeners,
 
     pub job_progress: Arc<JobProgress>,
@@ -77,6 +80,9 @@ impl Components {
             module_tables: ModuleTables::default(),
             sql_sessions: Arc::default(),
             openapi: Description::new(&[]),
+            keyed_routes: KeyedRoutes::default(),
+            running_handlers: RunningHandlers::default(),
+            executions: Executions::default(),
             other_listeners: OtherListeners::new(&[], std::iter::empty()),
             job_progress: Arc::default(),
             member_jobs: MemberJobs::default(),

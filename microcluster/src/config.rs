@@ -3,6 +3,7 @@
 mod backup_schedule;
 mod budget_sizes;
 mod defaults;
+mod operation_limits;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -15,6 +16,7 @@ use crate::yaml;
 
 pub use backup_schedule::BackupSchedule;
 pub(crate) use budget_sizes::BudgetSizes;
+pub(crate) use operation_limits::OperationLimits;
 
 /// API extensions of the daemon itself: features beyond the endpoints that clients may rely on.
 const EXTENSIONS_INTERNAL: [&str; 2] = ["internal:runtime_extension_v1", "internal:rename_core_endpoints"];
@@ -103,6 +105,7 @@ pub(crate) struct Settings {
     /// Requests to the application and of SQL that are handled at the same time.
     pub requests_max: usize,
     pub budgets: BudgetSizes,
+    pub operation_limits: OperationLimits,
     /// How long a request to the application may take until its response begins, unless its action has a timeout.
     pub request_timeout: Option<Duration>,
     /// How long a stopping daemon lets requests continue.

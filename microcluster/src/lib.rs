@@ -266,6 +266,7 @@ pub mod monitoring {
 /// Pass a handler directly to its [`Endpoint`], and wrap it in [`action`] to set options. Use [`operation`] instead
 /// only if the route should be in the OpenAPI description, and [`service`] only to mount an existing router.
 pub mod routing {
+    pub use crate::api::Once;
     pub use crate::extension::{
         Action, AdditionalServer, CoreApiServer, Describe, IntoAction, IntoOperation, List, Page, RequestHead,
         WebSocket, WebSocketUpgrade, feed, operation, service,

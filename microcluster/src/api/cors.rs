@@ -9,7 +9,9 @@ use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, Method};
 
 /// The response headers that a page may read, in addition to those that browsers always show.
-const EXPOSED: HeaderValue = HeaderValue::from_static("Audit-Id, Date, ETag, Retry-After, Warning, X-Request-Id");
+const EXPOSED: HeaderValue = HeaderValue::from_static(
+    "Audit-Id, Date, ETag, Idempotent-Replayed, Microcluster-Operation, Retry-After, Warning, X-Request-Id",
+);
 /// For how many seconds a browser may cache a preflight response.
 const MAX_AGE: HeaderValue = HeaderValue::from_static("600");
 

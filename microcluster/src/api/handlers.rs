@@ -18,6 +18,7 @@ mod health_record;
 pub(super) mod internal;
 pub(super) mod log_levels;
 pub(super) mod metrics;
+pub(super) mod operations;
 pub(super) mod rebuild;
 pub(super) mod registrations;
 pub(super) mod repair;

@@ -55,9 +55,15 @@ impl<T: DeserializeOwned + Serialize, const IS_MAP: bool> FromRequest<State> for
     }
 }
 
+impl<T> Changed<T> {
+    pub fn new(result: T, warnings: Vec<String>) -> Changed<T> {
+        Changed { envelope: Envelope::success(result), warnings }
+    }
+}
+
 impl IgnoredFields {
     pub fn added_to<T>(self, ApiResponse(result): ApiResponse<T>) -> Changed<T> {
-        Changed { envelope: Envelope::success(result), warnings: self.0 }
+        Changed::new(result, self.0)
     }
 
     fn find(&mut self, prefix: &str, sent: &Value, understood: &Value) {

@@ -186,6 +186,35 @@ pub(crate) struct AccessCheck {
     pub is_repeated: bool,
 }
 
+/// The client whose credentials an access check has accepted.
+#[derive(Debug)]
+pub(crate) struct AcceptedClient {
+    pub key: ClientKey,
+    /// Unlike the key, this has no collisions, so it can own idempotency keys.
+    pub name: Vec<u8>,
+}
+
+/// How a route honours idempotency keys.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Tracking {
+    None,
+    /// The handler has the extractor `Once`.
+    InTransaction,
+    Tracked {
+        lock: Option<String>,
+    },
+}
+
+impl Tracking {
+    pub fn is_tracked(&self) -> bool {
+        matches!(self, Tracking::Tracked { .. })
+    }
+
+    pub fn lock(&self) -> Option<&str> {
+        if let Tracking::Tracked { lock } = self { lock.as_deref() } else { None }
+    }
+}
+
 /// A request without its body, for checks before the body is read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Head<'a> {
@@ -194,7 +223,7 @@ pub(crate) struct Head<'a> {
     pub headers: &'a HeaderMap,
     pub certificates: &'a ClientCertificates,
     /// Where an access check names the client whose credentials it has accepted.
-    pub accepted: Option<&'a Arc<OnceLock<ClientKey>>>,
+    pub accepted: Option<&'a Arc<OnceLock<AcceptedClient>>>,
 }
 
 impl<'a> Head<'a> {
@@ -254,6 +283,7 @@ pub(crate) struct Route {
     pub detached: bool,
     /// A repetition does no harm, so an effect changes no status.
     pub is_idempotent: bool,
+    pub tracking: Tracking,
     /// A core route that operators and members need during an outage, so its caller need not be confirmed first.
     pub works_without_quorum: bool,
     /// How long the handler may take.

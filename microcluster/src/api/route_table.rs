@@ -9,6 +9,7 @@ mod database;
 pub(super) mod description;
 mod fleet;
 mod internal;
+mod operations;
 pub(super) mod permitted_routes;
 mod row;
 #[cfg(test)]
@@ -63,6 +64,11 @@ pub(super) const CHAPTERS: &[Chapter] = &[
         name: "database",
         about: "The replicated database: SQL, backup, restore and verification.",
         routes: database::routes,
+    },
+    Chapter {
+        name: "operations",
+        about: "The records of an application's tracked requests.",
+        routes: operations::routes,
     },
 ];
 

@@ -5,12 +5,12 @@ pub(super) mod audit;
 mod authenticate;
 mod authorize;
 mod exchange;
+mod identify;
 mod limit;
 mod place;
 mod run;
 mod settle;
 mod supervise;
-mod unknown_outcome;
 
 use axum::response::{IntoResponse, Response};
 
@@ -19,6 +19,7 @@ use self::audit::audit;
 use self::authenticate::authenticate;
 use self::authorize::authorize;
 pub(super) use self::exchange::Exchange;
+use self::identify::{Identified, identify};
 use self::limit::limit;
 use self::place::{Placed, place};
 use self::run::run;
@@ -35,9 +36,13 @@ pub(super) async fn respond(mut exchange: Exchange<'_>) -> Response {
         audited = audit(&exchange);
         let mut turn = admit(&mut exchange).await?;
         let access = authorize(&mut exchange, identity, &mut turn).await?;
-        let (call, held) = limit(&mut exchange, &access).await?;
+        let (mut call, held) = limit(&mut exchange, &access).await?;
         let work = Box::pin(async move {
-            match place(call).await? {
+            let placed = match identify(&mut call).await? {
+                Identified::MayRun => place(call).await?,
+                Identified::Repetition => Placed::Here(call),
+            };
+            match placed {
                 Placed::Here(call) => run(call).await,
                 Placed::Elsewhere(response) => Ok(response),
             }

@@ -40,4 +40,20 @@ impl Builder {
         self.application.write_timeouts = timeouts;
         self
     }
+
+    /// Sets how many records of [tracked requests](crate::Action::tracked) and [keyed writes](crate::Once) the cluster
+    /// keeps for one caller, and their total size in bytes. Default: 100,000 and 64 MiB. Further requests get 429 until
+    /// records expire. Startup fails below one record or 128 KiB.
+    pub fn operation_limits(mut self, records: u64, bytes: u64) -> Self {
+        let limits = &mut self.application.settings.operation_limits;
+        (limits.records, limits.bytes) = (records, bytes);
+        self
+    }
+
+    /// Sets how long such a record stays after its request has ended. A later repetition runs again. Default: one day.
+    /// Startup fails below one second, and above 365 days.
+    pub fn operation_retention(mut self, retention: std::time::Duration) -> Self {
+        self.application.settings.operation_limits.retention = retention;
+        self
+    }
 }

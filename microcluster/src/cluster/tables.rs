@@ -9,6 +9,7 @@ pub mod marks;
 pub mod members;
 pub mod migrations;
 pub mod registrations;
+pub mod request_records;
 pub mod schema;
 pub mod settings;
 pub mod tokens;

@@ -12,7 +12,7 @@ use super::second_cluster_guard::WatchingResolver;
 use super::servers::reconcile_servers;
 use super::upgrade_hook::watch_versions;
 use super::{CoreShared, TaskMessage};
-use crate::api::{Api, ListenerKind};
+use crate::api::{Api, ListenerKind, close_records, expire_records};
 use crate::backup::run_backup_schedule;
 use crate::changes::{Feeds, Histories};
 use crate::cluster::divergence_check::{detect_divergence, follow_comparisons};
@@ -204,6 +204,8 @@ impl CoreShared {
         spawn_member_jobs(&self.state, node, tasks);
         let heartbeats = self.state.components().heartbeats.clone();
         supervisor.spawn(tasks, "presence", &node.system_db, move |db, _| heartbeats.clone().track_uptime(db));
+        supervisor.spawn(tasks, "operations", &context, |it, task| close_records(it.state, it.node, task));
+        supervisor.spawn(tasks, "operation expiry", &context, |it, task| expire_records(it.state, it.node, task));
         supervisor.spawn(tasks, "feeds", &node.upgrades, maintain_feeds);
         supervisor.spawn(tasks, "events", &node.events, run_event_log);
         supervisor.spawn(tasks, "vacuum", node, |node, task| vacuum_when_due(node.system_db.clone(), node.id, task));

@@ -12,6 +12,8 @@ use crate::tasks::blocking;
 
 /// How long a stop waits for a bootstrap or a join to reach a step at which it can be interrupted.
 const INIT_STOP_TIMEOUT: Duration = Duration::from_secs(3);
+/// The log does not mention the requests that finish within this time.
+const QUIET_DRAIN: Duration = Duration::from_millis(250);
 
 impl Core {
     /// Transfers the vote and the leadership, drains the requests, and stops each part before those that it needs.
@@ -40,7 +42,7 @@ impl Core {
         // All listeners share one drain deadline.
         let deadline = Instant::now() + drain;
         tokio::join!(
-            shared.requests.shutdown(drain),
+            shared.drain_requests(drain),
             self.control_socket.close(drain),
             shared.close_pre_init(),
             shared.servers.stop()
@@ -68,6 +70,16 @@ impl Core {
 }
 
 impl CoreShared {
+    async fn drain_requests(&self, drain: Duration) {
+        let mut drained = std::pin::pin!(self.requests.shutdown(drain));
+        if tokio::time::timeout(QUIET_DRAIN.min(drain / 2), drained.as_mut()).await.is_err() {
+            for request in self.state.components().running_handlers.all() {
+                tracing::warn!("the shutdown waits up to {drain:?} for {request}");
+            }
+            drained.await;
+        }
+    }
+
     /// Waits for the jobs that run on this member, which end by themselves when the daemon stops.
     async fn has_ended_jobs(&self, limit: Duration) {
         let progress = &self.state.components().job_progress;

@@ -23,7 +23,7 @@ use super::{
     Application, COMMANDS_MAX, Core, CoreShared, Handle, StartError, auto_init, dns_refresh, identity_check,
     registration,
 };
-use crate::api::{Api, Description, ListenerKind, OtherListeners};
+use crate::api::{Api, Description, Executions, KeyedRoutes, ListenerKind, OtherListeners, RunningHandlers};
 use crate::audit::AuditLog;
 use crate::backup::{Backups, Restores};
 use crate::changes::Feeds;
@@ -63,6 +63,7 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
     db::check_hooks().map_err(StartError::invalid)?;
     application.check_lists()?;
     application.settings.budgets.check().map_err(StartError::invalid)?;
+    application.settings.operation_limits.check().map_err(StartError::invalid)?;
     auto_init::cluster_address(&application.settings.unattended)?;
     let application = application.with_modules()?;
     jobs::check(&application.jobs).map_err(StartError::invalid)?;
@@ -101,6 +102,9 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
         module_tables: ModuleTables::new(settings.modules.keys(), &module_schemas, &credentials.tables),
         sql_sessions: Arc::default(),
         openapi: Description::new(&routes),
+        keyed_routes: KeyedRoutes::new(&routes),
+        running_handlers: RunningHandlers::default(),
+        executions: Executions::default(),
         other_listeners: OtherListeners::new(&routes, additional_routes),
         job_progress: Arc::default(),
         member_jobs,

@@ -2,15 +2,14 @@
 
 use std::fmt;
 use std::future::Future;
-use std::hash::Hash;
+use std::hash::{Hash, Hasher};
 use std::sync::{Arc, OnceLock};
 
 use http::{HeaderMap, Method, Uri};
 use microcluster_client::{Name, NameError};
 
-use crate::api::{AccessCheck, Caller, ClientCertificates, CoreAccess, Head, Users, application_key};
+use crate::api::{AcceptedClient, AccessCheck, Caller, ClientCertificates, CoreAccess, Head, Users, application_key};
 use crate::error::Error;
-use crate::fair_share::ClientKey;
 use crate::state::State;
 
 /// The callers that are authorized to use an action. Control socket users may use every action served on the socket,
@@ -54,7 +53,7 @@ pub struct RequestHead {
     /// The client's certificate chain, also in a forwarded request. **It is unverified**: the client has proven only
     /// that it holds the key of the first certificate. Check the signatures, the dates and the key usage yourself.
     pub certificates: ClientCertificates,
-    accepted: Option<Arc<OnceLock<ClientKey>>>,
+    accepted: Option<Arc<OnceLock<AcceptedClient>>>,
 }
 
 impl RequestHead {
@@ -78,8 +77,24 @@ impl RequestHead {
     /// ```
     pub fn authenticated_as(&self, client: impl Hash) {
         if let Some(accepted) = &self.accepted {
-            accepted.get_or_init(|| application_key(client));
+            let mut name = HashedBytes::default();
+            client.hash(&mut name);
+            accepted.get_or_init(|| AcceptedClient { key: application_key(client), name: name.0 });
         }
+    }
+}
+
+/// Collects the bytes that a value gives to a hasher.
+#[derive(Default)]
+struct HashedBytes(Vec<u8>);
+
+impl Hasher for HashedBytes {
+    fn write(&mut self, bytes: &[u8]) {
+        self.0.extend_from_slice(bytes);
+    }
+
+    fn finish(&self) -> u64 {
+        self.0.len() as u64
     }
 }
 

@@ -15,7 +15,9 @@ use tower::{Service, ServiceExt};
 
 use super::access::Access;
 use super::layers::Layers;
-use crate::api::{self, BODY_MAX, ErrorForm, ListenerKind, Operation, Owner, Phase, Route, WhileStopping, erase};
+use crate::api::{
+    self, BODY_MAX, ErrorForm, ListenerKind, Operation, Owner, Phase, Route, Tracking, WhileStopping, erase,
+};
 use crate::error::Error;
 use crate::state::State;
 
@@ -46,6 +48,9 @@ pub struct Action {
     pub(super) leader: bool,
     before_init: bool,
     is_idempotent: bool,
+    tracking: Tracking,
+    takes_once: bool,
+    has_two_locks: bool,
     during_shutdown: bool,
     /// `None` for that of the resources.
     pub(super) body_max: Option<usize>,
@@ -86,7 +91,7 @@ where
     T: 'static,
 {
     fn into_action(self) -> Action {
-        Action::of(api::takes_raw_body(&self), erase(self))
+        Action::of(api::takes_raw_body(&self), api::takes_once(&self), erase(self))
     }
 }
 
@@ -122,7 +127,7 @@ where
             response.into_response()
         }
     });
-    Action::of(false, handler)
+    Action::of(false, false, handler)
 }
 
 impl Action {
@@ -156,6 +161,45 @@ impl Action {
             inner(request, state)
         });
         Action { handler, ..self }
+    }
+
+    /// Runs a request at most once, and records its outcome. A repetition with the same `Idempotency-Key` waits for the
+    /// first execution on any member, and gets its response. If that member crashes, it gets a 500 that says
+    /// "interrupted". [`Client::once`](crate::client::Client::once) sends and repeats such requests.
+    ///
+    /// ```
+    /// use microcluster::{Endpoint, Response, action};
+    ///
+    /// async fn disk_add() -> Response {
+    ///     Response::empty()
+    /// }
+    ///
+    /// let endpoint = Endpoint::new("disks").post(action(disk_add).proxy_target().tracked());
+    /// # let _ = endpoint;
+    /// ```
+    ///
+    /// This implies [`side_effects`](Action::side_effects), costs two commits, and reads the whole body first. For a
+    /// handler that only writes to the database, use [`Once`](crate::Once) instead. Startup fails for a `GET`, a
+    /// mounted service, and with `Once`, [`idempotent`](Action::idempotent) or
+    /// [`allowed_before_init`](Action::allowed_before_init).
+    #[doc(alias = "idempotency")]
+    pub fn tracked(self) -> Action {
+        if self.tracking.is_tracked() {
+            return self;
+        }
+        Action { tracking: Tracking::Tracked { lock: None }, ..self.side_effects() }
+    }
+
+    /// Makes the action [`tracked`](Action::tracked), and lets only one request with this lock run in the cluster.
+    /// Others get a 409 that names the holder. Several actions can use the same lock, and a handler's calls to its
+    /// peers share it.
+    ///
+    /// A member that does not respond keeps the lock until it restarts or is removed, or until an admin abandons the
+    /// operation. The handler's database writes are rejected from then on.
+    #[doc(alias("lock", "mutex"))]
+    pub fn exclusive(self, lock: impl Into<String>) -> Action {
+        let has_two_locks = self.tracking.lock().is_some();
+        Action { tracking: Tracking::Tracked { lock: Some(lock.into()) }, has_two_locks, ..self.tracked() }
     }
 
     /// Declares that repeating a request does no harm. A 408, 429 or 503 then keeps its status and `Retry-After`,
@@ -227,12 +271,28 @@ impl Action {
         Action { errors: Some(Arc::new(form)), ..self }
     }
 
+    /// Why the action cannot honour idempotency keys. `method` is `None` for a mounted service.
+    pub(super) fn tracking_mistake(&self, method: Option<&Method>) -> Option<&'static str> {
+        let is_tracked = self.tracking.is_tracked();
+        let mistakes = [
+            (method.is_none(), "a mounted service is cancelled when its client leaves; use an endpoint"),
+            (method == Some(&Method::GET), "a GET changes nothing; use POST, PUT, PATCH or DELETE"),
+            (self.before_init, "records need a cluster; remove allowed_before_init()"),
+            (is_tracked && self.is_idempotent, "idempotent() contradicts tracked() and exclusive(); remove one"),
+            (is_tracked && self.takes_once, "`Once` and tracked() would both record the key; remove one"),
+            (self.has_two_locks, "an action can have only one lock; remove one exclusive()"),
+            (self.tracking.lock() == Some(""), "its lock has no name; give exclusive() one"),
+        ];
+        let found = mistakes.into_iter().find_map(|(applies, mistake)| applies.then_some(mistake));
+        found.filter(|_| self.tracking != Tracking::None)
+    }
+
     /// Adds what the description of the API says.
     pub(super) fn described(self, operation: Operation) -> Action {
         Action { operation: Some(Arc::new(operation)), ..self }
     }
 
-    pub(super) fn of(takes_raw_body: bool, handler: api::Handler) -> Action {
+    pub(super) fn of(takes_raw_body: bool, takes_once: bool, handler: api::Handler) -> Action {
         Action {
             handler,
             access: None,
@@ -240,6 +300,9 @@ impl Action {
             leader: false,
             before_init: false,
             is_idempotent: false,
+            tracking: if takes_once { Tracking::InTransaction } else { Tracking::None },
+            takes_once,
+            has_two_locks: false,
             during_shutdown: false,
             gates: Layers::default(),
             body_max: None,
@@ -272,6 +335,7 @@ impl Action {
             preflight: None,
             forwarder: None,
             is_idempotent: self.is_idempotent,
+            tracking: self.tracking.clone(),
             phase: if self.before_init { Phase::Always } else { Phase::Current },
             since: None,
             owner: Owner::Application,
@@ -290,7 +354,7 @@ impl Action {
             has_secrets: false,
             works_without_quorum: false,
             watched: None,
-            handler: self.gates.around(self.handler.clone(), false),
+            handler: self.gates.around(api::with_tracking(&self.tracking, self.handler.clone()), false),
             errors: self.errors.clone(),
             operation: self.operation.clone(),
         }

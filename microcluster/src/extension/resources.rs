@@ -201,6 +201,15 @@ impl Resources {
         self.mounts.iter().map(|mount| full_path(&self.prefix, &mount.path)).find(|path| path.contains('{'))
     }
 
+    /// The path of the first action that cannot honour idempotency keys as declared, and the reason.
+    pub(super) fn tracking_mistake(&self) -> Option<(String, &'static str)> {
+        let of_endpoints = self.endpoints.iter().filter_map(|Endpoint { paths, actions }| {
+            paths.first().zip(actions.iter().find_map(|(method, action)| action.tracking_mistake(Some(method))))
+        });
+        let of_mounts = self.mounts.iter().filter_map(|it| Some((&it.path, it.action.tracking_mistake(None)?)));
+        of_endpoints.chain(of_mounts).next().map(|(path, reason)| (full_path(&self.prefix, path), reason))
+    }
+
     /// The first group that no user can be in, because its name is invalid.
     pub(super) fn impossible_group(&self) -> Option<(&str, NameError)> {
         let actions = self.endpoints.iter().flat_map(|endpoint| &endpoint.actions).map(|(_, action)| action);

@@ -93,6 +93,8 @@ pub(crate) enum DescriptionError {
     Empty { name: Name },
     #[error("the endpoint {path} of the server {name} has no action: give it one with get, post, put, patch or delete")]
     NoAction { name: Name, path: String },
+    #[error("the endpoint {path} of the server {name} cannot be tracked: {reason}")]
+    Tracking { name: Name, path: String, reason: &'static str },
     #[error("the server {name} requires the group {group:?}, which is not a valid group name: {source}")]
     Group { name: Name, group: String, source: NameError },
     #[error("the path {path} of the server {name} is reserved: everything below /core belongs to the daemon")]
@@ -181,6 +183,9 @@ fn check_resources(name: &Name, server: &Server) -> Result<(), DescriptionError>
     for resources in &server.resources {
         if let Some(path) = resources.without_action() {
             return Err(DescriptionError::NoAction { name: name.clone(), path });
+        }
+        if let Some((path, reason)) = resources.tracking_mistake() {
+            return Err(DescriptionError::Tracking { name: name.clone(), path, reason });
         }
         if let Some((group, source)) = resources.impossible_group() {
             return Err(DescriptionError::Group { name: name.clone(), group: group.to_owned(), source });

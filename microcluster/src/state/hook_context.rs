@@ -6,6 +6,7 @@ use microcluster_client::MemberLocal;
 
 use super::{HookCall, State};
 use crate::cluster::{Departure, Node};
+use crate::db::Fence;
 use crate::error::Error;
 
 /// Keeps the Core API on the control socket and the lazy databases open until it is dropped.
@@ -43,6 +44,13 @@ impl State {
     /// 503 while the daemon is not a cluster member. Without the option, also while it has no quorum.
     pub async fn known_members(&self) -> Result<Vec<MemberLocal>, Error> {
         Ok(self.node()?.known_members.list().await?)
+    }
+
+    /// The state of a tracked request's handler, whose database handles have this fence.
+    pub(crate) fn fenced(&self, fence: Fence) -> State {
+        let (cancelled, fence) = (self.0.stopping.clone(), Some(fence));
+        let call = HookCall { node: None, cancelled, new_identity: None, departure: None, fence };
+        State(self.0.clone(), Some(Arc::new(call)))
     }
 
     /// Lets a hook of a bootstrap or a join use the control socket and lazy databases as on a member.

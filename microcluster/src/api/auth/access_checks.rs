@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use http::{HeaderMap, StatusCode};
+use microcluster_client::internal::key_headers;
 
 use super::member_authentication::{check_member, check_recovery};
 use super::revocation::{RECHECK_INTERVAL, Revocation};
@@ -33,7 +34,10 @@ pub(crate) async fn check(route: &Route, context: &RequestContext, head: Head<'_
         Box::pin(wait_for_start(&context.state)).await;
     }
     check_access(route, context, headers).await?;
-    check_recovery(context, rare_headers::find(headers, &Peers::RECOVERY))?;
+    check_recovery(
+        context,
+        rare_headers::find(headers, &Peers::RECOVERY).and_then(|_| key_headers::recovery(headers)),
+    )?;
     check_phase(route, context)?;
     if let Some(check) = &route.check {
         let caller = context.caller.clone().unwrap_or(Caller::Anonymous);

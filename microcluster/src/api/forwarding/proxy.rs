@@ -19,6 +19,7 @@ use hyper::body::{Frame, Incoming, SizeHint};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use microcluster_client::internal::Effect;
+use microcluster_client::internal::key_headers::{LOCK_GROUP, REQUIRE_KEY, require_key};
 use microcluster_client::{self as client, Address, Name, Server};
 use tokio::time::Instant;
 
@@ -269,6 +270,12 @@ impl<'a> Proxied<'a> {
         }
         ForwardedCredential::write(ForwardedCredential::of(context), &mut headers);
         self.node.peers.mark(&mut headers);
+        if rare_headers::contains(&headers, &REQUIRE_KEY) {
+            require_key(&mut headers);
+        }
+        if let Some(group) = context.revocation.as_ref().and_then(|access| access.calls()?.lock_group.get()) {
+            headers.insert(LOCK_GROUP, group.clone());
+        }
 
         let invalid =
             |e: http::Error| Failure::Final(Error::bad_request(format!("the request cannot be forwarded: {e}")));

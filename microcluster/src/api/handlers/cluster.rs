@@ -15,7 +15,9 @@ use microcluster_client::{
 
 use self::removal_forwarding::{MaybeBegun, follow_leader};
 use super::go_joiner;
+use super::operations::add_running_requests;
 use crate::api::ListenerKind;
+use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, BothBodies, Flags, PathName};
@@ -89,7 +91,7 @@ pub async fn member_remove(
     for _ in 0..REMOVAL_ATTEMPTS {
         let maybe_begun = request.extensions().get::<MaybeBegun>().is_some();
         match node.membership.remove(&removal).await {
-            Ok(()) => return Ok(EMPTY.into_response()),
+            Ok(warnings) => return Ok(Changed::new(Empty {}, warnings).into_response()),
             // Allowed only on the control socket, because the cluster address is closed meanwhile.
             Err(RemoveError::LostPartner { id, .. }) if is_on_socket => {
                 state.continue_alone(id).await?;
@@ -138,14 +140,21 @@ pub async fn settings_change(
 }
 
 /// GET `/core/1.0/upgrade`
-pub async fn upgrade_show(state: State) -> Result<ApiResponse<UpgradeReport>> {
-    Ok(ApiResponse(state.node()?.upgrades.report().await?))
+pub async fn upgrade_show(state: State, caller: Caller) -> Result<ApiResponse<UpgradeReport>> {
+    let node = state.node()?;
+    let mut report = node.upgrades.report().await?;
+    add_running_requests(&mut report, &node, &caller).await;
+    Ok(ApiResponse(report))
 }
 
 /// POST `/core/1.0/upgrade`: continues the upgrade without unresponsive members.
-pub async fn upgrade_continue(state: State, Body(request): Body<UpgradeRequest>) -> Result<ApiResponse<UpgradeReport>> {
+pub async fn upgrade_continue(
+    state: State,
+    caller: Caller,
+    Body(request): Body<UpgradeRequest>,
+) -> Result<ApiResponse<UpgradeReport>> {
     state.node()?.upgrades.skip_members(&request.without).await?;
-    upgrade_show(state).await
+    upgrade_show(state, caller).await
 }
 
 /// POST `/core/internal/cluster`: a joiner asks for admission with its token. In the query: `answering` if it responds

@@ -62,6 +62,7 @@ pub(super) async fn collect(state: &State, node: &Node, caller: &Caller, tests_w
     record.renewal_error = node.certificates.renewal_error();
     record.certificate_mismatches = state.certificate_mismatches();
     record.changed_migrations = node.upgrades.changed_migrations();
+    record.running_requests = state.components().running_handlers.long(caller);
     record.shortage = node.shortage();
     record.large_wal = database.wal_report();
     record.storage_errors = database.disk().failures();

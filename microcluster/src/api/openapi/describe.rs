@@ -9,7 +9,7 @@ use super::axum_types::BINARY;
 use super::schemas::Schemas;
 use crate::api::rbac::Users;
 use crate::api::route::operation::{Operation, Success, Type};
-use crate::api::route::{Access, ListenerKind, Phase, Route};
+use crate::api::route::{Access, ListenerKind, Phase, Route, Tracking};
 
 /// Builds the OpenAPI object of an operation.
 pub(super) fn describe(route: &Route, operation: &Operation, id: &str, schemas: &mut Schemas) -> Value {
@@ -32,6 +32,7 @@ pub(super) fn describe(route: &Route, operation: &Operation, id: &str, schemas: 
         "responses": responses,
     });
     parameters.extend(route.target.then(target));
+    parameters.extend((route.tracking != Tracking::None).then(idempotency_key));
     // Several extractors can read the same parameter.
     let mut seen = BTreeSet::new();
     parameters.retain(|parameter| seen.insert(format!("{} {}", parameter["in"], parameter["name"])));
@@ -168,6 +169,13 @@ fn target() -> Value {
     json!({ "name": "target", "in": "query", "description": description, "schema": schema })
 }
 
+fn idempotency_key() -> Value {
+    let schema = json!({ "type": "string", "minLength": 1, "maxLength": 255 });
+    let description = "A unique string such as a UUID. A repetition of the request with the same key does not take \
+                       effect again, and gets the first outcome. Only for authenticated callers.";
+    json!({ "name": "Idempotency-Key", "in": "header", "description": description, "schema": schema })
+}
+
 /// The errors that follow from the route, and the operation's own.
 fn errors(route: &Route, operation: &Operation, has_parameters: bool) -> BTreeMap<u16, Vec<String>> {
     let mut errors: BTreeMap<u16, Vec<String>> = BTreeMap::new();
@@ -199,6 +207,18 @@ fn errors(route: &Route, operation: &Operation, has_parameters: bool) -> BTreeMa
         if route.users != Users::None {
             add(401, "The token is invalid, revoked or expired.");
         }
+    }
+    if route.tracking != Tracking::None {
+        add(400, "The `Idempotency-Key` is invalid, or its caller is anonymous.");
+        add(422, "The `Idempotency-Key` belongs to another request.");
+        add(429, "The caller has too many recorded operations.");
+    }
+    if route.tracking.is_tracked() {
+        add(410, "The request with this key has finished, but its response could not be stored.");
+        add(500, "The request with this key was interrupted, and does not run again.");
+    }
+    if let Some(lock) = route.tracking.lock() {
+        add(409, &format!("Another operation holds the lock `{lock}`."));
     }
     if route.check.is_some() {
         add(403, "The caller lacks permission.");

@@ -9,6 +9,7 @@ use crate::api::envelope::ApiResponse;
 use crate::api::extract::{Body, BothBodies, Flags, PathName};
 use crate::api::route::operation::{Operation, Success};
 use crate::api::route::{Handler, erase, takes_raw_body};
+use crate::api::tracking::{Once, takes_once};
 use crate::state::State;
 
 /// A part of a request or of a response that the description of the API knows. An application's extractor for which
@@ -35,6 +36,7 @@ pub struct Types(pub(crate) Operation);
 /// A handler with its description.
 pub struct Described {
     pub(crate) takes_raw_body: bool,
+    pub(crate) takes_once: bool,
     pub(crate) handler: Handler,
     pub(crate) operation: Operation,
 }
@@ -72,7 +74,8 @@ macro_rules! handlers {
                 Fut::Output::describe_response(&mut types);
                 let Types(types) = types;
                 let operation = Operation { id: name::<F>(), summary, ..types };
-                Described { takes_raw_body: takes_raw_body(&self), handler: erase(self), operation }
+                let (takes_raw_body, takes_once) = (takes_raw_body(&self), takes_once(&self));
+                Described { takes_raw_body, takes_once, handler: erase(self), operation }
             }
         }
     )*};
@@ -138,6 +141,7 @@ impl<A: JsonSchema, B: JsonSchema> Describe for BothBodies<A, B> {
 impl Describe for PathName {}
 impl Describe for Flags {}
 impl Describe for State {}
+impl Describe for Once {}
 impl Describe for Caller {}
 impl Describe for crate::api::Revocation {}
 impl Describe for Notification {}

@@ -71,7 +71,8 @@ pub(super) fn routes() -> Vec<Route> {
             .leader_through(cluster::removal_forwarding::to_leader)
             .details(
                 "Any member can be removed, including the leader and the member that receives the request. The \
-                 removed daemon resets its cluster state and can join again.",
+                 removed daemon resets its cluster state and can join again. Without `force`, the removal waits for \
+                 the member's requests up to its drain timeout, and the envelope's `warnings` name those that remain.",
             )
             .flag(
                 "force",

@@ -2,7 +2,9 @@
 
 use http::Method;
 
-use crate::api::handlers::{certificates, cluster, database, internal, rebuild, registrations, repair, users};
+use crate::api::handlers::{
+    certificates, cluster, database, internal, operations, rebuild, registrations, repair, users,
+};
 use crate::api::limits::body_limits::CONTROL_BODY_MAX;
 use crate::api::route::{Access, Phase, Route, TLS};
 use crate::db::Level;
@@ -38,6 +40,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new(Method::POST, "/core/internal/votes", internal::votes_transfer).leader(),
         Route::new(Method::GET, "/core/internal/jobs", internal::jobs_show),
         Route::new(Method::POST, "/core/internal/member-jobs", internal::member_job_wait).attached(),
+        Route::new(Method::GET, "/core/internal/requests", operations::requests_list).reserved(),
         Route::new(Method::GET, "/core/internal/backup", internal::backup_phase_show),
         Route::new(Method::POST, "/core/internal/presence", internal::presence_show).untraced().attached(),
         Route::new(Method::POST, "/core/internal/truststore", internal::trust_nudge),

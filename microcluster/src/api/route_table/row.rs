@@ -10,7 +10,7 @@ use crate::api::limits::body_limits::BODY_MAX;
 use crate::api::openapi::{IntoOperation, Parameter, Success};
 use crate::api::rbac::Users;
 use crate::api::route::{
-    Access, Forwarder, Handler, ListenerKind, Owner, Phase, Route, UNIX, UNIX_AND_TLS, WhileStopping, erase,
+    Access, Forwarder, Handler, ListenerKind, Owner, Phase, Route, Tracking, UNIX, UNIX_AND_TLS, WhileStopping, erase,
 };
 use crate::state::State;
 
@@ -41,6 +41,7 @@ fn usual(method: Method, path: &'static str, handler: Handler) -> Route {
         preflight: None,
         forwarder: None,
         is_idempotent: false,
+        tracking: Tracking::None,
         phase: Phase::Member,
         since: None,
         stop: WhileStopping::UntilClosed,

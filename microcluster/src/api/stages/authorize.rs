@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use microcluster_client::Fingerprint;
+
 use super::admit::Turn;
 use super::authenticate::Identity;
 use super::exchange::Exchange;
@@ -11,7 +13,8 @@ use crate::api::caller::Caller;
 use crate::api::cors::is_preflight;
 use crate::api::forwarding::proxy::is_forwarded;
 use crate::api::limits::admission_control::on_connection;
-use crate::api::route::{Access, Head};
+use crate::api::route::{Access, Head, Tracking};
+use crate::api::tracking::owner::AcceptedName;
 use crate::error::Error;
 
 /// The access that a request was granted.
@@ -76,6 +79,10 @@ async fn apply_rule(exchange: &mut Exchange<'_>, failure: Option<Error>) -> Resu
     let checked = check(route, context, head).await;
     // The application's check may have let the client through to a handler that rejects it.
     failure.filter(|_| checked.is_err() || route.check.is_some()).map_or(checked, Err)?;
-    context.accepted = accepted.and_then(|client| client.get().copied());
+    let accepted = accepted.as_ref().and_then(|client| client.get());
+    context.accepted = accepted.map(|client| client.key);
+    if let Some(client) = accepted.filter(|_| route.tracking != Tracking::None) {
+        request.extensions_mut().insert(AcceptedName(Fingerprint::of_der(&client.name)));
+    }
     Ok(())
 }

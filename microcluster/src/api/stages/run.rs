@@ -15,6 +15,10 @@ use crate::api::streams::file_ranges::RangeRequest;
 use crate::error::Error;
 
 pub(super) async fn run(Call { route, state, mut request, revocation }: Call) -> Result<Response, Error> {
+    // A tracked request is listed once it has its record, so that its repetitions are not.
+    let is_listed = !route.is_core() && route.traced && !request.method().is_safe() && !route.tracking.is_tracked();
+    let daemon = is_listed.then(|| state.clone());
+    let _listed = daemon.as_ref().and_then(|daemon| daemon.components().running_handlers.enter(&route, &request));
     let (route, access) = (&*route, revocation.as_ref());
     if let Some(access) = access.filter(|_| route.is_operation() || route.detached && (route.leader || route.target)) {
         Box::pin(confirm_first(route, access, is_forwarded(&request))).await?;

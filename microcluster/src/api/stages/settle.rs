@@ -7,10 +7,10 @@ use http::StatusCode;
 
 use super::authorize::Authorized;
 use super::exchange::Exchange;
-use super::unknown_outcome;
 use crate::api::forwarding::chunk_framing;
 use crate::api::reader_pause::{ReaderPause, WatchDeadline};
 use crate::api::streams::stream_shutdown::{end_when, is_endless};
+use crate::api::unknown_outcome;
 use crate::mistakes::warn_once;
 
 pub(super) async fn settle(exchange: &mut Exchange<'_>, access: Authorized, mut response: Response) -> Response {

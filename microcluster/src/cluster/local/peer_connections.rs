@@ -82,7 +82,7 @@ enum WrongServer {
 impl Peers {
     /// The header with the recovery that the sender's database stems from. Members of earlier versions neither send nor
     /// read it.
-    pub const RECOVERY: HeaderName = HeaderName::from_static("microcluster-recovery");
+    pub const RECOVERY: HeaderName = microcluster_client::internal::key_headers::RECOVERY;
 
     /// Connects with the certificate in `identity`, and accepts servers with the certificate of a trusted member.
     pub fn new(identity: &Identity, trust: Trust) -> Result<Peers, TlsError> {

@@ -10,6 +10,7 @@ mod placement;
 mod quorum;
 mod reconcile;
 mod removal;
+mod request_drain;
 mod vote_transfer;
 
 use std::collections::{BTreeSet, HashSet};

@@ -337,6 +337,9 @@ pub(crate) fn delete(tx: &Transaction<'_>, id: NodeId, role: RowRole) -> Result<
 
 /// Removes the row of a member if it is still joining; returns whether it was.
 pub(crate) fn delete_joining(tx: &Transaction<'_>, id: NodeId) -> Result<bool, Error> {
+    if let Some(row) = all_in(tx)?.iter().find(|row| row.id == id && row.role == RowRole::Rebuilding) {
+        super::request_records::close_all_of(tx, row.join)?;
+    }
     Ok(delete(tx, id, RowRole::Pending)? || delete(tx, id, RowRole::Rebuilding)?)
 }
 

@@ -380,9 +380,52 @@ CREATE TABLE core_cluster_migrations (
 ///
 /// `declarations` lists the SQL functions and collations that a member declares, as a JSON array. It is NULL until the
 /// member has recorded them, and after an upgrade has left the member out.
+///
+/// `request_records.rs` describes `core_cluster_operations`.
 const DECLARATIONS: &str = "
 ALTER TABLE core_cluster_migrations ADD COLUMN has_run INTEGER NOT NULL DEFAULT 1;
 ALTER TABLE core_cluster_members ADD COLUMN declarations TEXT;
+CREATE TABLE core_cluster_operations (
+    id INTEGER PRIMARY KEY,
+    owner TEXT NOT NULL,
+    key TEXT,
+    digest BLOB NOT NULL,
+    caller TEXT NOT NULL,
+    request TEXT NOT NULL,
+    member TEXT NOT NULL,
+    join_id INTEGER NOT NULL,
+    process INTEGER NOT NULL,
+    run INTEGER NOT NULL,
+    lock TEXT,
+    lock_group INTEGER,
+    retention INTEGER NOT NULL,
+    started_at INTEGER NOT NULL,
+    ended_at INTEGER,
+    expires_at INTEGER,
+    size INTEGER NOT NULL,
+    cause TEXT,
+    status INTEGER,
+    head TEXT,
+    body BLOB,
+    UNIQUE (owner, key)
+);
+CREATE INDEX core_cluster_operations_by_expiry ON core_cluster_operations (expires_at, run);
+CREATE TABLE core_cluster_operation_usage (
+    owner TEXT PRIMARY KEY,
+    records INTEGER NOT NULL,
+    bytes INTEGER NOT NULL
+) WITHOUT ROWID;
+CREATE TRIGGER core_cluster_operation_added AFTER INSERT ON core_cluster_operations BEGIN
+    INSERT INTO core_cluster_operation_usage VALUES (NEW.owner, 1, NEW.size)
+    ON CONFLICT DO UPDATE SET records = records + 1, bytes = bytes + NEW.size;
+END;
+CREATE TRIGGER core_cluster_operation_resized AFTER UPDATE OF size ON core_cluster_operations BEGIN
+    UPDATE core_cluster_operation_usage SET bytes = bytes + NEW.size - OLD.size WHERE owner = NEW.owner;
+END;
+CREATE TRIGGER core_cluster_operation_removed AFTER DELETE ON core_cluster_operations BEGIN
+    UPDATE core_cluster_operation_usage SET records = records - 1, bytes = bytes - OLD.size WHERE owner = OLD.owner;
+    DELETE FROM core_cluster_operation_usage WHERE owner = OLD.owner AND records = 0;
+END;
 ALTER TABLE core_cluster_tickets ADD COLUMN failure_domain INTEGER;
 ";
 

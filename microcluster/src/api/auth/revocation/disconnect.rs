@@ -49,17 +49,21 @@ impl NoteDisconnect<'_> {
 impl Drop for NoteDisconnect<'_> {
     fn drop(&mut self) {
         if let Some(revocation) = self.0 {
-            revocation.0.client_left.get_or_init(CancellationToken::new).cancel();
+            revocation.disconnected().cancel();
         }
     }
 }
 
-#[cfg(feature = "internal")]
 impl Revocation {
+    pub(in crate::api) fn disconnected(&self) -> &CancellationToken {
+        self.0.client_left.get_or_init(CancellationToken::new)
+    }
+
     /// Cancelled when the client disconnects while its handler continues.
+    #[cfg(feature = "internal")]
     #[doc(hidden)]
     #[must_use]
     pub fn client_left(&self) -> CancellationToken {
-        self.0.client_left.get_or_init(CancellationToken::new).clone()
+        self.disconnected().clone()
     }
 }

@@ -9,7 +9,7 @@ use crate::cluster::hooks::calls::Departed;
 use crate::cluster::operations::membership::MembershipChanges;
 use crate::cluster::tables::departures::{self, Roster};
 use crate::cluster::tables::members::{self, MemberRow, RowRole};
-use crate::cluster::tables::{data_deletion, registrations};
+use crate::cluster::tables::{data_deletion, registrations, request_records};
 use crate::db::{self, AsInternal, Consistency, PingError, ResponseTimeout};
 
 /// Timeout for telling a removed member. A member that was not told finds out by asking (`removal_detection.rs`).
@@ -42,6 +42,7 @@ impl MembershipChanges {
             if !members::delete(tx, id, RowRole::Leaving)? {
                 return Ok(None);
             }
+            request_records::close_all_of(tx, join)?;
             Ok(Some(Departed { force, join: departures::record(tx, join, force)?.then_some(join) }))
         };
         let departed = self.system_db.local_transaction(forget).await?;

@@ -1,7 +1,8 @@
 //! Removes a member, on the leader.
 //!
 //! 1. **Reserve.** The checks count the removals in progress, and a reservation adds this one to them.
-//! 2. **`pre_remove`** runs without the membership lock, because hooks may use the cluster.
+//! 2. **`pre_remove`** runs without the membership lock, because hooks may use the cluster. Unless the removal is
+//!    forced, the member's requests then get its drain timeout to finish.
 //! 3. **Commit.** After a last quorum check, the row gets the role `leaving`. `departure.rs` has the remaining steps.
 //!
 //! The reservation is replicated, so the next leader continues an interrupted removal. A removal fails definitely only
@@ -15,7 +16,7 @@ use microcluster_client::{Address, Name};
 use tokio::sync::{RwLock, watch};
 
 use crate::cluster::hooks::calls::{Departed, HookCall, HookError};
-use crate::cluster::operations::membership::MembershipChanges;
+use crate::cluster::operations::membership::{MembershipChanges, request_drain};
 use crate::cluster::tables::departures::{self, Reservation, Roster};
 use crate::cluster::tables::members::{self, JoinId, MemberRow, RowRole};
 use crate::cluster::tables::{data_deletion, tokens};
@@ -109,6 +110,7 @@ struct Attempt<'a> {
     request: Option<Reservation>,
     /// Whether there may be a reservation, so that the removal may complete after an error.
     is_begun: bool,
+    warnings: Vec<String>,
 }
 
 /// What the commit step has found.
@@ -120,8 +122,8 @@ enum Commit {
 
 impl MembershipChanges {
     /// Removes a member or a joiner from the cluster and notifies it. If that member is this leader, it only transfers
-    /// leadership.
-    pub async fn remove(&self, removal: &Removal) -> Result<(), RemoveError> {
+    /// leadership. Returns warnings about the requests that it has interrupted.
+    pub async fn remove(&self, removal: &Removal) -> Result<Vec<String>, RemoveError> {
         self.check_partner(removal).await?;
         let Removal { name, id, address, force, delete_data } = removal.clone();
         let database = |source| RemoveError::Database { name: name.clone(), source };
@@ -129,7 +131,7 @@ impl MembershipChanges {
         let row = match rows.iter().find(|row| row.identity.name == name) {
             Some(row) if id.is_none_or(|id| id == row.id) => row,
             // It was a member when the request arrived.
-            None if id.is_some() => return Ok(()),
+            None if id.is_some() => return Ok(Vec::new()),
             _ => return Err(RemoveError::NotFound { name }),
         };
         if let Some(given) = address.filter(|given| *given != row.identity.address) {
@@ -162,23 +164,30 @@ impl MembershipChanges {
         Ok(())
     }
 
-    async fn carry_out(&self, row: &MemberRow, request: Option<Reservation>) -> Result<(), RemoveError> {
+    async fn carry_out(&self, row: &MemberRow, request: Option<Reservation>) -> Result<Vec<String>, RemoveError> {
         let _running = self.removals.begin(row.join).await;
-        let mut attempt =
-            Attempt { membership: self, name: &row.identity.name, join: row.join, request, is_begun: false };
+        let mut attempt = Attempt {
+            membership: self,
+            name: &row.identity.name,
+            join: row.join,
+            request,
+            is_begun: false,
+            warnings: Vec::new(),
+        };
         let is_leader = row.id == self.local.id;
         let _leadership = if is_leader { None } else { Some(self.removals.leadership.read().await) };
         loop {
             let outcome = if is_leader { attempt.hand_over().await } else { attempt.run().await };
             let rejection = match outcome {
                 Ok(Commit::Again) => continue,
-                Ok(Commit::Done(None)) => return Ok(()),
+                Ok(Commit::Done(None)) => return Ok(attempt.warnings),
                 Ok(Commit::Done(Some(departed))) => {
                     let name = row.identity.name.clone();
                     return self
                         .hooks
                         .post_remove(departed)
                         .await
+                        .map(|()| attempt.warnings)
                         .map_err(|hook| RemoveError::PostRemove { name, hook });
                 }
                 Err(e @ (RemoveError::Interrupted { .. } | RemoveError::Database { .. })) => return Err(e),
@@ -226,7 +235,8 @@ impl Attempt<'_> {
                 Err(HookError::Stopped { .. }) => return Err(RemoveError::Interrupted { name }),
                 Err(hook) => return Err(RemoveError::PreRemove { name, hook }),
                 Ok(HookCall::Skipped) if !reservation.force => return Err(RemoveError::Unreachable { name }),
-                Ok(_) => {}
+                Ok(_) if reservation.force => {}
+                Ok(_) => self.warnings = request_drain::drain(&self.membership.local, &row).await,
             }
         }
         self.commit(row.role.is_full(), reservation).await

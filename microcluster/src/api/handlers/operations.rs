@@ -1,0 +1,89 @@
+//! Handlers for the records of tracked requests, and for the requests that are running.
+
+use std::time::Duration;
+
+use axum::Extension;
+use axum::extract::Path;
+use http::Method;
+use microcluster_client::{OperationList, OperationRecord, OperationState, RunningRequest, UpgradeReport};
+
+use crate::api::caller::Caller;
+use crate::api::context::RequestContext;
+use crate::api::envelope::ApiResponse;
+use crate::api::extract::Flags;
+use crate::api::tracking::{RunningHandlers, owner};
+use crate::cluster::{Node, request_records};
+use crate::db::{AsInternal, Consistency, Level};
+use crate::error::{Error, Result};
+use crate::state::State;
+use crate::tasks::join_all;
+
+const LISTED_DEFAULT: u64 = 100;
+const LISTED_MAX: u64 = 10_000;
+const PEER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// GET `/core/1.0/operations`
+pub async fn operations_list(
+    Extension(context): Extension<RequestContext>,
+    flags: Flags,
+) -> Result<ApiResponse<OperationList>> {
+    let (key, limit) = (flags.text("key"), flags.number("limit")?.unwrap_or(LISTED_DEFAULT));
+    if !(1..=LISTED_MAX).contains(&limit) {
+        return Err(Error::bad_request(format!("the limit must be between 1 and {LISTED_MAX}")));
+    }
+    let owner = if owner::sees_all(&context.caller()) { None } else { Some(owner::of(&context, None).await?) };
+    let list =
+        move |db: &rusqlite::Connection| request_records::list(db, owner.as_deref(), key.as_deref(), limit as usize);
+    Ok(ApiResponse(context.state.node()?.system_db.read(Consistency::Linearizable, list).await?))
+}
+
+/// GET `/core/1.0/operations/support`
+pub async fn key_support_show(state: State, flags: Flags) -> Result<ApiResponse<bool>> {
+    let Some((method, path)) = flags.text("method").zip(flags.text("path")) else {
+        return Err(Error::bad_request("name the route with the query parameters method and path"));
+    };
+    let has_level = state.node()?.system_db.internal().has_version(Level::TRACKED_REQUESTS);
+    Ok(ApiResponse(has_level && state.components().keyed_routes.contains(&method, &path)))
+}
+
+/// POST `/core/1.0/operations/{id}/abandon`
+pub async fn operation_abandon(state: State, Path(id): Path<String>) -> Result<ApiResponse<OperationRecord>> {
+    let missing = || Error::not_found(format!("no operation has the ID {id:?}; see `microctl operations`"));
+    let number = id.parse().map_err(|_| missing())?;
+    let abandon = move |tx: &crate::db::Transaction<'_>| request_records::abandon(tx, number);
+    let record = state.node()?.system_db.try_transaction(abandon).await?.ok_or_else(missing)?;
+    if record.state == OperationState::Finished {
+        return Err(Error::conflict(format!("operation {number} has already finished")));
+    }
+    tracing::warn!(id = number, member = record.member, "an admin has abandoned an operation");
+    Ok(ApiResponse(record))
+}
+
+/// GET `/core/internal/requests`: this member's long requests. With `drain`, those that outlast its drain timeout.
+pub async fn requests_list(state: State, caller: Caller, flags: Flags) -> ApiResponse<Vec<RunningRequest>> {
+    let handlers = &state.components().running_handlers;
+    ApiResponse(match flags.has("drain") {
+        true => handlers.drain(state.settings().drain_timeout).await,
+        false => handlers.long(&caller),
+    })
+}
+
+/// Adds the long requests of the members that respond.
+pub(super) async fn add_running_requests(report: &mut UpgradeReport, node: &Node, caller: &Caller) {
+    let trusted = node.trust.current();
+    let members = report.members.iter().filter(|member| member.answers).filter_map(|it| trusted.named(&it.name));
+    let peers: Vec<_> = members.map(|it| (it.name.clone(), node.client(it.address).timeout(PEER_TIMEOUT))).collect();
+    let calls = peers.into_iter().map(|(name, client)| async move {
+        (name, client.query::<Vec<RunningRequest>>(Method::GET, "/core/internal/requests", ()).await)
+    });
+    for (name, requests) in join_all(calls).await {
+        match requests {
+            Ok(requests) => report.running_requests.extend(RunningHandlers::seen_by(caller, requests)),
+            // 0.1.15 keeps no such list.
+            Err(error) if error.code() == Some(404) => {}
+            Err(error) => {
+                report.pauses.push(format!("{name} may have running requests, but cannot list them: {error}"))
+            }
+        }
+    }
+}

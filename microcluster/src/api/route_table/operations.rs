@@ -1,0 +1,36 @@
+//! Routes for the records of tracked requests.
+
+use super::row::{get, post};
+use crate::api::handlers::operations;
+use crate::api::route::Route;
+use crate::db::Level;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        get("/core/1.0/operations", "List the operations", operations::operations_list)
+            .all_users()
+            .bounded()
+            .since(Level::TRACKED_REQUESTS)
+            .details(
+                "Users other than admins see only their own. To get an operation's response, repeat its request with \
+                 the same `Idempotency-Key`.",
+            )
+            .query("key", "Only the operations with this idempotency key.")
+            .query("limit", "The maximum number of operations, up to 10000. Default: 100.")
+            .fails(400, "The limit is invalid."),
+        get("/core/1.0/operations/support", "Show whether a route honours keys", operations::key_support_show)
+            .all_users()
+            .details("True if the application's route records its requests, and all members are upgraded.")
+            .query("method", "The request's method, such as `POST`.")
+            .query("path", "The request's path, without its query.")
+            .fails(400, "A parameter is missing."),
+        post("/core/1.0/operations/{id}/abandon", "Abandon a running operation", operations::operation_abandon)
+            .since(Level::TRACKED_REQUESTS)
+            .details(
+                "Marks it as interrupted, and frees its lock. Its handler can no longer write to the database, but is \
+                 not stopped.",
+            )
+            .fails(404, "There is no operation with that ID.")
+            .fails(409, "The operation has finished."),
+    ]
+}

@@ -1,0 +1,38 @@
+//! Requests that outlive their connection: the list of running handlers, and the records that make a retry safe.
+//! `doc/retries.md` has the promises, and `doc/request-path.md` the design.
+
+mod executions;
+pub(super) mod key;
+mod once;
+pub(super) mod owner;
+mod replay;
+mod routes;
+mod running;
+mod tracked;
+
+use std::sync::Arc;
+
+use axum::response::IntoResponse;
+
+pub(crate) use self::executions::{Executions, close_records, expire_records};
+pub use self::once::Once;
+pub(crate) use self::once::takes_once;
+pub(crate) use self::routes::KeyedRoutes;
+pub(crate) use self::running::RunningHandlers;
+use super::route::{Handler, Tracking};
+
+/// Makes a handler honour keys. The application's layers surround the result, so they can reject a replay, and a
+/// request that they reject leaves no record.
+pub(crate) fn with_tracking(tracking: &Tracking, handler: Handler) -> Handler {
+    match tracking {
+        Tracking::None => handler,
+        Tracking::InTransaction => Arc::new(move |request, state| {
+            let response = once::run(handler.clone(), request, state);
+            Box::pin(async { response.await.into_response() })
+        }),
+        Tracking::Tracked { .. } => Arc::new(move |request, state| {
+            let response = tracked::run(handler.clone(), request, state);
+            Box::pin(async { response.await.into_response() })
+        }),
+    }
+}

@@ -1,0 +1,110 @@
+//! A request's `Idempotency-Key`, and what identifies the request under it.
+
+use std::sync::Arc;
+
+use axum::extract::Request;
+use http::HeaderMap;
+use microcluster_client::internal::key_headers::KEY;
+use sha2::{Digest, Sha256};
+
+use super::owner::{self, AcceptedName};
+use crate::api::context::RequestContext;
+use crate::api::limits::body_limits;
+use crate::api::route::{Route, Tracking};
+use crate::cluster::request_records::{self, KeyRecord, NewRecord};
+use crate::db::{AsInternal, Consistency, Level};
+use crate::error::Error;
+use crate::state::State;
+
+const KEY_BYTES_MAX: usize = 255;
+/// The longest path in a record, in characters.
+const PATH_MAX: usize = 256;
+
+/// In the extensions of each request to a route that honours keys.
+#[derive(Clone)]
+pub(in crate::api) struct RequestKey {
+    pub(super) route: Arc<Route>,
+    pub key: Option<String>,
+    /// `None` if the request gets no record.
+    pub(super) owner: Option<String>,
+    /// The request has not been placed, because its key has a record. So it must not start on this member.
+    pub is_repetition: bool,
+}
+
+impl RequestKey {
+    /// Fails if the key or the route's lock cannot be honoured.
+    pub async fn read(route: &Arc<Route>, request: &mut Request) -> Result<RequestKey, Error> {
+        let (key, accepted) = (parse(request.headers())?, request.extensions().get::<AcceptedName>().copied());
+        let context = RequestContext::of(request.extensions())?;
+        let database = context.state.node()?.system_db.clone();
+        let has_level = || database.internal().has_version(Level::TRACKED_REQUESTS);
+        if !has_level() && (key.is_some() || route.tracking.lock().is_some()) {
+            database.linearize().await?;
+            if !has_level() {
+                let message = "idempotency keys and exclusive requests are not available until the cluster is \
+                               upgraded; see `microctl cluster upgrade`";
+                return Err(Error::unavailable(message).retry_after(10));
+            }
+        }
+        let is_recorded = has_level() && (key.is_some() || route.tracking != Tracking::InTransaction);
+        let owner = if is_recorded { Some(owner::of(context, accepted).await?) } else { None };
+        if key.is_some() && owner.as_deref() == Some(owner::ANONYMOUS) {
+            return Err(Error::bad_request(
+                "only an authenticated caller can use an Idempotency-Key; send a credential, or omit the header",
+            ));
+        }
+        Ok(RequestKey { route: Arc::clone(route), key, owner, is_repetition: false })
+    }
+
+    pub(super) fn take(request: &mut Request) -> Result<RequestKey, Error> {
+        let missing = || Error::internal("a layer has removed the extensions of a request to a tracked route");
+        request.extensions_mut().remove().ok_or_else(missing)
+    }
+
+    /// The key's record on the cluster's newest state, on which the read also confirms the caller's access.
+    pub async fn find(&self, state: &State) -> Result<Option<KeyRecord>, Error> {
+        let Some((owner, key)) = self.owner.clone().zip(self.key.clone()) else { return Ok(None) };
+        let read = move |db: &rusqlite::Connection| request_records::of_key(db, &owner, &key);
+        Ok(state.node()?.system_db.read(Consistency::Linearizable, read).await?)
+    }
+
+    /// Reads the body, and puts it back. An upload that fails therefore leaves no record, and a slow one holds no lock.
+    pub(super) async fn new_record(&self, request: &mut Request) -> Result<Option<NewRecord>, Error> {
+        let Some(owner) = self.owner.clone() else { return Ok(None) };
+        let context = RequestContext::of(request.extensions())?.clone();
+        let body = body_limits::read(&context, std::mem::take(request.body_mut())).await?;
+        let (method, path, query) = (request.method(), request.uri().path(), request.uri().query().unwrap_or_default());
+        let digest = Sha256::new().chain_update(format!("{method} {path}?{query}\n")).chain_update(&body).finalize();
+        let node = context.state.node()?;
+        let record = NewRecord {
+            owner,
+            key: self.key.clone(),
+            digest: digest.to_vec(),
+            caller: owner::describe(&context),
+            request: format!("{method} {path:.PATH_MAX$}"),
+            member: node.id,
+            lock: None,
+            process: 0,
+            run: 0,
+            now: node.now(),
+            limits: context.state.settings().operation_limits,
+        };
+        *request.body_mut() = body.into();
+        Ok(Some(record))
+    }
+}
+
+fn parse(headers: &HeaderMap) -> Result<Option<String>, Error> {
+    let mut values = headers.get_all(KEY).iter();
+    let Some(value) = values.next() else { return Ok(None) };
+    let text = value.to_str().unwrap_or_default();
+    // The IETF draft puts the key in quotes.
+    let key = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(text);
+    let is_valid = (1..=KEY_BYTES_MAX).contains(&key.len()) && key.bytes().all(|byte| byte.is_ascii_graphic());
+    if !is_valid || values.next().is_some() {
+        return Err(Error::bad_request(format!(
+            "send one Idempotency-Key of 1 to {KEY_BYTES_MAX} ASCII characters without spaces, such as a UUID"
+        )));
+    }
+    Ok(Some(key.to_owned()))
+}

@@ -1,0 +1,184 @@
+//! A tracked request: one commit claims its key and its lock before the handler starts, and another stores the
+//! response.
+
+use std::time::Duration;
+
+use axum::body::{HttpBody, to_bytes};
+use axum::extract::Request;
+use axum::response::{IntoResponse, Response};
+use microcluster_client::OperationState;
+use microcluster_client::internal::key_headers::{KEY, LOCK_GROUP, RECOVERY, REQUIRE_KEY};
+use microcluster_client::internal::{CallScope, Effect};
+
+use super::executions::Execution;
+use super::key::RequestKey;
+use super::owner;
+use super::replay::{self, StoredResponse};
+use crate::api::caller::Caller;
+use crate::api::context::RequestContext;
+use crate::api::route::Handler;
+use crate::api::unknown_outcome;
+use crate::cluster::request_records::{self, KeyRecord, NewRecord, Obstacle, Reply};
+use crate::config::OperationLimits;
+use crate::db::{self, TransactionBehavior};
+use crate::error::{Error, Result};
+use crate::state::State;
+
+/// How often a waiting repetition checks that its member still has a quorum.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// The shortest time between two of its reads, while other records change.
+const READ_PAUSE: Duration = Duration::from_millis(20);
+
+struct TrackedRequest {
+    key: RequestKey,
+    context: RequestContext,
+    record: NewRecord,
+}
+
+pub(super) async fn run(handler: Handler, mut request: Request, state: State) -> Result<Response> {
+    let (key, context) = (RequestKey::take(&mut request)?, RequestContext::of(request.extensions())?.clone());
+    let Some(mut record) = key.new_record(&mut request).await? else {
+        let _listed = state.components().running_handlers.enter(&key.route, &request);
+        return Ok(handler(request, state.clone()).await);
+    };
+    let group = request.headers().get(LOCK_GROUP).filter(|_| matches!(context.connected(), Caller::Member(_)));
+    let group = group.and_then(|group| group.to_str().ok()?.parse().ok()).unwrap_or_else(rand::random);
+    record.lock = key.route.tracking.lock().map(|lock| (lock.to_owned(), group));
+    let tracked = TrackedRequest { key, context, record };
+    let obstacle = if tracked.key.is_repetition {
+        Obstacle::Known(tracked.key.find(&state).await?.ok_or_else(never_started)?)
+    } else {
+        let execution = state.components().executions.begin();
+        match tracked.claim(&execution).await? {
+            Ok(id) => return Ok(tracked.execute(id, group, execution, handler, request).await),
+            Err(obstacle) => *obstacle,
+        }
+    };
+    drop(request);
+    tracked.replay(obstacle).await
+}
+
+impl TrackedRequest {
+    /// After an error the handler never starts, so `executions` deletes a record that was committed nevertheless.
+    async fn claim(&self, execution: &Execution<'_>) -> Result<Result<u64, Box<Obstacle>>> {
+        let record = NewRecord { process: execution.process(), run: execution.run, ..self.record.clone() };
+        let claim = move |tx: &db::Transaction<'_>| match record.admit(tx)? {
+            Ok(vacancy) => {
+                let id = vacancy.id;
+                record.insert(tx, vacancy, None).map(|()| Ok(id))
+            }
+            Err(obstacle) => Ok(Err(obstacle)),
+        };
+        // The application's handle waits its turn for the write lock, and confirms the caller's access under it.
+        let database = self.context.state.database()?;
+        let claimed = CallScope::enter(None, database.transaction_with_behavior(TransactionBehavior::Immediate, claim));
+        claimed.await.map_err(|error| match error {
+            db::Error::OutcomeUnknown { .. } | db::Error::TooLong { .. } | db::Error::Cancelled { .. } => {
+                Error::unavailable("the request has not started, because it cannot be recorded now; try again")
+                    .retry_after(1)
+                    .caused_by(error)
+            }
+            error => error.into(),
+        })
+    }
+
+    async fn execute(
+        &self,
+        id: u64,
+        group: i64,
+        mut execution: Execution<'_>,
+        handler: Handler,
+        mut request: Request,
+    ) -> Response {
+        let (state, route) = (&self.context.state, &self.key.route);
+        let member = state.name().map(|name| name.to_string()).unwrap_or_default();
+        let calls = self.context.revocation.as_ref().and_then(|access| access.calls());
+        if let Some(calls) = calls {
+            calls.lock_group.get_or_init(|| group.into());
+        }
+        // A handler that passes its request on would wait for its own record.
+        for name in [KEY, REQUIRE_KEY, RECOVERY, LOCK_GROUP] {
+            request.headers_mut().remove(name);
+        }
+        // The state takes the fence to other tasks, and the scope to handles that are older than the request.
+        let fence = request_records::fence(id);
+        let fenced = state.fenced(fence.clone());
+        if let Some(context) = request.extensions_mut().get_mut::<RequestContext>() {
+            context.state = fenced.clone();
+        }
+        let _listed = state.components().running_handlers.enter(route, &request);
+        execution.start();
+        let mut response = fence.scope(handler(request, fenced)).await;
+        if let Some(calls) = calls
+            && calls.is_misreported_by(response.status()).await
+        {
+            response = unknown_outcome::instead_of(response, route.errors.is_some()).await;
+        }
+        let (mut response, reply) = self.to_reply(response).await;
+        if execution.finish(state, reply).await.is_err() {
+            response = replay::interrupted(id, &member, "an admin abandoned it, or removed the member").into_response();
+        }
+        replay::marked(response, id, false)
+    }
+
+    async fn to_reply(&self, response: Response) -> (Response, Reply) {
+        let only_status = Reply { status: response.status().as_u16(), content: None };
+        let limit = OperationLimits::RESPONSE_BYTES_MAX;
+        if self.key.key.is_none() || response.body().size_hint().upper().is_none_or(|bytes| bytes > limit as u64) {
+            return (response, only_status);
+        }
+        let (head, body) = response.into_parts();
+        match to_bytes(body, limit).await {
+            Ok(body) => {
+                let reply = StoredResponse::new(&head, &body).into_reply();
+                (Response::from_parts(head, body.into()), reply)
+            }
+            Err(cause) => {
+                let message = format!("the request has finished with {}, but its response has failed", head.status);
+                (Error::internal(message).caused_by(cause).into_response(), only_status)
+            }
+        }
+    }
+
+    async fn replay(&self, obstacle: Obstacle) -> Result<Response> {
+        let mut earlier = replay::earlier(obstacle, &self.record, owner::sees_all(&self.context.caller()))?;
+        let (id, access) = (earlier.record.id, self.context.revocation()?);
+        // From here on, no error may say that the request was not executed.
+        let effect = Effect::begin_in(access.calls().cloned());
+        if earlier.record.state == OperationState::Running {
+            let ended = tokio::select! {
+                ended = access.guard(self.ended(id)) => ended??,
+                // Unlike a handler, a repetition delays no shutdown, and does not outlast its client.
+                () = self.context.state.stopping().cancelled() => return StoredResponse::of(earlier)?.into_response(),
+                () = access.disconnected().cancelled() => return StoredResponse::of(earlier)?.into_response(),
+            };
+            let Some(ended) = ended else {
+                effect.withdraw();
+                return Err(never_started());
+            };
+            earlier = ended;
+        }
+        // A layer may have moved this request out of the scope in which reads confirm its access.
+        access.confirm().await?;
+        let response = StoredResponse::of(earlier).and_then(StoredResponse::into_response);
+        Ok(replay::marked(response.into_response(), id, true))
+    }
+
+    /// Waits until the record has an outcome. `None` if it is deleted instead.
+    async fn ended(&self, id: u64) -> Result<Option<KeyRecord>> {
+        let state = &self.context.state;
+        let mut changes = state.node()?.system_db.watch([request_records::TABLE]);
+        loop {
+            let found = self.key.find(state).await?.filter(|found| found.record.id == id);
+            if found.as_ref().is_none_or(|found| found.record.state != OperationState::Running) {
+                return found.map(|it| replay::earlier(Obstacle::Known(it), &self.record, false)).transpose();
+            }
+            tokio::time::sleep(READ_PAUSE).await;
+            tokio::time::timeout(RECHECK_INTERVAL, changes.changed()).await.unwrap_or(Ok(0))?;
+        }
+    }
+}
+
+fn never_started() -> Error {
+    Error::unavailable("an earlier attempt with this key was withdrawn before it started; try again").retry_after(1)
+}
