@@ -25,6 +25,7 @@ mod kubeconfig;
 mod lifecycle;
 mod log;
 mod member_selection;
+mod operations;
 mod output;
 mod program_name;
 mod progress;
@@ -61,6 +62,7 @@ pub use exit_code::{AlreadyMember, Usage, block_on};
 pub use kubeconfig::Arguments as Kubeconfig;
 #[doc(inline)]
 pub use microclusterd_options::{DurationError, parse_duration};
+pub use operations::Arguments as Operations;
 pub use output::ClosedPipe;
 pub use query::Arguments as Query;
 pub use suggestions::parse;
@@ -85,6 +87,8 @@ enum MicroctlCommand {
     Daemon(Command),
     /// Send a request to any route of the Core API or of the application
     Query(query::Arguments),
+    /// List the application's tracked requests and their outcomes, or abandon one
+    Operations(operations::Arguments),
     #[command(flatten)]
     Operator(OperatorCommand),
     /// Write an archive for a bug report: every member's status, settings, metrics, events and Raft state
@@ -274,6 +278,7 @@ pub fn main() -> ExitCode {
         MicroctlCommand::Daemon(command) => block_on(async { command.run(&context).await }),
         MicroctlCommand::Operator(command) => block_on(async { command.run(&context).await }),
         MicroctlCommand::Query(arguments) => block_on(arguments.run(&context)),
+        MicroctlCommand::Operations(arguments) => block_on(arguments.run(&context)),
         MicroctlCommand::Debug(arguments) => {
             block_on(waiting::announced(|| None, "the members' reports", arguments.run(&context)))
         }

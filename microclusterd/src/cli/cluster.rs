@@ -171,11 +171,8 @@ impl Command {
             Command::Salvage(arguments) => arguments.run(&context.app()?).await,
             Command::Repair(repair) => repair.run(client).await,
             Command::Remove { name, force, delete_data } => {
-                let removed = match delete_data {
-                    true => client.remove_cluster_member_and_data(&name, force).await,
-                    false => client.remove_cluster_member(&name, force).await,
-                };
-                removed.map_err(about_member(&name))?;
+                let removed = client.remove_cluster_member_with_warnings(&name, force, delete_data).await;
+                super::restore::show_warnings(&removed.map_err(about_member(&name))?);
                 tell(&format!("{name} is no longer a member of the cluster"));
                 Ok(())
             }

@@ -9,6 +9,7 @@ mod failover;
 mod files;
 mod live;
 mod objects;
+mod operations;
 mod peer_user;
 mod response;
 mod security_headers;
@@ -152,6 +153,8 @@ fn app(console: Arc<Console>, access: Arc<AccessControl>) -> Router {
         .route("/tokens", post(cluster::token_add))
         .route("/tables", get(tables::tables_list))
         .route("/rows", post(tables::rows_list))
+        .route("/operations", get(operations::operations_list))
+        .route("/operations/{id}/abandon", post(operations::operation_abandon))
         .route("/activity", get(activity::activity_list))
         .route("/activity/{id}", delete(activity::statement_cancel))
         .route("/grants", get(users::grants_list))

@@ -9,7 +9,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Daemon commands", &["waitready", "log", "shutdown", "reset"]),
     ("Access commands", &["users", "remote", "tickets"]),
     ("Backup commands", &["backup", "restore"]),
-    ("Monitoring commands", &["top", "events", "console", "bench", "debug"]),
+    ("Monitoring commands", &["top", "events", "operations", "console", "bench", "debug"]),
     ("Kubernetes API commands", &["kubeconfig", "apiservice", "envtest"]),
     ("Other commands", &["demo", "completions", "man"]),
 ];

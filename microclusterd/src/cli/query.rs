@@ -1,5 +1,6 @@
 //! `microctl query`: sends one request to any route, of the Core API or of the application.
 
+mod key;
 mod response;
 
 use std::fs::File;
@@ -10,10 +11,12 @@ use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use microcluster::axum::http::header::{ACCEPT, COOKIE};
 use microcluster::axum::http::{HeaderMap, HeaderName, HeaderValue, Method};
+use microcluster_client::internal::key_headers::KEY;
 use microcluster_client::{Client, Name};
 
 use super::exit_code::Usage;
 use super::{Context, Running, supervised, waiting};
+use key::QueryKey;
 use response::Printer;
 
 /// The body stays in memory, because a remote's client may have to send it to several members.
@@ -24,7 +27,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Prints the result without the API's envelope. Other responses, such as text, files and the \
-stream /core/1.0/events, are printed as they arrive. The exit code is 1 unless the status is 2xx.
+stream /core/1.0/events, are printed as they arrive. The exit code is 1 unless the status is 2xx. On a tracked \
+route, it sends an Idempotency-Key, and after a timeout or Ctrl-C prints the command that fetches the outcome.
 
 Examples:
   microctl query /core/1.0/cluster
@@ -79,8 +83,16 @@ impl Arguments {
         let method = self.method.unwrap_or(if self.data.is_some() { Method::POST } else { Method::GET });
         let body = self.data.map(body).transpose()?.unwrap_or_default();
         let printer = Printer { has_head: self.include, is_raw: self.raw, is_read: method.is_safe() };
-        let request = client.query_raw(method, &self.path, body);
-        printer.print(waiting::announced(|| Some(daemon), "the response", request).await?).await
+        let given_key = self.header.iter().find(|(name, _)| name == KEY).map(|(_, key)| key);
+        let probe = daemon.timeout(self.timeout.unwrap_or(IDLE_TIMEOUT));
+        let key = QueryKey::for_route(&probe, &method, &self.path, given_key);
+        let key = waiting::announced(|| Some(daemon.clone()), "the response", key).await?;
+        let client = key.iter().try_fold(client, |client, key| key.added_to(&client))?;
+        let request = waiting::announced(|| Some(daemon), "the response", client.query_raw(method, &self.path, body));
+        match key {
+            Some(key) => key.print(&printer, request).await,
+            None => printer.print(request.await?).await,
+        }
     }
 
     fn configured(&self, client: &Client) -> anyhow::Result<Client> {

@@ -9,7 +9,7 @@ use std::process::exit;
 
 use clap::Args;
 use microcluster::diagnosis::{self, Problem, Survey};
-use microcluster_client::{Client, Error, ServerStatus, Timestamp};
+use microcluster_client::{Client, Error, RunningRequest, ServerStatus, Timestamp};
 
 use self::details::Details;
 use super::certificates::mismatches;
@@ -20,6 +20,9 @@ use super::program_name::named;
 
 pub(super) use cluster_health::{headline, verdict};
 pub(super) use details::round_trip;
+
+/// How many running requests a summary lists.
+const REQUESTS_SHOWN: usize = 5;
 
 #[derive(Debug, Args)]
 pub struct Arguments {
@@ -63,7 +66,10 @@ impl Arguments {
                         let running = survey.steps().filter(|step| step.error.is_none());
                         let operations =
                             survey.report.operations.iter().map(|(name, doing)| format!("{name} is {doing}\n"));
-                        let steps: String = running.map(|step| format!("{step}\n")).chain(operations).collect();
+                        let requests = running_requests(survey.probes.values().flat_map(|it| &it.running_requests));
+                        let requests = requests.into_iter().map(|line| named(&line) + "\n");
+                        let steps: String =
+                            running.map(|step| format!("{step}\n")).chain(operations).chain(requests).collect();
                         let warnings: String = warnings.iter().map(|warning| named(warning) + "\n").collect();
                         let tolerance = tolerance.map(|it| fault_tolerance::summary(it) + "\n").unwrap_or_default();
                         Rendered::message(&(named(&verdict(&survey, &problems)) + &tolerance + &steps + &warnings))
@@ -103,6 +109,16 @@ impl Arguments {
         }
         Ok(())
     }
+}
+
+/// The lines about long requests, which are no problem by themselves.
+pub(super) fn running_requests<'a>(mut requests: impl Iterator<Item = &'a RunningRequest>) -> Vec<String> {
+    let mut lines: Vec<_> = requests.by_ref().take(REQUESTS_SHOWN).map(|it| format!("In progress: {it}")).collect();
+    match requests.count() {
+        0 => {}
+        more => lines.push(format!("… and {more} more: microctl status --details")),
+    }
+    lines
 }
 
 fn without_cluster(status: &ServerStatus, error: &Error) -> String {

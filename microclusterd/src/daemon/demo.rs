@@ -1,4 +1,4 @@
-//! The daemon of `microctl demo`: an application with a resource, a hook, a member job and two additional servers.
+//! The daemon of `microctl demo`: an application with resources, a hook, a member job and two additional servers.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -17,6 +17,8 @@ use super::Options;
 
 /// The timeout for a call to one peer.
 const PEER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Stands in for the time that formatting a disk would take.
+const FORMAT_TIME: Duration = Duration::from_secs(1);
 
 /// A member of a demo. When its standard input closes, the member removes its state directory and exits.
 #[derive(Debug, Args)]
@@ -53,11 +55,14 @@ impl DemoDaemon {
 
 fn application(builder: Builder) -> Builder {
     let hello = || Resources::at("1.0").endpoint(Endpoint::new("hello").get(action(hello_show).access(Access::Open)));
-    let with_peers = hello().endpoint(Endpoint::new("peers").get(peers_list));
+    let with_peers = hello()
+        .endpoint(Endpoint::new("peers").get(peers_list))
+        .endpoint(Endpoint::new("disks").post(action(disk_add).tracked()));
     builder
         .schema([
             "CREATE TABLE welcome (joiner TEXT, welcomed_by TEXT, PRIMARY KEY (joiner, welcomed_by))",
             "CREATE TABLE motd (line TEXT NOT NULL)",
+            "CREATE TABLE disk (id INTEGER PRIMARY KEY, member TEXT NOT NULL)",
         ])
         .member_job("motd", ["motd"], Duration::from_secs(60), write_motd)
         .hooks(Welcome)
@@ -79,6 +84,13 @@ async fn peers_list(state: State) -> Result<Json<BTreeMap<Name, String>>> {
         connect.fan_out(PEER_TIMEOUT, async |peer| peer.client.query::<String>(Method::GET, "/1.0/hello", ()).await);
     let responses = calls.await.into_iter();
     Ok(Json(responses.map(|(name, response)| (name, response.unwrap_or_else(|error| error.to_string()))).collect()))
+}
+
+/// POST `/1.0/disks`: a slow request that must not run twice.
+async fn disk_add(state: State) -> Result<Json<String>> {
+    tokio::time::sleep(FORMAT_TIME).await;
+    let sql = "INSERT INTO disk (member) VALUES (?1) RETURNING format('added disk %d on %s', id, member)";
+    Ok(Json(state.database()?.execute_as::<String>(sql, [own_name(&state)?.to_string()]).await?.concat()))
 }
 
 /// Keeps the file `motd` equal to the table.

@@ -85,12 +85,14 @@ fn the_tour_continues_after_the_leader_was_killed() {
         "\"c2\": \"hello from c2",
         "\"c3\": \"hello from c3",
         "| c2     | c1 ",
+        "\"added disk 1 on c",
         "only certificates/dedicated.crt\n\"hello from c1",
         "only cluster.crt\n\"hello from c1",
     ];
     for text in application {
         assert!(output.contains(text), "{text:?} is missing in\n{output}");
     }
+    assert!(!output.contains("| 2  | c"), "the retry has added a second disk:\n{output}");
     let end = demo.read_until("still here");
     assert!(end.contains("hello, cluster"), "the earlier row is missing in\n{end}");
     assert_eq!(demo.process.wait().unwrap().code(), Some(0));

@@ -9,6 +9,7 @@ use microcluster_client::{Client, Error, Name, TIMEOUT_DEFAULT, UpgradeMember, U
 use crate::cli::member_selection::Target;
 use crate::cli::output::{Field, Format, Listing, Output, advise, note};
 use crate::cli::parse_duration;
+use crate::cli::status::running_requests;
 
 /// Pause between two questions of `--wait`.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -165,6 +166,7 @@ fn sentences(report: &UpgradeReport) -> String {
         }
         None => {}
     }
+    lines.extend(running_requests(report.running_requests.iter()));
     lines.extend(report.pauses.iter().cloned());
     lines.join("\n") + "\n"
 }

@@ -29,6 +29,7 @@ struct Permissions {
     approve_machines: bool,
     manage_users: bool,
     see_activity: bool,
+    abandon_operations: bool,
     read_sql: bool,
     write_sql: bool,
 }
@@ -48,6 +49,7 @@ pub(super) async fn session_show(State(console): State<Arc<Console>>) -> ApiResu
         approve_machines: may("POST /core/1.0/registrations/{fingerprint}"),
         manage_users: may("POST /core/1.0/users"),
         see_activity: may("GET /core/1.0/database/activity"),
+        abandon_operations: may("POST /core/1.0/operations/{id}/abandon"),
         read_sql: caller.is_unrestricted() || caller.patterns().next().is_some(),
         write_sql: caller.is_unrestricted()
             || caller.0.sql.as_ref().is_some_and(|sql| !sql.write.is_empty() || !sql.schema.is_empty()),

@@ -27,10 +27,10 @@ pub(super) async fn member_remove(
     State(console): State<Arc<Console>>,
     Path(name): Path<String>,
     Query(removal): Query<Removal>,
-) -> ApiResult<()> {
+) -> ApiResult<Vec<String>> {
     let name = name.parse()?;
-    console.client().remove_cluster_member(&name, removal.force).await.map_err(about_member(&name))?;
-    Ok(Json(()))
+    let warnings = console.client().remove_cluster_member_with_warnings(&name, removal.force, false).await;
+    Ok(Json(warnings.map_err(about_member(&name))?))
 }
 
 #[derive(Deserialize)]

@@ -28,6 +28,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/data.js", SCRIPT, include_str!("page/data.js")),
     ("/results.js", SCRIPT, include_str!("page/results.js")),
     ("/activity.js", SCRIPT, include_str!("page/activity.js")),
+    ("/operations.js", SCRIPT, include_str!("page/operations.js")),
     ("/health.js", SCRIPT, include_str!("page/health.js")),
     ("/users.js", SCRIPT, include_str!("page/users.js")),
     ("/objects.js", SCRIPT, include_str!("page/objects.js")),

@@ -30,6 +30,7 @@ pub(super) async fn run(cluster: &mut Cluster) -> anyhow::Result<()> {
     additional_servers(cluster).await?;
     write_and_read(cluster).await?;
     member_job(cluster).await?;
+    retry(cluster).await?;
     if count >= 3 {
         lose_the_leader(cluster).await?;
     }
@@ -116,6 +117,19 @@ async fn member_job(cluster: &Cluster) -> anyhow::Result<()> {
             _ => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
+}
+
+/// Gives up on a tracked request, and repeats it through the last member.
+async fn retry(cluster: &Cluster) -> anyhow::Result<()> {
+    say("A retry is safe. This client gives up on a slow request, and repeats it with the same key.")?;
+    let add = ["query", "-X", "POST", "-H", "Idempotency-Key: disk-1", "/1.0/disks"];
+    let impatient = [&add[..], &["--timeout", "500ms"]].concat();
+    print_command(cluster, 0, &impatient)?;
+    let output = cluster.microctl(0, &impatient).output().await?;
+    print(&format!("{}\n", String::from_utf8_lossy(&output.stderr).lines().last().unwrap_or_default()))?;
+    let last = cluster.members.len() - 1;
+    show(cluster, last, &add).await?;
+    show(cluster, last, &["sql", "SELECT * FROM disk"]).await
 }
 
 /// Kills the leader, writes through another member, and starts the killed member again.

@@ -60,6 +60,9 @@ impl<'a> Details<'a> {
         for (name, doing) in &self.report.operations {
             row("in progress".to_owned(), Field::new(format!("{name} is {doing}")));
         }
+        for request in self.probes.values().flat_map(|probe| &probe.running_requests) {
+            row("in progress".to_owned(), Field::new(request.to_string()));
+        }
         for problem in &self.problems {
             row("problem".to_owned(), Field::bad(problem.as_str()));
         }

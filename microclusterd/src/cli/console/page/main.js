@@ -8,13 +8,14 @@ import { health } from "./health.js";
 import * as jobs from "./jobs.js";
 import * as members from "./members.js";
 import * as objects from "./objects.js";
+import * as operations from "./operations.js";
 import * as overview from "./overview.js";
 import { applySearch, enableSearch } from "./search.js";
 import { refreshSession, session, signedInAs } from "./session.js";
 import * as users from "./users.js";
 
 // A page has `live(seen, redraw)`, which returns its nodes for each look, or `open(content)`, which fills it once.
-const pages = { overview, members, events, data, activity, jobs, backups, users, objects };
+const pages = { overview, members, events, data, activity, operations, jobs, backups, users, objects };
 // The permission that a page needs, and how to get it.
 const GUARDED = {
   data: ["read_sql", "You have no SQL permissions. An admin can grant them."],

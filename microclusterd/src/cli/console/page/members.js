@@ -64,6 +64,9 @@ function remove(name, cluster) {
     fields: [checkbox("force", "Force: remove it even if it is unreachable")],
     action: "Remove",
     danger: true,
-    change: ({ force }) => ask(`members/${name}?force=${force === "on"}`, { method: "DELETE" }),
+    change: async ({ force }) => {
+      const warnings = await ask(`members/${name}?force=${force === "on"}`, { method: "DELETE" });
+      if (warnings.length) reveal(`${name} was removed`, "Some requests may not have finished.", warnings.join("\n"));
+    },
   });
 }
