@@ -78,6 +78,22 @@ const TESTS = {
     await sees(admin, "main", "No statement is running.");
   },
 
+  async "an operation is listed with its outcome, and can be abandoned"() {
+    const worker = await member("transaction-daemon --orders", "w1", "--bootstrap");
+    microctl("w1", "query", "/target/tracked/1", "-d", "0", "-H", "Idempotency-Key: <b>k</b>");
+    start("microctl", [...stateOf("w1"), "query", "/target/exclusive/2", "-d", `${DEADLINE}`], ["ignore", "ignore"]);
+    const page = await openConsole(admin.context(), stateOf("w1"));
+    await visit(page, "operations");
+    await sees(page, "tr:has-text('<b>k</b>')", "finished: 200");
+    await sees(page, "tr:has-text('exclusive')", "running");
+    await checkLayout(page, "operations");
+    await press(page, "Abandon…");
+    await press(page, "Abandon");
+    await sees(page, "tr:has-text('exclusive')", "interrupted: an admin abandoned it");
+    await page.close();
+    worker.kill("SIGKILL");
+  },
+
   async "a revoked user is told so"() {
     microctl("c1", "users", "remove", "ann");
     await sees(ann, "#banner", "Your access to this cluster was revoked");

@@ -15,7 +15,7 @@ export const DEADLINE = 120_000;
 
 const [binaries, executablePath] = process.argv.slice(2);
 const root = mkdtempSync(`${tmpdir()}/console-`);
-const env = { HOME: root };
+const env = { HOME: root, ORDERS_JOURNAL: `${root}/journal` };
 const [children, scriptErrors] = [[], []];
 
 process.on("exit", () => {
@@ -48,8 +48,10 @@ export async function run(tests, setUp) {
   for (const child of children) child.kill("SIGKILL");
 }
 
-export function start(program, args, stdio) {
-  const child = spawn(`${binaries}/${program}`, args, { env, stdio: ["ignore", ...stdio] });
+/** `command` is a binary's name, and may continue with flags. */
+export function start(command, args, stdio) {
+  const [program, ...flags] = command.split(" ");
+  const child = spawn(`${binaries}/${program}`, [...flags, ...args], { env, stdio: ["ignore", ...stdio] });
   children.push(child);
   return child;
 }

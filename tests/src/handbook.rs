@@ -26,6 +26,8 @@ struct Sql;
 struct Migrations;
 #[doc = include_str!("../../doc/endpoints.md")]
 struct Endpoints;
+#[doc = include_str!("../../doc/retries.md")]
+struct Retries;
 #[doc = include_str!("../../doc/servers.md")]
 struct Servers;
 #[doc = include_str!("../../doc/embedding.md")]

@@ -23,6 +23,7 @@ pub mod evolving;
 #[cfg(doctest)]
 mod handbook;
 mod identity;
+pub mod keyed_orders;
 mod ledger;
 pub mod machine;
 mod microctl;

@@ -15,7 +15,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::DEADLINE;
 
-const INSERT: &str = "INSERT INTO effects VALUES (?1, ?2, ?3)";
+pub(crate) const SCHEMA: &str = "CREATE TABLE effects (number, step, member)";
+pub(crate) const INSERT: &str = "INSERT INTO effects VALUES (?1, ?2, ?3)";
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 static CHUNK: [u8; 64 << 10] = [b'x'; 64 << 10];
 
@@ -55,7 +56,7 @@ pub fn application(builder: Builder) -> Builder {
     };
     let server = Server::core_api().serve_unix().resources(routes("target", Action::proxy_target));
     builder
-        .schema(["CREATE TABLE effects (number, step, member)"])
+        .schema([SCHEMA])
         .shared(Arc::new(Polls::default()))
         .server("orders", server.resources(routes("leader", Action::leader_only)))
 }

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
+use cluster_tests::keyed_orders;
 use microcluster::db::{Consistency, Transaction, rusqlite::TransactionBehavior};
 use microcluster::{Endpoint, Error, Feed, Json, Path, Resources, Response, Result, Server, State};
 use microcluster_sqlx as sqlx;
@@ -48,8 +49,12 @@ fn main() -> ExitCode {
             builder = builder.schema([tables.iter().map(create).collect::<String>()]);
         }
         if orders {
+            builder = match std::env::var_os(keyed_orders::JOURNAL_VARIABLE) {
+                Some(path) => keyed_orders::application(builder, keyed_orders::EffectJournal(path.into())),
+                None => cluster_tests::orders::application(builder),
+            };
             // Stalled clients would delay each stop.
-            builder = cluster_tests::orders::application(builder).drain_timeout(Duration::from_millis(500));
+            builder = builder.drain_timeout(Duration::from_millis(500));
         }
         if hrana {
             builder = builder.module(microcluster_hrana::Hrana::new());

@@ -17,6 +17,7 @@ mod limit_flags;
 mod log;
 mod mistakes;
 mod openapi;
+mod operations;
 mod query;
 mod ready;
 mod sql;

@@ -17,6 +17,7 @@
 //! | `keys` | reads, lists, compare-and-set and watches | every response fits the version order |
 //! | `access` | clients with revoked credentials; clients that give up | no write or newer read after a revocation |
 //! | `requests` | failover clients; handlers that write and call peers | at most once, and on the right member |
+//! | `requests::keyed` | `Client::once` on tracked routes and keyed writes | one start, one effect, one lock holder |
 //! | `leases` | client-go's leader election | never two leaders |
 //! | `jobs` | a job that ignores cancellation; agent heartbeats | runs do not interleave; no false absence |
 //!

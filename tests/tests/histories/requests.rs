@@ -1,6 +1,8 @@
 //! Numbered requests through failover clients, to handlers that write several times and call their peers. Meanwhile
 //! members crash, pause, join, stop and transfer leadership, and another client leaves its downloads unread.
 
+mod keyed;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -56,7 +58,9 @@ async fn a_request_takes_effect_at_most_once_and_on_its_member() {
         round.shuffle(&mut seed.random);
         for fault in round {
             let _stalled = stall(&cluster, seed.random.random_range(0..MEMBERS), &staller, &buyer).await;
-            inject(&mut cluster, fault, &mut seed.random).await;
+            let index = victim(&cluster, &mut seed.random).await;
+            inject(&mut cluster, fault, index, &mut seed.random).await;
+            cluster.start_all().await;
             run.advance(20).await;
             faults += 1;
         }
@@ -147,8 +151,12 @@ async fn stall(cluster: &TestCluster, index: usize, staller: &Secret, other: &Se
     stalled
 }
 
-async fn inject(cluster: &mut TestCluster, fault: Fault, random: &mut StdRng) {
-    let index = if random.random_bool(0.3) { cluster.leader().await } else { random.random_range(0..MEMBERS) };
+async fn victim(cluster: &TestCluster, random: &mut StdRng) -> usize {
+    if random.random_bool(0.3) { cluster.leader().await } else { random.random_range(0..MEMBERS) }
+}
+
+/// The member may be down afterwards.
+async fn inject(cluster: &mut TestCluster, fault: Fault, index: usize, random: &mut StdRng) {
     let (victim, outage) = (&mut cluster.members[index], Duration::from_millis(random.random_range(300..2000)));
     match fault {
         Fault::Crash => {
@@ -172,7 +180,6 @@ async fn inject(cluster: &mut TestCluster, fault: Fault, random: &mut StdRng) {
             victim.remove(joiner.name()).await;
         }
     }
-    cluster.start_all().await;
 }
 
 fn daemon(name: &str) -> Daemon {

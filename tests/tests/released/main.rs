@@ -8,6 +8,7 @@ mod api_server;
 mod bucket;
 mod conversion;
 mod health;
+mod keyed_requests;
 mod manifest;
 mod modules;
 mod programs;

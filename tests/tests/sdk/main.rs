@@ -32,6 +32,7 @@ mod reserved_capacity;
 mod resources;
 mod responses;
 mod restore;
+mod retries;
 mod shutdown;
 mod sql_permissions;
 mod stale_backups;

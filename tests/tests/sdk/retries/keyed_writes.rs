@@ -1,0 +1,55 @@
+//! The extractor `Once`.
+
+use serde_json::json;
+
+use super::*;
+
+fn insert(name: &str) -> String {
+    INSERT.replace("?1", name) + ";"
+}
+
+#[tokio::test]
+async fn a_write_takes_effect_once_and_keeps_its_result() {
+    let (cluster, _) = start(2, |builder| builder).await;
+    let [one, two] = [0, 1].map(|index| cluster.member(index).client());
+    assert_eq!(post(&one, "items", "read", "").await.unwrap(), json!([]));
+    let first = insert("'a'");
+    let copies = [&one, &two, &one, &two].map(|client| post(client, "items", "a", &first));
+    for response in futures_util::future::join_all(copies).await {
+        assert_eq!(response.unwrap(), json!(["a"]));
+    }
+    assert_eq!(post(&two, "items", "read", "").await.unwrap(), json!([]));
+    assert_fails(post(&two, "items", "a", "").await, 422, "use a new key");
+
+    let conflicting = insert("'b'") + &first;
+    assert_fails(post(&one, "items", "conflict", &conflicting).await, 409, "UNIQUE");
+    assert_fails(post(&one, "items", "large", &insert("hex(zeroblob(40000))")).await, 500, "nothing was changed");
+    let without_key = one.query::<Value>(Method::POST, "/1.0/items", "DELETE FROM items WHERE name = 'a'");
+    assert_eq!(without_key.await.unwrap(), json!([]), "both failures were rolled back");
+    assert_fails(post(&two, "items", "conflict", &conflicting).await, 409, "UNIQUE");
+    assert_eq!(count(cluster.member(1), "core_cluster_operations").await, 3);
+}
+
+#[tokio::test]
+async fn the_record_costs_no_commit_and_grants_no_access() {
+    let (cluster, _) = start(1, |builder| builder).await;
+    let member = cluster.member(0);
+    let alice = user(member, "alice").await;
+    let applied = member.state().database().unwrap().applied_index_watch();
+    let before = *applied.borrow();
+    for number in (0..40).map(|number| (number / 2).to_string()) {
+        post(&alice, "items", &number, &insert(&number)).await.unwrap();
+    }
+    // The daemon's own writes may add a few entries.
+    assert!((20..30).contains(&(*applied.borrow() - before)), "from {before} to {:?}", *applied.borrow());
+    assert_fails(post(&alice, "items", "read", "SELECT * FROM core_cluster_operations").await, 403, "");
+    assert_fails(post(&member.client(), "items", "write", "DELETE FROM core_cluster_operations").await, 500, "SQL");
+
+    let document = member.client().query_raw(Method::GET, "/core/1.0/openapi.json", "").await.unwrap();
+    let document = http_body_util::BodyExt::collect(document).await.unwrap().to_bytes();
+    let document: Value = serde_json::from_slice(&document).unwrap();
+    for path in ["/1.0/items", "/1.0/tracked"] {
+        let parameters = document["paths"][path]["post"]["parameters"].as_array().unwrap();
+        assert!(parameters.iter().any(|it| it["name"] == "Idempotency-Key" && it["in"] == "header"), "{path}");
+    }
+}
