@@ -2,6 +2,7 @@
 
 mod config_file;
 mod hooks;
+mod retries;
 mod servers;
 
 use std::time::Duration;
@@ -41,17 +42,17 @@ pub fn product(builder: Builder) -> Builder {
         .hooks(hooks::LoggingHooks)
         .reconcile_hooks(true)
         .broadcast_config_updates(true)
-        .server("extended", Server::core_api().serve_unix().resources(resources))
+        .server("extended", Server::core_api().serve_unix().resources(retries::add(resources)))
 }
 
 /// POST `/1.0/extended`: sends the message to all other members, and returns one line per member.
 async fn extended_post(
     state: State,
     Notification(is_notification): Notification,
-    Json(message): Json<Extended>,
+    Json(message): Json<Option<Extended>>,
 ) -> Result<Json<String>> {
     let own_address = state.address().ok_or_else(|| Error::unavailable("this daemon is not a member of a cluster"))?;
-    let Extended { sender, message } = message;
+    let Extended { sender, message } = message.unwrap_or(Extended { sender: own_address, message: String::new() });
     if is_notification {
         return Ok(Json(format!(
             "cluster member at address \"{own_address}\" received message {message:?} from cluster member at address \"{sender}\""

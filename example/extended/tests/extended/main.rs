@@ -81,6 +81,17 @@ async fn a_setting_is_in_every_file_when_the_request_returns() {
     }
 }
 
+#[tokio::test]
+async fn a_repeated_request_takes_effect_once() {
+    let cluster = Cluster::start(1, extended::product).await;
+    let client = cluster.member(0).client().timeout(std::time::Duration::from_secs(1));
+    assert_eq!(client.once().query::<Vec<String>>(Method::POST, "/1.0/restart-all", ()).await.unwrap(), ["n1"]);
+    assert_eq!(std::fs::read_to_string(cluster.member(0).dir().join("restarts.log")).unwrap(), "restarting\n");
+    for (key, serial) in [("a", 1), ("b", 2), ("a", 1)] {
+        assert_eq!(client.once().key(key).query::<i64>(Method::POST, "/1.0/serial", ()).await.unwrap(), serial);
+    }
+}
+
 fn body_with_wrong_sender() -> BTreeMap<&'static str, &'static str> {
     [("sender", "nowhere"), ("message", "hello")].into()
 }
