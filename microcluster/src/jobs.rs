@@ -7,6 +7,7 @@
 
 mod definition;
 mod execution;
+mod last_success;
 mod member_job;
 mod member_job_wait;
 mod progress;

@@ -232,7 +232,7 @@ pub mod disaster_recovery {
     };
 }
 
-/// Starting and stopping a daemon, and the arguments of its [`Hooks`].
+/// Starting and stopping a daemon, and the arguments of its [`Hooks`] and jobs.
 pub mod lifecycle {
     pub use microcluster_client::{DaemonConfig, InitConfig, InitConfigError};
     pub use tokio::signal::unix::SignalKind;
@@ -242,7 +242,7 @@ pub mod lifecycle {
     pub use crate::daemon::StartError;
     pub use crate::error::Fatal;
     pub use crate::hooks::{Departure, RoleStatus};
-    pub use crate::state::LazyDatabase;
+    pub use crate::state::{LazyDatabase, PreviousRun};
 }
 
 /// Requests to other members, and the presence of an application's agents.

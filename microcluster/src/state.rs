@@ -6,6 +6,7 @@ mod cpu_profiler;
 mod hook_context;
 pub(crate) mod incident_metrics;
 mod initial_certificate;
+mod job_run;
 mod lazy_database;
 mod lifecycle;
 mod log_levels;
@@ -22,6 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use microcluster_client::{Address, CredentialKind, MemberLocal, MemberReport, Name, ServerStatus};
 use microcluster_db::internal::support::opaque::Opaque;
@@ -46,6 +48,8 @@ use crate::trust_store::TrustedMember;
 pub(crate) use commands::{Command, InitError, InitRequest, InitialRestore, NewIdentity, OnRejection, SetServerError};
 pub use connect::{Connect, MemberClient};
 pub(crate) use cpu_profiler::CpuProfiler;
+pub(crate) use job_run::JobRun;
+pub use job_run::PreviousRun;
 pub(crate) use lazy_database::DaemonSlot;
 pub use lazy_database::LazyDatabase;
 pub(crate) use lifecycle::{Lifecycle, LifecycleError};
@@ -85,6 +89,7 @@ struct HookCall {
     departure: Option<Departure>,
     /// The condition on the writes of a job.
     fence: Option<Fence>,
+    job_run: Option<Arc<JobRun>>,
 }
 
 struct DaemonParts {
@@ -222,6 +227,9 @@ impl State {
     /// else.
     #[must_use]
     pub fn cancellation(&self) -> CancellationToken {
+        if let Some(run) = self.job_run() {
+            run.watches_cancellation.store(true, Ordering::Relaxed);
+        }
         self.1.as_ref().map_or(&self.0.stopping, |call| &call.cancelled).child_token()
     }
 
@@ -485,12 +493,22 @@ impl State {
         departure: Option<Departure>,
         cancelled: CancellationToken,
     ) -> State {
-        State(self.0.clone(), Some(Arc::new(HookCall { node, cancelled, new_identity, departure, fence: None })))
+        State(
+            self.0.clone(),
+            Some(Arc::new(HookCall { node, cancelled, new_identity, departure, fence: None, job_run: None })),
+        )
     }
 
     /// The state for a job, whose writes are rejected once the fence is closed.
-    pub(crate) fn for_job(&self, node: Arc<Node>, cancelled: CancellationToken, fence: Option<Fence>) -> State {
-        let call = HookCall { node: Some(node), cancelled, new_identity: None, departure: None, fence };
+    pub(crate) fn for_job(
+        &self,
+        node: Arc<Node>,
+        cancelled: CancellationToken,
+        fence: Option<Fence>,
+        run: Arc<JobRun>,
+    ) -> State {
+        let call =
+            HookCall { node: Some(node), cancelled, new_identity: None, departure: None, fence, job_run: Some(run) };
         State(self.0.clone(), Some(Arc::new(call)))
     }
 

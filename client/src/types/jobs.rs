@@ -20,6 +20,9 @@ pub struct JobStatus {
     /// When the last run on this member finished.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ended_at: Option<Timestamp>,
+    /// When a persistent job runs next. Absent while it runs or fails, and for other jobs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub due_at: Option<Timestamp>,
     /// When the job started failing. Absent while it is healthy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failing_since: Option<Timestamp>,

@@ -26,12 +26,13 @@ impl Builder {
     /// ```
     ///
     /// - **Placement.** The leader runs the jobs. While it waits for an upgrade, another member runs them.
-    /// - **Schedule.** A job runs immediately when a member becomes the job runner, then at multiples of the interval.
+    /// - **Schedule.** A job runs immediately when a member becomes the job runner, and then once per interval.
     ///   Runs never overlap. The interval must be between 10 ms and 365 days.
-    /// - **Timeout.** A run times out after its interval or [`Builder::hook_timeout`], whichever is longer.
-    /// - **Failure.** A job fails if it returns an error, panics or times out. It is retried with exponential backoff,
-    ///   which starts at 1 s (or the interval, if longer) and doubles up to a minute. `microctl status` shows the
-    ///   error.
+    /// - **Timeout.** A run times out after its interval or [`Builder::hook_timeout`], whichever is longer. It is
+    ///   then dropped, which stops only the programs that it has started with `kill_on_drop(true)`.
+    /// - **Failure.** A job fails if it returns an error, panics or times out. It is retried after its interval, but at
+    ///   least 1 s. A delay below a minute doubles with each failure, up to a minute. `microctl status` shows the
+    ///   error. [`Builder::persistent_job`] suits long intervals better.
     /// - **Failover.** [`State::cancelled`] completes when the member has to stop its jobs. The job then has half a
     ///   second to return, or the [`drain timeout`](Builder::drain_timeout) during shutdown. The next runner waits for
     ///   that, unless this member is unresponsive. A member without a quorum cancels its jobs after 1.2 s.
@@ -47,6 +48,37 @@ impl Builder {
         R: Future<Output = Result<()>> + Send + 'static,
     {
         self.add_job(Job::new(name, JobKind::Interval(interval), work))
+    }
+
+    /// Adds a periodic job whose last success the cluster stores, so that a failover or restart does not repeat it.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use microcluster::{Daemon, Result, State};
+    ///
+    /// async fn report(state: State) -> Result<()> {
+    ///     println!("the cluster has {} members", state.members().await?.len());
+    ///     Ok(())
+    /// }
+    ///
+    /// let daemon = Daemon::builder("/var/lib/myapp").persistent_job("report", Duration::from_secs(86_400), report);
+    /// ```
+    ///
+    /// - **Schedule.** A new job runs immediately, and then one interval after the start of its last successful run, by
+    ///   cluster time. One run makes up for all that were missed. Each success costs one write.
+    /// - **Failure.** A failed run is retried with a backoff from 1 s to a minute, whatever the interval.
+    /// - **Repetition.** A run is repeated if its member crashes or loses the quorum before the success is stored. So
+    ///   is a cancelled run that has called [`State::cancelled`] or [`State::cancellation`], even if it returns `Ok`.
+    ///
+    /// Otherwise it behaves like a [`Builder::job`].
+    #[doc(alias("cron", "daily", "scheduled_job"))]
+    pub fn persistent_job<F, R>(self, name: &str, interval: Duration, work: F) -> Self
+    where
+        F: Fn(State) -> R + Send + Sync + 'static,
+        R: Future<Output = Result<()>> + Send + 'static,
+    {
+        self.add_job(Job::new(name, JobKind::Persistent(interval), work))
     }
 
     /// Adds a long-running task, which runs on one member for as long as that member is the job runner.
@@ -96,7 +128,8 @@ impl Builder {
     /// ```
     ///
     /// - **Schedule.** The job runs when the member has started and caught up, after changes of `tables`, the schema or
-    ///   the members, and once per interval. Runs never overlap, and changes coalesce. Make the job idempotent.
+    ///   the members, and once per interval. Runs never overlap, and changes coalesce. Make the job idempotent, and
+    ///   check [`State::previous_run`] before you skip work.
     /// - **Failure.** A run fails if it returns an error, panics or times out, or if one of `tables` does not exist. It
     ///   is retried after the next change, or with a backoff of up to a minute. `microctl status` shows the error on
     ///   every member.

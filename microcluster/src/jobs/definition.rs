@@ -36,6 +36,8 @@ pub(crate) struct Job {
 pub(crate) enum JobKind {
     /// Once per interval.
     Interval(Duration),
+    /// One interval after the last success on any member.
+    Persistent(Duration),
     /// For as long as the member runs the jobs.
     Continuous,
     /// The same, for the absent names of a presence group.
@@ -70,7 +72,7 @@ impl Job {
     /// `None` for a job that keeps running.
     pub fn interval(&self) -> Option<Duration> {
         match self.kind {
-            JobKind::Interval(interval) | JobKind::Member(interval) => Some(interval),
+            JobKind::Interval(interval) | JobKind::Persistent(interval) | JobKind::Member(interval) => Some(interval),
             JobKind::Continuous | JobKind::Absence => None,
         }
     }
@@ -95,7 +97,7 @@ pub(crate) fn check(jobs: &[Job]) -> Result<(), String> {
     }
     let mut names = BTreeSet::new();
     for job in jobs {
-        let Job { name, kind, .. } = job;
+        let name = &job.name;
         let (what, own_name) = job.presence_group().map_or(("job", &**name), |group| ("presence group", group));
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
         if own_name.is_empty() || own_name.len() > NAME_BYTES_MAX || !own_name.chars().all(is_allowed) {
@@ -106,8 +108,8 @@ pub(crate) fn check(jobs: &[Job]) -> Result<(), String> {
         if !names.insert(name) {
             return Err(format!("duplicate {what} {own_name:?}; rename one of them"));
         }
-        if let JobKind::Interval(interval) | JobKind::Member(interval) = kind
-            && !(INTERVAL_MIN..=INTERVAL_MAX).contains(interval)
+        if let Some(interval) = job.interval()
+            && !(INTERVAL_MIN..=INTERVAL_MAX).contains(&interval)
         {
             let days = INTERVAL_MAX.as_secs() / 86_400;
             return Err(format!(

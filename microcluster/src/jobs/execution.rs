@@ -2,6 +2,7 @@
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -11,7 +12,7 @@ use super::definition::Job;
 use crate::cluster::Node;
 use crate::db::{Fence, Requester};
 use crate::error::Chain;
-use crate::state::State;
+use crate::state::{JobRun, PreviousRun, State};
 use crate::tasks::panic_message;
 
 /// How long a cancelled run may take to return before it is dropped. When the daemon stops, it has the drain timeout.
@@ -27,6 +28,8 @@ pub(super) struct Ended {
     pub message: Option<String>,
     /// It was dropped before it finished, so one of its writes may still be in flight.
     pub is_cut_off: bool,
+    /// It succeeded, and cannot have returned early because of a cancellation.
+    pub is_complete: bool,
 }
 
 /// Runs the job once.
@@ -36,8 +39,10 @@ pub(super) async fn run_once(
     node: &Arc<Node>,
     cancelled: CancellationToken,
     fence: Option<Fence>,
+    previous: PreviousRun,
 ) -> Ended {
-    let job_state = state.for_job(node.clone(), cancelled.clone(), fence);
+    let job_run = Arc::new(JobRun { previous, watches_cancellation: AtomicBool::new(false) });
+    let job_state = state.for_job(node.clone(), cancelled.clone(), fence, job_run.clone());
     // Unwind safe: the future is dropped after a panic. The application has to keep its shared values consistent.
     let requester = Requester::described_as(format!("job {}", job.name));
     let work = async {
@@ -74,7 +79,9 @@ pub(super) async fn run_once(
         (None, Some(Err(panic))) => Some(format!("it panicked: {}", panic_message(&*panic))),
         (None, None) => Some("it did not return after it was cancelled, and was dropped".to_owned()),
     };
-    Ended { error: error.map(cut), message, is_cut_off }
+    let may_have_skipped = cancelled.is_cancelled() && job_run.watches_cancellation.load(Ordering::Relaxed);
+    let is_complete = error.is_none() && !may_have_skipped;
+    Ended { error: error.map(cut), message, is_cut_off, is_complete }
 }
 
 /// Completes when a cancelled run has to return.

@@ -21,7 +21,7 @@ use crate::aligned_timers::due;
 use crate::cluster::Node;
 use crate::cluster::members::{self, MemberRow};
 use crate::db::{Consistency, WatchingJob};
-use crate::state::{Lifecycle, State};
+use crate::state::{Lifecycle, PreviousRun, State};
 use crate::supervisor::{RetryPolicy, Task};
 use crate::tasks::Tasks;
 
@@ -204,7 +204,12 @@ impl MemberJob {
         let cancelled = CancellationToken::new();
         let _cancel = cancelled.clone().drop_guard();
         let watching = WatchingJob { name: self.job.name.clone(), tables: self.job.tables.clone() };
-        let run = watching.scope(run_once(&self.job, state, node, cancelled.clone(), None));
+        let previous = match &self.phase.borrow().last_run {
+            Some((_, RunOutcome { error: None, .. })) => PreviousRun::Succeeded,
+            Some(_) => PreviousRun::Failed,
+            None => PreviousRun::Unknown,
+        };
+        let run = watching.scope(run_once(&self.job, state, node, cancelled.clone(), None, previous));
         let mut run = std::pin::pin!(CURRENT_JOB.scope(self.job.name.clone(), run));
         tokio::select! {
             biased;

@@ -1,10 +1,11 @@
-//! Waits until every member has run a member job for the caller's writes.
+//! Waits until every member has run a member job for all acknowledged writes.
 
 use std::time::Duration;
 
 use http::Method;
 use microcluster_client::Name;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use super::member_job::{CURRENT_JOB, RunOutcome, stops_serving};
 use crate::cluster::Node;
@@ -15,6 +16,8 @@ use crate::state::{State, machine_name};
 use crate::tasks::join_all;
 
 const ROUTE: &str = "/core/internal/member-jobs";
+/// How long a lagging member tries to learn of new members before it asks those that it knows.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Asks a member for a run that covers a log index.
 #[derive(Debug, Serialize, Deserialize)]
@@ -22,11 +25,14 @@ pub(crate) struct RunRequest {
     job: String,
     index: u64,
     timeout_ms: u32,
+    /// When the wait started on this member.
+    #[serde(skip, default = "Instant::now")]
+    started_at: Instant,
 }
 
 impl State {
-    /// Waits until every member has run a [member job](crate::Builder::member_job) that sees the caller's earlier
-    /// writes. Returns the result of each member, including this one, sorted by name.
+    /// Waits until every member has run a [member job](crate::Builder::member_job) that sees all writes that were
+    /// acknowledged before the call. Returns the result of each member, including this one, sorted by name.
     ///
     /// ```
     /// use std::time::Duration;
@@ -46,7 +52,7 @@ impl State {
     /// |---|---|
     /// | 404 | The member has no such job, for example because it runs an earlier release. |
     /// | 500 | The run failed. |
-    /// | 503 | The member is down, is being rebuilt, or is waiting for an upgrade. |
+    /// | 503 | There is no quorum, or the member is down, is being rebuilt, or is waiting for an upgrade. |
     /// | 504 | The run did not finish within `timeout`. |
     ///
     /// An error does not undo the write, and the member catches up by itself. The list is never empty: if this daemon
@@ -76,7 +82,7 @@ pub(crate) async fn wait_for_local_run(state: &State, request: &RunRequest) -> R
         biased;
         () = stops_serving(state, &node) => Err(Error::unavailable("the member is joining, restarting or stopping")),
         outcome = run => outcome,
-        () = tokio::time::sleep(request.timeout()) => Err(match state.is_started() {
+        () = tokio::time::sleep_until(request.deadline()) => Err(match state.is_started() {
             true => request.timed_out(&node.name),
             false => Error::timeout("member jobs start after the hook on_start, which has not returned"),
         }),
@@ -92,15 +98,37 @@ async fn wait_for_members(state: &State, job: &str, timeout: Duration) -> Result
     }
     let node = state.node()?;
     let timeout_ms = timeout.as_millis().try_into().unwrap_or(u32::MAX);
-    let request = RunRequest { job: job.to_owned(), index: node.app_db.seen_index(), timeout_ms };
-    let mut rows = node.system_db.read(Consistency::Local, members::all).await?;
-    rows.retain(|row| row.id == node.id || !matches!(row.role, RowRole::Pending | RowRole::Leaving));
-    rows.sort_by(|one, other| one.identity.name.cmp(&other.identity.name));
+    let mut request = RunRequest { job: job.to_owned(), index: 0, timeout_ms, started_at: Instant::now() };
+    match tokio::time::timeout_at(request.deadline(), node.system_db.internal().read_index()).await {
+        Ok(Ok(index)) => request.index = index.max(node.app_db.seen_index()),
+        failed => {
+            let error = || match &failed {
+                Ok(Err(error)) => Error::unavailable(format!("cannot wait for the member job {job:?}: {error}")),
+                _ if node.system_db.status().has_quorum => {
+                    Error::timeout(format!("the leader has not confirmed the latest write within {timeout:?}"))
+                }
+                _ => Error::unavailable(format!("cannot wait for the member job {job:?} without a quorum")),
+            };
+            return Ok(full_members(&node).await?.into_iter().map(|row| (row.identity.name, Err(error()))).collect());
+        }
+    }
+    let mut applied = node.app_db.applied_index_watch();
+    let caught_up = async { applied.wait_for(|applied| *applied >= request.index).await.is_ok() };
+    tokio::time::timeout_at(request.started_at + CATCH_UP_TIMEOUT.min(timeout / 2), caught_up).await.ok();
+    let rows = full_members(&node).await?;
     let results = join_all(rows.iter().map(|row| wait_for_member(state, &node, row, &request))).await;
     if results.iter().all(|result| result.as_ref().is_err_and(|error| error.status() == 404)) {
         tracing::error!(job, "no member has this job; pass a name from `member_job` to `wait_for_job`");
     }
     Ok(rows.into_iter().map(|row| row.identity.name).zip(results).collect())
+}
+
+/// This member and those that are neither joining nor leaving, sorted by name.
+async fn full_members(node: &Node) -> Result<Vec<MemberRow>> {
+    let mut rows = node.system_db.read(Consistency::Local, members::all).await?;
+    rows.retain(|row| row.id == node.id || !matches!(row.role, RowRole::Pending | RowRole::Leaving));
+    rows.sort_by(|one, other| one.identity.name.cmp(&other.identity.name));
+    Ok(rows)
 }
 
 async fn wait_for_member(state: &State, node: &Node, member: &MemberRow, request: &RunRequest) -> Result<()> {
@@ -123,7 +151,7 @@ async fn wait_for_remote_run(node: &Node, member: &MemberRow, request: &RunReque
     let client = node.peers.client_of(name, member.identity.address).timeout(request.timeout()).notification();
     let response = tokio::select! {
         biased;
-        () = tokio::time::sleep(request.timeout()) => return Err(request.timed_out(name)),
+        () = tokio::time::sleep_until(request.deadline()) => return Err(request.timed_out(name)),
         response = client.query(Method::POST, ROUTE, request) => response,
         () = node.system_db.internal().gone(member.id, &peer.address, ResponseTimeout::LONG_WORK) => return Err(down()),
     };
@@ -138,6 +166,10 @@ async fn wait_for_remote_run(node: &Node, member: &MemberRow, request: &RunReque
 impl RunRequest {
     fn timeout(&self) -> Duration {
         Duration::from_millis(self.timeout_ms.into())
+    }
+
+    fn deadline(&self) -> Instant {
+        self.started_at + self.timeout()
     }
 
     fn no_such_job(&self, member: &Name) -> Error {

@@ -2,26 +2,30 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use microcluster_client::Timestamp;
+use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use super::definition::{Job, JobKind};
-use super::execution::{Ended, run_once};
+use super::execution::{Ended, GRACE, run_once};
+use super::last_success;
 use super::progress::JobProgress;
 use super::retry_backoff::pause;
 use super::runner_election::{fence_of_job, fence_of_part};
-use crate::aligned_timers::due;
+use crate::aligned_timers::next_multiple;
 use crate::cluster::Node;
 use crate::db::{AsInternal, Consistency, Database, Error};
-use crate::state::State;
+use crate::state::{PreviousRun, State};
 use crate::supervisor::Task;
 
 /// A job that is not periodic has recovered once it runs twice as long as its last failed run, within these bounds.
 const STABLE_AFTER_MIN: Duration = Duration::from_secs(5);
 const STABLE_AFTER_MAX: Duration = Duration::from_secs(60);
+/// How often a waiting persistent job reads the cluster time, which can jump, unlike a timer.
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// One job on the job runner.
 pub(super) struct Runs {
@@ -51,28 +55,41 @@ impl Runs {
 
     /// Returns `None` when the member has to stop the job.
     async fn repeat(&self) -> Option<()> {
-        let mut record = self.retry(|| JobRecord::read(&self.node.system_db, &self.job.name)).await?;
-        let (mut failures, mut last_run) = (0, Duration::ZERO);
+        let (mut record, error) = self.retry(|| JobRecord::read(&self.node.system_db, &self.job.name)).await?;
+        self.progress.change(&self.job.name, |job| job.error = error);
+        let (mut failures, mut last_run, mut previous) = (0, Duration::ZERO, PreviousRun::Unknown);
+        // The start of the first of the consecutive successful runs. Counting from it avoids drift.
+        let mut schedule_start = None;
         loop {
+            if let (JobKind::Persistent(interval), None) = (self.job.kind, record.failing_since) {
+                self.wait_until_due(interval).await?;
+            }
             self.progress.change(&self.job.name, |job| {
-                (job.running_since, job.failing_since) = (Some(now()), record.failing_since);
+                (job.running_since, job.failing_since, job.due_at) = (Some(now()), record.failing_since, None);
             });
-            let (started_at, cancelled) = (Instant::now(), self.cancelled.child_token());
+            let (started_at, cluster_time, cancelled) = (Instant::now(), self.node.now(), self.cancelled.child_token());
             let fence = fence_of_job(self.generation, &self.job.name, record.cut_off);
             let mut is_record_stale = false;
-            let Ended { error, is_cut_off, .. } = tokio::select! {
-                ended = run_once(&self.job, &self.state, &self.node, cancelled, Some(fence)) => ended,
+            let Ended { error, is_cut_off, is_complete, .. } = tokio::select! {
+                ended = run_once(&self.job, &self.state, &self.node, cancelled, Some(fence), previous) => ended,
                 never = self.clear_failure(&record, last_run, &mut is_record_stale) => match never {},
             };
             last_run = started_at.elapsed();
-            record.failing_since = record.failing_since.filter(|_| !is_record_stale);
+            if is_record_stale {
+                (record.failing_since, failures) = (None, 0);
+            }
+            if is_complete && matches!(self.job.kind, JobKind::Persistent(_)) {
+                self.store_success(cluster_time).await;
+                record.failing_since = None;
+            }
             if self.cancelled.is_cancelled() {
                 if is_cut_off {
                     tracing::warn!(job = &*self.job.name, "job did not return after cancellation and was dropped");
                 }
                 return None;
             }
-            failures = if error.is_some() { failures + 1 } else { 0 };
+            (failures, previous) =
+                if error.is_some() { (failures + 1, PreviousRun::Failed) } else { (0, PreviousRun::Succeeded) };
             let ended_at = now();
             let next = JobRecord {
                 cut_off: record.cut_off + u64::from(is_cut_off),
@@ -88,24 +105,63 @@ impl Runs {
                     .await?;
             }
             record = next;
-            if let Some(error) = error {
-                let pause = pause(self.job.interval().unwrap_or_default(), failures);
-                tracing::warn!(job = &*self.job.name, error, failures, again_in = ?pause, "a job failed");
-                self.unless_cancelled(tokio::time::sleep(pause)).await?;
-            } else if let JobKind::Interval(interval) = self.job.kind {
-                self.unless_cancelled(due(interval)).await?;
-            } else {
-                tracing::info!(job = &*self.job.name, "a leader task has returned, and runs again after a failover");
-                self.unless_cancelled(std::future::pending::<()>()).await?;
+            match (error, self.job.kind) {
+                (Some(error), kind) => {
+                    schedule_start = None;
+                    let shortest = if let JobKind::Interval(interval) = kind { interval } else { Duration::ZERO };
+                    let pause = pause(shortest, failures);
+                    tracing::warn!(job = &*self.job.name, error, failures, again_in = ?pause, "a job failed");
+                    self.unless_cancelled(sleep(pause)).await?;
+                }
+                (None, JobKind::Interval(interval)) => {
+                    let start = *schedule_start.get_or_insert(started_at);
+                    self.unless_cancelled(sleep_until(start + next_multiple(start.elapsed(), interval))).await?;
+                }
+                (None, JobKind::Persistent(_)) => {}
+                (None, _) => {
+                    tracing::info!(
+                        job = &*self.job.name,
+                        "a leader task has returned, and runs again after a failover"
+                    );
+                    self.unless_cancelled(std::future::pending::<()>()).await?;
+                }
             }
+        }
+    }
+
+    /// Waits until the last success of a persistent job is one interval old.
+    async fn wait_until_due(&self, interval: Duration) -> Option<()> {
+        let (db, name) = (&self.node.system_db, &*self.job.name);
+        let Some(mut last) = self.retry(|| last_success::read(db, name)).await? else { return Some(()) };
+        loop {
+            let now = self.node.now();
+            if last > now {
+                // A clock that was ahead must not suspend the job until that time.
+                self.retry(|| last_success::store(db, name, now)).await?;
+                last = now;
+            }
+            let remaining = interval.saturating_sub(now.since(last).unwrap_or_default());
+            if remaining.is_zero() {
+                return Some(());
+            }
+            self.progress.change(name, |job| job.due_at = last.checked_add(interval).map(whole_seconds));
+            self.unless_cancelled(sleep(remaining.min(CLOCK_CHECK_INTERVAL))).await?;
+        }
+    }
+
+    /// Stores the success of a persistent job, even if the member has to stop the job meanwhile.
+    async fn store_success(&self, started_at: Timestamp) {
+        let store = || last_success::store(&self.node.system_db, &self.job.name, started_at);
+        if self.retry(store).await.is_none() && !matches!(tokio::time::timeout(GRACE, store()).await, Ok(Ok(()))) {
+            tracing::warn!(job = &*self.job.name, "cannot store the job's success, so the next runner may repeat it");
         }
     }
 
     /// Clears the failure of a job that keeps running, because such a run may never return. Sets `is_cleared` before it
     /// writes, since the caller may drop it at any time.
     async fn clear_failure(&self, record: &JobRecord, last_run: Duration, is_cleared: &mut bool) -> Infallible {
-        if record.failing_since.is_some() && !matches!(self.job.kind, JobKind::Interval(_)) {
-            tokio::time::sleep(last_run.saturating_mul(2).clamp(STABLE_AFTER_MIN, STABLE_AFTER_MAX)).await;
+        if record.failing_since.is_some() && self.job.interval().is_none() {
+            sleep(last_run.saturating_mul(2).clamp(STABLE_AFTER_MIN, STABLE_AFTER_MAX)).await;
             *is_cleared = true;
             self.progress.change(&self.job.name, |job| (job.failing_since, job.error) = (None, None));
             tracing::info!(job = &*self.job.name, "a job has recovered");
@@ -135,13 +191,14 @@ impl Runs {
 }
 
 impl JobRecord {
-    async fn read(db: &Database, job: &str) -> Result<JobRecord, Error> {
-        let sql = "SELECT cut_off, failing_since FROM core_cluster_jobs WHERE name = ?1";
+    /// Also returns the error of a failing job.
+    async fn read(db: &Database, job: &str) -> Result<(JobRecord, Option<String>), Error> {
+        let sql = "SELECT cut_off, failing_since, error FROM core_cluster_jobs WHERE name = ?1";
         // At least as new as the entry with which this member became the job runner.
         let row = db.query_row(Consistency::AtLeast(db.seen_index()), sql, (job,), |row| {
             let since: Option<String> = row.get(1)?;
             let failing_since = since.and_then(|time| time.parse().ok());
-            Ok(JobRecord { cut_off: row.get::<_, i64>(0)?.cast_unsigned(), failing_since })
+            Ok((JobRecord { cut_off: row.get::<_, i64>(0)?.cast_unsigned(), failing_since }, row.get(2)?))
         });
         Ok(row.await?.unwrap_or_default())
     }
@@ -166,5 +223,9 @@ impl JobRecord {
 
 /// The time in whole seconds, for people.
 fn now() -> Timestamp {
-    Timestamp::from_unix_seconds(Timestamp::now().unix_seconds()).unwrap_or_default()
+    whole_seconds(Timestamp::now())
+}
+
+fn whole_seconds(time: Timestamp) -> Timestamp {
+    Timestamp::from_unix_seconds(time.unix_seconds()).unwrap_or_default()
 }

@@ -20,6 +20,15 @@ impl Module {
         self.add_job(Job::new(name, JobKind::Interval(interval), work))
     }
 
+    /// Adds a job whose schedule survives failovers, like [`Builder::persistent_job`](crate::Builder::persistent_job).
+    pub fn persistent_job<F, R>(self, name: &str, interval: Duration, work: F) -> Module
+    where
+        F: Fn(State) -> R + Send + Sync + 'static,
+        R: Future<Output = Result<()>> + Send + 'static,
+    {
+        self.add_job(Job::new(name, JobKind::Persistent(interval), work))
+    }
+
     /// Adds a long-running task on the job runner, like [`Builder::leader_task`](crate::Builder::leader_task).
     pub fn leader_task<F, R>(self, name: &str, work: F) -> Module
     where

@@ -49,7 +49,7 @@ impl State {
     /// The state of a tracked request's handler, whose database handles have this fence.
     pub(crate) fn fenced(&self, fence: Fence) -> State {
         let (cancelled, fence) = (self.0.stopping.clone(), Some(fence));
-        let call = HookCall { node: None, cancelled, new_identity: None, departure: None, fence };
+        let call = HookCall { node: None, cancelled, new_identity: None, departure: None, fence, job_run: None };
         State(self.0.clone(), Some(Arc::new(call)))
     }
 
@@ -63,7 +63,7 @@ impl State {
     pub(crate) fn during_init_hook(&self) -> Option<State> {
         let node = Some(self.0.initialising.lock().clone()?);
         let (cancelled, fence) = (self.0.stopping.clone(), self.1.as_ref().and_then(|call| call.fence.clone()));
-        let call = HookCall { node, cancelled, new_identity: None, departure: None, fence };
+        let call = HookCall { node, cancelled, new_identity: None, departure: None, fence, job_run: None };
         Some(State(self.0.clone(), Some(Arc::new(call))))
     }
 }

@@ -38,7 +38,18 @@ async fn run_on(cluster: &Cluster, seen_by: usize, members: &[usize]) -> (String
     .await
 }
 
-async fn status(member: &Member, job: &str) -> Option<JobStatus> {
+/// Moves the leadership, and waits until the job has followed.
+pub(super) async fn transfer_jobs(cluster: &Cluster, job: &str) {
+    let next = cluster.member((cluster.leader().await + 1) % 3);
+    eventually("another member runs the job", async || {
+        next.client().transfer_leadership(next.name()).await.map_err(|error| error.to_string())?;
+        let runner = status(next, job).await.and_then(|job| job.member);
+        if runner.as_ref() == Some(next.name()) { Ok(()) } else { Err(format!("{runner:?}")) }
+    })
+    .await;
+}
+
+pub(super) async fn status(member: &Member, job: &str) -> Option<JobStatus> {
     member.client().daemon_report().await.ok()?.jobs.remove(job)
 }
 

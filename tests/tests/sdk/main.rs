@@ -15,6 +15,8 @@ mod go_hooks;
 mod go_sequences;
 mod handlers;
 mod invalid_configuration;
+mod job_recipes;
+mod job_schedules;
 mod jobs;
 mod layers;
 mod lost_heartbeats;

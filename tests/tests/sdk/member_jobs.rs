@@ -13,8 +13,8 @@ use microcluster::{Builder, Daemon, Error, Result, State};
 
 const HOSTS: &str = "CREATE TABLE hosts (name TEXT PRIMARY KEY) STRICT";
 /// So long that only changes cause runs.
-const NEVER: Duration = Duration::from_secs(30 * 86_400);
-const DEADLINE: Duration = Duration::from_secs(60);
+pub(super) const NEVER: Duration = Duration::from_secs(30 * 86_400);
+pub(super) const DEADLINE: Duration = Duration::from_secs(60);
 
 fn product(builder: Builder) -> Builder {
     builder.schema([HOSTS]).member_job("hosts", ["hosts"], NEVER, render)
@@ -31,11 +31,11 @@ async fn render(state: State) -> Result<()> {
     Ok(())
 }
 
-async fn add(member: &Member, host: &str) {
+pub(super) async fn add(member: &Member, host: &str) {
     member.state().database().unwrap().execute("INSERT INTO hosts VALUES (?1)", (host,)).await.unwrap();
 }
 
-fn read(member: &Member, file: &str) -> String {
+pub(super) fn read(member: &Member, file: &str) -> String {
     fs::read_to_string(member.dir().join(file)).unwrap_or_default()
 }
 
@@ -49,7 +49,7 @@ async fn converges(cluster: &Cluster, hosts: &str) {
     .await;
 }
 
-async fn statuses(member: &Member, job: &str, timeout: Duration) -> Vec<u16> {
+pub(super) async fn statuses(member: &Member, job: &str, timeout: Duration) -> Vec<u16> {
     let results = member.state().wait_for_job(job, timeout).await;
     results.into_iter().map(|(_, result)| result.map_or_else(|error| error.status().as_u16(), |()| 200)).collect()
 }
@@ -150,6 +150,22 @@ async fn a_caller_and_every_status_learn_the_result_of_each_member() {
     })
     .await;
     assert_eq!(read(cluster.member(1), "hosts"), "a b c d");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wait_covers_the_writes_of_other_members() {
+    let mut cluster = Cluster::start(3, product).await;
+    let leader = cluster.leader().await;
+    let follower = (leader + 1) % 3;
+    for host in (10..30).map(|number| number.to_string()) {
+        add(cluster.member(leader), &host).await;
+        assert_eq!(statuses(cluster.member(follower), "hosts", DEADLINE).await, [200; 3]);
+        assert!(cluster.members().all(|member| read(member, "hosts").ends_with(&host)), "a file lacks {host}");
+    }
+    cluster.partition(&[follower]);
+    add(cluster.member(leader), "unseen").await;
+    let isolated = statuses(cluster.member(follower), "hosts", Duration::from_millis(300)).await;
+    assert!(isolated == [503; 3] || isolated == [504; 3], "{isolated:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

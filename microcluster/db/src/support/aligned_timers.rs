@@ -14,14 +14,15 @@ pub async fn due(interval: Duration) {
     let begun = *BEGUN;
     #[cfg(test)]
     let begun = crate::tests::virtual_time::started().unwrap_or(begun);
-    let due = begun + next(begun.elapsed(), interval);
+    let due = begun + next_multiple(begun.elapsed(), interval);
     tokio::time::sleep_until(due).await;
 }
 
 /// The first multiple of `interval` after `elapsed`.
-fn next(elapsed: Duration, interval: Duration) -> Duration {
-    let whole = u32::try_from(elapsed.as_nanos() / interval.as_nanos());
-    interval.saturating_mul(whole.map_or(u32::MAX, |whole| whole.saturating_add(1)))
+pub fn next_multiple(elapsed: Duration, interval: Duration) -> Duration {
+    // The remainder is at most `elapsed`, and 64 bits hold 584 years.
+    let remainder = Duration::from_nanos((elapsed.as_nanos() % interval.as_nanos()) as u64);
+    (elapsed - remainder).saturating_add(interval)
 }
 
 #[cfg(test)]
@@ -33,12 +34,18 @@ mod tests {
         let (second, two) = (Duration::from_secs(1), Duration::from_secs(2));
         let at = |elapsed| {
             let elapsed = Duration::from_millis(elapsed);
-            (next(elapsed, second).as_millis(), next(elapsed, two).as_millis())
+            (next_multiple(elapsed, second).as_millis(), next_multiple(elapsed, two).as_millis())
         };
         assert_eq!(at(0), (1_000, 2_000));
         assert_eq!(at(1), (1_000, 2_000));
         assert_eq!(at(1_000), (2_000, 2_000));
         assert_eq!(at(1_999), (2_000, 2_000));
         assert_eq!(at(2_500), (3_000, 4_000));
+    }
+
+    #[test]
+    fn a_short_interval_still_waits_after_years() {
+        let (elapsed, interval) = (Duration::from_secs(1_000 * 86_400), Duration::from_millis(10));
+        assert_eq!(next_multiple(elapsed, interval), elapsed + interval);
     }
 }

@@ -167,7 +167,7 @@ fn job_state(job: &JobStatus, now: Timestamp) -> Field {
         (None, Some(begun)) if now.since(begun).is_some_and(|time| time >= LONG_RUN) => {
             Field::new(format!("{place}, runs since {begun}"))
         }
-        _ => Field::new(place),
+        _ => Field::new(job.due_at.map(|time| format!("{place}, next run at {time}")).unwrap_or(place)),
     }
 }
 

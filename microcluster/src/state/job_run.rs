@@ -1,0 +1,47 @@
+//! The part of a [`State`] that belongs to one run of a job.
+
+use std::sync::atomic::AtomicBool;
+
+use super::State;
+
+/// The outcome of a job's previous run, from [`State::previous_run`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PreviousRun {
+    /// It returned `Ok`.
+    Succeeded,
+    /// It returned an error, panicked or timed out.
+    Failed,
+    /// This is the first run since a start, a failover or a cancellation, which may have interrupted the previous one.
+    #[default]
+    Unknown,
+}
+
+pub(crate) struct JobRun {
+    pub previous: PreviousRun,
+    /// The job has called [`State::cancelled`] or [`State::cancellation`], and so may return `Ok` before it is done.
+    pub watches_cancellation: AtomicBool,
+}
+
+impl State {
+    /// In a job, the outcome of its previous run on this member. Elsewhere, [`PreviousRun::Unknown`].
+    ///
+    /// A run may fail after it has written a file, but before the service has loaded it. A
+    /// [member job](crate::Builder::member_job) must therefore skip unchanged work only after a success:
+    ///
+    /// ```
+    /// use microcluster::{PreviousRun, State};
+    ///
+    /// fn needs_reload(state: &State, old: &str, new: &str) -> bool {
+    ///     old != new || state.previous_run() != PreviousRun::Succeeded
+    /// }
+    /// ```
+    #[must_use]
+    pub fn previous_run(&self) -> PreviousRun {
+        self.job_run().map(|run| run.previous).unwrap_or_default()
+    }
+
+    pub(super) fn job_run(&self) -> Option<&JobRun> {
+        self.1.as_ref()?.job_run.as_deref()
+    }
+}
