@@ -302,7 +302,10 @@ async fn missing_roles_and_admission_plugins_get_a_warning() {
         let binding = json!({"metadata": {"generateName": "b"}, "roleRef": {"kind": kind, "name": role}});
         warns("POST", &format!("{rbac}/{path}"), binding, is_missing.then_some(role)).await;
     }
-    let label = |mode: &str, level: &str| json!({"metadata": {"name": "n", "labels": {format!("pod-security.kubernetes.io/{mode}"): level}}});
+    let label = |mode: &str, level: &str| {
+        let key = format!("pod-security.kubernetes.io/{mode}");
+        json!({"metadata": {"name": "n", "labels": {key: level}}})
+    };
     warns("POST", "/api/v1/namespaces", label("enforce", "restricted"), Some("io/enforce")).await;
     warns("PATCH", "/api/v1/namespaces/n", label("warn", "baseline"), Some("io/warn")).await;
     warns("PATCH", "/api/v1/namespaces/n", label("audit", "privileged"), None).await;
