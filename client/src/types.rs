@@ -40,7 +40,9 @@ pub use availability::{FaultTolerance, ShutdownReport, ShutdownRequest};
 pub use backup::{
     BackupDescription, BackupGap, BackupIncident, BackupRange, BucketSettings, BucketStatus, RestoreReport,
 };
-pub use certificates::{BootstrapOptions, CertificateRenewal, ClusterAuthority, RenewedCertificate};
+pub use certificates::{
+    BootstrapOptions, CertificateRenewal, ClusterAuthority, ClusterTrust, ClusterTrustUpdate, RenewedCertificate,
+};
 pub use change::{Change, ChangeKind};
 pub use cluster::{HeartbeatInfo, Member, MemberLocal, MemberReport, MemberStatus, Role};
 pub use control::{ControlRequest, TokenRecord, TokenRequest};

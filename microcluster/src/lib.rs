@@ -193,7 +193,6 @@ pub use api::WatchDeadline;
 #[doc(hidden)]
 #[cfg(feature = "internal")]
 pub use backup::{NewFile, copy_sqlite_file};
-#[doc(hidden)]
 #[cfg(all(feature = "internal", feature = "web"))]
 pub use http_client::{Web, WebError, WebTls};
 #[doc(hidden)]
@@ -202,6 +201,10 @@ pub use logging::{escape, escaped::Escaped};
 #[doc(hidden)]
 #[cfg(all(feature = "internal", feature = "oidc"))]
 pub use oidc::{Discovery, DiscoveryError};
+#[doc(hidden)]
+#[cfg(feature = "internal")]
+#[doc(hidden)]
+pub use tls::BUILT_IN_CA_NAME;
 
 /// The identity of a request's caller, and single sign-on.
 pub mod authentication {

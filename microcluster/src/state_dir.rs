@@ -191,6 +191,11 @@ impl StateDir {
         self.path.join(state_files::RECOVERED)
     }
 
+    /// The certificates with which clients verify the members.
+    pub fn trust_file(&self) -> PathBuf {
+        self.path.join(state_files::TRUST_FILE)
+    }
+
     pub fn truststore(&self) -> PathBuf {
         self.path.join(state_files::TRUSTSTORE)
     }

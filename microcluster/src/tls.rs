@@ -1,6 +1,8 @@
 //! Key pairs and the server-side TLS configuration. The client side is in `microcluster_client`.
 
 mod acceptor;
+mod authority;
+mod built_in_ca;
 mod former_pairs;
 mod key_pair;
 mod key_pair_files;
@@ -10,8 +12,13 @@ mod server;
 mod sni;
 
 pub(crate) use acceptor::Acceptor;
+#[cfg(feature = "internal")]
+pub use authority::BUILT_IN_CA_NAME;
+pub(crate) use built_in_ca::BuiltInCa;
 pub(crate) use former_pairs::FormerPairs;
-pub(crate) use key_pair::{Certificate, CertificateError, DateError, Generate, KeyPair, KeyPairError, SharedPair};
+pub(crate) use key_pair::{
+    CLUSTER_NAME, Certificate, CertificateError, DateError, Generate, KeyPair, KeyPairError, SharedPair,
+};
 pub(crate) use key_pair_files::{
     LoadError, check_changeable, finish_installs, install, load, load_with_origin, remove,
 };

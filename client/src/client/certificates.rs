@@ -4,7 +4,10 @@ use http::Method;
 use serde::Serialize;
 
 use super::Client;
-use crate::{BootstrapOptions, CertificateRenewal, ControlRequest, Empty, Error, KeyPair, Name, RenewedCertificate};
+use crate::{
+    BootstrapOptions, CertificateRenewal, ClusterTrust, ClusterTrustUpdate, ControlRequest, Empty, Error, KeyPair,
+    Name, RenewedCertificate,
+};
 
 /// One JSON object with the fields of both.
 #[derive(Serialize)]
@@ -33,6 +36,23 @@ impl Client {
     /// See [`Error`]; 404 for any other name.
     pub async fn certificate(&self, name: &Name) -> Result<String, Error> {
         self.query(Method::GET, &format!("/core/1.0/cluster/certificates/{name}"), ()).await
+    }
+
+    /// Returns the certificates with which other clients verify the members, and the state of the built-in CA.
+    ///
+    /// # Errors
+    /// See [`Error`]; 404 from a member before 0.1.16.
+    pub async fn cluster_trust(&self) -> Result<ClusterTrust, Error> {
+        self.query(Method::GET, "/core/1.0/trust", ()).await
+    }
+
+    /// Enables or disables the built-in CA, from which members issue themselves certificates for the names that the
+    /// cluster certificate lacks.
+    ///
+    /// # Errors
+    /// See [`Error`]; 409 when enabling it next to an operator's certificate, 503 until all members have 0.1.16.
+    pub async fn set_built_in_ca(&self, is_enabled: bool) -> Result<ClusterTrust, Error> {
+        self.query(Method::PUT, "/core/1.0/trust", ClusterTrustUpdate { is_ca_enabled: is_enabled }).await
     }
 
     /// Rotates the cluster certificate. The new one lists the members' current addresses. Clients that

@@ -1,4 +1,4 @@
-//! Bootstrap options, and the request and response for certificate rotation.
+//! Bootstrap options, certificate rotation, and what clients have to trust.
 
 use serde::{Deserialize, Serialize};
 
@@ -136,6 +136,37 @@ impl ClusterAuthority {
     pub fn new(certificate: String, name: String, issued: Fingerprint) -> Self {
         ClusterAuthority { certificate, name, issued }
     }
+}
+
+/// What clients need to verify the members, and the state of the built-in CA.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ClusterTrust {
+    /// The content of `trust.pem`: the generated cluster certificate and the built-in CA. With an operator's
+    /// certificate, its CA if that is known, or else the certificate itself.
+    pub certificates: String,
+    /// Whether an operator has enabled the built-in CA.
+    pub is_ca_enabled: bool,
+    /// Whether it issues certificates: it is enabled, and the cluster certificate is a generated one.
+    pub is_ca_active: bool,
+}
+
+impl ClusterTrust {
+    /// Creates the response.
+    #[must_use]
+    pub fn new(certificates: String, is_ca_enabled: bool, is_ca_active: bool) -> Self {
+        ClusterTrust { certificates, is_ca_enabled, is_ca_active }
+    }
+}
+
+/// A request to enable or disable the built-in CA.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ClusterTrustUpdate {
+    /// Whether members issue themselves certificates for the names that the cluster certificate lacks.
+    pub is_ca_enabled: bool,
 }
 
 #[cfg(test)]

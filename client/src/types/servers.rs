@@ -26,6 +26,12 @@ pub struct ServerReport {
     /// The DNS names and IP addresses that the certificate is valid for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub names: Vec<CertificateName>,
+    /// The further names for which the server has a certificate from the built-in CA.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub issued_names: Vec<CertificateName>,
+    /// The host of the address that the server advertises to its clients, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub advertised_name: Option<CertificateName>,
     /// Present if the certificate is not valid for the server's address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mismatch: Option<CertificateMismatch>,
@@ -79,6 +85,8 @@ impl ServerReport {
             fingerprint: None,
             expires_at: None,
             names: Vec::new(),
+            issued_names: Vec::new(),
+            advertised_name: None,
             mismatch: None,
             error: None,
             links: BTreeMap::new(),

@@ -324,7 +324,7 @@ impl From<InstallError> for Error {
 impl From<RenewError> for Error {
     fn from(error: RenewError) -> Error {
         match error {
-            RenewError::Given => Error::conflict(error.to_string()),
+            RenewError::Given | RenewError::NoBuiltInCa => Error::conflict(error.to_string()),
             RenewError::Database(source) => source.into(),
             RenewError::Install(source) => source.into(),
             RenewError::KeyPair(_) => Error::internal(error.to_string()).caused_by(error),

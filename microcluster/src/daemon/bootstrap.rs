@@ -199,6 +199,7 @@ impl CoreShared {
             None => node.upgrades.apply_first_migrations().await?,
         }
         self.first_entries(&node, me, request).await?;
+        self.install_shared_certificates(&node).await;
         self.reached("first entries");
         if let Some(import) = import {
             let path = import.file.display().to_string();

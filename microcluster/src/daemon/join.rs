@@ -347,7 +347,7 @@ impl Joining<'_> {
             sync_directory(dir.path())
         })
         .await??;
-        self.core.install_joined_certificates(&node).await;
+        self.core.install_shared_certificates(&node).await;
         self.core.become_member(&node).await;
         tracing::info!(member = %node.name, id = node.id, "joined the cluster");
         Ok(())

@@ -69,8 +69,8 @@ pub(super) async fn ensure_server_carries(state: &State, name: &Name) -> Result<
 }
 
 impl CoreShared {
-    /// Installs the cluster-wide certificates, so that the servers present them by the time a join returns.
-    pub(super) async fn install_joined_certificates(&self, node: &Node) {
+    /// Installs the cluster-wide certificates, so that they are in use by the time a bootstrap or a join returns.
+    pub(super) async fn install_shared_certificates(&self, node: &Node) {
         if let Err(error) = node.certificates.install_all().await {
             // The task `certificates` retries, and reports the failure in the status.
             tracing::warn!(error = %Chain(&error), "cannot install the cluster-wide certificates yet");

@@ -116,7 +116,12 @@ impl NotOpened {
 impl Servers {
     pub fn new(described: Vec<Additional>, state: State) -> Servers {
         for server in described.iter().filter(|server| !server.without_tls) {
-            state.server_certificates().register(server.name.clone(), server.dedicated, server.pre_init);
+            state.server_certificates().register(
+                server.name.clone(),
+                server.dedicated,
+                server.pre_init,
+                server.advertised_name.clone(),
+            );
         }
         let (open, logged) = (Mutex::default(), Mutex::default());
         Servers { described, state, open, logged, moved: Tasks::new("servers that have moved") }
@@ -125,7 +130,7 @@ impl Servers {
     /// Makes the servers fall back to this node's cluster certificate.
     pub fn attach(&self, node: &Node) {
         let names = listener_names::of_member(node.address, node.config.current().host.as_ref());
-        self.state.server_certificates().set_membership(names, Some(node.cluster_certificate.clone()));
+        self.state.server_certificates().set_membership(names, Some(node.certificates.ca.clone()));
     }
 
     /// Opens the servers of a member like [`open_all`](Self::open_all), but continues without those that fail. Logs
@@ -261,8 +266,11 @@ impl Servers {
             Some(present) => present.certificate.clone(),
             None => Some(Arc::new(ServerCertificate::open(&self.state, server, address).await?)),
         };
-        let configure = |certificate| {
-            tls::server_config_since(server.min_tls_version, !server.without_client_certificates, Resolver(certificate))
+        let configure = |certificate: Arc<ServerCertificate>| {
+            let resolver = Resolver(certificate.clone());
+            let config =
+                tls::server_config_since(server.min_tls_version, !server.without_client_certificates, resolver)?;
+            Ok(config.overridden_by(move |server_name, local| certificate.issued(address, server_name, local)))
         };
         let config = certificate.clone().map(configure).transpose();
         let config = config.map_err(|source| OpenServerError::Tls { name: name.clone(), source })?;

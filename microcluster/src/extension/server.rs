@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use microcluster_client::CertificateName;
+
 use super::resources::Resources;
 use crate::api::{ListenerKind, Route};
 use crate::tls::{PairFiles, TlsVersion};
@@ -57,6 +59,7 @@ pub(crate) struct OwnListener {
     pub drain_timeout: Option<Duration>,
     /// The key pairs for clients that ask for their names.
     pub named: Vec<PairFiles>,
+    pub advertised_name: Option<CertificateName>,
     /// The origins for CORS; parsed when the daemon starts.
     pub origins: Vec<String>,
     pub rejects_foreign_origins: bool,
@@ -201,6 +204,14 @@ impl AdditionalServer {
     /// while they are unusable.
     pub fn sni_certificate(mut self, certificate: impl Into<PathBuf>, key: impl Into<PathBuf>) -> AdditionalServer {
         self.listener.named.push(PairFiles { certificate: certificate.into(), key: key.into() });
+        self
+    }
+
+    /// Sets the host that the server advertises to its clients, which its fallback certificate therefore needs.
+    #[cfg(feature = "internal")]
+    #[doc(hidden)]
+    pub fn advertised_name(mut self, name: CertificateName) -> AdditionalServer {
+        self.listener.advertised_name = Some(name);
         self
     }
 

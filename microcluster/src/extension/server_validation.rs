@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
-use microcluster_client::{Address, AddressError, Name, NameError};
+use microcluster_client::{Address, AddressError, CertificateName, Name, NameError};
 
 use super::server::{OwnListener, Server, ServerPlacement};
 use crate::api::{AllowedOrigin, ForeignOrigins, HostError, OriginError, OriginPolicy, Route};
@@ -46,6 +46,7 @@ pub(crate) struct Additional {
     pub pre_init: bool,
     pub drain_timeout: Option<Duration>,
     pub named: Vec<PairFiles>,
+    pub advertised_name: Option<CertificateName>,
     pub origins: Arc<OriginPolicy>,
     pub routes: Vec<Route>,
 }
@@ -167,6 +168,7 @@ pub(crate) fn check(servers: &[(String, Server)], pre_init: Option<&str>) -> Res
                     pre_init: server.pre_init,
                     drain_timeout: own.drain_timeout,
                     named: own.named.clone(),
+                    advertised_name: own.advertised_name.clone(),
                     origins,
                     routes: server.routes(),
                 });

@@ -193,7 +193,8 @@ async fn handshake(
     let accepted = async move {
         let client = server.api.components().proxies.client_of(&mut tcp, peer).await?;
         reject_plain_http(&mut tcp).await?;
-        io::Result::Ok((acceptor.accept(Movable::new(tcp, running)).await?, client))
+        let local = tcp.local_addr()?.ip();
+        io::Result::Ok((acceptor.accept(Movable::new(tcp, running), local).await?, client))
     };
     tokio::select! {
         () = server.tasks.stopping() => Err(io::ErrorKind::ConnectionAborted.into()),

@@ -4,6 +4,7 @@
 //! Clients may have pinned a generated certificate, so only an operator's command replaces one.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use microcluster_client::{Address, CertificateKind, CertificateName, Name};
 use parking_lot::RwLock;
@@ -11,8 +12,10 @@ use parking_lot::RwLock;
 use crate::error::Chain;
 use crate::state_dir::{FileError, StateDir};
 use crate::tasks::{TaskLost, blocking};
+use crate::tls::listener_names::ListenerNames;
 use crate::tls::{
-    self, Certificate, CertificateCell, KeyPair, KeyPairError, LoadError, SharedPair, SniPair, listener_names,
+    self, BuiltInCa, Certificate, CertificateCell, KeyPair, KeyPairError, LoadError, SharedPair, SniPair,
+    listener_names,
 };
 
 pub(crate) struct ServerCertificates {
@@ -30,7 +33,8 @@ pub(crate) struct ServerCertificates {
 struct Membership {
     /// The member's address and DNS name.
     names: Vec<CertificateName>,
-    cluster_certificate: Option<CertificateCell>,
+    /// Has the cluster certificate.
+    ca: Option<Arc<BuiltInCa>>,
 }
 
 #[derive(Clone, Default)]
@@ -38,6 +42,7 @@ pub(super) struct TlsServer {
     /// The server never uses the fallback.
     is_dedicated: bool,
     is_pre_init: bool,
+    pub advertised_name: Option<CertificateName>,
     /// The last usable content of its files.
     pub pair: Option<KeyPair>,
     /// Whether `pair` came from the cluster's table.
@@ -86,24 +91,40 @@ impl ServerCertificates {
     }
 
     /// Adds a server that uses TLS.
-    pub fn register(&self, name: Name, is_dedicated: bool, is_pre_init: bool) {
-        self.servers.write().insert(name, TlsServer { is_dedicated, is_pre_init, ..TlsServer::default() });
+    pub fn register(
+        &self,
+        name: Name,
+        is_dedicated: bool,
+        is_pre_init: bool,
+        advertised_name: Option<CertificateName>,
+    ) {
+        self.servers
+            .write()
+            .insert(name, TlsServer { is_dedicated, is_pre_init, advertised_name, ..TlsServer::default() });
     }
 
-    /// Records the names of the member that the daemon is or becomes, and the certificate of its cluster.
-    pub fn set_membership(&self, names: Vec<CertificateName>, cluster_certificate: Option<CertificateCell>) {
-        *self.membership.write() = Membership { names, cluster_certificate };
+    /// Records the names of the member that the daemon is or becomes, and the certificates of its cluster.
+    pub fn set_membership(&self, names: Vec<CertificateName>, ca: Option<Arc<BuiltInCa>>) {
+        *self.membership.write() = Membership { names, ca };
     }
 
     /// Which certificate a server presents, and the pair if it exists yet. `None` for a server without TLS.
     pub fn selected(&self, name: &Name) -> Option<(CertificateKind, Option<KeyPair>)> {
         let TlsServer { is_dedicated, is_pre_init, pair, is_shared, .. } = self.server(name).ok()?;
-        Some(match (pair, &self.membership.read().cluster_certificate) {
+        Some(match (pair, &self.membership.read().ca) {
             (Some(pair), _) if is_shared || !pair.certificate.is_generated => (CertificateKind::Custom, Some(pair)),
             (pair, _) if is_dedicated || pair.is_some() => (CertificateKind::Dedicated, pair),
             (_, None) if is_pre_init => (CertificateKind::Member, Some(self.member_certificate.current())),
-            (_, cluster) => (CertificateKind::Cluster, cluster.as_ref().map(CertificateCell::current)),
+            (_, ca) => (CertificateKind::Cluster, ca.as_ref().map(|ca| ca.cluster.current())),
         })
+    }
+
+    /// The built-in CA and a server's names, if that server falls back to the cluster certificate.
+    pub fn built_in_ca(&self, name: &Name, address: Address) -> Option<(Arc<BuiltInCa>, ListenerNames)> {
+        let (CertificateKind::Cluster, _) = self.selected(name)? else { return None };
+        let advertised = self.server(name).ok()?.advertised_name;
+        let membership = self.membership.read();
+        Some((membership.ca.clone()?, ListenerNames::of_server(address, &membership.names, advertised)))
     }
 
     /// Reads the files of a server that is about to listen, and generates its first dedicated certificate.

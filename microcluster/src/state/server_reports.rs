@@ -9,9 +9,34 @@ use crate::cluster::Node;
 use crate::cluster::certificates::{self, CLUSTER, SERVER, Validity};
 use crate::db::Consistency;
 use crate::error::Result;
+use crate::tls::listener_names::ListenerNames;
 use crate::tls::{KeyPair, SniPair, client_rejection, listener_names};
 
+impl Node {
+    /// The names of the cluster address.
+    pub(crate) fn listener_names(&self) -> ListenerNames {
+        let member = listener_names::of_member(self.address, self.config.current().host.as_ref());
+        ListenerNames::of_cluster_address(self.address, self.listens_on, &member)
+    }
+}
+
 impl State {
+    /// The content of `trust.pem` if the cluster certificate is a generated one, or else that certificate.
+    #[cfg(feature = "internal")]
+    #[doc(hidden)]
+    pub fn cluster_certificate_with_ca(&self) -> Result<String> {
+        let ca = self.node()?.certificates.ca.clone();
+        Ok(ca.trust(ca.cluster.current(), "").map_err(certificates::InstallError::BuiltInCa)?)
+    }
+
+    /// See [`ServerReport::issued_names`].
+    #[cfg(feature = "internal")]
+    #[doc(hidden)]
+    pub fn issued_names(&self, server: &str) -> Vec<CertificateName> {
+        let report = self.server_reports().into_iter().find(|(name, _)| name.as_str() == server);
+        report.map(|(_, report)| report.issued_names).unwrap_or_default()
+    }
+
     /// Makes the additional servers present the key pairs that are in their files now.
     pub(crate) async fn reload_server_certificates(&self) {
         self.server_certificates().reload(&self.servers()).await;
@@ -25,7 +50,8 @@ impl State {
     /// The listeners whose certificates are not valid for their addresses.
     pub(crate) fn certificate_mismatches(&self) -> Vec<CertificateMismatch> {
         let of_cluster_address = self.node().ok().and_then(|node| {
-            let certificate = node.cluster_certificate.current().certificate;
+            let issued = node.certificates.ca.for_listener(&node.listener_names());
+            let certificate = issued.unwrap_or_else(|| node.cluster_certificate.current()).certificate;
             let missing =
                 listener_names::missing(&certificate, node.address, &self.server_certificates().member_names())?;
             Some(CertificateMismatch::new(CLUSTER.to_owned(), None, missing, certificate.is_generated))
@@ -72,14 +98,19 @@ impl State {
 
     /// The names that a generated cluster certificate needs for this daemon's listeners, besides the member's own.
     pub(crate) fn fallback_names(&self) -> Vec<CertificateName> {
-        let servers = self.addresses_presenting(&[CertificateKind::Cluster, CertificateKind::Member]);
-        servers.into_iter().chain(self.settings().listen).flat_map(listener_names::of_address).collect()
+        let servers = self.servers_presenting(&[CertificateKind::Cluster, CertificateKind::Member]);
+        let of_cluster_address = self.settings().listen.into_iter().flat_map(listener_names::of_address);
+        servers.into_iter().flat_map(listener_names::of_report).chain(of_cluster_address).collect()
     }
 
     /// The addresses of the additional servers that present one of these kinds of certificate.
     pub(crate) fn addresses_presenting(&self, kinds: &[CertificateKind]) -> Vec<Address> {
+        self.servers_presenting(kinds).iter().map(|server| server.address).collect()
+    }
+
+    fn servers_presenting(&self, kinds: &[CertificateKind]) -> Vec<ServerReport> {
         let presents = |server: &ServerReport| server.certificate.is_some_and(|kind| kinds.contains(&kind));
-        self.server_reports().into_values().filter(presents).map(|server| server.address).collect()
+        self.server_reports().into_values().filter(presents).collect()
     }
 
     fn server_report(&self, name: &Name, address: Address) -> ServerReport {
@@ -87,11 +118,18 @@ impl State {
         let closed = self.node().ok().and_then(|node| node.config.closed_servers().remove(name));
         report.error = closed.or_else(|| certificates.server(name).ok()?.error);
         report.links = certificates.server(name).map(|server| server.links).unwrap_or_default();
+        report.advertised_name = certificates.server(name).ok().and_then(|server| server.advertised_name);
         let Some((kind, pair)) = certificates.selected(name) else { return report };
         report.certificate = Some(kind);
         let Some(KeyPair { certificate, .. }) = pair else { return report };
         (report.fingerprint, report.expires_at) = (Some(certificate.fingerprint), Some(certificate.expires_at));
         report.names = certificate.all_names();
+        if let Some((ca, names)) = certificates.built_in_ca(name, address)
+            && ca.for_listener(&names).is_some()
+        {
+            report.issued_names = names.all.into_iter().filter(|name| !certificate.covers(name)).collect();
+            return report;
+        }
         report.mismatch = listener_names::missing(&certificate, address, &certificates.member_names()).map(|missing| {
             let (to_replace, is_renewable) = match kind {
                 CertificateKind::Cluster => (CLUSTER, certificate.is_generated),

@@ -132,6 +132,7 @@ impl StateDir {
                 removed => removed?,
             }
         }
+        remove_file(&self.trust_file())?;
         ["cluster", SERVER_TRUSTED].into_iter().try_for_each(|name| self.key_pair(name).remove())
     }
 

@@ -13,7 +13,9 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 /// The organisation in generated certificates. It distinguishes them from an operator's.
-const ORGANIZATION: &str = "microcluster";
+pub(super) const ORGANIZATION: &str = "microcluster";
+/// The name in every generated certificate of a cluster. Tools that need a name can use it for any member.
+pub(crate) const CLUSTER_NAME: &str = "cluster.microcluster";
 /// Validity of generated certificates: ten years.
 const VALIDITY_DAYS: i64 = 3652;
 /// Longest common name that X.509 allows. A longer name is only in the subject alternative name.
@@ -49,6 +51,7 @@ pub(crate) struct Certificate {
     addresses: Vec<IpAddr>,
     /// Whether a microcluster daemon generated it.
     pub is_generated: bool,
+    is_self_issued: bool,
 }
 
 /// The names in a generated certificate.
@@ -120,10 +123,7 @@ impl KeyPair {
         params.subject_alt_names.push(SanType::DnsName(name.try_into()?));
         let mut seen = BTreeSet::from([name.to_ascii_lowercase()]);
         for other in others.iter().filter(|other| seen.insert(other.to_string())) {
-            params.subject_alt_names.push(match other.ip() {
-                Some(ip) => SanType::IpAddress(ip),
-                None => SanType::DnsName(other.to_string().try_into()?),
-            });
+            params.subject_alt_names.push(alternative_name(other)?);
         }
         let now = time::OffsetDateTime::now_utc();
         // Valid since yesterday, because the clocks of the members differ.
@@ -209,7 +209,14 @@ impl Certificate {
         };
         let is_generated = parsed.subject().iter_organization().any(|name| name.as_str() == Ok(ORGANIZATION));
         let fingerprint = Fingerprint::of_der(&der);
-        Ok(Certificate { pem: pem.to_owned(), fingerprint, valid_from, expires_at, names, addresses, is_generated })
+        let (pem, is_self_issued) = (pem.to_owned(), parsed.subject() == parsed.issuer());
+        Ok(Certificate { pem, fingerprint, valid_from, expires_at, names, addresses, is_generated, is_self_issued })
+    }
+
+    /// Whether a cluster with this certificate has a built-in CA. An operator's certificate may have the organisation
+    /// of a generated one.
+    pub fn has_built_in_ca(&self) -> bool {
+        self.is_generated && self.is_self_issued && self.carries(CLUSTER_NAME)
     }
 
     /// Rejects a certificate that has expired, or is not valid yet.
@@ -257,6 +264,13 @@ impl Certificate {
         let names = names.filter_map(|name| ServerName::try_from(name).ok());
         names.chain(self.addresses.iter().copied().map(ServerName::from))
     }
+}
+
+pub(super) fn alternative_name(name: &CertificateName) -> Result<SanType, rcgen::Error> {
+    Ok(match name.ip() {
+        Some(ip) => SanType::IpAddress(ip),
+        None => SanType::DnsName(name.to_string().try_into()?),
+    })
 }
 
 /// Lets clients tell generated certificates apart in one CA file. OpenSSL tries only the first whose subject and key

@@ -4,12 +4,54 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use microcluster_client::{Address, CertificateName, HostAddress};
+use microcluster_client::{Address, CertificateName, HostAddress, ServerReport};
 
 use super::key_pair::Certificate;
 
 /// Bounds the certificate of a machine with very many addresses, such as a node with IPVS.
 const INTERFACE_ADDRESSES_MAX: usize = 32;
+
+/// The names that the built-in CA certifies for a listener with the cluster certificate.
+pub(crate) struct ListenerNames {
+    pub all: Vec<CertificateName>,
+    /// See [`required`].
+    required: Vec<CertificateName>,
+    /// A name that NAT or a load balancer forwards to the listener.
+    advertised: Option<CertificateName>,
+}
+
+impl ListenerNames {
+    /// `member` is the result of [`of_member`].
+    pub fn of_server(address: Address, member: &[CertificateName], advertised: Option<CertificateName>) -> Self {
+        let mut all = of_address(address);
+        for name in member.iter().chain(&advertised) {
+            if !all.contains(name) {
+                all.push(name.clone());
+            }
+        }
+        ListenerNames { all, required: required(address, member), advertised }
+    }
+
+    /// For the cluster address, which a member may advertise while it listens on another.
+    pub fn of_cluster_address(address: Address, listens_on: Address, member: &[CertificateName]) -> Self {
+        match listens_on.ip().is_unspecified() {
+            true => ListenerNames::of_server(listens_on, member, None),
+            false => ListenerNames::of_server(address, member, Some(address.ip().into())),
+        }
+    }
+
+    /// Whether a connection is for one of these names that `certificate` lacks. Without a server name, the client has
+    /// used an IP address: `local`, or one that was translated to it.
+    pub(super) fn is_uncovered(&self, certificate: &Certificate, server_name: Option<&str>, local: IpAddr) -> bool {
+        if let Some(name) = server_name {
+            return name.parse().is_ok_and(|name| self.all.contains(&name) && !certificate.covers(&name));
+        }
+        let lacks = |name: &CertificateName| name.ip().is_some() && !certificate.covers(name);
+        let local = CertificateName::from(local);
+        self.advertised.iter().any(lacks)
+            || lacks(&local) && (self.all.contains(&local) || self.required.iter().any(lacks))
+    }
+}
 
 /// The IP address of a member, and its DNS name if it has one.
 pub(crate) fn of_member(address: Address, host: Option<&HostAddress>) -> Vec<CertificateName> {
@@ -22,6 +64,11 @@ pub(crate) fn of_address(address: Address) -> Vec<CertificateName> {
     let ips = if address.ip().is_unspecified() { localhost.to_vec() } else { vec![address.ip()] };
     let name = "localhost".parse().ok().filter(|_| ips.iter().any(|ip| localhost.contains(ip)));
     ips.into_iter().map(CertificateName::from).chain(name).collect()
+}
+
+/// The same for an additional server, with the name that it advertises.
+pub(crate) fn of_report(server: ServerReport) -> Vec<CertificateName> {
+    of_address(server.address).into_iter().chain(server.advertised_name).collect()
 }
 
 /// All names of a listener on this machine. `member` is the result of [`of_member`], or empty. Blocks.
@@ -96,6 +143,31 @@ mod tests {
                         fd000000000000000000000000000007 04 40 00 82 eth0\n";
         let expected = ["10.0.0.7", "fd00::7"].map(|ip| ip.parse::<IpAddr>().unwrap());
         assert_eq!(interface_addresses(fib_trie, if_inet6), BTreeSet::from(expected));
+    }
+
+    #[test]
+    fn the_cluster_certificate_serves_the_connections_that_it_is_valid_for() {
+        let address = "10.0.0.2:1".parse().unwrap();
+        let member = of_member(address, Some(&"c2.example:1".parse().unwrap()));
+        for (listed, listens_on, server_name, local, expected) in [
+            ("10.0.0.1", "10.0.0.2:1", None, "10.0.0.2", true),
+            ("10.0.0.2", "10.0.0.2:1", None, "10.0.0.2", false),
+            ("10.0.0.2", "10.0.0.2:1", Some("C2.example."), "10.0.0.2", true),
+            ("c2.example", "10.0.0.2:1", Some("c2.example"), "10.0.0.2", false),
+            ("10.0.0.1", "10.0.0.2:1", Some("other.example"), "10.0.0.2", false),
+            ("127.0.0.1", "0.0.0.0:1", None, "127.0.0.1", false),
+            ("10.0.0.2", "0.0.0.0:1", None, "127.0.0.1", true),
+            // Behind NAT.
+            ("10.0.0.1", "0.0.0.0:1", None, "172.17.0.2", true),
+            ("10.0.0.2", "0.0.0.0:1", None, "172.17.0.2", false),
+            ("10.0.0.2", "172.17.0.2:1", None, "172.17.0.2", false),
+            ("172.17.0.2", "172.17.0.2:1", None, "172.17.0.2", true),
+        ] {
+            let certificate = KeyPair::generate_for("cluster", &[listed.parse().unwrap()]).unwrap().certificate;
+            let names = ListenerNames::of_cluster_address(address, listens_on.parse().unwrap(), &member);
+            let is_uncovered = names.is_uncovered(&certificate, server_name, local.parse().unwrap());
+            assert_eq!(is_uncovered, expected, "{listed} on {listens_on}, for {server_name:?} at {local}");
+        }
     }
 
     #[test]

@@ -55,6 +55,21 @@ impl Endpoint {
         )
     }
 
+    /// What to do if a client that trusts the usual certificate cannot verify `host` itself.
+    pub fn remedy_for(&self, host: &str) -> Option<&'static str> {
+        let host = host.to_ascii_lowercase();
+        if let Some(sni) = self.sni_certificate(&host) {
+            return (sni.trust != self.certificate.trust).then_some("Give them the CA of the SNI certificate");
+        }
+        (!self.certificate.covers(&host)).then(|| match self.certificate.covers(CLUSTER_NAME) {
+            true => {
+                "Run `microctl certificates ca enable`; a host that is not the member's own also needs \
+                 --apiserver-advertise"
+            }
+            false => "Install one for that host with `microctl certificates set`",
+        })
+    }
+
     fn sni_certificate(&self, name: &str) -> Option<&Certificate> {
         // Clients send no server name for an IP address.
         let candidates = || self.sni_certificates.iter().filter(|_| name.parse::<IpAddr>().is_err());

@@ -1,5 +1,6 @@
-//! `microctl certificates`: installs, renews and removes TLS certificates.
+//! `microctl certificates`: installs, renews and removes TLS certificates, and controls the built-in CA.
 
+mod built_in_ca;
 pub(super) mod mismatches;
 
 use std::collections::BTreeMap;
@@ -24,6 +25,25 @@ const FILE_BYTES_MAX: usize = 128 << 10;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Enable, disable or show the built-in CA, which makes all present and future members verifiable with one file
+    ///
+    /// While it is enabled, each member presents a certificate from this CA at those of its addresses and names that
+    /// the cluster certificate lacks. Clients need trust.pem there, even those that do not verify names.
+    Ca {
+        /// Omit it to show the current state
+        #[arg(value_name = "CHANGE")]
+        switch: Option<built_in_ca::Switch>,
+    },
+    /// Print trust.pem, the CA file for curl, Prometheus and other clients
+    ///
+    /// Do not add it to a system's or browser's trust store: every member can sign a certificate for any name.
+    Trust,
+    #[command(flatten)]
+    Change(Change),
+}
+
+#[derive(Debug, Subcommand)]
+pub enum Change {
     /// Install your own certificate, without a restart
     Set {
         /// Certificate to replace: `cluster`, `server` for this member's certificate, or the name of an additional
@@ -54,9 +74,9 @@ pub enum Command {
     },
     /// Generate a new certificate for the cluster, this member or an additional server, or a new signing key
     ///
-    /// A new cluster certificate covers the members' current addresses. Clients that pin the old certificate cannot
-    /// connect until they get the new one. Join tokens that were already issued also stop working; `microctl tokens
-    /// list` shows their replacements.
+    /// A new cluster certificate covers the members' current addresses, and comes with a new built-in CA. Clients
+    /// cannot connect until they get the new trust.pem or fingerprint. Join tokens that were already issued also stop
+    /// working; `microctl tokens list` shows their replacements.
     ///
     /// A new dedicated certificate covers its server's current address. Each member has its own, so run the command on
     /// the member whose server has moved.
@@ -76,14 +96,24 @@ pub enum Command {
 
 impl Command {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
-        let (Command::Set { name, target, .. } | Command::Unset { name, target } | Command::Renew { name, target, .. }) =
+        match self {
+            Command::Ca { switch } => built_in_ca::run(client, switch).await,
+            Command::Trust => built_in_ca::print_trust(client).await,
+            Command::Change(change) => change.run(client).await,
+        }
+    }
+}
+
+impl Change {
+    async fn run(self, client: &Client) -> anyhow::Result<()> {
+        let (Change::Set { name, target, .. } | Change::Unset { name, target } | Change::Renew { name, target, .. }) =
             &self;
         let client = &match (name.as_str(), &self) {
             ("cluster" | "service-accounts", _) if target.is_named() => {
                 bail!(Usage::new(format!("all members share `{name}`; omit --target")))
             }
             ("cluster" | "service-accounts", _) => client.clone(),
-            ("server", _) | (_, Command::Renew { .. }) => target.pinned(client).await?,
+            ("server", _) | (_, Change::Renew { .. }) => target.pinned(client).await?,
             _ => target.if_named(client),
         };
         let (name, before) = (name.clone(), links(client, name).await.unwrap_or_default());
@@ -100,7 +130,7 @@ impl Command {
 
     async fn change(self, client: &Client) -> anyhow::Result<()> {
         match self {
-            Command::Set { name, cert, key, ca, .. } => {
+            Change::Set { name, cert, key, ca, .. } => {
                 let (cert, key) = (read(&cert)?, Secret::new(read(&key)?));
                 let ca = ca.as_deref().map(read).transpose()?.unwrap_or_default();
                 client.set_certificate(&name, &KeyPair { cert, key, ca }).await?;
@@ -120,8 +150,8 @@ impl Command {
                 }
                 Ok(())
             }
-            Command::Unset { name, .. } => unset(client, &name).await,
-            Command::Renew { name, cert_names, .. } => renew(client, &name, cert_names).await,
+            Change::Unset { name, .. } => unset(client, &name).await,
+            Change::Renew { name, cert_names, .. } => renew(client, &name, cert_names).await,
         }
     }
 }
@@ -143,8 +173,9 @@ async fn unset(client: &Client, name: &Name) -> anyhow::Result<()> {
         let tokens = if name.as_str() == "cluster" { client.tokens().await? } else { Vec::new() };
         client.unset_certificate(name).await?;
         let tokens = token_advice(&tokens).map(|advice| advice + "\n").unwrap_or_default();
+        let file = if name.as_str() == "cluster" { "trust.pem" } else { "server.crt" };
         return advise(&format!(
-            "The {name} certificate is a generated one. Clients that trusted yours need {name}.crt from the state \
+            "The {name} certificate is a generated one. Clients that trusted yours need {file} from the state \
              directory.\n{tokens}"
         ));
     }
@@ -226,8 +257,12 @@ async fn rotate_signing_key(client: &Client) -> anyhow::Result<()> {
 fn consequences(renewed: &RenewedCertificate, tokens: &[TokenRecord]) -> String {
     let mut text = format!(
         "The cluster has a new certificate, for {}.\n\n\
-         Clients that pin the old certificate can no longer connect. Give them the new cluster.crt from any member's \
-         state directory, or its fingerprint:\n  old  {}\n  new  {}\n",
+         The built-in CA has changed with it. Clients cannot open new connections, and still trust the old keys, until \
+         you update them:\n\
+         - curl, Prometheus, proxies and drivers: replace trust.pem or cluster.crt with that of any member\n\
+         - kubeconfigs and APIServices: create them again\n\
+         - remotes: run `microctl remote renew NAME`\n\
+         - clients that pin the fingerprint:\n  old  {}\n  new  {}\n",
         listed(&renewed.names),
         renewed.replaced,
         renewed.fingerprint

@@ -28,7 +28,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 Examples:
   microctl init c1 10.0.0.1:9000 --bootstrap --cluster-name production
   microctl init c1 c1.db.example:9000 --bootstrap
-  microctl init c1 10.0.0.1:9000 --bootstrap --cert-names db.example,10.0.0.2,10.0.0.3
+  microctl init c1 10.0.0.1:9000 --bootstrap --cert-names db.example,10.0.0.100
   microctl init c1 10.0.0.1:9000 --bootstrap --restore backup.tar.gz --keep users,members
   microctl init c1 10.0.0.1:9000 --bootstrap --restore s3://backups/production --at \"5m ago\"
   microctl init c2 10.0.0.2:9000 --token \"$(microctl --state-dir /var/lib/c1 tokens add c2)\"

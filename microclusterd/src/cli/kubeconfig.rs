@@ -1,5 +1,6 @@
 //! `microctl kubeconfig`: prints a kubeconfig with the API server's addresses and a credential.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -22,6 +23,9 @@ const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 const TOKEN_TIME: Duration = Duration::from_secs(30 * 24 * 3600);
 /// How many valid credentials the cluster allows a user.
 const CREDENTIALS_MAX: usize = 32;
+
+/// The hosts that the server's certificate is not valid for, by remedy.
+type UnverifiableHosts = BTreeMap<&'static str, BTreeSet<String>>;
 
 /// The `kubeconfig` command, for applications with a Kubernetes API server.
 #[derive(Debug, Args)]
@@ -54,16 +58,23 @@ impl Arguments {
     async fn execute(self, context: &Context) -> anyhow::Result<()> {
         let client = context.client()?;
         let status = client.status().await?;
-        let mut servers = Vec::new();
+        let (mut servers, mut unverifiable) = (Vec::new(), UnverifiableHosts::new());
         for member in client.cluster_members().await? {
             if member.name.as_str() == status.name {
-                let cluster = cluster(&client, member.address, self.server.clone()).await?;
+                let cluster = cluster(&client, member.address, self.server.clone(), &mut unverifiable).await?;
                 servers.insert(0, (member.name, cluster));
                 continue;
             }
             let other = client.on_member(member.name.clone()).timeout(MEMBER_TIMEOUT);
             // Members that do not respond get no context.
-            servers.extend(cluster(&other, member.address, None).await.map(|cluster| (member.name, cluster)));
+            let cluster = cluster(&other, member.address, None, &mut unverifiable).await;
+            servers.extend(cluster.map(|cluster| (member.name, cluster)));
+        }
+        for (remedy, hosts) in unverifiable {
+            note(&format!(
+                "Warning: clients that ignore tls-server-name, such as kopf, reject the certificate at {}. {remedy}.",
+                Vec::from_iter(hosts).join(", ")
+            ));
         }
         let (user, credential) = match &self.issuer {
             Some(name) => {
@@ -134,7 +145,12 @@ fn without_scheme(server: &str) -> Result<String, &'static str> {
 }
 
 /// How clients reach and verify the API server of a member. `server` overrides its address.
-async fn cluster(client: &Client, member: Address, server: Option<String>) -> anyhow::Result<Value> {
+async fn cluster(
+    client: &Client,
+    member: Address,
+    server: Option<String>,
+    unverifiable: &mut UnverifiableHosts,
+) -> anyhow::Result<Value> {
     let endpoint = Endpoint::of(client).await?;
     let endpoint = endpoint.context("this member has no API server: start the daemon with --apiserver ADDRESS")?;
     let server = match server.or_else(|| endpoint.advertised_address.clone()) {
@@ -148,6 +164,9 @@ async fn cluster(client: &Client, member: Address, server: Option<String>) -> an
     let authority = STANDARD.encode(&endpoint.certificate.trust);
     let mut cluster = json!({"server": format!("https://{server}"), "certificate-authority-data": authority});
     let name = endpoint.server_name(host)?;
+    if let Some(remedy) = endpoint.remedy_for(host) {
+        unverifiable.entry(remedy).or_default().insert(host.to_owned());
+    }
     if name != host {
         cluster["tls-server-name"] = name.into();
     }

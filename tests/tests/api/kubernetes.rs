@@ -41,6 +41,33 @@ async fn a_kubeconfig_verifies_the_operators_certificates() {
 }
 
 #[tokio::test]
+async fn a_kubeconfig_verifies_the_advertised_name_or_warns() {
+    let (mut daemon, address) = (Daemon::new("c1"), address_free());
+    let listen = address.to_string();
+    daemon.arguments(["--apiserver", &listen, "--apiserver-advertise", "first.example:443"]);
+    daemon.start_again().await;
+    daemon.bootstrap().await;
+    let first_day = decoded(field(&microctl(&daemon, &["kubeconfig"]).await.done(), "certificate-authority-data"));
+    let verifies = async |daemon: &Daemon, name: &'static str| {
+        let trust = ServerTrust::Authority { certificate: first_day.clone(), name: name.into() };
+        let config = microcluster_client::client_config(None, &trust).unwrap();
+        let request = Request::get("/livez").body(Bytes::new()).unwrap();
+        let response = Client::tls_with_name(address, name.try_into().unwrap(), config).forward(request).await;
+        let printed = microctl(daemon, &["kubeconfig"]).await;
+        assert_eq!(printed.stderr.contains("certificates ca enable"), response.is_err(), "{printed:?}");
+        response.is_ok()
+    };
+    assert!(verifies(&daemon, "first.example").await);
+    daemon.kill();
+    daemon.arguments(["--apiserver", &listen, "--apiserver-advertise", "second.example:443"]);
+    daemon.start_again().await;
+    microctl(&daemon, &["waitready"]).await.done();
+    assert!(!verifies(&daemon, "second.example").await);
+    microctl(&daemon, &["certificates", "ca", "enable"]).await.done();
+    assert!(verifies(&daemon, "second.example").await);
+}
+
+#[tokio::test]
 async fn apiservice_registers_each_custom_version_under_a_name_of_the_certificate() {
     let (dir, authority, address) = (tempfile::tempdir().unwrap(), Authority::new(), address_free());
     let file = |name: &str, text: &str| {

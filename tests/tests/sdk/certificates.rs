@@ -1,5 +1,6 @@
 //! The lifecycle of certificates, driven by `microctl` and verified by `curl` and `openssl`.
 
+mod built_in_ca;
 mod explanations;
 mod files;
 mod matrix;

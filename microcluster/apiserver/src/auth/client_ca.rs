@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use microcluster::ClientCertificates;
 use microcluster::client::{text, verify_client_certificate};
+use microcluster::{BUILT_IN_CA_NAME, ClientCertificates};
 use parking_lot::RwLock;
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject as _;
@@ -39,6 +39,11 @@ impl ClientCa {
     pub fn parse(pem: &str) -> Result<ClientCa, String> {
         let mut roots = RootCertStore::empty();
         for certificate in parse_certificates(pem)? {
+            if is_built_in_ca(&certificate) {
+                return Err(
+                    "it contains a cluster's built-in CA, which is only for servers; use a CA of your own".into()
+                );
+            }
             roots.add(certificate).map_err(|error| format!("it contains an invalid certificate: {error}"))?;
         }
         Ok(ClientCa { pem: pem.to_owned(), roots, cache: Cache::new(CACHE_LIFETIME) })
@@ -83,6 +88,12 @@ impl ClientCaFile {
     pub fn current(&self) -> Option<Arc<ClientCa>> {
         self.current.read().clone()
     }
+}
+
+/// The verifier ignores the key usage of a root, so this CA's own restriction to servers would not apply.
+fn is_built_in_ca(certificate: &[u8]) -> bool {
+    x509_parser::parse_x509_certificate(certificate)
+        .is_ok_and(|(_, parsed)| parsed.subject().iter_common_name().any(|name| name.as_str() == Ok(BUILT_IN_CA_NAME)))
 }
 
 /// The certificates in a PEM text, of which there must be at least one.

@@ -38,8 +38,10 @@ struct Certificate {
 pub(crate) async fn endpoint_show(state: State, Shared(auth_filter): Shared<AuthFilter>) -> Result<Json<Description>> {
     let (service, dir) = (&auth_filter.service, state.state_dir());
     let own = dir.join("certificates").join(SERVER);
-    let stem = if read(&own.with_extension("crt")).await?.is_some() { own } else { dir.join("cluster") };
-    let certificate = Certificate::with_ca(&stem).await?;
+    let certificate = match read(&own.with_extension("crt")).await? {
+        Some(_) => Certificate::with_ca(&own).await?,
+        None => Certificate::of_cluster(&state).await?,
+    };
     let mut sni_certificates = Vec::new();
     for (path, _) in &service.settings.sni_certificates {
         sni_certificates.push(Certificate::read(path).await?);
@@ -56,16 +58,26 @@ pub(crate) async fn endpoint_show(state: State, Shared(auth_filter): Shared<Auth
     }))
 }
 
-/// What clients need to verify the server: the cluster certificate, and the CA or the certificate of `certificates set
-/// apiserver`. `None` before initialisation.
+/// What clients need to verify the server: the cluster certificate with the built-in CA, and the CA or the certificate
+/// of `certificates set apiserver`. `None` before initialisation.
 pub(crate) async fn root_certificates(state: &State) -> Option<String> {
-    let (cluster, stem) = (state.cluster_certificate()?, state.state_dir().join("certificates").join(SERVER));
+    // The daemon reports a CA that it cannot derive.
+    let cluster = state.cluster_certificate_with_ca().ok()?;
+    let stem = state.state_dir().join("certificates").join(SERVER);
     let own = Certificate::with_ca(&stem).await.map(|own| format!("{}\n{}", cluster.trim_end(), own.trust));
     // Most servers have no certificate of their own, and the daemon logs one that is unusable.
     Some(own.unwrap_or(cluster))
 }
 
 impl Certificate {
+    /// The cluster certificate, together with the one that this server has from the built-in CA.
+    async fn of_cluster(state: &State) -> Result<Certificate> {
+        let mut names = Certificate::read(&state.state_dir().join("cluster.crt")).await?.names;
+        names.extend(state.issued_names(SERVER).iter().map(ToString::to_string));
+        let own_ca = read(&state.state_dir().join("cluster.ca")).await?;
+        Ok(Certificate { names, trust: own_ca.map_or_else(|| state.cluster_certificate_with_ca(), Ok)? })
+    }
+
     async fn with_ca(stem: &Path) -> Result<Certificate> {
         let Certificate { names, trust } = Certificate::read(&stem.with_extension("crt")).await?;
         Ok(Certificate { names, trust: read(&stem.with_extension("ca")).await?.unwrap_or(trust) })

@@ -52,6 +52,10 @@ impl Settings {
         for (certificate, key) in &self.sni_certificates {
             server = server.sni_certificate(certificate, key);
         }
+        // `microctl kubeconfig` warns of a host that no certificate can have.
+        let host = self.advertised_address.as_deref().and_then(|address| address.rsplit_once(':'));
+        let name = host.and_then(|(host, _)| host.trim_matches(['[', ']']).parse().ok());
+        server = name.into_iter().fold(server, AdditionalServer::advertised_name);
         server = self.cors_origins.iter().fold(server, AdditionalServer::cors_origin);
         server = self.http2_streams_max.into_iter().fold(server, AdditionalServer::http2_streams_max);
         server.min_tls_version(self.min_tls_version)

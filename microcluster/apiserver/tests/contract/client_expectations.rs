@@ -18,7 +18,7 @@ fn map(name: &str) -> Value {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_namespace_has_the_certificate_of_the_cluster() {
     let (cluster, api) = start(Limits::default()).await;
-    let expected = json!(cluster.member(0).state().cluster_certificate());
+    let expected = json!(std::fs::read_to_string(cluster.member(0).dir().join("trust.pem")).expect("a file"));
     assert_eq!(api.call("POST", MAPS, map("m")).await.0, 201);
     let path = format!("{MAPS}/kube-root-ca.crt");
     let is_there = async || {

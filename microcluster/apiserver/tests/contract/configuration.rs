@@ -197,7 +197,9 @@ async fn browsers_get_cors_headers_for_preflights_and_errors() {
 async fn a_wrong_setting_stops_the_start() {
     let dir = TempDir::new().expect("a directory");
     let (api, missing) = (|| ApiServer::new().listen(address_free().to_string()), dir.path().join("missing.pem"));
+    let (other, ..) = start(ApiServer::new()).await;
     for (api, expected) in [
+        (api().client_ca(other.member(0).dir().join("trust.pem")), "built-in CA, which is only for servers"),
         (api().client_ca(&missing), "cannot use the client CA file"),
         (api().sni_certificate(&missing, &missing), "missing.pem"),
         (api().cors_origin("ui.example.org"), "not a valid origin"),

@@ -16,6 +16,7 @@ names! {
     FORMER_PAIRS = "server_former.json";
     CLUSTER_CERTIFICATE = "cluster.crt";
     CLUSTER_AUTHORITY = "cluster.ca";
+    TRUST_FILE = "trust.pem";
     CERTIFICATES = "certificates";
     TRUSTSTORE = "truststore";
     DATABASE = "database";

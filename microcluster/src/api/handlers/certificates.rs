@@ -1,6 +1,9 @@
 //! Handlers that show, replace, renew and remove the certificates of the cluster, the member and its servers.
 
-use microcluster_client::{CertificateKind, CertificateRenewal, Empty, KeyPair, Name, RenewedCertificate, Timestamp};
+use microcluster_client::{
+    CertificateKind, CertificateRenewal, ClusterTrust, ClusterTrustUpdate, Empty, KeyPair, Name, RenewedCertificate,
+    Timestamp,
+};
 
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, PathName};
@@ -86,6 +89,17 @@ pub async fn certificate_renew(
     };
     let names = renewed.all_names();
     Ok(ApiResponse(RenewedCertificate::new(renewed.pem, renewed.fingerprint, replaced.fingerprint, names)))
+}
+
+/// GET `/core/1.0/trust`
+pub async fn trust_show(state: State) -> Result<ApiResponse<ClusterTrust>> {
+    Ok(ApiResponse(state.node()?.certificates.trust().await?))
+}
+
+/// PUT `/core/1.0/trust`
+pub async fn trust_set(state: State, Body(update): Body<ClusterTrustUpdate>) -> Result<ApiResponse<ClusterTrust>> {
+    state.node()?.certificates.set_ca_enabled(update.is_ca_enabled).await?;
+    trust_show(state).await
 }
 
 /// POST `/core/internal/certificates`: a certificate was replaced or removed. This member updates its files from the

@@ -44,7 +44,7 @@ pub(super) fn routes() -> Vec<Route> {
                 "The name is `cluster`, `server` for this daemon's own certificate, or an additional server for its \
                  dedicated certificate on this daemon. The new certificate contains the current addresses of the \
                  listeners that present it. Clients that pin the old one then reject them. After renewing `cluster`, \
-                 list the join tokens to get the valid ones with the new certificate.",
+                 list the join tokens to get the valid ones with the new certificate. The built-in CA changes with it.",
             )
             .fails(400, "The daemon has no certificate of that name.")
             .fails(409, "The certificate was supplied by an operator, or the server has no dedicated certificate."),
@@ -57,5 +57,15 @@ pub(super) fn routes() -> Vec<Route> {
                  changes.",
             )
             .fails(400, "The daemon has no certificate of that name."),
+        get("/core/1.0/trust", "Show what clients must trust", certificates::trust_show)
+            .all_users()
+            .details("Returns the content of `trust.pem`, and the state of the built-in CA."),
+        put("/core/1.0/trust", "Enable or disable the built-in CA", certificates::trust_set)
+            .since(Level::BUILT_IN_CA)
+            .details(
+                "While it is enabled, each member presents a certificate from this CA at those of its addresses and \
+                 names that the cluster certificate lacks.",
+            )
+            .fails(409, "The CA cannot be enabled, because the cluster certificate was supplied by an operator."),
     ]
 }

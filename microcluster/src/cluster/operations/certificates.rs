@@ -2,6 +2,7 @@
 //! table is authoritative; each member installs its rows as files.
 
 mod authority;
+mod built_in_ca;
 mod cluster_rotation;
 mod expiry_warnings;
 mod install;
@@ -28,7 +29,7 @@ use crate::db::{self, Consistency, Database, Transaction};
 use crate::state_dir::{FileError, StateDir, read_file};
 use crate::state_files;
 use crate::tasks::{TaskLost, blocking};
-use crate::tls::{Certificate, CertificateCell, FormerPairs, KeyPair, KeyPairError, SharedPair, install};
+use crate::tls::{BuiltInCa, Certificate, CertificateCell, FormerPairs, KeyPair, KeyPairError, SharedPair, install};
 
 /// The name of the cluster's own certificate.
 pub(crate) const CLUSTER: &str = state_files::CLUSTER_PAIR;
@@ -45,6 +46,7 @@ pub(crate) struct Certificates {
     /// This member's own certificate.
     server: CertificateCell,
     former: FormerPairs,
+    pub ca: Arc<BuiltInCa>,
     /// Held while this member renews its own certificate.
     renewing: tokio::sync::Mutex<()>,
     /// Why the last attempt at a renewal failed.
@@ -82,6 +84,8 @@ pub(crate) struct CertificateRow {
     pub key: Secret,
     /// PEM, empty for none.
     pub authority: String,
+    /// Whether the built-in CA is enabled; only for `cluster`. A replacement keeps it.
+    pub is_ca_enabled: bool,
 }
 
 /// Why a certificate of the table was not installed here. `install_certificates` retries.
@@ -91,6 +95,8 @@ pub(crate) enum InstallError {
     Database(#[from] db::Error),
     #[error("the cluster-wide certificate {name} cannot be used")]
     KeyPair { name: String, source: KeyPairError },
+    #[error("cannot derive the built-in CA from the cluster certificate")]
+    BuiltInCa(#[source] KeyPairError),
     #[error(transparent)]
     File(#[from] FileError),
     #[error(transparent)]
@@ -104,6 +110,7 @@ impl CertificateRow {
             certificate: shared.pair.certificate.pem.clone(),
             key: shared.pair.key_pem().clone(),
             authority: shared.authority.clone(),
+            is_ca_enabled: false,
         }
     }
 
@@ -119,10 +126,12 @@ pub(crate) fn all(db: &Connection) -> rusqlite::Result<Vec<CertificateRow>> {
     if !schema::has_table(db, "core_certificates")? {
         return Ok(Vec::new());
     }
-    let mut statement = db.prepare_cached("SELECT name, certificate, key, authority FROM core_certificates")?;
+    let mut statement = db.prepare_cached("SELECT * FROM core_certificates")?;
     let rows = statement.query_map((), |row| {
         let key = Secret::new(row.get::<_, String>(2)?);
-        Ok(CertificateRow { name: row.get(0)?, certificate: row.get(1)?, key, authority: row.get(3)? })
+        // The column exists from `Level::BUILT_IN_CA` on.
+        let is_ca_enabled = row.as_ref().column_count() > 4 && row.get(4)?;
+        Ok(CertificateRow { name: row.get(0)?, certificate: row.get(1)?, key, authority: row.get(3)?, is_ca_enabled })
     })?;
     rows.collect()
 }
@@ -137,6 +146,7 @@ impl Certificates {
     pub fn new(local: Arc<LocalMember>, trust_refresher: Arc<TrustRefresher>, server: CertificateCell) -> Certificates {
         Certificates {
             system_db: local.system_db.clone(),
+            ca: Arc::new(BuiltInCa::new(local.cluster_certificate.clone())),
             local,
             trust_refresher,
             server,
@@ -245,15 +255,15 @@ impl Certificates {
         let shared = row.read()?;
         let (dir, name, installed) = (self.local.dir.clone(), row.name.clone(), shared.clone());
         let changed = blocking("certificate", move || install(&dir, &name, &installed, true)).await??;
-        if row.name == CLUSTER {
-            *self.authority.lock() = authority::describe(&shared);
-        }
-        // Even if the files are unchanged, the listener may still have an older certificate.
-        if row.name == CLUSTER && self.local.cluster_certificate.current().certificate != shared.pair.certificate {
-            self.local.cluster_certificate.set(shared.pair);
-        }
         if changed {
             self.changed.notify_one();
+        }
+        if row.name == CLUSTER {
+            *self.authority.lock() = authority::describe(&shared);
+            // Even if the files are unchanged, the listener may still have an older certificate.
+            self.local.cluster_certificate.set(shared.pair.clone());
+            self.ca.set_enabled(row.is_ca_enabled);
+            self.write_trust_file(shared).await?;
         }
         Ok(changed)
     }

@@ -427,6 +427,7 @@ CREATE TRIGGER core_cluster_operation_removed AFTER DELETE ON core_cluster_opera
     DELETE FROM core_cluster_operation_usage WHERE owner = OLD.owner AND records = 0;
 END;
 ALTER TABLE core_cluster_tickets ADD COLUMN failure_domain INTEGER;
+ALTER TABLE core_certificates ADD COLUMN is_ca_enabled INTEGER NOT NULL DEFAULT 0;
 ";
 
 /// The error message for a call that needs an upgrade first.

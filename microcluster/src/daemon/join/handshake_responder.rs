@@ -50,7 +50,10 @@ async fn handshake(acceptor: &Acceptor, accepted: io::Result<(TcpStream, SocketA
             return tokio::time::sleep(ACCEPT_PAUSE).await;
         }
     };
-    let responded = async { acceptor.accept(stream).await?.shutdown().await };
+    let responded = async {
+        let local = stream.local_addr()?.ip();
+        acceptor.accept(stream, local).await?.shutdown().await
+    };
     match tokio::time::timeout(HANDSHAKE_TIMEOUT, responded).await {
         Ok(Ok(())) => tracing::debug!(%peer, "accepted a connection on this joiner's address"),
         Ok(Err(e)) => tracing::debug!(%peer, error = %e, "a TLS handshake failed"),

@@ -1,7 +1,8 @@
 //! Selects an additional server's certificate: the one for the requested server name, otherwise its own, otherwise the
-//! cluster's, otherwise the daemon's.
+//! cluster's or one from its built-in CA, otherwise the daemon's.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use microcluster_client::{Address, Name};
@@ -54,6 +55,15 @@ impl ServerCertificate {
         }
         self.named.write().clone_from(&pairs);
         self.state.server_certificates().set_sni_pairs(&self.name, pairs);
+    }
+
+    /// The pair from the built-in CA for a connection to this server, which listens on `address`.
+    pub fn issued(&self, address: Address, server_name: Option<&str>, local: IpAddr) -> Option<KeyPair> {
+        if server_name.is_some_and(|name| self.for_server_name(name).is_some()) {
+            return None;
+        }
+        let (ca, names) = self.state.server_certificates().built_in_ca(&self.name, address)?;
+        ca.for_connection(&names, server_name, local)
     }
 
     /// Logs a problem once.

@@ -56,6 +56,10 @@ fn warnings<'a>(mismatches: impl Iterator<Item = (Option<&'a Name>, &'a Certific
             listeners.push(format!("and {others} more"));
         }
         let remedy = match is_renewable {
+            // A renewal would lock out all present clients.
+            true if certificate == "cluster" => {
+                "give all clients trust.pem, and run: microctl certificates ca enable".to_owned()
+            }
             true => format!("run{place}: microctl certificates renew {certificate}"),
             false => format!("issue another, and run: microctl certificates set {certificate}"),
         };

@@ -201,7 +201,8 @@ impl Scenario {
 
     fn warns_of(&self, index: usize, output: &str) -> bool {
         let address = format!(" {} (", self.addresses[index].ip());
-        output.lines().any(|line| line.contains(&address) && line.ends_with(&self.remedy()))
+        let advice = self.remedy().replace("renew cluster", "ca enable");
+        output.lines().any(|line| line.contains(&address) && line.ends_with(&advice))
     }
 
     fn remedy(&self) -> String {

@@ -100,6 +100,8 @@ impl Level {
     pub const OUTCOME_CHECKS: u64 = 22;
     /// The migration record says which of its texts have run.
     pub const MIGRATION_RUNS: u64 = 22;
+    /// Members can present certificates from the built-in CA, and accept them where they pin the cluster certificate.
+    pub const BUILT_IN_CA: u64 = 22;
     /// A ticket can set the failure domain of its members.
     pub const TICKET_DOMAINS: u64 = 22;
 }

@@ -105,7 +105,7 @@ mod tests {
         let server = async {
             loop {
                 let (stream, _) = tcp.accept().await.unwrap();
-                let _ = acceptor.accept(stream).await;
+                let _ = acceptor.accept(stream, [127, 0, 0, 1].into()).await;
             }
         };
         let tried = async {
