@@ -127,7 +127,7 @@ tests:
             exp_annotations:
               summary: Prometheus cannot scrape any member of the cluster db
               description: >-
-                All members are down, or Prometheus has an expired token or an outdated cluster.crt. Its Targets page
+                All members are down, or Prometheus has an expired token or an outdated trust.pem. Its Targets page
                 shows the cause.
       - eval_time: 30m
         alertname: MicroclusterMemberDown

@@ -15,7 +15,7 @@ groups:
         annotations:
           summary: Prometheus cannot scrape any member of the cluster {{ $labels.job }}
           description: >-
-            All members are down, or Prometheus has an expired token or an outdated cluster.crt. Its Targets page
+            All members are down, or Prometheus has an expired token or an outdated trust.pem. Its Targets page
             shows the cause.
       - alert: MicroclusterMemberDown
         expr: >-

@@ -26,7 +26,7 @@ class Proxy:
         self.port, self.trust = free_port(), ssl.create_default_context(cafile=member.state / "cluster.crt")
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         certificate, key = ((member.state / f"cluster.{kind}").read_text() for kind in ("crt", "key"))
-        (directory / "cluster.crt").write_text(certificate)
+        (directory / "trust.pem").write_text((member.state / "trust.pem").read_text())
         (directory / "proxy.pem").write_text(certificate + key)
         file, own = directory / "configuration", f"127.0.0.1:{self.port}"
         if program == "nginx":

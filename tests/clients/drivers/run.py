@@ -90,8 +90,8 @@ def test(members, installed, tests, stack):
         "TOKEN": first.microctl("users", "token", "shop", "--group", "shop"),
         "MEMBER_URL": f"libsql://{members[1].address}",
         "BALANCER_URL": f"libsql://{start_balancer(members)}",
-        "SSL_CERT_FILE": str(first.state / "cluster.crt"),
-        "NODE_EXTRA_CA_CERTS": str(first.state / "cluster.crt"),
+        "SSL_CERT_FILE": str(first.state / "trust.pem"),
+        "NODE_EXTRA_CA_CERTS": str(first.state / "trust.pem"),
     }
     for tool in (name for name in tests if "=" not in name):
         schema_tools.test(tool, installed, environment, lambda script: first.sql(script) or [])

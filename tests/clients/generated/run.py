@@ -25,8 +25,8 @@ with (
         "PATH": f"{tools}/bin:{tools}/node_modules/.bin:{os.environ['PATH']}",
         "URL": f"https://{member.address}",
         "TOKEN": member.microctl("users", "token", "tester", "--group", "admins"),
-        "SSL_CERT_FILE": str(member.state / "cluster.crt"),
-        "NODE_EXTRA_CA_CERTS": str(member.state / "cluster.crt"),
+        "SSL_CERT_FILE": str(member.state / "trust.pem"),
+        "NODE_EXTRA_CA_CERTS": str(member.state / "trust.pem"),
     }
     for command in (
         "openapi-python-client generate --path openapi.json --meta none --output-path myapp --config config.yml "

@@ -25,7 +25,7 @@ from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "python"))
 from clients import CLUSTER_NAME, Clients
-from harness import Member, form_cluster, free_port, wait_for
+from harness import Member, form_cluster, free_port
 
 ADVERTISED = "api.example"
 

@@ -84,7 +84,7 @@ async fn writes_once_and_follows(command: &[&str], certificate_variable: &str) {
         .env_clear()
         .envs(["PATH", "HOME"].into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))))
         .envs([("MEMBERS", members.as_str()), ("TOKEN", token.as_str())])
-        .env(certificate_variable, daemon.dir().join("cluster.crt"))
+        .env(certificate_variable, daemon.dir().join("trust.pem"))
         .stdout(Stdio::piped())
         .kill_on_drop(true)
         .spawn()
