@@ -7,7 +7,7 @@ use rusqlite::{CachedStatement, StatementStatus, params_from_iter};
 use super::rows::{Queried, query};
 use super::virtual_tables::schema_row;
 use super::{Collected, Executor, Stop, time_zones};
-use crate::entry::{Body, Failure, QueryResult, RESULT_BYTES_MAX, Request, Scope, Statement, Value};
+use crate::entry::{AccessedTables, Body, Failure, QueryResult, RESULT_BYTES_MAX, Request, Scope, Statement, Value};
 use crate::sql::{Script, Verb, begins_with, lacks_statement, names_last_write, prepare_one, tokens};
 use crate::state::execution::authorizer::NO_LAST_WRITE;
 use crate::state::execution::replay::Rejection;
@@ -31,8 +31,14 @@ impl Executor {
     pub(super) fn run_body(&self, request: &Request, collected: &mut Collected) -> Result<(), Stop> {
         self.run_sql(request, collected)?;
         // A statement may have rolled the whole transaction back.
-        let epilogue = request.body.epilogue().filter(|_| self.is_in_transaction());
-        epilogue.map_or(Ok(()), |epilogue| Ok(self.run_epilogue(epilogue)?))
+        let Some(epilogue) = request.body.epilogue().filter(|_| self.is_in_transaction()) else { return Ok(()) };
+        self.run_epilogue(epilogue)?;
+        // The authorizer does not report the daemon's own statements.
+        if Verb::of(&epilogue.sql) == Verb::Insert {
+            let writes = tokens(&epilogue.sql).nth(2).map(|(_, table)| table.to_owned()).into_iter().collect();
+            self.notes.note_once(AccessedTables { writes, ..AccessedTables::default() });
+        }
+        Ok(())
     }
 
     /// Runs the daemon's own statement at the end of a request or a closure.
