@@ -52,6 +52,8 @@ const EXPECTED: &[(&str, &str, &str, Access, Phase, Done)] = &[
     ("/core/1.0/cluster/certificates/{name}", "PUT", "ut", Access::Member, Phase::Always, Done::Target),
     ("/core/1.0/cluster/certificates/{name}", "POST", "ut", Access::Member, Phase::Always, Done::Target),
     ("/core/1.0/cluster/certificates/{name}", "DELETE", "ut", Access::Member, Phase::Member, Done::Target),
+    ("/core/1.0/trust", "GET", "ut", Access::Member, Phase::Member, Done::Here),
+    ("/core/1.0/trust", "PUT", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/backup", "GET", "ut", Access::Member, Phase::Member, Done::Target),
     ("/core/1.0/backup/flush", "POST", "ut", Access::Member, Phase::Member, Done::Leader),
     ("/core/1.0/backup/take-over", "POST", "ut", Access::Member, Phase::Member, Done::Leader),
