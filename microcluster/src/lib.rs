@@ -193,6 +193,7 @@ pub use api::WatchDeadline;
 #[doc(hidden)]
 #[cfg(feature = "internal")]
 pub use backup::{NewFile, copy_sqlite_file};
+#[doc(hidden)]
 #[cfg(all(feature = "internal", feature = "web"))]
 pub use http_client::{Web, WebError, WebTls};
 #[doc(hidden)]
@@ -203,7 +204,6 @@ pub use logging::{escape, escaped::Escaped};
 pub use oidc::{Discovery, DiscoveryError};
 #[doc(hidden)]
 #[cfg(feature = "internal")]
-#[doc(hidden)]
 pub use tls::BUILT_IN_CA_NAME;
 
 /// The identity of a request's caller, and single sign-on.
