@@ -27,10 +27,9 @@ async fn no_keyed_request_runs_twice_during_an_upgrade() {
             for member in &cluster.members {
                 for target in &cluster.members {
                     let client = member.client().on_member(target.name().clone());
-                    let rejected = send(client.clone(), 1000, Duration::from_secs(2)).await.unwrap_err();
-                    assert!(rejected.to_string().contains("not available until"), "{rejected}");
-                    patient.spawn(send(client, number + 2, Duration::MAX));
-                    patient.spawn(send(member.client(), number + 1, Duration::MAX));
+                    assert_rejected(&client).await;
+                    patient.spawn(send(client, number + 2));
+                    patient.spawn(send(member.client(), number + 1));
                     number += 2;
                 }
                 microctl(member, &["query", "/target/orders/0", "-d", r#"["Write"]"#]).await.done();
@@ -51,11 +50,21 @@ async fn no_keyed_request_runs_twice_during_an_upgrade() {
     }
 }
 
+/// An old member responds with 400, and an upgraded one with 503.
+async fn assert_rejected(client: &Client) {
+    let headers = [("idempotency-key", "early"), ("microcluster-require-key", "1")];
+    let keyed = headers
+        .iter()
+        .fold(client.clone(), |it, (name, value)| it.header(name.parse().unwrap(), value.parse().unwrap()));
+    let error = keyed.query::<Value>(Method::POST, "/target/orders/1000", [Step::Write]).await.unwrap_err();
+    assert!(matches!(error.code(), Some(400 | 503)), "{error}");
+}
+
 /// Even numbers are tracked requests, and odd ones short writes.
-async fn send(client: Client, number: u32, deadline: Duration) -> Result<Value, Error> {
+async fn send(client: Client, number: u32) -> Result<Value, Error> {
     let (path, body) = match number % 2 {
         0 => (format!("/target/orders/{number}"), json!([Step::Write])),
         _ => ("/target/notes".to_owned(), json!([number, 0])),
     };
-    client.once().deadline(deadline).query(Method::POST, &path, body).await
+    client.once().deadline(Duration::from_secs(600)).query(Method::POST, &path, body).await
 }

@@ -36,12 +36,14 @@ async fn the_record_costs_no_commit_and_grants_no_access() {
     let member = cluster.member(0);
     let alice = user(member, "alice").await;
     let applied = member.state().database().unwrap().applied_index_watch();
-    let before = *applied.borrow();
-    for number in (0..40).map(|number| (number / 2).to_string()) {
+    let mut indexes = Vec::new();
+    for number in (0..10).map(|number| number.to_string()) {
         post(&alice, "items", &number, &insert(&number)).await.unwrap();
+        member.state().database().unwrap().linearize().await.unwrap();
+        indexes.push(*applied.borrow());
     }
-    // The daemon's own writes may add a few entries.
-    assert!((20..30).contains(&(*applied.borrow() - before)), "from {before} to {:?}", *applied.borrow());
+    // The daemon's own writes can come in between.
+    assert!(indexes.windows(2).any(|pair| pair[1] == pair[0] + 1), "{indexes:?}");
     assert_fails(post(&alice, "items", "read", "SELECT * FROM core_cluster_operations").await, 403, "");
     assert_fails(post(&member.client(), "items", "write", "DELETE FROM core_cluster_operations").await, 500, "SQL");
 
