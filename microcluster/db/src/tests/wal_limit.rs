@@ -71,10 +71,10 @@ fn assert_gave_way(error: &Error, limit: &str) {
 #[ignore = "slow"]
 fn a_large_wal_shrinks_in_steps_until_the_writes_pause() {
     super::virtual_time::run(async || {
-        let cluster = cluster_with_limit::<{ 96 << 20 }>().await;
-        cluster.db(1).execute("CREATE TABLE large AS SELECT zeroblob(50 << 20)", ()).await.unwrap();
+        let cluster = cluster_with_limit::<{ 72 << 20 }>().await;
+        cluster.db(1).execute("CREATE TABLE large AS VALUES (zeroblob(20 << 20)), (zeroblob(20 << 20))", ()).await.unwrap();
         let mut sizes = vec![write(&cluster).await];
-        while sizes[sizes.len() - 1] > 40 << 20 {
+        while sizes[sizes.len() - 1] > 35 << 20 {
             tokio::time::sleep(Duration::from_millis(10)).await;
             sizes.push(write(&cluster).await);
             assert!(sizes.len() < 100, "{sizes:?}");

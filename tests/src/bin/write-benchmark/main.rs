@@ -52,7 +52,7 @@ struct Arguments {
     /// The `etcd` binary, for the benchmarks `peers`, `latency`, `failover` and `idle`
     #[arg(long)]
     etcd: Option<PathBuf>,
-    /// Directory with the example `microd` and `microctl` of Canonical's Go microcluster, for all of those but `latency`
+    /// Directory with the example `microd` and `microctl` of Canonical's Go microcluster, for the same but `latency`
     #[arg(long)]
     go_daemon: Option<PathBuf>,
     /// Directory with PostgreSQL's programs, for the benchmark `pgbench`
