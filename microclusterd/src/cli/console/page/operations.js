@@ -39,7 +39,7 @@ function row({ id, key, caller, request, member, lock, state, status, cause, sta
   const isRunning = state === "running";
   const kind = isRunning ? "" : status < 400 ? "good" : "bad";
   return [
-    el("code", {}, request),
+    request,
     el("span", {}, el("span", { class: `state ${kind}` }, state), isRunning ? "" : `: ${status ?? cause}`),
     caller,
     member,
