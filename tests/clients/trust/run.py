@@ -117,9 +117,9 @@ def upgrade(stack: contextlib.ExitStack, root: Path, binaries: Path, released: P
 
     run_table("0.1.15", has_ca=False)
     roll(members[1:], binaries)
-    assert "once all members have this version" in rejection(members[1], "certificates", "ca", "enable")
+    check_ca_is_rejected(members[1], "once all members have this version")
     roll(members[:1], binaries)
-    first.microctl("cluster", "upgrade", "--wait", "1m")
+    first.microctl("cluster", "upgrade", "--wait", "1m", "--check")
     run_table("upgraded", has_ca=False)
     join("c4")
     new = Clients(stack, root / "new", first.read("trust.pem"), first.microctl("kubeconfig"))
@@ -156,8 +156,8 @@ def own_ca(stack: contextlib.ExitStack, root: Path, binaries: Path, released: Pa
 
     verify("0.1.15")
     roll(members, binaries)
-    first.microctl("cluster", "upgrade", "--wait", "1m")
-    assert "inactive" in rejection(first, "certificates", "ca", "enable")
+    first.microctl("cluster", "upgrade", "--wait", "1m", "--check")
+    check_ca_is_rejected(first, "inactive")
     assert first.read("trust.pem") == first.read("cluster.ca")
     verify("upgraded")
 
@@ -191,12 +191,14 @@ def metrics_token(member: Member) -> str:
     return member.microctl("users", "token", "prometheus", "--group", "viewers")
 
 
-def rejection(member: Member, *words: str) -> str:
+def check_ca_is_rejected(member: Member, reason: str) -> None:
     try:
-        member.microctl(*words)
+        member.microctl("certificates", "ca", "enable")
     except RuntimeError as error:
-        return str(error)
-    raise AssertionError(f"{words} has succeeded")
+        if reason not in str(error):
+            raise
+    else:
+        raise AssertionError("the CA was enabled")
 
 
 def roll(members: list[ApiMember], binaries: Path) -> None:
