@@ -25,7 +25,7 @@ from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "python"))
 from clients import CLUSTER_NAME, Clients
-from harness import Member, form_cluster, free_port
+from harness import Member, form_cluster, free_port, wait_for
 
 ADVERTISED = "api.example"
 
@@ -119,7 +119,7 @@ def upgrade(stack: contextlib.ExitStack, root: Path, binaries: Path, released: P
     roll(members[1:], binaries)
     check_ca_is_rejected(members[1], "once all members have this version")
     roll(members[:1], binaries)
-    first.microctl("cluster", "upgrade", "--wait", "1m", "--check")
+    wait_for("the upgrade", lambda: first.microctl("cluster", "upgrade", "--check"))
     run_table("upgraded", has_ca=False)
     join("c4")
     new = Clients(stack, root / "new", first.read("trust.pem"), first.microctl("kubeconfig"))
@@ -156,7 +156,7 @@ def own_ca(stack: contextlib.ExitStack, root: Path, binaries: Path, released: Pa
 
     verify("0.1.15")
     roll(members, binaries)
-    first.microctl("cluster", "upgrade", "--wait", "1m", "--check")
+    wait_for("the upgrade", lambda: first.microctl("cluster", "upgrade", "--check"))
     check_ca_is_rejected(first, "inactive")
     assert first.read("trust.pem") == first.read("cluster.ca")
     verify("upgraded")
