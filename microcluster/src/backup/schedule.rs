@@ -140,7 +140,7 @@ async fn make_all(state: &State, node: &Node) {
             tracing::debug!(error = %Chain(&e), "cannot scan for the files of old restores");
         }
         let pause = match &state.settings().backups {
-            Some(schedule) => make_due(state, node, schedule, &backups).await,
+            Some(schedule) => make_due(state, node, schedule, backups).await,
             None => PAUSE_MAX,
         };
         tokio::time::sleep(pause).await;

@@ -37,7 +37,7 @@ pub async fn sql_grant_set(
         .write(request.write.unwrap_or_default())
         .schema(request.schema.unwrap_or_default());
     let modules = &state.components().module_tables;
-    state.node()?.users.grant_sql(SqlGrant::new(group, permissions), &modules).await?;
+    state.node()?.users.grant_sql(SqlGrant::new(group, permissions), modules).await?;
     Ok(EMPTY)
 }
 
