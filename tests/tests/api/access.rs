@@ -67,7 +67,7 @@ pub(super) const ROUTES: &[Row] = &[
     ("GET /core/1.0/database/progress", "", [200, 200, 403, 403, 403, 503]),
     ("GET /core/1.0/operations", "", [200, 200, 403, 403, 403, 503]),
     ("GET /core/1.0/operations/support", "", [400, 400, 403, 403, 403, 503]),
-    ("POST /core/1.0/operations/nothing/abandon", "", [404, 404, 403, 403, 403, 503]),
+    ("POST /core/1.0/operations/nobody/abandon", "", [404, 404, 403, 403, 403, 503]),
     ("GET /core/1.0/database/activity", "", [200, 200, 403, 403, 403, 503]),
     ("DELETE /core/1.0/database/activity/nothing", "", [400, 400, 403, 403, 403, 503]),
     ("POST /core/control/bench", "", [400, 404, 404, 404, 404, 503]),
@@ -185,9 +185,8 @@ async fn each_route_responds_to_each_caller_as_listed() {
                 wrong.push(format!("{request} for {caller}: {} instead of {expected}", response.status));
             } else if *expected >= 400 {
                 let message = response.error(*expected);
-                let path = request.split_once(' ').unwrap().1;
                 let is_unknown = *expected == 404 && !message.contains("nobody");
-                assert!(!is_unknown || message.contains(path.split('?').next().unwrap()), "{request}: {message}");
+                assert!(!is_unknown || message == "not found", "{request}: {message}");
             }
         }
     }
@@ -362,7 +361,7 @@ async fn the_pre_init_address_closes_after_the_bootstrap() {
         ["GET /core/1.0/cluster", "POST /core/control", "POST /core/control/shutdown", "GET /core/internal/sql"]
     {
         let message = target.send(request, Payload::none()).await.error(StatusCode::NOT_FOUND.as_u16());
-        assert!(message.contains(request.split_once(' ').unwrap().1), "{message}");
+        assert_eq!(message, "not found", "{request}");
     }
     daemon.bootstrap().await;
     eventually("the pre-init address is closed", async || {

@@ -15,7 +15,7 @@ async fn unknown_paths_and_methods_get_404_and_405() {
                 ["/nope", "/core", "/core/", "/core/1.0/", "/core/2.0", "/core/1.0/cluster/a/b", "/core/1.0//cluster"]
             {
                 let message = target.send(&format!("GET {path}"), Payload::none()).await.error(404);
-                assert!(message.contains(path), "{message}");
+                assert_eq!(message, "not found", "{path}");
             }
             for (request, allowed) in [
                 ("PATCH /core/1.0", "GET, HEAD, OPTIONS"),
