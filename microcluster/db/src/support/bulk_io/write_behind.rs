@@ -25,7 +25,7 @@ pub enum Flush {
 
 /// A file with dirty pages.
 pub trait Flushable {
-    /// The bare system call. Use [`Flush::apply`].
+    /// The bare system call. Use `Flush::apply`.
     fn flush_pages(&self, flush: Flush) -> io::Result<()>;
 }
 
