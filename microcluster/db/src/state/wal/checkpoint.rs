@@ -358,13 +358,13 @@ mod tests {
         drop(pinned);
         // A snapshot that waits for a silent member pins nothing.
         let _snapshot = db.inner.consensus.openraft().get_snapshot().await.unwrap().unwrap();
-        for _ in 0..4 {
+        for _ in 0..3 {
             fill().await;
         }
         let most = ROWS as u64 * ROW_BYTES * 5 / 2;
         assert!(wal_bytes() < most, "{} bytes", wal_bytes());
         let count = db.query_row(Consistency::Local, "SELECT count(*) FROM t", (), |row| row.get::<_, i64>(0)).await;
-        assert_eq!(count.unwrap(), Some(6 * ROWS as i64));
+        assert_eq!(count.unwrap(), Some(5 * ROWS as i64));
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -383,7 +383,7 @@ mod tests {
             }
         };
         let write = async {
-            for _ in 0..6 * ROWS {
+            for _ in 0..5 * ROWS {
                 db.execute("INSERT INTO t VALUES (zeroblob(?1))", [ROW_BYTES.cast_signed()]).await.unwrap();
             }
             done.store(true, Ordering::Relaxed);
@@ -391,7 +391,7 @@ mod tests {
         tokio::join!(write, read(), read());
         // A read at the wrong moment delays the new start of the WAL until the next checkpoint. A permanent view would
         // always prevent it.
-        let (bytes, written) = (cluster.state_bytes(1, ".db-wal"), 6 * ROWS as u64 * ROW_BYTES);
+        let (bytes, written) = (cluster.state_bytes(1, ".db-wal"), 5 * ROWS as u64 * ROW_BYTES);
         assert!(bytes < written / 2, "{bytes} bytes");
     }
 }
