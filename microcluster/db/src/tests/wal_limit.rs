@@ -72,7 +72,11 @@ fn assert_gave_way(error: &Error, limit: &str) {
 fn a_large_wal_shrinks_in_steps_until_the_writes_pause() {
     super::virtual_time::run(async || {
         let cluster = cluster_with_limit::<{ 72 << 20 }>().await;
-        cluster.db(1).execute("CREATE TABLE large AS VALUES (zeroblob(20 << 20)), (zeroblob(20 << 20))", ()).await.unwrap();
+        cluster
+            .db(1)
+            .execute("CREATE TABLE large AS VALUES (zeroblob(20 << 20)), (zeroblob(20 << 20))", ())
+            .await
+            .unwrap();
         let mut sizes = vec![write(&cluster).await];
         while sizes[sizes.len() - 1] > 35 << 20 {
             tokio::time::sleep(Duration::from_millis(10)).await;

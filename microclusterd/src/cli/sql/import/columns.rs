@@ -8,8 +8,8 @@ use super::type_inference::{Profile, is_year};
 use super::values::ColumnPurpose;
 use crate::cli::sql::number::Number;
 
-/// Selects the rows for [`TargetColumn::from_row`]. A `NOT NULL` column accepts NULL if it is the rowid, and may do so if the
-/// table has a conflict clause or a trigger that skips rows.
+/// Selects the rows for [`TargetColumn::from_row`]. A `NOT NULL` column accepts NULL if it is the rowid, and may do so
+/// if the table has a conflict clause or a trigger that skips rows.
 pub(super) const COLUMNS: &str = r#"
     SELECT name, type, "notnull" OR pk, hidden, "notnull"
         AND (NOT pk OR EXISTS (SELECT 1 FROM pragma_index_list(?1) WHERE origin = 'pk'))
