@@ -451,6 +451,14 @@ impl State {
         self.components().supervisor.clone()
     }
 
+    /// The supervisor, for the background tasks of this project's other crates.
+    #[cfg(feature = "internal")]
+    #[doc(hidden)]
+    #[must_use]
+    pub fn task_supervisor(&self) -> Supervisor {
+        self.supervisor()
+    }
+
     /// The audit log, if the daemon has one.
     pub(crate) fn audit(&self) -> Option<&AuditLog> {
         self.0.audit.as_ref()

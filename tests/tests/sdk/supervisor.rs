@@ -44,8 +44,8 @@ fn product(builder: Builder) -> Builder {
         .member_job("member", ["notes"], DEADLINE, async |_| Ok(()))
 }
 
-fn supervisor(state: &State) -> Arc<Supervisor> {
-    state.shared().unwrap()
+fn supervisor(state: &State) -> Supervisor {
+    state.task_supervisor()
 }
 
 async fn task(state: &State, name: &str) -> Arc<Task> {

@@ -8,7 +8,7 @@ use futures_util::FutureExt as _;
 use microcluster::client::Backoff;
 use microcluster::{Error, Hooks, Module, Result, State};
 use microcluster_db::internal::support::errors::chain;
-use microcluster_db::internal::support::supervisor::{RetryPolicy, Supervisor, Task};
+use microcluster_db::internal::support::supervisor::{RetryPolicy, Task};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -64,7 +64,7 @@ pub(crate) fn add(mut module: Module, auth_filter: &AuthFilter) -> Module {
 
 impl Hooks for MemberTasks {
     async fn on_start(&self, state: &State) -> Result<()> {
-        let (mut running, supervisor) = (self.running.lock(), state.shared::<Supervisor>().unwrap_or_default());
+        let (mut running, supervisor) = (self.running.lock(), state.task_supervisor());
         if let Some(host) = &self.host {
             running.spawn(supervisor.restarting("host cluster", host, |host, _| follow_host(host)));
         }

@@ -13,7 +13,6 @@ use microcluster::db::Consistency;
 use microcluster::testing::Cluster;
 use microcluster::{Builder, State};
 use microcluster_apiserver::{ApiServer, Change, Invocation, Kube as _, Refused, Source, Write};
-use microcluster_db::internal::support::supervisor::Supervisor;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -104,7 +103,7 @@ async fn a_watch_tells_every_difference_and_continues_at_another_member() {
     reported.sort();
     assert_eq!(reported, ["a is gone", "b has 3"]);
     // The watch survives a panic of the task that polls for it.
-    let tasks = cluster.member(0).state().shared::<Supervisor>().expect("a supervisor").tasks();
+    let tasks = cluster.member(0).state().task_supervisor().tasks();
     tasks.iter().find(|task| task.name.starts_with("watches of ")).expect("the task").inject_panic();
     sql(&cluster, "INSERT INTO zones VALUES ('c', 1)").await;
     let next = events.next().await.expect("an event").expect("no error");

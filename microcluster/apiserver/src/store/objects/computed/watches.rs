@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join;
 use microcluster::State;
-use microcluster_db::internal::support::supervisor::{RetryPolicy, Supervisor, Task};
+use microcluster_db::internal::support::supervisor::{RetryPolicy, Task};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -95,8 +95,7 @@ impl Computed {
             return running;
         }
         let (running, is_running) = watch::channel(());
-        let (supervisor, name) =
-            (state.shared::<Supervisor>().unwrap_or_default(), format!("watches of {}", self.source.resource));
+        let (supervisor, name) = (state.task_supervisor(), format!("watches of {}", self.source.resource));
         let poll = supervisor.restarting(&name, &(self.clone(), state.clone()), |(objects, state), task| async move {
             poll_objects(&objects, &state, &task).await;
         });
