@@ -13,7 +13,6 @@ use microcluster_client::NOTIFICATION_USER_AGENT;
 
 use super::auth::revocation::Revocation;
 use super::caller::{Caller, ClientAddress, ClientCertificates, Notification};
-use super::limits::body_limits::BodySizeLimit;
 use super::origin_policy::OriginPolicy;
 use super::release_signal::ReleaseSignal;
 use super::route::{Connection, Peer};
@@ -54,6 +53,14 @@ pub(crate) struct RequestContext {
     pub is_for_leader: bool,
     /// How long another member may take to respond, if this one forwards the request.
     pub forward_timeout: Duration,
+}
+
+/// The maximum size of a request's body.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BodySizeLimit {
+    pub bytes: usize,
+    /// Whether an application has chosen it, or can do so.
+    pub is_adjustable: bool,
 }
 
 /// How a request's body counts against the memory budget.

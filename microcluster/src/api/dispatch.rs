@@ -27,12 +27,11 @@ use tracing::level_filters::LevelFilter;
 use tracing::{Instrument, Span, field};
 
 use super::auth::access_checks::is_on_socket;
-use super::context::{RequestContext, RequestId};
+use super::context::{BodySizeLimit, RequestContext, RequestId};
 use super::envelope::log_error;
 use super::forwarding::leader_forwarding::mark_handled;
 use super::forwarding::proxy::is_forwarded;
 use super::limits::admission_control::{is_member, is_reserved};
-use super::limits::body_limits::BodySizeLimit;
 use super::limits::unread_body::Unread;
 use super::origin_policy::OriginPolicy;
 use super::release_signal::ReleaseSignal;

@@ -13,7 +13,7 @@ use hyper::body::Frame;
 
 use super::body_pace::{Paced, TooSlow};
 use super::unread_body::is_short;
-use crate::api::context::RequestContext;
+use crate::api::context::{BodySizeLimit, RequestContext};
 use crate::api::route::Route;
 use crate::error::Error;
 use crate::memory_budget::OverBudget;
@@ -28,14 +28,6 @@ pub(crate) const CERTIFICATE_BODY_MAX: usize = 256 << 10;
 pub(crate) const SQL_BODY_MAX: usize = 2 * crate::db::REQUEST_BYTES_MAX + BODY_MAX;
 /// No larger part of the memory budget fits into one client's share as a collected body.
 const COLLECTED_PART: usize = 6;
-
-/// The maximum size of a request's body.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct BodySizeLimit {
-    pub bytes: usize,
-    /// Whether an application has chosen it, or can do so.
-    pub is_adjustable: bool,
-}
 
 impl Default for BodySizeLimit {
     fn default() -> BodySizeLimit {

@@ -11,7 +11,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::authorize::Authorized;
 use super::exchange::{Call, Exchange};
 use crate::api::auth::revocation::cut_off_request;
-use crate::api::context::SqlClient;
+use crate::api::context::{BodySizeLimit, SqlClient};
 use crate::api::forwarding::proxy;
 use crate::api::limits::admission_control::{client_key, request_slot};
 use crate::api::limits::body_limits;
@@ -65,7 +65,7 @@ fn limit_body(exchange: &mut Exchange<'_>, access: &Authorized) -> Result<(), Er
     let Exchange { route, context, request, unread, .. } = exchange;
     unread.lend(request, route.body_max);
     let length = request.headers().get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<usize>().ok());
-    context.body_max = body_limits::BodySizeLimit { bytes: route.body_max, is_adjustable: !route.is_core() };
+    context.body_max = BodySizeLimit { bytes: route.body_max, is_adjustable: !route.is_core() };
     if length.is_some_and(|length| length > route.body_max) {
         return Err(body_limits::too_large(context.body_max));
     }
