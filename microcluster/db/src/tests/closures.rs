@@ -56,7 +56,8 @@ async fn a_failed_statement_leaves_no_trace_on_the_connection() {
     cluster.db(1).internal().script(schema.to_owned()).await.unwrap();
     let leader = cluster.leader().await;
     for id in [leader, 3 - leader] {
-        let db = cluster.db(id);
+        // The large rows take over 5 s on a busy machine.
+        let db = cluster.db(id).with_timeout(Duration::from_secs(60));
         for failing in [
             "INSERT INTO t(k) VALUES ('new'), ('newer'), ('taken')",
             "INSERT OR FAIL INTO t(k) VALUES ('new'), ('newer'), ('taken')",
