@@ -12,7 +12,7 @@ use http_body_util::{BodyExt, BodyStream, LengthLimitError, Limited, StreamBody}
 use hyper::body::Frame;
 
 use super::body_pace::{Paced, TooSlow};
-use super::unread_body::is_short;
+use super::unread_body::{DRAIN_BYTES_MAX, is_short};
 use crate::api::context::{BodySizeLimit, RequestContext};
 use crate::api::route::Route;
 use crate::error::Error;
@@ -26,6 +26,7 @@ pub(crate) const CONTROL_BODY_MAX: usize = 64 << 10;
 pub(crate) const CERTIFICATE_BODY_MAX: usize = 256 << 10;
 /// Enough for the largest write, because JSON writes a quote or a line end in two bytes.
 pub(crate) const SQL_BODY_MAX: usize = 2 * crate::db::REQUEST_BYTES_MAX + BODY_MAX;
+const _: () = assert!(SQL_BODY_MAX < DRAIN_BYTES_MAX);
 /// No larger part of the memory budget fits into one client's share as a collected body.
 const COLLECTED_PART: usize = 6;
 
