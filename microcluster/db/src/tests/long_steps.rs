@@ -25,6 +25,13 @@ async fn leader_and_joiner() -> Cluster {
     cluster
 }
 
+/// The joiner computes its checksums in the background, so only that step may outlast the snapshot.
+fn assert_snapshot_is_unlisted(cluster: &Cluster) {
+    let mut steps = cluster.db(2).internal().steps().list();
+    steps.retain(|step| step.action != "computing the checksums of its database");
+    assert_eq!(steps, []);
+}
+
 #[test]
 #[ignore = "slow"]
 fn a_snapshot_outlasts_the_call_that_adds_its_receiver() {
@@ -36,7 +43,7 @@ fn a_snapshot_outlasts_the_call_that_adds_its_receiver() {
         let others = cluster.db(1).internal().steps_of_others().await;
         assert!(done_bytes(&others[0].1) > 2_000_000, "{others:?}");
         cluster.db(1).internal().add_learner(2, peer(2)).await.unwrap();
-        assert_eq!(cluster.db(2).internal().steps().list(), []);
+        assert_snapshot_is_unlisted(&cluster);
     });
 }
 
@@ -56,7 +63,7 @@ fn a_joiner_lists_which_disk_is_too_small_for_its_snapshot() {
             fs::remove_file(free(id)).unwrap();
         }
         cluster.db(1).internal().add_learner(2, peer(2)).await.unwrap();
-        assert_eq!(cluster.db(2).internal().steps().list(), []);
+        assert_snapshot_is_unlisted(&cluster);
     });
 }
 
