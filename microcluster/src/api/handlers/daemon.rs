@@ -33,8 +33,11 @@ pub async fn server_show(state: State) -> ApiResponse<ServerStatus> {
 
 /// GET `/core/1.0/ready`: whether the daemon has started, and has a quorum if it is a member.
 pub async fn ready_show(state: State) -> Result<ApiResponse<Empty>> {
-    match state.lifecycle() {
-        Lifecycle::Member(node) if let Err(waits) = node.upgrades.check_serving() => Err(waits.into()),
+    let lifecycle = state.lifecycle();
+    if let Lifecycle::Member(node) = &lifecycle {
+        node.upgrades.check_serving()?;
+    }
+    match lifecycle {
         Lifecycle::LeftBehind { .. } => Err(LifecycleError::LeftBehind.into()),
         _ if !state.is_started() => Err(LifecycleError::Starting.into()),
         Lifecycle::Uninitialised => Ok(EMPTY),

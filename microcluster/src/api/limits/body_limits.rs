@@ -112,10 +112,10 @@ async fn read_within((timeout, limit): (Duration, BodySizeLimit), body: Body) ->
 
 /// The response to a body that has failed.
 pub(crate) fn rejection(error: axum::Error, limit: BodySizeLimit) -> Error {
-    match (cause::<LengthLimitError>(&error), cause::<TooSlow>(&error)) {
-        (Some(_), _) => too_large(limit),
-        (_, Some(late)) => Error::from(*late),
-        _ if let Some(over) = cause::<OverBudget>(&error) => Error::from(*over),
+    match (cause::<LengthLimitError>(&error), cause::<TooSlow>(&error), cause::<OverBudget>(&error)) {
+        (Some(_), _, _) => too_large(limit),
+        (_, Some(late), _) => Error::from(*late),
+        (_, _, Some(over)) => Error::from(*over),
         _ => Error::bad_request("the request body is truncated").caused_by(error),
     }
 }

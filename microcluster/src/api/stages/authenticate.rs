@@ -61,9 +61,10 @@ async fn find_user(exchange: &mut Exchange<'_>) -> Result<Option<Arc<Credential>
     }
     match found {
         Authentication::User(credential) => Ok(Some(credential)),
-        Authentication::Unknown(shown) if let Some(shown) = to_look_up(route, shown) => {
-            Box::pin(look_up(context, shown)).await
-        }
-        Authentication::Unknown(_) | Authentication::Issued(_) | Authentication::NoUser => Ok(None),
+        Authentication::Unknown(shown) => match to_look_up(route, shown) {
+            Some(shown) => Box::pin(look_up(context, shown)).await,
+            None => Ok(None),
+        },
+        Authentication::Issued(_) | Authentication::NoUser => Ok(None),
     }
 }
