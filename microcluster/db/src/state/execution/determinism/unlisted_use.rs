@@ -8,11 +8,11 @@
 //! |---|---|
 //! | the statement | the authorizer; the text for collations and tokenizers |
 //! | a new definition | the text, so nothing undeclared enters the schema |
-//! | a stored default, generated column, view or trigger | the authorizer |
+//! | a stored default, view or trigger | the authorizer |
 //! | a stored CHECK constraint | the text of the table |
 //!
 //! A stored schema may keep using what the process has registered, except functions that lack `SQLITE_DETERMINISTIC`.
-//! SQLite itself requires that flag in an index.
+//! SQLite itself requires that flag in an index and in a generated column.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
