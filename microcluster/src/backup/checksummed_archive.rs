@@ -7,7 +7,8 @@ use std::io::{self, BufReader, Read, Write};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use microcluster_client::BackupDescription;
-use sha2::{Digest, Sha256};
+// Twice as fast as `sha2` on a CPU without SHA instructions.
+use ring::digest::{Context, Digest, SHA256, digest};
 
 use crate::tar_gz::{self, BUFFER_BYTES};
 pub(super) use crate::tar_gz::{ArchiveError, corrupt, unzipped};
@@ -23,13 +24,13 @@ pub(super) fn write<W: Write>(to: W, description: &BackupDescription, state: imp
     let mut tar = tar::Builder::new(GzEncoder::new(to, Compression::fast()));
     let time = description.made_at.unix_seconds().try_into().unwrap_or(0);
     let mut put = |name: &str, bytes: u64, content: &mut dyn Read| {
-        let mut content = Hashing { inner: content, hash: Sha256::new() };
+        let mut content = Hashing { inner: content, hash: Context::new(&SHA256) };
         let mut header = tar::Header::new_gnu();
         header.set_size(bytes);
         header.set_mode(0o600);
         header.set_mtime(time);
         tar.append_data(&mut header, name, &mut content)?;
-        io::Result::Ok(format!("{}  {name}\n", hex(content.hash)))
+        io::Result::Ok(format!("{}  {name}\n", hex(content.hash.finish())))
     };
     let text = serde_json::to_vec_pretty(description)?;
     let mut sums = put(DESCRIPTION, text.len() as u64, &mut text.as_slice())?;
@@ -50,9 +51,9 @@ pub(super) fn read<E: From<ArchiveError>>(
         let description: BackupDescription = tar_gz::parse(DESCRIPTION, &text, FORMAT)?;
         may_write(&description)?;
         let mut file = files.sized(STATE, description.database_bytes)?;
-        let mut content = Hashing { inner: &mut file, hash: Sha256::new() };
+        let mut content = Hashing { inner: &mut file, hash: Context::new(&SHA256) };
         tar_gz::copy(&mut content, state)?;
-        let sums = format!("{}  {DESCRIPTION}\n{}  {STATE}\n", hex(Sha256::new_with_prefix(&text)), hex(content.hash));
+        let sums = format!("{}  {DESCRIPTION}\n{}  {STATE}\n", hex(digest(&SHA256, &text)), hex(content.hash.finish()));
         if files.text(SUMS)? != sums.as_bytes() {
             return Err(corrupt(format!("a file does not match its checksum in {SUMS}")).into());
         }
@@ -60,14 +61,14 @@ pub(super) fn read<E: From<ArchiveError>>(
     })
 }
 
-fn hex(hash: Sha256) -> String {
-    hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect()
+fn hex(hash: Digest) -> String {
+    hash.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Computes the checksum of what is read through it.
 struct Hashing<'a> {
     inner: &'a mut dyn Read,
-    hash: Sha256,
+    hash: Context,
 }
 
 impl Read for Hashing<'_> {

@@ -3,9 +3,10 @@
 
 use std::sync::Arc;
 
+// Twice as fast as `sha2` on a CPU without SHA instructions.
+use ring::digest::{Context, SHA256};
 use rusqlite::Connection;
 use rusqlite::types::ValueRef;
-use sha2::{Digest as _, Sha256};
 
 use super::scrub;
 use crate::entry::is_local_fault;
@@ -21,6 +22,9 @@ use crate::state::snapshot::PinnedSnapshot;
 use crate::support::errors::chain;
 use crate::support::progress::Step;
 use crate::support::worker;
+
+/// Short values are hashed together, because each call has an overhead.
+const BUFFER_BYTES: usize = 16 << 10;
 
 /// Pins the present state, which is that of `index`, and computes its digest on a separate thread.
 pub(crate) fn start(index: u64, shared: &Arc<Replica>) {
@@ -66,20 +70,41 @@ fn unreadable(shared: &Replica, error: &(dyn std::error::Error + 'static)) -> Di
 }
 
 /// The hash of the whole state, and the checksum of the current table.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 struct Hashes {
-    state: Sha256,
+    state: Context,
     table: u32,
+    buffer: Vec<u8>,
 }
 
 impl Hashes {
+    fn new() -> Hashes {
+        Hashes { state: Context::new(&SHA256), table: 0, buffer: Vec::new() }
+    }
+
     fn update(&mut self, bytes: impl AsRef<[u8]>) {
-        self.table = crc32c::crc32c_append(self.table, bytes.as_ref());
-        self.state.update(bytes);
+        for chunk in bytes.as_ref().chunks(BUFFER_BYTES) {
+            self.buffer.extend_from_slice(chunk);
+            if self.buffer.len() >= BUFFER_BYTES {
+                self.flush();
+            }
+        }
+    }
+
+    fn flush(&mut self) {
+        self.table = crc32c::crc32c_append(self.table, &self.buffer);
+        self.state.update(&self.buffer);
+        self.buffer.clear();
+    }
+
+    fn finish(mut self) -> String {
+        self.flush();
+        self.state.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
     /// Adds the bytes since the last call to the checksum of `table`.
     fn assign_to(&mut self, table: &str, sums: &mut TableSums) {
+        self.flush();
         let sum = sums.entry(table.to_owned()).or_default();
         *sum = sum.wrapping_add(std::mem::take(&mut self.table));
     }
@@ -88,7 +113,7 @@ impl Hashes {
 /// The digest of the state that `connection` sees. Reads the tables in the order of their names, and the rows in the
 /// order of their keys, so the digest does not depend on their places in the file.
 fn digest(connection: &Connection, step: &Step) -> rusqlite::Result<(String, TableSums)> {
-    let (mut hash, mut sums) = (Hashes::default(), TableSums::new());
+    let (mut hash, mut sums) = (Hashes::new(), TableSums::new());
     let mut tables: Vec<String> = Vec::new();
     let mut schema = connection.prepare(
         "SELECT type, name, sql, rootpage > 0, tbl_name FROM sqlite_schema WHERE name <> ?1 ORDER BY name, type",
@@ -109,7 +134,7 @@ fn digest(connection: &Connection, step: &Step) -> rusqlite::Result<(String, Tab
         feed_table(connection, &table, &mut hash, step)?;
         hash.assign_to(&table, &mut sums);
     }
-    Ok((hash.state.finalize().iter().map(|byte| format!("{byte:02x}")).collect(), sums))
+    Ok((hash.finish(), sums))
 }
 
 /// Hashes all columns, as released versions do. If SQLite cannot compute a generated column (it depends on itself,
@@ -183,6 +208,21 @@ mod tests {
     fn digest(connection: &Connection) -> rusqlite::Result<String> {
         let step = Step::unlisted("", 0);
         Ok(super::digest(connection, &step)?.0)
+    }
+
+    /// Members of different versions compare these values.
+    #[test]
+    fn the_buffer_changes_neither_the_hash_nor_the_checksums() {
+        use sha2::{Digest as _, Sha256};
+        let (mut hash, mut sums, mut all) = (Hashes::new(), TableSums::new(), Vec::new());
+        for (table, step) in [("a", 1), ("b", 9), ("c", BUFFER_BYTES), ("d", 2 * BUFFER_BYTES + 1)] {
+            let bytes: Vec<u8> = (step..step + 3 * BUFFER_BYTES + 7).map(|n| (n % 251) as u8).collect();
+            bytes.chunks(step).for_each(|value| hash.update(value));
+            hash.assign_to(table, &mut sums);
+            assert_eq!(sums[table], crc32c::crc32c(&bytes));
+            all.extend(bytes);
+        }
+        assert_eq!(hash.finish(), Sha256::digest(all).iter().map(|byte| format!("{byte:02x}")).collect::<String>());
     }
 
     fn database(sql: &str) -> String {
