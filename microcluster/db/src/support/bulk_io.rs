@@ -3,9 +3,11 @@
 //! A sync of the log waits for everything that the device has been given before it. So large files are written and
 //! freed in small steps, and a sync finds at most one step of each file in front of it.
 
+mod read_ahead;
 mod removal;
 mod write_behind;
 
+pub(crate) use read_ahead::ReadAhead;
 #[cfg(test)]
 pub(crate) use removal::Remains;
 pub(crate) use removal::{free_now, remove_database};

@@ -254,7 +254,9 @@ unsafe extern "C" fn write(file: *mut ffi::sqlite3_file, bytes: *const c_void, c
             None => write(),
         };
         match (code, member(file), &mut (*file.cast::<File>()).write_back) {
-            (ffi::SQLITE_OK, Some(member), Some(write_back)) => noted(write_back.after_write(member, written.len())),
+            (ffi::SQLITE_OK, Some(member), Some(write_back)) => {
+                noted(write_back.after_write(member, offset.unsigned_abs(), written.len() as u64))
+            }
             _ => code,
         }
     }

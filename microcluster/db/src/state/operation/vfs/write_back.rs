@@ -1,4 +1,4 @@
-//! Write-behind for the files that SQLite writes in a member's state directory.
+//! Write-behind and read-ahead for the files that SQLite writes in a member's state directory.
 //!
 //! SQLite does not expose its descriptors, so this opens another. Closing any descriptor of a file drops all locks of
 //! the process on it. The connections to a file therefore share one, which the last of them closes.
@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use rusqlite::ffi;
 
 use super::member_files::MemberFile;
-use crate::support::bulk_io::{Flush, WriteBehind};
+use crate::support::bulk_io::{Flush, ReadAhead, WriteBehind};
 use crate::support::files::File;
 
 /// A device and an inode.
@@ -24,7 +24,7 @@ static DESCRIPTORS: Mutex<BTreeMap<FileId, SharedDescriptor>> = Mutex::new(BTree
 #[derive(Default)]
 struct SharedDescriptor {
     connections: usize,
-    /// Opened for the first write-back.
+    /// Opened on first use.
     file: Option<Arc<File>>,
 }
 
@@ -34,6 +34,8 @@ pub(super) struct WriteBack {
     behind: WriteBehind,
     /// Commits write to the write-ahead log, and must not wait for the device.
     is_database: bool,
+    /// That log is reused, and its frames are not aligned to pages.
+    is_wal: bool,
 }
 
 impl WriteBack {
@@ -41,13 +43,20 @@ impl WriteBack {
     pub fn new(path: &Path, flags: c_int) -> Option<WriteBack> {
         let id = id_of(path)?;
         DESCRIPTORS.lock().entry(id).or_default().connections += 1;
-        Some(WriteBack { id, behind: WriteBehind::default(), is_database: flags & ffi::SQLITE_OPEN_MAIN_DB != 0 })
+        let (is_database, is_wal) = (flags & ffi::SQLITE_OPEN_MAIN_DB != 0, flags & ffi::SQLITE_OPEN_WAL != 0);
+        Some(WriteBack { id, behind: WriteBehind::default(), is_database, is_wal })
     }
 
     /// Returns the result of a write that has succeeded so far.
     #[inline]
-    pub fn after_write(&mut self, member: &MemberFile, bytes: usize) -> c_int {
-        let Some(flush) = self.behind.count(bytes as u64) else { return ffi::SQLITE_OK };
+    pub fn after_write(&mut self, member: &MemberFile, offset: u64, bytes: u64) -> c_int {
+        if self.is_wal
+            && let Some(due) = ReadAhead::after_write(offset, bytes)
+            && let Some(file) = self.descriptor(&member.path)
+        {
+            due.start(&*file);
+        }
+        let Some(flush) = self.behind.count(bytes) else { return ffi::SQLITE_OK };
         // Without a descriptor, the next sync only takes longer.
         let Some(file) = self.descriptor(&member.path) else { return ffi::SQLITE_OK };
         member.flush(&*file, if self.is_database { flush } else { Flush::Start })
