@@ -107,11 +107,21 @@ fn search(activity: Activity) {
 /// Returns what has happened; nothing if the activity has fewer opportunities.
 async fn run_case(case: Case) -> Vec<String> {
     let mut site = Site::start(case.seed).await;
-    let (subject, prepared) = case.activity.prepare(&mut site).await;
+    let events = inject_and_check(&mut site, case).await;
+    // The network keeps running members alive, and thousands of them would exhaust the file descriptors.
+    for (id, _) in site.running() {
+        site.stop(id).await;
+    }
+    events
+}
+
+async fn inject_and_check(site: &mut Site, case: Case) -> Vec<String> {
+    let (subject, prepared) = case.activity.prepare(site).await;
     let victims = if case.is_on_all { MEMBERS.to_vec() } else { vec![subject] };
     victims.iter().for_each(|id| site.inject(*id, Injection::new(case.fault, case.skip, case.is_lasting)));
-    case.activity.run(&mut site, subject, prepared).await;
+    case.activity.run(site, subject, prepared).await;
     let Some((operation, file)) = site.injection(subject).and_then(|injection| injection.first) else {
+        site.end_faults().await;
         return Vec::new();
     };
     let mut events = vec!["cases".to_owned(), format!("{operation:?}")];
