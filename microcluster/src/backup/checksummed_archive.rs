@@ -7,7 +7,7 @@ use std::io::{self, BufReader, Read, Write};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use microcluster_client::BackupDescription;
-// Twice as fast as `sha2` on a CPU without SHA instructions.
+// Faster than `sha2` on a CPU without SHA instructions.
 use ring::digest::{Context, Digest, SHA256, digest};
 
 use crate::tar_gz::{self, BUFFER_BYTES};

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-// Twice as fast as `sha2` on a CPU without SHA instructions.
+// Faster than `sha2` on a CPU without SHA instructions.
 use ring::digest::{Context, SHA256};
 use rusqlite::Connection;
 use rusqlite::types::ValueRef;
