@@ -129,6 +129,8 @@ async fn round(rng: &mut StdRng, requests: usize, seed: u64) -> (usize, usize) {
     }
     cluster.restart(1).await;
     run(&cluster.db(1), "UPDATE alive SET n = n + 1").await.unwrap();
+    // A running member keeps its files and threads, and a long search has thousands of rounds.
+    cluster.kill(1).await;
     (sent, done)
 }
 
