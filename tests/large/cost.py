@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Counts what one operation costs the leader and a follower. A busy machine hardly changes these counts.
 
-Needs valgrind, cc, and a release build that has its symbols and uses glibc's allocator. Compare only builds with the
-same compiler, C library and architecture. Exits with 1 if --check finds a count above its tolerance, and with 2 if it
-cannot measure.
+Needs valgrind, cc, glibc's debug symbols, and a release build that has its symbols and uses glibc's allocator. Compare
+only builds with the same compiler, C library and architecture. Exits with 1 if --check finds a count above its
+tolerance, and with 2 if it cannot measure.
 """
 
 import argparse
@@ -89,10 +89,14 @@ CALLS = {
     "file-io": "(pwrite|pread|pwritev|fcntl|fstat|fstatat|statx)(64)?",
     "syncs": "fdatasync|fsync",
 }
-COLUMNS = ["instructions", *CALLS]
+# The functions of glibc's allocator. Their instructions depend on which blocks the start has left free, and so differ
+# between runs of one binary. Therefore the total has a wider tolerance than the other instructions.
+ALLOCATOR = re.compile(r"((_int_)?(malloc|calloc|realloc|memalign|free)|malloc_consolidate|unlink_chunk)([.@'].*)?")
+COLUMNS = ["instructions", "in-allocator", *CALLS]
 # By how much a count may rise: a share of it, plus a number.
-TOLERANCES = dict.fromkeys(COLUMNS, (0.02, 0.3)) | {
-    "instructions": (0.025, 0),
+TOLERANCES = dict.fromkeys(CALLS, (0.02, 0.3)) | {
+    "instructions": (0.05, 0),
+    "instructions outside the allocator": (0.025, 0),
     "futex+epoll": (0.1, 1),
     "polls": (0.03, 0.3),
 }
@@ -120,7 +124,7 @@ def main() -> int:
     results = {row: {name: statistics.median(run[row][name] for run in runs) for name in COLUMNS} for row in runs[0]}
     print(f"{'per operation':25}", *(f"{name:>12}" for name in COLUMNS))
     for row, counts in results.items():
-        print(f"{row:25} {counts['instructions']:12,.0f}", *(f"{counts[name]:12.2f}" for name in CALLS))
+        print(f"{row:25}", *(f"{counts[name]:12,.{2 if name in CALLS else 0}f}" for name in COLUMNS))
     if options.save:
         options.save.write_text(json.dumps(results, indent=1) + "\n")
     problems = [] if baseline is None else regressions(baseline, results)
@@ -130,15 +134,24 @@ def main() -> int:
 
 
 def regressions(baseline: dict[str, Counts], results: dict[str, Counts]) -> list[str]:
-    problems = [f"{row}: missing in the baseline" for row in results if row not in baseline]
-    for row, counts in results.items():
-        for name, before in baseline.get(row, {}).items():
+    problems = []
+    for row, result in results.items():
+        if not baseline.get(row, {}).keys() >= set(COLUMNS):
+            problems.append(f"{row}: the baseline lacks counts; write it again with --save")
+            continue
+        counts = comparable(result)
+        for name, before in comparable(baseline[row]).items():
             share, number = TOLERANCES[name]
             if counts[name] > before * (1 + share * WORKLOADS[row.split()[0]].noise) + number:
                 problems.append(f"{row}: {name} rose from {before} to {counts[name]}")
             elif name in ("allocations", "polls") and counts[name] == 0:
                 problems.append(f"{row}: no {name} were counted; does the build have its symbols?")
     return problems
+
+
+def comparable(counts: Counts) -> Counts:
+    outside = round(counts["instructions"] - counts["in-allocator"])
+    return {"instructions outside the allocator": outside} | {name: counts[name] for name in ("instructions", *CALLS)}
 
 
 def run_once(options: argparse.Namespace, to_handler: bool) -> dict[str, Counts]:
@@ -233,17 +246,21 @@ def totals(profiles: list[Path], operations: int) -> Counts:
     sums: Counter[str] = Counter()
     for profile in profiles:
         names: dict[tuple[str, str], str] = {}
-        callee, is_clock, is_call = "", False, False
+        callee, is_clock, is_allocator, is_call = "", False, False, False
         for line in profile.read_text(errors="replace").splitlines(keepends=True):
             if line[0] in "0123456789+-*":
                 # The line after a call repeats the callee's instructions.
                 if not is_call and not is_clock:
-                    sums["instructions"] += int([*line.split(), "0"][1])
+                    instructions = int([*line.split(), "0"][1])
+                    sums["instructions"] += instructions
+                    sums["in-allocator"] += instructions if is_allocator else 0
                 is_call = False
             elif found := re.match(r"c?(ob|fn)=(\(\d+\)) ?(.*)", line):
                 callee = names.setdefault((found[1], found[2]), found[3])
                 if line.startswith("ob="):
                     is_clock = callee.endswith("/clock.so")
+                elif line.startswith("fn="):
+                    is_allocator = bool(ALLOCATOR.fullmatch(callee))
             elif line.startswith("calls="):
                 is_call, calls = True, int(line.removeprefix("calls=").split()[0])
                 sums.update({name: calls for name, pattern in patterns.items() if pattern.fullmatch(callee)})
