@@ -140,7 +140,7 @@ async fn asked_again(callers: u64) -> Vec<u8> {
     tokio::join!(read_write(&mut far), asking).0
 }
 
-#[tokio::test(start_paused = true)]
-async fn few_callers_that_were_acknowledged_together_are_sent_together() {
-    assert_eq!(asked_again(3).await, [kind::WRITE; 3]);
+#[test]
+fn few_callers_that_were_acknowledged_together_are_sent_together() {
+    assert_eq!(virtual_time::run(async || asked_again(3).await), [kind::WRITE; 3]);
 }
