@@ -82,6 +82,10 @@ async fn pods_keep_their_number_while_a_node_and_the_leader_are_killed() {
     let client = cluster.member(0).client();
     let [first, _second] =
         [("n1", "disk=fast"), ("n2", "disk=slow")].map(|(name, label)| Node::start(&cluster, name, label));
+    // The scheduler spreads pods only over the nodes that are ready at that time.
+    for name in ["n1", "n2"] {
+        has(&client, &format!("/api/v1/nodes/{name}"), "/status/condition", json!("Ready")).await;
+    }
 
     let labels = json!({"app": "web"});
     let service = json!({"metadata": {"name": "web"}, "spec": {"Selector": labels}});
