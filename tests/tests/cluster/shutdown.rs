@@ -154,5 +154,8 @@ async fn a_second_signal_ends_a_stop_that_hangs() {
     })
     .await;
     daemon.signal(Signal::INT);
-    assert_eq!(daemon.ended().await.code(), Some(1));
+    // This exit is immediate, so it can leave the control socket behind, like a crash.
+    let status = eventually("the daemon exits", async || daemon.take_exit().ok_or("it still runs")).await;
+    assert_eq!(status.code(), Some(1));
+    daemon.start_again().await;
 }
