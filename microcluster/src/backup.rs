@@ -50,7 +50,7 @@ pub(crate) use import::{Import, restore_initial};
 pub use offline_check::{BackupError, ValidatedBackup, check_backup, describe_backup, validate_backup};
 pub(crate) use restore::{Credentials, Restores, restore, restore_replaced};
 pub(crate) use schedule::{Backups, run_backup_schedule};
-pub(crate) use schedule_lock::Phase as BackupPhase;
+pub(crate) use schedule_lock::BackupPhase;
 #[cfg(feature = "s3")]
 pub(crate) use shipping::Shipping;
 #[cfg(not(feature = "s3"))]

@@ -90,7 +90,7 @@ use crate::support::tasks;
 use files::Directory;
 use format::Mark;
 use state::{LogInMemory, SharedLog};
-use writer::{Change, Done, RETRY_BACKOFF, Request, WriterThread};
+use writer::{Change, Done, RETRY_BACKOFF, WriterRequest, WriterThread};
 
 /// Size limits of the log. The defaults are suitable for production.
 #[derive(Debug, Clone)]
@@ -164,7 +164,7 @@ impl Durable {
 /// The writer thread and its queue.
 struct Owner {
     // Dropped before the thread, because the thread ends when the queue closes.
-    requests: mpsc::Sender<Request>,
+    requests: mpsc::Sender<WriterRequest>,
     thread: Mutex<WriterThread>,
 }
 
@@ -209,7 +209,7 @@ impl LogStore {
     pub(crate) async fn close(&self) {
         self.stop_waiting();
         // Fails only if the writer thread has ended already.
-        let _ = self.owner.requests.send(Request::Close).await;
+        let _ = self.owner.requests.send(WriterRequest::Close).await;
         let owner = Arc::clone(&self.owner);
         let join = tasks::caught(move || owner.thread.lock().join());
         // Fails only if the runtime shuts down. Then dropping the owner joins the thread.
@@ -300,7 +300,7 @@ impl LogStore {
         let Some((change, ticket, done)) = make(&mut state)? else {
             return Ok(false);
         };
-        slot.send(Request::Change(change, ticket, done));
+        slot.send(WriterRequest::Change(change, ticket, done));
         Ok(true)
     }
 

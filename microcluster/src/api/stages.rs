@@ -32,10 +32,10 @@ use crate::error::Error;
 pub(super) async fn respond(mut exchange: Exchange<'_>) -> Response {
     let mut audited = None;
     let stages = async {
-        let identity = authenticate(&mut exchange).await;
+        let authenticated = authenticate(&mut exchange).await;
         audited = audit(&exchange);
         let mut turn = admit(&mut exchange).await?;
-        let access = authorize(&mut exchange, identity, &mut turn).await?;
+        let access = authorize(&mut exchange, authenticated, &mut turn).await?;
         let (mut call, held) = limit(&mut exchange, &access).await?;
         let work = Box::pin(async move {
             let placed = match identify(&mut call).await? {

@@ -13,42 +13,45 @@ const SELECT_ID: &str = "SELECT value FROM core_cluster_settings WHERE name = 'b
 const INSERT_ID: &str = "INSERT OR IGNORE INTO core_cluster_settings (name, value) VALUES ('backup_id', ?1)";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Identity {
+pub(super) struct ClusterIdentity {
     pub cluster: String,
     /// Names the last recovery from a lost quorum.
     pub incarnation: String,
 }
 
-impl Identity {
+impl ClusterIdentity {
     /// Reads the identity, and creates the ID if the cluster has none yet. Afterwards the local replica has all
     /// acknowledged writes.
-    pub async fn establish(node: &Node) -> Result<Identity, db::Error> {
+    pub async fn establish(node: &Node) -> Result<ClusterIdentity, db::Error> {
         loop {
             if let Some(cluster) = node.system_db.query_row_as(Consistency::Linearizable, SELECT_ID, ()).await? {
-                return Ok(Identity::new(node, cluster));
+                return Ok(ClusterIdentity::new(node, cluster));
             }
             node.system_db.execute(INSERT_ID, (random_id(),)).await?;
         }
     }
 
     /// Reads the identity from the local replica. `None` before the cluster's first backup.
-    pub async fn local(node: &Node) -> Option<Identity> {
+    pub async fn local(node: &Node) -> Option<ClusterIdentity> {
         let cluster = node.system_db.query_row_as(Consistency::Local, SELECT_ID, ()).await.ok()??;
-        Some(Identity::new(node, cluster))
+        Some(ClusterIdentity::new(node, cluster))
     }
 
     /// Parses the `owner` field of a backup description.
-    pub fn parse(text: &str) -> Option<Identity> {
+    pub fn parse(text: &str) -> Option<ClusterIdentity> {
         let (cluster, incarnation) = text.split_once('/')?;
-        Some(Identity { cluster: cluster.to_owned(), incarnation: incarnation.to_owned() })
+        Some(ClusterIdentity { cluster: cluster.to_owned(), incarnation: incarnation.to_owned() })
     }
 
-    fn new(node: &Node, cluster: String) -> Identity {
-        Identity { cluster, incarnation: node.system_db.internal().generation().own().unwrap_or_default().to_string() }
+    fn new(node: &Node, cluster: String) -> ClusterIdentity {
+        ClusterIdentity {
+            cluster,
+            incarnation: node.system_db.internal().generation().own().unwrap_or_default().to_string(),
+        }
     }
 }
 
-impl fmt::Display for Identity {
+impl fmt::Display for ClusterIdentity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.cluster, self.incarnation)
     }

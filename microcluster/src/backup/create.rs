@@ -9,7 +9,7 @@ use microcluster_client::BackupDescription;
 use tokio::sync::mpsc;
 
 use super::checksummed_archive::{self, FORMAT};
-use super::cluster_identity::Identity;
+use super::cluster_identity::ClusterIdentity;
 use super::storage_probe::storage_fault;
 use crate::cluster::Node;
 use crate::cluster::members::{self, MemberRow};
@@ -60,8 +60,8 @@ pub(crate) async fn take(state: &State, node: &Node, is_local: bool) -> Result<C
             .map_or(Ok(()), |reason| Err(CreateError::Unsound(reason)))?;
     }
     // A cluster that cannot write, for example with a full disk, still needs its backup.
-    let identity = match Identity::local(node).await {
-        None if !is_local => Identity::establish(node).await.ok(),
+    let identity = match ClusterIdentity::local(node).await {
+        None if !is_local => ClusterIdentity::establish(node).await.ok(),
         identity => identity,
     };
     let (copy, (rows, level)) = match node.system_db.internal().copy(|db| Ok((members::all(db)?, level(db)?))).await {

@@ -10,11 +10,11 @@ use microcluster_client::{BackupStatus, EventKind, Timestamp};
 use parking_lot::Mutex;
 
 use super::atomic_file::NewFile;
-use super::cluster_identity::{Identity, first_term};
+use super::cluster_identity::{ClusterIdentity, first_term};
 use super::create::{CreateError, check_source, take};
 use super::disk_space::Bounded;
 use super::file_retention::{BackupFiles, FolderError, Lineage};
-use super::schedule_lock::{Phase, ScheduleLock};
+use super::schedule_lock::{BackupPhase, ScheduleLock};
 use crate::cluster::Node;
 use crate::config::BackupSchedule;
 use crate::db::{self, AsInternal, DiskSpace, Need, Shortage, SnapshotError, check_space};
@@ -85,7 +85,7 @@ impl Backups {
         Some(status)
     }
 
-    pub fn phase(&self) -> Phase {
+    pub fn phase(&self) -> BackupPhase {
         self.turn.phase()
     }
 
@@ -178,7 +178,7 @@ fn forget_replaced(node: &Node) -> bool {
 async fn make_due(state: &State, node: &Node, schedule: &BackupSchedule, backups: &Backups) -> Duration {
     let dir = schedule.dir.clone().unwrap_or_else(|| state.state_dir().join(state_files::BACKUPS));
     let lineage = Lineage {
-        owner: Identity::local(node).await.map(|identity| identity.to_string()),
+        owner: ClusterIdentity::local(node).await.map(|identity| identity.to_string()),
         certificate: node.cluster_certificate.current().fingerprint(),
         first_term: first_term(node),
     };

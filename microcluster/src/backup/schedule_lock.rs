@@ -20,12 +20,12 @@ const WAIT_MAX: Duration = Duration::from_secs(3600);
 
 /// Whether this member makes a backup.
 #[derive(Debug, Default)]
-pub(super) struct ScheduleLock(Mutex<Phase>);
+pub(super) struct ScheduleLock(Mutex<BackupPhase>);
 
 /// The state of a member's own backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Phase {
+pub(crate) enum BackupPhase {
     #[default]
     Idle,
     /// The member asks whether another member makes a backup.
@@ -51,37 +51,37 @@ impl ScheduleLock {
         let begun = Instant::now();
         let held = BackupLockGuard(self);
         while begun.elapsed() < WAIT_MAX {
-            self.set(Phase::Asks);
+            self.set(BackupPhase::Asks);
             match next(&node.name, &phases(node).await) {
                 Next::Make => break,
                 Next::AskAgain => tokio::time::sleep(PAUSES.0).await,
                 Next::GiveWay => {
-                    self.set(Phase::Idle);
+                    self.set(BackupPhase::Idle);
                     tokio::time::sleep(PAUSES.1.mul_f64(rand::random_range(0.5..1.0))).await;
                 }
             }
         }
-        self.set(Phase::Makes);
+        self.set(BackupPhase::Makes);
         held
     }
 
-    pub fn phase(&self) -> Phase {
+    pub fn phase(&self) -> BackupPhase {
         *self.0.lock()
     }
 
-    fn set(&self, phase: Phase) {
+    fn set(&self, phase: BackupPhase) {
         *self.0.lock() = phase;
     }
 }
 
 impl Drop for BackupLockGuard<'_> {
     fn drop(&mut self) {
-        self.0.set(Phase::Idle);
+        self.0.set(BackupPhase::Idle);
     }
 }
 
 /// The phases of the other members that respond.
-async fn phases(node: &Node) -> Vec<(Name, Phase)> {
+async fn phases(node: &Node) -> Vec<(Name, BackupPhase)> {
     let rows = node.system_db.read(Consistency::Local, members::all).await.unwrap_or_default();
     let others = rows.iter().filter(|row| row.id != node.id && row.role.is_full());
     let phase_of = async |row: &MemberRow| {
@@ -93,11 +93,13 @@ async fn phases(node: &Node) -> Vec<(Name, Phase)> {
 }
 
 /// Of two members that ask concurrently, at least one sees the other. The first by name goes first.
-fn next(member: &Name, others: &[(Name, Phase)]) -> Next {
-    let is_first = |(name, phase): &(Name, Phase)| *phase == Phase::Makes || (*phase == Phase::Asks && name < member);
+fn next(member: &Name, others: &[(Name, BackupPhase)]) -> Next {
+    let is_first = |(name, phase): &(Name, BackupPhase)| {
+        *phase == BackupPhase::Makes || (*phase == BackupPhase::Asks && name < member)
+    };
     if others.iter().any(is_first) {
         Next::GiveWay
-    } else if others.iter().any(|(_, phase)| *phase == Phase::Asks) {
+    } else if others.iter().any(|(_, phase)| *phase == BackupPhase::Asks) {
         Next::AskAgain
     } else {
         Next::Make
@@ -110,14 +112,14 @@ mod tests {
 
     #[test]
     fn one_member_at_a_time_makes_a_backup() {
-        let next_of_c2 = |others: &[(&str, Phase)]| {
+        let next_of_c2 = |others: &[(&str, BackupPhase)]| {
             let others: Vec<_> = others.iter().map(|(name, phase)| (name.parse().unwrap(), *phase)).collect();
             next(&"c2".parse().unwrap(), &others)
         };
         assert_eq!(next_of_c2(&[]), Next::Make);
-        assert_eq!(next_of_c2(&[("c1", Phase::Idle), ("c3", Phase::Idle)]), Next::Make);
-        assert_eq!(next_of_c2(&[("c1", Phase::Idle), ("c3", Phase::Makes)]), Next::GiveWay);
-        assert_eq!(next_of_c2(&[("c1", Phase::Asks), ("c3", Phase::Idle)]), Next::GiveWay);
-        assert_eq!(next_of_c2(&[("c1", Phase::Idle), ("c3", Phase::Asks)]), Next::AskAgain);
+        assert_eq!(next_of_c2(&[("c1", BackupPhase::Idle), ("c3", BackupPhase::Idle)]), Next::Make);
+        assert_eq!(next_of_c2(&[("c1", BackupPhase::Idle), ("c3", BackupPhase::Makes)]), Next::GiveWay);
+        assert_eq!(next_of_c2(&[("c1", BackupPhase::Asks), ("c3", BackupPhase::Idle)]), Next::GiveWay);
+        assert_eq!(next_of_c2(&[("c1", BackupPhase::Idle), ("c3", BackupPhase::Asks)]), Next::AskAgain);
     }
 }

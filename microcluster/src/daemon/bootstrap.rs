@@ -9,7 +9,7 @@ use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
 use super::CoreShared;
-use super::member_tasks::{Identity, versions};
+use super::member_tasks::{MemberIdentity, versions};
 use super::server_certificate::ensure_server_carries;
 use super::servers::NotOpened;
 use crate::backup::restore_initial;
@@ -184,7 +184,7 @@ impl CoreShared {
         let servers = self.state.server_addresses().pre_init();
         let config =
             MemberConfig { host, servers, failure_domain, ..MemberConfig::new(FIRST_ID, name.clone(), address) };
-        let identity = Identity { config, is_member: false, trust, cluster };
+        let identity = MemberIdentity { config, is_member: false, trust, cluster };
         let node = self.open_node(identity).await?;
         self.reached("database opened");
         self.serve(&node, tcp).await?;

@@ -20,7 +20,7 @@ use self::resume_or_undo::StepOutcome;
 use super::CoreShared;
 use super::bootstrap::{failure_of, is_transient};
 use super::hedged_calls::HedgedCalls;
-use super::member_tasks::{Identity, versions};
+use super::member_tasks::{MemberIdentity, versions};
 use crate::cluster::certificates::CLUSTER;
 use crate::cluster::join::{Claim, JoinRecord, JoinerVersions};
 use crate::cluster::members;
@@ -225,7 +225,7 @@ impl Joining<'_> {
             Ok(MemberConfig { host, servers, failure_domain, ..fresh })
         })
         .await??;
-        let identity = Identity { config, is_member: false, trust: Trust::new(trusted), cluster };
+        let identity = MemberIdentity { config, is_member: false, trust: Trust::new(trusted), cluster };
         let node = self.core.open_node(identity).await?;
         if let Err(e) = self.core.serve(&node, tcp).await {
             // The next attempt opens the database again.

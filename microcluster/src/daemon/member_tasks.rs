@@ -46,7 +46,7 @@ pub(super) struct RunningMember {
 }
 
 /// The identity that a node needs to open its database.
-pub(super) struct Identity {
+pub(super) struct MemberIdentity {
     pub config: MemberConfig,
     /// Whether the node was a member before, so that its database must exist.
     pub is_member: bool,
@@ -91,8 +91,8 @@ pub(super) fn versions(state: &State) -> Versions {
 
 impl CoreShared {
     /// Opens the database of a node.
-    pub(super) async fn open_node(&self, identity: Identity) -> Result<Arc<Node>, InitError> {
-        let Identity { config, is_member, trust, cluster } = identity;
+    pub(super) async fn open_node(&self, identity: MemberIdentity) -> Result<Arc<Node>, InitError> {
+        let MemberIdentity { config, is_member, trust, cluster } = identity;
         let state = &self.state;
         let identity = state.server_certificate().current().identity();
         let peers = Peers::new(&identity, trust.clone())?;

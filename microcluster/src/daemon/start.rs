@@ -13,7 +13,7 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 use super::application_parts::ApplicationParts;
 use super::crash_recovery::{Stored, load};
 use super::identity_check::StoredMember;
-use super::member_tasks::Identity;
+use super::member_tasks::MemberIdentity;
 use super::previous_daemon::lock_state_dir;
 use super::rebuild::CorruptMember;
 use super::second_cluster_guard::PreviousCluster;
@@ -275,8 +275,12 @@ impl CoreShared {
                 Err(source) => return self.cannot_listen(&corrupt, socket, source).await,
             },
         };
-        let identity =
-            || Identity { config: config.clone(), is_member: true, trust: trust.clone(), cluster: cluster.clone() };
+        let identity = || MemberIdentity {
+            config: config.clone(),
+            is_member: true,
+            trust: trust.clone(),
+            cluster: cluster.clone(),
+        };
         let path = self.state.dir().database();
         let failed = |e| match e {
             InitError::Open(source) => StartError::Database { path: path.clone(), source },
@@ -331,7 +335,7 @@ impl CoreShared {
     /// Otherwise the start fails, because all members may share a transient fault.
     async fn open_stored(
         &self,
-        identity: impl Fn() -> Identity,
+        identity: impl Fn() -> MemberIdentity,
         member: &CorruptMember,
     ) -> Result<Arc<Node>, InitError> {
         let mut has_waited = false;

@@ -284,7 +284,7 @@ mod tests {
 
     /// What `on_start` does; `on_stop` does nothing.
     #[derive(Clone, Copy)]
-    enum Kind {
+    enum HookBehaviour {
         Fails,
         Panics,
         Hangs,
@@ -294,7 +294,7 @@ mod tests {
     }
 
     struct Application {
-        kind: Kind,
+        kind: HookBehaviour,
         running: AtomicUsize,
         most: Arc<AtomicUsize>,
     }
@@ -302,14 +302,14 @@ mod tests {
     impl Hooks for Application {
         async fn on_start(&self, state: &State) -> Done<()> {
             match self.kind {
-                Kind::Fails => Err(Error::conflict("no more zones")),
-                Kind::Panics => panic!("on purpose"),
-                Kind::Hangs => std::future::pending().await,
-                Kind::Returns => {
+                HookBehaviour::Fails => Err(Error::conflict("no more zones")),
+                HookBehaviour::Panics => panic!("on purpose"),
+                HookBehaviour::Hangs => std::future::pending().await,
+                HookBehaviour::Returns => {
                     state.cancelled().await;
                     Ok(())
                 }
-                Kind::Counts => {
+                HookBehaviour::Counts => {
                     let now = self.running.fetch_add(1, Ordering::SeqCst) + 1;
                     self.most.fetch_max(now, Ordering::SeqCst);
                     tokio::task::yield_now().await;
@@ -320,13 +320,13 @@ mod tests {
         }
     }
 
-    fn runner(kind: Kind) -> (Runner, Arc<AtomicUsize>) {
+    fn runner(kind: HookBehaviour) -> (Runner, Arc<AtomicUsize>) {
         let most = Arc::new(AtomicUsize::new(0));
         let application = Application { kind, running: AtomicUsize::new(0), most: most.clone() };
         (Runner::new(ApplicationHooks::new(application), TIMEOUT), most)
     }
 
-    async fn started(kind: Kind) -> (Result<(), HookError>, Runner, State, tempfile::TempDir) {
+    async fn started(kind: HookBehaviour) -> (Result<(), HookError>, Runner, State, tempfile::TempDir) {
         let dir = tempfile::tempdir().unwrap();
         let state = State::for_test(dir.path());
         let (runner, _) = runner(kind);
@@ -336,12 +336,14 @@ mod tests {
 
     #[tokio::test]
     async fn after_a_failure_a_panic_or_a_timeout_the_next_hook_runs() {
-        for kind in [Kind::Fails, Kind::Panics, Kind::Hangs] {
+        for kind in [HookBehaviour::Fails, HookBehaviour::Panics, HookBehaviour::Hangs] {
             let (ended, runner, state, _dir) = started(kind).await;
             match (kind, ended.unwrap_err()) {
-                (Kind::Fails, HookError::Failed { hook: "on_start", error }) => assert_eq!(error.status(), 409),
-                (Kind::Panics, HookError::Panicked { hook: "on_start" }) => {}
-                (Kind::Hangs, HookError::TooLong { hook: "on_start", .. }) => {}
+                (HookBehaviour::Fails, HookError::Failed { hook: "on_start", error }) => {
+                    assert_eq!(error.status(), 409)
+                }
+                (HookBehaviour::Panics, HookError::Panicked { hook: "on_start" }) => {}
+                (HookBehaviour::Hangs, HookError::TooLong { hook: "on_start", .. }) => {}
                 (_, other) => panic!("{other:?}"),
             }
             runner.run(&state, None, Event::OnStop).await.unwrap();
@@ -350,7 +352,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_hook_that_returns_when_it_is_cancelled_succeeds() {
-        started(Kind::Returns).await.0.unwrap();
+        started(HookBehaviour::Returns).await.0.unwrap();
     }
 
     #[tokio::test]
@@ -358,7 +360,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let state = State::for_test(dir.path());
         let hooks = ApplicationHooks::new(Application {
-            kind: Kind::Hangs,
+            kind: HookBehaviour::Hangs,
             running: AtomicUsize::new(0),
             most: Arc::new(AtomicUsize::new(0)),
         });
@@ -374,7 +376,7 @@ mod tests {
     async fn hooks_run_one_at_a_time() {
         let dir = tempfile::tempdir().unwrap();
         let state = State::for_test(dir.path());
-        let (runner, most) = runner(Kind::Counts);
+        let (runner, most) = runner(HookBehaviour::Counts);
         let runs = (0..20).map(|_| runner.run(&state, None, Event::OnStart));
         assert!(futures_util::future::join_all(runs).await.iter().all(Result::is_ok));
         assert_eq!(most.load(Ordering::SeqCst), 1);
@@ -384,7 +386,7 @@ mod tests {
     async fn a_hook_that_waits_too_long_names_the_running_hook() {
         let dir = tempfile::tempdir().unwrap();
         let state = State::for_test(dir.path());
-        let (runner, _) = runner(Kind::Hangs);
+        let (runner, _) = runner(HookBehaviour::Hangs);
         let short = runner.run_within(&state, None, Event::OnStop, Duration::from_millis(50));
         let (_, waited) = tokio::join!(runner.run(&state, None, Event::OnStart), short);
         assert!(matches!(waited, Err(HookError::NoTurn { running: "on_start", .. })), "{waited:?}");

@@ -43,13 +43,13 @@ pub(crate) struct MemberJobs(pub(super) Vec<Arc<MemberJob>>);
 
 pub(super) struct MemberJob {
     pub job: Job,
-    phase: watch::Sender<Phase>,
+    phase: watch::Sender<RunProgress>,
     /// Notified by callers that need another run.
     requested: Notify,
 }
 
 #[derive(Clone, Default)]
-struct Phase {
+struct RunProgress {
     is_running: bool,
     /// The last finished run, with the log index that it covers.
     last_run: Option<(u64, RunOutcome)>,
@@ -97,9 +97,9 @@ impl MemberJob {
         let mut phases = self.phase.subscribe();
         loop {
             match &*phases.borrow_and_update() {
-                Phase { last_run: Some((covered, outcome)), .. } if *covered >= index => return outcome.clone(),
-                Phase { is_running: false, .. } => self.requested.notify_one(),
-                Phase { is_running: true, .. } => {}
+                RunProgress { last_run: Some((covered, outcome)), .. } if *covered >= index => return outcome.clone(),
+                RunProgress { is_running: false, .. } => self.requested.notify_one(),
+                RunProgress { is_running: true, .. } => {}
             }
             // The sender lives as long as `self`.
             phases.changed().await.ok();
@@ -138,7 +138,7 @@ impl MemberJob {
                 outcome = self.run(state, node, is_upgrading) => outcome,
             };
             let Some(outcome) = outcome else {
-                self.phase.send_replace(Phase::default());
+                self.phase.send_replace(RunProgress::default());
                 continue;
             };
             let has_succeeded = outcome.error.is_none();
@@ -147,7 +147,7 @@ impl MemberJob {
                 None => task.succeeded(),
             }
             let (mut is_retriggered, end_index) = (tables.changed().now_or_never().is_some(), node.app_db.seen_index());
-            self.phase.send_replace(Phase { is_running: false, last_run: Some((index, outcome)) });
+            self.phase.send_replace(RunProgress { is_running: false, last_run: Some((index, outcome)) });
             let changed = async {
                 if is_retriggered {
                     return;
@@ -291,10 +291,10 @@ impl Drop for EndAttemptOnDrop<'_> {
 }
 
 /// Forgets the runs of a node, because the next one may belong to another cluster.
-struct ResetOnDrop<'a>(&'a watch::Sender<Phase>);
+struct ResetOnDrop<'a>(&'a watch::Sender<RunProgress>);
 
 impl Drop for ResetOnDrop<'_> {
     fn drop(&mut self) {
-        self.0.send_replace(Phase::default());
+        self.0.send_replace(RunProgress::default());
     }
 }

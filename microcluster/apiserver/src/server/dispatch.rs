@@ -33,7 +33,7 @@ use crate::verb::write::admission::{Admitter, Configurations};
 use crate::verb::write::{self, Features, Patch, Subresource, Target, WriteQueues};
 use crate::wire::api_error::{ApiError, Result};
 use crate::wire::limits::{Limits, Slots};
-use crate::wire::metrics::{Requests, Subject};
+use crate::wire::metrics::{RequestLabels, Requests};
 use crate::wire::protobuf;
 use crate::wire::request::{
     Accept, DeleteOptions, Document, Encoding, Form, Parameters, Path, ResourcePath, WriteParameters, delete_options,
@@ -137,7 +137,7 @@ pub(crate) async fn serve(service: &Service, state: &State, path: Path, parts: P
     };
     let response = respond(answer, encoding, &parts.headers);
     let is_known = |path: &ResourcePath| service.registry.is_known(&path.group, &path.plural);
-    let subject = Subject::new(&parts.method, &path, is_watch(&parts, &path), is_known);
+    let subject = RequestLabels::new(&parts.method, &path, is_watch(&parts, &path), is_known);
     service.requests.note(state.metrics(), subject, response.status(), begun);
     response
 }
@@ -192,7 +192,7 @@ pub(crate) async fn run(
     let user = parts.extensions.get::<Requester>().map(Requester::share);
     let answer = service.limit(&method, user, None, action.next.run(http::Request::from_parts(parts, body))).await;
     let response = answer.unwrap_or_else(|failure| respond(Err(failure), Encoding::Json, &headers));
-    let subject = Subject::new(&method, &Path::Unknown, false, |_| false);
+    let subject = RequestLabels::new(&method, &Path::Unknown, false, |_| false);
     service.requests.note(state.metrics(), subject, response.status(), begun);
     response
 }

@@ -14,7 +14,7 @@ const KNOWN_MAX: usize = 1000;
 
 /// What the metrics tell of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Subject {
+pub(crate) struct RequestLabels {
     verb: &'static str,
     group: String,
     version: String,
@@ -25,12 +25,17 @@ pub(crate) struct Subject {
 
 /// Counts the requests, and how long their responses took.
 #[derive(Debug, Default)]
-pub(crate) struct Requests(Mutex<HashMap<(Subject, u16), (Counter, Histogram)>>);
+pub(crate) struct Requests(Mutex<HashMap<(RequestLabels, u16), (Counter, Histogram)>>);
 
-impl Subject {
+impl RequestLabels {
     /// The request for a path. A path that names no kind of the server has no resource, because clients can invent any
     /// number of them.
-    pub fn new(method: &Method, path: &Path, is_watch: bool, is_known: impl Fn(&ResourcePath) -> bool) -> Subject {
+    pub fn new(
+        method: &Method,
+        path: &Path,
+        is_watch: bool,
+        is_known: impl Fn(&ResourcePath) -> bool,
+    ) -> RequestLabels {
         let resource = if let Path::Resource(path) = path { Some(path) } else { None };
         let is_collection = resource.is_some_and(|path| path.name.is_none());
         let verb = match (method.as_str(), is_collection) {
@@ -44,20 +49,22 @@ impl Subject {
             ("DELETE", _) => "DELETE",
             _ => "other",
         };
-        let Some(path) = resource.filter(|path| is_known(path)) else { return Subject { verb, ..Subject::default() } };
+        let Some(path) = resource.filter(|path| is_known(path)) else {
+            return RequestLabels { verb, ..RequestLabels::default() };
+        };
         let scope = match path {
             ResourcePath { name: Some(_), .. } => "resource",
             ResourcePath { namespace: Some(_), .. } => "namespace",
             _ => "cluster",
         };
         let ResourcePath { group, version, plural, subresource, .. } = path.clone();
-        Subject { verb, group, version, resource: plural, subresource: subresource.unwrap_or_default(), scope }
+        RequestLabels { verb, group, version, resource: plural, subresource: subresource.unwrap_or_default(), scope }
     }
 }
 
 impl Requests {
     /// Notes a response whose headers are ready.
-    pub fn note(&self, metrics: &Metrics, subject: Subject, status: StatusCode, begun: Instant) {
+    pub fn note(&self, metrics: &Metrics, subject: RequestLabels, status: StatusCode, begun: Instant) {
         let key = (subject, status.as_u16());
         let mut known = self.0.lock();
         if known.len() >= KNOWN_MAX && !known.contains_key(&key) {
@@ -69,8 +76,8 @@ impl Requests {
     }
 }
 
-fn series(metrics: &Metrics, subject: &Subject, code: u16) -> (Counter, Histogram) {
-    let Subject { verb, group, version, resource, subresource, scope } = subject;
+fn series(metrics: &Metrics, subject: &RequestLabels, code: u16) -> (Counter, Histogram) {
+    let RequestLabels { verb, group, version, resource, subresource, scope } = subject;
     let labels: [(&str, &str); 6] = [
         ("verb", verb),
         ("group", group),

@@ -102,7 +102,7 @@ pub(super) fn check_prologue(segment: u64, file: &[u8]) -> Result<(), FormatErro
 }
 
 /// A group with valid checksums.
-pub(super) struct Group<'a> {
+pub(super) struct RecordGroup<'a> {
     /// The number in the sequence of all groups.
     pub(super) number: u64,
     /// The offset of the first record in the segment.
@@ -111,11 +111,11 @@ pub(super) struct Group<'a> {
 }
 
 /// Reads the group at `offset` of a segment; `None` if it is not intact.
-pub(super) fn group_at(segment: u64, file: &[u8], offset: usize) -> Option<Group<'_>> {
+pub(super) fn group_at(segment: u64, file: &[u8], offset: usize) -> Option<RecordGroup<'_>> {
     let header = GroupHeader::decode(segment, file, offset)?;
     let body_offset = offset + GROUP_HEADER_BYTES;
     let body = file.get(body_offset..)?.get(..header.body_len as usize)?;
-    (crc32c::crc32c(body) == header.body_crc).then_some(Group { number: header.number, body_offset, body })
+    (crc32c::crc32c(body) == header.body_crc).then_some(RecordGroup { number: header.number, body_offset, body })
 }
 
 /// Finds the header of a group after `offset` with a number above `number`. Such a header proves that group `number`
@@ -132,7 +132,7 @@ pub(super) fn later_group(segment: u64, file: &[u8], offset: usize, number: u64)
     }
 }
 
-impl Group<'_> {
+impl RecordGroup<'_> {
     /// The offset after the group in the segment.
     pub(super) fn end(&self) -> usize {
         self.body_offset + self.body.len()

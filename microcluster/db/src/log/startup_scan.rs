@@ -7,7 +7,7 @@ use tracing::info;
 
 use super::error::LogError;
 use super::files::{LogFile, Storage};
-use super::format::{self, FormatError, Group, Mark, Record};
+use super::format::{self, FormatError, Mark, Record, RecordGroup};
 use super::index::Index;
 use crate::support::errors::ignore_missing;
 
@@ -185,7 +185,7 @@ impl Scan<'_> {
         Ok(Some((last_write, end)))
     }
 
-    fn group(&mut self, contents: &Contents<'_>, group: &Group<'_>, at: usize) -> Result<(), LogError> {
+    fn group(&mut self, contents: &Contents<'_>, group: &RecordGroup<'_>, at: usize) -> Result<(), LogError> {
         let expected = self.scanned.last_group + 1;
         if group.number != expected {
             let what = format!("found group {} instead of group {expected}", group.number);
@@ -256,7 +256,7 @@ impl Scan<'_> {
     }
 
     /// The previous segment ends too early.
-    fn lost_end(&self, first: &Group<'_>) -> LogError {
+    fn lost_end(&self, first: &RecordGroup<'_>) -> LogError {
         let (segment, offset) = self.scanned.tail.as_ref().map_or((FIRST, 0), |tail| (tail.segment, tail.position));
         let last = self.scanned.last_group;
         let what = format!("this segment ends with group {last}, but the next one starts with group {}", first.number);
@@ -289,7 +289,7 @@ struct Contents<'a> {
 }
 
 impl<'a> Contents<'a> {
-    fn group_at(&self, offset: usize) -> Option<Group<'a>> {
+    fn group_at(&self, offset: usize) -> Option<RecordGroup<'a>> {
         format::group_at(self.segment, self.bytes, offset)
     }
 

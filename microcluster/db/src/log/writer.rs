@@ -31,7 +31,7 @@ const GROUP_BYTES_MAX: usize = 4 << 20;
 pub(super) const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(200));
 
 /// A request to the writer thread.
-pub(super) enum Request {
+pub(super) enum WriterRequest {
     /// Makes the change with this ticket durable, and then responds.
     Change(Change, u64, Done),
     /// Ends the thread after all earlier requests.
@@ -87,7 +87,7 @@ pub(super) fn spawn(
     tail: Option<Tail>,
     last_group: u64,
     obsolete: Vec<u64>,
-) -> io::Result<(mpsc::Sender<Request>, WriterThread)> {
+) -> io::Result<(mpsc::Sender<WriterRequest>, WriterThread)> {
     let (sender, receiver) = mpsc::channel(QUEUE_MAX);
     let writer = Writer {
         shared: Arc::clone(&shared),
@@ -139,16 +139,20 @@ enum GroupPosition {
 }
 
 impl Serve for Writer {
-    type Job = Request;
+    type Job = WriterRequest;
     const NAME: &'static str = "raft-log";
 
     fn pace(&self) -> Arc<Pace> {
         Arc::clone(&self.shared.pace)
     }
 
-    fn serve(mut self: Box<Self>, first: Request, waiting: &mut mpsc::Receiver<Request>) -> Option<Box<Self>> {
+    fn serve(
+        mut self: Box<Self>,
+        first: WriterRequest,
+        waiting: &mut mpsc::Receiver<WriterRequest>,
+    ) -> Option<Box<Self>> {
         for request in std::iter::once(first).chain(std::iter::from_fn(|| waiting.try_recv().ok())).take(QUEUE_MAX) {
-            let Request::Change(change, ticket, done) = request else {
+            let WriterRequest::Change(change, ticket, done) = request else {
                 self.flush();
                 return None;
             };
@@ -158,8 +162,8 @@ impl Serve for Writer {
         Some(self)
     }
 
-    fn reject(request: Request) {
-        if let Request::Change(_, _, done) = request {
+    fn reject(request: WriterRequest) {
+        if let WriterRequest::Change(_, _, done) = request {
             done.send(Err(LogError::Closed));
         }
     }

@@ -50,7 +50,7 @@ pub(crate) type Executed = (Command, VecDeque<Candidate>);
 
 /// A place in the writer thread's queue, from [`Writer::reserve_execution`].
 pub(crate) struct ReservedExecution {
-    permit: mpsc::OwnedPermit<Job>,
+    permit: mpsc::OwnedPermit<WriterJob>,
     leader: (u64, NodeId),
     done: oneshot::Sender<Result<Executed, WriterError>>,
 }
@@ -61,11 +61,11 @@ impl ReservedExecution {
     }
 
     pub fn start(self, candidate: Candidate) {
-        self.permit.send(Job::Execute { candidates: [candidate].into(), leader: self.leader, done: self.done });
+        self.permit.send(WriterJob::Execute { candidates: [candidate].into(), leader: self.leader, done: self.done });
     }
 }
 
-enum Job {
+enum WriterJob {
     Execute {
         candidates: VecDeque<Candidate>,
         leader: (u64, NodeId),
@@ -106,7 +106,7 @@ enum Job {
 
 /// The handle of the writer thread. Dropping it ends and joins the thread.
 pub(crate) struct Writer {
-    jobs: mpsc::Sender<Job>,
+    jobs: mpsc::Sender<WriterJob>,
     // Dropped after the queue, whose end stops the thread.
     _thread: Worker,
     /// Must end before the writer thread, which closes the file last.
@@ -196,7 +196,7 @@ impl Writer {
         checkpointer.follow(applier.connection_mut())?;
         let state = WriterThread::new(dir, path, applier, checksums, &shared, &checkpointer);
         // A crash may have left a write-ahead log that fills the disk.
-        drop(jobs.try_send(Job::CheckWal { done: oneshot::channel().0 }));
+        drop(jobs.try_send(WriterJob::CheckWal { done: oneshot::channel().0 }));
         Ok((Writer { jobs, _thread: Worker::spawn(state, receiver)?, checkpointer }, shared, position))
     }
 
@@ -207,7 +207,7 @@ impl Writer {
         candidates: VecDeque<Candidate>,
         leader: (u64, NodeId),
     ) -> Result<Executed, WriterError> {
-        self.ask(|done| Job::Execute { candidates, leader, done }).await
+        self.ask(|done| WriterJob::Execute { candidates, leader, done }).await
     }
 
     /// Splits [`Writer::execute`] into its start and its result, for different threads. `None` if the queue is full.
@@ -222,17 +222,17 @@ impl Writer {
     /// Applies committed entries, and responds to the callers that wait for them. After an error, the call can be
     /// repeated.
     pub async fn apply(&self, entries: Arc<[Entry]>) -> Result<(), WriterError> {
-        self.ask(|done| Job::Apply { entries, done }).await
+        self.ask(|done| WriterJob::Apply { entries, done }).await
     }
 
     /// Brings the state onto stable storage, and returns a position that it includes.
     pub async fn sync(&self) -> Result<Position, WriterError> {
         loop {
-            let (position, path) = self.ask(|done| Job::Position { done }).await?;
+            let (position, path) = self.ask(|done| WriterJob::Position { done }).await?;
             match self.checkpointer.sync(path.clone()).await {
                 Ok(()) => return Ok(position),
                 // A snapshot has replaced the file meanwhile.
-                Err(_) if self.ask(|done| Job::Position { done }).await?.1 != path => {}
+                Err(_) if self.ask(|done| WriterJob::Position { done }).await?.1 != path => {}
                 Err(error) => return Err(error),
             }
         }
@@ -241,22 +241,22 @@ impl Writer {
     /// Replaces the state with the snapshot in the synced `file`, taken at the log index `snapshot`. After an error,
     /// the call can be repeated.
     pub async fn install(&self, file: PathBuf, snapshot: u64) -> Result<Position, WriterError> {
-        self.ask(|done| Job::Install { file, snapshot, done }).await
+        self.ask(|done| WriterJob::Install { file, snapshot, done }).await
     }
 
     /// Replaces the state file with a copy that lacks only the last entries.
     pub async fn exchange(&self, copy: PathBuf, read: Box<ReadEntries>) -> Result<(), WriterError> {
-        self.ask(|done| Job::Exchange { copy, read, done }).await
+        self.ask(|done| WriterJob::Exchange { copy, read, done }).await
     }
 
     /// Stores that the state has diverged, unless that is already known.
     pub async fn mark_diverged(&self, Divergence { index, reason }: Divergence) -> Result<(), WriterError> {
-        self.ask(|done| Job::SetDivergence { index, reason: Some(reason), done }).await
+        self.ask(|done| WriterJob::SetDivergence { index, reason: Some(reason), done }).await
     }
 
     /// Removes a divergence that was found at or before the log entry `index`.
     pub async fn accept_state(&self, index: u64) -> Result<(), WriterError> {
-        self.ask(|done| Job::SetDivergence { index, reason: None, done }).await
+        self.ask(|done| WriterJob::SetDivergence { index, reason: None, done }).await
     }
 
     /// Shrinks the write-ahead log of `shared` also while no entries are applied, until the thread ends.
@@ -264,7 +264,7 @@ impl Writer {
         loop {
             shared.wal.oversized().await;
             tokio::time::sleep(WAL_INTERVAL).await;
-            if self.ask(|done| Job::CheckWal { done }).await.is_err() {
+            if self.ask(|done| WriterJob::CheckWal { done }).await.is_err() {
                 return;
             }
         }
@@ -272,25 +272,28 @@ impl Writer {
 
     /// Gives up the disk space of an executed entry and of the write-ahead log.
     pub async fn free_space(&self) {
-        if let Err(error) = self.ask(|done| Job::FreeSpace { done }).await {
+        if let Err(error) = self.ask(|done| WriterJob::FreeSpace { done }).await {
             tracing::debug!(%error, "cannot free disk space");
         }
     }
 
     /// The position of the state in the log.
     pub async fn position(&self) -> Result<Position, WriterError> {
-        Ok(self.ask(|done| Job::Position { done }).await?.0)
+        Ok(self.ask(|done| WriterJob::Position { done }).await?.0)
     }
 
     /// Ends the thread and closes the state file. Then all of the state is in the file, unless a running read
     /// or a full disk has kept the write-ahead log.
     pub async fn close(&self) {
-        if let Err(error) = self.ask(|done| Job::Close { done }).await {
+        if let Err(error) = self.ask(|done| WriterJob::Close { done }).await {
             tracing::debug!(%error, "the state file is already closed");
         }
     }
 
-    async fn ask<T>(&self, job: impl FnOnce(oneshot::Sender<Result<T, WriterError>>) -> Job) -> Result<T, WriterError> {
+    async fn ask<T>(
+        &self,
+        job: impl FnOnce(oneshot::Sender<Result<T, WriterError>>) -> WriterJob,
+    ) -> Result<T, WriterError> {
         let (done, result) = oneshot::channel();
         self.jobs.send(job(done)).await.map_err(|_| WriterError::Ended)?;
         result.await.map_err(|_| WriterError::Ended)?

@@ -44,7 +44,7 @@ pub(crate) struct Reading {
 
 #[derive(Default)]
 struct Jobs {
-    current: Option<Job>,
+    current: Option<JobTimes>,
     ended_at: Option<Instant>,
     cpu_time: Duration,
     /// How long the last two jobs waited. On a leader, only every second job of the writer thread touches the disk.
@@ -54,7 +54,7 @@ struct Jobs {
 }
 
 #[derive(Clone, Copy)]
-struct Job {
+struct JobTimes {
     started_at: Instant,
     /// The start, advanced by the time that the job's CPU time explains.
     waiting_since: Instant,
@@ -68,7 +68,7 @@ impl Pace {
 
     pub(crate) fn start_job(&self) {
         let now = Instant::now();
-        self.jobs.lock().current = Some(Job { started_at: now, waiting_since: now, progress_at: now });
+        self.jobs.lock().current = Some(JobTimes { started_at: now, waiting_since: now, progress_at: now });
     }
 
     pub(crate) fn finish_job(&self) {
@@ -92,7 +92,7 @@ impl Pace {
     }
 
     /// The running job, credited with the CPU time since the last look. Fast jobs cost no system call.
-    fn current(&self, jobs: &mut Jobs, now: Instant) -> Option<Job> {
+    fn current(&self, jobs: &mut Jobs, now: Instant) -> Option<JobTimes> {
         let job = jobs.current.as_mut()?;
         if let Some(clock) = self.cpu_clock.get().filter(|_| now - job.started_at >= SLOW_JOB) {
             let used = clock().saturating_sub(jobs.cpu_time);

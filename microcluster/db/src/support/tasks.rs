@@ -31,10 +31,10 @@ const ABORT_WAIT: Duration = Duration::from_secs(5);
 
 /// A group of tasks with one owner. Clones are handles on the same group, and cheap: each request has one.
 #[derive(Clone, Debug)]
-pub struct Tasks(Arc<Group>);
+pub struct Tasks(Arc<TaskSet>);
 
 #[derive(Debug)]
-struct Group {
+struct TaskSet {
     /// What the tasks do, for the log.
     purpose: &'static str,
     tracker: TaskTracker,
@@ -57,7 +57,7 @@ pub enum TaskLost {
 impl Tasks {
     pub fn new(purpose: &'static str) -> Self {
         let (stop, abort) = (CancellationToken::new(), CancellationToken::new());
-        Tasks(Arc::new(Group { purpose, tracker: TaskTracker::new(), stop, abort }))
+        Tasks(Arc::new(TaskSet { purpose, tracker: TaskTracker::new(), stop, abort }))
     }
 
     /// Starts a task. If it panics, the panic is logged and the other tasks continue. Background work also needs the
@@ -118,7 +118,7 @@ impl Tasks {
         if tokio::time::timeout(drain, self.0.tracker.wait()).await.is_ok() {
             return;
         }
-        let Group { purpose, tracker, abort, .. } = &*self.0;
+        let TaskSet { purpose, tracker, abort, .. } = &*self.0;
         tracing::debug!(purpose, tasks = tracker.len(), "cancelling tasks that have not finished after {drain:?}");
         abort.cancel();
         if tokio::time::timeout(ABORT_WAIT, tracker.wait()).await.is_err() {

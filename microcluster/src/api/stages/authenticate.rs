@@ -15,7 +15,7 @@ use crate::error::Error;
 
 /// What `authorize` needs in addition to the user and the caller, which are in the request's context.
 #[derive(Default)]
-pub(super) struct Identity {
+pub(super) struct Authenticated {
     /// Why this member cannot tell who has sent the request, or why it rejects an issuer's token.
     pub failure: Option<Error>,
     /// Repeats the application's own authentication.
@@ -23,11 +23,11 @@ pub(super) struct Identity {
     pub acceptance: Option<Acceptance>,
 }
 
-pub(super) async fn authenticate(exchange: &mut Exchange<'_>) -> Identity {
-    let mut identity = Identity::default();
+pub(super) async fn authenticate(exchange: &mut Exchange<'_>) -> Authenticated {
+    let mut authenticated = Authenticated::default();
     match find_user(exchange).await {
         Ok(user) => exchange.context.user = user,
-        Err(error) => identity.failure = Some(error),
+        Err(error) => authenticated.failure = Some(error),
     }
     let Exchange { route, context, request, .. } = exchange;
     if route.is_core()
@@ -40,15 +40,17 @@ pub(super) async fn authenticate(exchange: &mut Exchange<'_>) -> Identity {
         let connection = Arc::clone(&context.connection);
         match Box::pin(authenticator.sign_in(context, Head::of(request, &connection))).await {
             Ok(None) => {}
-            Ok(recheck) => identity = Identity { failure: None, recheck, acceptance: Some(connection.user.accept()) },
-            Err(error) => identity.failure = Some(error),
+            Ok(recheck) => {
+                authenticated = Authenticated { failure: None, recheck, acceptance: Some(connection.user.accept()) };
+            }
+            Err(error) => authenticated.failure = Some(error),
         }
     }
-    context.caller = find_caller(route, context, request.headers_mut(), &mut identity.failure).await;
+    context.caller = find_caller(route, context, request.headers_mut(), &mut authenticated.failure).await;
     if context.caller.is_some() && context.connection.certificate.is_some() {
         origin::restore(context, request);
     }
-    identity
+    authenticated
 }
 
 /// The user of a credential that the cluster or one of its issuers has created.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use microcluster_client::Fingerprint;
 
 use super::admit::Turn;
-use super::authenticate::Identity;
+use super::authenticate::Authenticated;
 use super::exchange::Exchange;
 use crate::api::auth::access_checks::{check, is_on_socket, repeat_check};
 use crate::api::auth::revocation::{CancelOnDisconnect, ForwardedCredential, Revocation};
@@ -35,7 +35,7 @@ impl Authorized {
 
 pub(super) async fn authorize(
     exchange: &mut Exchange<'_>,
-    Identity { failure, recheck, mut acceptance }: Identity,
+    Authenticated { failure, recheck, mut acceptance }: Authenticated,
     turn: &mut Turn,
 ) -> Result<Authorized, Error> {
     if let Err(error) = apply_rule(exchange, failure).await {

@@ -10,7 +10,7 @@ use super::encryption::{Decrypter, Encryption};
 use super::object_names::{self, Full};
 use super::owner::OWNER;
 use super::{BackupBucket, BucketError, no_backup};
-use crate::backup::cluster_identity::Identity;
+use crate::backup::cluster_identity::ClusterIdentity;
 use crate::backup::offline_check::{BackupError, describe};
 use crate::s3::Object;
 
@@ -73,7 +73,7 @@ impl BackupBucket {
         let owner = if self.s3.find(OWNER).await?.is_some() { self.owner().await? } else { None };
         let (full, manual) = (self.fulls().await?.pop(), self.manuals().await?.pop());
         let mut encryption = self.check_encryption(owner.as_ref(), full.as_ref().or(manual.as_ref())).await?;
-        let identity = backup.owner.as_deref().and_then(Identity::parse);
+        let identity = backup.owner.as_deref().and_then(ClusterIdentity::parse);
         let is_own = match (&self.file, owner, full) {
             // A restore from the prefix ignores a named backup, so only the object that it replaces matters.
             (Some(name), ..) => match self.s3.find(name).await? {

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::encryption::{Encryption, ID_END};
 use super::object_names::Full;
 use super::{BackupBucket, BucketError};
-use crate::backup::cluster_identity::Identity;
+use crate::backup::cluster_identity::ClusterIdentity;
 use crate::s3::{Object, Rejection, S3Error};
 
 pub(super) const OWNER: &str = "cluster.json";
@@ -39,7 +39,7 @@ pub(in crate::backup) struct BucketOwner {
 }
 
 impl BucketOwner {
-    pub fn is(&self, identity: &Identity) -> bool {
+    pub fn is(&self, identity: &ClusterIdentity) -> bool {
         self.cluster == identity.cluster && self.incarnation.as_ref().is_none_or(|own| *own == identity.incarnation)
     }
 

@@ -11,7 +11,7 @@ use super::prefix_takeover::Fit;
 use super::status::ShippingState;
 use super::{RETRY_DELAY, ShipError, Shipping};
 use crate::backup::bucket::Encryption;
-use crate::backup::cluster_identity::Identity;
+use crate::backup::cluster_identity::ClusterIdentity;
 use crate::cluster::Node;
 use crate::error::{Chain, Error};
 
@@ -38,7 +38,7 @@ impl Shipping {
     }
 
     async fn is_owner(&self, node: &Node) -> Result<bool, ShipError> {
-        let (owner, identity) = (self.bucket.owner().await?, Identity::establish(node).await?);
+        let (owner, identity) = (self.bucket.owner().await?, ClusterIdentity::establish(node).await?);
         let ledger = Ledger::load(node, &self.bucket, &identity).await?;
         Ok(owner.is_some_and(|owner| owner.is(&identity) && ledger.knows_writer(owner.writer.as_ref())))
     }
@@ -102,7 +102,7 @@ impl Shipping {
         if is_shipped(&self.known.borrow()) {
             return Ok(true);
         }
-        let Some(identity) = Identity::local(node).await else { return Ok(false) };
+        let Some(identity) = ClusterIdentity::local(node).await else { return Ok(false) };
         let (ledger, survey) = (Ledger::load(node, &self.bucket, &identity).await?, self.survey(node).await?);
         self.check_ownership(node, &identity, &ledger, &survey)?;
         let has_other_key = self.check_key(&survey).await? == Encryption::OtherKey;

@@ -7,7 +7,7 @@ use microcluster_client::BackupIncident;
 use serde::{Deserialize, Serialize};
 
 use crate::backup::bucket::{BackupBucket, Run};
-use crate::backup::cluster_identity::{Identity, random_id};
+use crate::backup::cluster_identity::{ClusterIdentity, random_id};
 use crate::cluster::Node;
 use crate::db::{self, Consistency};
 
@@ -37,7 +37,7 @@ pub(super) struct Ledger {
 
 impl Ledger {
     /// Reads the record from the local replica. That of an earlier incarnation counts as empty.
-    pub async fn load(node: &Node, bucket: &BackupBucket, identity: &Identity) -> Result<Ledger, db::Error> {
+    pub async fn load(node: &Node, bucket: &BackupBucket, identity: &ClusterIdentity) -> Result<Ledger, db::Error> {
         let text: Option<String> = node.system_db.query_row_as(Consistency::Local, SELECT, (row_name(bucket),)).await?;
         let stored = text.and_then(|text| serde_json::from_str::<Ledger>(&text).ok());
         let stored = stored.filter(|ledger| ledger.incarnation == identity.incarnation).unwrap_or_default();

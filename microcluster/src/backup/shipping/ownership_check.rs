@@ -6,7 +6,7 @@ use super::ledger::Ledger;
 use super::retention::expired;
 use super::{ShipError, Shipper, Shipping, sleep_unless_requested};
 use crate::backup::bucket::{BucketOwner, Coverage, Full, timestamp};
-use crate::backup::cluster_identity::{Identity, random_id};
+use crate::backup::cluster_identity::{ClusterIdentity, random_id};
 use crate::db::AsInternal;
 use crate::s3::Object;
 
@@ -17,7 +17,7 @@ const RANGES_MAX: usize = 100;
 
 /// What the leader expects the prefix to contain.
 pub(super) struct Expectation {
-    identity: Identity,
+    identity: ClusterIdentity,
     pub owner: BucketOwner,
     pub ledger: Ledger,
     /// The ledger as the database has it.
@@ -27,7 +27,7 @@ pub(super) struct Expectation {
 }
 
 impl Expectation {
-    pub fn new(identity: Identity, owner: BucketOwner, ledger: Ledger) -> Expectation {
+    pub fn new(identity: ClusterIdentity, owner: BucketOwner, ledger: Ledger) -> Expectation {
         Expectation { identity, owner, saved: ledger.clone(), ledger, scanned: None }
     }
 

@@ -8,7 +8,7 @@ use super::ledger::Ledger;
 use super::ownership_check::Expectation;
 use super::{ShipError, Shipper, Shipping};
 use crate::backup::bucket::{BucketOwner, Encryption, Full, Part, Run, timestamp};
-use crate::backup::cluster_identity::{Identity, first_term, random_id};
+use crate::backup::cluster_identity::{ClusterIdentity, first_term, random_id};
 use crate::cluster::Node;
 use crate::db::AsInternal;
 use crate::state::State;
@@ -49,7 +49,7 @@ impl Shipping {
         if self.bucket.is_file() {
             return Err(ShipError::OneFile { address: self.bucket.to_string() });
         }
-        let identity = Identity::establish(node).await?;
+        let identity = ClusterIdentity::establish(node).await?;
         let mut ledger = Ledger::load(node, &self.bucket, &identity).await?;
         self.show_incidents(&ledger);
         let is_forced = self.known.borrow().wants_takeover;
@@ -162,7 +162,7 @@ impl Shipping {
     pub(super) fn check_ownership(
         &self,
         node: &Node,
-        identity: &Identity,
+        identity: &ClusterIdentity,
         ledger: &Ledger,
         survey: &Survey,
     ) -> Result<(), ShipError> {

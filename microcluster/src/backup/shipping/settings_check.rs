@@ -8,7 +8,7 @@ use microcluster_client::{BucketSettings, BucketStatus, Name};
 use tokio::time::Instant;
 
 use super::Shipping;
-use crate::backup::cluster_identity::Identity;
+use crate::backup::cluster_identity::ClusterIdentity;
 use crate::cluster::members::{self, MemberRow};
 use crate::cluster::{Node, fan_out};
 use crate::db::Consistency;
@@ -124,7 +124,7 @@ impl Shipping {
     /// Checks that this member's endpoint and credentials lead to the prefix that the leader writes to.
     async fn probe(&self, node: &Node) -> Result<(), String> {
         let owner = self.bucket.owner().await.map_err(|error| Chain(&error).to_string())?;
-        match (owner, Identity::local(node).await) {
+        match (owner, ClusterIdentity::local(node).await) {
             (Some(owner), identity) if identity.as_ref().is_none_or(|identity| owner.is(identity)) => Ok(()),
             _ => Err("its server does not have the backups of this cluster; check AWS_ENDPOINT_URL".to_owned()),
         }

@@ -52,7 +52,7 @@ pub(super) enum Stage {
 /// ```
 #[derive(Clone, Debug)]
 pub struct AuditPolicy {
-    rules: Vec<Rule>,
+    rules: Vec<AuditRule>,
     omitted: Vec<Stage>,
     omits_managed_fields: bool,
     /// Rejected requests have a line whatever the rules say.
@@ -68,7 +68,7 @@ struct PolicyFile {
     #[serde(default, rename = "metadata")]
     _metadata: serde_json::Value,
     #[serde(default, deserialize_with = "yaml::or_empty")]
-    rules: Vec<Rule>,
+    rules: Vec<AuditRule>,
     #[serde(default, deserialize_with = "yaml::or_empty")]
     omit_stages: Vec<Stage>,
     #[serde(default)]
@@ -77,7 +77,7 @@ struct PolicyFile {
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Rule {
+struct AuditRule {
     level: Level,
     #[serde(default, deserialize_with = "yaml::or_empty")]
     users: Vec<String>,
@@ -156,10 +156,10 @@ impl Default for AuditPolicy {
         ];
         let reads = ["get", "head", "list", "watch"].map(Into::into).into();
         let rules = vec![
-            Rule { level: Level::Metadata, resources: vec![all("", &["secrets"])], ..Rule::default() },
-            Rule { verbs: reads, ..Rule::default() },
-            Rule { resources: quiet, ..Rule::default() },
-            Rule { level: Level::Metadata, ..Rule::default() },
+            AuditRule { level: Level::Metadata, resources: vec![all("", &["secrets"])], ..AuditRule::default() },
+            AuditRule { verbs: reads, ..AuditRule::default() },
+            AuditRule { resources: quiet, ..AuditRule::default() },
+            AuditRule { level: Level::Metadata, ..AuditRule::default() },
         ];
         AuditPolicy { rules, omitted: vec![Stage::RequestReceived], omits_managed_fields: false, has_rejections: true }
     }
@@ -195,7 +195,7 @@ impl AuditPolicy {
     }
 }
 
-impl Rule {
+impl AuditRule {
     fn fits(&self, user: &Requester, action: &Action) -> bool {
         let is_open = |list: &[String], text: &str| list.is_empty() || list.iter().any(|listed| listed == text);
         if !is_open(&self.users, &user.name)

@@ -72,13 +72,13 @@ struct Role {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Binding {
-    subjects: Option<Vec<Subject>>,
+    subjects: Option<Vec<BindingSubject>>,
     pub role_ref: RoleRef,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-struct Subject {
+struct BindingSubject {
     kind: String,
     name: String,
     namespace: String,
@@ -128,7 +128,7 @@ impl Roles {
 
     fn bind(&mut self, key: &Key, binding: Binding) {
         let own_namespace = &key.0;
-        let grantee = |Subject { kind, name, namespace }| match kind.as_str() {
+        let grantee = |BindingSubject { kind, name, namespace }| match kind.as_str() {
             "User" => Some(Grantee::User((own_namespace.clone(), name))),
             "Group" => Some(Grantee::Group((own_namespace.clone(), name))),
             "ServiceAccount" => {

@@ -14,7 +14,7 @@ use crate::state::reads::local_queries::{self, Limits};
 use crate::support::internal_handle::AsInternal;
 
 /// The statements of a request, and where the caller's statements are among them.
-struct Request {
+struct AutocommitRequest {
     parts: Vec<Statement>,
     slots: Vec<Slot>,
     /// The session's settings after the request.
@@ -65,12 +65,12 @@ impl Session {
     }
 
     async fn write_alone(&mut self, statement: Statement, verb: Verb) -> Result<StatementResult, SessionError> {
-        let mut request = Request::new(self.settings);
+        let mut request = AutocommitRequest::new(self.settings);
         if let Err(error) = request.add(statement.clone(), verb, Substitutions::default()) {
             // SQLite reports invalid SQL first.
             return self.compile(&statement.sql).await.and(Err(error));
         }
-        let Request { parts, slots, .. } = request;
+        let AutocommitRequest { parts, slots, .. } = request;
         self.database.check_may_write()?;
         if verb == Verb::Define {
             self.check_definitions(&parts).await?;
@@ -97,13 +97,13 @@ impl Session {
         {
             return Ok(results);
         }
-        let mut request = Request::new(self.settings);
+        let mut request = AutocommitRequest::new(self.settings);
         // The error of a request's first statement would not name its position, like that of the commit.
         request.parts.insert(0, Statement::new("SELECT 1"));
         for (index, statement) in batch.into_iter().enumerate() {
             request.add_any(statement, &self.counters).map_err(|error| error.at(index))?;
         }
-        let Request { parts, slots, settings, .. } = request;
+        let AutocommitRequest { parts, slots, settings, .. } = request;
         self.database.check_may_write()?;
         self.check_definitions(&parts).await?;
         // Only the errors of parts name their position.
@@ -182,9 +182,9 @@ impl Session {
     }
 }
 
-impl Request {
-    fn new(settings: SessionSettings) -> Request {
-        Request { parts: settings.directives(), slots: Vec::new(), settings, known: Counters::FUNCTIONS }
+impl AutocommitRequest {
+    fn new(settings: SessionSettings) -> AutocommitRequest {
+        AutocommitRequest { parts: settings.directives(), slots: Vec::new(), settings, known: Counters::FUNCTIONS }
     }
 
     /// Adds a statement of a batch.

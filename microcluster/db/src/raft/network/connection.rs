@@ -59,10 +59,10 @@ pub(super) struct Pending {
 pub(crate) type Frames = FramedRead<ReadHalf<PeerStream>, tokio_util::codec::LengthDelimitedCodec>;
 
 /// The calls that wait for a reply; `None` once the connection is broken.
-type InFlight = Arc<Mutex<Option<HashMap<u64, Sent>>>>;
+type InFlight = Arc<Mutex<Option<HashMap<u64, AwaitedReply>>>>;
 
 /// A call that waits for its reply.
-struct Sent {
+struct AwaitedReply {
     reply: oneshot::Sender<Result<Reply, CallError>>,
     /// When it was sent, if it measures the round-trip time.
     at: Option<Instant>,
@@ -203,7 +203,7 @@ impl Connection {
             buffer.shrink_to(WRITE_BYTES);
         };
         let waiting = in_flight.lock().take().unwrap_or_default();
-        for Sent { reply, .. } in waiting.into_values() {
+        for AwaitedReply { reply, .. } in waiting.into_values() {
             let reason = Arc::clone(&reason);
             let _ = reply.send(Err(CallError::Broken { address: self.address.clone(), reason }));
         }
@@ -302,7 +302,7 @@ fn enqueue(buffer: &mut Vec<u8>, number: &mut u64, pending: Pending, in_flight: 
     }
     if let Some(waiting) = in_flight.lock().as_mut() {
         let at = matches!(pending.call, Call::Ping | Call::Speed).then(Instant::now);
-        waiting.insert(*number, Sent { reply: pending.reply, at });
+        waiting.insert(*number, AwaitedReply { reply: pending.reply, at });
     }
 }
 

@@ -36,7 +36,7 @@ use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::limits::Limit;
 use rusqlite::{Connection, Error, Result, ffi};
 
-use super::replay::step_limits::Work;
+use super::replay::step_limits::StepCounter;
 use super::replay::{Rules, date_functions};
 use crate::entry::{PATTERN_BYTES_MAX, Seed, VALUE_BYTES_MAX};
 use random::Random;
@@ -122,7 +122,7 @@ pub(crate) fn bound_values(connection: &Connection) -> Result<()> {
 /// The work of functions in writes.
 struct CallWork {
     environment: Arc<Environment>,
-    work: Arc<Work>,
+    work: Arc<StepCounter>,
 }
 
 impl Bound for CallWork {
@@ -132,7 +132,7 @@ impl Bound for CallWork {
 }
 
 /// Gives a new `connection` the functions of all rules, and limits the size of its values.
-pub(crate) fn install(connection: &Connection, environment: &Arc<Environment>, work: &Arc<Work>) -> Result<()> {
+pub(crate) fn install(connection: &Connection, environment: &Arc<Environment>, work: &Arc<StepCounter>) -> Result<()> {
     bound_values(connection)?;
     let call_work = CallWork { environment: Arc::clone(environment), work: Arc::clone(work) };
     string_functions::install(connection, &Arc::new(call_work))?;

@@ -33,7 +33,7 @@ use rusqlite::{CachedStatement, Connection, OpenFlags};
 use super::authorizer::{Guard, Mode};
 use super::determinism::{self, Environment, Hazard, MissingDeclarations, UnlistedUse, clock, with_clock_in_checks};
 use super::replay::Rules;
-use super::replay::step_limits::Work;
+use super::replay::step_limits::StepCounter;
 use super::statement_cache::{CacheSize, STATEMENTS_CACHED};
 use super::written_tables::{WriteNotes, Written};
 use crate::entry::{AccessedTables, Failure, Permissions, QueryResult, Receipt, Request, Scope};
@@ -59,7 +59,7 @@ pub(crate) struct Executor {
     connection: Connection,
     guard: Guard,
     environment: Arc<Environment>,
-    work: Arc<Work>,
+    work: Arc<StepCounter>,
     /// The scope of the running request or closure.
     scope: Cell<Scope>,
     /// The permissions of a restricted client whose SQL is running.
@@ -122,7 +122,7 @@ impl Executor {
              PRAGMA wal_autocheckpoint = 0; PRAGMA busy_timeout = 5000",
         )?;
         let environment = Arc::new(Environment::default());
-        let work = Arc::new(Work::default());
+        let work = Arc::new(StepCounter::default());
         determinism::install(&connection, &environment, &work)?;
         let rowids = Arc::<Rowids>::default();
         let (written, counted) = (Arc::clone(&rowids), Arc::clone(&work));

@@ -52,9 +52,9 @@ struct File {
 
 /// An open file, usually of the inner VFS. It is not kept beyond the call or the borrow that it comes from.
 #[derive(Clone, Copy)]
-struct Inner(*mut ffi::sqlite3_file);
+struct InnerFile(*mut ffi::sqlite3_file);
 
-/// Calls a method of an [`Inner`] file. It is unsafe: the file must be open, and the arguments valid for the method.
+/// Calls a method of an [`InnerFile`]. It is unsafe: the file must be open, and the arguments valid for the method.
 macro_rules! call {
     ($inner:expr, $method:ident ( $($argument:expr),* )) => {
         (*(*$inner.0).pMethods).$method.map_or(ffi::SQLITE_IOERR, |method| method($inner.0 $(, $argument)*))
@@ -90,8 +90,8 @@ fn register(clock: Option<Clock>) -> rusqlite::Result<CString> {
     if code == ffi::SQLITE_OK { Ok(name) } else { Err(failed(code)) }
 }
 
-fn inner(file: *mut ffi::sqlite3_file) -> Inner {
-    Inner(file.cast::<u8>().wrapping_add(size_of::<File>()).cast())
+fn inner(file: *mut ffi::sqlite3_file) -> InnerFile {
+    InnerFile(file.cast::<u8>().wrapping_add(size_of::<File>()).cast())
 }
 
 /// Stops the work on this thread if `code` is a failure of this machine.

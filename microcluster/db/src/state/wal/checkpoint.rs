@@ -38,7 +38,7 @@ const JOBS_MAX: usize = 4;
 /// The name of a checkpoint in [`DiskHealth`].
 pub(crate) const CHECKPOINT: &str = "checkpoint its database";
 
-enum Job {
+enum CheckpointJob {
     Checkpoint { path: PathBuf },
     Sync { path: PathBuf, done: oneshot::Sender<Result<(), WriterError>> },
     Close,
@@ -46,7 +46,7 @@ enum Job {
 
 /// The handle of the checkpoint thread. [`stop`](Self::stop) or dropping the handle ends and joins the thread.
 pub(crate) struct Checkpointer {
-    running: Mutex<Option<(mpsc::Sender<Job>, Worker)>>,
+    running: Mutex<Option<(mpsc::Sender<CheckpointJob>, Worker)>>,
     progress: Arc<Progress>,
     health: Arc<DiskHealth>,
 }
@@ -121,7 +121,7 @@ impl Checkpointer {
         }
         self.progress.count_from(self.pages());
         // If the queue is full, the next attempt comes after the next interval.
-        let is_sent = self.try_send(Job::Checkpoint { path: path.to_owned() });
+        let is_sent = self.try_send(CheckpointJob::Checkpoint { path: path.to_owned() });
         if !is_sent {
             self.progress.is_running.store(false, Ordering::Release);
         }
@@ -142,7 +142,7 @@ impl Checkpointer {
     pub async fn sync(&self, path: PathBuf) -> Result<(), WriterError> {
         let (done, result) = oneshot::channel();
         let jobs = self.running.lock().as_ref().map(|(jobs, _)| jobs.clone()).ok_or(WriterError::Ended)?;
-        jobs.send(Job::Sync { path, done }).await.map_err(|_| WriterError::Ended)?;
+        jobs.send(CheckpointJob::Sync { path, done }).await.map_err(|_| WriterError::Ended)?;
         drop(jobs);
         result.await.map_err(|_| WriterError::Ended)?
     }
@@ -150,7 +150,7 @@ impl Checkpointer {
     /// Makes the thread close a file that a snapshot has replaced.
     pub fn close(&self) {
         // If the queue is full, the next job closes the file.
-        self.try_send(Job::Close);
+        self.try_send(CheckpointJob::Close);
     }
 
     /// Ends the thread and joins it, so that its file is closed.
@@ -161,7 +161,7 @@ impl Checkpointer {
         thread.join();
     }
 
-    fn try_send(&self, job: Job) -> bool {
+    fn try_send(&self, job: CheckpointJob) -> bool {
         self.running.lock().as_ref().is_some_and(|(jobs, _)| jobs.try_send(job).is_ok())
     }
 }
@@ -186,19 +186,19 @@ struct Open {
 }
 
 impl Serve for Thread {
-    type Job = Job;
+    type Job = CheckpointJob;
     const NAME: &'static str = "sqlite-checkpoint";
 
-    fn serve(mut self: Box<Self>, job: Job, _: &mut mpsc::Receiver<Job>) -> Option<Box<Self>> {
+    fn serve(mut self: Box<Self>, job: CheckpointJob, _: &mut mpsc::Receiver<CheckpointJob>) -> Option<Box<Self>> {
         match job {
-            Job::Checkpoint { path } => {
+            CheckpointJob::Checkpoint { path } => {
                 let copied = self.copy_most(&path);
                 self.note(&copied);
                 self.progress.is_running.store(false, Ordering::Release);
             }
             // The receiver is gone if the caller was cancelled.
-            Job::Sync { path, done } => drop(done.send(self.sync(&path))),
-            Job::Close => self.open = None,
+            CheckpointJob::Sync { path, done } => drop(done.send(self.sync(&path))),
+            CheckpointJob::Close => self.open = None,
         }
         Some(self)
     }

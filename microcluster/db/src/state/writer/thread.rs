@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use rusqlite::config::DbConfig;
 use tokio::sync::{mpsc, oneshot};
 
-use super::{Executed, Job, last_recovery, open_applier};
+use super::{Executed, WriterJob, last_recovery, open_applier};
 use crate::entry::{Entry, NodeId, is_mark, is_restore};
 use crate::state::activity::ActivityKind;
 use crate::state::apply::{Applier, Candidate, OnDivergence};
@@ -55,32 +55,32 @@ pub(super) struct WriterThread {
 }
 
 impl Serve for WriterThread {
-    type Job = Job;
+    type Job = WriterJob;
     const NAME: &'static str = "sqlite-writer";
 
     fn pace(&self) -> Arc<Pace> {
         Arc::clone(&self.shared.pace)
     }
 
-    fn serve(mut self: Box<Self>, job: Job, _: &mut mpsc::Receiver<Job>) -> Option<Box<Self>> {
+    fn serve(mut self: Box<Self>, job: WriterJob, _: &mut mpsc::Receiver<WriterJob>) -> Option<Box<Self>> {
         // The receiver is gone if the caller was cancelled.
         match job {
-            Job::Execute { candidates, leader, done } => self.execute(candidates, leader, done),
-            Job::Apply { entries, done } => drop(done.send(self.attempt(|state| state.apply(&entries)))),
-            Job::Install { file, snapshot, done } => {
+            WriterJob::Execute { candidates, leader, done } => self.execute(candidates, leader, done),
+            WriterJob::Apply { entries, done } => drop(done.send(self.attempt(|state| state.apply(&entries)))),
+            WriterJob::Install { file, snapshot, done } => {
                 drop(done.send(self.attempt(|state| state.install(&file, snapshot))));
             }
-            Job::Exchange { copy, mut read, done } => drop(done.send(self.exchange(&copy, &mut *read))),
-            Job::SetDivergence { index, reason, done } => {
+            WriterJob::Exchange { copy, mut read, done } => drop(done.send(self.exchange(&copy, &mut *read))),
+            WriterJob::SetDivergence { index, reason, done } => {
                 drop(done.send(self.attempt(|state| state.set_divergence(index, reason))));
             }
-            Job::CheckWal { done } => {
+            WriterJob::CheckWal { done } => {
                 self.check_wal();
                 drop(done.send(Ok(())));
             }
-            Job::FreeSpace { done } => drop(done.send(self.attempt(WriterThread::free_space))),
-            Job::Position { done } => drop(done.send(Ok((self.applier.position().clone(), self.path.clone())))),
-            Job::Close { done } => {
+            WriterJob::FreeSpace { done } => drop(done.send(self.attempt(WriterThread::free_space))),
+            WriterJob::Position { done } => drop(done.send(Ok((self.applier.position().clone(), self.path.clone())))),
+            WriterJob::Close { done } => {
                 self.close();
                 drop(done.send(Ok(())));
                 return None;

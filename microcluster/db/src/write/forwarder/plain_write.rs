@@ -18,7 +18,7 @@ use crate::write::order::{Unsettled, WriteOrder};
 use crate::write::request_effects::{Effect, settle, settle_applied, to_examine};
 
 /// What has become of a write under one request number.
-enum Sent {
+enum SendOutcome {
     /// Its log index and its results.
     Applied(u64, Vec<QueryResult>),
     /// The write has not run, and needs a new number: later writes have overtaken it, a premise was false, or it was
@@ -32,7 +32,7 @@ pub(super) struct PendingWrite {
     ticket: Ticket,
     /// Set if a session waits for the outcome.
     pub unsettled: Option<Unsettled>,
-    done: oneshot::Sender<Result<Sent, Error>>,
+    done: oneshot::Sender<Result<SendOutcome, Error>>,
 }
 
 impl Forwarder {
@@ -72,24 +72,24 @@ impl Forwarder {
             let guard = self.start(caller, body, terms, done);
             let sent = sent.await.unwrap_or_else(|_| Err(Error::OutcomeUnknown { waited: started.elapsed() }));
             drop(guard);
-            if let Ok(Sent::Applied(index, results)) = &sent
+            if let Ok(SendOutcome::Applied(index, results)) = &sent
                 && let Some(sql) = examined.take()
             {
                 let own_results = &results[..results.len().saturating_sub(is_guarded.into())];
                 settle_applied(effect, sql, *index, own_results, &self.shared);
             } else {
-                settle(effect, sent.as_ref().map(|sent| matches!(sent, Sent::Applied(..))));
+                settle(effect, sent.as_ref().map(|sent| matches!(sent, SendOutcome::Applied(..))));
             }
             if let Some(authorization) = &authorization {
                 match &sent {
-                    Ok(Sent::Returned { .. }) => authorization.end_write(caller.scope, Some(&BUSY)),
+                    Ok(SendOutcome::Returned { .. }) => authorization.end_write(caller.scope, Some(&BUSY)),
                     sent => authorization.end_write(caller.scope, sent.as_ref().err()),
                 }
             }
             let has_access_changed;
             (body, terms, has_access_changed) = match sent.map_err(|error| caller.explain(error))? {
-                Sent::Applied(index, results) => break (index, results),
-                Sent::Returned { body, terms, has_access_changed } => (body, terms, has_access_changed),
+                SendOutcome::Applied(index, results) => break (index, results),
+                SendOutcome::Returned { body, terms, has_access_changed } => (body, terms, has_access_changed),
             };
             if let Some(authorization) = authorization.as_ref().filter(|_| has_access_changed) {
                 self.reauthorize(authorization, caller, &mut reauthorized_at).await?;
@@ -110,7 +110,7 @@ impl Forwarder {
         caller: &Caller,
         body: Body,
         terms: Terms,
-        done: oneshot::Sender<Result<Sent, Error>>,
+        done: oneshot::Sender<Result<SendOutcome, Error>>,
     ) -> Option<Ticket> {
         // The leader sets the time and the seed.
         let (ticket, request) = match self.numbers.assign(Recorded { scope: caller.scope, time_ms: 0, seed: 0, body }) {
@@ -172,19 +172,19 @@ impl PendingWrite {
             ticket.numbers.note_completed(response.index);
         }
         drop((ticket, unsettled));
-        drop(done.send(response.and_then(|response| Sent::of(write, response))));
+        drop(done.send(response.and_then(|response| SendOutcome::of(write, response))));
     }
 }
 
-impl Sent {
-    fn of(write: Submitting, response: Option<WriteResponse>) -> Result<Sent, Error> {
+impl SendOutcome {
+    fn of(write: Submitting, response: Option<WriteResponse>) -> Result<SendOutcome, Error> {
         let has_access_changed = match response.map(|response| (response.index, response.outcome)) {
             None | Some((_, Outcome::Failed(Failure::Conflict))) => false,
             Some((_, Outcome::Failed(Failure::AccessChanged))) => true,
-            Some((index, Outcome::Done(results))) => return Ok(Sent::Applied(index, results)),
+            Some((index, Outcome::Done(results))) => return Ok(SendOutcome::Applied(index, results)),
             Some((_, Outcome::Failed(failure))) => return Err(failure.into()),
             Some((_, Outcome::Committed(_))) => return Err(Error::ResultLost),
         };
-        Ok(Sent::Returned { body: write.submission.request.body, terms: write.terms, has_access_changed })
+        Ok(SendOutcome::Returned { body: write.submission.request.body, terms: write.terms, has_access_changed })
     }
 }

@@ -4,7 +4,7 @@
 //! transactions only under the current lease. So they directly follow the state that they ran on. They also carry the
 //! term of the lease, and every member rejects them in any other.
 
-use super::lock_queue::Group;
+use super::lock_queue::GroupProposal;
 use super::{NOT_LEADER, Sequencer};
 use crate::entry::{Body, Failure, Outcomes, Request, Submission, SubmitError, Terms, TransactionGroup, WriteResponse};
 use crate::state::ResponseSender;
@@ -30,7 +30,7 @@ impl Sequencer {
         requests.iter().try_for_each(|request| self.check_space(request.scope, &request.body))?;
         requests.iter_mut().for_each(|request| request.only_in_term = Some(lease.term));
         let (responders, receivers): (Vec<_>, Vec<_>) = requests.iter().map(|_| ResponseSender::channel()).unzip();
-        lease.groups.try_send(Group { requests, responders, is_isolated }).map_err(|_| NOT_LEADER)?;
+        lease.groups.try_send(GroupProposal { requests, responders, is_isolated }).map_err(|_| NOT_LEADER)?;
         outcomes(receivers.into_iter().map(|response| async { response.await.unwrap_or(Err(SubmitError::Lost)) })).await
     }
 

@@ -85,11 +85,11 @@ pub(super) struct Lease {
     pub term: u64,
     pub renewed_at: Instant,
     /// Takes those entries. Dropping it releases the lock.
-    pub groups: mpsc::Sender<Group>,
+    pub groups: mpsc::Sender<GroupProposal>,
 }
 
 /// The transactions of the lease holder, and their callers.
-pub(super) struct Group {
+pub(super) struct GroupProposal {
     pub requests: Vec<Request>,
     pub responders: Vec<ResponseSender>,
     pub is_isolated: bool,

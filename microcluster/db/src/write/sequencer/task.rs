@@ -10,7 +10,7 @@ use futures_util::future::{Either, ready};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
-use super::lock_queue::{BATCH_REQUESTS_MAX, Group, Lease, Member, Queue, Turn, Write};
+use super::lock_queue::{BATCH_REQUESTS_MAX, GroupProposal, Lease, Member, Queue, Turn, Write};
 use super::{NOT_LEADER, Sequencer};
 use crate::entry::{
     Batch, Claimant, Command, Execution, LockGrant, LockReply, Request, RequestId, Shares, SubmitError,
@@ -171,7 +171,8 @@ impl SequencerTask {
                 }
                 committed.recv().await
             };
-            let Some(Group { requests, responders, is_isolated }) = self.wait(Awaiting::Sql, next).await? else {
+            let Some(GroupProposal { requests, responders, is_isolated }) = self.wait(Awaiting::Sql, next).await?
+            else {
                 return Some(());
             };
             assert!(

@@ -30,14 +30,14 @@ struct Pipeline<'a, S> {
     /// `None` once openraft has no more requests.
     requests: Option<S>,
     /// The call that waits for space.
-    next: Option<(Call, Sent)>,
-    in_flight: VecDeque<(ReplyReceiver, Sent)>,
+    next: Option<(Call, SentEntries)>,
+    in_flight: VecDeque<(ReplyReceiver, SentEntries)>,
     /// A request with only the commit index, and when it is sent unless the next request replaces it.
     held: Option<(AppendRequest, Instant)>,
 }
 
 #[derive(Clone, Copy)]
-struct Sent {
+struct SentEntries {
     previous: Option<LogId>,
     last: Option<LogId>,
     bytes: usize,
@@ -99,11 +99,11 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Pipeline<'_, S> {
         }
     }
 
-    fn call_for(&self, request: AppendRequest) -> (Call, Sent) {
+    fn call_for(&self, request: AppendRequest) -> (Call, SentEntries) {
         self.network.note_commit(&request);
         let (previous, last) = (request.prev_log_id, request.last_log_id());
         let call = Call::Append(request);
-        let sent = Sent { previous, last, bytes: call.size(), is_pipelined: false };
+        let sent = SentEntries { previous, last, bytes: call.size(), is_pipelined: false };
         (call, sent)
     }
 
@@ -123,21 +123,21 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Pipeline<'_, S> {
         }
         let is_pipelined = self.in_flight.iter().any(|(_, sent)| sent.has_entries());
         let bytes: usize = self.in_flight.iter().map(|(_, sent)| sent.bytes).sum();
-        let fits = |next: &Sent| !is_pipelined || Route::of(bytes + next.bytes) == Route::Prompt;
+        let fits = |next: &SentEntries| !is_pipelined || Route::of(bytes + next.bytes) == Route::Prompt;
         if let Some((call, sent)) = self.next.take_if(|(_, next)| fits(next)) {
-            self.in_flight.push_back((self.network.start(call)?, Sent { is_pipelined, ..sent }));
+            self.in_flight.push_back((self.network.start(call)?, SentEntries { is_pipelined, ..sent }));
         }
         Ok(())
     }
 }
 
-impl Sent {
+impl SentEntries {
     fn has_entries(&self) -> bool {
         self.previous != self.last
     }
 }
 
-async fn response(network: &Network, (reply, sent): &mut (ReplyReceiver, Sent)) -> Response {
+async fn response(network: &Network, (reply, sent): &mut (ReplyReceiver, SentEntries)) -> Response {
     let reply = match Route::of(sent.bytes) {
         // openraft purges no entry that is in flight, so a follower whose disk hangs must fail.
         Route::Prompt => tokio::time::timeout(SYNC_MAX, reply).await.map_err(|_| failed("no response in time"))?,

@@ -9,7 +9,7 @@ use rusqlite::{Connection, ErrorCode, ffi};
 use super::{Executor, Stop};
 use crate::entry::VALUE_BYTES_MAX;
 use crate::state::execution::authorizer::Guard;
-use crate::state::execution::replay::step_limits::Work;
+use crate::state::execution::replay::step_limits::StepCounter;
 use crate::state::operation;
 
 /// SQLite calls the progress handler after this many steps of a statement.
@@ -37,7 +37,7 @@ impl RawConnection {
 }
 
 /// Installs the progress handler.
-pub(super) fn install(connection: &mut Connection, work: Arc<Work>, guard: Guard) -> rusqlite::Result<()> {
+pub(super) fn install(connection: &mut Connection, work: Arc<StepCounter>, guard: Guard) -> rusqlite::Result<()> {
     // SAFETY: see `RawConnection::limit_values`, which is the only use.
     #[allow(unsafe_code)]
     let raw = RawConnection(unsafe { connection.handle() });

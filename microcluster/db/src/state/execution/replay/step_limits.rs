@@ -27,7 +27,7 @@ const RECURSION_VALUE_BYTES_MIN: u64 = 8 << 10;
 /// Counts the steps of the running request. SQLite counts a call of a function as one step, so functions whose work
 /// grows faster than their arguments add their own steps.
 #[derive(Debug, Default)]
-pub(crate) struct Work {
+pub(crate) struct StepCounter {
     steps: AtomicU64,
     /// The steps of the request before the running statement.
     steps_before: AtomicU64,
@@ -36,7 +36,7 @@ pub(crate) struct Work {
     is_unlimited: AtomicBool,
 }
 
-impl Work {
+impl StepCounter {
     /// Sets whether the limits apply to the following requests.
     pub fn set_limited(&self, is_limited: bool) {
         self.is_unlimited.store(!is_limited, Ordering::Relaxed);

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use rusqlite::ffi;
 
-use super::{Inner, call};
+use super::{InnerFile, call};
 use crate::state::operation::account;
 use crate::support::memory_budget::Charge;
 
@@ -52,7 +52,7 @@ impl Growth {
 
     /// Returns `SQLITE_OK` if SQLite may write `bytes` at `offset`.
     #[inline]
-    pub fn before_write(&mut self, file: Inner, bytes: &[u8], offset: i64) -> c_int {
+    pub fn before_write(&mut self, file: InnerFile, bytes: &[u8], offset: i64) -> c_int {
         if let GrowingFileKind::Wal(transaction) = &mut self.kind
             && bytes.len() == FRAME_HEADER_BYTES
             && bytes[4..8] != [0; 4]
@@ -65,7 +65,7 @@ impl Growth {
 
     /// Called for a write-ahead log, while the connection still has its write lock. SQLite would leave the frames of a
     /// transaction that was rolled back on the disk until it next resets the log.
-    pub fn end_transaction(&mut self, file: Inner) {
+    pub fn end_transaction(&mut self, file: InnerFile) {
         self.unchecked_bytes = 0;
         if let GrowingFileKind::Wal(transaction) = &mut self.kind
             && let Transaction::Large { size_before } = std::mem::replace(transaction, Transaction::Small)
@@ -77,7 +77,7 @@ impl Growth {
     }
 
     #[cold]
-    fn check(&mut self, file: Inner, offset: u64) -> c_int {
+    fn check(&mut self, file: InnerFile, offset: u64) -> c_int {
         self.unchecked_bytes = 0;
         let mut size = 0;
         // SAFETY: the file is open, and `size` is writable.
@@ -107,7 +107,7 @@ impl Growth {
 }
 
 /// Whether SQLite's temporary files may share a file system with `dir`.
-fn may_be_on_disk_of(file: Inner, dir: &Path) -> bool {
+fn may_be_on_disk_of(file: InnerFile, dir: &Path) -> bool {
     let mut name: *mut c_char = std::ptr::null_mut();
     // SAFETY: the file is open, and this operation stores one pointer.
     let _ = unsafe { call!(file, xFileControl(ffi::SQLITE_FCNTL_TEMPFILENAME, (&raw mut name).cast())) };

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use rusqlite::{Connection, ffi};
 
-use super::{Inner, METHODS, call, read_unverified, verification};
+use super::{InnerFile, METHODS, call, read_unverified, verification};
 use crate::state::disk::page_checksums::PageChecksums;
 
 /// From SQLite's WAL format: the wal-index is mapped in regions of this size, and starts with two copies of its header.
@@ -15,7 +15,7 @@ const INDEX_REGION_BYTES: c_int = 32 << 10;
 const INDEX_HEADERS_BYTES: usize = 96;
 
 /// The file of a connection's main database, which must use this VFS.
-pub(crate) struct MainFile<'a>(Inner, PhantomData<&'a Connection>);
+pub(crate) struct MainFile<'a>(InnerFile, PhantomData<&'a Connection>);
 
 impl<'a> MainFile<'a> {
     pub fn of(connection: &'a Connection) -> rusqlite::Result<MainFile<'a>> {
@@ -28,7 +28,7 @@ impl<'a> MainFile<'a> {
         // SAFETY: as above. An in-memory database has a file without methods.
         let is_open = unsafe { file.as_ref() }.is_some_and(|file| std::ptr::eq(file.pMethods, &raw const METHODS));
         checked(if is_open { ffi::SQLITE_OK } else { ffi::SQLITE_MISUSE })?;
-        Ok(MainFile(Inner(file), PhantomData))
+        Ok(MainFile(InnerFile(file), PhantomData))
     }
 
     pub fn sync(&self) -> rusqlite::Result<()> {
@@ -61,7 +61,7 @@ impl<'a> MainFile<'a> {
         // SAFETY: the file is open in this VFS, and so is its partner unless that is null.
         let wal = unsafe { (*self.0.0.cast::<super::File>()).partner };
         checked(if wal.is_null() { ffi::SQLITE_MISUSE } else { ffi::SQLITE_OK })?;
-        Ok(MainFile(Inner(wal.cast()), PhantomData))
+        Ok(MainFile(InnerFile(wal.cast()), PhantomData))
     }
 
     /// `None` unless the file is a member's state.

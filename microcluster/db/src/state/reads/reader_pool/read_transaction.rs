@@ -35,10 +35,10 @@ const CONNECTION_BYTES: usize = 128 << 10;
 pub(super) struct Pinned(Mutex<VecDeque<(Option<ClientKey>, Weak<ReadTransaction>)>>);
 
 #[derive(Default)]
-pub struct ReadTransaction(Mutex<Inner>);
+pub struct ReadTransaction(Mutex<ReadState>);
 
 #[derive(Default)]
-struct Inner {
+struct ReadState {
     reader: Option<Reader>,
     reader_charge: Option<Charge>,
     /// The log index of the state that the transaction sees.
@@ -164,7 +164,7 @@ impl Readers {
     /// A connection with a view of the latest state, on which the earlier reads give the same rows.
     fn latest_for(
         &self,
-        inner: &mut Inner,
+        inner: &mut ReadState,
         permissions: Option<&Arc<Permissions>>,
         operation: &Operation,
     ) -> Result<Reader, Error> {
@@ -184,7 +184,7 @@ impl Readers {
     /// Whether the earlier reads would have given the same on the state at `index`, which `reader` sees.
     fn still_hold(
         &self,
-        Inner { reads, index: since, .. }: &Inner,
+        ReadState { reads, index: since, .. }: &ReadState,
         reader: &Reader,
         index: u64,
         permissions: Option<&Arc<Permissions>>,
@@ -251,7 +251,7 @@ impl ReadTransaction {
     }
 
     /// Waits only for a read whose caller has given up, or for [`Readers::unpin`].
-    fn lock(&self, operation: &Operation) -> Result<MutexGuard<'_, Inner>, Error> {
+    fn lock(&self, operation: &Operation) -> Result<MutexGuard<'_, ReadState>, Error> {
         let limit = operation.timeout();
         self.0.try_lock_for(limit).ok_or(Error::TooLong { what: "the read", limit })
     }

@@ -40,7 +40,7 @@ pub(in crate::write::transaction) trait Call: Send {
 /// A result, and the last inserted rowid after it.
 pub(super) type Response<T> = (Result<T, Error>, i64);
 
-struct Work<T, F> {
+struct ClosureCall<T, F> {
     work: F,
     bytes: usize,
     response: Option<Response<T>>,
@@ -65,11 +65,11 @@ impl Command {
         work: impl Fn(&Run) -> Result<T, Error> + Send + 'static,
     ) -> (Command, oneshot::Receiver<Response<T>>) {
         let (sender, receiver) = oneshot::channel();
-        (Command::Run(Box::new(Work { work, bytes, response: None, sender: Some(sender) })), receiver)
+        (Command::Run(Box::new(ClosureCall { work, bytes, response: None, sender: Some(sender) })), receiver)
     }
 }
 
-impl<T: Send, F: Fn(&Run) -> Result<T, Error> + Send> Call for Work<T, F> {
+impl<T: Send, F: Fn(&Run) -> Result<T, Error> + Send> Call for ClosureCall<T, F> {
     fn bytes(&self) -> usize {
         self.bytes
     }
