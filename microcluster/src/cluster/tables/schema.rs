@@ -29,6 +29,7 @@ pub(crate) const INTERNAL: &[&str] = &[
     ACCESS_CHECKS,
     MIGRATION_CHECKSUMS,
     DECLARATIONS,
+    DECLARED_ARITIES,
 ];
 
 /// `id` is the Raft node id. AUTOINCREMENT never reuses an id, because a member that lost its log must not vote again
@@ -430,6 +431,11 @@ ALTER TABLE core_cluster_tickets ADD COLUMN failure_domain INTEGER;
 ALTER TABLE core_certificates ADD COLUMN is_ca_enabled INTEGER NOT NULL DEFAULT 0;
 ";
 
+/// [`Level::DECLARED_ARITIES`](crate::db::Level::DECLARED_ARITIES), and the other features of 0.1.17.
+const DECLARED_ARITIES: &str = "
+-- Declared functions have a number of arguments.
+";
+
 /// The error message for a call that needs an upgrade first.
 pub(crate) const UPGRADING: &str =
     "this is available once all members have this version; `microctl cluster list` shows those that need the upgrade";
@@ -479,6 +485,7 @@ mod tests {
             (ACCESS_CHECKS, Level::ACCESS_CHECKS),
             (MIGRATION_CHECKSUMS, Level::MIGRATION_CHECKSUMS),
             (DECLARATIONS, Level::DECLARATIONS),
+            (DECLARED_ARITIES, Level::DECLARED_ARITIES),
         ] {
             assert_eq!(version_of(update), level, "{update}");
         }

@@ -104,6 +104,9 @@ impl Level {
     pub const BUILT_IN_CA: u64 = 22;
     /// A ticket can set the failure domain of its members.
     pub const TICKET_DOMAINS: u64 = 22;
+
+    /// Members record the number of arguments of each function that they declare.
+    pub const DECLARED_ARITIES: u64 = 23;
 }
 
 #[allow(missing_docs)]
