@@ -54,6 +54,6 @@ pub(crate) use operations::users::{
     UserError, includes, refresh_users,
 };
 pub(crate) use operations::vacuum::vacuum_when_due;
-pub(crate) use operations::{certificates, divergence_check, fleet, join, member_config, recovery_members};
+pub(crate) use operations::{certificates, fleet, join, member_config, rebuild, recovery_members};
 pub(crate) use tables::versions::Versions;
 pub(crate) use tables::{departures, members, migrations, request_records, schema, settings, tokens};

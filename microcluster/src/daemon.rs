@@ -17,8 +17,6 @@ mod outdated_member;
 mod pre_init_listener;
 mod previous_daemon;
 mod rebuild;
-mod rebuild_limit;
-mod rebuild_turn;
 mod registration;
 mod reset;
 mod second_cluster_guard;

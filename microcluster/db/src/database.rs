@@ -44,13 +44,13 @@ use super::log::LogStore;
 use super::raft::{Consensus, PeerStream, RecoveryGeneration, Status};
 use super::rpc_server::{self, Service};
 use super::state::activity::{ActivityKind, Listing};
-use super::state::disk::damage::Fault;
+use super::state::disk::corruption::Fault;
 use super::state::disk::free_space::RESERVE_BYTES;
 use super::state::operation::Operation;
-use super::state::{Damage, DiskSpace, ReadScheduler, Reader, Readers, Replica, Shortage, Watch, Writer, level};
+use super::state::{Corruption, DiskSpace, ReadScheduler, Reader, Readers, Replica, Shortage, Watch, Writer, level};
 use super::timeouts::{Timings, WriteTimeouts};
 use super::write::{AccessCheck, Authorization, Caller, Fence, Forwarder, Transactions, client};
-use crate::state::disk::corruption;
+use crate::state::disk::condemnation;
 use crate::support::internal_handle::{AsInternal, Internal};
 use crate::support::opaque::Opaque;
 use crate::support::own_tasks::OwnTasks;
@@ -418,14 +418,14 @@ impl Internal<Database> {
         self.inner.shared.wal.report(&self.inner.shared.activity)
     }
 
-    /// Set to the reason when this member's files are corrupt and the member must be rebuilt from its peers.
-    pub fn corruption(&self) -> watch::Receiver<Option<String>> {
-        self.inner.shared.corruption.subscribe()
+    /// Set to the reason when this member's files must not be used any more, so that it must be rebuilt from its peers.
+    pub fn condemnation(&self) -> watch::Receiver<Option<String>> {
+        self.inner.shared.condemnation.subscribe()
     }
 
-    /// Whether the replica is corrupt. Unlike `Internal::corruption`, this does not take the member out of service.
-    pub fn damage(&self) -> &Damage {
-        &self.inner.shared.damage
+    /// Whether the replica is corrupt. Unlike `Internal::condemnation`, this does not take the member out of service.
+    pub fn corruption(&self) -> &Corruption {
+        &self.inner.shared.corruption
     }
 
     /// Checks the whole replica on request.
@@ -441,12 +441,12 @@ impl Internal<Database> {
         }
     }
 
-    /// Whether the damage is still there at this moment, and no pending check could end it.
-    pub async fn confirm_damage(&self) -> bool {
+    /// Whether the corruption is still there at this moment, and no pending check could end it.
+    pub async fn confirm_corruption(&self) -> bool {
         matches!(file_watch::unreadable_page(&self.inner.shared).await, Ok(Some(_)))
             || matches!(self.check_files().await, Err(Error::Damaged { .. }))
-            || self.damage().is_certain()
-            || self.damage().fault(Fault::CorruptLog).is_some()
+            || self.corruption().is_certain()
+            || self.corruption().fault(Fault::CorruptLog).is_some()
     }
 
     /// How much free disk space the sender and the receiver of a snapshot of this replica need.
@@ -459,8 +459,8 @@ impl Internal<Database> {
     pub async fn mark_for_rebuild(&self, reason: String) {
         let inner = Arc::clone(&self.inner);
         let mark = move || {
-            let is_only_damaged = inner.shared.damage.is_known() && inner.shared.corruption.borrow().is_none();
-            if is_only_damaged && let Err(error) = corruption::allow_salvage(&inner.service.dir) {
+            let is_only_corrupt = inner.shared.corruption.is_known() && inner.shared.condemnation.borrow().is_none();
+            if is_only_corrupt && let Err(error) = condemnation::allow_salvage(&inner.service.dir) {
                 tracing::warn!(%error, "cannot record that the database can be salvaged");
             }
             inner.service.condemn(&reason);

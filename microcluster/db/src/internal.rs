@@ -14,7 +14,7 @@ pub use crate::raft::{
 };
 pub use crate::sql::{Pragma, Verb, created_tables, identifier, tokens};
 pub use crate::state::activity;
-pub use crate::state::disk::corruption::{DIVERGENCE_NOTE, condemn_for_damage, condemned};
+pub use crate::state::disk::condemnation::{DIVERGENCE_NOTE, condemn_for_corruption, condemned};
 pub use crate::state::disk::free_space::free_bytes;
 pub use crate::state::dump::DUMP_BYTES_MAX;
 pub use crate::state::execution::authorizer::is_reserved;
@@ -23,7 +23,7 @@ pub use crate::state::hook_check::check_hooks;
 pub use crate::state::operation::without_depth_limit;
 pub use crate::state::restore::{ApplicationFileError, PreparedFile, SqlFileError, keep_application_tables, load_sql};
 pub use crate::state::{
-    Budgets, Contents, Damage, DiskSpace, Divergence, DivergenceWatch, Findings, KEY_PROBE_TABLE, Level,
+    Budgets, Contents, Corruption, DiskSpace, Divergence, DivergenceWatch, Findings, KEY_PROBE_TABLE, Level,
     ModuleVersions, Need, Shortage, SnapshotError, WatchingJob, check_space, level,
 };
 pub use crate::support::disk_health::DiskHealth;

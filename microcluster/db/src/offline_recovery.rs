@@ -21,14 +21,14 @@ use super::entry::{
 };
 use super::log::{LogError, LogOptions, LogStore, LogView};
 use super::state::{
-    Applier, ApplyError, Damage, Findings, PinnedSnapshot, Position, Readers, SnapshotError, open_read_only,
+    Applier, ApplyError, Corruption, Findings, PinnedSnapshot, Position, Readers, SnapshotError, open_read_only,
     put_position, read_position, recovery_history, restore, state_file,
 };
 use super::support::files;
 use super::support::progress::Meter;
 use crate::state::OnDivergence;
-use crate::state::disk::corruption;
-use crate::state::disk::damage::verdict_of;
+use crate::state::disk::condemnation;
+use crate::state::disk::corruption::{self, verdict_of};
 use crate::state::disk::page_checksums::{PageChecksums, sidecar_of};
 use crate::support::state_files;
 
@@ -145,10 +145,10 @@ fn read_verified<T>(
     let pin = open_read_only(path).and_then(|pin| pin.execute_batch("BEGIN; PRAGMA schema_version").map(|()| pin));
     let _pin = pin.map_err(|error| failed(error.into()))?;
     let mut attempt = || {
-        let damage = Arc::<Damage>::default();
-        let _checksums = PageChecksums::attach_as_guest(path, &damage).map_err(file_error("read", path))?;
+        let corruption = Arc::<Corruption>::default();
+        let _checksums = PageChecksums::attach_as_guest(path, &corruption).map_err(file_error("read", path))?;
         let result = open_read_only(path).map_err(ApplyError::from).and_then(|state| read(&state));
-        match damage.verdict().filter(|_| damage.reports() > 0) {
+        match corruption.verdict().filter(|_| corruption.reports() > 0) {
             Some(reason) => Err(needs_salvage(dir, &reason)),
             None => result.map_err(failed),
         }
@@ -182,15 +182,15 @@ impl Draft {
     pub fn copy(from: &Path, node_id: NodeId, dir: &Path) -> Result<(Draft, Outline), OfflineError> {
         let log = open_log(from)?;
         let corrupt = |reason| OfflineError::Corrupt { dir: from.to_owned(), reason };
-        let condemned = corruption::condemned(from, node_id).map_err(file_error("check for corruption in", from))?;
+        let condemned = condemnation::condemned(from, node_id).map_err(file_error("check for corruption in", from))?;
         if let Some(reason) = condemned {
             return Err(corrupt(reason));
         }
-        let (path, damage) = (current(from)?, Arc::<Damage>::default());
-        let _checksums = PageChecksums::attach(&path, &damage).map_err(file_error("read", &path))?;
+        let (path, corruption) = (current(from)?, Arc::<Corruption>::default());
+        let _checksums = PageChecksums::attach(&path, &corruption).map_err(file_error("read", &path))?;
         let copied = Draft::of_state(from, dir);
         // The copy would get new checksums, and no verdict.
-        let draft = damage.verdict().map_or(copied, |reason| Err(needs_salvage(from, &reason)))?;
+        let draft = corruption.verdict().map_or(copied, |reason| Err(needs_salvage(from, &reason)))?;
 
         let mut applier = Applier::open(draft.path()).map_err(draft.state_error())?;
         let has_diverged = applier.divergence().is_some();
@@ -361,10 +361,10 @@ fn outline(dir: &Path, log: &LogView, position: &Position) -> Result<Outline, Of
     Ok(Outline { last: last.max(position.last_applied), vote: log.vote(), voters, nodes })
 }
 
-fn standing(dir: &Path, log: &LogView, applied: Option<LogId>) -> Result<corruption::Standing, OfflineError> {
+fn standing(dir: &Path, log: &LogView, applied: Option<LogId>) -> Result<condemnation::Standing, OfflineError> {
     let snapshot = state_file::snapshot_index(&dir.join(state_files::STATE)).map_err(file_error("read", dir))?;
     let (purged, last) = log.ends();
-    Ok(corruption::Standing { vote: log.vote(), purged, last, applied, snapshot })
+    Ok(condemnation::Standing { vote: log.vote(), purged, last, applied, snapshot })
 }
 
 fn open_log(dir: &Path) -> Result<LogView, OfflineError> {

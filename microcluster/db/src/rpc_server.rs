@@ -23,7 +23,7 @@ use super::raft::network::message::{self, Call, Frame, Hello, Pong, Reply, VERSI
 use super::raft::{Consensus, PeerStream, Route};
 use super::state::{Level, Replica};
 use super::write::{IN_FLIGHT_MAX, Sequencer};
-use crate::state::disk::corruption;
+use crate::state::disk::condemnation;
 
 /// How many calls of one connection run concurrently. Further ones wait unread. A member seldom has more in flight,
 /// including calls that it has given up, so its pings are still read and handled.
@@ -50,11 +50,11 @@ pub(crate) struct Service {
 impl Service {
     /// Records that this member's state must no longer be used, and has the daemon rebuild it.
     pub fn condemn(&self, reason: &str) {
-        if let Err(error) = corruption::condemn(&self.dir, self.node_id, reason) {
+        if let Err(error) = condemnation::condemn(&self.dir, self.node_id, reason) {
             // The member is rebuilt anyway, unless the daemon stops before.
             tracing::error!(%error, "cannot record that the database is corrupt");
         }
-        self.shared.corruption.send_replace(Some(reason.to_owned()));
+        self.shared.condemnation.send_replace(Some(reason.to_owned()));
     }
 }
 
@@ -224,7 +224,7 @@ async fn run(
         Call::Digest(index) => Reply::Digest(service.shared.digest(index)),
         Call::Findings(index) => Reply::Findings(service.shared.digests.findings(index)),
         Call::Damaged(reason) => {
-            service.shared.damage.report_comparison(reason);
+            service.shared.corruption.report_comparison(reason);
             Reply::Done
         }
         Call::Divergence => {
@@ -241,7 +241,7 @@ async fn run(
             service.condemn(&reason);
             Reply::Condemned
         }
-        Call::Campaign if service.shared.corruption.borrow().is_some() => {
+        Call::Campaign if service.shared.condemnation.borrow().is_some() => {
             Reply::Failed("the state of this member is corrupt".to_owned())
         }
         Call::Campaign => {

@@ -187,7 +187,7 @@ mod tests {
 
     use super::*;
     use crate::cluster::join::Claim;
-    use crate::cluster::join::rebuild_admission::RebuildRequest;
+    use crate::cluster::rebuild::readmission::RebuildRequest;
     use crate::fuzz::{almost, cases};
 
     #[test]

@@ -9,8 +9,8 @@ use crate::changes::FollowError;
 use crate::cluster::certificates::RenewError;
 use crate::cluster::fleet::filter::FilterError;
 use crate::cluster::join::eligibility::Rejection;
-use crate::cluster::join::rebuild_admission::ReadmitError;
 use crate::cluster::join::tokens::RevokeError;
+use crate::cluster::rebuild::readmission::ReadmitError;
 use crate::cluster::tokens::{AddError, InvalidToken};
 use crate::cluster::{
     AdmitError, ConfigError, ConfirmError, GrantError, HeartbeatError, HookError, InstallError, LeaderError,

@@ -51,7 +51,7 @@ pub(super) async fn check_source(node: &Node) -> Result<(), CreateError> {
 pub(crate) async fn take(state: &State, node: &Node, is_local: bool) -> Result<CreatedBackup, CreateError> {
     if !is_local {
         // `--local` may rescue a last copy whose indexes are corrupt. Checksums are verified in either case.
-        node.system_db.internal().damage().of_state().map_or(Ok(()), |reason| Err(CreateError::Unsound(reason)))?;
+        node.system_db.internal().corruption().of_state().map_or(Ok(()), |reason| Err(CreateError::Unsound(reason)))?;
         node.system_db.linearize().await.map_err(CreateError::NoQuorum)?;
         node.system_db
             .internal()
@@ -69,8 +69,8 @@ pub(crate) async fn take(state: &State, node: &Node, is_local: bool) -> Result<C
         Err(error) => {
             let is_disk_full = Need::of(&error) == Some(Need::DiskSpace)
                 || matches!(error, CopyError::Snapshot(SnapshotError::DiskFull { .. }));
-            let damage = node.system_db.internal().damage().of_state().filter(|_| !is_disk_full);
-            let cause = damage.unwrap_or_else(|| node.system_db.internal().disk().explain(&error));
+            let corruption = node.system_db.internal().corruption().of_state().filter(|_| !is_disk_full);
+            let cause = corruption.unwrap_or_else(|| node.system_db.internal().disk().explain(&error));
             let cause = match storage_fault(node).await {
                 Some(fault) if !cause.contains(&fault.to_string()) => format!("{cause}: {fault}"),
                 _ => cause,

@@ -105,8 +105,13 @@ impl LocalMember {
     }
 
     /// Why this member's database is unusable as a whole: it is condemned, or has lost a file.
-    pub fn damage(&self) -> Option<String> {
-        self.system_db.internal().corruption().borrow().clone().or_else(|| self.system_db.internal().disk().lost_file())
+    pub fn unusable_database(&self) -> Option<String> {
+        self.system_db
+            .internal()
+            .condemnation()
+            .borrow()
+            .clone()
+            .or_else(|| self.system_db.internal().disk().lost_file())
     }
 
     /// Fails if this member's database is unusable.
@@ -114,7 +119,7 @@ impl LocalMember {
         if let Some(reason) = self.system_db.internal().divergence().withdrawal() {
             return Err(format!("the data of this member has diverged: {reason}"));
         }
-        self.damage().map_or(Ok(()), |damage| Err(format!("the database is missing or corrupt: {damage}")))
+        self.unusable_database().map_or(Ok(()), |reason| Err(format!("the database is missing or corrupt: {reason}")))
     }
 
     /// Waits while this member rejects the application's reads, because its data has diverged.

@@ -1,8 +1,6 @@
 //! The operations that change a cluster, such as joins, removals, upgrades and certificate rotations.
 
 pub mod certificates;
-pub mod divergence_check;
-pub mod divergence_report;
 pub mod events;
 pub mod fleet;
 pub mod graceful_stop;
@@ -11,10 +9,10 @@ pub mod join;
 pub mod leader_preference;
 pub mod member_config;
 pub mod membership;
+pub mod rebuild;
 pub mod recovery_counters;
 pub mod recovery_members;
 pub mod settings;
-pub mod source_check;
 pub mod upgrade;
 pub mod users;
 pub mod vacuum;

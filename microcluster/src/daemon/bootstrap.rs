@@ -263,9 +263,9 @@ impl CoreShared {
         self.stop_pre_init().await;
         self.watch_membership(node).await;
         node.wake_reconciler();
-        // Only a member can start a rebuild, so report again any corruption that was found earlier.
-        let corruption = node.system_db.internal().corruption().borrow().clone();
-        if let Some(reason) = corruption {
+        // Only a member can start a rebuild, so report again an earlier condemnation.
+        let condemnation = node.system_db.internal().condemnation().borrow().clone();
+        if let Some(reason) = condemnation {
             self.control.send(super::TaskMessage::Rebuild(reason)).await.ok();
         }
     }

@@ -7,7 +7,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc};
 
 use super::dns_refresh::follow_host;
-use super::rebuild_turn::rebuild_in_turn;
+use super::rebuild::rebuild_in_turn;
 use super::second_cluster_guard::WatchingResolver;
 use super::servers::reconcile_servers;
 use super::upgrade_hook::watch_versions;
@@ -15,7 +15,7 @@ use super::{CoreShared, TaskMessage};
 use crate::api::{Api, ListenerKind, close_records, expire_records};
 use crate::backup::run_backup_schedule;
 use crate::changes::{Feeds, Histories};
-use crate::cluster::divergence_check::{detect_divergence, follow_comparisons};
+use crate::cluster::rebuild::divergence_check::{detect_divergence, follow_comparisons};
 use crate::cluster::{
     LocalMember, Node, NodeParts, Peers, Versions, announce_address, coordinate_upgrades, correct_clock_skew,
     discover_peers, install_certificates, maintain_feeds, publish_failure_domain, reconcile_membership,
@@ -304,9 +304,9 @@ async fn retry_after_outages(db: Database) {
 
 /// Triggers a rebuild if the database is condemned, and stops the daemon if the database fails.
 async fn watch_database(db: Database, control: mpsc::Sender<TaskMessage>, tasks: Tasks) {
-    let (mut status, mut corruption) = (db.status_watch(), db.internal().corruption());
-    let corrupt = async {
-        let reason = corruption.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
+    let (mut status, mut condemnation) = (db.status_watch(), db.internal().condemnation());
+    let condemned = async {
+        let reason = condemnation.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
         reason.unwrap_or_default()
     };
     let failed = async {
@@ -317,7 +317,7 @@ async fn watch_database(db: Database, control: mpsc::Sender<TaskMessage>, tasks:
         // Check for corruption first, because it may have caused the failure.
         biased;
         () = tasks.stopping() => return,
-        reason = corrupt => {
+        reason = condemned => {
             control.send(TaskMessage::Rebuild(reason)).await.ok();
             // If the member cannot be rebuilt, the daemon still has to stop when the database does.
             tokio::select! {
@@ -325,8 +325,8 @@ async fn watch_database(db: Database, control: mpsc::Sender<TaskMessage>, tasks:
                 () = &mut failed => {}
             }
         }
-        // Without Raft, a damaged member has no vote to keep.
-        () = &mut failed => if let Some(reason) = db.internal().damage().reason() {
+        // Without Raft, a corrupt member has no vote to keep.
+        () = &mut failed => if let Some(reason) = db.internal().corruption().reason() {
             control.send(TaskMessage::Rebuild(reason)).await.ok();
         }
     }

@@ -5,6 +5,9 @@
 //! the marker that flags them. A member whose files are already moved aside counts as corrupt, and once
 //! it has a join record it is a joiner.
 
+mod limit;
+mod turn;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -13,12 +16,13 @@ use http::Method;
 use microcluster_client::{Address, Backoff, Empty, Error, Fingerprint, Name};
 use serde::de::DeserializeOwned;
 
+pub(super) use self::turn::rebuild_in_turn;
+use self::turn::{space_for_rebuild, turn_request};
 use super::hedged_calls::HedgedCalls;
 use super::join::JoinStep;
-use super::rebuild_turn::{space_for_rebuild, turn_request};
 use super::{Core, CoreShared};
 use crate::cluster::join::JoinRecord;
-use crate::cluster::join::rebuild_admission::{Readmission, RebuildRequest};
+use crate::cluster::rebuild::readmission::{Readmission, RebuildRequest};
 use crate::cluster::{Node, Peers, was_removed};
 use crate::db::offline_recovery::RecoveryId;
 use crate::db::{AsInternal, NodeId, RecoveryGeneration, declared_names};
@@ -73,16 +77,16 @@ impl Core {
 
 impl CoreShared {
     /// Rebuilds this member. Afterwards it is a member again, it has forgotten its cluster, or the daemon stops.
-    pub(super) async fn rebuild(&self, corrupt: CorruptMember, damage: String) {
+    pub(super) async fn rebuild(&self, corrupt: CorruptMember, reason: String) {
         self.is_rebuilding.store(true, Ordering::Relaxed);
-        self.state.set_pending_rebuild(Some((corrupt.name.clone(), damage.clone())));
+        self.state.set_pending_rebuild(Some((corrupt.name.clone(), reason.clone())));
         if corrupt.node.is_none()
             && let Some(recovery) = self.last_recovery().await
         {
             // Send the recovery ID, so that members of a different recovery reject this one.
             corrupt.peers.set_recovery_generation(Arc::new(RecoveryGeneration::noted(recovery)));
         }
-        let reply = self.give_up_files(&corrupt, &damage).await;
+        let reply = self.give_up_files(&corrupt, &reason).await;
         self.state.set_pending_rebuild(None);
         let rebuilt = match reply {
             Ok(readmission) => self.join_again(corrupt, readmission).await,
@@ -119,9 +123,9 @@ impl CoreShared {
     }
 
     /// Gets a new id, and moves the corrupt files aside, because they must not be opened under that id.
-    async fn give_up_files(&self, corrupt: &CorruptMember, damage: &str) -> Result<Readmission, InitError> {
+    async fn give_up_files(&self, corrupt: &CorruptMember, reason: &str) -> Result<Readmission, InitError> {
         loop {
-            let readmission = corrupt.ask(self, damage).await?;
+            let readmission = corrupt.ask(self, reason).await?;
             self.state.set_lifecycle(Lifecycle::Initialising(None));
             self.stop_member(Duration::ZERO).await;
             let dir = self.state.dir().clone();
@@ -220,7 +224,7 @@ impl CorruptMember {
 
     /// Asks the other members in turn to admit this one again, until one agrees or the cluster says that it was
     /// removed.
-    async fn ask(&self, core: &CoreShared, damage: &str) -> Result<Readmission, InitError> {
+    async fn ask(&self, core: &CoreShared, reason: &str) -> Result<Readmission, InitError> {
         let mut backoff = BACKOFF;
         while !core.changes.is_stopping() {
             self.transfer_leadership().await;
@@ -229,7 +233,7 @@ impl CorruptMember {
             let free_bytes = if self.node.is_some() { space_for_rebuild(&core.state).await.ok() } else { None };
             let request = RebuildRequest {
                 member_id: self.id,
-                reason: Some(damage.to_owned()),
+                reason: Some(reason.to_owned()),
                 free_bytes,
                 declarations: Some(declared_names()),
                 ..RebuildRequest::default()

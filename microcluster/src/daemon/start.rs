@@ -352,7 +352,7 @@ impl CoreShared {
         }
         // Write a marker, because the page may be readable at the next start, when this id is no longer valid.
         let (path, id, reason) = (dir.clone(), member.id, message.clone());
-        Err(InitError::Open(match blocking("marker", move || db::condemn_for_damage(&path, id, &reason)).await? {
+        Err(InitError::Open(match blocking("marker", move || db::condemn_for_corruption(&path, id, &reason)).await? {
             Ok(()) => db::OpenError::Damaged { dir, message },
             Err(source) => db::OpenError::Folder { dir, source },
         }))

@@ -11,8 +11,8 @@ use crate::tasks::blocking;
 
 #[derive(Debug, Default)]
 pub(crate) struct PendingRebuild {
-    /// The member's name and the damage, from when it stops serving until it joins again.
-    damage: Mutex<Option<(Name, String)>>,
+    /// The member's name and the reason, from when it stops serving until it joins again.
+    reason: Mutex<Option<(Name, String)>>,
     /// Why the rebuild cannot start or continue.
     obstacle: Mutex<Option<String>>,
 }
@@ -20,7 +20,7 @@ pub(crate) struct PendingRebuild {
 impl State {
     pub(crate) fn set_pending_rebuild(&self, rebuild: Option<(Name, String)>) {
         self.set_rebuild_obstacle(None);
-        *self.components().pending_rebuild.damage.lock() = rebuild;
+        *self.components().pending_rebuild.reason.lock() = rebuild;
     }
 
     pub(crate) fn set_rebuild_obstacle(&self, obstacle: Option<String>) {
@@ -59,9 +59,9 @@ impl State {
     }
 
     pub(crate) fn pending_rebuild(&self) -> Option<StepProgress> {
-        let (name, damage) = self.components().pending_rebuild.damage.lock().clone()?;
+        let (name, reason) = self.components().pending_rebuild.reason.lock().clone()?;
         let mut step = StepProgress::default();
-        (step.member, step.action, step.damage) = (name.to_string(), "waiting to be rebuilt".to_owned(), Some(damage));
+        (step.member, step.action, step.damage) = (name.to_string(), "waiting to be rebuilt".to_owned(), Some(reason));
         step.error = self.rebuild_obstacle();
         Some(step)
     }

@@ -111,7 +111,7 @@ impl StateDir {
 
 #[cfg(test)]
 mod tests {
-    use microcluster_db::internal::condemn_for_damage;
+    use microcluster_db::internal::condemn_for_corruption;
 
     use super::*;
 
@@ -121,7 +121,7 @@ mod tests {
         let dir = StateDir::open(parent.path()).unwrap();
         for (node_id, has_diverged) in [(1, true), (2, false), (3, false)] {
             fs::create_dir_all(dir.database().join("log/segment")).unwrap();
-            condemn_for_damage(&dir.database(), node_id, "reason").unwrap();
+            condemn_for_corruption(&dir.database(), node_id, "reason").unwrap();
             dir.add_diverged_rebuild(DivergedRebuild { node_id, has_diverged, ..DivergedRebuild::default() }).unwrap();
             dir.set_aside_corrupt_database().unwrap();
             dir.make_space_for_rebuild(1).unwrap();

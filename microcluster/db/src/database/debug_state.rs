@@ -26,7 +26,7 @@ impl Internal<Database> {
         let (consensus, status) = (&self.inner.consensus, self.status());
         let position = tokio::time::timeout(RAFT_TIMEOUT, consensus.vote_and_committed()).await.ok().flatten();
         let nodes = status.nodes.iter().map(|(id, peer)| (id, json!({"name": peer.name, "address": peer.address})));
-        let corruption = self.corruption().borrow().clone().or_else(|| self.damage().reason());
+        let corruption = self.condemnation().borrow().clone().or_else(|| self.corruption().reason());
         json!({
             "node_id": status.node_id,
             "state": format!("{:?}", status.state),

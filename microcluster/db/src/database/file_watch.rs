@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::log::LogStore;
-use crate::state::disk::damage::{Fault, SAVE};
+use crate::state::disk::corruption::{Fault, SAVE};
 use crate::state::verification::scrub;
 use crate::state::{CHECKPOINT, Replica, Writer};
 use crate::support::aligned_timers::due;
@@ -17,7 +17,7 @@ use crate::support::tasks;
 const INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Reports a lost file or an unreadable page as damage, for as long as that lasts.
+/// Reports a lost file or an unreadable page as corruption, for as long as that lasts.
 pub(super) async fn watch_files(log: LogStore, shared: Arc<Replica>, writer: Arc<Writer>) {
     let (mut applied, mut suspect) = (shared.applied.subscribe(), None);
     let (mut was_unreadable, mut log_start) = (false, None);
@@ -27,10 +27,10 @@ pub(super) async fn watch_files(log: LogStore, shared: Arc<Replica>, writer: Arc
         if let Ok(unreadable) = unreadable_page(&shared).await {
             // Twice, because a short fault is no reason for a rebuild.
             let is_lasting = std::mem::replace(&mut was_unreadable, unreadable.is_some());
-            shared.damage.set_fault(Fault::UnreadablePage, unreadable.filter(|_| is_lasting));
+            shared.corruption.set_fault(Fault::UnreadablePage, unreadable.filter(|_| is_lasting));
         }
         // A compaction may have removed the corrupt segment.
-        if shared.damage.fault(Fault::CorruptLog).is_some() {
+        if shared.corruption.fault(Fault::CorruptLog).is_some() {
             let (start, shared) = ((log.ends().0, log.stats().segments), Arc::clone(&shared));
             if log_start.replace(start) != Some(start) {
                 drop(tasks::caught(move || scrub::check_log(&shared)).await);
@@ -40,7 +40,7 @@ pub(super) async fn watch_files(log: LogStore, shared: Arc<Replica>, writer: Arc
         // Twice, because a snapshot or a compaction may have removed the file during the check.
         if missing.is_none() || missing == suspect {
             shared.disk.set_lost_file(missing.clone());
-            shared.damage.set_fault(Fault::LostFile, missing.clone());
+            shared.corruption.set_fault(Fault::LostFile, missing.clone());
         }
         suspect = missing;
         if shared.disk.is_failing(CHECKPOINT) {
@@ -50,7 +50,7 @@ pub(super) async fn watch_files(log: LogStore, shared: Arc<Replica>, writer: Arc
             tokio::select! {
                 // The sender lives as long as `shared`.
                 _ = applied.changed() => {}
-                () = shared.damage.read_failed() => {}
+                () = shared.corruption.read_failed() => {}
                 () = due(IDLE_INTERVAL) => {}
             }
         }
@@ -67,13 +67,13 @@ pub(super) async fn missing_file(log: &LogStore, shared: &Arc<Replica>) -> io::R
 
 /// Says which page cannot be read at this moment. Also repeats a failed write of the verdict.
 pub(super) async fn unreadable_page(shared: &Arc<Replica>) -> io::Result<Option<String>> {
-    if shared.damage.failed_reads().is_empty() && !shared.disk.is_failing(SAVE) {
+    if shared.corruption.failed_reads().is_empty() && !shared.disk.is_failing(SAVE) {
         return Ok(None);
     }
     let shared = Arc::clone(shared);
     tasks::io(move || {
         let unreadable = scrub::repeat_failed_reads(&shared);
-        shared.damage.save();
+        shared.corruption.save();
         unreadable.map_err(io::Error::other)
     })
     .await

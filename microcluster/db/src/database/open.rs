@@ -19,7 +19,7 @@ use crate::log::{LogError, LogOptions, LogStore};
 use crate::raft::{Consensus, Options, Start};
 use crate::rpc_server::Service;
 use crate::state::activity::SHUTDOWN_GRACE;
-use crate::state::disk::corruption;
+use crate::state::disk::condemnation;
 use crate::state::{
     Budgets, Level, ReadScheduler, Standing, StateMachine, WriterError, means_corruption, state_file, watch_space,
 };
@@ -250,7 +250,7 @@ fn open_files(
         let message = disk.failed_sync().map_or_else(|| disk.explain(&error), str::to_owned);
         match error {
             // Its rebuild has started.
-            WriterError::Unreadable(_) if matches!(corruption::condemned(&dir, node_id), Ok(Some(_))) => {
+            WriterError::Unreadable(_) if matches!(condemnation::condemned(&dir, node_id), Ok(Some(_))) => {
                 corrupt(message)
             }
             WriterError::Unreadable(_) => OpenError::Unreadable { dir: dir.clone(), message },
@@ -266,9 +266,9 @@ fn open_files(
         let (vote, (purged, last), applied) = (log.vote(), log.ends(), state_machine.applied_at_start());
         Standing { vote, purged, last, applied, snapshot }.check().map_err(corrupt)?;
     }
-    // The damage is in the state alone. The vote in the log may be needed until the other members remove this one.
-    if let Some(reason) = corruption::condemned(&dir, node_id).map_err(folder)? {
-        state_machine.shared().corruption.send_replace(Some(reason));
+    // The corruption is in the state alone. The vote in the log may be needed until the other members remove this one.
+    if let Some(reason) = condemnation::condemned(&dir, node_id).map_err(folder)? {
+        state_machine.shared().condemnation.send_replace(Some(reason));
     }
     Ok((log, state_machine))
 }

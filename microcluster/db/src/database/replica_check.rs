@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::entry::Error;
-use crate::state::disk::damage::Fault;
+use crate::state::disk::corruption::Fault;
 use crate::state::verification::scrub;
 use crate::state::{Findings, Replica};
 use crate::support::tasks::{blocking, io};
@@ -43,15 +43,15 @@ impl ReplicaCheck {
     pub async fn run(&self) -> Result<Findings, Error> {
         let mut latest = self.latest.subscribe();
         let is_recent = latest.borrow().as_ref().is_some_and(|checked| Instant::now() < checked.valid_until);
-        if !is_recent && self.shared.damage.of_state().is_none() {
-            self.shared.damage.request_check();
+        if !is_recent && self.shared.corruption.of_state().is_none() {
+            self.shared.corruption.request_check();
             self.cancelled
                 .run_until_cancelled(latest.changed())
                 .await
                 .and_then(Result::ok)
                 .ok_or(Error::ShuttingDown)?;
         }
-        if let Some(message) = self.shared.damage.of_state() {
+        if let Some(message) = self.shared.corruption.of_state() {
             return Err(Error::Damaged { message });
         }
         let findings = latest.borrow().as_ref().map(|checked| checked.findings.clone());
@@ -78,10 +78,10 @@ impl ReplicaCheck {
             tokio::select! {
                 biased;
                 () = self.cancelled.cancelled() => return,
-                () = shared.damage.check_requested() => {}
+                () = shared.corruption.check_requested() => {}
                 () = tokio::time::sleep(retry.unwrap_or_default()), if retry.is_some() => {}
             }
-            let (started, path, reports) = (Instant::now(), shared.readers.path(), shared.damage.reports());
+            let (started, path, reports) = (Instant::now(), shared.readers.path(), shared.corruption.reports());
             let Some(findings) = self.check().await else { return };
             // The new file has requested its own check.
             if path != shared.readers.path() {
@@ -89,8 +89,8 @@ impl ReplicaCheck {
             }
             // The end of a fault requests its own check.
             let has_fault =
-                [Fault::LostFile, Fault::UnreadablePage].iter().any(|it| shared.damage.fault(*it).is_some());
-            let failure = findings.as_ref().err().filter(|_| !has_fault && shared.damage.reports() == reports);
+                [Fault::LostFile, Fault::UnreadablePage].iter().any(|it| shared.corruption.fault(*it).is_some());
+            let failure = findings.as_ref().err().filter(|_| !has_fault && shared.corruption.reports() == reports);
             retry = failure.map(|_| started.elapsed().max(RETRY_PAUSE));
             shared.disk.note(ACTION, &failure.map_or(Ok(()), |cause| Err(std::io::Error::other(cause.clone()))));
             let validity = if findings.is_ok() { started.elapsed() } else { Duration::ZERO };

@@ -364,7 +364,7 @@ impl Internal<Database> {
             calls.push(async move {
                 let reason = match verdict {
                     Verdict::Damaged(reason) if takes_turns => {
-                        return self.report_damage(*id, peer, reason.clone()).await;
+                        return self.report_corruption(*id, peer, reason.clone()).await;
                     }
                     // Up to 0.1.13, a corrupt member does not ask to be rebuilt.
                     Verdict::Damaged(reason) if is_wrong && is_minority => {
@@ -382,9 +382,9 @@ impl Internal<Database> {
     }
 
     /// Tells a member that its replica is corrupt. It then asks the leader for its turn to be rebuilt.
-    pub async fn report_damage(&self, id: NodeId, peer: &Peer, reason: String) {
+    pub async fn report_corruption(&self, id: NodeId, peer: &Peer, reason: String) {
         if id == self.inner.service.node_id {
-            return self.inner.shared.damage.report_comparison(reason);
+            return self.inner.shared.corruption.report_comparison(reason);
         }
         if let Err(error) =
             self.inner.consensus.peers.ask(id, &peer.address, Call::Damaged(reason), ResponseTimeout::REQUEST).await

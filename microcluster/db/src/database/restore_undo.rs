@@ -13,7 +13,7 @@ use rusqlite::backup::{Backup, StepResult};
 use super::Database;
 use crate::state::disk::page_checksums::PageChecksums;
 use crate::state::operation::vfs::{self, MainFile};
-use crate::state::{Damage, SnapshotError, check_space, open_read_only, read_position, state_file};
+use crate::state::{Corruption, SnapshotError, check_space, open_read_only, read_position, state_file};
 use crate::support::bulk_io::BulkWriter;
 use crate::support::errors::ignore_missing;
 use crate::support::files::File;
@@ -49,19 +49,20 @@ impl Database {
         &self,
         read: impl FnOnce(&Connection, &PageChecksums) -> Result<T, SnapshotError>,
     ) -> Result<T, SnapshotError> {
-        let (dir, damage) = (self.state_dir(), Arc::<Damage>::default());
+        let (dir, corruption) = (self.state_dir(), Arc::<Corruption>::default());
         let corrupt = |reason| SnapshotError::Damaged { reason };
         if dir.join(VERDICT).try_exists()? {
             return Err(corrupt(fs::read_to_string(dir.join(VERDICT))?));
         }
-        let checksums = match PageChecksums::attach_final(&dir.join(state_files::REPLACED), &dir.join(MARK), &damage) {
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(corrupt(error.to_string())),
-            attached => attached?,
-        };
+        let checksums =
+            match PageChecksums::attach_final(&dir.join(state_files::REPLACED), &dir.join(MARK), &corruption) {
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(corrupt(error.to_string())),
+                attached => attached?,
+            };
         let result = open_read_only(&dir.join(state_files::REPLACED))
             .map_err(Into::into)
             .and_then(|file| read(&file, &checksums));
-        damage.verdict().map_or(result, |reason| Err(corrupt(reason)))
+        corruption.verdict().map_or(result, |reason| Err(corrupt(reason)))
     }
 
     fn keeps_replaced(&self) -> bool {
@@ -79,7 +80,7 @@ impl Internal<Database> {
         fs::hard_link(&state, &held)?;
         // The newest transactions are in SQLite's write-ahead log.
         ignore_missing(fs::hard_link(state.with_extension(LOG), held.with_extension(LOG)))?;
-        Ok(HeldState { checksums, verdict: self.damage().verdict() })
+        Ok(HeldState { checksums, verdict: self.corruption().verdict() })
     }
 
     /// Keeps the held state if the log entry `restored` has replaced it, and returns whether it did.

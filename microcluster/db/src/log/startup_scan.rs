@@ -224,7 +224,7 @@ impl Scan<'_> {
         })
     }
 
-    /// Accepts zeros or a torn write after the last intact group, and rejects damage.
+    /// Accepts zeros or a torn write after the last intact group, and rejects corruption.
     fn check_end(&self, contents: &Contents<'_>, end: usize) -> Result<(), LogError> {
         if contents.bytes[end..].iter().all(|&byte| byte == 0) {
             return Ok(());

@@ -9,8 +9,8 @@ use rusqlite::Connection;
 
 use super::{Draft, OfflineError, Outline, current, file_error, open_log, standing};
 use crate::entry::{is_checksum_mismatch, is_corruption};
-use crate::state::disk::corruption;
-use crate::state::disk::damage::verdict_of;
+use crate::state::disk::condemnation;
+use crate::state::disk::corruption::verdict_of;
 use crate::state::disk::page_checksums::{PageChecksums, sidecar_of};
 use crate::state::integrity::{Findings, table_names};
 use crate::state::operation::attempt;
@@ -127,7 +127,7 @@ pub fn accept(dir: &Path) -> Result<(), OfflineError> {
             .and_then(|()| files::sync(&dir.join(state_files::STATE)))
             .map_err(file_error("remove", &file))?;
     }
-    corruption::pardon(dir).map_err(file_error("cancel the rebuild of", dir))
+    condemnation::pardon(dir).map_err(file_error("cancel the rebuild of", dir))
 }
 
 fn has_changed(connection: &Connection, table: &str) -> rusqlite::Result<bool> {

@@ -78,7 +78,7 @@ impl Consensus {
             let own = voters.contains(&self.node_id).then_some(Duration::ZERO);
             Some(slowest.max(nth_fastest(round_trips.chain(own), voters.len() / 2)?))
         });
-        let is_sound = self.shared.corruption.borrow().is_none() && self.shared.space.borrow().accepts_writes();
+        let is_sound = self.shared.condemnation.borrow().is_none() && self.shared.space.borrow().accepts_writes();
         LinkReport {
             unreachable: self.connectivity.unreachable(),
             quorum_round_trip: quorum_round_trip.filter(|_| status.voters.contains(&self.node_id)),

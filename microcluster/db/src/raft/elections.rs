@@ -204,7 +204,7 @@ impl Elections {
     /// Starts an election if a majority would vote for this member.
     async fn try_election(&self) {
         // A member with a corrupt state must not decide the outcome of writes if other voters can.
-        if self.shared.corruption.borrow().is_some() && !self.is_only_voter() {
+        if self.shared.condemnation.borrow().is_some() && !self.is_only_voter() {
             return;
         }
         if !self.floor.may_lead().await {

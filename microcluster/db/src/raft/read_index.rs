@@ -90,14 +90,14 @@ impl ReadIndex {
 
     /// Waits for the next comparison. Returns the reason if this member's state must no longer be used.
     pub async fn compared(&self) -> Option<String> {
-        let (mut agreed, mut corruption) =
-            (self.leadership.agreed.subscribe(), self.quorum.shared.corruption.subscribe());
+        let (mut agreed, mut condemnation) =
+            (self.leadership.agreed.subscribe(), self.quorum.shared.condemnation.subscribe());
         if self.is_compared() {
             return None;
         }
         // An error means that the database is closed.
         tokio::select! {
-            corrupt = corruption.wait_for(Option::is_some) => corrupt.ok().and_then(|reason| reason.clone()),
+            condemned = condemnation.wait_for(Option::is_some) => condemned.ok().and_then(|reason| reason.clone()),
             _ = agreed.changed() => None,
         }
     }

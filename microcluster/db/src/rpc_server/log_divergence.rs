@@ -15,7 +15,7 @@ use std::time::Duration;
 use super::Service;
 use crate::entry::{LogId, Vote};
 use crate::raft::AppendRequest;
-use crate::state::disk::corruption;
+use crate::state::disk::condemnation;
 
 /// How long to delay the response that the logs differ, because the leader asks again immediately.
 const RESPONSE_DELAY: Duration = Duration::from_millis(50);
@@ -79,10 +79,10 @@ impl Service {
             Compared::Same => _ = self.consensus.leadership.agreed.send_replace(Some(vote)),
             Compared::Unknown => {}
             Compared::Different(differs) => {
-                if self.shared.corruption.borrow().is_none() {
+                if self.shared.condemnation.borrow().is_none() {
                     let last = committed.unwrap_or(differs.local);
                     let detail = format!("up to log entry {} of term {}", last.index, last.leader_id.term);
-                    if let Err(error) = corruption::note_divergence(&self.dir, &detail) {
+                    if let Err(error) = condemnation::note_divergence(&self.dir, &detail) {
                         tracing::error!(%error, "cannot record that this member's log has diverged");
                     }
                     self.condemn(&differs.to_string());

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use super::activity::Activity;
 use super::budgets::Budgets;
-use super::disk::damage::Damage;
+use super::disk::corruption::Corruption;
 use super::disk::free_space::DiskSpace;
 use super::disk::page_checksums::PageChecksums;
 use super::disk::shortage::Shortage;
@@ -57,8 +57,8 @@ pub struct Replica {
     pub visible: Arc<AtomicU64>,
     pub access_index: AccessIndex,
     /// The reason why this member's files must not be used any more; `None` if they may be used.
-    pub corruption: watch::Sender<Option<String>>,
-    pub damage: Arc<Damage>,
+    pub condemnation: watch::Sender<Option<String>>,
+    pub corruption: Arc<Corruption>,
     pub divergence: DivergenceWatch,
     /// The index of the last entry that was in the log when this process opened it.
     pub(crate) inherited_until: AtomicU64,
@@ -89,7 +89,7 @@ impl Replica {
 
     /// Whether the replica is corrupt or has diverged, so that another voter should lead.
     pub fn needs_rebuild(&self) -> bool {
-        self.damage.is_known() || self.divergence.is_known()
+        self.corruption.is_known() || self.divergence.is_known()
     }
 
     /// The size of the state file, without its write-ahead log.
@@ -114,8 +114,8 @@ impl Replica {
     /// The digest of this member's state at `index`. [`Digest::Pending`] also if the member has not applied `index`
     /// yet.
     pub fn digest(&self, index: u64) -> Digest {
-        // A damaged member may never reach `index`.
-        if let Some(reason) = self.damage.of_state() {
+        // A corrupt member may never reach `index`.
+        if let Some(reason) = self.corruption.of_state() {
             return Digest::Damaged(reason);
         }
         match self.digests.get(index) {
@@ -126,7 +126,7 @@ impl Replica {
 
     /// Fails if the replica is known to be corrupt, so that it must not be copied.
     pub(crate) fn check_sound(&self) -> Result<(), SnapshotError> {
-        self.damage.of_state().map_or(Ok(()), |reason| Err(SnapshotError::Damaged { reason }))
+        self.corruption.of_state().map_or(Ok(()), |reason| Err(SnapshotError::Damaged { reason }))
     }
 
     /// Fails if another member must not get a copy of the replica.

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use parking_lot::Mutex;
 use rusqlite::{Connection, OpenFlags};
 
-use super::disk::damage::verdict_of;
+use super::disk::corruption::verdict_of;
 use super::disk::page_checksums::sidecar_of;
 use super::error::WriterError;
 use super::layout::STATE_PREFIX;

@@ -101,8 +101,8 @@ impl StateMachine {
     {
         match self.retry_until.get() {
             Some(cancelled) => {
-                let Replica { shortage, disk, damage, .. } = &*self.shared;
-                Retry { dir: &self.dir, shortage, disk, damage, cancelled }.run(step).await
+                let Replica { shortage, disk, corruption, .. } = &*self.shared;
+                Retry { dir: &self.dir, shortage, disk, corruption, cancelled }.run(step).await
             }
             None => step().await,
         }

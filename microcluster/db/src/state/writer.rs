@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::apply::{Applier, Candidate};
 use super::budgets::Budgets;
-use super::disk::damage::{Damage, ReadFailure};
+use super::disk::corruption::{Corruption, ReadFailure};
 use super::disk::free_space::DiskSpace;
 use super::disk::page_checksums::PageChecksums;
 use super::divergence::{Divergence, DivergenceWatch};
@@ -120,12 +120,12 @@ impl Writer {
         budgets: Budgets,
         disk: Arc<DiskHealth>,
     ) -> Result<(Writer, Arc<Replica>, Position), WriterError> {
-        let damage = Arc::<Damage>::default();
+        let corruption = Arc::<Corruption>::default();
         // SQLite reports a page that does not match its checksum as an I/O error.
         let corrupt = |reason| WriterError::Damaged(io::Error::new(io::ErrorKind::InvalidData, reason));
-        Writer::open(dir, budgets, disk, &damage).map_err(|error| match damage.verdict() {
-            Some(reason) if damage.reports() > 0 => corrupt(reason),
-            _ if damage.failed_reads().values().any(|it| *it == ReadFailure::Error) => {
+        Writer::open(dir, budgets, disk, &corruption).map_err(|error| match corruption.verdict() {
+            Some(reason) if corruption.reports() > 0 => corrupt(reason),
+            _ if corruption.failed_reads().values().any(|it| *it == ReadFailure::Error) => {
                 WriterError::Unreadable(error.into())
             }
             _ => error,
@@ -136,7 +136,7 @@ impl Writer {
         dir: &Path,
         budgets: Budgets,
         disk: Arc<DiskHealth>,
-        damage: &Arc<Damage>,
+        corruption: &Arc<Corruption>,
     ) -> Result<(Writer, Arc<Replica>, Position), WriterError> {
         disk.watch(dir)?;
         state_file::complete_install(dir, &disk)?;
@@ -146,15 +146,15 @@ impl Writer {
         state_file::remove_others(dir)?;
         super::execution::determinism::check_build().map_err(ApplyError::from)?;
         state_file::create_missing(&path)?;
-        let checksums = PageChecksums::attach(&path, damage).map_err(|error| match error.raw_os_error() {
+        let checksums = PageChecksums::attach(&path, corruption).map_err(|error| match error.raw_os_error() {
             Some(libc::EIO) => WriterError::Unreadable(error.into()),
             _ => WriterError::Damaged(error),
         })?;
-        damage.start_storing(&path, &disk);
+        corruption.start_storing(&path, &disk);
         super::wal::recovery::recover(dir, &path, &disk)?;
         let mut applier = open_applier(&path, &checksums, &disk)?;
         if !checksums.is_checked() {
-            damage.request_check();
+            corruption.request_check();
         }
         // openraft counts the present state as a snapshot, and could purge the log up to it.
         state_file::sync(&path, &disk)?;
@@ -165,7 +165,7 @@ impl Writer {
             quotas: Arc::new(Quotas::new(&budgets, dir)),
             budgets,
             waiters: Waiters::default(),
-            readers: Readers::new(path.clone(), Arc::clone(damage)),
+            readers: Readers::new(path.clone(), Arc::clone(corruption)),
             gate: Arc::default(),
             activity: Arc::default(),
             digests: Digests::default(),
@@ -174,8 +174,8 @@ impl Writer {
             applied: watch::Sender::new(applied),
             visible: Arc::new(AtomicU64::new(applied)),
             access_index: applier.access_index.clone(),
-            corruption: watch::Sender::new(None),
-            damage: Arc::clone(damage),
+            condemnation: watch::Sender::new(None),
+            corruption: Arc::clone(corruption),
             divergence: DivergenceWatch::default(),
             inherited_until: AtomicU64::default(),
             log: OnceLock::new(),
@@ -191,7 +191,7 @@ impl Writer {
         });
         shared.divergence.publish(applier.divergence());
         let (jobs, receiver) = mpsc::channel(JOBS_MAX);
-        let checkpointer = Arc::new(Checkpointer::start(Arc::clone(damage), Arc::clone(&shared.disk))?);
+        let checkpointer = Arc::new(Checkpointer::start(Arc::clone(corruption), Arc::clone(&shared.disk))?);
         shared.live_files.set(&path);
         checkpointer.follow(applier.connection_mut())?;
         let state = WriterThread::new(dir, path, applier, checksums, &shared, &checkpointer);

@@ -170,7 +170,7 @@ impl Scenario {
         match open_state(dir) {
             Ok(state) => {
                 // As a member does in the background. The verdict ends if the start has dropped a corrupt frame.
-                if state.shared().damage.is_known() {
+                if state.shared().corruption.is_known() {
                     drop(scrub::check_replica(state.shared(), &Meter::default()));
                 }
                 self.serve(&state).await
@@ -201,8 +201,8 @@ impl Scenario {
                 Outcome::Harmless
             }
             Err(error) => {
-                let is_reported = shared.damage.is_known()
-                    || scrub::check_replica(shared, &meter).is_err() && shared.damage.is_known();
+                let is_reported = shared.corruption.is_known()
+                    || scrub::check_replica(shared, &meter).is_err() && shared.corruption.is_known();
                 assert!(is_reported, "{}: {error:?} is not reported", self.case);
                 Outcome::Detected
             }

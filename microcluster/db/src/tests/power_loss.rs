@@ -315,7 +315,7 @@ impl Round {
             self.machine.go_dark();
         }
         let Open { log, state, pinned, .. } = open;
-        assert_eq!(state.shared().damage.reason(), None, "{}", self.place());
+        assert_eq!(state.shared().corruption.reason(), None, "{}", self.place());
         drop((pinned, state));
         log.close().await;
         drop(log);

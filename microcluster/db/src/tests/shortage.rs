@@ -157,11 +157,11 @@ fn a_member_notices_each_lost_file_and_accepts_no_writes_until_it_returns() {
             let (db, path) = (cluster.db(1), cluster.dir(1).join(lost));
             let away = cluster.dir(1).join("away");
             std::fs::rename(&path, &away).unwrap();
-            until("the loss is noticed", || async { db.internal().damage().is_known() }).await;
+            until("the loss is noticed", || async { db.internal().corruption().is_known() }).await;
             let error = db.execute("INSERT INTO t VALUES (1)", ()).await.unwrap_err().to_string();
             assert!(error.contains(&format!("{lost} was deleted")), "{error}");
             std::fs::rename(away, path).unwrap();
-            until("the file is back", || async { !db.internal().damage().is_known() }).await;
+            until("the file is back", || async { !db.internal().corruption().is_known() }).await;
             db.execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
         });
     }

@@ -232,7 +232,7 @@ impl Forwarder {
                     return Err(Error::ShuttingDown);
                 }
                 tokio::select! {
-                    corruption = self.read_index.compared() => if let Some(reason) = corruption {
+                    condemnation = self.read_index.compared() => if let Some(reason) = condemnation {
                         return Err(Error::NoQuorum { detail: format!("this member is being rebuilt: {reason}") });
                     },
                     changed = status.changed() => if changed.is_err() { return Err(Error::ShuttingDown) },

@@ -11,8 +11,8 @@ use microcluster_client::{Empty, MemberVerdict, RepairProgress, StepProgress, Ve
 use crate::api::context::RequestContext;
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::PathName;
-use crate::cluster::join::divergence_repair;
-use crate::cluster::{Node, divergence_check};
+use crate::cluster::Node;
+use crate::cluster::rebuild::{divergence_check, divergence_repair};
 use crate::db::{self, AsInternal, PROTOCOL};
 use crate::error::{Error, Result};
 use crate::state::State;

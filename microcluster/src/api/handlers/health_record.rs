@@ -66,8 +66,8 @@ pub(super) async fn collect(state: &State, node: &Node, caller: &Caller, tests_w
     record.shortage = node.shortage();
     record.large_wal = database.wal_report();
     record.storage_errors = database.disk().failures();
-    record.damage = node.damage().filter(|_| node.system_db.status().nodes.len() == 1);
-    record.corruption = database.damage().reason().or_else(|| node.damage());
+    record.damage = node.unusable_database().filter(|_| node.system_db.status().nodes.len() == 1);
+    record.corruption = database.corruption().reason().or_else(|| node.unusable_database());
     record.rebuild_obstacle = state.rebuild_obstacle();
     record.lag = database.lag().map(|lag| lag.to_string());
     record.tasks = state.supervisor().report();

@@ -6,7 +6,7 @@ use axum::response::{IntoResponse, Response};
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, PathName};
 use crate::api::forwarding::leader_forwarding::{self, Outcome};
-use crate::cluster::join::rebuild_admission::RebuildRequest;
+use crate::cluster::rebuild::readmission::RebuildRequest;
 use crate::error::Result;
 use crate::state::State;
 
@@ -14,7 +14,7 @@ use crate::state::State;
 /// forwarded, because a majority without data leaves no leader, and `status` has to say why.
 pub async fn member_readmit(state: State, PathName(name): PathName, request: Request) -> Result<Response> {
     let node = state.node()?;
-    node.liveness.record_damage(name.clone());
+    node.liveness.record_rebuild_request(name.clone());
     let request = match leader_forwarding::to_leader(&state, request).await? {
         Outcome::Here(request) => request,
         Outcome::Responded(response) => return Ok(response),

@@ -42,7 +42,7 @@ pub(crate) struct Liveness {
     /// When each member last checked its membership here, which proves that it can reach this member.
     heard_from: Mutex<HashMap<NodeId, Instant>>,
     /// When each member last asked this one for a rebuild.
-    damaged: Mutex<HashMap<Name, Instant>>,
+    rebuild_requests: Mutex<HashMap<Name, Instant>>,
     /// The members that respond to this member but cannot connect to it.
     not_reached_by: Mutex<Vec<Name>>,
     /// The members whose clock skew this leader has already logged.
@@ -66,7 +66,7 @@ impl Liveness {
             stalled: Mutex::default(),
             lagging: Mutex::default(),
             heard_from: Mutex::default(),
-            damaged: Mutex::default(),
+            rebuild_requests: Mutex::default(),
             not_reached_by: Mutex::default(),
             wrong_clocks: Mutex::default(),
             last_roles: Mutex::default(),
@@ -123,14 +123,14 @@ impl Liveness {
     }
 
     /// Records that a member has asked to be rebuilt. The member repeats the request until a leader agrees.
-    pub fn record_damage(&self, name: Name) {
-        let mut damaged = self.damaged.lock();
-        damaged.retain(|_, asked_at| asked_at.elapsed() < CONTACT_LIFETIME);
-        damaged.insert(name, Instant::now());
+    pub fn record_rebuild_request(&self, name: Name) {
+        let mut rebuild_requests = self.rebuild_requests.lock();
+        rebuild_requests.retain(|_, asked_at| asked_at.elapsed() < CONTACT_LIFETIME);
+        rebuild_requests.insert(name, Instant::now());
     }
 
-    fn is_damaged(&self, name: &Name) -> bool {
-        self.damaged.lock().get(name).is_some_and(|asked_at| asked_at.elapsed() < CONTACT_LIFETIME)
+    fn awaits_rebuild(&self, name: &Name) -> bool {
+        self.rebuild_requests.lock().get(name).is_some_and(|asked_at| asked_at.elapsed() < CONTACT_LIFETIME)
     }
 
     fn has_heard_from(&self, id: NodeId) -> bool {

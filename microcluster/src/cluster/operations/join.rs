@@ -3,11 +3,8 @@
 
 pub mod admission;
 mod applicants;
-pub(crate) mod divergence_repair;
 pub(crate) mod eligibility;
 mod reachability;
-pub mod rebuild_admission;
-pub mod rebuild_turns;
 pub mod tokens;
 
 use std::collections::BTreeSet;

@@ -80,7 +80,7 @@ impl Backlog {
         };
         let is_disk_full = || *shared.space.borrow() == DiskSpace::None;
         // Such a member will not apply these entries, and the rebuilds may need it for their quorum.
-        let awaits_rebuild = || shared.damage.is_known() && shared.has_shortage();
+        let awaits_rebuild = || shared.corruption.is_known() && shared.has_shortage();
         let is_full = || self.is_full(*shared.applied.borrow(), known) && !awaits_rebuild();
         if !request.entries.is_empty() && (is_disk_full() || is_full()) {
             // Raft hears immediately from the leader, learns what is committed, and checks whether the entries fit.

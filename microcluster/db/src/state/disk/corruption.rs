@@ -1,97 +1,345 @@
-//! Distinguishes corruption from the normal effects of a crash, and records it until the member is rebuilt.
+//! Whether this member's replica is known to be corrupt.
+//!
+//! A corrupt member is not condemned: it votes, and serves the requests that do not meet the corruption. It only avoids
+//! leading, sends no snapshot, and does not count in a comparison. The daemon condemns it once its rebuild can start.
+//!
+//! Corruption of the state file is a stored [`CorruptionVerdict`]. It ends with that file, with a salvage, or when the
+//! check that raised it passes. A [`Fault`] counts as corruption only while it lasts, and is not stored.
 
-use std::fs;
+mod verdict;
+
+use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use crate::entry::{LogId, NodeId, Vote, is_corruption};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+
+use crate::entry::is_corruption;
 use crate::state::error::ApplyError;
-use crate::support::errors::ignore_missing;
-use crate::support::files;
-use crate::support::state_files;
+use crate::support::disk_health::DiskHealth;
 
-/// A file in the database folder with the reason why the database must not be used any more. Removed with the folder.
-const MARKER: &str = state_files::CONDEMNED;
-/// An empty file next to it, if the reason is a corrupt state file, which an operator may accept.
-const PARDONABLE: &str = state_files::CONDEMNED_FOR_DAMAGE;
+pub(crate) use verdict::{CorruptionVerdict, path_of as verdict_of};
 
-/// A file in the folder of a database that has applied entries which the leader lacks. It describes them.
-pub const DIVERGENCE_NOTE: &str = state_files::DIVERGED;
+/// How many failed reads are repeated. The first corrupt pages up to this number are stored before their reads return.
+const FAILED_READS_MAX: usize = 32;
+/// The name of [`Corruption::save`] in [`DiskHealth`].
+pub(crate) const SAVE: &str = "record whether its database is corrupt";
 
-/// The ends of a member's log and of its state.
-pub(crate) struct Standing {
-    pub vote: Option<Vote>,
-    pub purged: Option<LogId>,
-    pub last: Option<LogId>,
-    pub applied: Option<LogId>,
-    /// The index of the snapshot with which the state file began.
-    pub snapshot: u64,
+/// Shared by everything that reads the state file.
+#[derive(Default)]
+pub struct Corruption {
+    known: watch::Sender<KnownCorruption>,
+    /// Held during syncs. `None` if nothing may be stored.
+    store: Mutex<Option<Store>>,
+    check_due: Notify,
 }
 
-impl Standing {
-    /// Fails if files of a member are missing or changed. A member has voted or accepted a leader, so its log has a
-    /// vote, and its log and its state must fit together. A crash does not break these rules.
-    pub fn check(&self) -> Result<(), String> {
-        let index = |log_id: Option<LogId>| log_id.map_or(0, |log_id| log_id.index);
-        let (applied, purged, last) = (index(self.applied), index(self.purged), index(self.last));
-        if self.vote.is_none() {
-            return Err("the Raft log contains no vote, so it is not this member's original log".to_owned());
+#[derive(Default)]
+struct KnownCorruption {
+    verdict: Option<Arc<CorruptionVerdict>>,
+    /// Counts all reports, including repeated ones.
+    reports: u64,
+    /// The next check may end the verdict.
+    is_in_doubt: bool,
+    /// A statement has raised the verdict, and only a restart repeats it.
+    has_failed_statement: bool,
+    faults: BTreeMap<Fault, String>,
+    failed_reads: BTreeMap<Place, ReadFailure>,
+}
+
+struct Store {
+    state: PathBuf,
+    health: Arc<DiskHealth>,
+    saved: Option<Arc<CorruptionVerdict>>,
+}
+
+/// Corruption that a restart would find again.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Fault {
+    LostFile,
+    UnreadablePage,
+    /// The state is still a sound source of copies.
+    CorruptLog,
+}
+
+/// Which of its two files SQLite accesses.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum FileKind {
+    Database,
+    Wal,
+}
+
+/// A file, and an offset in it.
+pub(crate) type Place = (FileKind, u64);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ReadFailure {
+    Error,
+    Mismatch,
+}
+
+impl Corruption {
+    /// Describes the corrupt, unreadable or missing data.
+    pub fn reason(&self) -> Option<String> {
+        self.of_state().or_else(|| self.fault(Fault::CorruptLog))
+    }
+
+    /// Why the state must not be copied.
+    pub fn of_state(&self) -> Option<String> {
+        self.verdict().or_else(|| self.fault(Fault::LostFile)).or_else(|| self.fault(Fault::UnreadablePage))
+    }
+
+    /// Whether there is a [reason](Corruption::reason).
+    pub fn is_known(&self) -> bool {
+        self.known.borrow().is_corrupt()
+    }
+
+    /// Returns once there is a [reason](Corruption::reason).
+    pub async fn found(&self) {
+        // The sender lives as long as `self`.
+        drop(self.known.subscribe().wait_for(KnownCorruption::is_corrupt).await);
+    }
+
+    /// The verdict, if it rests on the integrity check alone. A changed collation or function can cause such a verdict
+    /// on a healthy disk.
+    pub fn inconsistency(&self) -> Option<String> {
+        let known = self.known.borrow();
+        let verdict = known.verdict.as_ref().filter(|_| known.faults.is_empty() && !known.has_failed_statement)?;
+        (verdict.is_malformed && verdict.pages.is_empty() && !verdict.needs_checksums).then(|| verdict.reason.clone())
+    }
+
+    pub(crate) fn fault(&self, fault: Fault) -> Option<String> {
+        self.known.borrow().faults.get(&fault).cloned()
+    }
+
+    /// Starts a fault, or ends it with `None`.
+    pub(crate) fn set_fault(&self, fault: Fault, reason: Option<String>) {
+        match (self.fault(fault), reason) {
+            (None, Some(reason)) => {
+                tracing::error!(reason, "the database of this member is corrupt; check its disk");
+                self.known.send_modify(|known| drop(known.faults.insert(fault, reason)));
+            }
+            (Some(reason), None) => {
+                tracing::info!(reason, "a fault of the database's files has ended");
+                self.known.send_modify(|known| drop(known.faults.remove(&fault)));
+                self.request_check();
+            }
+            _ => {}
         }
-        if applied < purged {
-            return Err(format!(
-                "the state file ends at log entry {applied}, but the log begins behind entry {purged}"
-            ));
-        }
-        // A crash may come after the installation of a snapshot, but before the purge of the log.
-        if last < applied && applied != self.snapshot {
-            return Err(format!("the log ends at entry {last}, but entry {applied} was applied already"));
-        }
-        Ok(())
+    }
+
+    /// Has the state file checked in the background.
+    pub(crate) fn request_check(&self) {
+        self.check_due.notify_one();
+    }
+
+    pub(crate) async fn check_requested(&self) {
+        self.check_due.notified().await;
     }
 }
 
-/// Records on stable storage that the database of this node in `dir` must not be used any more.
-pub(crate) fn condemn(dir: &Path, node_id: NodeId, reason: &str) -> io::Result<()> {
-    let path = dir.join(MARKER);
-    fs::write(&path, format!("{node_id} {reason}"))?;
-    files::sync(&path)?;
-    files::sync(dir)
-}
+/// The verdict. The methods that change it block until it is stored.
+impl Corruption {
+    /// The first reason why the state file is corrupt.
+    pub(crate) fn verdict(&self) -> Option<String> {
+        self.known.borrow().verdict.as_ref().map(|verdict| verdict.reason.clone())
+    }
 
-/// Lets [`pardon`] undo the condemnation that follows, which syncs `dir`.
-pub(crate) fn allow_salvage(dir: &Path) -> io::Result<()> {
-    fs::write(dir.join(PARDONABLE), "")
-}
+    /// Whether there is a verdict that no pending check could end.
+    pub(crate) fn is_certain(&self) -> bool {
+        let known = self.known.borrow();
+        known.verdict.is_some() && !known.is_in_doubt
+    }
 
-/// Condemns a closed database, in a way that a salvage can undo.
-pub fn condemn_for_damage(dir: &Path, node_id: NodeId, reason: &str) -> io::Result<()> {
-    allow_salvage(dir).and_then(|()| condemn(dir, node_id, reason))
-}
+    /// How often this process has found corruption.
+    pub(crate) fn reports(&self) -> u64 {
+        self.known.borrow().reports
+    }
 
-/// Lets a database be used again that was condemned only for its corrupt state file.
-pub(crate) fn pardon(dir: &Path) -> io::Result<()> {
-    if dir.join(PARDONABLE).try_exists()? {
-        for name in [MARKER, PARDONABLE] {
-            ignore_missing(fs::remove_file(dir.join(name))).and_then(|()| files::sync(dir))?;
+    /// The right checksums of the corrupt pages, by offset.
+    pub(super) fn corrupt_pages(&self) -> BTreeMap<u64, u32> {
+        self.known.borrow().verdict.as_ref().map(|verdict| verdict.pages.clone()).unwrap_or_default()
+    }
+
+    /// Reports that SQLite has failed a statement because the file is corrupt.
+    pub(crate) fn report(&self, reason: String) {
+        self.known.send_modify(|known| known.has_failed_statement = true);
+        self.report_finding(reason);
+    }
+
+    /// Reports a finding of the integrity check.
+    pub(crate) fn report_finding(&self, reason: String) {
+        self.known.send_modify(|known| self.raise(known, reason).is_malformed = true);
+        self.save();
+    }
+
+    /// Reports the result of a comparison, which may only repeat what this member has said, or is about to retract.
+    pub(crate) fn report_comparison(&self, reason: String) {
+        self.known.send_modify(|known| {
+            if !known.is_corrupt() {
+                self.raise(known, reason).is_malformed = true;
+                known.is_in_doubt = true;
+            }
+        });
+        self.save();
+    }
+
+    /// Reports a read that does not match its checksum, which is `sum` for a page of the database file.
+    pub(super) fn report_mismatch(&self, reason: String, place: Place, sum: Option<u32>, is_state: impl Fn() -> bool) {
+        // Under the lock, because the verdict of a replaced file must not pass to its successor.
+        let is_urgent = self.known.send_if_modified(|known| {
+            if !is_state() {
+                return false;
+            }
+            known.note_failed_read(place, ReadFailure::Mismatch);
+            let verdict = self.raise(known, reason);
+            verdict.pages.extend(sum.map(|sum| (place.1, sum)));
+            verdict.needs_checksums |= sum.is_none();
+            verdict.pages.len() <= FAILED_READS_MAX
+        });
+        if is_urgent {
+            self.save();
         }
     }
-    Ok(())
+
+    /// Called when a corrupt page keeps the check from finding the others.
+    pub(crate) fn note_unlisted_pages(&self) {
+        self.known
+            .send_modify(|known| known.verdict.iter_mut().for_each(|it| Arc::make_mut(it).needs_checksums = true));
+        self.save();
+    }
+
+    /// Ends the verdict if a check that began after `reports` reports has passed. `has_sound_indexes` is `None` if the
+    /// check has failed.
+    pub(crate) fn conclude_check(&self, reports: u64, has_sound_indexes: Option<bool>) {
+        self.known.send_modify(|known| {
+            let is_unchallenged = known.reports == reports && !known.has_failed_statement;
+            let passes = |verdict: &CorruptionVerdict| {
+                has_sound_indexes.is_some_and(|is_sound| is_sound || !verdict.is_malformed)
+            };
+            if let Some(verdict) = known.verdict.take_if(|verdict| is_unchallenged && passes(verdict)) {
+                tracing::warn!(reason = verdict.reason, "the database is no longer corrupt; still check its disk");
+            }
+            known.is_in_doubt &= known.reports != reports;
+        });
+        self.save();
+    }
+
+    /// Continues with the verdict of an earlier process.
+    pub(super) fn adopt(&self, verdict: CorruptionVerdict) {
+        self.known.send_modify(|known| {
+            for offset in verdict.pages.keys() {
+                known.note_failed_read((FileKind::Database, *offset), ReadFailure::Mismatch);
+            }
+            (known.verdict, known.is_in_doubt) = (Some(Arc::new(verdict)), true);
+        });
+        self.request_check();
+    }
+
+    /// Stores the verdict of the file `state` from now on.
+    pub(crate) fn start_storing(&self, state: &Path, health: &Arc<DiskHealth>) {
+        let saved = self.known.borrow().verdict.clone();
+        if let Some(verdict) = &saved {
+            tracing::error!(reason = verdict.reason, "the database of this member was found corrupt before this start");
+        }
+        *self.store.lock() = Some(Store { state: state.to_owned(), health: Arc::clone(health), saved });
+    }
+
+    /// Called when the database closes, because a rebuild may give its paths to other files.
+    pub(crate) fn stop_storing(&self) {
+        self.save();
+        *self.store.lock() = None;
+    }
+
+    /// Called when the file `state` has replaced the former one.
+    pub(crate) fn follow(&self, state: &Path) {
+        let mut store = self.store.lock();
+        self.known.send_modify(|known| {
+            known.faults.remove(&Fault::UnreadablePage);
+            *known = KnownCorruption {
+                reports: known.reports + 1,
+                faults: std::mem::take(&mut known.faults),
+                ..KnownCorruption::default()
+            };
+        });
+        if let Some(store) = store.as_mut() {
+            // The next start removes what remains of the former file.
+            store.save(None);
+            store.health.note_success(SAVE);
+            (store.state, store.saved) = (state.to_owned(), None);
+        }
+        self.request_check();
+    }
+
+    /// Brings the stored verdict up to date. A failure is reported, and the next call tries again.
+    pub(crate) fn save(&self) {
+        if let Some(store) = self.store.lock().as_mut() {
+            let verdict = self.known.borrow().verdict.clone();
+            store.save(verdict);
+        }
+    }
+
+    fn raise<'a>(&self, known: &'a mut KnownCorruption, reason: String) -> &'a mut CorruptionVerdict {
+        (known.reports, known.is_in_doubt) = (known.reports + 1, false);
+        Arc::make_mut(known.verdict.get_or_insert_with(|| {
+            tracing::error!(reason, "the database of this member is corrupt; check its disk");
+            // It finds the other corrupt pages.
+            self.request_check();
+            Arc::new(CorruptionVerdict { reason, ..CorruptionVerdict::default() })
+        }))
+    }
 }
 
-/// Leaves a note for the member that replaces this database. The caller syncs `dir`, by condemning the database.
-pub(crate) fn note_divergence(dir: &Path, detail: &str) -> io::Result<()> {
-    let path = dir.join(DIVERGENCE_NOTE);
-    fs::write(&path, detail)?;
-    files::sync(&path)
+/// The reads that are repeated until they succeed.
+impl Corruption {
+    pub(crate) fn failed_reads(&self) -> BTreeMap<Place, ReadFailure> {
+        self.known.borrow().failed_reads.clone()
+    }
+
+    /// Returns once there are any.
+    pub(crate) async fn read_failed(&self) {
+        // The sender lives as long as `self`.
+        drop(self.known.subscribe().wait_for(|known| !known.failed_reads.is_empty()).await);
+    }
+
+    pub(super) fn note_read_error(&self, place: Place) {
+        self.known.send_modify(|known| known.note_failed_read(place, ReadFailure::Error));
+    }
+
+    /// Called when a read no longer fails in this way.
+    pub(crate) fn note_good_read(&self, place: Place, failure: ReadFailure) {
+        self.known.send_modify(|known| {
+            known.failed_reads.retain(|other, how| (*other, *how) != (place, failure));
+            let Some(verdict) = known.verdict.as_mut().filter(|_| failure == ReadFailure::Mismatch) else { return };
+            Arc::make_mut(verdict).pages.retain(|offset, _| (FileKind::Database, *offset) != place);
+            if !known.failed_reads.values().any(|how| *how == failure) {
+                known.is_in_doubt = true;
+                self.request_check();
+            }
+        });
+    }
 }
 
-/// The reason why the database of this node in `dir` must not be used; `None` if it may be used. Ignores the reason of
-/// an earlier node.
-pub fn condemned(dir: &Path, node_id: NodeId) -> io::Result<Option<String>> {
-    match fs::read_to_string(dir.join(MARKER)) {
-        Ok(text) => Ok(text.strip_prefix(&format!("{node_id} ")).map(str::to_owned)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error),
+impl KnownCorruption {
+    fn is_corrupt(&self) -> bool {
+        self.verdict.is_some() || !self.faults.is_empty()
+    }
+
+    fn note_failed_read(&mut self, place: Place, failure: ReadFailure) {
+        if self.failed_reads.len() < FAILED_READS_MAX && self.failed_reads.get(&place) != Some(&ReadFailure::Mismatch) {
+            self.failed_reads.insert(place, failure);
+        }
+    }
+}
+
+impl Store {
+    fn save(&mut self, verdict: Option<Arc<CorruptionVerdict>>) {
+        if verdict != self.saved || self.health.is_failing(SAVE) {
+            self.health.note(SAVE, &verdict::store(&self.state, verdict.as_deref(), &self.health));
+            self.saved = verdict;
+        }
     }
 }
 
@@ -113,43 +361,4 @@ pub(crate) fn means_corruption(error: &(dyn std::error::Error + 'static)) -> boo
         next = error.source();
     }
     false
-}
-
-#[cfg(test)]
-mod tests {
-
-    use super::*;
-    use crate::entry::LeaderId;
-
-    fn at(index: u64) -> Option<LogId> {
-        (index > 0).then(|| LogId::new(LeaderId { term: 1, node_id: 1 }, index))
-    }
-
-    fn standing(purged: u64, last: u64, applied: u64, snapshot: u64) -> Standing {
-        Standing { vote: Some(Vote::new(1, 1)), purged: at(purged), last: at(last), applied: at(applied), snapshot }
-    }
-
-    #[test]
-    fn a_crash_is_not_damage() {
-        for whole in [
-            standing(0, 5, 0, 0),
-            standing(0, 5, 5, 0),
-            standing(4, 9, 4, 0),
-            standing(9, 9, 9, 0),
-            // Stopped between the installation of a snapshot and the purge of the log.
-            standing(0, 3, 90, 90),
-            standing(0, 0, 0, 0),
-        ] {
-            assert_eq!(whole.check(), Ok(()));
-        }
-    }
-
-    #[test]
-    fn errors_name_what_is_lost() {
-        let reason = |standing: Standing| standing.check().err().unwrap_or_default();
-        assert!(reason(standing(10, 20, 0, 0)).contains("begins behind entry 10"));
-        assert!(reason(standing(0, 3, 5, 0)).contains("entry 5 was applied"));
-        assert!(reason(standing(0, 3, 95, 90)).contains("entry 95 was applied"));
-        assert!(reason(Standing { vote: None, ..standing(0, 0, 0, 0) }).contains("no vote"));
-    }
 }

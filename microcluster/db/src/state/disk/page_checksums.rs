@@ -6,7 +6,7 @@
 //!
 //! A false alarm could hit all members together. So whenever it is uncertain whether the stored checksums belong to the
 //! files, they are discarded, and *learned* again from the pages as they are. Pages that are known to be corrupt
-//! keep theirs, which the [`DamageVerdict`] has.
+//! keep theirs, which the [`CorruptionVerdict`] has.
 
 mod sidecar;
 mod table;
@@ -21,7 +21,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-use super::damage::{Damage, DamageVerdict, FileKind};
+use super::corruption::{Corruption, CorruptionVerdict, FileKind};
 use crate::support::disk_health::DiskHealth;
 use sidecar::{Origin, Sidecar};
 use table::{Table, UNKNOWN, checksum};
@@ -42,7 +42,7 @@ pub(crate) struct PageChecksums {
     table: Mutex<Table>,
     /// Locked before `table`, and held during syncs, for which reads must not wait. `None` if nothing may be stored.
     sidecar: Mutex<Option<Sidecar>>,
-    damage: Arc<Damage>,
+    corruption: Arc<Corruption>,
     is_attached: AtomicBool,
     origin: Origin,
 }
@@ -52,27 +52,27 @@ pub(crate) struct Attached(Arc<PageChecksums>);
 
 impl PageChecksums {
     /// Loads the checksums and the verdict of a state file, before any connection opens it. Changes no file.
-    pub fn attach(path: &Path, damage: &Arc<Damage>) -> io::Result<Attached> {
+    pub fn attach(path: &Path, corruption: &Arc<Corruption>) -> io::Result<Attached> {
         let path = path.canonicalize()?;
         let earlier = REGISTRY.lock().remove(&path);
         if let Some(earlier) = earlier.as_ref().and_then(Weak::upgrade) {
             *earlier.sidecar.lock() = None;
         }
-        Ok(PageChecksums::load(path, damage)?.register(&mut REGISTRY.lock()))
+        Ok(PageChecksums::load(path, corruption)?.register(&mut REGISTRY.lock()))
     }
 
     /// Like [`PageChecksums::attach`], unless this process already verifies the file.
-    pub fn attach_as_guest(path: &Path, damage: &Arc<Damage>) -> io::Result<Option<Attached>> {
-        let loaded = PageChecksums::load(path.canonicalize()?, damage)?;
+    pub fn attach_as_guest(path: &Path, corruption: &Arc<Corruption>) -> io::Result<Option<Attached>> {
+        let loaded = PageChecksums::load(path.canonicalize()?, corruption)?;
         let mut registry = REGISTRY.lock();
         let has_owner = registry.get(&loaded.path).and_then(Weak::upgrade).is_some_and(|owner| owner.is_attached());
         Ok((!has_owner).then(|| loaded.register(&mut registry)))
     }
 
     /// Attaches the checksums that [`PageChecksums::store_final`] has stored in `sums`.
-    pub fn attach_final(path: &Path, sums: &Path, damage: &Arc<Damage>) -> io::Result<Attached> {
+    pub fn attach_final(path: &Path, sums: &Path, corruption: &Arc<Corruption>) -> io::Result<Attached> {
         let table = sidecar::load_final(path, sums)?;
-        Ok(PageChecksums::new(path.canonicalize()?, table, Origin::Current, damage).register(&mut REGISTRY.lock()))
+        Ok(PageChecksums::new(path.canonicalize()?, table, Origin::Current, corruption).register(&mut REGISTRY.lock()))
     }
 
     /// Stores the checksums of a file that is no longer the state, but is kept.
@@ -81,22 +81,22 @@ impl PageChecksums {
         sidecar::store_final(table, sums, Arc::clone(health))
     }
 
-    fn load(path: PathBuf, damage: &Arc<Damage>) -> io::Result<PageChecksums> {
+    fn load(path: PathBuf, corruption: &Arc<Corruption>) -> io::Result<PageChecksums> {
         let (mut table, origin) = sidecar::load(&path)?;
-        if let Some(verdict) = DamageVerdict::load(&path)? {
+        if let Some(verdict) = CorruptionVerdict::load(&path)? {
             if verdict.needs_checksums && matches!(origin, Origin::Missing | Origin::Discarded(_)) {
                 let reason = format!("{}, and the checksums that tell the intact pages apart are lost", verdict.reason);
                 return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
             }
             table.corrupt.clone_from(&verdict.pages);
-            damage.adopt(verdict);
+            corruption.adopt(verdict);
         }
-        Ok(PageChecksums::new(path, table, origin, damage))
+        Ok(PageChecksums::new(path, table, origin, corruption))
     }
 
-    fn new(path: PathBuf, table: Table, origin: Origin, damage: &Arc<Damage>) -> PageChecksums {
-        let (table, sidecar, damage) = (Mutex::new(table), Mutex::default(), Arc::clone(damage));
-        PageChecksums { path, table, sidecar, damage, is_attached: AtomicBool::new(true), origin }
+    fn new(path: PathBuf, table: Table, origin: Origin, corruption: &Arc<Corruption>) -> PageChecksums {
+        let (table, sidecar, corruption) = (Mutex::new(table), Mutex::default(), Arc::clone(corruption));
+        PageChecksums { path, table, sidecar, corruption, is_attached: AtomicBool::new(true), origin }
     }
 
     fn register(self, registry: &mut BTreeMap<PathBuf, Weak<PageChecksums>>) -> Attached {
@@ -206,14 +206,14 @@ impl PageChecksums {
     pub fn report(&self, file: FileKind, offset: u64, length: usize) {
         let sum = self.table.lock().final_sum(offset, length).filter(|_| file == FileKind::Database);
         let reason = format!("{} does not match its checksum", self.name_of(file, offset));
-        self.damage.report_mismatch(reason, (file, offset), sum, || self.is_attached());
+        self.corruption.report_mismatch(reason, (file, offset), sum, || self.is_attached());
     }
 
     /// Called when the operating system has failed a read.
     #[cold]
     pub fn note_read_error(&self, file: FileKind, offset: u64) {
         if self.is_attached() {
-            self.damage.note_read_error((file, offset));
+            self.corruption.note_read_error((file, offset));
         }
     }
 
@@ -280,7 +280,7 @@ impl PageChecksums {
     #[cold]
     fn suspend(&self) {
         let mut sidecar = self.sidecar.lock();
-        let suspended = Table::suspended(self.damage.corrupt_pages());
+        let suspended = Table::suspended(self.corruption.corrupt_pages());
         let before = std::mem::replace(&mut *self.table.lock(), suspended);
         if let Some(sidecar) = sidecar.as_mut().filter(|_| !before.is_suspended) {
             sidecar.report_suspension();

@@ -14,8 +14,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::corruption::means_corruption;
-use super::damage::Damage;
+use super::corruption::{Corruption, means_corruption};
 use super::free_space::free_bytes;
 use crate::entry::Error;
 use crate::state::error::Panicked;
@@ -106,7 +105,7 @@ pub(crate) struct Retry<'a> {
     pub dir: &'a Path,
     pub shortage: &'a watch::Sender<Option<Shortage>>,
     pub disk: &'a DiskHealth,
-    pub damage: &'a Damage,
+    pub corruption: &'a Corruption,
     pub cancelled: &'a CancellationToken,
 }
 
@@ -129,7 +128,7 @@ impl Retry<'_> {
                 }
                 return result;
             };
-            let cause = self.damage.of_state().unwrap_or_else(|| self.disk.explain(error));
+            let cause = self.corruption.of_state().unwrap_or_else(|| self.disk.explain(error));
             let shortage = Shortage { need, free_bytes: free_bytes(self.dir).ok(), cause };
             failures = failures.saturating_add(1);
             let mut pause = backoff.next_delay();
@@ -150,9 +149,9 @@ impl Retry<'_> {
         }
     }
 
-    /// A damaged member waits too. Raft would stop otherwise, and the others may need its vote to rebuild it.
+    /// A corrupt member waits too. Raft would stop otherwise, and the others may need its vote to rebuild it.
     fn need_of(&self, error: &(dyn StdError + 'static)) -> Option<Need> {
-        Need::of(error).or((means_corruption(error) && self.damage.is_known()).then_some(Need::Repair))
+        Need::of(error).or((means_corruption(error) && self.corruption.is_known()).then_some(Need::Repair))
     }
 
     fn publish(&self, shortage: &Shortage) {

@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use rusqlite::{Connection, OpenFlags, ffi};
 
 use super::{Stopped, note_fault};
-use crate::state::disk::damage::FileKind;
+use crate::state::disk::corruption::FileKind;
 use crate::state::disk::page_checksums::PageChecksums;
 use growth::Growth;
 use member_files::MemberFile;
@@ -233,7 +233,7 @@ unsafe fn read_unverified(file: *mut ffi::sqlite3_file, bytes: *mut c_void, coun
             _ if member.is_some_and(|member| super::faults::is_bad_sector(&member.path, offset)) => {
                 ffi::SQLITE_IOERR_READ
             }
-            // SQLite takes `EIO` for corruption. It may pass, so it counts as damage only while it lasts.
+            // SQLite takes `EIO` for corruption. It may pass, so it counts as corruption only while it lasts.
             ffi::SQLITE_IOERR_CORRUPTFS if member.is_some() => ffi::SQLITE_IOERR_READ,
             code => code,
         })

@@ -29,7 +29,7 @@ pub(crate) fn read(readers: &Readers, sql: &str, parameters: &[Value], operation
 }
 
 /// Calls `read` with a connection for `sql`. `integrity_check` and `quick_check` need a new one: FTS5 compares an index
-/// with its cached data, and would report later writes of other connections as damage.
+/// with its cached data, and would report later writes of other connections as corruption.
 pub(crate) fn with_reader<T>(
     readers: &Readers,
     sql: &str,

@@ -21,7 +21,7 @@ use tokio::sync::{Semaphore, watch};
 use super::table_watch::TableClock;
 use crate::entry::{Error, Scope};
 use crate::sql::Directive;
-use crate::state::disk::damage::Damage;
+use crate::state::disk::corruption::Corruption;
 use crate::state::execution::authorizer::{Guard, Mode};
 use crate::state::execution::determinism::{self, Deadline};
 use crate::state::execution::statement_cache::{CacheSize, STATEMENTS_CACHED};
@@ -57,7 +57,7 @@ pub struct Readers {
     kept_view: CachedView,
     pinned: Pinned,
     tables: OnceLock<Arc<TableClock>>,
-    damage: Arc<Damage>,
+    corruption: Arc<Corruption>,
     /// The present state file, for those that keep connections of their own.
     switched: watch::Sender<PathBuf>,
     /// A place for each read with memory for sorting.
@@ -88,12 +88,12 @@ pub struct Reader {
 }
 
 impl Readers {
-    /// A pool of connections to `path`, which asks `damage` for a check if the file seems corrupt.
-    pub fn new(path: PathBuf, damage: Arc<Damage>) -> Readers {
+    /// A pool of connections to `path`, which asks `corruption` for a check if the file seems corrupt.
+    pub fn new(path: PathBuf, corruption: Arc<Corruption>) -> Readers {
         let (sorting, switched) = (Semaphore::new(SORTING_MAX), watch::Sender::new(path.clone()));
         let pool = Mutex::new(Pool { path, generation: 0, idle: Idle::default() });
         let (kept_view, pinned, tables, reviews) = Default::default();
-        Readers { pool, kept_view, pinned, tables, damage, switched, sorting, reviews }
+        Readers { pool, kept_view, pinned, tables, corruption, switched, sorting, reviews }
     }
 
     /// Lets read transactions find out which tables were written since they began.
@@ -257,8 +257,8 @@ impl Readers {
     /// Has the state file checked, after SQLite has reported a corrupt file. That may have been another file: one of
     /// the application, or one that a snapshot has replaced.
     pub fn suspect(&self) {
-        if self.damage.verdict().is_none() {
-            self.damage.request_check();
+        if self.corruption.verdict().is_none() {
+            self.corruption.request_check();
         }
     }
 
@@ -436,7 +436,7 @@ mod tests {
         }
     }
 
-    /// The index has an entry for a missing row. A read finds the damage, but a check of the pages alone would not.
+    /// The index has an entry for a missing row. A read finds the corruption, but a check of the pages alone would not.
     #[tokio::test]
     async fn a_read_that_meets_a_damaged_index_requests_a_check() {
         let dir = tempfile::tempdir().unwrap();
@@ -450,9 +450,9 @@ mod tests {
         let at = bytes.windows(entry.len()).position(|window| window == entry).unwrap() + entry.len() - 1;
         bytes[at] = 77;
         std::fs::write(&path, bytes).unwrap();
-        let damage = Arc::<Damage>::default();
-        let is_requested = || futures_util::FutureExt::now_or_never(damage.check_requested()).is_some();
-        let readers = Readers::new(path.clone(), Arc::clone(&damage));
+        let corruption = Arc::<Corruption>::default();
+        let is_requested = || futures_util::FutureExt::now_or_never(corruption.check_requested()).is_some();
+        let readers = Readers::new(path.clone(), Arc::clone(&corruption));
         let read = |sql: &'static str| {
             readers.with(Duration::from_secs(5), move |reader| {
                 Ok(reader.connection().query_row(sql, [], |row| row.get::<_, String>(0))?)

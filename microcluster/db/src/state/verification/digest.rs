@@ -30,8 +30,8 @@ const BUFFER_BYTES: usize = 16 << 10;
 pub(crate) fn start(index: u64, shared: &Arc<Replica>) {
     // A member that catches up passes many old marks, whose digests are not needed.
     let Ok(running) = Arc::clone(&shared.digests.running).try_acquire_owned() else { return };
-    if shared.damage.verdict().is_some() {
-        shared.damage.request_check();
+    if shared.corruption.verdict().is_some() {
+        shared.corruption.request_check();
     }
     shared.digests.set(index, Digest::Pending, None);
     let (hold, step) = (shared.wal.hold(Holder::Verification), shared.steps.start("verifying its database", 0));
@@ -60,9 +60,9 @@ pub(crate) fn start(index: u64, shared: &Arc<Replica>) {
 /// Whether an error shows a corrupt state, or only leaves the digest unknown.
 fn unreadable(shared: &Replica, error: &(dyn std::error::Error + 'static)) -> Digest {
     if means_corruption(error) {
-        shared.damage.report(chain(error));
+        shared.corruption.report(chain(error));
     }
-    if let Some(reason) = shared.damage.reason() {
+    if let Some(reason) = shared.corruption.reason() {
         return Digest::Damaged(reason);
     }
     tracing::warn!(error = chain(error), "cannot compute a digest of the state");

@@ -9,7 +9,7 @@ use rusqlite::{Connection, ffi};
 use crate::entry::is_checksum_mismatch;
 use crate::log::LogError;
 use crate::state::disk::corruption::means_corruption;
-use crate::state::disk::damage::{Fault, FileKind, ReadFailure};
+use crate::state::disk::corruption::{Fault, FileKind, ReadFailure};
 use crate::state::disk::page_checksums::{FRAME_HEADER_BYTES, WAL_HEADER_BYTES};
 use crate::state::error::SnapshotError;
 use crate::state::integrity::Findings;
@@ -28,7 +28,7 @@ const STEPS_PER_REPORT: i32 = 10_000;
 /// Learns the missing checksums of the present state, and checks it. The next start repeats that unless it passes. A
 /// check that passes ends the verdict.
 pub(crate) fn check_replica(shared: &Arc<Replica>, meter: &Meter) -> Result<Findings, SnapshotError> {
-    let (reports, checksums) = (shared.damage.reports(), shared.checksums()?);
+    let (reports, checksums) = (shared.corruption.reports(), shared.checksums()?);
     // A replaced file must not stay open.
     let own = Arc::clone(&checksums);
     let is_obsolete = move || !own.is_attached();
@@ -37,11 +37,11 @@ pub(crate) fn check_replica(shared: &Arc<Replica>, meter: &Meter) -> Result<Find
         let view = PinnedSnapshot::take(&shared.readers).inspect_err(|error| {
             let mut causes = std::iter::successors(error.source(), |cause| (*cause).source());
             if causes.any(|cause| cause.downcast_ref().is_some_and(is_checksum_mismatch)) {
-                shared.damage.note_unlisted_pages();
+                shared.corruption.note_unlisted_pages();
             }
         })?;
         view.read(|connection| Ok(learn::<SnapshotError>(connection, meter)))??;
-        if shared.damage.verdict().is_some() {
+        if shared.corruption.verdict().is_some() {
             check_pages(shared, meter, &is_obsolete)?;
             // The view does not include pages and frames that a later frame hides.
             repeat_failed_reads(shared)?.map_or(Ok(()), |reason| Err(SnapshotError::Damaged { reason }))?;
@@ -51,12 +51,12 @@ pub(crate) fn check_replica(shared: &Arc<Replica>, meter: &Meter) -> Result<Find
     let checked = check();
     if checksums.is_attached() {
         if let Some(error) = checked.as_ref().err().filter(|error| means_corruption(*error)) {
-            shared.damage.report_finding(chain(error));
+            shared.corruption.report_finding(chain(error));
         }
         let has_sound_indexes = checked.as_ref().ok().map(|findings| findings.mismatches.is_empty());
-        shared.damage.conclude_check(reports, has_sound_indexes);
-        // Earlier versions have only this flag to find the damage again.
-        let is_checked = shared.damage.verdict().map_or(has_sound_indexes, |_| Some(false));
+        shared.corruption.conclude_check(reports, has_sound_indexes);
+        // Earlier versions have only this flag to find the corruption again.
+        let is_checked = shared.corruption.verdict().map_or(has_sound_indexes, |_| Some(false));
         is_checked.map_or(Ok(()), |is_checked| checksums.set_checked(is_checked))?;
     }
     checked
@@ -77,7 +77,7 @@ pub(crate) fn check_view(
     drop(view);
     if let Some(reason) = findings.structural.clone() {
         if checksums.is_some_and(|checksums| checksums.is_attached()) {
-            shared.damage.report_finding(reason.clone());
+            shared.corruption.report_finding(reason.clone());
         }
         return Err(SnapshotError::Damaged { reason });
     }
@@ -91,7 +91,7 @@ fn check_pages(shared: &Arc<Replica>, meter: &Meter, is_obsolete: &dyn Fn() -> b
 
 /// Reads the pages again whose reads have failed, and names one that is still unreadable.
 pub(crate) fn repeat_failed_reads(shared: &Replica) -> Result<Option<String>, SnapshotError> {
-    let failed_reads = shared.damage.failed_reads();
+    let failed_reads = shared.corruption.failed_reads();
     let Some(mut place) = failed_reads.keys().next().copied() else { return Ok(None) };
     let checksums = shared.checksums()?;
     let repeat = || -> rusqlite::Result<Option<String>> {
@@ -112,7 +112,7 @@ pub(crate) fn repeat_failed_reads(shared: &Replica) -> Result<Option<String>, Sn
             if failure == ReadFailure::Mismatch && !checksums.matches(kind, &page, offset) {
                 checksums.report(kind, offset, page.len());
             } else if checksums.is_attached() {
-                shared.damage.note_good_read(place, failure);
+                shared.corruption.note_good_read(place, failure);
             }
         }
         Ok(None)
@@ -129,7 +129,7 @@ pub(crate) fn repeat_failed_reads(shared: &Replica) -> Result<Option<String>, Sn
 pub(crate) fn check_log(shared: &Replica) -> Result<(), LogError> {
     let checked = shared.log.get().map_or(Ok(()), |log| log.verify());
     if matches!(checked, Ok(()) | Err(LogError::Corrupt { .. })) {
-        shared.damage.set_fault(Fault::CorruptLog, checked.as_ref().err().map(ToString::to_string));
+        shared.corruption.set_fault(Fault::CorruptLog, checked.as_ref().err().map(ToString::to_string));
     }
     checked
 }

@@ -16,8 +16,7 @@ use parking_lot::Mutex;
 use rusqlite::{Connection, Transaction, TransactionBehavior};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::state::disk::corruption::means_corruption;
-use crate::state::disk::damage::Damage;
+use crate::state::disk::corruption::{Corruption, means_corruption};
 use crate::state::disk::free_space::free_bytes;
 use crate::state::disk::page_checksums::{FRAME_HEADER_BYTES, WAL_HEADER_BYTES};
 use crate::state::error::WriterError;
@@ -73,11 +72,11 @@ impl Progress {
 }
 
 impl Checkpointer {
-    /// Starts the thread, which reports a corrupt file to `damage`, and other failures to `health`.
-    pub fn start(damage: Arc<Damage>, health: Arc<DiskHealth>) -> io::Result<Checkpointer> {
+    /// Starts the thread, which reports a corrupt file to `corruption`, and other failures to `health`.
+    pub fn start(corruption: Arc<Corruption>, health: Arc<DiskHealth>) -> io::Result<Checkpointer> {
         let (jobs, receiver) = mpsc::channel(JOBS_MAX);
         let progress = Arc::new(Progress::default());
-        let thread = Thread { open: None, progress: Arc::clone(&progress), damage, health: Arc::clone(&health) };
+        let thread = Thread { open: None, progress: Arc::clone(&progress), corruption, health: Arc::clone(&health) };
         let thread = Worker::spawn(thread, receiver)?;
         Ok(Checkpointer { running: Mutex::new(Some((jobs, thread))), progress, health })
     }
@@ -175,7 +174,7 @@ impl Drop for Checkpointer {
 struct Thread {
     open: Option<Open>,
     progress: Arc<Progress>,
-    damage: Arc<Damage>,
+    corruption: Arc<Corruption>,
     health: Arc<DiskHealth>,
 }
 
@@ -249,7 +248,7 @@ impl Thread {
         self.health.note(CHECKPOINT, copied);
         let Err(error) = copied else { return };
         if means_corruption(error) {
-            self.damage.report(chain(error));
+            self.corruption.report(chain(error));
         }
         // A connection that could open the wal-index only for reading would never recover.
         self.open = None;

@@ -138,7 +138,7 @@ impl WriterThread {
             Err(Panicked(panic_message(&*panic).to_owned()).into())
         });
         if let Some(error) = result.as_ref().err().filter(|error| means_corruption(*error)) {
-            self.shared.damage.report(chain(error));
+            self.shared.corruption.report(chain(error));
         }
         result
     }
@@ -344,8 +344,8 @@ impl WriterThread {
         copy.set_divergence(self.applier.divergence())?;
         finish(copy)?;
         files::sync(file)?;
-        // Damage may have been found during the copy, and the new file would end its verdict.
-        if let Some(reason) = self.shared.damage.verdict() {
+        // Corruption may have been found during the copy, and the new file would end its verdict.
+        if let Some(reason) = self.shared.corruption.verdict() {
             return Err(WriterError::Io(std::io::Error::other(reason)));
         }
         self.attempt(|state| state.replace(file, index))
@@ -376,7 +376,7 @@ impl WriterThread {
     fn switch_to_staged(&mut self) -> Result<(), WriterError> {
         let Some(staged) = &self.staged else { return Ok(()) };
         let path = staged.activate(&self.shared.disk)?;
-        let checksums = PageChecksums::attach(&path, &self.shared.damage)?;
+        let checksums = PageChecksums::attach(&path, &self.shared.corruption)?;
         let mut applier = open_applier(&path, &checksums, &self.shared.disk)?;
         let recovery = last_recovery(&applier)?;
         self.checkpointer.follow(applier.connection_mut())?;
@@ -387,7 +387,7 @@ impl WriterThread {
         self.shared.live_files.set(&path);
         self.shared.readers.switch(path);
         let discarded = std::mem::replace(&mut self.checksums, checksums).discard();
-        self.shared.damage.follow(&self.path);
+        self.shared.corruption.follow(&self.path);
         if let Err(error) = state_file::remove(&old).and(discarded) {
             tracing::warn!(%error, file = %old.display(), "cannot remove a replaced state file until the next start");
         }
@@ -408,7 +408,7 @@ impl WriterThread {
             let emptied = truncate(connection, &self.path).map_err(|error| chain(&error));
             tracing::debug!(?emptied, "closing the state file");
         }
-        self.shared.damage.stop_storing();
+        self.shared.corruption.stop_storing();
     }
 
     fn applied_index(&self) -> Option<u64> {

@@ -143,9 +143,9 @@ fn an_unreadable_page_is_damage_only_while_that_lasts() {
         BAD_SECTORS.lock().insert(round.state(), page);
         assert!(read(&db, 0).await.is_err() && !round.is_damaged());
         until("the fault has lasted", async || round.is_damaged()).await;
-        assert!(db.internal().confirm_damage().await && db.internal().damage().verdict().is_none());
+        assert!(db.internal().confirm_corruption().await && db.internal().corruption().verdict().is_none());
         BAD_SECTORS.lock().remove(&round.state());
-        assert!(!db.internal().confirm_damage().await);
+        assert!(!db.internal().confirm_corruption().await);
         until("the fault has ended", async || !round.is_damaged()).await;
     });
 }
@@ -238,7 +238,7 @@ impl Round {
             Event::ReadErrors => {
                 let page = self.rng.random_range(0..state_file::bytes(&state) / 4096);
                 BAD_SECTORS.lock().insert(state.clone(), page as i64 * 4096);
-                self.db().internal().damage().request_check();
+                self.db().internal().corruption().request_check();
                 sleep(Duration::from_millis(self.rng.random_range(10..4000))).await;
                 BAD_SECTORS.lock().remove(&state);
                 return Ok(());
@@ -332,7 +332,7 @@ impl Round {
     }
 
     fn is_damaged(&self) -> bool {
-        self.db().internal().damage().is_known()
+        self.db().internal().corruption().is_known()
     }
 
     fn db(&self) -> Database {

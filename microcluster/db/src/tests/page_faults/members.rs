@@ -39,11 +39,11 @@ fn a_lone_member_fails_only_what_meets_the_damage_until_it_is_salvaged() {
         );
         db.execute("INSERT INTO other VALUES (1)", ()).await.unwrap();
         assert_eq!(number(&db, "SELECT count(*) FROM other").await, 1);
-        assert!(db.internal().damage().is_known() && db.internal().corruption().borrow().is_none());
+        assert!(db.internal().corruption().is_known() && db.internal().condemnation().borrow().is_none());
         drop(db);
 
         cluster.restart(1).await;
-        until("a restart finds the damage again", async || cluster.db(1).internal().damage().is_known()).await;
+        until("a restart finds the damage again", async || cluster.db(1).internal().corruption().is_known()).await;
         cluster.kill(1).await;
         let error = Draft::copy(cluster.dir(1), 1, &cluster.dir(1).join("draft")).unwrap_err().to_string();
         assert!(error.contains("microctl cluster salvage"), "{error}");
@@ -56,7 +56,7 @@ fn a_lone_member_fails_only_what_meets_the_damage_until_it_is_salvaged() {
         salvage::accept(cluster.dir(1)).unwrap();
         cluster.start(1).await;
         assert_eq!(number(&cluster.db(1), "SELECT a = 'balance9000' FROM t").await, 1);
-        assert_eq!(*cluster.db(1).internal().corruption().borrow(), None);
+        assert_eq!(*cluster.db(1).internal().condemnation().borrow(), None);
         cluster.assert_verified().await;
     });
 }
@@ -76,7 +76,7 @@ fn damaged_members_make_way_and_keep_the_quorum_although_they_apply_nothing() {
         let verification = sound.verify().await.unwrap();
         assert_eq!(verification.internal().wrong().map(|(id, ..)| *id).collect::<Vec<_>>(), [1, 2]);
         sound.internal().condemn(&verification).await;
-        assert!((1..=3).all(|id| cluster.db(id).internal().corruption().borrow().is_none()));
+        assert!((1..=3).all(|id| cluster.db(id).internal().condemnation().borrow().is_none()));
     });
 }
 
@@ -101,7 +101,7 @@ fn two_corrupt_indexes_do_not_outvote_the_sound_member() {
         let verdicts: Vec<_> = verification.members.iter().map(|(.., verdict)| verdict).collect();
         assert_eq!(verdicts, [&damaged, &damaged, &Verdict::Same]);
         cluster.db(3).internal().condemn(&verification).await;
-        assert_eq!([1, 2, 3].map(|id| cluster.db(id).internal().damage().is_known()), [true, true, false]);
+        assert_eq!([1, 2, 3].map(|id| cluster.db(id).internal().corruption().is_known()), [true, true, false]);
         tokio::time::sleep(Duration::from_secs(5)).await;
         assert_eq!(cluster.leader().await, 3);
     });
@@ -122,7 +122,7 @@ fn findings_that_all_members_share_are_warnings() {
         cluster.db(1).linearize().await.unwrap();
         let comparison = cluster.db(1).internal().compare(true).await.unwrap();
         assert_eq!(comparison.warnings.into_values().collect::<Vec<_>>(), ["index i does not match its table"; 3]);
-        assert!((1..=3).all(|id| !cluster.db(id).internal().damage().is_known()));
+        assert!((1..=3).all(|id| !cluster.db(id).internal().corruption().is_known()));
     });
 }
 

@@ -139,7 +139,7 @@ impl World {
             let db = self.cluster.db(id);
             assert!(!db.status().is_shut_down(), "Raft has stopped on member {id}: {}", db.internal().stop_reason());
             assert_eq!(
-                db.internal().corruption().borrow().clone().or(db.internal().damage().reason()),
+                db.internal().condemnation().borrow().clone().or(db.internal().corruption().reason()),
                 None,
                 "member {id} takes its state for corrupt"
             );

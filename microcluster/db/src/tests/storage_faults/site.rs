@@ -162,7 +162,7 @@ impl Site {
         let mut stopped = 0;
         for (id, db) in self.running() {
             assert_eq!(
-                db.internal().corruption().borrow().clone().or(db.internal().damage().verdict()),
+                db.internal().condemnation().borrow().clone().or(db.internal().corruption().verdict()),
                 None,
                 "member {id}"
             );
@@ -264,7 +264,7 @@ impl Site {
         for (id, db) in self.running() {
             until("the member catches up", || async { *db.applied_index_watch().borrow() >= last }).await;
             assert_eq!(
-                db.internal().corruption().borrow().clone().or(db.internal().damage().reason()),
+                db.internal().condemnation().borrow().clone().or(db.internal().corruption().reason()),
                 None,
                 "member {id}"
             );

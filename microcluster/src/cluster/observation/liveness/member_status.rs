@@ -51,7 +51,7 @@ impl Liveness {
             report.disk_hangs = stalled.contains(report.member.name.as_str());
             report.reaches_others = report.member.status == MemberStatus::Unreachable && self.has_heard_from(row_id);
             report.lacks_data =
-                report.member.status == MemberStatus::Unreachable && self.is_damaged(&report.member.name);
+                report.member.status == MemberStatus::Unreachable && self.awaits_rebuild(&report.member.name);
             report
         });
         Ok(members.collect())

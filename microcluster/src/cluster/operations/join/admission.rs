@@ -115,10 +115,10 @@ impl AdmitError {
 
 /// Coordinates the admission of joining and rebuilt members.
 pub(crate) struct Joins {
-    pub(super) local: Arc<LocalMember>,
-    pub(super) system_db: Database,
-    pub(super) membership: Arc<MembershipChanges>,
-    pub(super) trust_refresher: Arc<TrustRefresher>,
+    pub local: Arc<LocalMember>,
+    pub system_db: Database,
+    pub membership: Arc<MembershipChanges>,
+    pub trust_refresher: Arc<TrustRefresher>,
     certificates: Arc<Certificates>,
     hooks: Arc<HookCalls>,
     /// Held from a joiner's `on_new_member` until it is a member, so that it is notified of the next joiner.

@@ -152,7 +152,7 @@ impl MembershipChanges {
         let intent = self.stop_intent();
         Candidacy {
             is_stopping: intent.is_some(),
-            is_fit: !is_unready && db.damage().reason().is_none() && db.divergence().withdrawal().is_none(),
+            is_fit: !is_unready && db.corruption().reason().is_none() && db.divergence().withdrawal().is_none(),
             keeps_vote: intent == Some(StopIntent::KeepVote),
             is_unready,
             obstacle: obstacle.map(str::to_owned),
@@ -164,7 +164,7 @@ impl MembershipChanges {
         let db = self.system_db.internal();
         if *db.space().borrow() == DiskSpace::None {
             Some("has a full disk")
-        } else if self.local.damage().is_some() {
+        } else if self.local.unusable_database().is_some() {
             Some("has a missing or corrupt database")
         } else if self.local.shortage().is_some() {
             Some("cannot apply a committed write")

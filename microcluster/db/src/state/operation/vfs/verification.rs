@@ -6,7 +6,7 @@ use std::sync::Arc;
 use rusqlite::ffi;
 
 use super::noted;
-use crate::state::disk::damage::FileKind;
+use crate::state::disk::corruption::FileKind;
 use crate::state::disk::page_checksums::PageChecksums;
 
 /// From SQLite's WAL format: the position of `mxFrame` among the 32-bit words of the wal-index.

@@ -11,9 +11,9 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::cluster::local::LocalMember;
-use crate::cluster::operations::divergence_check;
-use crate::cluster::operations::join::rebuild_admission::RebuildRequest;
-use crate::cluster::operations::source_check::SourceCheck;
+use crate::cluster::operations::rebuild::divergence_check;
+use crate::cluster::operations::rebuild::readmission::RebuildRequest;
+use crate::cluster::operations::rebuild::source_check::SourceCheck;
 use crate::cluster::tables::members::RowRole;
 use crate::db::{self, AsInternal, NodeId, ResponseTimeout};
 use crate::error::{Chain, Error};
@@ -81,7 +81,7 @@ impl RebuildTurns {
     /// Succeeds if the rebuild of a running member can start now.
     pub async fn grant(&self, request: &RebuildRequest) -> Result<(), Obstacle> {
         let RebuildRequest { member_id: id, free_bytes, has_diverged, .. } = *request;
-        if self.local.system_db.internal().damage().of_state().is_some() {
+        if self.local.system_db.internal().corruption().of_state().is_some() {
             return Err(Obstacle::NoSource);
         }
         let mut granted = self.granted.lock().await;

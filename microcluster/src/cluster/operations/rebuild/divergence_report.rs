@@ -3,7 +3,7 @@
 use microcluster_client::{DivergenceReport, ReplacedReplica};
 
 use crate::cluster::local::LocalMember;
-use crate::cluster::operations::divergence_check;
+use crate::cluster::operations::rebuild::divergence_check;
 use crate::cluster::tables::settings;
 use crate::db::{self, AsInternal, Consistency};
 use crate::error::Error;

@@ -18,11 +18,11 @@ const FORMAT: u32 = 0x444d_4701;
 
 /// Stored with postcard, after its checksum.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct DamageVerdict {
+pub(crate) struct CorruptionVerdict {
     pub reason: String,
     /// The right checksums of the corrupt pages, by offset. They stay in force if all others are discarded.
     pub pages: BTreeMap<u64, u32>,
-    /// `pages` cannot describe the damage, as with a corrupt frame of the write-ahead log.
+    /// `pages` cannot describe the corruption, as with a corrupt frame of the write-ahead log.
     pub needs_checksums: bool,
     /// Only an integrity check without findings ends the verdict.
     pub is_malformed: bool,
@@ -34,26 +34,26 @@ pub(crate) fn path_of(state: &Path) -> PathBuf {
     state.with_file_name(format!("{}{}", state_files::DAMAGE_PREFIX, stem.rsplit('-').next().unwrap_or_default()))
 }
 
-impl DamageVerdict {
+impl CorruptionVerdict {
     /// The verdict of a state file. One that cannot be decoded still counts.
-    pub fn load(state: &Path) -> io::Result<Option<DamageVerdict>> {
+    pub fn load(state: &Path) -> io::Result<Option<CorruptionVerdict>> {
         let (path, mut bytes) = (path_of(state), Vec::new());
         if !path.try_exists()? {
             return Ok(None);
         }
         File::open(path)?.read_to_end(&mut bytes)?;
         let valid = bytes.split_first_chunk().filter(|(sum, body)| **sum == checksum(body));
-        Ok(Some(valid.and_then(|(_, body)| postcard::from_bytes(body).ok()).unwrap_or_else(|| DamageVerdict {
+        Ok(Some(valid.and_then(|(_, body)| postcard::from_bytes(body).ok()).unwrap_or_else(|| CorruptionVerdict {
             reason: "an earlier check has found corruption".to_owned(),
             needs_checksums: true,
             is_malformed: true,
-            ..DamageVerdict::default()
+            ..CorruptionVerdict::default()
         })))
     }
 }
 
 /// Replaces or removes the verdict of a state file.
-pub(super) fn store(state: &Path, verdict: Option<&DamageVerdict>, health: &DiskHealth) -> io::Result<()> {
+pub(super) fn store(state: &Path, verdict: Option<&CorruptionVerdict>, health: &DiskHealth) -> io::Result<()> {
     let path = path_of(state);
     let stored = match verdict {
         // A full disk usually has space for an empty file. An earlier verdict stays.
@@ -63,7 +63,7 @@ pub(super) fn store(state: &Path, verdict: Option<&DamageVerdict>, health: &Disk
     stored.and(path.parent().map_or(Ok(()), |dir| health.open_and_sync(dir)))
 }
 
-fn write(path: &Path, verdict: &DamageVerdict) -> io::Result<()> {
+fn write(path: &Path, verdict: &CorruptionVerdict) -> io::Result<()> {
     let body = postcard::to_extend(verdict, Vec::new()).map_err(io::Error::other)?;
     let temporary = with_suffix(path, ".new");
     let mut file = File::create(&temporary)?;

@@ -3,8 +3,9 @@
 
 use std::os::unix::fs::MetadataExt;
 
-use crate::cluster::join::rebuild_turns::Obstacle;
-use crate::cluster::{Node, divergence_check};
+use crate::cluster::Node;
+use crate::cluster::rebuild::divergence_check;
+use crate::cluster::rebuild::turns::Obstacle;
 use crate::db::{self, AsInternal};
 use crate::state::State;
 use crate::state_dir::DivergedRebuild;
@@ -15,7 +16,7 @@ pub(super) async fn planned_rebuild(state: &State, node: &Node) -> Result<Option
     let database = node.system_db.internal();
     let divergence = database.divergence().current().map(|divergence| divergence.reason);
     let has_diverged = divergence.is_some();
-    let Some(reason) = divergence.or_else(|| database.damage().inconsistency()) else { return Ok(None) };
+    let Some(reason) = divergence.or_else(|| database.corruption().inconsistency()) else { return Ok(None) };
     let mut comparison = divergence_check::stored(node).await.map_err(|error| error.to_string())?;
     let dir = node.dir.clone();
     let files = blocking("earlier rebuilds", move || (dir.diverged_rebuilds(), executable())).await;
@@ -30,7 +31,7 @@ pub(super) async fn planned_rebuild(state: &State, node: &Node) -> Result<Option
     };
     let is_repeated = earlier.map_err(|error| Obstacle::Disk(error).to_string())?.iter().any(|it| planned.repeats(it));
     let is_ordered = comparison.repair.is_some_and(|repair| node.id <= repair.last_id);
-    let has_disk_fault = database.damage().is_known() && database.damage().inconsistency().is_none();
+    let has_disk_fault = database.corruption().is_known() && database.corruption().inconsistency().is_none();
     if is_repeated && !is_ordered && !has_disk_fault {
         return Err(Obstacle::SameBinary.to_string());
     }

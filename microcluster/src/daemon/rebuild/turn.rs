@@ -7,11 +7,12 @@ use http::Method;
 use microcluster_client::{Backoff, Empty};
 use tokio::sync::mpsc;
 
-use super::TaskMessage;
-use super::rebuild_limit::{planned_rebuild, record_rebuild};
-use crate::cluster::join::rebuild_admission::RebuildRequest;
-use crate::cluster::join::rebuild_turns::Obstacle;
-use crate::cluster::{Node, divergence_check};
+use super::limit::{planned_rebuild, record_rebuild};
+use crate::cluster::Node;
+use crate::cluster::rebuild::divergence_check;
+use crate::cluster::rebuild::readmission::RebuildRequest;
+use crate::cluster::rebuild::turns::Obstacle;
+use crate::daemon::TaskMessage;
 use crate::db::{AsInternal, Level, NodeId, ResponseTimeout};
 use crate::state::State;
 use crate::tasks::blocking;
@@ -22,12 +23,12 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from
 const ASK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Waits until the replica is corrupt or has diverged, and its turn has come, and then starts the rebuild.
-pub(super) async fn rebuild_in_turn(state: State, node: Arc<Node>, control: mpsc::Sender<TaskMessage>) {
+pub(in crate::daemon) async fn rebuild_in_turn(state: State, node: Arc<Node>, control: mpsc::Sender<TaskMessage>) {
     let database = node.system_db.internal();
     let mut divergence = database.divergence().subscribe();
     loop {
         tokio::select! {
-            () = database.damage().found() => {}
+            () = database.corruption().found() => {}
             true = async { divergence.wait_for(Option::is_some).await.is_ok() } => {}
         }
         let (mut backoff, mut has_compared) = (BACKOFF, false);
@@ -38,7 +39,7 @@ pub(super) async fn rebuild_in_turn(state: State, node: Arc<Node>, control: mpsc
             let may_start = turn == Ok(true);
             // A snapshot or a restore may have replaced the file, or an operator may have accepted its rows.
             let diverged = || Some(database.divergence().current()?.reason);
-            let Some(reason) = database.damage().reason().or_else(diverged) else { break };
+            let Some(reason) = database.corruption().reason().or_else(diverged) else { break };
             state.set_rebuild_obstacle(turn.err());
             if may_start {
                 control.send(TaskMessage::Rebuild(reason)).await.ok();
@@ -63,14 +64,14 @@ async fn prepare_rebuild(state: &State, node: &Node, has_compared: &mut bool) ->
     ask_for_turn(state, node).await?;
     // A failed write does not say which tables differ. The comparison may outlast the turn, so that is asked for again.
     let lacks_tables = planned.as_ref().is_some_and(|planned| planned.has_diverged && planned.tables.is_empty());
-    if lacks_tables && !*has_compared && !database.damage().is_known() {
+    if lacks_tables && !*has_compared && !database.corruption().is_known() {
         divergence_check::verify(node, &node.upgrades).await.map_err(|error| error.to_string())?;
         *has_compared = true;
         return Ok(false);
     }
     // Confirm the corruption: a fault that affected all members may have cleared, and the leader may have noticed that
     // first.
-    if !database.divergence().is_known() && !database.confirm_damage().await {
+    if !database.divergence().is_known() && !database.confirm_corruption().await {
         return Ok(false);
     }
     if let Some(planned) = planned {
@@ -92,13 +93,13 @@ pub(super) fn turn_request(member_id: NodeId) -> RebuildRequest {
 
 async fn ask_for_turn(state: &State, node: &Node) -> Result<(), String> {
     let (database, (id, address)) = (node.system_db.internal(), leader(node)?);
-    let has_diverged = !database.damage().is_known();
+    let has_diverged = !database.corruption().is_known();
     // This member has offered its leadership to any sound voter.
     if id == node.id && has_diverged {
         return Err(Obstacle::DivergedSource.to_string());
     }
     if id == node.id {
-        return Err(database.damage().of_state().map_or(Obstacle::OwnLog, |_| Obstacle::NoSource).to_string());
+        return Err(database.corruption().of_state().map_or(Obstacle::OwnLog, |_| Obstacle::NoSource).to_string());
     }
     let free_bytes = space_for_rebuild(state).await?;
     // A 0.1.14 leader does not check the free space. Its replica is about as large as this one.

@@ -1,5 +1,5 @@
 //! Compares all replicas, and stores the result. A member that finds itself wrong there records its divergence, and
-//! then asks for its rebuild (`daemon/rebuild_turn.rs`).
+//! then asks for its rebuild (`daemon/rebuild/turn.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -75,7 +75,7 @@ pub async fn stored(local: &LocalMember) -> Result<StoredComparison, db::Error> 
 pub(super) async fn report_corruption(local: &LocalMember, comparison: &Comparison) {
     for (id, peer, verdict) in &comparison.verification.members {
         if let Verdict::Damaged(reason) = verdict {
-            local.system_db.internal().report_damage(*id, peer, reason.clone()).await;
+            local.system_db.internal().report_corruption(*id, peer, reason.clone()).await;
         }
     }
 }

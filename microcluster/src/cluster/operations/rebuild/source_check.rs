@@ -11,7 +11,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::cluster::local::LocalMember;
-use crate::cluster::operations::divergence_check;
+use crate::cluster::operations::rebuild::divergence_check;
 use crate::cluster::operations::upgrade::Upgrades;
 use crate::db::{self, AsInternal, Findings, Verdict};
 use crate::supervisor::{RetryPolicy, Task};
@@ -44,7 +44,7 @@ impl SourceCheck {
                 *compared = Some((findings, Instant::now()));
             }
         }
-        system_db.internal().damage().of_state().map_or(Ok(()), |message| Err(db::Error::Damaged { message }))
+        system_db.internal().corruption().of_state().map_or(Ok(()), |message| Err(db::Error::Damaged { message }))
     }
 
     /// Compares the replicas whenever a background check finds new mismatches.
@@ -53,7 +53,7 @@ impl SourceCheck {
         let (system_db, mut known) = (&self.local.system_db, Findings::default());
         loop {
             known = system_db.internal().replica_check().other_mismatches(&known).await;
-            while !known.mismatches.is_empty() && !system_db.internal().damage().is_known() {
+            while !known.mismatches.is_empty() && !system_db.internal().corruption().is_known() {
                 match self.compare().await {
                     Ok(true) => break,
                     Ok(false) => task.failed("the indexes of some members could not be compared"),

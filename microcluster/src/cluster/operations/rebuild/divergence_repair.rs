@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use microcluster_client::{Name, RepairProgress};
 
 use crate::cluster::local::LocalMember;
-use crate::cluster::operations::divergence_check;
 use crate::cluster::operations::membership::MembershipChanges;
+use crate::cluster::operations::rebuild::divergence_check;
 use crate::cluster::operations::upgrade::Upgrades;
 use crate::cluster::tables::comparison::{RepairOrder, StoredComparison};
 use crate::cluster::tables::members::RowRole;
