@@ -98,12 +98,12 @@ pub use names::{
 };
 pub use secret::Secret;
 pub use ticket::{Ticket, TicketError};
+#[doc(hidden)]
+pub use tls::{BUILT_IN_CA_NAME, as_version_3, verify_client_certificate};
 pub use tls::{
     Identity, PinnedVerifier, ServerTrust, TlsError, client_config, client_config_with_verifier, crypto_provider,
     install_crypto_provider, verify_server_certificate,
 };
-#[doc(hidden)]
-pub use tls::{as_version_3, verify_client_certificate};
 pub use types::{
     AddressRequest, Approval, BackupDescription, BackupGap, BackupIncident, BackupRange, BackupStatus,
     BootstrapOptions, BucketSettings, BucketStatus, CertificateExpiry, CertificateKind, CertificateMismatch,
@@ -121,3 +121,4 @@ pub use types::{
     TokenRecord, TokenRequest, UpgradeMember, UpgradeReport, UpgradeRequest, UpgradeStatus, UserRecord, UserRemoval,
     UserRequest, Verdict, Verification, WhoAmI,
 };
+pub use types::{CaMode, CaUpdate};

@@ -21,6 +21,9 @@ pub use certificate_forms::as_version_3;
 pub use pinning::PinnedVerifier;
 pub use provider::{crypto_provider, install_crypto_provider};
 
+/// The common name of every cluster's built-in CA.
+pub const BUILT_IN_CA_NAME: &str = "microcluster built-in CA";
+
 /// An error in the TLS handshake or configuration.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -126,12 +129,20 @@ pub enum ServerTrust {
 }
 
 impl ServerTrust {
-    /// Pins the first certificate in a PEM string.
+    /// Pins the first certificate in a PEM string, such as `cluster.crt`. It skips the built-in CA in `trust.pem`,
+    /// because no server presents that.
     ///
     /// # Errors
     /// Fails if the string contains no certificate.
     pub fn pinned_pem(certificate: &str) -> Result<Self, FingerprintError> {
-        Fingerprint::of_pem(certificate).map(ServerTrust::Pinned)
+        let mut all = CertificateDer::pem_slice_iter(certificate.as_bytes()).map_while(Result::ok);
+        let is_built_in_ca = |der: CertificateDer<'_>| {
+            webpki::anchor_from_trusted_cert(&der).is_ok_and(|ca| ca.subject.ends_with(BUILT_IN_CA_NAME.as_bytes()))
+        };
+        match (all.next().is_some_and(is_built_in_ca), all.next()) {
+            (true, Some(cluster)) => Ok(ServerTrust::Pinned(Fingerprint::of_der(&cluster))),
+            _ => Fingerprint::of_pem(certificate).map(ServerTrust::Pinned),
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 mod activity;
 mod availability;
 mod backup;
+mod built_in_ca;
 mod certificates;
 mod change;
 mod cluster;
@@ -40,9 +41,8 @@ pub use availability::{FaultTolerance, ShutdownReport, ShutdownRequest};
 pub use backup::{
     BackupDescription, BackupGap, BackupIncident, BackupRange, BucketSettings, BucketStatus, RestoreReport,
 };
-pub use certificates::{
-    BootstrapOptions, CertificateRenewal, ClusterAuthority, ClusterTrust, ClusterTrustUpdate, RenewedCertificate,
-};
+pub use built_in_ca::{CaMode, CaUpdate, ClusterTrust, ClusterTrustUpdate};
+pub use certificates::{BootstrapOptions, CertificateRenewal, ClusterAuthority, RenewedCertificate};
 pub use change::{Change, ChangeKind};
 pub use cluster::{HeartbeatInfo, Member, MemberLocal, MemberReport, MemberStatus, Role};
 pub use control::{ControlRequest, TokenRecord, TokenRequest};

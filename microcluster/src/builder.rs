@@ -108,6 +108,17 @@ impl Builder {
         self
     }
 
+    /// Enables the built-in CA in a cluster that this daemon bootstraps, like `microctl init --built-in-ca`. Clients
+    /// then verify all present and future members with `trust.pem` from the state directory, or with the CA's
+    /// certificate alone. As a CA file, `cluster.crt` then works only for the server name `cluster.microcluster`.
+    ///
+    /// An existing cluster keeps its setting, and so does one that is restored with its users. Default: disabled.
+    #[doc(alias("certificate_authority", "trust.pem"))]
+    pub fn built_in_ca(mut self) -> Self {
+        self.application.settings.has_built_in_ca = true;
+        self
+    }
+
     /// Sets this machine's failure domain. Members in one domain, such as a rack, are expected to fail together, so the
     /// cluster spreads its voters across domains. This applies when the daemon bootstraps or joins, unless that request
     /// names another domain. Default: 0, no domain.

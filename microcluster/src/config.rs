@@ -85,6 +85,8 @@ pub(crate) struct Settings {
     pub verify_interval: Duration,
     /// Role counts for a cluster that this daemon bootstraps, or that does not have this setting yet.
     pub role_flags: RoleFlags,
+    /// Whether a cluster that this daemon bootstraps has the built-in CA in its full mode.
+    pub has_built_in_ca: bool,
     /// Where this daemon listens as a member. `None`: at its cluster address.
     pub listen: Option<Address>,
     /// The IP addresses and CIDR ranges that may send a PROXY protocol header.

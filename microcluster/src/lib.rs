@@ -200,11 +200,11 @@ pub use http_client::{Web, WebError, WebTls};
 #[cfg(feature = "internal")]
 pub use logging::{escape, escaped::Escaped};
 #[doc(hidden)]
+#[cfg(feature = "internal")]
+pub use microcluster_client::BUILT_IN_CA_NAME;
+#[doc(hidden)]
 #[cfg(all(feature = "internal", feature = "oidc"))]
 pub use oidc::{Discovery, DiscoveryError};
-#[doc(hidden)]
-#[cfg(feature = "internal")]
-pub use tls::BUILT_IN_CA_NAME;
 
 /// The identity of a request's caller, and single sign-on.
 pub mod authentication {

@@ -3,6 +3,8 @@
 mod acceptor;
 mod authority;
 mod built_in_ca;
+mod ca_settings;
+mod chain_expiry;
 mod former_pairs;
 mod key_pair;
 mod key_pair_files;
@@ -12,9 +14,10 @@ mod server;
 mod sni;
 
 pub(crate) use acceptor::Acceptor;
-#[cfg(feature = "internal")]
-pub use authority::BUILT_IN_CA_NAME;
+pub(crate) use authority::with_generated_encoding;
 pub(crate) use built_in_ca::BuiltInCa;
+pub(crate) use ca_settings::{CaSettings, CaSettingsError};
+pub(crate) use chain_expiry::limiting_ca;
 pub(crate) use former_pairs::FormerPairs;
 pub(crate) use key_pair::{
     CLUSTER_NAME, Certificate, CertificateError, DateError, Generate, KeyPair, KeyPairError, SharedPair,

@@ -1,4 +1,4 @@
-//! Bootstrap options, certificate rotation, and what clients have to trust.
+//! Bootstrap options, and certificate rotation.
 
 use serde::{Deserialize, Serialize};
 
@@ -27,6 +27,10 @@ pub struct BootstrapOptions {
     /// address. Clients reach the members by these names.
     #[serde(deserialize_with = "lenient::null_default", skip_serializing_if = "Vec::is_empty")]
     pub certificate_names: Vec<CertificateName>,
+    /// Enables the built-in CA in its full mode, in which the CA's certificate alone verifies every member.
+    /// `certificate_names` then become its added names. Daemons before 0.1.17 ignore it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub built_in_ca: bool,
     /// The first admin's certificate as PEM, or empty for none. It is registered as the user `owner`
     /// during bootstrap.
     #[serde(deserialize_with = "lenient::null_default", skip_serializing_if = "String::is_empty")]
@@ -55,6 +59,13 @@ impl BootstrapOptions {
     #[must_use]
     pub fn failure_domain(mut self, domain: u64) -> Self {
         self.failure_domain = Some(domain);
+        self
+    }
+
+    /// Enables the built-in CA in its [full mode](crate::CaMode::Full).
+    #[must_use]
+    pub fn built_in_ca(mut self) -> Self {
+        self.built_in_ca = true;
         self
     }
 
@@ -136,37 +147,6 @@ impl ClusterAuthority {
     pub fn new(certificate: String, name: String, issued: Fingerprint) -> Self {
         ClusterAuthority { certificate, name, issued }
     }
-}
-
-/// What clients need to verify the members, and the state of the built-in CA.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
-pub struct ClusterTrust {
-    /// The content of `trust.pem`: the generated cluster certificate and the built-in CA. With an operator's
-    /// certificate, its CA if that is known, or else the certificate itself.
-    pub certificates: String,
-    /// Whether an operator has enabled the built-in CA.
-    pub is_ca_enabled: bool,
-    /// Whether it issues certificates: it is enabled, and the cluster certificate is a generated one.
-    pub is_ca_active: bool,
-}
-
-impl ClusterTrust {
-    /// Creates the response.
-    #[must_use]
-    pub fn new(certificates: String, is_ca_enabled: bool, is_ca_active: bool) -> Self {
-        ClusterTrust { certificates, is_ca_enabled, is_ca_active }
-    }
-}
-
-/// A request to enable or disable the built-in CA.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
-pub struct ClusterTrustUpdate {
-    /// Whether members issue themselves certificates for the names that the cluster certificate lacks.
-    pub is_ca_enabled: bool,
 }
 
 #[cfg(test)]

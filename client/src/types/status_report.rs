@@ -65,6 +65,10 @@ pub struct DaemonReport {
     /// When each of the `certificates` became valid, by name.
     #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "BTreeMap::is_empty")]
     pub certificates_valid_from: BTreeMap<String, Timestamp>,
+    /// For those of the `certificates` whose intermediate or root CA expires first, its subject. Their dates are then
+    /// those of that CA.
+    #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "BTreeMap::is_empty")]
+    pub certificates_limited_by: BTreeMap<String, String>,
     /// The `member-diverged` events of the last day. Each means that acknowledged writes may be lost.
     #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "Vec::is_empty")]
     pub divergences: Vec<ClusterEvent>,
@@ -166,6 +170,7 @@ impl DaemonReport {
             slow_writes: Vec::new(),
             lag: None,
             certificates_valid_from: BTreeMap::new(),
+            certificates_limited_by: BTreeMap::new(),
             divergences: Vec::new(),
             is_recovered: false,
             failed_hooks: BTreeMap::new(),

@@ -20,7 +20,7 @@ use crate::db;
 use crate::error::{CAUSE_SEPARATOR, Chain, Error};
 use crate::state::{InitError, ServerCertificateError, SetServerError};
 use crate::tasks::TaskLost;
-use crate::tls::PairError;
+use crate::tls::{CaSettingsError, PairError};
 
 impl From<db::SessionError> for Error {
     fn from(error: db::SessionError) -> Error {
@@ -324,7 +324,13 @@ impl From<InstallError> for Error {
 impl From<RenewError> for Error {
     fn from(error: RenewError) -> Error {
         match error {
-            RenewError::Given | RenewError::NoBuiltInCa => Error::conflict(error.to_string()),
+            RenewError::CaSettings(
+                CaSettingsError::Reserved(_)
+                | CaSettingsError::Unspecified(_)
+                | CaSettingsError::Contradiction(_)
+                | CaSettingsError::TooMany,
+            ) => Error::bad_request(error.to_string()),
+            RenewError::Given | RenewError::CaSettings(_) => Error::conflict(error.to_string()),
             RenewError::Database(source) => source.into(),
             RenewError::Install(source) => source.into(),
             RenewError::KeyPair(_) => Error::internal(error.to_string()).caused_by(error),
@@ -422,7 +428,7 @@ impl From<InitError> for Error {
             InitError::StillJoining => Error::timeout(message),
             InitError::Database(source) => source.into(),
             InitError::Hook(hook) => hook.into(),
-            InitError::Restore(error) => {
+            InitError::BuiltInCa(error) | InitError::Restore(error) => {
                 error.of("the bootstrap was rolled back, so repeat `microctl init` once this is fixed")
             }
             InitError::EarlierRemoval(hook) => Error::new(hook_status(&hook), message),

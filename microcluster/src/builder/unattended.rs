@@ -56,8 +56,8 @@ impl Builder {
     }
 
     /// Bootstraps a new cluster from this YAML file, which has `name`, `address`, and optionally `owner` (the first
-    /// admin's certificate, in PEM), `cert-names` and `config`. Use this only on the first machine. A daemon that has
-    /// ever been a member ignores it, so that a removed member does not bootstrap a second cluster.
+    /// admin's certificate, in PEM), `built-in-ca`, `cert-names` and `config`. Use this only on the first machine. A
+    /// daemon that has ever been a member ignores it, so that a removed member does not bootstrap a second cluster.
     pub fn bootstrap(mut self, file: impl Into<PathBuf>) -> Self {
         self.application.settings.unattended.bootstrap = Some(file.into());
         self

@@ -142,12 +142,13 @@ async fn measure_tables(node: &Node, status: &Status, into: &Metrics) -> Result<
 }
 
 /// Adds the validity period of a certificate.
-pub(crate) fn measure_certificate(into: &Metrics, Validity { expiry, valid_from }: &Validity) {
+pub(crate) fn measure_certificate(into: &Metrics, Validity { expiry, valid_from, .. }: &Validity) {
     let gauge = |name: &str, help: &str, time: Timestamp| {
         #[allow(clippy::cast_precision_loss)]
         into.gauge(name, help).with("certificate", &expiry.name).set(time.unix_seconds() as f64);
     };
-    let help = "Expiry time of a certificate, in seconds since the Unix epoch";
+    let help =
+        "Expiry time of a certificate or, if that is earlier, of a CA in its chain, in seconds since the Unix epoch";
     gauge("microcluster_certificate_expiry_timestamp_seconds", help, expiry.expires_at);
     let help = "Time from which a certificate is valid, in seconds since the Unix epoch";
     gauge("microcluster_certificate_start_timestamp_seconds", help, *valid_from);

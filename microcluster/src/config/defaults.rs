@@ -22,6 +22,7 @@ impl Settings {
             requests_max: 4096,
             drain_timeout: Duration::from_secs(5),
             hook_timeout: Duration::from_secs(60),
+            has_built_in_ca: false,
             pending_timeout: Duration::from_secs(60),
             extra_response_time: Duration::ZERO,
             sqlite: u64::from(rusqlite::version_number().unsigned_abs()),

@@ -68,6 +68,7 @@ impl CoreShared {
             is_unattended: token.is_none(),
             token,
             certificate_names: Vec::new(),
+            has_built_in_ca: false,
             cluster_name: None,
             owner: None,
             failure_domain: None,

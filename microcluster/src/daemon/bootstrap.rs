@@ -167,6 +167,9 @@ impl CoreShared {
         server: &KeyPair,
     ) -> Result<(), InitError> {
         let InitRequest { name, address, host, mut certificate_names, .. } = request.clone();
+        // Unlike the names in the cluster certificate, those of the CA can be removed later.
+        let has_ca = request.has_built_in_ca || self.state.settings().has_built_in_ca;
+        let ca_names = has_ca.then(|| std::mem::take(&mut certificate_names));
         certificate_names.extend(listener_names::of_member(address, host.as_ref()));
         certificate_names.extend(self.state.fallback_names());
         let dir = self.state.dir().clone();
@@ -199,7 +202,11 @@ impl CoreShared {
             None => node.upgrades.apply_first_migrations().await?,
         }
         self.first_entries(&node, me, request).await?;
+        if let Some(names) = ca_names.clone() {
+            node.certificates.bootstrap_ca(names).await.map_err(|e| InitError::BuiltInCa(e.into()))?;
+        }
         self.install_shared_certificates(&node).await;
+        let restores_users = restore.as_ref().is_some_and(|restore| restore.with_users);
         self.reached("first entries");
         if let Some(import) = import {
             let path = import.file.display().to_string();
@@ -211,6 +218,10 @@ impl CoreShared {
         // The cluster is complete, but the caller was not told yet, so the hook can still reject it.
         self.run_hook(Some(&node), Event::PostBootstrap { config: request.config.clone() }).await?;
         self.restore_into(&node, restore).await?;
+        // The backup's settings suit its clients, so an operator overrides them, but the application does not.
+        if let Some(names) = ca_names.filter(|_| restores_users && request.has_built_in_ca) {
+            node.certificates.bootstrap_ca(names).await.map_err(|e| InitError::BuiltInCa(e.into()))?;
+        }
         node.config.store().await?;
         self.reached("stored");
         self.become_member(&node).await;

@@ -152,7 +152,7 @@ impl CoreShared {
             WatchingResolver { certificates, trust: node.trust.clone(), previous: self.previous_cluster.clone() };
         let config = tls::server_config(resolver).map_err(|e| InitError::Tls(e.into()))?;
         // The task `certificates` reports a failure, and tries again.
-        node.certificates.load_ca_setting().await.ok();
+        node.certificates.load_ca_settings().await.ok();
         let (ca, names) = (node.certificates.ca.clone(), node.listener_names());
         let config = config.overridden_by(move |server_name, local| ca.for_connection(&names, server_name, local));
         let api = Api::core(ListenerKind::Tls, &self.application.routes, &self.state, &self.requests);

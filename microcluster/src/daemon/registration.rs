@@ -188,6 +188,7 @@ async fn register(state: &State, requests: &mut Requests, ticket: &Ticket, port:
             config: InitConfig::default(),
             token: Some(JoinToken::decode(token.expose())?),
             certificate_names: Vec::new(),
+            has_built_in_ca: false,
             cluster_name: None,
             owner: None,
             failure_domain: ticket.failure_domain,

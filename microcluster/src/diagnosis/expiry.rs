@@ -13,8 +13,8 @@ use crate::state_files::CLUSTER_PAIR;
 pub(super) fn of_member(survey: &Survey, member: &Name, record: &MemberProbe, now: Timestamp) -> Vec<Problem> {
     let mut problems = Vec::new();
     let expiring = survey.report_of(member).into_iter().flat_map(|report| due(report, now));
-    for (name, left) in expiring.filter(|(name, _)| *name != CLUSTER_PAIR) {
-        problems.push(Problem::Certificate { name: format!("{name} of {member}"), left });
+    for (name, cause, left) in expiring.filter(|(name, ..)| *name != CLUSTER_PAIR) {
+        problems.push(Problem::Certificate { name: format!("{name} of {member}{cause}"), left });
     }
     for (name, reason) in record.unusable_certificates.iter().filter(|(name, _)| *name != CLUSTER_PAIR) {
         problems.push(Problem::UnusableCertificate { name: format!("{name} of {member}"), reason: reason.clone() });
@@ -26,8 +26,9 @@ pub(super) fn of_member(survey: &Survey, member: &Name, record: &MemberProbe, no
 /// The problems with the cluster certificate, as any member presents it, and with the credentials of users.
 pub(super) fn of_cluster(survey: &Survey, now: Timestamp) -> Vec<Problem> {
     let name = || CLUSTER_PAIR.to_owned();
-    let expiring = survey.reports().flat_map(|report| due(report, now)).find(|(name, _)| *name == CLUSTER_PAIR);
-    let mut problems = Vec::from_iter(expiring.map(|(_, left)| Problem::Certificate { name: name(), left }));
+    let expiring = survey.reports().flat_map(|report| due(report, now)).find(|(name, ..)| *name == CLUSTER_PAIR);
+    let mut problems =
+        Vec::from_iter(expiring.map(|(_, cause, left)| Problem::Certificate { name: name() + cause.as_str(), left }));
     let unusable = survey.probes.values().find_map(|record| record.unusable_certificates.get(CLUSTER_PAIR).cloned());
     problems.extend(unusable.map(|reason| Problem::UnusableCertificate { name: name(), reason }));
     if survey.has_expiring_credentials() {
@@ -37,11 +38,14 @@ pub(super) fn of_cluster(survey: &Survey, now: Timestamp) -> Vec<Problem> {
     problems
 }
 
-/// The certificates that need a replacement, with the time that they have left.
-fn due(report: &DaemonReport, now: Timestamp) -> impl Iterator<Item = (&str, Option<String>)> {
+/// The certificates that need a replacement, with a remark if a CA is the cause, and the time that is left.
+fn due(report: &DaemonReport, now: Timestamp) -> impl Iterator<Item = (&str, String, Option<String>)> {
     let all = report.status.certificates.iter();
     let due = all.filter(move |expiry| expiry.is_due(report.certificates_valid_from.get(&expiry.name).copied(), now));
-    due.map(move |expiry| (expiry.name.as_str(), expiry.expires_at.since(now).map(in_words)))
+    due.map(move |expiry| {
+        let cause = report.certificates_limited_by.get(&expiry.name).map(|ca| format!(" (through its CA, {ca})"));
+        (expiry.name.as_str(), cause.unwrap_or_default(), expiry.expires_at.since(now).map(in_words))
+    })
 }
 
 /// A duration in the largest unit of which it has at least two.

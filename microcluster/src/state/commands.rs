@@ -81,6 +81,8 @@ pub(crate) struct InitRequest {
     pub token: Option<JoinToken>,
     /// The names that clients use for the members, for the certificate of the new cluster.
     pub certificate_names: Vec<CertificateName>,
+    /// Whether the request itself asks for the built-in CA, rather than the application.
+    pub has_built_in_ca: bool,
     /// The display name of the new cluster.
     pub cluster_name: Option<ClusterName>,
     /// The first admin of the new cluster.
@@ -266,6 +268,8 @@ pub(crate) enum InitError {
     NotTakenIn { code: u16, message: String },
     #[error("the join failed: the cluster has no pending join for this daemon; try again")]
     Gone,
+    #[error("cannot enable the built-in CA: {0}")]
+    BuiltInCa(crate::error::Error),
     #[error("cannot import {path}: {reason}")]
     Import { path: String, reason: String },
     #[error("{0}")]

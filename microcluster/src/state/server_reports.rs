@@ -26,7 +26,7 @@ impl State {
     #[doc(hidden)]
     pub fn cluster_certificate_with_ca(&self) -> Result<String> {
         let ca = self.node()?.certificates.ca.clone();
-        Ok(ca.trust(ca.cluster.current(), "").map_err(certificates::InstallError::BuiltInCa)?)
+        Ok(ca.trust(ca.cluster.current(), "", ca.settings().mode).map_err(certificates::InstallError::BuiltInCa)?)
     }
 
     /// See [`ServerReport::issued_names`].
@@ -64,7 +64,7 @@ impl State {
     pub(crate) async fn certificate_validities(&self, node: &Node) -> Vec<Validity> {
         let mut validities = node.certificates.validities().await;
         for (name, sni) in self.sni_pairs() {
-            validities.extend(sni.pair.map(|pair| Validity::of(&name, &pair.certificate)));
+            validities.extend(sni.pair.map(|pair| Validity::of(&name, &pair.certificate, "")));
         }
         validities
     }
@@ -125,9 +125,10 @@ impl State {
         (report.fingerprint, report.expires_at) = (Some(certificate.fingerprint), Some(certificate.expires_at));
         report.names = certificate.all_names();
         if let Some((ca, names)) = certificates.built_in_ca(name, address)
-            && ca.for_listener(&names).is_some()
+            && let Some(issued) = ca.for_listener(&names)
         {
-            report.issued_names = names.all.into_iter().filter(|name| !certificate.covers(name)).collect();
+            report.issued_names = issued.certificate.all_names();
+            report.issued_names.retain(|name| !certificate.covers(name));
             return report;
         }
         report.mismatch = listener_names::missing(&certificate, address, &certificates.member_names()).map(|missing| {

@@ -6,7 +6,7 @@
 //!
 //! Clients keep that certificate for years: no release may change the derivation, the subject or the key identifier.
 
-use microcluster_client::{CertificateName, Fingerprint, Timestamp};
+use microcluster_client::{BUILT_IN_CA_NAME, CertificateName, Fingerprint, Secret, Timestamp};
 use p256::ecdsa::signature::Signer;
 use p256::ecdsa::{Signature, SigningKey};
 use rcgen::{
@@ -19,13 +19,25 @@ use rustls::pki_types::pem::PemObject;
 use rustls::server::ParsedCertificate;
 use time::OffsetDateTime;
 
-use super::key_pair::{KeyPair, KeyPairError, ORGANIZATION, alternative_name};
+use super::key_pair::{Certificate, KeyPair, KeyPairError, ORGANIZATION, alternative_name};
 
-/// The common name of every cluster's built-in CA.
-pub const BUILT_IN_CA_NAME: &str = "microcluster built-in CA";
 const ISSUED_NAME: &str = "microcluster listener";
 /// Separates the CA's key from any other use of the cluster key.
 const DERIVATION_LABEL: &[u8] = b"microcluster built-in CA key 1";
+
+const DAY_S: i64 = 86_400;
+/// Browsers accept 398 days, counting both ends.
+const SHORT_LIFETIME_S: i64 = 397 * DAY_S;
+const RENEWAL_INTERVAL_S: i64 = 30 * DAY_S;
+/// How far a member's clock may be ahead of a client's. The rest of the lifetime covers a clock that is behind.
+const BACKDATING_S: i64 = 90 * DAY_S;
+
+/// The validity period of a certificate, in seconds since the Unix epoch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Lifetime {
+    from_s: i64,
+    until_s: i64,
+}
 
 pub(super) struct Authority {
     pub cluster: KeyPair,
@@ -38,11 +50,26 @@ struct DerivedKey {
     public: Vec<u8>,
 }
 
+impl Lifetime {
+    pub fn of(certificate: &Certificate) -> Lifetime {
+        Lifetime { from_s: certificate.valid_from.unix_seconds(), until_s: certificate.expires_at.unix_seconds() }
+    }
+
+    /// The period of a short-lived certificate that is issued at `now`. It lies within that of the CA, and moves in
+    /// steps, so that a restart changes no certificate.
+    pub fn short(cluster: &Certificate, now: Timestamp) -> Lifetime {
+        let ca = Lifetime::of(cluster);
+        let now_s = now.unix_seconds().min(ca.until_s);
+        let from_s = (now_s - now_s.rem_euclid(RENEWAL_INTERVAL_S) - BACKDATING_S).max(ca.from_s);
+        Lifetime { from_s, until_s: (from_s + SHORT_LIFETIME_S).min(ca.until_s) }
+    }
+}
+
 impl Authority {
     pub fn derive(cluster: KeyPair) -> Result<Authority, KeyPairError> {
         let key =
             PrivateKeyDer::from_pem_slice(cluster.key_pem().expose().as_bytes()).map_err(|_| KeyPairError::Key)?;
-        let mut params = parameters(&cluster, BUILT_IN_CA_NAME, &[])?;
+        let mut params = parameters(&cluster, BUILT_IN_CA_NAME, &[], Lifetime::of(&cluster.certificate))?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         let issuer = CertifiedIssuer::self_signed(params, DerivedKey::of(key.secret_der()))?;
@@ -58,7 +85,7 @@ impl Authority {
     ///
     /// It has the cluster's key, and the cluster certificate follows it in the chain. A client that pins the cluster
     /// certificate therefore still gets proof that the server has its key.
-    pub fn issue(&self, added: &[CertificateName]) -> Result<KeyPair, KeyPairError> {
+    pub fn issue(&self, added: &[CertificateName], lifetime: Lifetime) -> Result<KeyPair, KeyPairError> {
         let cluster = &self.cluster.certificate;
         let mut names = cluster.all_names();
         for name in added {
@@ -66,7 +93,7 @@ impl Authority {
                 names.push(name.clone());
             }
         }
-        let mut params = parameters(&self.cluster, ISSUED_NAME, &names)?;
+        let mut params = parameters(&self.cluster, ISSUED_NAME, &names, lifetime)?;
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         let parsed = ParsedCertificate::try_from(&self.cluster.chain()[0]).map_err(KeyPairError::Mismatch)?;
@@ -76,22 +103,47 @@ impl Authority {
     }
 }
 
-/// A certificate that is only for servers, and valid as long as the cluster certificate.
+/// Returns a P-256 key to the encoding in which a daemon has generated it, and so to its CA. A daemon generates no
+/// other kind of key, so those stay as they are.
+pub(crate) fn with_generated_encoding(pair: KeyPair) -> KeyPair {
+    /// The version and the length that precede the private scalar, in SEC 1 and inside PKCS #8.
+    const BEFORE_SCALAR: &[u8] = b"\x02\x01\x01\x04\x20";
+    /// PKCS #8 with `id-ecPublicKey` and `prime256v1`, up to the content of its `ECPrivateKey`.
+    const HEADER: &[u8] = b"\x30\x81\x87\x02\x01\x00\x30\x13\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\
+                            \x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07\x04\x6d\x30\x6b";
+    const BEFORE_POINT: &[u8] = b"\xa1\x44\x03\x42\x00";
+    let encode = || {
+        let key = PrivateKeyDer::from_pem_slice(pair.key_pem().expose().as_bytes()).ok()?;
+        let mut windows = key.secret_der().windows(BEFORE_SCALAR.len() + 32);
+        let scalar = windows.find_map(|window| window.strip_prefix(BEFORE_SCALAR))?;
+        let point = SigningKey::from_slice(scalar).ok()?.verifying_key().to_sec1_point(false);
+        let der = [HEADER, BEFORE_SCALAR, scalar, BEFORE_POINT, point.as_bytes()].concat();
+        // This fails unless the result is the key of the certificate.
+        KeyPair::parse(&pair.certificate.pem, &Secret::new(rcgen::KeyPair::try_from(der).ok()?.serialize_pem())).ok()
+    };
+    encode().unwrap_or(pair)
+}
+
+/// A certificate that is only for servers.
 fn parameters(
     cluster: &KeyPair,
     common_name: &str,
     names: &[CertificateName],
+    lifetime: Lifetime,
 ) -> Result<CertificateParams, rcgen::Error> {
-    let date = |at: Timestamp| OffsetDateTime::from_unix_timestamp(at.unix_seconds()).map_err(|_| rcgen::Error::Time);
+    let date = |seconds: i64| OffsetDateTime::from_unix_timestamp(seconds).map_err(|_| rcgen::Error::Time);
     let mut params = CertificateParams::default();
     params.distinguished_name = subject(cluster.fingerprint(), common_name);
     params.subject_alt_names = names.iter().map(alternative_name).collect::<Result<_, _>>()?;
-    params.not_before = date(cluster.certificate.valid_from)?;
-    params.not_after = date(cluster.certificate.expires_at)?;
+    params.not_before = date(lifetime.from_s)?;
+    params.not_after = date(lifetime.until_s)?;
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     params.use_authority_key_identifier_extension = true;
     // rcgen would derive it from the key, and Firefox rejects two certificates with the same issuer and number.
-    let content = names.iter().fold(cluster.fingerprint().to_string(), |text, name| format!("{text} {name}"));
+    let mut content = names.iter().fold(cluster.fingerprint().to_string(), |text, name| format!("{text} {name}"));
+    if lifetime != Lifetime::of(&cluster.certificate) {
+        content += &format!(" @{}", lifetime.from_s);
+    }
     params.serial_number = Some(digest::digest(&digest::SHA256, content.as_bytes()).as_ref()[..16].to_vec().into());
     Ok(params)
 }

@@ -12,24 +12,24 @@ use super::key_pair::Certificate;
 const INTERFACE_ADDRESSES_MAX: usize = 32;
 
 /// The names that the built-in CA certifies for a listener with the cluster certificate.
+#[derive(Clone)]
 pub(crate) struct ListenerNames {
     pub all: Vec<CertificateName>,
     /// See [`required`].
     required: Vec<CertificateName>,
-    /// A name that NAT or a load balancer forwards to the listener.
-    advertised: Option<CertificateName>,
+    /// The names that NAT or a load balancer forwards to the listener.
+    forwarded: Vec<CertificateName>,
+    address: Address,
 }
 
 impl ListenerNames {
     /// `member` is the result of [`of_member`].
     pub fn of_server(address: Address, member: &[CertificateName], advertised: Option<CertificateName>) -> Self {
-        let mut all = of_address(address);
-        for name in member.iter().chain(&advertised) {
-            if !all.contains(name) {
-                all.push(name.clone());
-            }
-        }
-        ListenerNames { all, required: required(address, member), advertised }
+        let (all, required) = (of_address(address), required(address, member));
+        let mut names = ListenerNames { all, required, forwarded: Vec::new(), address };
+        names.add(member);
+        names.add_forwarded(advertised.as_slice());
+        names
     }
 
     /// For the cluster address, which a member may advertise while it listens on another.
@@ -40,15 +40,36 @@ impl ListenerNames {
         }
     }
 
+    pub(super) fn add_forwarded(&mut self, names: &[CertificateName]) {
+        self.add(names);
+        self.forwarded.extend_from_slice(names);
+    }
+
+    /// Adds those results of [`of_machine`] at which the listener accepts connections.
+    pub(super) fn add_of_machine(&mut self, machine: &[CertificateName]) {
+        self.add(&served_by(self.address, machine));
+    }
+
+    fn add(&mut self, names: &[CertificateName]) {
+        for name in names {
+            if !self.all.contains(name) {
+                self.all.push(name.clone());
+            }
+        }
+    }
+
     /// Whether a connection is for one of these names that `certificate` lacks. Without a server name, the client has
     /// used an IP address: `local`, or one that was translated to it.
     pub(super) fn is_uncovered(&self, certificate: &Certificate, server_name: Option<&str>, local: IpAddr) -> bool {
         if let Some(name) = server_name {
-            return name.parse().is_ok_and(|name| self.all.contains(&name) && !certificate.covers(&name));
+            let is_listed = |name: &str| name.parse().is_ok_and(|name| self.all.contains(&name));
+            let is_own =
+                is_listed(name) || name.split_once('.').is_some_and(|(_, rest)| is_listed(&format!("*.{rest}")));
+            return is_own && name.parse().is_ok_and(|name| !certificate.covers(&name));
         }
         let lacks = |name: &CertificateName| name.ip().is_some() && !certificate.covers(name);
         let local = CertificateName::from(local);
-        self.advertised.iter().any(lacks)
+        self.forwarded.iter().any(lacks)
             || lacks(&local) && (self.all.contains(&local) || self.required.iter().any(lacks))
     }
 }
@@ -75,14 +96,25 @@ pub(crate) fn of_report(server: ServerReport) -> Vec<CertificateName> {
 pub(crate) fn of_local_listener(address: Address, member: &[CertificateName]) -> Vec<CertificateName> {
     let mut names = [required(address, member), of_address(address)].concat();
     if address.ip().is_unspecified() {
-        names.extend(rustix::system::uname().nodename().to_string_lossy().parse::<CertificateName>().ok());
-        // Without these files, the certificate still has the member's address and loopback.
-        let read = |file: &str| fs::read_to_string(format!("/proc/self/net/{file}")).unwrap_or_default();
-        let ipv6 = if address.ip().is_ipv6() { read("if_inet6") } else { String::new() };
-        let interfaces = interface_addresses(&read("fib_trie"), &ipv6);
-        names.extend(interfaces.into_iter().take(INTERFACE_ADDRESSES_MAX).map(CertificateName::from));
+        names.extend(served_by(address, &of_machine()));
     }
     names
+}
+
+/// The host name and the interface addresses of this machine. Blocks.
+pub(crate) fn of_machine() -> Vec<CertificateName> {
+    let host = rustix::system::uname().nodename().to_string_lossy().parse::<CertificateName>().ok();
+    // Without these files, a certificate still has the member's address and loopback.
+    let read = |file: &str| fs::read_to_string(format!("/proc/self/net/{file}")).unwrap_or_default();
+    // IPv4 addresses sort first, so IPv6 addresses never displace them.
+    let interfaces = interface_addresses(&read("fib_trie"), &read("if_inet6"));
+    host.into_iter().chain(interfaces.into_iter().take(INTERFACE_ADDRESSES_MAX).map(CertificateName::from)).collect()
+}
+
+/// The names of a machine at which a listener on a wildcard address accepts connections.
+fn served_by(address: Address, machine: &[CertificateName]) -> Vec<CertificateName> {
+    let has_family = |name: &CertificateName| address.ip().is_ipv6() || name.ip().is_none_or(|ip| ip.is_ipv4());
+    machine.iter().filter(|name| address.ip().is_unspecified() && has_family(name)).cloned().collect()
 }
 
 /// All names of these listeners while the daemon is not a member. Blocks.

@@ -16,7 +16,7 @@ use rustls::{DigitallySignedStruct, DistinguishedName, Error, ServerConfig, Sign
 
 use super::acceptor::Acceptor;
 use super::former_pairs::FormerPairs;
-use super::key_pair::KeyPair;
+use super::key_pair::{CLUSTER_NAME, KeyPair};
 
 /// A member asks for this server name to get another member's own certificate.
 ///
@@ -50,6 +50,13 @@ impl ResolvesServerCert for CertificateCell {
 
 /// A machine with a ticket asks for this server name, to get the certificate that the ticket names.
 pub(crate) const TICKET_SERVER_NAME: &str = "ticket.microcluster";
+
+/// Whether clients ask for this name to get one particular certificate, which the built-in CA must not replace.
+pub(super) fn is_reserved_server_name(name: &str) -> bool {
+    let name = name.trim_end_matches('.');
+    let is_former = name.split_once('.').is_some_and(|(_, domain)| domain == MEMBER_SERVER_NAME);
+    is_former || [CLUSTER_NAME, MEMBER_SERVER_NAME, TICKET_SERVER_NAME].contains(&name)
+}
 
 /// The key pair of the tickets, while there are any. Clones share it.
 #[derive(Clone, Debug, Default)]

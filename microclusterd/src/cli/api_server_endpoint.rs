@@ -56,18 +56,23 @@ impl Endpoint {
     }
 
     /// What to do if a client that trusts the usual certificate cannot verify `host` itself.
-    pub fn remedy_for(&self, host: &str) -> Option<&'static str> {
+    pub fn remedy_for(&self, host: &str, has_ca: bool) -> Option<&'static str> {
         let host = host.to_ascii_lowercase();
         if let Some(sni) = self.sni_certificate(&host) {
             return (sni.trust != self.certificate.trust).then_some("Give them the CA of the SNI certificate");
         }
-        (!self.certificate.covers(&host)).then(|| match self.certificate.covers(CLUSTER_NAME) {
-            true => {
-                "Run `microctl certificates ca enable`; a host that is not the member's own also needs \
-                 --apiserver-advertise"
+        (!self.certificate.covers(&host)).then(|| match (self.is_generated(), has_ca) {
+            (true, true) => "Run `microctl certificates ca --add-names HOST`",
+            (true, false) => {
+                "Run `microctl certificates ca enable`, with `--add-names HOST` for a host that is not a member's own"
             }
-            false => "Install one for that host with `microctl certificates set`",
+            (false, _) => "Install one for that host with `microctl certificates set`",
         })
+    }
+
+    /// Whether the usual certificate is the generated cluster certificate, for which there is a built-in CA.
+    pub fn is_generated(&self) -> bool {
+        self.certificate.covers(CLUSTER_NAME)
     }
 
     fn sni_certificate(&self, name: &str) -> Option<&Certificate> {

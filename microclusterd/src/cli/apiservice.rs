@@ -12,6 +12,7 @@ use serde_json::{Map, Value, json};
 
 use super::Context;
 use super::api_server_endpoint::Endpoint;
+use super::certificates::built_in_ca::is_ca_enabled;
 use super::certificates::read;
 use super::output::{note, print};
 
@@ -72,11 +73,15 @@ impl Arguments {
             );
         };
         let name = format!("{}.{}.svc", self.service, self.namespace);
+        let remedy = match (endpoint.is_generated(), is_ca_enabled(&client).await) {
+            (true, true) => format!("run `microctl certificates ca --add-names {name}`"),
+            (true, false) => format!("run `microctl certificates ca enable --add-names {name}`"),
+            (false, _) => "install one with that name with `microctl certificates set`".to_owned(),
+        };
         let certificate = endpoint.certificate_for(&name).with_context(|| {
             format!(
-                "the host verifies the name {name}, but the API server's certificate is for {}; add the name to those \
-                 in `microctl certificates renew cluster --cert-names`, or start all members with \
-                 --apiserver-sni-certificate",
+                "the host verifies the name {name}, but the API server's certificate is for {}; {remedy}, or start \
+                 all members with --apiserver-sni-certificate",
                 endpoint.certificate.names.join(", ")
             )
         })?;

@@ -1,6 +1,6 @@
 //! `microctl certificates`: installs, renews and removes TLS certificates, and controls the built-in CA.
 
-mod built_in_ca;
+pub(super) mod built_in_ca;
 pub(super) mod mismatches;
 
 use std::collections::BTreeMap;
@@ -11,8 +11,8 @@ use anyhow::{Context as _, bail, ensure};
 use clap::Subcommand;
 use microcluster::axum::http::Method;
 use microcluster_client::{
-    CertificateKind, CertificateName, CertificateRenewal, Client, KeyPair, Name, RenewedCertificate, Secret,
-    TokenRecord, text,
+    CertificateKind, CertificateName, CertificateRenewal, Client, Fingerprint, KeyPair, Name, RenewedCertificate,
+    Secret, TokenRecord, text,
 };
 
 use super::exit_code::Usage;
@@ -25,19 +25,22 @@ const FILE_BYTES_MAX: usize = 128 << 10;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Enable, disable or show the built-in CA, which makes all present and future members verifiable with one file
+    /// Show or change the built-in CA, which makes all present and future members verifiable with one file
     ///
     /// While it is enabled, each member presents a certificate from this CA at those of its addresses and names that
-    /// the cluster certificate lacks. Clients need trust.pem there, even those that do not verify names.
-    Ca {
-        /// Omit it to show the current state
-        #[arg(value_name = "CHANGE")]
-        switch: Option<built_in_ca::Switch>,
-    },
+    /// the cluster certificate lacks, or at all of them in the full mode. Clients need trust.pem there, even those that
+    /// do not verify names.
+    ///
+    /// No change replaces the CA, so clients keep their trust.pem. The flags need version 0.1.17 on all members.
+    Ca(built_in_ca::Arguments),
     /// Print trust.pem, the CA file for curl, Prometheus and other clients
     ///
     /// Do not add it to a system's or browser's trust store: every member can sign a certificate for any name.
-    Trust,
+    Trust {
+        /// Print only the built-in CA's certificate, which verifies every member in the full mode
+        #[arg(long)]
+        ca: bool,
+    },
     #[command(flatten)]
     Change(Change),
 }
@@ -76,7 +79,8 @@ pub enum Change {
     ///
     /// A new cluster certificate covers the members' current addresses, and comes with a new built-in CA. Clients
     /// cannot connect until they get the new trust.pem or fingerprint. Join tokens that were already issued also stop
-    /// working; `microctl tokens list` shows their replacements.
+    /// working; `microctl tokens list` shows their replacements. To only add a name, use `microctl certificates ca
+    /// --add-names`, which keeps the CA.
     ///
     /// A new dedicated certificate covers its server's current address. Each member has its own, so run the command on
     /// the member whose server has moved.
@@ -97,8 +101,8 @@ pub enum Change {
 impl Command {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         match self {
-            Command::Ca { switch } => built_in_ca::run(client, switch).await,
-            Command::Trust => built_in_ca::print_trust(client).await,
+            Command::Ca(arguments) => arguments.run(client).await,
+            Command::Trust { ca } => built_in_ca::print_trust(client, ca).await,
             Command::Change(change) => change.run(client).await,
         }
     }
@@ -133,12 +137,13 @@ impl Change {
             Change::Set { name, cert, key, ca, .. } => {
                 let (cert, key) = (read(&cert)?, Secret::new(read(&key)?));
                 let ca = ca.as_deref().map(read).transpose()?.unwrap_or_default();
+                let is_installed = name.as_str() == "cluster" && is_cluster_certificate(client, &cert).await;
                 client.set_certificate(&name, &KeyPair { cert, key, ca }).await?;
                 tell(&format!("replaced the {name} certificate"));
                 match name.as_str() {
                     "server" => {}
                     "cluster" => {
-                        if let Some(advice) = token_advice(&outdated_tokens(client).await) {
+                        if !is_installed && let Some(advice) = token_advice(&outdated_tokens(client).await) {
                             note(&advice);
                         }
                         mismatches::check_member(client).await;
@@ -154,6 +159,12 @@ impl Change {
             Change::Renew { name, cert_names, .. } => renew(client, &name, cert_names).await,
         }
     }
+}
+
+/// Whether the cluster has this certificate already. The command itself reports a daemon that does not respond.
+async fn is_cluster_certificate(client: &Client, pem: &str) -> bool {
+    let installed = client.query::<String>(Method::GET, "/core/1.0/cluster/certificates/cluster", ()).await;
+    installed.is_ok_and(|installed| Fingerprint::of_pem(&installed) == Fingerprint::of_pem(pem))
 }
 
 /// The files of an additional server that are links. The command itself reports a daemon that does not respond.
@@ -221,6 +232,11 @@ async fn renew(client: &Client, name: &Name, cert_names: Option<Vec<CertificateN
             listed(&names)
         ));
     }
+    note(
+        "Renewing the cluster certificate also replaces the built-in CA, and ends all old trust: clients need the new \
+         trust.pem, and remotes, kubeconfigs and unused join tokens stop working. `microctl certificates ca \
+         --add-names` adds a name without that.",
+    );
     let renewed = client.renew_cluster_certificate(&renewal).await?;
     if !renewed.unchecked_members.is_empty() {
         note(&format!(
@@ -296,7 +312,7 @@ pub(super) fn read(path: &Path) -> anyhow::Result<String> {
 
 #[cfg(test)]
 mod tests {
-    use microcluster_client::{Fingerprint, Timestamp};
+    use microcluster_client::Timestamp;
 
     use super::*;
 

@@ -13,7 +13,7 @@ use microcluster_client::{
 };
 
 use super::backup::RestorePoint;
-use super::certificates::read;
+use super::certificates::{built_in_ca, read};
 use super::exit_code::{AlreadyMember, Usage};
 use super::output::{note, tell};
 use super::progress::with_steps;
@@ -26,9 +26,9 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  microctl init c1 10.0.0.1:9000 --bootstrap --cluster-name production
+  microctl init c1 10.0.0.1:9000 --bootstrap --built-in-ca --cluster-name production
   microctl init c1 c1.db.example:9000 --bootstrap
-  microctl init c1 10.0.0.1:9000 --bootstrap --cert-names db.example,10.0.0.100
+  microctl init c1 10.0.0.1:9000 --bootstrap --built-in-ca --cert-names db.example,10.0.0.100
   microctl init c1 10.0.0.1:9000 --bootstrap --restore backup.tar.gz --keep users,members
   microctl init c1 10.0.0.1:9000 --bootstrap --restore s3://backups/production --at \"5m ago\"
   microctl init c2 10.0.0.2:9000 --token \"$(microctl --state-dir /var/lib/c1 tokens add c2)\"
@@ -50,8 +50,12 @@ pub struct Arguments {
     // Boxed, because applications have these arguments in an enum with much smaller variants.
     #[arg(value_parser = |text: &str| text.parse::<ClusterName>().map(Box::new))]
     cluster_name: Option<Box<ClusterName>>,
-    /// Additional names for the cluster certificate: the DNS names (or wildcards such as `*.db.example`) and IP
-    /// addresses that browsers, curl and other clients connect to
+    /// Enable the built-in CA in its full mode, so that clients verify all present and future members with trust.pem,
+    /// or with the CA's certificate alone; recommended unless scripts use cluster.crt as their CA file
+    #[arg(long, conflicts_with_all = ["token", "token_file"])]
+    built_in_ca: bool,
+    /// Additional names for the built-in CA, or else for the cluster certificate: the DNS names (or wildcards such as
+    /// `*.db.example`) and IP addresses that browsers, curl and other clients connect to
     #[arg(long, value_name = "NAME,IP…", value_delimiter = ',', conflicts_with = "token")]
     cert_names: Vec<CertificateName>,
     /// PEM file with the first admin's certificate, whose holder can then connect with `microctl remote add NAME
@@ -140,6 +144,7 @@ impl Arguments {
         tell(&format!("{doing} …"));
         let request = ControlRequest { name: Some(name), address: address.address(), config, ..request };
         let mut options = BootstrapOptions::default().certificate_names(self.cert_names).owner(owner);
+        options.built_in_ca = self.built_in_ca;
         options.failure_domain = self.failure_domain;
         options.host = request.address.is_none().then_some(address);
         options.cluster_name = self.cluster_name.map(|name| *name);
@@ -181,6 +186,9 @@ impl Arguments {
         }
         if let Some((restored, report)) = restored.zip(report) {
             restored.finish(client, report).await?;
+        }
+        if options.built_in_ca {
+            built_in_ca::check_bootstrap(client).await?;
         }
         note(&done);
         Ok(())

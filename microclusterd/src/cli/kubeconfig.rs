@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 
 use super::Context;
 use super::api_server_endpoint::Endpoint;
+use super::certificates::built_in_ca::is_ca_enabled;
 use super::output::{note, print};
 use super::remote::chosen_issuer;
 
@@ -58,16 +59,17 @@ impl Arguments {
     async fn execute(self, context: &Context) -> anyhow::Result<()> {
         let client = context.client()?;
         let status = client.status().await?;
+        let has_ca = is_ca_enabled(&client).await;
         let (mut servers, mut unverifiable) = (Vec::new(), UnverifiableHosts::new());
         for member in client.cluster_members().await? {
             if member.name.as_str() == status.name {
-                let cluster = cluster(&client, member.address, self.server.clone(), &mut unverifiable).await?;
+                let cluster = cluster(&client, member.address, self.server.clone(), has_ca, &mut unverifiable).await?;
                 servers.insert(0, (member.name, cluster));
                 continue;
             }
             let other = client.on_member(member.name.clone()).timeout(MEMBER_TIMEOUT);
             // Members that do not respond get no context.
-            let cluster = cluster(&other, member.address, None, &mut unverifiable).await;
+            let cluster = cluster(&other, member.address, None, has_ca, &mut unverifiable).await;
             servers.extend(cluster.map(|cluster| (member.name, cluster)));
         }
         for (remedy, hosts) in unverifiable {
@@ -149,6 +151,7 @@ async fn cluster(
     client: &Client,
     member: Address,
     server: Option<String>,
+    has_ca: bool,
     unverifiable: &mut UnverifiableHosts,
 ) -> anyhow::Result<Value> {
     let endpoint = Endpoint::of(client).await?;
@@ -164,7 +167,7 @@ async fn cluster(
     let authority = STANDARD.encode(&endpoint.certificate.trust);
     let mut cluster = json!({"server": format!("https://{server}"), "certificate-authority-data": authority});
     let name = endpoint.server_name(host)?;
-    if let Some(remedy) = endpoint.remedy_for(host) {
+    if let Some(remedy) = endpoint.remedy_for(host, has_ca) {
         unverifiable.entry(remedy).or_default().insert(host.to_owned());
     }
     if name != host {

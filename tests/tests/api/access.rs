@@ -53,6 +53,7 @@ pub(super) const ROUTES: &[Row] = &[
     ("PATCH /core/1.0/settings", r#"{"voters":2}"#, [400, 400, 403, 403, 403, 503]),
     ("GET /core/1.0/trust", "", [200, 200, 403, 403, 403, 503]),
     ("PUT /core/1.0/trust", "{}", [400, 400, 403, 403, 403, 503]),
+    ("PATCH /core/1.0/trust", "{}", [200, 200, 403, 403, 403, 503]),
     ("GET /core/1.0/cluster/certificates/cluster", "", [200, 200, 403, 403, 403, 503]),
     ("PUT /core/1.0/cluster/certificates/cluster", "{}", [400, 400, 403, 403, 403, 400]),
     ("POST /core/1.0/cluster/certificates/nobody", "{}", [400, 400, 403, 403, 403, 400]),

@@ -41,6 +41,7 @@ const USERS: &[(&str, [u16; 5])] = &[
     ("PATCH /core/1.0/settings", [400, 403, 403, 403, 401]),
     ("GET /core/1.0/trust", [200, 200, 200, 200, 401]),
     ("PUT /core/1.0/trust", [400, 403, 403, 403, 401]),
+    ("PATCH /core/1.0/trust", [200, 403, 403, 403, 401]),
     ("GET /core/1.0/cluster/certificates/cluster", [200, 200, 200, 200, 401]),
     ("PUT /core/1.0/cluster/certificates/cluster", [400, 403, 403, 403, 401]),
     ("DELETE /core/1.0/cluster/certificates/nobody", [400, 403, 403, 403, 401]),

@@ -1,8 +1,11 @@
 //! The lifecycle of certificates, driven by `microctl` and verified by `curl` and `openssl`.
 
 mod built_in_ca;
+mod ca_names;
+mod chain_expiry;
 mod explanations;
 mod files;
+mod full_ca;
 mod matrix;
 mod remotes;
 mod servers;

@@ -1,8 +1,8 @@
 //! Handlers that show, replace, renew and remove the certificates of the cluster, the member and its servers.
 
 use microcluster_client::{
-    CertificateKind, CertificateRenewal, ClusterTrust, ClusterTrustUpdate, Empty, KeyPair, Name, RenewedCertificate,
-    Timestamp,
+    CaUpdate, CertificateKind, CertificateRenewal, ClusterTrust, ClusterTrustUpdate, Empty, KeyPair, Name,
+    RenewedCertificate, Timestamp,
 };
 
 use crate::api::envelope::{ApiResponse, EMPTY};
@@ -37,7 +37,7 @@ pub async fn certificate_set(
     match (name.as_str(), state.node()) {
         (SERVER, Ok(node)) => node.certificates.set_own(shared).await?,
         (SERVER, Err(_)) => state.set_server_certificate(shared).await?,
-        (CLUSTER, node) => node?.certificates.set(CLUSTER, &shared).await?,
+        (CLUSTER, node) => node?.certificates.set_cluster(shared).await?,
         (server, node) => {
             state.server_certificates().check_changeable(&name).await?;
             node?.certificates.set(server, &shared).await?;
@@ -100,6 +100,11 @@ pub async fn trust_show(state: State) -> Result<ApiResponse<ClusterTrust>> {
 pub async fn trust_set(state: State, Body(update): Body<ClusterTrustUpdate>) -> Result<ApiResponse<ClusterTrust>> {
     state.node()?.certificates.set_ca_enabled(update.is_ca_enabled).await?;
     trust_show(state).await
+}
+
+/// PATCH `/core/1.0/trust`
+pub async fn trust_update(state: State, Body(update): Body<CaUpdate>) -> Result<ApiResponse<ClusterTrust>> {
+    Ok(ApiResponse(state.node()?.certificates.change_ca(update).await?))
 }
 
 /// POST `/core/internal/certificates`: a certificate was replaced or removed. This member updates its files from the

@@ -110,6 +110,11 @@ fn parse(request: ControlRequest, options: BootstrapOptions) -> Result<InitReque
             "certificate_names applies only to a bootstrap; a joining member uses the cluster's existing certificate",
         ));
     }
+    if token.is_some() && options.built_in_ca {
+        return Err(Error::bad_request(
+            "built_in_ca applies only to a bootstrap; enable it in a cluster with `microctl certificates ca enable`",
+        ));
+    }
     let cluster_name = options.cluster_name;
     if token.is_some() && cluster_name.is_some() {
         return Err(Error::bad_request(
@@ -138,6 +143,7 @@ fn parse(request: ControlRequest, options: BootstrapOptions) -> Result<InitReque
         config,
         token,
         certificate_names,
+        has_built_in_ca: options.built_in_ca,
         cluster_name,
         owner,
         failure_domain,

@@ -120,6 +120,8 @@ pub(super) async fn status(state: &State, node: &Node) -> Result<DaemonReport> {
         members,
         certificates: validities.iter().map(|validity| validity.expiry.clone()).collect(),
     });
+    report.certificates_limited_by =
+        validities.iter().filter_map(|it| Some((it.expiry.name.clone(), it.limited_by.clone()?))).collect();
     report.certificates_valid_from =
         validities.into_iter().map(|validity| (validity.expiry.name, validity.valid_from)).collect();
     report.divergences = node.events.divergences().await?;

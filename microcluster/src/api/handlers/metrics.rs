@@ -53,7 +53,7 @@ impl State {
         self.components().backups.measure(self, &core);
         self.components().problem_metric.measure(self.dir().control_socket(), &core);
         // A daemon has this certificate before it is a member.
-        measure_certificate(&core, &Validity::of("server", &self.server_certificate().current().certificate));
+        measure_certificate(&core, &Validity::of("server", &self.server_certificate().current().certificate, ""));
         self.components().measurements.run(self, &application).await;
         let text = Metrics::text(&[&core, self.metrics(), &application]);
         text.map_err(|_| Error::internal("cannot encode the metrics"))

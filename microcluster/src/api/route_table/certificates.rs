@@ -1,6 +1,6 @@
 //! Certificate routes.
 
-use super::row::{delete, get, post, put};
+use super::row::{delete, get, patch, post, put};
 use crate::api::handlers::certificates;
 use crate::api::limits::body_limits::CERTIFICATE_BODY_MAX;
 use crate::api::route::{Phase, Route};
@@ -64,8 +64,16 @@ pub(super) fn routes() -> Vec<Route> {
             .since(Level::BUILT_IN_CA)
             .details(
                 "While it is enabled, each member presents a certificate from this CA at those of its addresses and \
-                 names that the cluster certificate lacks.",
+                 names that the cluster certificate lacks, or at all of them in the full mode. It keeps its mode.",
             )
             .fails(409, "The CA cannot be enabled, because the cluster certificate was supplied by an operator."),
+        patch("/core/1.0/trust", "Change the names and the mode of the built-in CA", certificates::trust_update)
+            .since(Level::CA_SETTINGS)
+            .details(
+                "The CA stays the same, so clients keep their `trust.pem`. To see which clients of `cluster.crt` a \
+                 change affects, send it as a dry run first, and compare `overridden_names`.",
+            )
+            .fails(400, "A name is reserved or a wildcard address, or there are more than 100.")
+            .fails(409, "The CA is disabled or inactive, or a name to remove was not added."),
     ]
 }

@@ -54,6 +54,7 @@ const EXPECTED: &[(&str, &str, &str, Access, Phase, Done)] = &[
     ("/core/1.0/cluster/certificates/{name}", "DELETE", "ut", Access::Member, Phase::Member, Done::Target),
     ("/core/1.0/trust", "GET", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/trust", "PUT", "ut", Access::Member, Phase::Member, Done::Here),
+    ("/core/1.0/trust", "PATCH", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/backup", "GET", "ut", Access::Member, Phase::Member, Done::Target),
     ("/core/1.0/backup/flush", "POST", "ut", Access::Member, Phase::Member, Done::Leader),
     ("/core/1.0/backup/take-over", "POST", "ut", Access::Member, Phase::Member, Done::Leader),

@@ -16,7 +16,8 @@ use std::time::Duration;
 
 use http::Method;
 use microcluster_client::{self as client, CertificateExpiry, Client, ClusterAuthority, Secret, Timestamp};
-use rusqlite::Connection;
+use rusqlite::types::Type;
+use rusqlite::{Connection, Row};
 use tokio::sync::Notify;
 
 pub(crate) use self::cluster_rotation::{RenewError, cluster_pair};
@@ -29,7 +30,10 @@ use crate::db::{self, Consistency, Database, Transaction};
 use crate::state_dir::{FileError, StateDir, read_file};
 use crate::state_files;
 use crate::tasks::{TaskLost, blocking};
-use crate::tls::{BuiltInCa, Certificate, CertificateCell, FormerPairs, KeyPair, KeyPairError, SharedPair, install};
+use crate::tls::{
+    BuiltInCa, CaSettings, Certificate, CertificateCell, FormerPairs, KeyPair, KeyPairError, SharedPair, install,
+    limiting_ca,
+};
 
 /// The name of the cluster's own certificate.
 pub(crate) const CLUSTER: &str = state_files::CLUSTER_PAIR;
@@ -61,16 +65,22 @@ pub(crate) struct Certificates {
     changed: Notify,
 }
 
-/// The validity period of a named certificate.
+/// The validity period of a named certificate, or of the CA above it that expires first.
 pub(crate) struct Validity {
     pub expiry: CertificateExpiry,
     pub valid_from: Timestamp,
+    /// The subject of that CA.
+    pub limited_by: Option<String>,
 }
 
 impl Validity {
-    pub fn of(name: &str, certificate: &Certificate) -> Validity {
-        let expiry = CertificateExpiry { name: name.to_owned(), expires_at: certificate.expires_at };
-        Validity { expiry, valid_from: certificate.valid_from }
+    /// `authority` is the PEM of the operator's CA, or empty if that is unknown.
+    pub fn of(name: &str, certificate: &Certificate, authority: &str) -> Validity {
+        let (valid_from, expires_at, limited_by) = match limiting_ca(certificate, authority) {
+            Some(ca) => (ca.valid_from, ca.expires_at, Some(ca.subject)),
+            None => (certificate.valid_from, certificate.expires_at, None),
+        };
+        Validity { expiry: CertificateExpiry { name: name.to_owned(), expires_at }, valid_from, limited_by }
     }
 }
 
@@ -84,8 +94,8 @@ pub(crate) struct CertificateRow {
     pub key: Secret,
     /// PEM, empty for none.
     pub authority: String,
-    /// Whether the built-in CA is enabled; only for `cluster`. A replacement keeps it.
-    pub is_ca_enabled: bool,
+    /// Only for `cluster`. A replacement keeps them.
+    pub ca: CaSettings,
 }
 
 /// Why a certificate of the table was not installed here. `install_certificates` retries.
@@ -110,8 +120,19 @@ impl CertificateRow {
             certificate: shared.pair.certificate.pem.clone(),
             key: shared.pair.key_pem().clone(),
             authority: shared.authority.clone(),
-            is_ca_enabled: false,
+            ca: CaSettings::default(),
         }
+    }
+
+    fn from_row(row: &Row<'_>) -> rusqlite::Result<Self> {
+        // The last two columns exist from `Level::BUILT_IN_CA` and `Level::CA_SETTINGS` on.
+        let columns = row.as_ref().column_count();
+        let json = if columns > 5 { row.get(5)? } else { "{}".to_owned() };
+        let mut ca: CaSettings = serde_json::from_str(&json)
+            .map_err(|e| rusqlite::Error::FromSqlConversionFailure(5, Type::Text, e.into()))?;
+        ca.is_enabled = columns > 4 && row.get(4)?;
+        let key = Secret::new(row.get::<_, String>(2)?);
+        Ok(CertificateRow { name: row.get(0)?, certificate: row.get(1)?, key, authority: row.get(3)?, ca })
     }
 
     fn read(&self) -> Result<SharedPair, InstallError> {
@@ -127,12 +148,7 @@ pub(crate) fn all(db: &Connection) -> rusqlite::Result<Vec<CertificateRow>> {
         return Ok(Vec::new());
     }
     let mut statement = db.prepare_cached("SELECT * FROM core_certificates")?;
-    let rows = statement.query_map((), |row| {
-        let key = Secret::new(row.get::<_, String>(2)?);
-        // The column exists from `Level::BUILT_IN_CA` on.
-        let is_ca_enabled = row.as_ref().column_count() > 4 && row.get(4)?;
-        Ok(CertificateRow { name: row.get(0)?, certificate: row.get(1)?, key, authority: row.get(3)?, is_ca_enabled })
-    })?;
+    let rows = statement.query_map((), CertificateRow::from_row)?;
     rows.collect()
 }
 
@@ -225,12 +241,19 @@ impl Certificates {
 
     /// The validity of all certificates that this member uses: the cluster's, its own, and those of additional servers.
     pub async fn validities(&self) -> Vec<Validity> {
-        let own = [(CLUSTER, &self.local.cluster_certificate), (SERVER, &self.server)];
-        let mut all = Vec::from(own.map(|(name, cell)| Validity::of(name, &cell.current().certificate)));
+        let authority = self.authority().map(|authority| authority.certificate).unwrap_or_default();
+        let mut all = vec![
+            Validity::of(CLUSTER, &self.local.cluster_certificate.current().certificate, &authority),
+            Validity::of(SERVER, &self.server.current().certificate, ""),
+        ];
         // The installer runs on the application's runtime, which may be blocked. The files have the same certificates.
         let installed = self.installed.try_lock().map(|rows| rows.clone()).unwrap_or_default();
         for row in installed.iter().filter(|row| row.name != CLUSTER) {
-            all.extend(Certificate::parse(&row.certificate).ok().map(|parsed| Validity::of(&row.name, &parsed)));
+            all.extend(
+                Certificate::parse(&row.certificate)
+                    .ok()
+                    .map(|parsed| Validity::of(&row.name, &parsed, &row.authority)),
+            );
         }
         let dir = self.local.dir.clone();
         // Unreadable files are skipped, because the additional servers report those errors.
@@ -262,7 +285,7 @@ impl Certificates {
             *self.authority.lock() = authority::describe(&shared);
             // Even if the files are unchanged, the listener may still have an older certificate.
             self.local.cluster_certificate.set(shared.pair.clone());
-            self.ca.set_enabled(row.is_ca_enabled);
+            self.use_ca_settings(row.ca.clone()).await?;
             self.write_trust_file(shared).await?;
         }
         Ok(changed)
@@ -280,8 +303,9 @@ fn local_validities(dir: &StateDir) -> Vec<Validity> {
     let mut names = dir.certificate_names().unwrap_or_default();
     names.sort();
     let validities = names.into_iter().filter_map(|name| {
-        let text = read_file(&dir.key_pair(&name).certificate).ok()??;
-        Some(Validity::of(&name, &Certificate::parse(&text).ok()?))
+        let paths = dir.key_pair(&name);
+        let (text, authority) = (read_file(&paths.certificate).ok()??, read_file(&paths.authority).ok().flatten());
+        Some(Validity::of(&name, &Certificate::parse(&text).ok()?, &authority.unwrap_or_default()))
     });
     validities.collect()
 }

@@ -433,6 +433,7 @@ ALTER TABLE core_certificates ADD COLUMN is_ca_enabled INTEGER NOT NULL DEFAULT 
 
 /// [`Level::DECLARED_ARITIES`](crate::db::Level::DECLARED_ARITIES), and the other features of 0.1.17.
 const DECLARED_ARITIES: &str = "
+ALTER TABLE core_certificates ADD COLUMN ca_settings TEXT NOT NULL DEFAULT '{}';
 -- Declared functions have a number of arguments.
 ";
 

@@ -21,6 +21,8 @@ pub(super) struct BootstrapFile {
     #[serde(default, deserialize_with = "yaml::or_empty")]
     cert_names: Vec<CertificateName>,
     #[serde(default)]
+    built_in_ca: bool,
+    #[serde(default)]
     failure_domain: Option<u64>,
     /// For the application's hooks.
     #[serde(default, deserialize_with = "yaml::or_empty")]
@@ -50,6 +52,7 @@ impl BootstrapFile {
             config,
             token,
             certificate_names,
+            has_built_in_ca: self.built_in_ca,
             cluster_name: None,
             owner,
             failure_domain,
@@ -72,10 +75,12 @@ mod tests {
         let owner = KeyPair::generate(&Generate { name: "owner", addresses: &[] }).unwrap().certificate.pem;
         let indented = owner.replace('\n', "\n  ");
         let text = format!("name: c1\naddress: 10.0.0.1:9443\ncert-names: [db.example]\nowner: |\n  {indented}\n");
+        let text = text + "built-in-ca: true\n";
         let file = BootstrapFile::parse(&text).unwrap();
         let advertised = Advertised { address: file.address.address().unwrap(), host: None };
         let request = file.into_request(advertised);
         assert!(request.token.is_none() && request.owner.is_some() && request.certificate_names.len() == 1);
+        assert!(request.has_built_in_ca);
         for (wrong, named) in [
             ("address: 10.0.0.1:9443", "name"),
             ("name: c1\naddress: 10.0.0.1:0", "port"),

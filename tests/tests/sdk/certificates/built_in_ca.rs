@@ -116,6 +116,26 @@ async fn the_derivation_of_the_ca_never_changes() {
     }
 }
 
+#[tokio::test]
+async fn the_cluster_key_in_another_encoding_keeps_the_ca() {
+    let mut cluster = Cluster::start(1, |builder| builder).await;
+    let member = cluster.member(0);
+    let (trust, cert) = (file(member, "trust.pem"), file(member, "cluster.crt"));
+    let key = run_in(member.dir(), "openssl ec -in cluster.key").await.done();
+    assert!(key.contains("BEGIN EC PRIVATE KEY"));
+    let converted = KeyPair { cert, key: key.into(), ca: String::new() };
+    set(member, "cluster", &converted).await;
+    cluster.member_mut(0).stop().await;
+    cluster.member_mut(0).start().await;
+    let member = cluster.member(0);
+    assert_eq!(microctl(member, "certificates trust").await.done(), trust);
+
+    // The cluster no longer has the original encoding.
+    set(member, "cluster", &Authority::new().sign("db.example", -1, 9)).await;
+    set(member, "cluster", &converted).await;
+    assert_eq!(file(member, "trust.pem"), trust);
+}
+
 #[test]
 fn a_pinned_certificate_may_follow_only_one_with_the_same_key() {
     let [key, other_key] = [(); 2].map(|()| rcgen::KeyPair::generate().unwrap());
@@ -129,7 +149,7 @@ fn a_pinned_certificate_may_follow_only_one_with_the_same_key() {
 }
 
 /// Bootstraps the cluster on this address, or joins it.
-async fn add(cluster: &mut Cluster, address: Address) -> &Member {
+pub(super) async fn add(cluster: &mut Cluster, address: Address) -> &Member {
     let (index, name) = (cluster.members().count(), cluster.add_uninitialised().await.name().clone());
     let how = match index {
         0 => "--bootstrap".to_owned(),
@@ -139,6 +159,6 @@ async fn add(cluster: &mut Cluster, address: Address) -> &Member {
     cluster.member(index)
 }
 
-async fn verifies(address: Address, trusted: &str) -> bool {
+pub(super) async fn verifies(address: Address, trusted: &str) -> bool {
     openssl_accepts(address, &format!("-x509_strict -verify_ip {}", address.ip()), trusted).await
 }

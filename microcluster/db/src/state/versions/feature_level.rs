@@ -105,6 +105,8 @@ impl Level {
     /// A ticket can set the failure domain of its members.
     pub const TICKET_DOMAINS: u64 = 22;
 
+    /// The built-in CA has a mode, added names and machine names.
+    pub const CA_SETTINGS: u64 = 23;
     /// Members record the number of arguments of each function that they declare.
     pub const DECLARED_ARITIES: u64 = 23;
 }

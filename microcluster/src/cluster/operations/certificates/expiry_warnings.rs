@@ -24,14 +24,16 @@ pub(super) fn warn(certificate: &Validity, now: Timestamp) {
         "server" => "the members still accept it from each other; replace it with `microctl certificates set server`",
         _ => "replace it with `microctl certificates set`, or a generated one with `microctl certificates renew`",
     };
+    let ca = certificate.limited_by.as_deref();
+    let what = if ca.is_some() { "the CA of a certificate" } else { "a certificate" };
     match expiry(certificate, now) {
-        Some(Expiry::Over) => tracing::error!(name, %expires_at, "a certificate has expired; {remedy}"),
-        Some(Expiry::Soon { days }) => tracing::warn!(name, %expires_at, days, "a certificate expires soon; {remedy}"),
+        Some(Expiry::Over) => tracing::error!(name, ca, %expires_at, "{what} has expired; {remedy}"),
+        Some(Expiry::Soon { days }) => tracing::warn!(name, ca, %expires_at, days, "{what} expires soon; {remedy}"),
         None => {}
     }
 }
 
-fn expiry(Validity { expiry, valid_from }: &Validity, now: Timestamp) -> Option<Expiry> {
+fn expiry(Validity { expiry, valid_from, .. }: &Validity, now: Timestamp) -> Option<Expiry> {
     let soon = |left: Duration| Expiry::Soon { days: left.as_secs() / SECONDS_PER_DAY };
     expiry.is_due(Some(*valid_from), now).then(|| expiry.expires_at.since(now).map_or(Expiry::Over, soon))
 }
@@ -45,7 +47,7 @@ mod tests {
         let day = |number: i64| Timestamp::from_unix_seconds(1_900_000_000 + number * 86_400).unwrap_or_default();
         let warning = |from, until| {
             let certificate = CertificateExpiry { name: "server".into(), expires_at: day(until) };
-            expiry(&Validity { expiry: certificate, valid_from: day(from) }, day(0))
+            expiry(&Validity { expiry: certificate, valid_from: day(from), limited_by: None }, day(0))
         };
         assert_eq!(warning(-365, 31), None);
         assert_eq!(warning(-365, 29), Some(Expiry::Soon { days: 29 }));
