@@ -108,6 +108,11 @@ impl Daemon {
         self.arguments = arguments.into_iter().map(str::to_owned).collect();
     }
 
+    /// Adds to the arguments, from the next start on.
+    pub fn add_arguments<'a>(&mut self, arguments: impl IntoIterator<Item = &'a str>) {
+        self.arguments.extend(arguments.into_iter().map(str::to_owned));
+    }
+
     /// Sets an environment variable, from the next start on.
     pub fn environment(&mut self, name: &str, value: &str) {
         self.environment.push((name.to_owned(), value.to_owned()));

@@ -1,5 +1,7 @@
 //! The releases of `evolving-daemon`, an application whose SQL functions and migrations a test chooses.
 
+pub mod shop;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};

@@ -1,9 +1,11 @@
 //! The clocks and the disk of one daemon, which a preloaded library lets a test change.
 
 mod disk;
+mod power;
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
+use std::sync::OnceLock;
 
 use crate::{Daemon, preload};
 
@@ -11,8 +13,10 @@ pub use disk::{Fault, Plan};
 
 const SOURCE: &str =
     concat!(include_str!("machine/settings.c"), include_str!("machine/clocks.c"), include_str!("machine/disk.c"));
-/// Where the [`Plan`] starts in the shared file, after the last [`Setting`].
-const PLAN_OFFSET: u64 = 8 * (Setting::BadSector as u64 + 1);
+/// Where the shared file has the inode of the write-ahead log and its first unsynced byte, after the last [`Setting`].
+const UNSYNCED_OFFSET: u64 = 8 * (Setting::BadSector as u64 + 1);
+/// Where the [`Plan`] starts.
+const PLAN_OFFSET: u64 = UNSYNCED_OFFSET + 16;
 
 /// The first fields of the file that the test shares with the library, in their order.
 #[derive(Clone, Copy, Debug)]
@@ -40,8 +44,11 @@ pub struct Machine(File);
 impl Machine {
     /// Puts a stopped daemon on a new machine without faults.
     pub fn under(daemon: &mut Daemon) -> Machine {
+        static COMPILED: OnceLock<Vec<u8>> = OnceLock::new();
         let dir = tempfile::tempdir_in(&daemon.root).unwrap().keep();
-        let (library, path) = (preload::library(&dir, "machine", SOURCE), dir.join("settings"));
+        let (library, path) = (dir.join("machine.so"), dir.join("settings"));
+        let compile = || std::fs::read(preload::library(&dir, "machine", SOURCE)).unwrap();
+        std::fs::write(&library, COMPILED.get_or_init(compile)).unwrap();
         daemon.environment("LD_PRELOAD", library.to_str().unwrap());
         daemon.environment("TEST_MACHINE", path.to_str().unwrap());
         daemon.environment("TEST_DISK_DIR", daemon.dir().to_str().unwrap());

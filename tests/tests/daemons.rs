@@ -13,3 +13,5 @@ mod histories;
 mod released;
 #[path = "upgrade/main.rs"]
 mod upgrade;
+#[path = "ways_out/main.rs"]
+mod ways_out;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Parser;
-use cluster_tests::evolving::{Function, Migration, Release};
+use cluster_tests::evolving::{Function, Migration, Release, shop};
 use microcluster::db::rusqlite::functions::FunctionFlags;
 use microcluster::db::{self, rusqlite};
 use microcluster::{Endpoint, Json, Resources, SchemaUpdate, Server, State};
@@ -24,13 +24,20 @@ struct Arguments {
 }
 
 fn main() -> Result<ExitCode, Box<dyn Error>> {
+    if let Ok(functions) = std::env::var(shop::TOOL_VARIABLE) {
+        functions.split(',').try_for_each(|name| define(name.to_owned(), Function::default()))?;
+        shop::register_collation()?;
+        return Ok(microclusterd::cli::main());
+    }
+    let shop = shop::Shop::from_environment()?;
     let Arguments { state_dir, release, options } = Arguments::parse();
     let Release { version, functions, migrations, serves_older_schemas } = serde_json::from_str(&release)?;
     functions.into_iter().try_for_each(|(name, function)| define(name, function))?;
     Ok(options.run(state_dir, |builder| {
         let resources = Resources::at("1.0").endpoint(Endpoint::new("transaction").post(transaction_run));
         let builder = if serves_older_schemas { builder.serves_schema_since(1) } else { builder };
-        builder
+        shop.into_iter()
+            .fold(builder, shop::application)
             .version(version.to_string())
             .schema(migrations.into_iter().map(schema_update))
             .server("evolving", Server::core_api().serve_unix().resources(resources))

@@ -33,15 +33,18 @@ static int fails(enum operation operation, const char *path) {
     return is_hit;
 }
 
-static const char *path_of(int file, char path[static 4096]) {
+static const char *resolve(int file, char path[static 4096]) {
     char link[64];
-    path[0] = 0;
-    begin();
-    if (plan->error == 0 && machine->wal_bytes_max == 0) return path;
     snprintf(link, sizeof link, "/proc/self/fd/%d", file);
     ssize_t length = readlink(link, path, 4095);
     path[length > 0 ? length : 0] = 0;
     return path;
+}
+
+static const char *path_of(int file, char path[static 4096]) {
+    path[0] = 0;
+    begin();
+    return plan->error == 0 && machine->wal_bytes_max == 0 ? path : resolve(file, path);
 }
 
 static int file_fails(enum operation operation, int file) {
@@ -98,8 +101,23 @@ ssize_t write(int file, const void *bytes, size_t count) {
     return plan->is_short && count > 1 ? syscall(SYS_write, file, bytes, count / 2) : -1;
 }
 
+/* Records where the part of the state's write-ahead log starts that a power loss can take. A write at a multiple of
+   1 MiB is the header, or repeats synced data at startup. */
+static void note_unsynced(int file, off64_t offset) {
+    char path[4096];
+    struct stat status;
+    if (machine->unsynced_inode == 0 || offset % (1 << 20) == 0 || fstat(file, &status) != 0) return;
+    if ((int64_t)status.st_ino != machine->unsynced_inode) {
+        if (!strstr(resolve(file, path), "/database/state/state-") || !strstr(path, ".db-wal")) return;
+        machine->unsynced_offset = 0;
+        machine->unsynced_inode = status.st_ino;
+    }
+    if (machine->unsynced_offset == 0 || offset < machine->unsynced_offset) machine->unsynced_offset = offset;
+}
+
 ssize_t pwrite64(int file, const void *bytes, size_t count, off64_t offset) {
     if (lacks_space(file, offset + count)) return -1;
+    note_unsynced(file, offset);
     if (!file_fails(WRITE, file)) return syscall(SYS_pwrite64, file, bytes, count, offset);
     return plan->is_short && count > 1 ? syscall(SYS_pwrite64, file, bytes, count / 2, offset) : -1;
 }
@@ -112,6 +130,7 @@ static int sync_file(long call, int file) {
     struct stat status;
     begin();
     while (machine->is_disk_hung) usleep(10000);
+    if (fstat(file, &status) == 0 && (int64_t)status.st_ino == machine->unsynced_inode) machine->unsynced_offset = 0;
     if (!fails(SYNC, path_of(file, path))) return (int)syscall(call, file);
     int error = errno;
     const char *name = strrchr(path, '/') + 1;

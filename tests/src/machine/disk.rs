@@ -50,6 +50,8 @@ impl Fault {
     ];
     /// An I/O error of a sync.
     pub const FAILED_SYNC: Fault = Fault::new(Errno::IO, SYNC);
+    /// A file system that has turned read-only.
+    pub const READ_ONLY: Fault = Fault::new(Errno::ROFS, CREATE | WRITE | RENAME | REMOVE);
     /// A write that exceeds the disk quota.
     pub const OVER_QUOTA: Fault = Fault::new(Errno::DQUOT, WRITE);
 

@@ -22,6 +22,7 @@
 // The variants of `Setting` in machine.rs, and then the fields that disk.rs writes.
 static volatile struct {
     int64_t clock_ahead_s, clock_speed_percent, is_disk_full, is_disk_hung, wal_bytes_max, bad_inode, bad_sector;
+    int64_t unsynced_inode, unsynced_offset;
     struct plan {
         int error, operations, skip, is_lasting, is_short, includes_database;
         int hits, is_first_sync, has_failed_final_sync;

@@ -42,7 +42,7 @@ mod requests;
 mod sql;
 
 /// The number in an environment variable, if the variable is set.
-fn setting(name: &str) -> Option<u64> {
+pub(crate) fn setting(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name} is a number, not {text:?}")))
 }
 

@@ -7,7 +7,6 @@ mod migration_record;
 mod own_certificate;
 mod restart_gate;
 mod rolling;
-mod search;
 mod serving;
 
 use cluster_tests::{Daemon, TestCluster, binary, microctl};

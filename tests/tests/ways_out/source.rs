@@ -2,14 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster_tests::evolving::{Function, Migration, Release};
+use cluster_tests::evolving::{Function, Migration, Release, shop};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
 
-/// Migration 1. Every other migration adds a row to `runs`, whose rowid is then the number at which it has run.
-const TABLES: &str = "CREATE TABLE rows (key INTEGER NOT NULL, value INTEGER NOT NULL);
-    CREATE TABLE runs (text TEXT NOT NULL); INSERT INTO runs VALUES ('tables')";
+/// Ends migration 1. Every other migration adds a row to `runs`, whose rowid is then the number at which it has run.
+const RUNS: &str = "CREATE TABLE runs (text TEXT NOT NULL); INSERT INTO runs VALUES ('tables')";
+/// The function of an index. Only images from before the first release lack it.
+pub const INDEXED: &str = "indexed_key";
 
 /// The IDs in the warnings of `status`, by the migration's number.
 pub type Warnings = BTreeMap<usize, Vec<String>>;
@@ -23,8 +24,12 @@ pub struct Source {
     pub serves_older_schemas: bool,
     /// Whether this release has changed its list in a way that a cluster may reject.
     pub may_be_rejected: bool,
+    /// Whether its last migration fails.
+    pub is_broken: bool,
+    /// Whether it is from before the function [`INDEXED`].
+    pub predates_index: bool,
     /// The migrations that others have replaced, until a merge brings them back.
-    branch: Vec<Entry>,
+    pub branch: Vec<Entry>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -39,7 +44,7 @@ pub struct Entry {
 impl Source {
     pub fn first() -> Source {
         let functions = ["f0", "g0"].map(|name| (name.to_owned(), Function::default())).into();
-        Source { functions, entries: vec![Entry::new("m0".to_owned())], ..Source::default() }
+        Source { functions, entries: ["l0", "m0"].map(|text| Entry::new(text.to_owned())).into(), ..Source::default() }
     }
 
     /// Draws the next release. Also returns the names of its changes.
@@ -58,6 +63,10 @@ impl Source {
             next.entries.push(Entry::new(format!("m{version}")));
             changes.push("append a migration");
         }
+        if !next.may_be_rejected && random.random_bool(0.12) {
+            next.is_broken = true;
+            changes.push("append a failing migration");
+        }
         (next, changes)
     }
 
@@ -66,30 +75,43 @@ impl Source {
         (2..).zip(self.entries.iter().flat_map(|entry| entry.texts.iter().map(move |text| (text, entry))))
     }
 
-    pub fn lacks_a_function_of(&self, other: &Source) -> bool {
-        other.functions.keys().any(|name| !self.functions.contains_key(name))
+    pub fn lacks(&self, function: &str) -> bool {
+        !self.functions.contains_key(function)
+    }
+
+    /// Whether the operator may have to withdraw it.
+    pub fn is_doubtful(&self) -> bool {
+        self.may_be_rejected || self.is_broken
+    }
+
+    /// Whether both are the same build.
+    pub fn is(&self, other: &Source) -> bool {
+        (self.version, self.predates_index) == (other.version, other.predates_index)
     }
 
     pub fn release(&self) -> Release {
-        let mut migrations = Release::of(&[TABLES]).migrations;
+        let mut migrations = Release::of(&[&format!("{}; {RUNS}", shop::SCHEMA)]).migrations;
         migrations.extend(self.entries.iter().map(|entry| Migration {
             sql: format!("INSERT INTO runs VALUES ('{}')", entry.texts.join("'), ('")),
             span: entry.texts.len() as u64,
             accepted_changes: entry.accepted_changes.clone(),
         }));
+        migrations.extend(Release::of(&[shop::UNREPEATABLE_WRITE]).migrations.into_iter().filter(|_| self.is_broken));
+        let mut functions = self.functions.clone();
+        functions.extend((!self.predates_index).then(|| (INDEXED.to_owned(), Function::default())));
         let Source { version, serves_older_schemas, .. } = *self;
-        Release { version, functions: self.functions.clone(), migrations, serves_older_schemas }
+        Release { version, functions, migrations, serves_older_schemas }
     }
 
     fn change_functions(&mut self, random: &mut StdRng) -> Option<&'static str> {
         let name = self.functions.keys().choose(random)?.clone();
         match random.random_range(0..7) {
-            0..2 if self.functions.len() > 1 => self.functions.remove(&name).map(|_| "drop a function"),
-            0..4 => {
+            0..3 if self.functions.len() > 1 => self.functions.remove(&name).map(|_| "drop a function"),
+            0..5 => {
                 self.functions.insert(format!("f{}", self.version), Function::default());
                 Some("add a function")
             }
-            4..6 => {
+            5 => {
                 self.functions.get_mut(&name)?.wording = self.version;
                 Some("reword a function")
             }

@@ -1,0 +1,97 @@
+//! A seeded search for states without a way out.
+//!
+//! One product uses all features on real daemons (`cluster_tests::evolving::shop`). A run mixes its [`load`] with the
+//! steps of a [`plan`]: releases, joins, removals, restores and faults. Then the faults end, and the [`operator`] runs
+//! only the commands that `status` and the daemons' last errors name. The cluster must become healthy, pass the
+//! [`checks`], and leave a backup that restores.
+//!
+//! | variable | meaning | default |
+//! |---|---|---|
+//! | `WAYS_OUT_RUNS` | the number of runs, with consecutive seeds | the seeds of CI |
+//! | `WAYS_OUT_SEED` | the first seed | 1 |
+//! | `WAYS_OUT_STEPS` | the steps of each run | 4 |
+//! | `WAYS_OUT_PARALLEL` | the number of concurrent runs | 3 |
+//! | `WAYS_OUT_FAILURES` | the number of failed runs after which no other starts | 1 |
+//!
+//! A seed fixes the steps, but not the timing, on which their details can depend.
+
+mod changed_result;
+mod checks;
+mod faults;
+mod ledger;
+mod load;
+mod membership;
+mod migration_checks;
+mod operator;
+mod plan;
+mod recovery;
+mod restart_gate;
+mod restores;
+mod rollout;
+mod site;
+mod source;
+
+use std::collections::BTreeMap;
+use std::panic::catch_unwind;
+use std::sync::Mutex;
+use std::time::Instant;
+
+use self::plan::Plan;
+use self::site::Site;
+use crate::histories::setting;
+
+const CI_SEEDS: [u64; 3] = [1, 2, 3];
+
+/// How often each event has happened.
+type Tally = BTreeMap<&'static str, u64>;
+
+#[test]
+fn every_run_ends_healthy_with_its_writes_and_a_backup() {
+    let seeds: Vec<u64> = match (setting("WAYS_OUT_SEED"), setting("WAYS_OUT_RUNS")) {
+        (None, None) => CI_SEEDS.into(),
+        (first, runs) => (0..runs.unwrap_or(1)).map(|run| first.unwrap_or(1) + run).collect(),
+    };
+    let (seeds, total, failed) = (Mutex::new(seeds.into_iter()), Mutex::new(Tally::new()), Mutex::new(Vec::new()));
+    let may_continue = || (failed.lock().unwrap().len() as u64) < setting("WAYS_OUT_FAILURES").unwrap_or(1);
+    let next_seed = || seeds.lock().unwrap().next().filter(|_| may_continue());
+    let work = || {
+        while let Some(seed) = next_seed() {
+            let (plan, started_at) = (Plan::draw(seed, setting("WAYS_OUT_STEPS").unwrap_or(4)), Instant::now());
+            let result = catch_unwind(|| run(&plan));
+            let verdict = if result.is_ok() { "passed" } else { "FAILED" };
+            println!("seed {seed} {verdict} in {:.0?}: {} members, {:?}", started_at.elapsed(), plan.size, plan.steps);
+            failed.lock().unwrap().extend(result.is_err().then_some(seed));
+            for (event, count) in result.unwrap_or_default() {
+                *total.lock().unwrap().entry(event).or_default() += count;
+            }
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..setting("WAYS_OUT_PARALLEL").unwrap_or(3) {
+            scope.spawn(work);
+        }
+    });
+    println!("{:#?}", total.lock().unwrap());
+    let failed = failed.lock().unwrap();
+    assert!(failed.is_empty(), "repeat with WAYS_OUT_SEED set to one of {failed:?}");
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn run(plan: &Plan) -> Tally {
+    let mut site = Site::start(plan).await;
+    site.check_that_mistakes_do_no_harm().await;
+    site.add_restore_points().await;
+    for step in &plan.steps {
+        site.take(*step).await;
+    }
+    site.settle().await;
+    site.check_features().await;
+    let backup = site.last_backup().await;
+    if plan.changes_a_result && site.members.len() > 1 {
+        site.change_a_result().await;
+    }
+    site.restore_new_cluster(&backup).await;
+    site.tally.extend(site.load.ledger().tally.clone());
+    site.note("passed run", ());
+    site.tally.clone()
+}
