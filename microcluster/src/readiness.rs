@@ -13,6 +13,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::sync::Mutex;
 
+use crate::db::Duty;
 use crate::error::{Error, Result};
 use crate::runtimes::run_on;
 use crate::state::{Lifecycle, LifecycleError, State};
@@ -156,13 +157,8 @@ impl State {
 async fn own(state: &State) -> Vec<CheckOutcome> {
     let (member, has_quorum) = match state.lifecycle() {
         Lifecycle::Member(node) => {
-            let applies = node.shortage().map_or(Ok(()), |shortage| {
-                Err(Error::unavailable(format!("this member cannot apply a committed write: {shortage}")))
-            });
-            let applies = node.check_intact().map_err(Error::unavailable).and(applies);
-            let (has_quorum, lag) = node.quorum_and_lag().await;
-            let keeps_up = lag.map_or(Ok(()), |lag| Err(Error::unavailable(format!("this member {lag}"))));
-            (applies.and(node.upgrades.check_serving().map_err(Error::from)).and(keeps_up), has_quorum)
+            let (has_quorum, condition) = node.quorum_and_condition().await;
+            (condition.check(Duty::Serve).map_err(|impairment| Error::unavailable(impairment.to_string())), has_quorum)
         }
         other => (Err(other.not_now().into()), false),
     };

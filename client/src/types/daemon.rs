@@ -39,7 +39,8 @@ pub struct DaemonStatus {
     pub address: Address,
     /// The application version.
     pub version: String,
-    /// Whether the member has started.
+    /// Whether the member has started, has a quorum, keeps up with the leader, and can apply writes. False while its
+    /// database is unusable, or has diverged and another member serves in its place.
     pub ready: bool,
     /// The member's role in Raft.
     pub role: Role,

@@ -13,6 +13,9 @@ pub struct DivergenceReport {
     /// How the member knows that its own rows are wrong.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// The log index of the write that has marked the member as diverged, if it has failed on this member itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failed_write_index: Option<u64>,
     /// The members that differed in the last comparison and were not rebuilt since, with the tables that differed.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub differing: BTreeMap<String, Vec<String>>,

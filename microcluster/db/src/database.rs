@@ -47,7 +47,9 @@ use super::state::activity::{ActivityKind, Listing};
 use super::state::disk::corruption::Fault;
 use super::state::disk::free_space::RESERVE_BYTES;
 use super::state::operation::Operation;
-use super::state::{Corruption, DiskSpace, ReadScheduler, Reader, Readers, Replica, Shortage, Watch, Writer, level};
+use super::state::{
+    Condition, Corruption, DiskSpace, ReadScheduler, Reader, Readers, Replica, Shortage, Watch, Writer, level,
+};
 use super::timeouts::{Timings, WriteTimeouts};
 use super::write::{AccessCheck, Authorization, Caller, Fence, Forwarder, Transactions, client};
 use crate::state::disk::condemnation;
@@ -396,6 +398,11 @@ impl Internal<Database> {
     /// Why Raft has stopped.
     pub fn stop_reason(&self) -> String {
         self.inner.consensus.stop_reason()
+    }
+
+    /// What is wrong with this member's replica, which decides what the member may do.
+    pub fn condition(&self) -> Condition {
+        self.inner.consensus.condition()
     }
 
     /// Whether this member has enough free disk space for writes.

@@ -23,8 +23,8 @@ pub use crate::state::hook_check::check_hooks;
 pub use crate::state::operation::without_depth_limit;
 pub use crate::state::restore::{ApplicationFileError, PreparedFile, SqlFileError, keep_application_tables, load_sql};
 pub use crate::state::{
-    Budgets, Contents, Corruption, DiskSpace, Divergence, DivergenceWatch, Findings, KEY_PROBE_TABLE, Level,
-    ModuleVersions, Need, Shortage, SnapshotError, WatchingJob, check_space, level,
+    Budgets, Condition, Contents, Corruption, DiskSpace, Divergence, DivergenceWatch, Duty, Fact, Findings, Impairment,
+    KEY_PROBE_TABLE, Level, ModuleVersions, Need, Shortage, SnapshotError, WatchingJob, check_space, level,
 };
 pub use crate::support::disk_health::DiskHealth;
 pub use crate::support::internal_handle::{AsInternal, Internal};

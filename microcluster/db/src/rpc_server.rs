@@ -21,7 +21,7 @@ use super::log::LogStore;
 use super::raft::network::connection::next_frame;
 use super::raft::network::message::{self, Call, Frame, Hello, Pong, Reply, VERSION, Welcome, kind};
 use super::raft::{Consensus, PeerStream, Route};
-use super::state::{Level, Replica};
+use super::state::{Duty, Level, Replica};
 use super::write::{IN_FLIGHT_MAX, Sequencer};
 use crate::state::disk::condemnation;
 
@@ -227,12 +227,8 @@ async fn run(
             service.shared.corruption.report_comparison(reason);
             Reply::Done
         }
-        Call::Divergence => {
-            let report = service.consensus.link_report();
-            let serves = report.is_fit || report.leader == Some(service.node_id);
-            let serves_at = serves.then(|| *service.shared.applied.borrow());
-            Reply::Divergence { has_diverged: service.shared.divergence.is_known(), serves_at }
-        }
+        Call::Divergence => divergence(service, false),
+        Call::DivergenceMark => divergence(service, true),
         Call::TableSums(index) => Reply::TableSums(service.shared.digests.table_sums(index)),
         Call::Progress => Reply::Progress(service.shared.steps.list()),
         Call::SnapshotAhead(progress) => receive_snapshot::prepare(service, progress),
@@ -241,13 +237,24 @@ async fn run(
             service.condemn(&reason);
             Reply::Condemned
         }
-        Call::Campaign if service.shared.condemnation.borrow().is_some() => {
+        Call::Campaign if !service.consensus.condition().may(Duty::Campaign) => {
             Reply::Failed("the state of this member is corrupt".to_owned())
         }
         Call::Campaign => {
             service.consensus.campaign().await;
             Reply::Campaigning
         }
+    }
+}
+
+/// Whether this member has diverged, and whether it can serve in place of the caller.
+fn divergence(service: &Service, names_failed_write: bool) -> Reply {
+    let (shared, is_leader) = (&service.shared, service.consensus.status().is_leader());
+    let serves = service.consensus.condition().may(Duty::Lead) || is_leader && !shared.divergence.is_withdrawn();
+    let (divergence, serves_at) = (shared.divergence.current(), serves.then(|| *shared.applied.borrow()));
+    match divergence.as_ref().and_then(|it| it.failed_write_on(service.node_id)).filter(|_| names_failed_write) {
+        Some(index) => Reply::FailedWrite { index, serves_at },
+        None => Reply::Divergence { has_diverged: divergence.is_some(), serves_at },
     }
 }
 

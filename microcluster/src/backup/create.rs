@@ -14,7 +14,7 @@ use super::storage_probe::storage_fault;
 use crate::cluster::Node;
 use crate::cluster::members::{self, MemberRow};
 use crate::db::progress::Step;
-use crate::db::{self, AsInternal, CopyError, DatabaseCopy, Level, Need, SnapshotError, level};
+use crate::db::{self, AsInternal, CopyError, DatabaseCopy, Duty, Level, Need, SnapshotError, level};
 use crate::error::{Chain, Error};
 use crate::state::State;
 use crate::tasks::blocking;
@@ -51,13 +51,11 @@ pub(super) async fn check_source(node: &Node) -> Result<(), CreateError> {
 pub(crate) async fn take(state: &State, node: &Node, is_local: bool) -> Result<CreatedBackup, CreateError> {
     if !is_local {
         // `--local` may rescue a last copy whose indexes are corrupt. Checksums are verified in either case.
-        node.system_db.internal().corruption().of_state().map_or(Ok(()), |reason| Err(CreateError::Unsound(reason)))?;
+        let check = || node.replica_condition().check(Duty::SupplyCopy).map_err(|it| CreateError::Unsound(it.detail));
+        check()?;
         node.system_db.linearize().await.map_err(CreateError::NoQuorum)?;
-        node.system_db
-            .internal()
-            .divergence()
-            .withdrawal()
-            .map_or(Ok(()), |reason| Err(CreateError::Unsound(reason)))?;
+        // One of the writes that it has just applied may have failed.
+        check()?;
     }
     // A cluster that cannot write, for example with a full disk, still needs its backup.
     let identity = match ClusterIdentity::local(node).await {

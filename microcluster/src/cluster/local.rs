@@ -15,7 +15,7 @@ use tokio::time::error::Elapsed;
 pub(crate) use self::peer_connections::Peers;
 use crate::cluster::tables::members::{self, MemberRow};
 use crate::cluster::tables::versions::Versions;
-use crate::db::{self, AsInternal, Consistency, Database, NodeId, Status};
+use crate::db::{self, AsInternal, Condition, Consistency, Database, Fact, Impairment, NodeId, Status};
 use crate::state_dir::StateDir;
 use crate::test_breakpoints;
 use crate::tls::CertificateCell;
@@ -82,49 +82,33 @@ impl LocalMember {
     }
 
     /// Whether the cluster has a quorum, and if so, why this member is too far behind to serve linearizable reads.
-    pub async fn quorum_and_lag(&self) -> (bool, Option<String>) {
+    pub(super) async fn quorum_and_lag(&self) -> (bool, Option<String>) {
         let status = self.system_db.status();
         // A member that cannot apply an entry reports that instead.
-        if !status.has_quorum || status.is_leader() || self.shortage().is_some() {
+        if !status.has_quorum || status.is_leader() || self.system_db.internal().shortage().borrow().is_some() {
             return (status.has_quorum, None);
         }
         match tokio::join!(self.has_quorum(), self.linearize_within(LINEARIZE_TIMEOUT)) {
             (_, Ok(Ok(()))) => (true, None),
             (false, _) => (false, None),
             (true, _) => {
-                let lag =
-                    self.system_db.internal().lag().map_or_else(|| "is catching up".to_owned(), |lag| lag.to_string());
-                (true, Some(lag))
+                // A write that fails and is repeated looks like a slow one.
+                let fact = Fact::UnwritableLog;
+                let cause = self.replica_condition().detail(fact).map(|detail| Impairment { fact, detail }.predicate());
+                let lag = cause.or_else(|| self.system_db.internal().lag().map(|lag| lag.to_string()));
+                (true, Some(lag.unwrap_or_else(|| "is catching up".to_owned())))
             }
         }
     }
 
-    /// The resource that this member lacks, if it cannot apply a committed write.
-    pub fn shortage(&self) -> Option<String> {
-        self.system_db.internal().shortage().borrow().as_ref().map(ToString::to_string)
-    }
-
-    /// Why this member's database is unusable as a whole: it is condemned, or has lost a file.
-    pub fn unusable_database(&self) -> Option<String> {
-        self.system_db
-            .internal()
-            .condemnation()
-            .borrow()
-            .clone()
-            .or_else(|| self.system_db.internal().disk().lost_file())
-    }
-
-    /// Fails if this member's database is unusable.
-    pub fn check_intact(&self) -> Result<(), String> {
-        if let Some(reason) = self.system_db.internal().divergence().withdrawal() {
-            return Err(format!("the data of this member has diverged: {reason}"));
-        }
-        self.unusable_database().map_or(Ok(()), |reason| Err(format!("the database is missing or corrupt: {reason}")))
+    /// What the database knows to be wrong with this member's replica.
+    pub fn replica_condition(&self) -> Condition {
+        self.system_db.internal().condition()
     }
 
     /// Waits while this member rejects the application's reads, because its data has diverged.
     pub async fn wait_while_withdrawn(&self) {
-        while self.system_db.internal().divergence().withdrawal().is_some() {
+        while self.system_db.internal().divergence().is_withdrawn() {
             tokio::time::sleep(WITHDRAWAL_INTERVAL).await;
         }
     }

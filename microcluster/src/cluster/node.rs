@@ -25,7 +25,7 @@ use crate::cluster::operations::settings::SettingsStore;
 use crate::cluster::operations::upgrade::{UpgradeParts, Upgrades};
 use crate::cluster::operations::users::Users;
 use crate::config::{MemberConfig, RoleFlags};
-use crate::db::{Database, Level, ModuleSchemas, SchemaUpdate};
+use crate::db::{Condition, Database, Fact, Level, ModuleSchemas, SchemaUpdate};
 use crate::tasks::Tasks;
 use crate::tls::CertificateCell;
 
@@ -136,6 +136,13 @@ impl Node {
             certificates,
             joins,
         }
+    }
+
+    /// Whether the cluster has a quorum, and this member's whole condition. Asks the leader.
+    pub async fn quorum_and_condition(&self) -> (bool, Condition) {
+        let (has_quorum, lag) = self.local.quorum_and_lag().await;
+        let upgrade = self.upgrades.check_serving().err().map(|waits| waits.to_string());
+        (has_quorum, self.local.replica_condition().with(Fact::Lagging, lag).with(Fact::WaitsForUpgrade, upgrade))
     }
 }
 

@@ -1,13 +1,45 @@
 //! Replicas whose rows differ, and the warnings that remain after their repair.
 
-use microcluster_client::{MemberProbe, Name, ReplacedReplica};
+use std::cmp::Reverse;
+
+use microcluster_client::{MemberProbe, Name, ReplacedReplica, Role};
 
 use super::problem::Problem;
 use super::survey::Survey;
 
-pub(super) fn of_member(name: &Name, record: &MemberProbe) -> Option<Problem> {
-    let obstacle = record.rebuild_obstacle.as_deref().unwrap_or("the leader has not agreed yet").to_owned();
-    Some(Problem::WrongRows { member: name.to_string(), reason: record.divergence.reason.clone()?, obstacle })
+pub(super) fn of_member(survey: &Survey, name: &Name, record: &MemberProbe) -> Option<Problem> {
+    let reason = record.divergence.reason.clone()?;
+    let obstacle = match suggested_source(survey) {
+        Some(source) => format!(
+            "all voters have diverged, and no member has repeated more of the log than {source}. To keep its data, \
+             run: microctl cluster repair --from {source}"
+        ),
+        None => record.rebuild_obstacle.as_deref().unwrap_or("the leader has not agreed yet").to_owned(),
+    };
+    Some(Problem::WrongRows { member: name.to_string(), reason, obstacle })
+}
+
+/// If failed writes have marked all voters: an intact member that has repeated the most of the log, preferably a voter.
+fn suggested_source(survey: &Survey) -> Option<&Name> {
+    let mut members = Vec::new();
+    for member in survey.members.iter().map(|report| &report.member) {
+        let (record, is_voter) = (survey.probes.get(&member.name), member.role == Role::Voter);
+        let repeated_until = match record {
+            Some(record) if record.divergence.reason.is_some() => record.divergence.failed_write_index,
+            // It has applied its test write, and so all earlier ones.
+            Some(record) if !is_voter && record.write.error.is_none() && record.missing.is_empty() => Some(u64::MAX),
+            _ => None,
+        };
+        match repeated_until.zip(record) {
+            Some((index, record)) => {
+                members.push((index, record.corruption.is_none(), is_voter, Reverse(&member.name)))
+            }
+            None if is_voter => return None,
+            None => {}
+        }
+    }
+    let (_, is_intact, _, Reverse(name)) = members.into_iter().max()?;
+    is_intact.then_some(name)
 }
 
 /// The members that differed in the last comparison, except those that report it themselves.
@@ -40,4 +72,31 @@ pub fn repair_warnings(survey: &Survey) -> Vec<String> {
 
 fn in_tables(tables: &[String]) -> String {
     if tables.is_empty() { String::new() } else { format!(" (in {})", tables.join(", ")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_source_is_suggested_only_if_failed_writes_have_marked_all_voters() {
+        let suggestion = |change: fn(&mut Survey)| {
+            let mut survey = Survey::example("c1", &["ONLINE"; 3]);
+            for (record, index) in survey.probes.values_mut().zip([5, 9, 9]) {
+                (record.divergence.reason, record.divergence.failed_write_index) = (Some(String::new()), Some(index));
+            }
+            change(&mut survey);
+            suggested_source(&survey).map(ToString::to_string).unwrap_or_default()
+        };
+        assert_eq!(suggestion(|_| {}), "c2");
+        assert_eq!(suggestion(|survey| survey.probe_mut("c2").corruption = Some(String::new())), "c3");
+        assert_eq!(suggestion(|survey| survey.probe_mut("c1").divergence.failed_write_index = None), "");
+        assert_eq!(suggestion(|survey| survey.probe_mut("c1").divergence.reason = None), "");
+        assert_eq!(suggestion(|survey| drop(survey.probes.pop_last())), "");
+        let unmarked_spare = |survey: &mut Survey| {
+            survey.members[0].member.role = Role::Spare;
+            survey.probe_mut("c1").divergence = Default::default();
+        };
+        assert_eq!(suggestion(unmarked_spare), "c1");
+    }
 }

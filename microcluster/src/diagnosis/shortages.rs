@@ -1,6 +1,7 @@
 //! Members that cannot apply a committed write or receive a snapshot.
 
 use microcluster_client::{MemberProbe, Name};
+use microcluster_db::internal::{Condition, Fact};
 
 use super::problem::Problem;
 use super::survey::Survey;
@@ -25,9 +26,17 @@ pub(super) fn failed_snapshots(record: &MemberProbe) -> impl Iterator<Item = Pro
 
 /// Whether a full disk, a shortage or a corrupt database explains the member's other symptoms.
 pub(super) fn is_impaired(survey: &Survey, name: &Name) -> bool {
-    survey.probes.get(name).is_some_and(|record| {
-        record.shortage.is_some() || record.corruption.is_some() || record.disk.is_some_and(|disk| disk.is_full)
-    })
+    survey.probes.get(name).is_some_and(|record| condition(record).explains_symptoms())
+}
+
+/// The faults of a member's storage, from the fields that every release has in its record.
+fn condition(record: &MemberProbe) -> Condition {
+    let disk = record.disk.unwrap_or_default();
+    Condition::default()
+        .with(Fact::CorruptState, record.corruption.clone())
+        .with(Fact::Shortage, record.shortage.clone())
+        .with_flag(Fact::DiskFull, disk.is_full_for_log)
+        .with_flag(Fact::DiskReserveOnly, disk.is_full && !disk.is_full_for_log)
 }
 
 #[cfg(test)]

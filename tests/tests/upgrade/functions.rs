@@ -135,7 +135,7 @@ async fn members_that_have_all_diverged_serve_until_an_operator_accepts_their_da
     let mut cluster = cluster(&[Some(0); 3]).await;
     stop_with_unapplied_write(&mut cluster).await;
     cluster.start_all().await;
-    status_says(cluster.any(), "cluster repair --from").await;
+    status_says(cluster.any(), "cluster repair --from c1").await;
     for member in &cluster.members {
         assert_eq!(sum(member).await, 0);
     }

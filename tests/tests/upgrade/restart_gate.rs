@@ -1,5 +1,7 @@
 //! The restart gate, `shutdown --require-quorum`, `status` and the metrics agree on which voters count.
 
+use cluster_tests::evolving::{Function, Release};
+use cluster_tests::machine::{Fault, Machine, Plan};
 use cluster_tests::{Daemon, Finished, TestCluster, eventually, microctl, status_says};
 
 use super::{assert_has, cluster_of};
@@ -57,4 +59,66 @@ async fn a_waiting_voter_counts_and_one_that_is_left_out_is_not_awaited() {
     let member = &cluster.members[1];
     assert_has(&gate(member, "1s").await.failed(), &["c3 is down"]);
     microctl(member, &["cluster", "upgrade", "--wait", "50s", "--require-quorum", "--without", "c3"]).await.done();
+}
+
+#[tokio::test]
+async fn a_read_only_voter_does_not_count_and_status_agrees_with_an_open_gate() {
+    let mut daemons = ["c1", "c2", "c3"].map(Daemon::new);
+    daemons[2].expect_faults();
+    let disk = Machine::under(&mut daemons[2]);
+    let mut cluster = TestCluster::of(daemons.into()).await;
+    microctl(cluster.any(), &["cluster", "leader", "c1"]).await.done();
+    let status = async |cluster: &TestCluster| microctl(&cluster.members[0], &["status"]).await.stdout;
+
+    disk.inject(Plan { fault: Fault::READ_ONLY, skip: 0, is_lasting: true, includes_database: true });
+    cluster.members[0].sql("CREATE TABLE t (a)").await;
+    let reason = "c3 cannot write its Raft log: Read-only";
+    eventually("c3 has failed to store the write", async || {
+        let metrics = cluster.members[2].client().metrics().await.unwrap();
+        let is_failing = !metrics.contains("microcluster_storage_errors 0");
+        is_failing.then_some(()).ok_or("it has no storage error")
+    })
+    .await;
+    assert_no_failure_is_tolerated(&cluster, reason).await;
+    disk.repair();
+    gate(&cluster.members[1], "50s").await.done();
+    assert_has(&status(&cluster).await, &["Any 1 member can fail"]);
+
+    // The leader's and c2's periodic probes of c3 fail, and are still the latest ones when the gate opens.
+    cluster.members[2].kill();
+    status_says(&cluster.members[0], "c3 is unreachable").await;
+    cluster.members[2].spawn();
+    gate(&cluster.members[2], "50s").await.done();
+    assert_has(&status(&cluster).await, &["Any 1 member can fail"]);
+}
+
+#[tokio::test]
+async fn a_diverged_voter_closes_the_gate_until_it_is_rebuilt_but_may_restart() {
+    let scripts = ["CREATE TABLE t (a)", "CREATE TABLE tags (a)"];
+    let old = Release { functions: [("f".to_owned(), Function::default())].into(), ..Release::of(&scripts[..1]) };
+    let mut daemons = ["c1", "c2", "c3"].map(Daemon::new);
+    daemons.iter_mut().for_each(|daemon| old.install(daemon));
+    daemons[2].expect_faults();
+    let mut cluster = TestCluster::of(daemons.into()).await;
+    assert!(cluster.members[2].stop().await.success());
+    cluster.members[0].sql("INSERT INTO t VALUES (f(1))").await;
+
+    // The new release drops the function. Its member has space for log entries, but not for a rebuild.
+    let free_bytes = cluster.members[2].dir().join("database/free-bytes");
+    std::fs::write(&free_bytes, (48 << 20).to_string()).unwrap();
+    Release { version: 1, ..Release::of(&scripts) }.install(&mut cluster.members[2]);
+    cluster.members[2].spawn();
+    status_says(&cluster.members[0], "The data of c3 has diverged").await;
+    let reason = "c3 has diverged and waits for its rebuild";
+    assert_has(&gate(&cluster.members[2], "1s").await.failed(), &[reason]);
+    assert_no_failure_is_tolerated(&cluster, reason).await;
+
+    let diverged = &mut cluster.members[2];
+    microctl(diverged, &["shutdown", "--require-quorum"]).await.done();
+    assert!(diverged.ended().await.success());
+    std::fs::remove_file(free_bytes).unwrap();
+    diverged.spawn();
+    gate(diverged, "50s").await.done();
+    assert!(diverged.dir().join("database.damaged").exists(), "the gate has opened before the rebuild");
+    assert_has(&microctl(diverged, &["status"]).await.stdout, &["Any 1 member can fail"]);
 }

@@ -1,22 +1,23 @@
 //! Decides whether a member that has diverged still serves, and stores the results of comparisons in its replica.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::Database;
-use crate::entry::Error;
+use crate::entry::{Error, NodeId};
 use crate::raft::{Call, Reply, ResponseTimeout};
 use crate::rpc_server::Service;
-use crate::state::{Divergence, DivergenceWatch};
+use crate::state::{DivergenceWatch, Level, Substitute};
 use crate::support::errors::chain;
 use crate::support::internal_handle::Internal;
 use crate::support::tasks::join_all;
 
 /// How often a diverged member asks the voters whether they can serve.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// How long it waits for a voter that may be correct, so that a restart of that voter does not expose wrong rows.
+/// How long it waits for a voter that may have better rows, so that a restart of that voter does not expose wrong rows.
 const OUTAGE_MAX: Duration = Duration::from_secs(10);
 
 /// Whether this member's rows are known to be wrong.
@@ -26,9 +27,9 @@ impl Internal<Database> {
         &self.inner.shared.divergence
     }
 
-    /// Stores that the replica has diverged, unless that is already known.
-    pub async fn mark_diverged(&self, divergence: Divergence) -> Result<(), Error> {
-        self.inner.writer.mark_diverged(divergence).await.map_err(|error| Error::Fatal(chain(&error)))
+    /// Stores that a comparison at the log entry `index` has found the replica wrong, unless that is already known.
+    pub async fn mark_diverged(&self, index: u64, reason: String) -> Result<(), Error> {
+        self.inner.writer.mark_diverged(index, reason).await.map_err(|error| Error::Fatal(chain(&error)))
     }
 
     /// Counts the replica as correct at the log entry `index`, which ends any earlier divergence.
@@ -42,37 +43,137 @@ pub(super) async fn watch_substitutes(service: Arc<Service>) {
     let divergence = &service.shared.divergence;
     let mut changes = divergence.subscribe();
     while changes.wait_for(Option::is_some).await.is_ok() {
-        let mut seen_at = Some(Instant::now());
-        while divergence.is_known() {
-            seen_at = match has_substitute(&service).await {
-                Some(has_substitute) => has_substitute.then(Instant::now),
-                None => seen_at.filter(|at| at.elapsed() < OUTAGE_MAX),
-            };
-            divergence.note_substitute(seen_at.is_some());
+        let mut search = SubstituteSearch::new(Instant::now());
+        while let Some(own) = divergence.current() {
+            let reports = ask_voters(&service).await;
+            divergence.note_substitute(search.update(own.failed_write_on(service.node_id), reports, Instant::now()));
             tokio::time::sleep(INTERVAL).await;
         }
     }
 }
 
-/// `None` if a voter may be correct, but does not serve at the moment.
-async fn has_substitute(service: &Service) -> Option<bool> {
+/// What a voter says about its rows.
+#[derive(Clone, Copy, Debug)]
+struct VoterReport {
+    mark: Mark,
+    /// It leads or could take over from this member.
+    serves: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Mark {
+    Unmarked,
+    /// The write of this log entry has failed on the voter itself, and it has repeated all earlier ones.
+    FailedWrite(u64),
+    /// The mark is from a comparison, from the source of a snapshot, or from 0.1.16.
+    Other,
+}
+
+/// The report of each other voter, or `None` for one that does not respond.
+type Reports = BTreeMap<NodeId, Option<VoterReport>>;
+
+/// Finds the voters whose rows are better than those of this member.
+struct SubstituteSearch {
+    /// The last substitute, and when it was seen to serve.
+    found: Option<(Substitute, Instant)>,
+    /// The last known marks, so that the restart of one voter does not change the order of the others.
+    marks: BTreeMap<NodeId, Mark>,
+}
+
+impl SubstituteSearch {
+    fn new(now: Instant) -> SubstituteSearch {
+        SubstituteSearch { found: Some((Substitute::Correct, now)), marks: BTreeMap::new() }
+    }
+
+    /// Returns the substitute after a round of `reports`. `failed_write` is the index of this member's mark, if that is
+    /// a [`Mark::FailedWrite`].
+    fn update(&mut self, failed_write: Option<u64>, reports: Option<Reports>, now: Instant) -> Option<Substitute> {
+        let awaited = self.found.filter(|(_, seen_at)| now.duration_since(*seen_at) < OUTAGE_MAX);
+        self.found = reports.map_or(awaited, |reports| {
+            self.marks.extend(reports.iter().filter_map(|(id, report)| Some((*id, report.as_ref()?.mark))));
+            let later = self.latest_mark(&reports).filter(|latest| failed_write.is_some_and(|own| own < *latest));
+            let substitute = |report: &VoterReport| match report.mark {
+                Mark::Unmarked => Some(Substitute::Correct),
+                Mark::FailedWrite(index) if later == Some(index) => Some(Substitute::LaterMark),
+                Mark::FailedWrite(_) | Mark::Other => None,
+            };
+            let serving = reports.values().flatten().filter(|report| report.serves).find_map(substitute);
+            let may_serve_soon = reports.values().any(|it| it.as_ref().is_none_or(|it| substitute(it).is_some()));
+            serving.map(|substitute| (substitute, now)).or(awaited.filter(|_| may_serve_soon))
+        });
+        self.found.map(|(substitute, _)| substitute)
+    }
+
+    /// The latest mark of the other voters, if failed writes have marked them all.
+    fn latest_mark(&self, reports: &Reports) -> Option<u64> {
+        let indices = reports.keys().map(|id| match self.marks.get(id)? {
+            Mark::FailedWrite(index) => Some(*index),
+            Mark::Unmarked | Mark::Other => None,
+        });
+        indices.collect::<Option<Vec<u64>>>()?.into_iter().max()
+    }
+}
+
+/// `None` just after a start, when Raft has not listed the voters yet.
+async fn ask_voters(service: &Service) -> Option<Reports> {
     let status = service.consensus.status();
     // A voter that needs this leader's snapshot cannot take over from it.
     let purged = service.log.ends().0.filter(|_| status.is_leader()).map_or(0, |purged| purged.index);
+    let compares_marks = service.shared.has_version(Level::ORDERED_MARKS);
     let mut calls = Vec::new();
     for (id, peer) in status.nodes.iter().filter(|(id, _)| **id != service.node_id && status.voters.contains(id)) {
         calls.push(async move {
-            match service.consensus.peers.ask(*id, &peer.address, Call::Divergence, ResponseTimeout::LIVENESS).await {
-                Ok(Reply::Divergence { has_diverged: true, .. }) => Some(false),
-                Ok(Reply::Divergence { serves_at: Some(applied), .. }) if applied >= purged => Some(true),
-                _ => None,
-            }
+            let call = if compares_marks { Call::DivergenceMark } else { Call::Divergence };
+            let reply = service.consensus.peers.ask(*id, &peer.address, call, ResponseTimeout::LIVENESS).await;
+            let (mark, serves_at) = match reply {
+                Ok(Reply::Divergence { has_diverged: false, serves_at }) => (Mark::Unmarked, serves_at),
+                Ok(Reply::Divergence { has_diverged: true, serves_at }) => (Mark::Other, serves_at),
+                Ok(Reply::FailedWrite { index, serves_at }) => (Mark::FailedWrite(index), serves_at),
+                _ => return (*id, None),
+            };
+            (*id, Some(VoterReport { mark, serves: serves_at.is_some_and(|applied| applied >= purged) }))
         });
     }
-    let responses = join_all(calls).await;
-    if responses.contains(&Some(true)) {
-        return Some(true);
+    let reports = join_all(calls).await.into_iter().collect();
+    (!status.voters.is_empty()).then_some(reports)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Mark::{FailedWrite, Other, Unmarked};
+    use super::Substitute::{Correct, LaterMark};
+    use super::*;
+
+    fn reports(voters: [Option<(Mark, bool)>; 2]) -> Option<Reports> {
+        Some((2..).zip(voters.map(|voter| voter.map(|(mark, serves)| VoterReport { mark, serves }))).collect())
     }
-    // Just after a start, Raft has not listed the voters yet.
-    (!responses.contains(&None) && !status.voters.is_empty()).then_some(false)
+
+    #[test]
+    fn marks_are_ordered_only_if_failed_writes_have_set_them_all() {
+        for (own, marks, expected) in [
+            (Some(5), [FailedWrite(9), FailedWrite(5)], Some(LaterMark)),
+            (Some(9), [FailedWrite(9), FailedWrite(5)], None),
+            (Some(9), [FailedWrite(5), Unmarked], Some(Correct)),
+            (Some(5), [FailedWrite(9), Unmarked], Some(Correct)),
+            (Some(5), [FailedWrite(9), Other], None),
+            (None, [FailedWrite(9), FailedWrite(9)], None),
+        ] {
+            let (now, reports) = (Instant::now(), reports(marks.map(|mark| Some((mark, true)))));
+            assert_eq!(SubstituteSearch::new(now).update(own, reports, now), expected, "{own:?} and {marks:?}");
+        }
+    }
+
+    #[test]
+    fn a_better_voter_that_does_not_serve_is_awaited_for_a_limited_time() {
+        let (latest, middle) = (Some((FailedWrite(9), true)), Some((FailedWrite(7), true)));
+        for (later_round, after_the_wait) in
+            [([None, middle], None), ([Some((FailedWrite(9), false)), middle], None), ([latest, None], Some(LaterMark))]
+        {
+            let start = Instant::now();
+            let mut search = SubstituteSearch::new(start);
+            assert_eq!(search.update(Some(5), reports([latest, middle]), start), Some(LaterMark));
+            assert_eq!(search.update(Some(5), reports(later_round), start + OUTAGE_MAX / 2), Some(LaterMark));
+            assert_eq!(search.update(Some(5), reports(later_round), start + OUTAGE_MAX), after_the_wait);
+        }
+    }
 }

@@ -48,11 +48,6 @@ impl Internal<Database> {
         self.inner.consensus.transfers.is_running()
     }
 
-    /// The pairs of voters in which the first cannot connect to the second.
-    pub fn broken_links(&self) -> BTreeSet<(NodeId, NodeId)> {
-        self.inner.consensus.broken_links()
-    }
-
     /// Removes a voter or a learner.
     pub async fn remove_node(&self, id: NodeId) -> Result<(), Error> {
         self.change(move |raft| async move { raft.remove_node(id).await }).await

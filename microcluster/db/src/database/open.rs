@@ -258,6 +258,7 @@ fn open_files(
             _ => OpenError::State { dir: dir.clone(), message },
         }
     })?;
+    state_machine.shared().node_id.get_or_init(|| node_id);
     state_machine.shared().log.get_or_init(|| log.reader());
     let last_index = log.ends().1.map_or(0, |last| last.index);
     state_machine.shared().inherited_until.store(last_index, Ordering::Relaxed);

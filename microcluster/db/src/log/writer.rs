@@ -17,7 +17,7 @@ use super::index::Discontinuity;
 use super::startup_scan::{FIRST, Tail, remove_segments, segment_name};
 use super::state::SharedLog;
 use crate::entry::{Entry, TypeConfig};
-use crate::support::disk_health::{is_full, is_transient};
+use crate::support::disk_health::{WRITE_LOG, is_full, is_transient};
 use crate::support::pace::Pace;
 use crate::support::worker::{Serve, Worker, wait_for_other_threads};
 
@@ -334,13 +334,12 @@ impl Writer {
 
 /// Repeats `write` after a transient error. A transaction of the state machine may have filled the disk for a moment.
 fn repeat<T>(shared: &SharedLog, write: impl Fn() -> io::Result<T>) -> io::Result<T> {
-    const ACTION: &str = "write its Raft log";
     let (mut backoff, mut has_waited) = (RETRY_BACKOFF, false);
     loop {
         match write() {
             Err(error) if is_transient(&error) && !shared.closing.is_cancelled() => {
                 has_waited = true;
-                shared.disk.note_failure(ACTION, &error);
+                shared.disk.note_failure(WRITE_LOG, &error);
                 if is_full(&error) {
                     shared.needs_space.notify_one();
                 }
@@ -348,7 +347,7 @@ fn repeat<T>(shared: &SharedLog, write: impl Fn() -> io::Result<T>) -> io::Resul
             }
             written => {
                 if has_waited && written.is_ok() {
-                    shared.disk.note_success(ACTION);
+                    shared.disk.note_success(WRITE_LOG);
                 }
                 return written;
             }

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::network::{Call, CallError, LinkReport, Reply};
 use super::{Consensus, Speed, Status};
 use crate::entry::NodeId;
+use crate::state::Duty;
 
 /// The result of the last probe of each peer.
 #[derive(Debug, Default)]
@@ -78,27 +79,13 @@ impl Consensus {
             let own = voters.contains(&self.node_id).then_some(Duration::ZERO);
             Some(slowest.max(nth_fastest(round_trips.chain(own), voters.len() / 2)?))
         });
-        let is_sound = self.shared.condemnation.borrow().is_none() && self.shared.space.borrow().accepts_writes();
         LinkReport {
             unreachable: self.connectivity.unreachable(),
             quorum_round_trip: quorum_round_trip.filter(|_| status.voters.contains(&self.node_id)),
-            is_fit: is_sound && !self.elections.avoids_leadership(),
+            is_fit: self.condition().may(Duty::Lead),
             term: status.term,
             leader: status.leader,
         }
-    }
-
-    /// The pairs of members in which the first has failed its last probe of the second, as far as this member knows.
-    pub fn broken_links(&self) -> BTreeSet<(NodeId, NodeId)> {
-        let mut links = BTreeSet::new();
-        for (id, probed) in &*self.connectivity.0.lock() {
-            match probed {
-                Probed::Unreachable => links.extend([(self.node_id, *id)]),
-                Probed::Reachable(Some((report, _))) => links.extend(report.unreachable.iter().map(|to| (*id, *to))),
-                Probed::Reachable(None) => {}
-            }
-        }
-        links
     }
 
     /// How many voters, including itself, this voter is connected to in both directions.

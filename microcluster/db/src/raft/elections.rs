@@ -40,7 +40,7 @@ use super::version_floor::VersionFloor;
 use crate::entry::{LogId, NOBODY, NodeId, TypeConfig, Vote};
 use crate::log::LogStore;
 use crate::raft::Raft;
-use crate::state::Replica;
+use crate::state::{Condition, Duty, Fact, Replica};
 use crate::timeouts::Timings;
 
 /// How long a vote may keep this member from supporting another election.
@@ -103,8 +103,13 @@ impl Elections {
         self.avoids_leadership.store(avoids_leadership, Ordering::Relaxed);
     }
 
-    pub fn avoids_leadership(&self) -> bool {
-        self.avoids_leadership.load(Ordering::Relaxed) || self.shared.has_shortage() || self.shared.needs_rebuild()
+    /// The replica's condition, and whether this member leaves the lead to others.
+    pub(super) fn condition(&self) -> Condition {
+        self.shared.condition().with_flag(Fact::YieldsLeadership, self.avoids_leadership.load(Ordering::Relaxed))
+    }
+
+    fn avoids_leadership(&self) -> bool {
+        !self.condition().may(Duty::Lead)
     }
 
     /// Starts an election whenever there is no leader, until Raft shuts down.
@@ -204,7 +209,7 @@ impl Elections {
     /// Starts an election if a majority would vote for this member.
     async fn try_election(&self) {
         // A member with a corrupt state must not decide the outcome of writes if other voters can.
-        if self.shared.condemnation.borrow().is_some() && !self.is_only_voter() {
+        if !self.condition().may(Duty::Campaign) && !self.is_only_voter() {
             return;
         }
         if !self.floor.may_lead().await {

@@ -3,8 +3,7 @@
 //! - **Most voters cannot connect to the leader**, for example because of a firewall. It still commits, so no election
 //!   starts, but the others cannot forward requests to it.
 //! - **The leader is no longer a voter.**
-//! - **The leader cannot serve writes**, because it lacks disk space or memory, has stalled, or has a corrupt or
-//!   diverged replica, and another voter can.
+//! - **The leader cannot serve writes**, according to its condition (`state/condition.rs`), and another voter can.
 //! - **Another voter is much faster**, or is connected to more voters, whose clients the leader cannot serve.
 //! - **The leader is not a preferred voter**, and one of those has been fit to lead for some time.
 
@@ -19,6 +18,7 @@ use super::leadership_transfer::Successor;
 use super::network::LinkReport;
 use super::{Consensus, Lag, Speed, Status};
 use crate::entry::NodeId;
+use crate::state::Duty;
 use crate::support::aligned_timers;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -78,15 +78,14 @@ impl Consensus {
             }
             let speed = self.speed();
             log_lag(speed.lag, &mut logged);
-            let is_short = self.shared.has_shortage()
-                || self.shared.needs_rebuild()
-                || !self.shared.space.borrow().accepts_writes();
-            let is_stalled = matches!(speed.lag, Some(Lag::Stalled(_)));
-            let faster = self.fit_voters(&status, |other| is_short || speed.is_slower_than(other));
+            let condition = self.condition();
+            let is_stuck = !condition.may(Duty::KeepLeadership);
+            // A member that could be a successor itself leaves only for a faster one.
+            let accepts_any = is_stuck && !condition.may(Duty::Lead);
+            let faster = self.fit_voters(&status, |other| accepts_any || speed.is_slower_than(other));
             let has_faster_peer = faster.iter().any(|id| Some(*id) != status.leader);
             self.leadership.has_faster_peer.store(has_faster_peer, Ordering::Relaxed);
             self.leave_if_unreachable(&status, &mut unreachable).await;
-            let is_stuck = is_short || is_stalled;
             if short.is_due(status.is_leader() && is_stuck && !faster.is_empty(), SHORT_FOR, Instant::now()) {
                 tracing::warn!(to = ?faster, "transferring leadership, because this member cannot serve writes");
                 self.transfer(Successor::OneOf(&faster)).await;

@@ -9,6 +9,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{Consensus, SYNC_MAX};
 use crate::entry::Error;
+use crate::state::{Condition, Fact};
 
 /// A member lags once a committed entry has waited for this long to be applied.
 const LAG_MIN: Duration = Duration::from_secs(1);
@@ -128,6 +129,11 @@ impl Consensus {
         // A shortage has its own report.
         let lag = lag.filter(|_| !self.shared.has_shortage());
         Speed { lag, delay: latency.max(behind), applied_index, connected: self.connected_voters() }
+    }
+
+    /// Everything that the database knows to be wrong with this member.
+    pub fn condition(&self) -> Condition {
+        self.elections.condition().with_flag(Fact::Stalled, matches!(self.speed().lag, Some(Lag::Stalled(_))))
     }
 
     /// Fails if this member's disk hangs while the cluster continues without it, so that its clients can move.

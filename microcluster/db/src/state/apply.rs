@@ -28,7 +28,8 @@ use super::outcomes::idempotency;
 use super::position::{Position, TABLE as POSITION_TABLE, read_position, write_position};
 use super::reads::premises::AccessIndex;
 use crate::entry::{
-    Batch, CompletedWrite, Entry, Execution, Failure, LogId, Outcome, Request, RequestId, Scope, StoredMembership,
+    Batch, CompletedWrite, Entry, Execution, Failure, LogId, NodeId, Outcome, Request, RequestId, Scope,
+    StoredMembership,
 };
 use crate::support::errors::chain;
 use execute_first::Pending;
@@ -79,6 +80,8 @@ pub(crate) struct Applier {
     has_contradiction: bool,
     /// Whether the cluster's level lets entries say that they have succeeded; `None` if it must be read again.
     logs_outcomes: Option<bool>,
+    /// The member whose replica this is, if it is running.
+    pub node_id: Option<NodeId>,
     divergence: Option<Divergence>,
     pub on_divergence: OnDivergence,
     pub access_index: AccessIndex,
@@ -117,6 +120,7 @@ impl Applier {
             failure: None,
             has_contradiction: false,
             logs_outcomes: None,
+            node_id: None,
             divergence,
             on_divergence: OnDivergence::Stop,
             access_index: AccessIndex::default(),
@@ -411,6 +415,7 @@ impl Applier {
         let access_index = self.access_index.clone();
         *self = Applier {
             group_ended_by: self.group_ended_by.take(),
+            node_id: self.node_id,
             is_reopened: true,
             on_divergence: self.on_divergence,
             access_index,

@@ -5,10 +5,12 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use parking_lot::Mutex;
 use rusqlite::Connection;
 use tokio::sync::watch;
 
-use crate::entry::{Error, Scope};
+use super::condition::Fact;
+use crate::entry::{Error, NodeId, Scope};
 
 /// Digests leave this table out.
 pub(super) const TABLE: &str = "microcluster_divergence";
@@ -20,26 +22,47 @@ pub struct Divergence {
     pub index: u64,
     /// The evidence, for an operator.
     pub reason: String,
+    /// The member on which a write has failed. `None` after a comparison, and in a record of 0.1.16.
+    pub failed_on: Option<NodeId>,
+}
+
+/// Why another voter serves in place of a diverged member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Substitute {
+    /// It is not known to have diverged.
+    Correct,
+    /// Failed writes have marked all voters, and it has repeated more of the log than this member.
+    LaterMark,
 }
 
 impl Divergence {
+    /// The index of the failed write, if it has failed on this member and not on the source of its snapshot.
+    pub fn failed_write_on(&self, node_id: NodeId) -> Option<u64> {
+        (self.failed_on == Some(node_id)).then_some(self.index)
+    }
+
     pub(super) fn load(connection: &Connection) -> rusqlite::Result<Option<Divergence>> {
         let exists = "SELECT EXISTS (SELECT 1 FROM sqlite_schema WHERE name = ?1)";
         if !connection.query_row(exists, [TABLE], |row| row.get(0))? {
             return Ok(None);
         }
-        connection.query_row(&format!("SELECT log_index, reason FROM {TABLE}"), [], |row| {
-            Ok(Some(Divergence { index: row.get(0)?, reason: row.get(1)? }))
+        connection.query_row(&format!("SELECT * FROM {TABLE}"), [], |row| {
+            let failed_on = match row.get("failed_on") {
+                Err(rusqlite::Error::InvalidColumnName(_)) => None,
+                failed_on => failed_on?,
+            };
+            Ok(Some(Divergence { index: row.get("log_index")?, reason: row.get("reason")?, failed_on }))
         })
     }
 
     /// Replaces or removes the record, in the open transaction.
     pub(super) fn store(connection: &Connection, divergence: Option<&Divergence>) -> rusqlite::Result<()> {
         connection.execute_batch(&format!("DROP TABLE IF EXISTS {TABLE}"))?;
-        if let Some(Divergence { index, reason }) = divergence {
-            connection
-                .execute_batch(&format!("CREATE TABLE {TABLE}(log_index INTEGER NOT NULL, reason TEXT NOT NULL)"))?;
-            connection.execute(&format!("INSERT INTO {TABLE} VALUES (?1, ?2)"), (index, reason))?;
+        if let Some(Divergence { index, reason, failed_on }) = divergence {
+            connection.execute_batch(&format!(
+                "CREATE TABLE {TABLE}(log_index INTEGER NOT NULL, reason TEXT NOT NULL, failed_on INTEGER)"
+            ))?;
+            connection.execute(&format!("INSERT INTO {TABLE} VALUES (?1, ?2, ?3)"), (index, reason, failed_on))?;
         }
         Ok(())
     }
@@ -49,6 +72,8 @@ impl Divergence {
 #[derive(Default)]
 pub struct DivergenceWatch {
     current: watch::Sender<Option<Divergence>>,
+    substitute: Mutex<Option<Substitute>>,
+    /// Whether there is a substitute, for the check of each request.
     is_withdrawn: AtomicBool,
 }
 
@@ -68,16 +93,27 @@ impl DivergenceWatch {
         self.current.subscribe()
     }
 
-    /// Why this member has diverged, if another voter can serve in its place. It then runs no transactions or
-    /// linearizable reads for the application, and is no source of snapshots or backups.
-    pub fn withdrawal(&self) -> Option<String> {
-        self.is_withdrawn.load(Ordering::Acquire).then(|| Some(self.current()?.reason))?
+    /// Whether another voter serves in this member's place.
+    pub fn is_withdrawn(&self) -> bool {
+        self.is_withdrawn.load(Ordering::Acquire)
     }
 
-    /// Rejects the application's requests during a [withdrawal](Self::withdrawal). The cluster's own requests pass,
-    /// because the repair needs them.
+    /// What the divergence means for this member, and its evidence.
+    pub(super) fn fact(&self) -> Option<(Fact, String)> {
+        let current = self.current.borrow();
+        let reason = current.as_ref()?.reason.clone();
+        let fact = match *self.substitute.lock() {
+            Some(Substitute::Correct) => Fact::Diverged,
+            Some(Substitute::LaterMark) => Fact::DivergedEarlier,
+            None => Fact::DivergedWithoutSubstitute,
+        };
+        Some((fact, reason))
+    }
+
+    /// Rejects the application's requests while another voter serves in this member's place. The cluster's own
+    /// requests pass, because the repair needs them.
     pub(crate) fn check(&self, scope: Scope) -> Result<(), Error> {
-        if scope == Scope::User && self.is_withdrawn.load(Ordering::Acquire) {
+        if scope == Scope::User && self.is_withdrawn() {
             let detail = "the data of this member has diverged; use another member (`microctl status` says more)";
             return Err(Error::Busy { detail });
         }
@@ -94,15 +130,37 @@ impl DivergenceWatch {
                 Some(Divergence { reason, .. }) => tracing::error!(reason, "the data of this member has diverged"),
                 None => tracing::info!("the data of this member counts as correct again"),
             }
-            self.is_withdrawn.store(divergence.is_some(), Ordering::Release);
+            self.set_substitute(divergence.map(|_| Substitute::Correct));
             *current = divergence.cloned();
             true
         });
     }
 
-    pub(crate) fn note_substitute(&self, has_substitute: bool) {
+    pub(crate) fn note_substitute(&self, substitute: Option<Substitute>) {
         // The borrow excludes a concurrent `publish`.
         let current = self.current.borrow();
-        self.is_withdrawn.store(has_substitute && current.is_some(), Ordering::Release);
+        self.set_substitute(substitute.filter(|_| current.is_some()));
+    }
+
+    fn set_substitute(&self, substitute: Option<Substitute>) {
+        *self.substitute.lock() = substitute;
+        self.is_withdrawn.store(substitute.is_some(), Ordering::Release);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_write_counts_only_on_its_member_and_earlier_records_name_none() {
+        let connection = Connection::open_in_memory().unwrap();
+        let earlier = format!("CREATE TABLE {TABLE} AS SELECT 7 AS log_index, 'failed' AS reason");
+        connection.execute_batch(&earlier).unwrap();
+        let unknown = Divergence::load(&connection).unwrap().unwrap();
+        assert_eq!(unknown, Divergence { index: 7, reason: "failed".to_owned(), failed_on: None });
+        Divergence::store(&connection, Some(&Divergence { failed_on: Some(2), ..unknown })).unwrap();
+        let stored = Divergence::load(&connection).unwrap().unwrap();
+        assert_eq!([2, 3].map(|id| stored.failed_write_on(id)), [Some(7), None]);
     }
 }

@@ -12,7 +12,8 @@ use tokio::sync::watch;
 
 use super::activity::Activity;
 use super::budgets::Budgets;
-use super::disk::corruption::Corruption;
+use super::condition::{Condition, Duty, Fact};
+use super::disk::corruption::{Corruption, Fault};
 use super::disk::free_space::DiskSpace;
 use super::disk::page_checksums::PageChecksums;
 use super::disk::shortage::Shortage;
@@ -26,9 +27,9 @@ use super::reads::reader_pool::Readers;
 use super::reads::table_watch::TableClock;
 use super::state_file::{self, LiveFiles};
 use super::versions::feature_level::level;
-use crate::entry::{ClusterClock, RecoveryId};
+use crate::entry::{ClusterClock, NodeId, RecoveryId};
 use crate::log::LogReader;
-use crate::support::disk_health::DiskHealth;
+use crate::support::disk_health::{DiskHealth, WRITE_LOG};
 use crate::support::pace::Pace;
 use crate::support::progress::Steps;
 use digests::{Digest, Digests};
@@ -39,6 +40,8 @@ const VERSION_READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What the writer thread shares with the rest of the database.
 pub struct Replica {
+    /// The member that this replica belongs to.
+    pub(crate) node_id: OnceLock<NodeId>,
     pub budgets: Budgets,
     pub quotas: Arc<Quotas>,
     pub waiters: Waiters,
@@ -87,9 +90,24 @@ impl Replica {
         self.shortage.borrow().is_some()
     }
 
-    /// Whether the replica is corrupt or has diverged, so that another voter should lead.
-    pub fn needs_rebuild(&self) -> bool {
-        self.corruption.is_known() || self.divergence.is_known()
+    /// The facts about this member's files. Raft and the daemon add theirs.
+    pub fn condition(&self) -> Condition {
+        let (corruption, space) = (&self.corruption, *self.space.borrow());
+        let condemnation = self.condemnation.borrow().clone();
+        let shortage = self.shortage.borrow().as_ref().map(ToString::to_string);
+        let condition = Condition::default()
+            .with(Fact::Condemned, condemnation)
+            .with(Fact::LostFile, corruption.fault(Fault::LostFile))
+            .with(Fact::CorruptState, corruption.verdict().or_else(|| corruption.fault(Fault::UnreadablePage)))
+            .with(Fact::CorruptLog, corruption.fault(Fault::CorruptLog))
+            .with(Fact::UnwritableLog, self.disk.failure(WRITE_LOG))
+            .with(Fact::Shortage, shortage)
+            .with_flag(Fact::DiskFull, space == DiskSpace::None)
+            .with_flag(Fact::DiskReserveOnly, space == DiskSpace::Reserve);
+        match self.divergence.fact() {
+            Some((fact, reason)) => condition.with(fact, Some(reason)),
+            None => condition,
+        }
     }
 
     /// The size of the state file, without its write-ahead log.
@@ -131,8 +149,10 @@ impl Replica {
 
     /// Fails if another member must not get a copy of the replica.
     pub(crate) fn check_source(&self) -> Result<(), SnapshotError> {
-        self.check_sound()?;
-        self.divergence.withdrawal().map_or(Ok(()), |reason| Err(SnapshotError::Diverged { reason }))
+        self.condition().check(Duty::SupplyCopy).map_err(|impairment| match impairment.fact {
+            Fact::Diverged | Fact::DivergedEarlier => SnapshotError::Diverged { reason: impairment.detail },
+            _ => SnapshotError::Damaged { reason: impairment.detail },
+        })
     }
 
     /// The checksums of the present state file. Blocks.

@@ -16,7 +16,7 @@ use super::budgets::Budgets;
 use super::disk::corruption::{Corruption, ReadFailure};
 use super::disk::free_space::DiskSpace;
 use super::disk::page_checksums::PageChecksums;
-use super::divergence::{Divergence, DivergenceWatch};
+use super::divergence::DivergenceWatch;
 use super::error::{ApplyError, WriterError};
 use super::execution::executor::vocabulary_keys;
 use super::operation::Quotas;
@@ -163,6 +163,7 @@ impl Writer {
         applier.access_index.raise(applied);
         let shared = Arc::new(Replica {
             quotas: Arc::new(Quotas::new(&budgets, dir)),
+            node_id: OnceLock::new(),
             budgets,
             waiters: Waiters::default(),
             readers: Readers::new(path.clone(), Arc::clone(corruption)),
@@ -249,8 +250,8 @@ impl Writer {
         self.ask(|done| WriterJob::Exchange { copy, read, done }).await
     }
 
-    /// Stores that the state has diverged, unless that is already known.
-    pub async fn mark_diverged(&self, Divergence { index, reason }: Divergence) -> Result<(), WriterError> {
+    /// Stores that a comparison at `index` has found the state wrong, unless that is already known.
+    pub async fn mark_diverged(&self, index: u64, reason: String) -> Result<(), WriterError> {
         self.ask(|done| WriterJob::SetDivergence { index, reason: Some(reason), done }).await
     }
 

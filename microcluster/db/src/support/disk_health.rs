@@ -22,6 +22,9 @@ use super::files::File;
 /// How long an error that SQLite has met explains its failures, and is reported.
 const ERROR_LIFETIME: Duration = Duration::from_secs(10);
 
+/// The action of writing log entries and votes.
+pub(crate) const WRITE_LOG: &str = "write its Raft log";
+
 /// By state directory. SQLite's VFS is global, and a process may run several members.
 static DIRECTORIES: Mutex<BTreeMap<PathBuf, Weak<DiskHealth>>> = Mutex::new(BTreeMap::new());
 
@@ -158,6 +161,11 @@ impl DiskHealth {
         self.failing.lock().contains_key(action)
     }
 
+    /// Why `action` is failing.
+    pub(crate) fn failure(&self, action: &str) -> Option<String> {
+        self.failing.lock().get(action).cloned()
+    }
+
     /// Records why a file operation of SQLite has failed.
     pub(crate) fn note_os_error(&self, path: &Path, error: io::Error) {
         let is_of_missing_file = error.kind() == io::ErrorKind::NotFound && !path.exists();
@@ -200,7 +208,7 @@ impl DiskHealth {
         *self.lost_file.lock() = reason;
     }
 
-    pub fn lost_file(&self) -> Option<String> {
+    pub(crate) fn lost_file(&self) -> Option<String> {
         self.lost_file.lock().clone()
     }
 }

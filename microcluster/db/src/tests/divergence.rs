@@ -1,11 +1,13 @@
 //! Members that cannot repeat a write, and what keeps the others from having to.
 
+use std::time::Duration;
+
 use rusqlite::Connection;
 
 use super::virtual_time;
 use crate::entry::{Batch, Body, Execution, command_of};
 use crate::harness::{Cluster, number, peer, script, until};
-use crate::state::state_file;
+use crate::state::{Duty, Fact, state_file};
 use crate::support::internal_handle::AsInternal;
 use crate::{Database, Error, NodeId, Verdict};
 
@@ -89,6 +91,79 @@ fn followers_that_cannot_repeat_a_write_vote_but_do_not_outvote_the_leader() {
         until("the diverged members serve", || async { cluster.db(2).linearize().await.is_ok() }).await;
         cluster.start(1).await;
         until("the correct member leads again", || async { cluster.db(1).status().is_leader() }).await;
+    });
+}
+
+/// Three voters that failed writes have marked, and the learner 4. The voters in `early` have missed [`INSERT`], and
+/// the others only a later transaction of the learner.
+async fn cluster_of_marked_voters(early: &[NodeId]) -> Cluster {
+    let mut cluster = Cluster::with_schema(4, SCHEMA).await;
+    cluster.db(1).internal().set_voters([1, 2, 3].into()).await.unwrap();
+    for id in 1..=3 {
+        alter_file(&mut cluster, id, &format!("INSERT INTO t VALUES ({})", if early.contains(&id) { 2 } else { 5 }))
+            .await;
+    }
+    lead(&cluster, 1).await;
+    cluster.db(1).execute(INSERT, ()).await.unwrap();
+    let unseen = cluster.db(4).local_transaction(|tx| tx.execute("INSERT INTO t VALUES (5)", ())).await;
+    assert!(matches!(unseen, Err(Error::OutcomeUnknown { .. })), "{unseen:?}");
+    until("all voters are marked", || async { (1..=3).all(|id| has_diverged(&cluster.db(id))) }).await;
+    cluster
+}
+
+async fn until_serving(cluster: &Cluster, id: NodeId) {
+    let db = cluster.db(id);
+    until("the member reads and writes", || async {
+        db.linearize().await.is_ok() && db.execute("INSERT INTO other VALUES (1)", ()).await.is_ok()
+    })
+    .await;
+}
+
+#[test]
+fn only_the_voters_with_the_latest_mark_serve() {
+    virtual_time::run(async || {
+        let mut cluster = cluster_of_marked_voters(&[3]).await;
+        for (killed, serving) in [(4, 1), (1, 2)] {
+            cluster.kill(killed).await;
+            for _ in 0..150 {
+                assert!(cluster.db(3).internal().divergence().is_withdrawn());
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+            until_serving(&cluster, serving).await;
+            assert_eq!(number(&cluster.db(serving), "SELECT count(*) FROM t WHERE a = 1").await, 1);
+            assert!(matches!(cluster.db(3).linearize().await, Err(Error::Busy { .. })));
+            let condition = cluster.db(3).internal().condition();
+            assert_eq!(condition.check(Duty::Serve).unwrap_err().fact, Fact::DivergedEarlier);
+        }
+    });
+}
+
+#[test]
+fn voters_with_earlier_marks_serve_and_lead_only_while_the_latest_is_down() {
+    virtual_time::run(async || {
+        let mut cluster = cluster_of_marked_voters(&[2, 3]).await;
+        until_serving(&cluster, 1).await;
+        cluster.kill(1).await;
+        tokio::time::sleep(Duration::from_secs(11)).await;
+        assert_eq!([2, 3].map(|id| cluster.db(id).internal().divergence().is_withdrawn()), [false; 2]);
+        until_serving(&cluster, 2).await;
+        cluster.start(1).await;
+        until("the latest mark leads again", || async { cluster.db(1).status().is_leader() }).await;
+        until_serving(&cluster, 1).await;
+        assert!(matches!(cluster.db(2).linearize().await, Err(Error::Busy { .. })));
+    });
+}
+
+#[test]
+fn a_mark_from_a_comparison_lets_all_marked_voters_serve() {
+    virtual_time::run(async || {
+        let cluster = cluster_of_marked_voters(&[3]).await;
+        let (db, index) = (cluster.db(2), cluster.db(2).seen_index());
+        db.internal().accept_replica(index).await.unwrap();
+        db.internal().mark_diverged(index, "it differed".to_owned()).await.unwrap();
+        for id in 1..=3 {
+            until_serving(&cluster, id).await;
+        }
     });
 }
 

@@ -13,6 +13,7 @@ use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::Flags;
 use crate::api::ignored_fields::{Changed, CheckedBody};
 use crate::cluster::member_config::Missing;
+use crate::db::Duty;
 use crate::error::{Error, Result};
 use crate::state::{Lifecycle, LifecycleError, State};
 
@@ -34,6 +35,7 @@ pub async fn server_show(state: State) -> ApiResponse<ServerStatus> {
 /// GET `/core/1.0/ready`: whether the daemon has started, and has a quorum if it is a member.
 pub async fn ready_show(state: State) -> Result<ApiResponse<Empty>> {
     let lifecycle = state.lifecycle();
+    // A member that waits for an upgrade has not started either, but this error says why.
     if let Lifecycle::Member(node) = &lifecycle {
         node.upgrades.check_serving()?;
     }
@@ -42,10 +44,11 @@ pub async fn ready_show(state: State) -> Result<ApiResponse<Empty>> {
         _ if !state.is_started() => Err(LifecycleError::Starting.into()),
         Lifecycle::Uninitialised => Ok(EMPTY),
         Lifecycle::Member(node) => {
-            let ready = match node.quorum_and_lag().await {
-                (false, _) => Err("the cluster has no quorum: too few members can be reached".to_owned()),
-                (true, Some(lag)) => Err(format!("this member {lag}")),
-                (true, None) => node.check_intact().and(node.announcer.check_recorded().await),
+            let (has_quorum, condition) = node.quorum_and_condition().await;
+            let ready = match condition.check(Duty::FinishStart) {
+                _ if !has_quorum => Err("the cluster has no quorum: too few members can be reached".to_owned()),
+                Err(impairment) => Err(impairment.to_string()),
+                Ok(()) => node.announcer.check_recorded().await,
             };
             ready.map(|()| EMPTY).map_err(|reason| Error::unavailable(reason).retry_after(1))
         }

@@ -14,7 +14,7 @@ use super::database::steps;
 use crate::api::caller::Caller;
 use crate::cluster::Node;
 use crate::cluster::departures::Roster;
-use crate::db::{AsInternal, Consistency, RaftState};
+use crate::db::{AsInternal, Consistency, Duty, Fact, RaftState};
 use crate::diagnosis::COLLECTION_TIMEOUT;
 use crate::error::{Chain, Error, Result};
 use crate::jobs::{self};
@@ -63,11 +63,13 @@ pub(super) async fn collect(state: &State, node: &Node, caller: &Caller, tests_w
     record.certificate_mismatches = state.certificate_mismatches();
     record.changed_migrations = node.upgrades.changed_migrations();
     record.running_requests = state.components().running_handlers.long(caller);
-    record.shortage = node.shortage();
+    let condition = node.replica_condition();
+    record.shortage = condition.detail(Fact::Shortage);
     record.large_wal = database.wal_report();
     record.storage_errors = database.disk().failures();
-    record.damage = node.unusable_database().filter(|_| node.system_db.status().nodes.len() == 1);
-    record.corruption = database.corruption().reason().or_else(|| node.unusable_database());
+    let unusable = condition.detail(Fact::Condemned).or_else(|| condition.detail(Fact::LostFile));
+    record.damage = unusable.clone().filter(|_| node.system_db.status().nodes.len() == 1);
+    record.corruption = database.corruption().reason().or(unusable);
     record.rebuild_obstacle = state.rebuild_obstacle();
     record.lag = database.lag().map(|lag| lag.to_string());
     record.tasks = state.supervisor().report();
@@ -91,7 +93,7 @@ async fn check_application(state: &State, node: &Node) -> Result<()> {
 /// The member's status, without slow writes.
 pub(super) async fn status(state: &State, node: &Node) -> Result<DaemonReport> {
     let health = &state.components().health;
-    let ((quorum, lag), failed_checks) = tokio::join!(node.quorum_and_lag(), health.failed_checks(state));
+    let ((quorum, condition), failed_checks) = tokio::join!(node.quorum_and_condition(), health.failed_checks(state));
     let raft = node.system_db.status();
     let (role, members) = node.own_role().await?;
     let leader = raft
@@ -102,12 +104,7 @@ pub(super) async fn status(state: &State, node: &Node) -> Result<DaemonReport> {
         name: node.name.clone(),
         address: node.address,
         version: state.version().into(),
-        ready: quorum
-            && lag.is_none()
-            && state.is_member()
-            && state.is_started()
-            && node.shortage().is_none()
-            && node.check_intact().is_ok(),
+        ready: quorum && state.is_member() && state.is_started() && condition.may(Duty::ReportReady),
         role,
         leader,
         quorum,
@@ -135,7 +132,7 @@ pub(super) async fn status(state: &State, node: &Node) -> Result<DaemonReport> {
             report.closed_servers.insert(name, ClosedServer::new(*address, reason));
         }
     }
-    (report.failed_checks, report.lag) = (failed_checks, lag);
+    (report.failed_checks, report.lag) = (failed_checks, condition.detail(Fact::Lagging));
     report.failed_hooks = node.known_members.failures.lock().clone();
     report.blocked_hook = node.hooks.runner.blocked();
     if members > 0 {

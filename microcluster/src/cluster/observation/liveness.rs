@@ -112,6 +112,12 @@ impl Liveness {
         self.stalled.lock().members(self.system_db.status().term)
     }
 
+    /// The [stalled](Self::stalled) members that have stored no entry since the last heartbeat either.
+    pub fn still_stalled(&self) -> BTreeSet<NodeId> {
+        let (term, stored) = (self.system_db.status().term, self.system_db.internal().stored().unwrap_or_default());
+        self.stalled.lock().members_without_progress(term, &stored)
+    }
+
     /// Members that were slow or behind at this leader's last heartbeat.
     pub fn lagging(&self) -> BTreeSet<NodeId> {
         self.lagging.lock().clone()

@@ -30,10 +30,10 @@ impl GracefulStop {
     pub async fn secure_quorum(&self, intent: StopIntent) -> Result<ShutdownReport, db::Error> {
         self.membership.announce_stop(intent);
         let raft = self.membership.system_db.status();
-        let mut report = self.membership.shutdown_report().await;
+        let mut report = self.membership.shutdown_report(true).await;
         // A non-voter may be about to receive a vote.
         if !raft.voters.contains(&raft.node_id) || report.as_ref().is_ok_and(|report| report.loses_quorum) {
-            report = self.report_after(self.transfer_vote().await).await;
+            report = self.report_after(self.transfer_vote().await, true).await;
         }
         if !report.as_ref().is_ok_and(|report| !report.loses_quorum) {
             self.membership.withdraw_stop(intent);
@@ -48,7 +48,7 @@ impl GracefulStop {
         self.membership.announce_stop(StopIntent::KeepVote);
         self.transfer_leadership().await;
         if !self.report.is_closed() {
-            self.report.send_replace(Some(self.report_after(is_replaced).await.map_err(|e| e.to_string())));
+            self.report.send_replace(Some(self.report_after(is_replaced, false).await.map_err(|e| e.to_string())));
         }
     }
 
@@ -71,7 +71,7 @@ impl GracefulStop {
     }
 
     /// Skips the quorum check after a confirmed swap, because the local replica may not show the swap yet.
-    async fn report_after(&self, is_replaced: bool) -> Result<ShutdownReport, db::Error> {
-        if is_replaced { Ok(ShutdownReport::default()) } else { self.membership.shutdown_report().await }
+    async fn report_after(&self, is_replaced: bool, requires_quorum: bool) -> Result<ShutdownReport, db::Error> {
+        if is_replaced { Ok(ShutdownReport::default()) } else { self.membership.shutdown_report(requires_quorum).await }
     }
 }

@@ -100,6 +100,9 @@ pub(crate) enum Call {
     Divergence,
     /// Send the checksums of the tables that belong to your digest at this index.
     TableSums(u64),
+    /// Like [`Call::Divergence`], but reply [`Reply::FailedWrite`] if one has marked you. Needs
+    /// [`Level::ORDERED_MARKS`](crate::Level::ORDERED_MARKS).
+    DivergenceMark,
 }
 
 impl Call {
@@ -118,6 +121,7 @@ impl Call {
             | Call::Digest(_)
             | Call::Findings(_)
             | Call::Divergence
+            | Call::DivergenceMark
             | Call::TableSums(_)
             | Call::Campaign
             | Call::Progress
@@ -185,7 +189,7 @@ pub(crate) struct LinkReport {
     pub unreachable: BTreeSet<NodeId>,
     /// The round-trip time to its nearest majority; `None` unless it is connected to a majority in both directions.
     pub quorum_round_trip: Option<Duration>,
-    /// False while it waits for an upgrade, its disk is full, or its state is corrupt.
+    /// Whether its condition lets it lead.
     pub is_fit: bool,
     pub term: u64,
     /// The leader of that term, if known.
@@ -226,10 +230,15 @@ pub(crate) enum Reply {
     VersionFloor(u64),
     Divergence {
         has_diverged: bool,
-        /// The member's applied index, if it leads or could lead.
+        /// The member's applied index, if it leads or could lead, and has not withdrawn.
         serves_at: Option<u64>,
     },
     TableSums(TableSums),
+    /// The member has diverged because it could not repeat the write of the log entry `index`.
+    FailedWrite {
+        index: u64,
+        serves_at: Option<u64>,
+    },
 }
 
 /// The response to [`Call::Append`].
@@ -298,6 +307,7 @@ pub(crate) mod kind {
     pub const DAMAGED: u8 = 51;
     pub const DIVERGENCE: u8 = 52;
     pub const TABLE_SUMS: u8 = 53;
+    pub const DIVERGENCE_MARK: u8 = 54;
     pub const REPLY: u8 = 128;
 }
 
@@ -385,6 +395,7 @@ impl Frame {
             kind::FINDINGS => Call::Findings(self.decode()?),
             kind::DAMAGED => Call::Damaged(self.decode()?),
             kind::DIVERGENCE => Call::Divergence,
+            kind::DIVERGENCE_MARK => Call::DivergenceMark,
             kind::TABLE_SUMS => Call::TableSums(self.decode()?),
             kind::CONDEMN => Call::Condemn(self.decode()?),
             unknown => return Err(MessageError::Kind(unknown)),
@@ -445,6 +456,7 @@ pub(crate) fn put_call(buffer: &mut Vec<u8>, number: u64, call: &Call) -> Result
         Call::Findings(index) => put_frame(buffer, kind::FINDINGS, number, index),
         Call::Damaged(reason) => put_frame(buffer, kind::DAMAGED, number, reason),
         Call::Divergence => put_frame(buffer, kind::DIVERGENCE, number, &()),
+        Call::DivergenceMark => put_frame(buffer, kind::DIVERGENCE_MARK, number, &()),
         Call::TableSums(index) => put_frame(buffer, kind::TABLE_SUMS, number, index),
         Call::Condemn(reason) => put_frame(buffer, kind::CONDEMN, number, reason),
     }

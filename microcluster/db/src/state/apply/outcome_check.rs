@@ -59,7 +59,7 @@ impl Applier {
         }
         if self.divergence.is_none() {
             let reason = format!("it could not repeat the write of log entry {index} ({cause})");
-            self.set_divergence(Some(&Divergence { index, reason }))?;
+            self.set_divergence(Some(&Divergence { index, reason, failed_on: self.node_id }))?;
         }
         Ok(Failure::Diverged)
     }

@@ -109,6 +109,8 @@ impl Level {
     pub const CA_SETTINGS: u64 = 23;
     /// Members record the number of arguments of each function that they declare.
     pub const DECLARED_ARITIES: u64 = 23;
+    /// Members that failed writes have marked as diverged tell each other the log indices of these writes.
+    pub const ORDERED_MARKS: u64 = 23;
 }
 
 #[allow(missing_docs)]

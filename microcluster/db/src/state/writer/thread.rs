@@ -234,6 +234,7 @@ impl WriterThread {
             done += group.len();
             let responded = {
                 let _entered = self.shared.gate.enter_as_writer();
+                self.applier.node_id = self.shared.node_id.get().copied();
                 let inherited_until = self.shared.inherited_until.load(Ordering::Relaxed);
                 self.applier.on_divergence = OnDivergence::Record { inherited_until };
                 self.shared.readers.pause_view();
@@ -256,7 +257,7 @@ impl WriterThread {
     fn set_divergence(&mut self, index: u64, reason: Option<String>) -> Result<(), WriterError> {
         let known = self.applier.divergence().cloned();
         let divergence = match reason {
-            Some(reason) => known.or(Some(Divergence { index, reason })),
+            Some(reason) => known.or(Some(Divergence { index, reason, failed_on: None })),
             None => known.filter(|known| known.index > index),
         };
         if divergence.as_ref() != self.applier.divergence() {

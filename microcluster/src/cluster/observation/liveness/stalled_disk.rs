@@ -63,6 +63,12 @@ impl StalledDisks {
         let hang = self.members.iter().filter(|(_, stall)| self.term == term && stall.is_long);
         hang.map(|(id, _)| *id).collect()
     }
+
+    /// The same, without those whose last `stored` entry has changed since the last round.
+    pub fn members_without_progress(&self, term: u64, stored: &BTreeMap<NodeId, u64>) -> BTreeSet<NodeId> {
+        let is_unchanged = |id: &NodeId| stored.get(id) == self.members.get(id).map(|stall| &stall.at.stored);
+        self.members(term).into_iter().filter(is_unchanged).collect()
+    }
 }
 
 #[cfg(test)]
@@ -97,6 +103,7 @@ mod tests {
             stalled.note(1, 9, &responses, start + Duration::from_secs(second));
         }
         assert_eq!(stalled.members(1), [3].into());
+        assert_eq!([1, 2].map(|stored| stalled.members_without_progress(1, &[(3, stored)].into()).len()), [1, 0]);
         stalled.note(1, 9, &BTreeMap::new(), start + Duration::from_secs(30));
         assert_eq!(stalled.members(1), [].into());
     }

@@ -13,7 +13,7 @@ use crate::cluster::observation::fan_out;
 use crate::cluster::tables::departures::Roster;
 use crate::cluster::tables::members::{MemberRow, RowRole};
 use crate::cluster::tables::settings;
-use crate::db::{self, AsInternal, Consistency, DiskSpace, Lag, Level, NodeId, ResponseTimeout};
+use crate::db::{self, AsInternal, Consistency, Duty, Level, NodeId, ResponseTimeout};
 use crate::tasks::join_all;
 
 /// GET responds with a [`Candidacy`]. POST asks the leader to replace the stopping voters.
@@ -29,12 +29,12 @@ const CONCURRENT_REQUESTS_MAX: usize = 8;
 #[serde(default)]
 pub(crate) struct Candidacy {
     is_stopping: bool,
-    /// It is not unready, corrupt or diverged.
+    /// It is not unready, and no rebuild is about to take its vote.
     is_fit: bool,
     keeps_vote: bool,
     /// It lacks the resources for writes, or has not applied the requested entry.
     is_unready: bool,
-    /// Why it cannot store log entries, as the rest of a sentence that starts with its name. Since 0.1.16.
+    /// Why it is unfit, as the rest of a sentence that starts with its name. 0.1.16 sends it only if it is unready.
     obstacle: Option<String>,
     /// The requested peers that it cannot connect to.
     unreachable: Vec<NodeId>,
@@ -82,7 +82,7 @@ impl MembershipChanges {
         self.examine_receivers(rows, layout, true).await
     }
 
-    /// Asks the voters whether they stay up and reach each other. Returns why some cannot store log entries.
+    /// Asks the voters whether they stay up and reach each other. Returns why some are unfit.
     pub(super) async fn examine_voters(&self, rows: &[MemberRow], layout: &mut Layout) -> BTreeMap<NodeId, String> {
         let voters: Voters = layout.with(&layout.voters, Availability::Up).collect();
         let ask = async |row: &MemberRow| {
@@ -147,29 +147,17 @@ impl MembershipChanges {
             db.ping(*id, &peer.address, self.local.lengthened(ResponseTimeout::LIVENESS)).await.is_err().then_some(*id)
         });
         let (has_caught_up, unreachable) = tokio::join!(catch_up, join_all(pings));
-        let obstacle = self.storage_obstacle();
-        let is_unready = !has_caught_up || obstacle.is_some();
+        let condition = db.condition();
+        let is_unready = !has_caught_up || !condition.may(Duty::Vote);
+        let obstacle = condition.check(Duty::Vote).and(condition.check(Duty::CountTowardsTolerance)).err();
         let intent = self.stop_intent();
         Candidacy {
             is_stopping: intent.is_some(),
-            is_fit: !is_unready && db.corruption().reason().is_none() && db.divergence().withdrawal().is_none(),
+            is_fit: !is_unready && obstacle.is_none(),
             keeps_vote: intent == Some(StopIntent::KeepVote),
             is_unready,
-            obstacle: obstacle.map(str::to_owned),
+            obstacle: obstacle.map(|impairment| impairment.predicate()),
             unreachable: unreachable.into_iter().flatten().collect(),
-        }
-    }
-
-    fn storage_obstacle(&self) -> Option<&'static str> {
-        let db = self.system_db.internal();
-        if *db.space().borrow() == DiskSpace::None {
-            Some("has a full disk")
-        } else if self.local.unusable_database().is_some() {
-            Some("has a missing or corrupt database")
-        } else if self.local.shortage().is_some() {
-            Some("cannot apply a committed write")
-        } else {
-            matches!(db.lag(), Some(Lag::Stalled(_))).then_some("has a stalled disk")
         }
     }
 
@@ -233,7 +221,7 @@ fn record(layout: &mut Layout, id: NodeId, response: Option<Candidacy>) {
     };
     let Some(response) = response else { return };
     if !response.is_fit {
-        member.health = member.health.max(if response.is_unready { Health::Unready } else { Health::Corrupt });
+        member.health = member.health.max(if response.is_unready { Health::Unready } else { Health::AwaitsRebuild });
     }
     layout.broken_links.extend(response.unreachable.into_iter().map(|peer| (id, peer)));
 }

@@ -1,7 +1,7 @@
 //! The one definition of what can fail, for `status`, the metrics, a shutdown and the restart gate of an upgrade.
 //!
-//! A voter counts if it responds, stays up and can store log entries. It need not serve requests, so one that waits for
-//! an upgrade counts.
+//! A voter counts if it responds, stays up, and its condition permits that (`db/state/condition.rs`). All callers ask
+//! the voters anew, because an older observation would make them disagree just after a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,13 +11,13 @@ use super::MembershipChanges;
 use super::candidacy::among;
 use super::placement::{Availability, Health, Layout};
 use crate::cluster::tables::members::{MemberRow, RowRole};
-use crate::db::{self, AsInternal, NodeId};
+use crate::db::{self, NodeId};
 
 /// The members, and what the voters have just said about themselves.
 pub(crate) struct Assessment {
     pub(super) rows: Vec<MemberRow>,
     pub(super) layout: Layout,
-    /// Why a voter cannot store log entries.
+    /// Why a voter is unfit.
     obstacles: BTreeMap<NodeId, String>,
 }
 
@@ -25,21 +25,23 @@ impl MembershipChanges {
     /// Asks the voters. It does not wait for links that the caller knows to be broken.
     pub async fn assess(&self, broken_links: BTreeSet<(NodeId, NodeId)>) -> Result<Assessment, db::Error> {
         let (roster, mut layout) = self.layout().await?;
-        let unreachable = self.liveness.unreachable();
         for (id, member) in &mut layout.members {
             if broken_links.contains(&(self.local.id, *id)) {
                 member.availability = Availability::Down;
-            } else if unreachable.contains(id) {
-                // It may have returned since the last heartbeat, so it is asked too, after the healthy ones.
+            } else if member.availability == Availability::Dead {
+                // It may have recovered since the last heartbeat, so it is asked too, after the healthy ones.
                 (member.availability, member.health) = (Availability::Up, member.health.max(Health::Slow));
             }
         }
         layout.broken_links = broken_links;
         let obstacles = self.examine_voters(&roster.rows, &mut layout).await;
+        for id in self.liveness.still_stalled() {
+            layout.members.entry(id).and_modify(|member| member.availability = Availability::Dead);
+        }
         Ok(Assessment { rows: roster.rows, layout, obstacles })
     }
 
-    /// Trusts the failures among Raft's last probes and this member's newer `pings`. `None` unless this member leads.
+    /// Trusts the failures among the `pings` that this member has just sent. `None` unless this member leads.
     pub async fn fault_tolerance(
         &self,
         pings: &BTreeMap<Name, ProbeResult>,
@@ -50,15 +52,14 @@ impl MembershipChanges {
         }
         let has_failed = |name: &str| pings.iter().any(|(peer, ping)| peer.as_str() == name && ping.error.is_some());
         let failed = raft.nodes.iter().filter(|(_, peer)| has_failed(&peer.name));
-        let mut broken_links = self.system_db.internal().broken_links();
-        broken_links.extend(failed.map(|(id, _)| (self.local.id, *id)));
+        let broken_links = failed.map(|(id, _)| (self.local.id, *id)).collect();
         Ok(Some(Box::pin(self.assess(broken_links)).await?.tolerance()))
     }
 }
 
 impl Assessment {
     fn tolerance(&self) -> FaultTolerance {
-        let (layout, mut tolerance) = (&self.layout, FaultTolerance::default());
+        let (layout, mut tolerance) = (self.layout.during_rebuilds(), FaultTolerance::default());
         tolerance.members = layout.tolerated_failures() as u64;
         let mut domains: BTreeSet<u64> = layout.members.values().map(|member| member.failure_domain).collect();
         if domains.remove(&0) && !domains.is_empty() {
@@ -76,9 +77,18 @@ impl Assessment {
         tolerance
     }
 
-    /// The voters without which there is no quorum now.
+    /// The voters without which there is no quorum, now or during a rebuild that is due.
     pub fn critical_voters(&self) -> Vec<Name> {
-        self.names(&self.layout.voters.iter().copied().filter(|id| self.layout.depends_on(*id)).collect())
+        let layout = self.layout.during_rebuilds();
+        self.names(&layout.voters.iter().copied().filter(|id| layout.depends_on(*id)).collect())
+    }
+
+    /// Whether the quorum outlasts the stop that the member `id` has announced. An unfit member need not wait for the
+    /// rebuilds of others, because its restart may be the remedy.
+    pub(super) fn permits_stop(&self, id: NodeId) -> bool {
+        let is_unfit = self.layout.members.get(&id).is_some_and(|member| member.health >= Health::AwaitsRebuild);
+        let voters = &self.layout.voters;
+        if is_unfit { self.layout.has_quorum(voters) } else { self.layout.during_rebuilds().has_quorum(voters) }
     }
 
     /// Why a restart could cost a quorum that the complete cluster would keep; empty if it cannot. The members that an
@@ -91,7 +101,7 @@ impl Assessment {
         };
         let complete = self.rows.iter().filter(is_expected).count().min(counts.voters);
         let remaining = complete.saturating_sub(voters.intersection(left_out).count() + 1);
-        if 2 * remaining <= complete || self.layout.tolerated_failures() > 0 {
+        if 2 * remaining <= complete || self.layout.during_rebuilds().tolerated_failures() > 0 {
             return Vec::new();
         }
         let mut risks = self.faults(None);
@@ -106,12 +116,14 @@ impl Assessment {
         let (mut faults, mut working) = (Vec::new(), Vec::<&MemberRow>::new());
         for row in among(&self.rows, &self.layout.voters).into_iter().filter(|row| Some(row.id) != except) {
             let name = &row.identity.name;
+            let obstacle = self.obstacles.get(&row.id).map(String::as_str);
             let fault = match self.layout.members.get(&row.id).map(|member| (member.availability, member.health)) {
                 None => "is being removed",
                 Some((Availability::Stopping, _)) => "is stopping",
                 Some((Availability::Down, _)) => "is down or unreachable",
-                Some((Availability::Dead, _)) => "has a full or stalled disk",
-                Some((_, Health::Unready)) => self.obstacles.get(&row.id).map_or("cannot store log entries", |it| it),
+                Some((Availability::Dead, _)) => obstacle.unwrap_or("has a full or stalled disk"),
+                Some((_, Health::Unready)) => obstacle.unwrap_or("cannot store log entries"),
+                Some((_, Health::AwaitsRebuild)) => obstacle.unwrap_or("waits for its rebuild"),
                 Some(_) => {
                     let cut = working.iter().filter(|other| !self.layout.is_linked(row.id, other.id));
                     faults.extend(cut.map(|it| format!("the link between {} and {name} is broken", it.identity.name)));
@@ -154,5 +166,20 @@ mod tests {
         assert_eq!([risks(3, &[1, 2], &[3], &[]), risks(3, &[1, 2], &[3], &[3])], [1, 0]);
         assert_eq!([risks(5, five, &[5], &[]), risks(5, five, &[4, 5], &[5])], [0, 2]);
         assert_eq!(risks(5, five, &[4, 5], &[4, 5]), 0);
+    }
+
+    #[test]
+    fn a_voter_that_awaits_its_rebuild_does_not_count_but_may_stop() {
+        let awaiting = |ids: &[NodeId], stopping: &[NodeId]| {
+            let mut assessment = assessment(3, &[1, 2, 3], stopping);
+            ids.iter().for_each(|id| assessment.layout.members.get_mut(id).unwrap().health = Health::AwaitsRebuild);
+            assessment
+        };
+        let one = awaiting(&[3], &[]);
+        assert_eq!(one.restart_risks(&BTreeSet::new()), ["c3 waits for its rebuild"]);
+        assert_eq!((one.tolerance().members, one.critical_voters()), (0, one.names(&[1, 2].into())));
+        assert_eq!([1, 2, 3].map(|id| awaiting(&[3], &[id]).permits_stop(id)), [false, false, true]);
+        assert_eq!([1, 2, 3].map(|id| awaiting(&[2, 3], &[id]).permits_stop(id)), [false, true, true]);
+        assert!(!awaiting(&[3], &[2, 3]).permits_stop(3), "it is part of the last quorum");
     }
 }

@@ -74,8 +74,8 @@ pub(super) enum Health {
     #[default]
     Good,
     Slow,
-    /// Its replica is corrupt, but it still stores the log.
-    Corrupt,
+    /// Its replica is corrupt or has diverged. It stores the log until its rebuild starts.
+    AwaitsRebuild,
     /// A quorum cannot rely on it: it lacks resources or entries, or may be about to leave.
     Unready,
 }
@@ -251,6 +251,15 @@ impl Layout {
 
 /// The fault tolerance of a placement.
 impl Layout {
+    /// This layout once the rebuilds that are due have taken their members out of service.
+    pub fn during_rebuilds(&self) -> Layout {
+        let mut layout = self.clone();
+        for member in layout.members.values_mut().filter(|member| member.health == Health::AwaitsRebuild) {
+            member.health = Health::Unready;
+        }
+        layout
+    }
+
     /// Whether these voters have a quorum without those that are stopping.
     pub fn has_quorum(&self, voters: &Voters) -> bool {
         2 * self.reach(voters) > voters.len()

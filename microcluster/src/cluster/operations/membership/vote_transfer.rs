@@ -59,13 +59,18 @@ impl MembershipChanges {
         })
     }
 
-    /// Asks the voters whether they have a quorum without this stopping member.
-    pub async fn shutdown_report(&self) -> Result<ShutdownReport, db::Error> {
+    /// Asks the voters whether they have a quorum without this stopping member. If the stop `requires_quorum`, that
+    /// quorum must also outlast the rebuilds that are due.
+    pub async fn shutdown_report(&self, requires_quorum: bool) -> Result<ShutdownReport, db::Error> {
         let mut report = ShutdownReport::default();
         if self.system_db.status().voters.contains(&self.local.id) {
             let assessment = self.assess(BTreeSet::new()).await?;
             let layout = &assessment.layout;
-            report.loses_quorum = !layout.has_quorum(&layout.voters);
+            report.loses_quorum = if requires_quorum {
+                !assessment.permits_stop(self.local.id)
+            } else {
+                !layout.has_quorum(&layout.voters)
+            };
             report.quorum_risks = assessment.faults(Some(self.local.id));
             let missing = &layout.voters - &layout.with(&layout.voters, Availability::Up).collect();
             if assessment.rows.len() > 1 {

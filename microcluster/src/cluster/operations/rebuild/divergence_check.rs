@@ -108,7 +108,7 @@ pub(super) async fn adopt(local: &LocalMember, comparison: &StoredComparison) ->
     match (own.rows, database.divergence().is_known()) {
         (Rows::Wrong, false) => {
             let reason = format!("its content differed from that of the other members at log entry {}", own.index);
-            database.mark_diverged(Divergence { index: own.index, reason }).await
+            database.mark_diverged(own.index, reason).await
         }
         (Rows::Correct, true) => database.accept_replica(own.index).await,
         _ => Ok(()),

@@ -16,7 +16,10 @@ const DISMISSED: &str = "rebuilds_dismissed_until";
 impl LocalMember {
     pub async fn divergence_report(&self) -> Result<DivergenceReport, Error> {
         let (mut report, nodes) = (DivergenceReport::default(), self.system_db.status().nodes);
-        report.reason = self.system_db.internal().divergence().current().map(|divergence| divergence.reason);
+        if let Some(divergence) = self.system_db.internal().divergence().current() {
+            report.failed_write_index = divergence.failed_write_on(self.id);
+            report.reason = Some(divergence.reason);
+        }
         for member in divergence_check::stored(self).await?.differing(|id| nodes.contains_key(&id)) {
             report.differing.insert(member.name.clone(), member.tables.iter().cloned().collect());
         }

@@ -15,7 +15,7 @@ use crate::cluster::operations::rebuild::divergence_check;
 use crate::cluster::operations::rebuild::readmission::RebuildRequest;
 use crate::cluster::operations::rebuild::source_check::SourceCheck;
 use crate::cluster::tables::members::RowRole;
-use crate::db::{self, AsInternal, NodeId, ResponseTimeout};
+use crate::db::{self, AsInternal, Duty, Fact, NodeId, ResponseTimeout};
 use crate::error::{Chain, Error};
 use crate::state_dir::FileError;
 use crate::tasks::join_all;
@@ -81,9 +81,7 @@ impl RebuildTurns {
     /// Succeeds if the rebuild of a running member can start now.
     pub async fn grant(&self, request: &RebuildRequest) -> Result<(), Obstacle> {
         let RebuildRequest { member_id: id, free_bytes, has_diverged, .. } = *request;
-        if self.local.system_db.internal().corruption().of_state().is_some() {
-            return Err(Obstacle::NoSource);
-        }
+        self.check_condition()?;
         let mut granted = self.granted.lock().await;
         // A holder that asks again has not used its turn, and may no longer qualify.
         granted.take_if(|(holder, _)| *holder == id);
@@ -120,7 +118,14 @@ impl RebuildTurns {
             return Err(Obstacle::NoSpaceOnLeader(self.local.name.clone(), missing));
         }
         self.source.run().await?;
-        self.local.system_db.internal().divergence().withdrawal().map_or(Ok(()), |_| Err(Obstacle::DivergedSource))
+        self.check_condition()
+    }
+
+    fn check_condition(&self) -> Result<(), Obstacle> {
+        self.local.replica_condition().check(Duty::SupplyCopy).map_err(|impairment| match impairment.fact {
+            Fact::Diverged | Fact::DivergedEarlier => Obstacle::DivergedSource,
+            _ => Obstacle::NoSource,
+        })
     }
 
     async fn check_majority_without(&self, id: NodeId) -> Result<(), Obstacle> {

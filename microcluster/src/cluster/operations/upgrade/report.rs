@@ -81,8 +81,10 @@ fn member(
 /// The quorum depends on each of the `critical` voters.
 fn report(cluster: &Level, target: &Level, members: Vec<UpgradeMember>, critical: &[Name]) -> UpgradeReport {
     let old = || members.iter().filter(|member| !member.is_upgraded && !member.is_left_out);
-    // The leader goes last, so that leadership changes only once.
-    let next = old().filter(|member| member.answers).min_by_key(|member| (member.leads, member.votes));
+    // An unfit voter goes first, because the quorum does not depend on it. The leader goes last, so that leadership
+    // changes only once.
+    let order = |member: &&UpgradeMember| (critical.contains(&member.name), member.leads, member.votes);
+    let next = old().filter(|member| member.answers).min_by_key(order);
     let mut report = UpgradeReport::default();
     (report.cluster, report.target) = (cluster.to_string(), target.to_string());
     report.is_complete = !cluster.is_behind(target);
@@ -143,6 +145,7 @@ mod tests {
         assert_eq!(next(&["asvl", "asv", "uasv", "uas"]).unwrap(), "c2");
         assert_eq!(next(&["asvl", "uasv", "uasv", ""]).unwrap(), "c1");
         assert_eq!(next(&["uasvl", "uasv", "v"]), None);
+        assert_eq!(next(&["asvlc", "asvc", "av"]).unwrap(), "c3");
     }
 
     #[test]

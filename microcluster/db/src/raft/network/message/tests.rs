@@ -96,6 +96,7 @@ fn call() -> impl Strategy<Value = Call> {
         any::<String>().prop_map(Call::Condemn),
         any::<u64>().prop_map(Call::Findings),
         any::<String>().prop_map(Call::Damaged),
+        Just(()).prop_map(|()| Call::DivergenceMark),
     ]
 }
 
@@ -113,6 +114,7 @@ fn reply() -> impl Strategy<Value = Reply> {
         any::<bool>().prop_map(Reply::WouldVote),
         any::<i64>().prop_map(Reply::Clock),
         any::<u64>().prop_map(Reply::VersionFloor),
+        any::<(u64, Option<u64>)>().prop_map(|(index, serves_at)| Reply::FailedWrite { index, serves_at }),
     ]
 }
 

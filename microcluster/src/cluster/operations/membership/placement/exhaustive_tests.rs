@@ -56,7 +56,7 @@ fn state(members: &[(u64, Kind)], count: usize) -> Layout {
     for (id, (_, kind)) in (1..).zip(members) {
         match kind {
             Kind::Is(availability) => state.member(id).availability = *availability,
-            Kind::Corrupt => state.member(id).health = Health::Corrupt,
+            Kind::Corrupt => state.member(id).health = Health::AwaitsRebuild,
             Kind::HalfConnected => state.broken_links.extend([(id, count as u64)]),
             Kind::Excluded => state.member(id).never_votes = true,
         }

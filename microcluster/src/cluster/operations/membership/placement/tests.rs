@@ -54,7 +54,7 @@ fn fitness_and_then_the_role_rank_the_receivers() {
     cluster.member(2).availability = Dead;
     cluster.member(4).health = Health::Unready;
     cluster.broken_links = [(3, 5), (9, 2)].into();
-    cluster.member(6).health = Health::Corrupt;
+    cluster.member(6).health = Health::AwaitsRebuild;
     cluster.member(7).health = Health::Slow;
     cluster.member(8).rank = Rank::Spare;
     for best in (4..=9).rev() {
