@@ -1,10 +1,14 @@
 //! The restart gate, `shutdown --require-quorum`, `status` and the metrics agree on which voters count.
 
+use std::path::PathBuf;
+
 use cluster_tests::evolving::{Function, Release};
 use cluster_tests::machine::{Fault, Machine, Plan};
 use cluster_tests::{Daemon, Finished, TestCluster, eventually, microctl, status_says};
 
 use super::{assert_has, cluster_of};
+
+const SCRIPTS: [&str; 2] = ["CREATE TABLE t (a)", "CREATE TABLE tags (a)"];
 
 async fn gate(daemon: &Daemon, wait: &str) -> Finished {
     microctl(daemon, &["cluster", "upgrade", "--wait", wait, "--require-quorum"]).await
@@ -22,10 +26,8 @@ async fn assert_no_failure_is_tolerated(cluster: &TestCluster, reason: &str) {
     health_check.done();
 }
 
-#[tokio::test]
-async fn a_dead_voter_or_a_full_disk_closes_the_gate() {
-    let mut cluster = TestCluster::start(3).await;
-    gate(&cluster.members[1], "50s").await.done();
+/// Returns the file whose removal frees the disk.
+async fn fill_disk_of_c3(cluster: &mut TestCluster) -> PathBuf {
     cluster.members[2].expect_faults();
     let free_bytes = cluster.members[2].dir().join("database/free-bytes");
     std::fs::write(&free_bytes, "1000").unwrap();
@@ -35,6 +37,14 @@ async fn a_dead_voter_or_a_full_disk_closes_the_gate() {
         metrics.contains("microcluster_disk_full 2").then_some(()).ok_or("it has space")
     })
     .await;
+    free_bytes
+}
+
+#[tokio::test]
+async fn a_dead_voter_or_a_full_disk_closes_the_gate() {
+    let mut cluster = TestCluster::start(3).await;
+    gate(&cluster.members[1], "50s").await.done();
+    let free_bytes = fill_disk_of_c3(&mut cluster).await;
     assert_no_failure_is_tolerated(&cluster, "c3 has a full").await;
     std::fs::remove_file(free_bytes).unwrap();
     gate(&cluster.members[1], "50s").await.done();
@@ -73,12 +83,8 @@ async fn a_read_only_voter_does_not_count_and_status_agrees_with_an_open_gate() 
     disk.inject(Plan { fault: Fault::READ_ONLY, skip: 0, is_lasting: true, includes_database: true });
     cluster.members[0].sql("CREATE TABLE t (a)").await;
     let reason = "c3 cannot write its Raft log: Read-only";
-    eventually("c3 has failed to store the write", async || {
-        let metrics = cluster.members[2].client().metrics().await.unwrap();
-        let is_failing = !metrics.contains("microcluster_storage_errors 0");
-        is_failing.then_some(()).ok_or("it has no storage error")
-    })
-    .await;
+    status_says(&cluster.members[0], "write its Raft log: Read-only").await;
+    assert_has(&gate(&cluster.members[1], "1ms").await.failed(), &[reason]);
     assert_no_failure_is_tolerated(&cluster, reason).await;
     disk.repair();
     gate(&cluster.members[1], "50s").await.done();
@@ -94,8 +100,7 @@ async fn a_read_only_voter_does_not_count_and_status_agrees_with_an_open_gate() 
 
 #[tokio::test]
 async fn a_diverged_voter_closes_the_gate_until_it_is_rebuilt_but_may_restart() {
-    let scripts = ["CREATE TABLE t (a)", "CREATE TABLE tags (a)"];
-    let old = Release { functions: [("f".to_owned(), Function::default())].into(), ..Release::of(&scripts[..1]) };
+    let old = Release { functions: [("f".to_owned(), Function::default())].into(), ..Release::of(&SCRIPTS[..1]) };
     let mut daemons = ["c1", "c2", "c3"].map(Daemon::new);
     daemons.iter_mut().for_each(|daemon| old.install(daemon));
     daemons[2].expect_faults();
@@ -106,7 +111,7 @@ async fn a_diverged_voter_closes_the_gate_until_it_is_rebuilt_but_may_restart() 
     // The new release drops the function. Its member has space for log entries, but not for a rebuild.
     let free_bytes = cluster.members[2].dir().join("database/free-bytes");
     std::fs::write(&free_bytes, (48 << 20).to_string()).unwrap();
-    Release { version: 1, ..Release::of(&scripts) }.install(&mut cluster.members[2]);
+    Release { version: 1, ..Release::of(&SCRIPTS) }.install(&mut cluster.members[2]);
     cluster.members[2].spawn();
     status_says(&cluster.members[0], "The data of c3 has diverged").await;
     let reason = "c3 has diverged and waits for its rebuild";
@@ -121,4 +126,27 @@ async fn a_diverged_voter_closes_the_gate_until_it_is_rebuilt_but_may_restart() 
     gate(diverged, "50s").await.done();
     assert!(diverged.dir().join("database.damaged").exists(), "the gate has opened before the rebuild");
     assert_has(&microctl(diverged, &["status"]).await.stdout, &["Any 1 member can fail"]);
+}
+
+#[tokio::test]
+async fn the_gate_opens_for_an_unfit_voter_only_if_it_is_the_last_to_upgrade() {
+    let mut daemons = ["c1", "c2", "c3"].map(Daemon::new);
+    daemons.iter_mut().for_each(|daemon| Release::of(&SCRIPTS[..1]).install(daemon));
+    let mut cluster = TestCluster::of(daemons.into()).await;
+    for (member, opens) in [(0, false), (1, true)] {
+        let upgraded = &mut cluster.members[member];
+        assert!(upgraded.stop().await.success());
+        Release { version: 1, serves_older_schemas: true, ..Release::of(&SCRIPTS) }.install(upgraded);
+        upgraded.spawn();
+        gate(upgraded, "50s").await.done();
+        let free_bytes = fill_disk_of_c3(&mut cluster).await;
+        let upgraded = &cluster.members[member];
+        if opens {
+            assert_has(&gate(upgraded, "20s").await.done(), &["Next: install the new version on c3"]);
+        } else {
+            assert_has(&gate(upgraded, "1s").await.failed(), &["c3 has a full disk"]);
+            std::fs::remove_file(free_bytes).unwrap();
+            gate(upgraded, "50s").await.done();
+        }
+    }
 }

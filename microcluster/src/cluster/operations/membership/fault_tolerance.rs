@@ -86,9 +86,22 @@ impl Assessment {
     /// Whether the quorum outlasts the stop that the member `id` has announced. An unfit member need not wait for the
     /// rebuilds of others, because its restart may be the remedy.
     pub(super) fn permits_stop(&self, id: NodeId) -> bool {
-        let is_unfit = self.layout.members.get(&id).is_some_and(|member| member.health >= Health::AwaitsRebuild);
         let voters = &self.layout.voters;
-        if is_unfit { self.layout.has_quorum(voters) } else { self.layout.during_rebuilds().has_quorum(voters) }
+        if self.is_unfit(id) {
+            self.layout.has_quorum(voters)
+        } else {
+            self.layout.during_rebuilds().has_quorum(voters)
+        }
+    }
+
+    /// Whether this member is unfit, and the quorum does not depend on it. Its restart then loses nothing.
+    pub fn is_dispensable(&self, name: &Name) -> bool {
+        let row = self.rows.iter().find(|row| row.identity.name == *name);
+        row.is_some_and(|row| self.is_unfit(row.id) && !self.layout.during_rebuilds().depends_on(row.id))
+    }
+
+    fn is_unfit(&self, id: NodeId) -> bool {
+        self.layout.members.get(&id).is_some_and(|member| member.health >= Health::AwaitsRebuild)
     }
 
     /// Why a restart could cost a quorum that the complete cluster would keep; empty if it cannot. The members that an
@@ -180,6 +193,8 @@ mod tests {
         assert_eq!((one.tolerance().members, one.critical_voters()), (0, one.names(&[1, 2].into())));
         assert_eq!([1, 2, 3].map(|id| awaiting(&[3], &[id]).permits_stop(id)), [false, false, true]);
         assert_eq!([1, 2, 3].map(|id| awaiting(&[2, 3], &[id]).permits_stop(id)), [false, true, true]);
+        let dispensable = |it: &Assessment| ["c2", "c3"].map(|name| it.is_dispensable(&name.parse().unwrap()));
+        assert_eq!([dispensable(&one), dispensable(&awaiting(&[2, 3], &[]))], [[false, true], [false, false]]);
         assert!(!awaiting(&[3], &[2, 3]).permits_stop(3), "it is part of the last quorum");
     }
 }

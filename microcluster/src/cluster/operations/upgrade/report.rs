@@ -40,7 +40,11 @@ impl Upgrades {
         let critical = assessment.as_ref().map(|it| it.critical_voters()).unwrap_or_default();
         let mut report = report(&view.cluster, &target, view.rows.iter().map(member).collect(), &critical);
         let left_out = view.rows.iter().zip(&report.members).filter(|(_, member)| member.is_left_out);
+        let old = report.members.iter().filter(|member| !member.is_upgraded && !member.is_left_out);
+        let last = report.next.as_ref().filter(|_| old.count() == 1);
         report.quorum_risks = Some(match assessment {
+            // While several members need a restart, the operator may choose any of them.
+            Ok(assessment) if last.is_some_and(|name| assessment.is_dispensable(name)) => Vec::new(),
             Ok(assessment) => assessment.restart_risks(&left_out.map(|(row, _)| row.id).collect()),
             Err(error) => vec![format!("the voters cannot be checked: {error}")],
         });
