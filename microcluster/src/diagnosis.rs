@@ -25,6 +25,7 @@ mod rebuilds;
 mod shortages;
 mod survey;
 
+pub use backups::backup_warnings;
 pub use disks::bytes;
 pub use divergence::repair_warnings;
 pub use findings::{exported, of, upgrade};

@@ -10,6 +10,7 @@ use microcluster_client::{BackupDescription, Fingerprint, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::atomic_file::{part_of, remove_left};
+use super::mounts::Mount;
 use super::offline_check::describe_backup;
 use crate::bulk_io;
 use crate::state_dir::{FileError, MODE_PUBLIC, read_file, sync_name, write_file};
@@ -42,8 +43,14 @@ pub(super) struct Lineage {
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct BackupLocation {
     dir: PathBuf,
-    /// Whether the directory was on another file system than `/`.
+    /// Whether the directory was on another file system than `/`. Versions up to 0.1.16 record only this.
     is_mounted: bool,
+    /// Where that file system was mounted.
+    #[serde(default)]
+    mount_point: Option<PathBuf>,
+    /// Whether it was another one than that of the state directory.
+    #[serde(default)]
+    is_separate: bool,
     /// Whether this member has only ever written backups that name their owner, which version 0.1.2 does not.
     #[serde(default)]
     always_names_owner: bool,
@@ -53,7 +60,7 @@ struct BackupLocation {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FolderError {
     #[error(
-        "the disk of {} is not mounted; to store backups on the root file system instead, delete {}",
+        "the disk of {} is not mounted; mount it, or to store backups on the file system below it, run: rm {}",
         .dir.display(), .record.display()
     )]
     NotMounted { dir: PathBuf, record: PathBuf },
@@ -114,26 +121,40 @@ impl BackupFiles {
     /// Creates the directory if it is missing. Fails if the last backup was on a disk that is not mounted now.
     pub fn prepare(&self) -> Result<(), FolderError> {
         let error = |source| FolderError::Io { dir: self.dir.clone(), source };
-        let last = self.recorded()?;
-        let was_mounted = last.is_some_and(|last| last.is_mounted && last.dir == self.dir);
-        if was_mounted && !is_mounted(&self.dir).map_err(error)? {
-            return Err(FolderError::NotMounted { dir: self.dir.clone(), record: self.record.clone() });
-        }
+        self.locate()?;
         let missing = self.dir.ancestors().take_while(|dir| !dir.as_os_str().is_empty() && !dir.exists()).count();
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir).map_err(error)?;
         // Otherwise a power failure can lose a new directory with its backups.
         self.dir.ancestors().take(missing).try_for_each(sync_name).map_err(error)
     }
 
+    /// Says so if the last backup was on a disk that is not mounted now.
+    pub fn missing_mount(&self) -> Option<String> {
+        self.locate().err().filter(|error| matches!(error, FolderError::NotMounted { .. })).map(|it| it.to_string())
+    }
+
+    /// Where a backup would be written now. Fails if that is below the disk of the last one.
+    fn locate(&self) -> Result<BackupLocation, FolderError> {
+        let error = |source| FolderError::Io { dir: self.dir.clone(), source };
+        let (mount, last) = (Mount::of(&self.dir).map_err(error)?, self.recorded()?);
+        let place = BackupLocation {
+            dir: self.dir.clone(),
+            is_mounted: mount.device != fs::metadata("/").map_err(error)?.dev(),
+            is_separate: mount.device != Mount::of(&self.record).map_err(error)?.device,
+            mount_point: Some(mount.point),
+            always_names_owner: self.lineage.owner.is_some() && last.as_ref().is_none_or(|it| it.always_names_owner),
+        };
+        if last.is_some_and(|last| place.lies_below(&last)) {
+            return Err(FolderError::NotMounted { dir: self.dir.clone(), record: self.record.clone() });
+        }
+        Ok(place)
+    }
+
     /// Records where the last backup is. Removes temporary files, and all but the newest `kept` backups.
     pub fn tidy(&self, kept: usize, now: Timestamp) -> Result<(), FolderError> {
         let error = |source| FolderError::Io { dir: self.dir.clone(), source };
-        let is_mounted = is_mounted(&self.dir).map_err(error)?;
-        let noted = self.recorded()?;
-        let always_names_owner =
-            self.lineage.owner.is_some() && noted.as_ref().is_none_or(|last| last.always_names_owner);
-        let place = BackupLocation { dir: self.dir.clone(), is_mounted, always_names_owner };
-        if noted.as_ref() != Some(&place) {
+        let place = self.locate()?;
+        if self.recorded()?.as_ref() != Some(&place) {
             // A path that is not UTF-8 has no JSON form, and is not recorded.
             let text = serde_json::to_string(&place).unwrap_or_default();
             write_file(&self.record, text.as_bytes(), MODE_PUBLIC)?;
@@ -160,6 +181,17 @@ impl BackupFiles {
     }
 }
 
+impl BackupLocation {
+    /// Whether this is what remains of `last` without its mount.
+    fn lies_below(&self, last: &BackupLocation) -> bool {
+        let points = self.mount_point.as_ref().zip(last.mount_point.as_ref());
+        let is_outer = points.is_some_and(|(now, last)| now != last && last.starts_with(now));
+        // A container's volume keeps its mount point when the host lacks the disk.
+        let has_fallen_back = last.is_mounted && !self.is_mounted || last.is_separate && !self.is_separate;
+        self.dir == last.dir && (is_outer || has_fallen_back)
+    }
+}
+
 impl Lineage {
     fn includes(&self, backup: &BackupDescription, may_lack_owner: bool) -> bool {
         match &backup.owner {
@@ -175,13 +207,6 @@ pub(super) fn time_in_name(text: &str) -> Option<Timestamp> {
     let (hours, rest) = text.split_at_checked("2026-12-23T16".len())?;
     let (minutes, seconds) = rest.split_at_checked(2)?;
     format!("{hours}:{minutes}:{seconds}").parse().ok()
-}
-
-/// Whether a directory is on another file system than `/`. A missing directory counts as its parent.
-fn is_mounted(dir: &Path) -> io::Result<bool> {
-    let present = dir.ancestors().find_map(|dir| fs::metadata(dir).ok());
-    let system = fs::metadata("/")?.dev();
-    Ok(present.is_some_and(|present| present.dev() != system))
 }
 
 #[cfg(test)]
@@ -282,12 +307,30 @@ pub(super) mod tests {
         files.prepare().unwrap();
         files.tidy(7, NOW.parse().unwrap()).unwrap();
         files.prepare().unwrap();
-        let is_mounted = is_mounted(&files.dir).unwrap();
-        let place = BackupLocation { dir: files.dir.clone(), is_mounted: true, always_names_owner: true };
+        let place = BackupLocation { mount_point: files.dir.canonicalize().ok(), ..files.locate().unwrap() };
         fs::write(&files.record, serde_json::to_string(&place).unwrap()).unwrap();
-        let prepared = files.prepare();
-        assert_eq!(prepared.is_ok(), is_mounted, "{prepared:?}");
-        let moved = BackupFiles { dir: dir.path().join("elsewhere"), ..files };
-        moved.prepare().unwrap();
+        assert!(files.missing_mount().unwrap().ends_with(&format!("rm {}", files.record.display())));
+        assert!(files.prepare().is_err() && files.tidy(7, NOW.parse().unwrap()).is_err());
+        BackupFiles { dir: dir.path().join("elsewhere"), ..files.clone() }.prepare().unwrap();
+        fs::remove_file(&files.record).unwrap();
+        files.prepare().unwrap();
+    }
+
+    #[test]
+    fn only_a_lost_mount_counts_as_missing() {
+        let at = |point: &str, is_separate| BackupLocation {
+            dir: "/var/backups/app".into(),
+            is_mounted: point != "/",
+            mount_point: Some(point.into()),
+            is_separate,
+            always_names_owner: true,
+        };
+        let disk = at("/var/backups", true);
+        for below in [at("/", true), at("/var", true), at("/var", false), at("/var/backups", false)] {
+            assert!(below.lies_below(&disk) && !disk.lies_below(&below) && !below.lies_below(&below), "{below:?}");
+        }
+        assert!(!at("/mnt/linked", true).lies_below(&disk));
+        let released = serde_json::from_str(r#"{"dir": "/var/backups/app", "is_mounted": true}"#).unwrap();
+        assert!(at("/", false).lies_below(&released) && !disk.lies_below(&released));
     }
 }

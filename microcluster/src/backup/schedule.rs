@@ -12,8 +12,10 @@ use parking_lot::Mutex;
 use super::atomic_file::NewFile;
 use super::cluster_identity::{ClusterIdentity, first_term};
 use super::create::{CreateError, check_source, take};
+use super::directory_thread::{DirectoryThread, Watched, Work};
 use super::disk_space::Bounded;
 use super::file_retention::{BackupFiles, FolderError, Lineage};
+use super::mounts::is_in_private_tmp;
 use super::schedule_lock::{BackupPhase, ScheduleLock};
 use crate::cluster::Node;
 use crate::config::BackupSchedule;
@@ -22,12 +24,13 @@ use crate::error::Chain;
 use crate::metrics::{Metrics, number};
 use crate::state::State;
 use crate::state_files;
-use crate::tasks::{TaskLost, blocking};
 
 /// The longest time between two scans of the directory.
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
 /// The delay after a failed backup, at most.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(600);
+/// How often a missing disk is looked for.
+const MOUNT_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// Records where the last backup is, in the state directory.
 const RECORD: &str = state_files::LAST_BACKUP;
 
@@ -35,17 +38,26 @@ const RECORD: &str = state_files::LAST_BACKUP;
 #[derive(Debug)]
 pub(crate) struct Backups {
     turn: ScheduleLock,
+    thread: DirectoryThread,
     begun: Instant,
     last: Mutex<LastTry>,
 }
 
 #[derive(Clone, Debug, Default)]
 struct LastTry {
-    newest: Option<Timestamp>,
+    scan: Scan,
     /// Why the last attempt failed.
     error: Option<String>,
+}
+
+/// The condition of the directory.
+#[derive(Clone, Debug, Default)]
+struct Scan {
+    newest: Option<Timestamp>,
     /// How many backups of other clusters the directory has under this member's name.
     foreign_files: usize,
+    missing_mount: Option<String>,
+    warning: Option<String>,
 }
 
 /// Why a scheduled backup failed.
@@ -63,13 +75,18 @@ enum MakeError {
     Write { path: PathBuf, source: io::Error },
     #[error("cannot read the size of the database")]
     Size(#[from] db::Error),
-    #[error(transparent)]
-    Lost(#[from] TaskLost),
+    #[error("cannot run the thread for the backup")]
+    Thread(#[from] io::Error),
 }
 
 impl Default for Backups {
     fn default() -> Backups {
-        Backups { turn: ScheduleLock::default(), begun: Instant::now(), last: Mutex::default() }
+        Backups {
+            turn: ScheduleLock::default(),
+            thread: DirectoryThread::default(),
+            begun: Instant::now(),
+            last: Mutex::default(),
+        }
     }
 }
 
@@ -78,15 +95,22 @@ impl Backups {
     pub fn status(&self, state: &State) -> Option<BackupStatus> {
         let schedule = state.settings().backups.as_ref()?;
         let now = state.joined_node().ok()?.now();
-        let LastTry { newest, error, foreign_files } = self.last.lock().clone();
+        let LastTry { scan: Scan { newest, foreign_files, missing_mount, warning }, error } = self.last.lock().clone();
+        let error = self.thread.stall().or(missing_mount).or(error);
         let error = error.or_else(|| late(schedule.interval, newest, self.begun.elapsed(), now));
         let mut status = BackupStatus::new(newest, error);
-        status.foreign_files = foreign_files as u64;
+        (status.foreign_files, status.warning) = (foreign_files as u64, warning);
         Some(status)
     }
 
+    /// A backup without progress does not keep the other members from making theirs.
     pub fn phase(&self) -> BackupPhase {
-        self.turn.phase()
+        if self.thread.stall().is_some() { BackupPhase::Idle } else { self.turn.phase() }
+    }
+
+    /// Waits briefly for a backup that the member's stop has cancelled.
+    pub async fn stop(&self) {
+        self.thread.stop().await;
     }
 
     /// Adds the metrics of the scheduled backups.
@@ -184,15 +208,15 @@ async fn make_due(state: &State, node: &Node, schedule: &BackupSchedule, backups
     };
     let files = BackupFiles::new(dir, node.name.as_str(), state.state_dir().join(RECORD), lineage);
     let (scanned, now) = (files.clone(), node.now());
-    // An unreadable directory fails below, with the reason.
-    let scan = move || Some((scanned.all(now).ok()?.last().map(|newest| newest.0), scanned.count_foreign().ok()?));
-    let (newest, foreign_files) = blocking("scan of the backups", scan).await.ok().flatten().unwrap_or_default();
-    backups.last.lock().newest = newest;
-    if std::mem::replace(&mut backups.last.lock().foreign_files, foreign_files) < foreign_files {
-        let dir = files.dir.display();
-        tracing::warn!(%dir, foreign_files, "retention ignores the backups of another cluster in this directory");
+    // Without a thread, the backup fails below, with the reason.
+    let scan = backups.thread.run("listing the backups in", &files.dir, move |_| Scan::of(&scanned, now)).await;
+    let scan = scan.unwrap_or_default();
+    let before = std::mem::replace(&mut backups.last.lock().scan, scan.clone());
+    scan.log_changes(&before, &files.dir);
+    if scan.missing_mount.is_some() {
+        return schedule.interval.min(MOUNT_PAUSE_MAX);
     }
-    let age = newest.map(|newest| node.now().since(newest).unwrap_or_default());
+    let age = scan.newest.map(|newest| node.now().since(newest).unwrap_or_default());
     if let Some(left) = age.and_then(|age| schedule.interval.checked_sub(age)).filter(|left| !left.is_zero()) {
         return left.min(PAUSE_MAX);
     }
@@ -203,7 +227,7 @@ async fn make_due(state: &State, node: &Node, schedule: &BackupSchedule, backups
     match made {
         Ok((path, made_at)) => {
             tracing::info!(path = %path.display(), "made a backup");
-            *backups.last.lock() = LastTry { newest: Some(made_at), error: None, foreign_files };
+            *backups.last.lock() = LastTry { scan: Scan { newest: Some(made_at), ..scan }, error: None };
             node.events.record(EventKind::Backup, &made_at.to_string()).await;
             schedule.interval.min(PAUSE_MAX)
         }
@@ -212,6 +236,34 @@ async fn make_due(state: &State, node: &Node, schedule: &BackupSchedule, backups
             tracing::error!(error = reason, "the scheduled backup failed");
             backups.last.lock().error = Some(reason);
             schedule.interval.min(RETRY_PAUSE_MAX)
+        }
+    }
+}
+
+impl Scan {
+    fn of(files: &BackupFiles, now: Timestamp) -> Scan {
+        if let missing_mount @ Some(_) = files.missing_mount() {
+            return Scan { missing_mount, ..Scan::default() };
+        }
+        let warning = is_in_private_tmp(&files.dir).then(|| {
+            let dir = files.dir.display();
+            format!("{dir} is in the unit's private temporary directory, which systemd deletes at every stop; move it")
+        });
+        // An unreadable directory makes a backup due, which then fails with the reason.
+        let newest = files.all(now).ok().and_then(|all| all.last().map(|newest| newest.0));
+        Scan { newest, foreign_files: files.count_foreign().unwrap_or_default(), missing_mount: None, warning }
+    }
+
+    fn log_changes(&self, before: &Scan, dir: &Path) {
+        let (dir, foreign_files) = (dir.display(), self.foreign_files);
+        if foreign_files > before.foreign_files {
+            tracing::warn!(%dir, foreign_files, "retention ignores the backups of another cluster in this directory");
+        }
+        if let (Some(error), None) = (&self.missing_mount, &before.missing_mount) {
+            tracing::error!(error, "scheduled backups wait for their disk");
+        }
+        if let (Some(warning), None) = (&self.warning, &before.warning) {
+            tracing::warn!("the backup directory {warning}");
         }
     }
 }
@@ -225,13 +277,13 @@ async fn make(
     check_source(node).await.map_err(MakeError::Take)?;
     let (database, now) = (state.dir().database().join(state_files::STATE), node.now());
     let bytes = node.system_db.internal().state_size().await?.bytes;
-    let folder = files.clone();
-    let has_space = move || -> Result<Option<PathBuf>, MakeError> {
+    let (thread, dir, folder) = (&state.components().backups.thread, files.dir.clone(), files.clone());
+    let has_space = move |_: &Work| -> Result<Option<PathBuf>, MakeError> {
         folder.prepare()?;
         ensure_space(&folder, &database, bytes, kept, now)
     };
-    let beside = match blocking("space for a backup", has_space.clone()).await? {
-        Err(MakeError::Space(_)) if forget_replaced(node) => blocking("space for a backup", has_space).await??,
+    let beside = match thread.run("making space in", &dir, has_space.clone()).await? {
+        Err(MakeError::Space(_)) if forget_replaced(node) => thread.run("making space in", &dir, has_space).await??,
         beside => beside?,
     };
     let taken = take(state, node, false).await.map_err(|error| match error {
@@ -241,18 +293,18 @@ async fn make(
     let made_at = taken.description.made_at;
     // The first backup of a cluster creates its ID.
     files.lineage.owner.clone_from(&taken.description.owner);
-    let write = move || -> Result<PathBuf, MakeError> {
+    let write = move |work: &Work| -> Result<PathBuf, MakeError> {
         let path = files.path(made_at);
         let write = || -> io::Result<()> {
-            let file = BufWriter::new(Bounded::new(NewFile::create(&path)?, beside));
+            let file = BufWriter::new(Watched(Bounded::new(NewFile::create(&path)?, beside), work));
             let file = taken.write(file)?.into_inner().map_err(io::IntoInnerError::into_error)?;
-            file.into_inner().finish()
+            file.0.into_inner().finish()
         };
         write().map_err(|source| MakeError::Write { path: path.clone(), source })?;
         files.tidy(kept, now)?;
         Ok(path)
     };
-    Ok((blocking("backup", write).await??, made_at))
+    Ok((thread.run("writing a backup to", &dir, write).await??, made_at))
 }
 
 /// Checks the free space for a copy of the database and for the compressed file. If it is short, deletes the oldest

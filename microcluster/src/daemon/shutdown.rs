@@ -63,6 +63,7 @@ impl Core {
         if let Some(health) = self.health {
             health.close(Duration::ZERO).await;
         }
+        shared.state.components().backups.stop().await;
         if let Some(audit) = shared.state.audit().cloned() {
             blocking("closing the audit log", move || audit.close()).await.ok();
         }

@@ -51,6 +51,7 @@ impl Arguments {
                 // They would distract from an outage.
                 let is_outage = problems.iter().any(Problem::stops_writes);
                 let mut warnings = if is_outage { Vec::new() } else { mismatches::of_cluster(&survey.probes) };
+                warnings.extend(diagnosis::backup_warnings(&survey));
                 warnings.extend(diagnosis::repair_warnings(&survey));
                 warnings.extend(changed_migrations::warnings(&survey.probes));
                 let tolerance = fault_tolerance::of(&survey, &problems);
