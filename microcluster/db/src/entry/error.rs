@@ -100,10 +100,11 @@ pub enum Error {
         /// The limit, in steps of SQLite's virtual machine.
         limit: u64,
     },
-    /// The write was sent, but timed out without a response. It may or may not have been committed.
-    #[error("no response within {waited:.1?}: the outcome of the write is not known")]
+    /// The write was sent, but timed out without a response, or made a member diverge. It may or may not have been
+    /// committed.
+    #[error("{}: the outcome of the write is not known", why_unknown(*.waited))]
     OutcomeUnknown {
-        /// How long the caller waited.
+        /// How long the caller waited. Zero if the write has succeeded in its first run, and failed on the leader.
         waited: Duration,
     },
     /// The write was committed, but its result cannot be returned: it was too large to keep for a retry, or
@@ -191,6 +192,13 @@ impl Error {
             },
             error => Err(error),
         }
+    }
+}
+
+fn why_unknown(waited: Duration) -> String {
+    match waited.is_zero() {
+        true => "the leader could not repeat the write, and has diverged".to_owned(),
+        false => format!("no response within {waited:.1?}"),
     }
 }
 

@@ -4,6 +4,7 @@
 mod bounded;
 mod deferred_keys;
 mod extensions;
+mod read_names;
 mod savepoints;
 
 use std::sync::Arc;

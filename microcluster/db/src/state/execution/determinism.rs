@@ -21,6 +21,7 @@ pub(crate) mod math;
 mod mentions;
 mod missing_declarations;
 mod random;
+mod read_names;
 mod registrations;
 mod string_functions;
 #[cfg(test)]
@@ -45,6 +46,7 @@ pub(crate) use check_constraints::{repair_checks, with_clock_in_checks};
 pub(crate) use hazard_detection::Hazard;
 pub(in crate::state) use hazard_detection::{LARGE_ROWID, Suspects, check_rowids};
 pub(crate) use missing_declarations::MissingDeclarations;
+pub(crate) use read_names::{Reach, ReadNames};
 pub use registrations::{declare_deterministic, declared_names, register_functions};
 pub(crate) use registrations::{install_declared, install_for_reads};
 pub(in crate::state) use string_functions::{Bound, Deadline, install as install_texts};

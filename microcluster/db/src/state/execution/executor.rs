@@ -1,6 +1,7 @@
 //! Executes requests on a write connection. Separates deterministic outcomes, which are the same on every member, from
 //! local failures.
 
+mod applier_names;
 mod autoincrement;
 mod closure;
 mod effects;
@@ -31,7 +32,9 @@ use rusqlite::config::DbConfig;
 use rusqlite::{CachedStatement, Connection, OpenFlags};
 
 use super::authorizer::{Guard, Mode};
-use super::determinism::{self, Environment, Hazard, MissingDeclarations, UnlistedUse, clock, with_clock_in_checks};
+use super::determinism::{
+    self, Environment, Hazard, MissingDeclarations, ReadNames, UnlistedUse, clock, with_clock_in_checks,
+};
 use super::replay::Rules;
 use super::replay::step_limits::StepCounter;
 use super::statement_cache::{CacheSize, STATEMENTS_CACHED};
@@ -68,6 +71,9 @@ pub(crate) struct Executor {
     /// The worst hazard since [`Executor::take_hazard`].
     hazard: RefCell<Option<Hazard>>,
     unlisted: UnlistedUse,
+    /// Only a connection for transactions has them.
+    read_names: Option<ReadNames>,
+    has_removed_names: Cell<bool>,
     missing: RefCell<MissingDeclarations>,
     /// The access index for which `missing` is valid.
     missing_read_at: Cell<Option<u64>>,
@@ -99,19 +105,22 @@ pub(crate) struct Executor {
 impl Executor {
     /// Opens the file, creating it if it is absent.
     pub fn open(path: &Path) -> rusqlite::Result<Executor> {
-        Executor::open_with(path, |_| Ok(()))
+        Executor::open_with(path, |_| Ok(None))
     }
 
     /// As [`Executor::open`], for transactions. Their queries may use the application's functions for reads.
     pub fn open_for_transactions(path: &Path) -> rusqlite::Result<Executor> {
-        Executor::open_with(path, determinism::install_for_reads)
+        Executor::open_with(path, ReadNames::install)
     }
 
-    fn open_with(path: &Path, define: fn(&Connection) -> rusqlite::Result<()>) -> rusqlite::Result<Executor> {
+    fn open_with(
+        path: &Path,
+        install: fn(&Connection) -> rusqlite::Result<Option<ReadNames>>,
+    ) -> rusqlite::Result<Executor> {
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let mut connection = clock::open(path, flags)?;
         determinism::install_declared(&connection)?;
-        define(&connection)?;
+        let read_names = install(&connection)?;
         let unlisted = UnlistedUse::new(&connection)?;
         connection.set_prepared_statement_cache_capacity(STATEMENTS_CACHED);
         // With WAL and synchronous=NORMAL, a power loss may undo the newest transactions, but only as a whole. The log
@@ -147,6 +156,8 @@ impl Executor {
             rowids,
             hazard: RefCell::default(),
             unlisted,
+            read_names,
+            has_removed_names: Cell::new(false),
             missing: RefCell::default(),
             missing_read_at: Cell::default(),
             has_unsafe_statements: Cell::new(false),
@@ -240,6 +251,7 @@ impl Executor {
     pub fn set_rules(&self, rules: Rules) -> rusqlite::Result<bool> {
         // Callers set the rules after each change of the schema.
         self.unlisted.forget_schema();
+        self.forget_dependents();
         self.has_vocabulary_keys.set(None);
         if self.rules.get() < Rules::WorkLimits && rules >= Rules::WorkLimits {
             return Ok(false);
@@ -399,6 +411,7 @@ impl Executor {
     /// Makes this connection read the schema and the planner's statistics again. SQLite then no longer knows that an
     /// open transaction has changed the schema, so this must be repeated after each rollback of such a change.
     pub fn forget_schema(&self) -> rusqlite::Result<()> {
+        self.forget_dependents();
         self.engine().execute_batch("PRAGMA writable_schema = RESET")
     }
 

@@ -243,6 +243,7 @@ impl Run {
                 })
             };
             let result = if analysis.touched.schema { connection.define(sql, run) } else { run(&connection.executor) };
+            connection.is_spent |= connection.executor.has_removed_names();
             self.effects.set(connection.executor.take_effects());
             let rows = connection.executor.take_written_rows();
             // Otherwise the transaction neither runs on trial nor gets a successor that does.

@@ -258,6 +258,9 @@ impl Coordinator {
             Err(e) if is_transient(&e) => Err(e),
             // The cluster stays as it is until an operator fixes the rows or installs another version.
             Err(e) => {
+                let divergence = upgrades.system_db.internal().divergence().current().filter(|_| is_unrepeatable(&e));
+                let e =
+                    divergence.map_or_else(|| e.to_string(), |it| format!("the leader has diverged: {}", it.reason));
                 let now = Instant::now();
                 let failed = Postponed::again(self.postponed.take(), to.clone(), now);
                 let again_in = failed.next - now;
@@ -399,7 +402,12 @@ fn is_transient(error: &db::Error) -> bool {
             | OutcomeUnknown { .. }
             | ResultLost
             | ShuttingDown
-    )
+    ) && !is_unrepeatable(error)
+}
+
+/// Whether a write has succeeded in its first run, and failed when the leader applied it.
+fn is_unrepeatable(error: &db::Error) -> bool {
+    matches!(error, db::Error::OutcomeUnknown { waited } if waited.is_zero())
 }
 
 #[cfg(test)]

@@ -253,7 +253,7 @@ fn a_failure_for_an_unknown_name_is_not_logged() {
 }
 
 /// Registers a module whose tables have the column `a` and no rows.
-fn module(connection: &Connection, name: &CStr) {
+pub(super) fn module(connection: &Connection, name: &CStr) {
     type Table = *mut ffi::sqlite3_vtab;
     type Cursor = *mut ffi::sqlite3_vtab_cursor;
     unsafe extern "C" fn connect(
@@ -308,7 +308,7 @@ fn module(connection: &Connection, name: &CStr) {
 }
 
 /// Registers the full-text tokenizer `existing` under another name.
-fn tokenizer(connection: &Connection, name: &CStr, existing: &CStr) {
+pub(super) fn tokenizer(connection: &Connection, name: &CStr, existing: &CStr) {
     use std::ptr::null_mut;
     let (mut api, mut query, mut data): (*mut ffi::fts5_api, _, _) = (null_mut(), null_mut(), null_mut());
     // SAFETY: the connection is open, and the calls follow FTS5's documentation.

@@ -1,7 +1,7 @@
 //! Finds functions, collations and tokenizers in SQL text. SQLite's authorizer reports no collation and no
 //! tokenizer, nothing in a new view or trigger, and not whether a function comes from the statement or the schema.
 
-use crate::sql::{Word, words};
+use crate::sql::{Word, listed_tables, virtual_table_sources, words};
 
 /// Keywords that call the function of the same name.
 const OPERATORS: &[&str] = &["current_date", "current_time", "current_timestamp", "glob", "like", "match", "regexp"];
@@ -11,6 +11,12 @@ const BEFORE_EXPRESSION: &[&str] = &[
     "all", "and", "between", "by", "case", "distinct", "else", "escape", "from", "glob", "groups", "having", "is",
     "like", "limit", "match", "not", "offset", "on", "or", "range", "regexp", "returning", "rows", "select", "then",
     "when", "where",
+];
+/// The keywords that a table or a module can follow outside a `FROM` clause.
+#[rustfmt::skip]
+const BEFORE_TABLE: &[&str] = &[
+    "abort", "exists", "fail", "ignore", "in", "into", "on", "references", "replace", "rollback", "table", "update",
+    "using", "view",
 ];
 
 /// Whether the words may call `function`.
@@ -33,6 +39,24 @@ pub(super) fn calls(words: &[Word], function: &str) -> bool {
 /// The names after `COLLATE`.
 pub(super) fn collations(words: &[Word]) -> impl Iterator<Item = &str> {
     words.windows(2).filter(|pair| pair[0].is("collate")).map(|pair| &*pair[1].text)
+}
+
+/// All names that may be tables, views or modules.
+pub(super) fn tables(words: &[Word]) -> Vec<&str> {
+    let mut names = listed_tables(words);
+    for at in (1..words.len()).filter(|at| BEFORE_TABLE.iter().any(|keyword| words[at - 1].is(keyword))) {
+        names.push(match &words[at..] {
+            [_schema, dot, table, ..] if dot.is(".") => &table.text,
+            _ => &words[at].text,
+        });
+    }
+    names.extend(virtual_table_sources(words).unwrap_or_default());
+    names
+}
+
+/// The tables that the foreign keys of a table refer to.
+pub(super) fn parents(words: &[Word]) -> impl Iterator<Item = &str> {
+    words.windows(2).filter(|pair| pair[0].is("references")).map(|pair| &*pair[1].text)
 }
 
 /// The CHECK constraints of a table, each from its opening parenthesis on.

@@ -9,24 +9,27 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use rusqlite::Connection;
 
-use super::{allow_list, inventory, known_answers};
+use super::inventory::{self, Signature};
+use super::{allow_list, known_answers};
 use crate::entry::Error;
 
 type Define = dyn Fn(&Connection) -> rusqlite::Result<()> + Send + Sync;
 
-struct Registration {
-    define: Arc<Define>,
+pub(super) struct Registration {
+    pub define: Arc<Define>,
+    pub signatures: Vec<Signature>,
     /// The names that it defines, in lower case.
     names: BTreeSet<String>,
 }
 
-static REGISTRATIONS: RwLock<Vec<Registration>> = RwLock::new(Vec::new());
+static REGISTRATIONS: RwLock<Vec<Arc<Registration>>> = RwLock::new(Vec::new());
 static DECLARED: RwLock<BTreeSet<String>> = RwLock::new(BTreeSet::new());
 
 /// Registers SQL functions, collations or table-valued functions for reads. Call it before the daemon starts.
 ///
 /// `define` runs on each connection that reads, in all databases of this process. The queries of a transaction can use
-/// its names too. A write can use a name only after [`declare_deterministic`].
+/// its names too. A write can use a name only after [`declare_deterministic`]. `define` may run again on the same
+/// connection, so it should only define names.
 ///
 /// ```
 /// # mod microcluster { pub use microcluster_db as db; }
@@ -70,8 +73,9 @@ fn register(define: Arc<Define>) -> Result<(), Error> {
     let (before, after) = (Connection::open_in_memory()?, Connection::open_in_memory()?);
     define(&after)?;
     let existing = inventory::signatures(&before)?;
-    let added = inventory::signatures(&after)?.into_iter().filter(|signature| !existing.contains(signature));
-    let mut names: BTreeSet<String> = added.map(|signature| signature.name).collect();
+    let mut signatures = inventory::signatures(&after)?;
+    signatures.retain(|signature| !existing.contains(signature));
+    let mut names: BTreeSet<String> = signatures.iter().map(|signature| signature.name.clone()).collect();
     for name in known_answers::names() {
         if known_answers::are_given(&before, name)? && !known_answers::are_given(&after, name)? {
             names.insert(name.to_owned());
@@ -87,7 +91,7 @@ fn register(define: Arc<Define>) -> Result<(), Error> {
         );
         return Err(Error::Refused { message });
     }
-    REGISTRATIONS.write().push(Registration { define, names });
+    REGISTRATIONS.write().push(Arc::new(Registration { define, signatures, names }));
     Ok(())
 }
 
@@ -103,12 +107,17 @@ pub(crate) fn install_for_reads(connection: &Connection) -> rusqlite::Result<()>
 }
 
 fn install(connection: &Connection, declared: bool) -> rusqlite::Result<()> {
-    let all = REGISTRATIONS.read();
-    let chosen = all.iter().filter(|registration| registration.has_declared_name() == declared);
-    let chosen: Vec<_> = chosen.map(|registration| Arc::clone(&registration.define)).collect();
     // The application's code runs without the lock.
-    drop(all);
-    chosen.iter().try_for_each(|define| define(connection))
+    chosen(declared).iter().try_for_each(|registration| (registration.define)(connection))
+}
+
+/// The registrations of [`install_for_reads`].
+pub(super) fn for_reads() -> Vec<Arc<Registration>> {
+    chosen(false)
+}
+
+fn chosen(declared: bool) -> Vec<Arc<Registration>> {
+    REGISTRATIONS.read().iter().filter(|registration| registration.has_declared_name() == declared).cloned().collect()
 }
 
 impl Registration {

@@ -125,7 +125,7 @@ impl UnlistedUse {
     }
 
     fn in_collations_and_tokenizers(&self, words: &[Word]) -> Result<Option<String>> {
-        // A view may sort by a collation for reads, because a write that uses the view then fails on every member.
+        // A view may sort by a collation for reads, because a write that uses the view fails in its first run.
         let is_view = is_definition(words) && words.iter().take(3).any(|word| word.is("view"));
         let collations = mentions::collations(words).filter(|name| !(is_view && is_only_for_reads(name)));
         let (module, tokenizers) = mentions::virtual_table(words);

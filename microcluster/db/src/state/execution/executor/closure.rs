@@ -124,14 +124,17 @@ impl Executor {
         if analysis.asks_for_connection_state || !analysis.counts_changes {
             self.settle_connection_state()?;
         }
-        self.environment.begin_statement(stream);
-        self.guard.take_touched();
-        self.guard.set_mode(Mode::Write(self.scope.get()));
         let mut collected = Collected { results: Vec::new(), size: results_bytes };
-        let ran = match self.prepare(&statement.sql) {
-            Ok(prepared) => self.observe(analysis, || self.run_prepared(prepared, statement, &mut collected).map(drop)),
-            Err(error) => Err(error.into()),
-        };
+        let ran = self.as_applier(&statement.sql, || {
+            self.environment.begin_statement(stream);
+            self.guard.take_touched();
+            self.guard.set_mode(Mode::Write(self.scope.get()));
+            let prepared = self.prepare(&statement.sql)?;
+            self.observe(analysis, || self.run_prepared(prepared, statement, &mut collected).map(drop))
+        });
+        if analysis.touched.schema {
+            self.forget_dependents();
+        }
         let failure = match ran {
             Ok(()) => self.take_hazard().and_then(|hazard| accept(hazard).err()),
             Err(Stop::Failure(failure)) => Some(failure.into()),
