@@ -116,9 +116,9 @@ pub use types::{
     NewMemberHook, OperationList, OperationRecord, OperationState, ProbeResult, RegistrationRecord, RegistrationState,
     RemovalHook, RenewedCertificate, RepairProgress, ReplacedReplica, ResetRequest, RestoreReport, Role, RoleWish,
     RunningRequest, RunningStatement, ServerConfig, ServerReport, ServerStatus, ShutdownReport, ShutdownRequest,
-    SignedIn, SqlBatch, SqlDump, SqlGrant, SqlPermissions, SqlRequest, SqlResult, SqlResultType, SqlResults,
-    SqlStatement, StatementKind, StepProgress, TaskStatus, TicketRecord, TicketRequest, Timestamp, TimestampError,
-    TokenRecord, TokenRequest, UpgradeMember, UpgradeReport, UpgradeRequest, UpgradeStatus, UserRecord, UserRemoval,
-    UserRequest, Verdict, Verification, WhoAmI,
+    SignedIn, SkippedWrite, SqlBatch, SqlDump, SqlGrant, SqlPermissions, SqlRequest, SqlResult, SqlResultType,
+    SqlResults, SqlStatement, StatementKind, StepProgress, TaskStatus, TicketRecord, TicketRequest, Timestamp,
+    TimestampError, TokenRecord, TokenRequest, UpgradeMember, UpgradeReport, UpgradeRequest, UpgradeStatus, UserRecord,
+    UserRemoval, UserRequest, Verdict, Verification, WhoAmI,
 };
 pub use types::{CaMode, CaUpdate};

@@ -50,7 +50,7 @@ pub use daemon::{
     CertificateExpiry, DaemonConfig, DaemonConfigUpdate, DaemonStatus, DatabaseStatus, KeyPair, Leader, MemberVerdict,
     RepairProgress, ServerConfig, ServerStatus, Verdict, Verification,
 };
-pub use divergence::{DivergenceReport, ReplacedReplica};
+pub use divergence::{DivergenceReport, ReplacedReplica, SkippedWrite};
 pub use envelope::{Empty, Envelope, EnvelopeType};
 pub use event::{ClusterEvent, EventKind};
 pub use hook::{Hook, NewMemberHook, RemovalHook};

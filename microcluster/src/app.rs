@@ -307,7 +307,7 @@ impl App {
     /// Fails with [`RecoverError::Held`] while the daemon is running. See [`RecoverError`] for the other cases.
     #[doc(alias = "disaster_recovery")]
     pub async fn recover_from_quorum_loss(&self, members: Vec<RaftMember>) -> Result<Recovery, RecoverError> {
-        self.offline(move |path| PreparedRecovery::new(path)?.commit_blocking(members)).await
+        self.offline(move |path| PreparedRecovery::new(path, &[])?.commit_blocking(members)).await
     }
 
     /// Prepares a recovery for an operator to review. [`PreparedRecovery::commit`] applies it.
@@ -315,7 +315,20 @@ impl App {
     /// # Errors
     /// Same as [`App::recover_from_quorum_loss`].
     pub async fn prepare_recovery(&self) -> Result<PreparedRecovery, RecoverError> {
-        self.offline(PreparedRecovery::new).await
+        self.prepare_recovery_skipping([]).await
+    }
+
+    /// Like [`App::prepare_recovery`], for a log with writes that this binary cannot repeat. Drops those within
+    /// `entries`, each as a whole, although they may have been acknowledged.
+    ///
+    /// # Errors
+    /// Same as [`App::recover_from_quorum_loss`].
+    pub async fn prepare_recovery_skipping(
+        &self,
+        entries: impl IntoIterator<Item = crate::db::LogEntries>,
+    ) -> Result<PreparedRecovery, RecoverError> {
+        let entries = Vec::from_iter(entries);
+        self.offline(move |path| PreparedRecovery::new(path, &entries)).await
     }
 
     async fn offline<T: Send + 'static>(

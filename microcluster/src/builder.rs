@@ -23,7 +23,7 @@ use crate::backup::{BackupBucket, Shipping};
 use crate::changes::{Feed, History};
 use crate::config::{BackupSchedule, Settings};
 use crate::daemon::Application;
-use crate::db::Counter;
+use crate::db::{Counter, LogEntries};
 #[cfg(doc)]
 use crate::hooks::Hooks;
 use crate::module::Module;
@@ -124,6 +124,15 @@ impl Builder {
     /// names another domain. Default: 0, no domain.
     pub fn failure_domain(mut self, domain: u64) -> Self {
         self.application.failure_domain = domain;
+        self
+    }
+
+    /// Lets the only member of a cluster start although this binary cannot repeat a write in these log entries. The
+    /// daemon drops each such write as a whole, keeps the old database in an archive, and warns in `status`. The writes
+    /// may have been acknowledged, so leave this to the operator: `microclusterd` and applications built on it have the
+    /// option `--skip-entry`. Each call adds entries.
+    pub fn skip_entries(mut self, entries: LogEntries) -> Self {
+        self.application.skipped_entries.push(entries);
         self
     }
 }

@@ -56,4 +56,4 @@ pub(crate) use operations::users::{
 pub(crate) use operations::vacuum::vacuum_when_due;
 pub(crate) use operations::{certificates, fleet, join, member_config, rebuild, recovery_members};
 pub(crate) use tables::versions::Versions;
-pub(crate) use tables::{departures, members, migrations, request_records, schema, settings, tokens};
+pub(crate) use tables::{departures, members, migrations, request_records, schema, settings, skipped_writes, tokens};

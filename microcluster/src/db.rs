@@ -8,10 +8,10 @@ pub(crate) use microcluster_db::internal::*;
 #[doc(inline)]
 pub use microcluster_db::{
     AsyncPrepared, AsyncSavepoint, AsyncTransaction, ChildRows, Column, Consistency, Counter, Database, Description,
-    Error, Named, NodeId, OpenError, OptionalExtension, Parameters, Params, Peer, Prepared, QueryResult, RaftState,
-    RemainingRows, Savepoint, SchemaUpdate, Session, SessionError, Statement, StatementResult, Status, Transaction,
-    TransactionControl, Value, Verdict, Verification, Watch, WriteTimeouts, declare_deterministic, from_row, params,
-    register_functions,
+    Error, InvalidLogEntries, LogEntries, Named, NodeId, OpenError, OptionalExtension, Parameters, Params, Peer,
+    Prepared, QueryResult, RaftState, RemainingRows, Savepoint, SchemaUpdate, Session, SessionError, Statement,
+    StatementResult, Status, Transaction, TransactionControl, Value, Verdict, Verification, Watch, WriteTimeouts,
+    declare_deterministic, from_row, params, register_functions,
 };
 pub use rusqlite;
 pub use rusqlite::{TransactionBehavior, params_from_iter};

@@ -11,19 +11,20 @@ mod import;
 mod missing_files;
 mod offline_repair;
 mod salvage;
+mod sole_member;
 mod staging;
 mod two_members;
 
 use std::path::{Path, PathBuf};
 
-use microcluster_client::{Fingerprint, Name, Role, Timestamp};
+use microcluster_client::{Fingerprint, Name, Role, SkippedWrite, Timestamp};
 
 use crate::cluster::members::{self, MemberRow};
 use crate::cluster::recovery_members::{check, listed, membership, rewrite};
-use crate::cluster::{MembersError, RaftMember, jump_ahead};
+use crate::cluster::{MembersError, RaftMember, jump_ahead, skipped_writes};
 use crate::config::MemberConfig;
-use crate::db::NodeId;
 use crate::db::offline_recovery::{Draft, OfflineError, Outline, look};
+use crate::db::{LogEntries, NodeId};
 use crate::state_dir::{FileError, StateDir, read_file, reject_go_directory};
 use crate::state_files;
 use crate::tasks::blocking;
@@ -37,6 +38,7 @@ pub(crate) use missing_files::{RegenerateError, regenerate_missing_files};
 pub use offline_repair::{Forgotten, Readdressed};
 pub(crate) use offline_repair::{readdress, reset};
 pub(crate) use salvage::{inspect_database, salvage_database, way_out};
+pub(crate) use sole_member::skip_at_start;
 pub(crate) use staging::finish;
 pub(crate) use two_members::without;
 
@@ -72,6 +74,8 @@ pub struct Recovery {
     pub backup: PathBuf,
     /// The recovery archive. Copy it into the other members' state directories before they start.
     pub archive: PathBuf,
+    /// The writes of the log that were dropped.
+    pub skipped_writes: Vec<SkippedWrite>,
 }
 
 impl Recovery {
@@ -105,6 +109,8 @@ pub struct PreparedRecovery {
     outline: Outline,
     rows: Vec<MemberRow>,
     present: Vec<RaftMember>,
+    /// The member only restarts, so no second copy of the cluster can be running.
+    continues_incarnation: bool,
     // Dropped after `draft`, because it removes the folder that contains the draft.
     staging: Staging,
     // Dropped last, because it holds the lock.
@@ -113,15 +119,15 @@ pub struct PreparedRecovery {
 
 impl PreparedRecovery {
     /// Locks the state directory, copies its database, and applies the whole log to the copy. Blocks.
-    pub(crate) fn new(path: &Path) -> Result<PreparedRecovery, RecoverError> {
+    pub(crate) fn new(path: &Path, skip: &[LogEntries]) -> Result<PreparedRecovery, RecoverError> {
         member_config(path)?;
         offline_repair::check_owner(path)?;
-        Self::of(StateDir::open(path)?)
+        Self::of(StateDir::open(path)?, skip)
     }
 
     /// The same for a locked state directory whose database is closed.
-    fn of(dir: StateDir) -> Result<PreparedRecovery, RecoverError> {
-        Self::with_copy(dir, Draft::copy)
+    fn of(dir: StateDir, skip: &[LogEntries]) -> Result<PreparedRecovery, RecoverError> {
+        Self::with_copy(dir, |from, id, to| Draft::copy(from, id, to, skip))
     }
 
     fn with_copy(
@@ -145,7 +151,7 @@ impl PreparedRecovery {
             let reason = format!("the list of members on its disk does not have {}", config.name);
             return Err(RecoverError::NotMember { path: path.to_owned(), reason });
         }
-        Ok(PreparedRecovery { dir, config, draft, outline, rows, present, staging })
+        Ok(PreparedRecovery { dir, config, draft, outline, rows, present, continues_incarnation: false, staging })
     }
 
     /// The members after the whole log is applied.
@@ -164,6 +170,12 @@ impl PreparedRecovery {
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         warnings(&self.outline, &self.config)
+    }
+
+    /// The writes that the recovery drops: see [`crate::App::prepare_recovery_skipping`].
+    #[must_use]
+    pub fn skipped_writes(&self) -> &[SkippedWrite] {
+        &self.draft.skipped
     }
 
     /// Validates a member list for the recovery.
@@ -185,11 +197,19 @@ impl PreparedRecovery {
     /// Like [`commit`](Self::commit), but blocks. Needs a runtime.
     pub(crate) fn commit_blocking(self, members: Vec<RaftMember>) -> Result<Recovery, RecoverError> {
         self.check(&members)?;
-        let PreparedRecovery { dir, mut config, draft, outline, staging, .. } = self;
+        let PreparedRecovery { dir, mut config, mut draft, outline, staging, continues_incarnation, .. } = self;
         let backup = archive::back_up(&dir)?;
+        let mut skipped = std::mem::take(&mut draft.skipped);
+        skipped.iter_mut().for_each(|write| write.kept_in = format!("{} on {}", backup.path().display(), config.name));
         let (voters, nodes) = membership(&members);
         let recovery = draft.recover(&outline, config.id, voters, nodes, |db| {
             rewrite(db, &members)?;
+            if let Some(warning) = skipped_writes::record(&skipped) {
+                db.execute(&warning.sql, rusqlite::params_from_iter(warning.parameters))?;
+            }
+            if continues_incarnation {
+                skipped_writes::continue_incarnation(db, LogPosition::of(&outline).index + 1)?;
+            }
             jump_ahead(db)
         })?;
         let meta = Meta {
@@ -214,7 +234,7 @@ impl PreparedRecovery {
         staging.decide(&dir)?;
         let backup = backup.keep();
         finish(&dir).map_err(unfinished)?;
-        Ok(Recovery { name: config.name, members, backup, archive: dir.recovery_archive() })
+        Ok(Recovery { name: config.name, members, backup, archive: dir.recovery_archive(), skipped_writes: skipped })
     }
 }
 

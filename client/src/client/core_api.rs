@@ -289,7 +289,8 @@ impl Client {
         self.long_post(&format!("/core/1.0/database/repair/{source}"), ()).await
     }
 
-    /// Dismisses the warnings about members that were rebuilt because their rows differed. Their old databases stay.
+    /// Dismisses the warnings about skipped writes, and about members that were rebuilt because their rows differed.
+    /// The old databases stay.
     ///
     /// # Errors
     /// See [`Error`].

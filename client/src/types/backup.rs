@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::lenient;
+use super::{SkippedWrite, lenient};
 use crate::{Address, Fingerprint, Name, Timestamp};
 
 /// The metadata of a backup, stored as the first file in the archive.
@@ -42,6 +42,9 @@ pub struct BackupDescription {
     /// The version of microcluster in the application. Absent in older backups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sdk_version: Option<String>,
+    /// The writes that point-in-time recovery has dropped from this state.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub skipped_writes: Vec<SkippedWrite>,
 }
 
 impl BackupDescription {
@@ -61,6 +64,7 @@ impl BackupDescription {
             database_bytes: 0,
             owner: None,
             sdk_version: None,
+            skipped_writes: Vec::new(),
         }
     }
 }

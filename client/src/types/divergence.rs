@@ -1,6 +1,7 @@
 //! Replicas whose rows differ, as a member reports them in its health record.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +23,9 @@ pub struct DivergenceReport {
     /// The member's diverged replicas that rebuilds have replaced, until an operator dismisses them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub replaced: Vec<ReplacedReplica>,
+    /// The writes that were dropped from the cluster's history with `--skip-entry`, until an operator dismisses them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub skipped: Vec<SkippedWrite>,
 }
 
 /// A diverged replica that a rebuild has replaced. It may hold rows that the cluster lacks.
@@ -37,4 +41,39 @@ pub struct ReplacedReplica {
     /// The directory on the member that holds the replica. Omitted if it was deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
+}
+
+/// Writes in the Raft log that failed at the same statement, and that an operator has had dropped. They may have been
+/// acknowledged.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct SkippedWrite {
+    /// The log entry of the first write.
+    pub first_index: u64,
+    /// The log entry of the last write.
+    pub last_index: u64,
+    /// The number of writes. Each was dropped with all its statements.
+    pub count: u64,
+    /// The statement that failed, without its values.
+    pub statement: String,
+    /// Its error.
+    pub cause: String,
+    /// Where the log with these writes is kept.
+    pub kept_in: String,
+}
+
+impl fmt::Display for SkippedWrite {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let SkippedWrite { first_index, last_index, count, statement, cause, kept_in } = self;
+        match count {
+            1 => write!(f, "skipped a write of log entry {first_index}")?,
+            _ => write!(f, "skipped {count} writes of log entries {first_index} to {last_index}")?,
+        }
+        write!(
+            f,
+            ", which may have been acknowledged and failed ({cause}) in: {statement}. The old data is in {kept_in}"
+        )
+    }
 }

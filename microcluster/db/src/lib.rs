@@ -38,8 +38,8 @@ pub use database::{
     Verification,
 };
 pub use entry::{
-    Column, Counter, Description, Error, Named, NodeId, Parameters, Params, Peer, QueryResult, Statement,
-    StatementResult, Value, from_row,
+    Column, Counter, Description, Error, InvalidLogEntries, LogEntries, Named, NodeId, Parameters, Params, Peer,
+    QueryResult, Statement, StatementResult, Value, from_row,
 };
 pub use raft::{RaftState, Status};
 pub use rusqlite;

@@ -13,11 +13,12 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use microcluster_client::SkippedWrite;
 use openraft::{EntryPayload, Membership};
 use rusqlite::{Connection, ffi};
 
 use super::entry::{
-    ERA_TERMS, Entry, IncomingSnapshot, LogId, NOBODY, NodeId, Peer, StoredMembership, Vote, is_restore,
+    ERA_TERMS, Entry, IncomingSnapshot, LogEntries, LogId, NOBODY, NodeId, Peer, StoredMembership, Vote, is_restore,
 };
 use super::log::{LogError, LogOptions, LogStore, LogView};
 use super::state::{
@@ -26,10 +27,10 @@ use super::state::{
 };
 use super::support::files;
 use super::support::progress::Meter;
-use crate::state::OnDivergence;
 use crate::state::disk::condemnation;
 use crate::state::disk::corruption::{self, verdict_of};
 use crate::state::disk::page_checksums::{PageChecksums, sidecar_of};
+use crate::state::{OnDivergence, Skipping};
 use crate::support::state_files;
 
 pub use super::entry::RecoveryId;
@@ -74,6 +75,11 @@ impl OfflineError {
             OfflineError::Copy { source, .. } => corruption::means_corruption(source),
             OfflineError::Log { .. } => false,
         }
+    }
+
+    /// Whether this binary cannot repeat a write of the log.
+    pub fn is_unrepeatable_write(&self) -> bool {
+        matches!(self, OfflineError::State { source: ApplyError::Diverged { .. }, .. })
     }
 
     /// Whether the disk is full.
@@ -125,6 +131,16 @@ pub fn look<T>(dir: &Path, read: impl Fn(&Connection) -> rusqlite::Result<T>) ->
     Ok((outline(dir, &log, &position)?, value))
 }
 
+/// Whether a start in `dir` may apply one of the `entries` as the only member of its cluster, which exits if that
+/// fails.
+pub fn may_stop_at(dir: &Path, entries: &[LogEntries]) -> Result<bool, OfflineError> {
+    let position = read_verified(&current(dir)?, read_position)?;
+    let outline = outline(dir, &open_log(dir)?, &position)?;
+    let is_alone = position.membership.nodes().count() == 1 || outline.nodes.len() == 1;
+    let unapplied = position.last_applied.zip(outline.last).filter(|_| is_alone);
+    Ok(unapplied.is_some_and(|(applied, last)| entries.iter().any(|entries| entries.may_be_between(applied, last))))
+}
+
 /// Fails if `file` is a member's state file, and has a page that does not match its checksum.
 pub fn verify_if_state(file: &Path) -> Result<(), OfflineError> {
     let is_state = file.file_name().and_then(|name| name.to_str()).is_some_and(state_file::is_state);
@@ -168,6 +184,8 @@ pub struct Draft {
     /// The folder of the new database.
     dir: PathBuf,
     file: IncomingSnapshot,
+    /// The writes of the log that the copy lacks.
+    pub skipped: Vec<SkippedWrite>,
 }
 
 impl Draft {
@@ -175,11 +193,17 @@ impl Draft {
     pub fn create(dir: &Path) -> Result<Draft, OfflineError> {
         let state_dir = create_state_dir(dir)?;
         let file = IncomingSnapshot::create(&state_dir).map_err(file_error("create a file in", &state_dir))?;
-        Ok(Draft { dir: dir.to_owned(), file })
+        Ok(Draft { dir: dir.to_owned(), file, skipped: Vec::new() })
     }
 
-    /// A copy of the database in `from` with its whole log applied, also the uncommitted entries.
-    pub fn copy(from: &Path, node_id: NodeId, dir: &Path) -> Result<(Draft, Outline), OfflineError> {
+    /// A copy of the database in `from` with its whole log applied, also the uncommitted entries. Drops the writes
+    /// that fail within the entries `skip`.
+    pub fn copy(
+        from: &Path,
+        node_id: NodeId,
+        dir: &Path,
+        skip: &[LogEntries],
+    ) -> Result<(Draft, Outline), OfflineError> {
         let log = open_log(from)?;
         let corrupt = |reason| OfflineError::Corrupt { dir: from.to_owned(), reason };
         let condemned = condemnation::condemned(from, node_id).map_err(file_error("check for corruption in", from))?;
@@ -190,9 +214,10 @@ impl Draft {
         let _checksums = PageChecksums::attach(&path, &corruption).map_err(file_error("read", &path))?;
         let copied = Draft::of_state(from, dir);
         // The copy would get new checksums, and no verdict.
-        let draft = corruption.verdict().map_or(copied, |reason| Err(needs_salvage(from, &reason)))?;
+        let mut draft = corruption.verdict().map_or(copied, |reason| Err(needs_salvage(from, &reason)))?;
 
         let mut applier = Applier::open(draft.path()).map_err(draft.state_error())?;
+        applier.skipping = Skipping::within(skip);
         let has_diverged = applier.divergence().is_some();
         let position = applier.position().clone();
         let (last, applied) = (log.ends().1, position.last_applied);
@@ -216,6 +241,7 @@ impl Draft {
                 }
             }
         }
+        draft.skipped = std::mem::take(&mut applier.skipping.skipped);
         Ok((draft, outline))
     }
 
@@ -223,7 +249,7 @@ impl Draft {
         let (state_dir, readers) = (create_state_dir(dir)?, Readers::new(current(from)?, Arc::default()));
         let file = PinnedSnapshot::take(&readers).and_then(|pinned| pinned.copy_to(&state_dir, &Meter::default()));
         let file = file.map_err(|source| OfflineError::Copy { dir: from.join(state_files::STATE), source })?;
-        Ok(Draft { dir: dir.to_owned(), file })
+        Ok(Draft { dir: dir.to_owned(), file, skipped: Vec::new() })
     }
 
     /// Applies a restore that `from` has not applied yet, with a copy of its file.
@@ -236,9 +262,11 @@ impl Draft {
             }
             let (_, replaces) = restore::apply(&mut applier, self.path(), &copy, entry)?;
             if replaces {
+                let skipping = std::mem::take(&mut applier.skipping);
                 drop(applier);
                 std::fs::rename(&copy, self.path()).map_err(ApplyError::Copy)?;
                 applier = Applier::open(self.path())?;
+                applier.skipping = skipping;
             }
             Ok(applier)
         };
@@ -306,7 +334,7 @@ impl Draft {
     /// Makes a database that begins after a recovery, for a member with the former vote `vote`. Needs a thread of a
     /// runtime that may block.
     pub fn finish(self, recovery: RecoveryId, vote: Option<Vote>) -> Result<(), OfflineError> {
-        let Draft { dir, file } = self;
+        let Draft { dir, file, .. } = self;
         let log_id = LogId::from(recovery);
         let state_dir = dir.join(state_files::STATE);
         files::sync(file.path())

@@ -3,13 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use microcluster_client::SkippedWrite;
 use rusqlite::Connection;
 
-use super::entry::{
-    Batch, Body, CodecError, CompletedWrite, Entry, Execution, Failure, Outcome, chunk, command_of, is_restore,
-};
-use super::state::{Applier, ApplyError, Level, level, state_file};
-use crate::state::execution::determinism::unknown_name;
+use super::entry::{CodecError, LogEntries, chunk, is_restore};
+use super::state::{Applier, ApplyError, Level, Skipping, level, state_file};
 
 /// The write-ahead log is checkpointed after this many bytes of entries.
 const CHECKPOINT_BYTES: usize = 1 << 20;
@@ -21,8 +19,6 @@ pub struct Replay {
     /// The highest version of the cluster's own tables that this binary knows.
     internal_max: u64,
     bytes_since_checkpoint: usize,
-    /// Fail at SQL with an unknown name. Only a log of 0.1.6 or earlier has SQL that failed so in the cluster too.
-    pub requires_all_names: bool,
 }
 
 /// Why a segment was not applied.
@@ -38,11 +34,6 @@ pub enum ReplayError {
          later one"
     )]
     Level { level: Level },
-    #[error(
-        "the log entry {index} needs a definition that this binary lacks ({message}); use the application's own \
-         command line, with its SQL functions registered and declared"
-    )]
-    Undefined { index: u64, message: String },
     #[error(transparent)]
     Apply(#[from] ApplyError),
     #[error(transparent)]
@@ -51,15 +42,16 @@ pub enum ReplayError {
 
 #[allow(missing_docs)]
 impl Replay {
-    pub fn open(path: &Path, internal_max: u64) -> Result<Replay, ReplayError> {
-        let applier = Applier::open(path)?;
-        Ok(Replay {
-            path: path.to_owned(),
-            applier,
-            internal_max,
-            bytes_since_checkpoint: 0,
-            requires_all_names: false,
-        })
+    /// Drops the writes that fail within the entries `skip`. Only a log of 0.1.6 or earlier does not require all names.
+    pub fn open(
+        path: &Path,
+        internal_max: u64,
+        requires_all_names: bool,
+        skip: &[LogEntries],
+    ) -> Result<Replay, ReplayError> {
+        let mut applier = Applier::open(path)?;
+        (applier.requires_all_names, applier.skipping) = (requires_all_names, Skipping::within(skip));
+        Ok(Replay { path: path.to_owned(), applier, internal_max, bytes_since_checkpoint: 0 })
     }
 
     /// Applies the entries of a segment that the database lacks, up to the first one that is later than `until_ms`.
@@ -77,10 +69,7 @@ impl Replay {
         entries.truncate(later.unwrap_or(entries.len()));
         if !entries.is_empty() {
             self.check_level()?;
-            let responses = self.applier.apply(&entries)?;
-            if self.requires_all_names {
-                responses.into_iter().try_for_each(|response| check_names(&entries, response))?;
-            }
+            self.applier.apply(&entries)?;
             // An entry of this segment may have changed the level.
             self.check_level()?;
         }
@@ -101,6 +90,11 @@ impl Replay {
         self.applier.position().last_applied.map_or((0, 0), |log_id| (log_id.leader_id.term, log_id.index))
     }
 
+    /// The writes that were dropped so far.
+    pub fn take_skipped(&mut self) -> Vec<SkippedWrite> {
+        std::mem::take(&mut self.applier.skipping.skipped)
+    }
+
     /// Makes the database a single file, and reads from it.
     pub fn finish<T>(self, read: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> Result<T, ReplayError> {
         drop(self.applier);
@@ -117,28 +111,17 @@ impl Replay {
     }
 }
 
-/// Fails if a write has failed only here, because the application defines a function that this binary lacks. The
-/// applier itself checks the entries that say that they have succeeded.
-fn check_names(entries: &[Entry], (id, index, outcome): CompletedWrite) -> Result<(), ReplayError> {
-    let Outcome::Failed(Failure::Sql { message }) = outcome else { return Ok(()) };
-    let entry = entries.iter().find(|entry| entry.log_id.index == index && unknown_name(&message).is_some());
-    let Some(command) = entry.and_then(command_of) else { return Ok(()) };
-    let requests = Batch::decode(command).map_err(|source| ApplyError::Entry { index, source })?.requests;
-    let has_sql = requests.iter().any(|request| request.id == id && !matches!(request.body.sql(), Body::Rejected(_)));
-    if has_sql && Execution::of(command).is_some() { Err(ReplayError::Undefined { index, message }) } else { Ok(()) }
-}
-
 #[cfg(test)]
 mod tests {
     use openraft::{EntryPayload, LogId};
 
     use super::*;
-    use crate::entry::{LeaderId, Request, RequestId, Scope};
+    use crate::entry::{Batch, Body, Entry, Execution, Failure, LeaderId, Request, RequestId, Scope, Statement};
 
     /// Replays one entry on a database whose cluster had an SQLite that is this much newer than the linked one.
     fn replay_with_sqlite(newer_by: i32) -> Result<bool, ReplayError> {
         let directory = tempfile::tempdir().unwrap();
-        let mut replay = Replay::open(&directory.path().join("state.db"), u64::MAX).unwrap();
+        let mut replay = Replay::open(&directory.path().join("state.db"), u64::MAX, true, &[]).unwrap();
         let version = rusqlite::version_number() + newer_by;
         let level = format!(
             "CREATE TABLE IF NOT EXISTS core_schema (kind TEXT PRIMARY KEY, version INTEGER);
@@ -156,25 +139,56 @@ mod tests {
         assert!(matches!(replay_with_sqlite(1000), Err(ReplayError::Level { .. })));
     }
 
-    #[test]
-    fn a_write_that_needs_a_function_of_the_application_is_not_skipped() {
-        let replay = |(requires_all_names, has_succeeded), body| {
-            let directory = tempfile::tempdir().unwrap();
-            let mut replay = Replay::open(&directory.path().join("state.db"), u64::MAX).unwrap();
-            replay.requires_all_names = requires_all_names;
-            let (id, scope) = (RequestId { origin: 1, sequence: 1 }, Scope::User);
-            let request = Request { id, completed_below: 1, time_ms: 0, seed: 0, only_in_term: None, scope, body };
-            let command = Batch { requests: vec![request] }
-                .encode_executed(Execution { has_succeeded, ..Execution::default() })
-                .unwrap();
-            let log_id = LogId::new(LeaderId { term: 1, node_id: 1 }, 1);
-            replay.apply(chunk::encode(&[Entry { log_id, payload: EntryPayload::Normal(command) }]).into(), None)
+    /// Replays a group of transactions in entry 2 of term 1. Returns the rows of `t`, and the skipped writes.
+    fn replay_group(
+        (requires_all_names, has_succeeded): (bool, bool),
+        skip: &[&str],
+        bodies: &[Body],
+    ) -> Result<(String, Vec<SkippedWrite>), ReplayError> {
+        let directory = tempfile::tempdir().unwrap();
+        let skip: Vec<LogEntries> = skip.iter().map(|text| text.parse().unwrap()).collect();
+        let mut replay = Replay::open(&directory.path().join("state.db"), u64::MAX, requires_all_names, &skip)?;
+        let entry = |index: u64, bodies: &[Body]| {
+            let request = |(number, body): (u64, &Body)| {
+                let (id, scope) = (RequestId { origin: index, sequence: number }, Scope::User);
+                Request { id, completed_below: 1, time_ms: 0, seed: 0, only_in_term: None, scope, body: body.clone() }
+            };
+            let execution = Execution { has_succeeded, is_group: true, ..Execution::default() };
+            let command = Batch { requests: (1..).zip(bodies).map(request).collect() }.encode_executed(execution);
+            let log_id = LogId::new(LeaderId { term: 1, node_id: 1 }, index);
+            Entry { log_id, payload: EntryPayload::Normal(command.unwrap()) }
         };
-        let write = Body::Script("CREATE TABLE t AS SELECT slug('a')".to_owned());
-        assert!(matches!(replay((true, false), write.clone()), Err(ReplayError::Undefined { index: 1, .. })));
-        let error = replay((false, true), write.clone()).unwrap_err().to_string();
-        assert!(error.contains("log entry 1") && error.contains("no such function: slug"), "{error}");
-        replay((false, false), write).unwrap();
-        replay((true, true), Body::Rejected(Failure::Sql { message: "no such function: slug".to_owned() })).unwrap();
+        replay.apply(chunk::encode(&[entry(1, &[write(&["CREATE TABLE t(a)"])]), entry(2, bodies)]).into(), None)?;
+        let skipped = replay.take_skipped();
+        let rows = "SELECT ifnull(group_concat(a), '') FROM t";
+        Ok((replay.finish(|db| db.query_row(rows, [], |row| row.get(0)))?, skipped))
+    }
+
+    fn write(statements: &[&str]) -> Body {
+        Body::Statements(statements.iter().map(|sql| Statement::new(*sql)).collect())
+    }
+
+    #[test]
+    fn a_write_that_needs_a_function_of_the_application_is_dropped_only_on_request() {
+        let group = [
+            write(&["INSERT INTO t VALUES (1)"]),
+            write(&["INSERT INTO t VALUES (2)", "INSERT INTO t VALUES (lacking('secret'))"]),
+            write(&["INSERT INTO t VALUES (3)"]),
+        ];
+        for log in [(true, false), (false, true)] {
+            let error = replay_group(log, &[], &group).unwrap_err().to_string();
+            assert!(error.contains("(no such function: lacking) in: INSERT INTO t VALUES (lacking(?))."), "{error}");
+            let option = error.split("`--skip-entry ").nth(1).and_then(|rest| rest.split('`').next()).unwrap();
+            let cluster = option.strip_suffix(":1:2").unwrap();
+            let others = [format!("{cluster}:2:2"), format!("{cluster}:1:3-9"), "0123456789ab:1:2".to_owned()];
+            assert!(replay_group(log, &others.each_ref().map(String::as_str), &group).is_err());
+            for option in [option, &format!("{cluster}:1:1-9")] {
+                let (rows, skipped) = replay_group(log, &[&others[0], option], &group).unwrap();
+                assert_eq!((&*rows, skipped.len(), skipped[0].first_index, skipped[0].count), ("1,3", 1, 2, 1));
+            }
+        }
+        assert_eq!(replay_group((false, false), &[], &group).unwrap(), ("1".to_owned(), vec![]));
+        let rejected = Body::Rejected(Failure::Sql { message: "no such function: lacking".to_owned() });
+        replay_group((true, true), &[], &[rejected]).unwrap();
     }
 }

@@ -31,7 +31,7 @@ mod wal;
 mod writer;
 
 pub use apply::KEY_PROBE_TABLE;
-pub(crate) use apply::{Applier, BATCH_TIME_MAX, Candidate, DeferredKeys, OnDivergence};
+pub(crate) use apply::{Applier, BATCH_TIME_MAX, Candidate, DeferredKeys, OnDivergence, Skipping};
 pub use budgets::Budgets;
 pub use condition::{Condition, Duty, Fact, Impairment};
 pub(crate) use disk::condemnation::Standing;

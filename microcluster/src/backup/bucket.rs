@@ -19,7 +19,7 @@ use microcluster_client::Timestamp;
 use super::checksummed_archive::ArchiveError;
 use super::offline_check::BackupError;
 use super::restore_source::SourceError;
-use crate::db::ReplayError;
+use crate::db::{LogEntries, ReplayError};
 use crate::error::chain;
 use crate::s3::{AddressError, S3, S3Address, S3Error, SettingsError};
 use crate::tasks::TaskLost;
@@ -57,6 +57,8 @@ pub struct BackupBucket {
     key: Option<OperatorKey>,
     /// Whether a manual backup may be stored among those of another cluster.
     is_forced: bool,
+    /// The log entries whose failing writes a fetch drops.
+    skip: Vec<LogEntries>,
 }
 
 /// Why a backup cannot be written to a bucket or read from it.
@@ -129,7 +131,7 @@ impl BackupBucket {
         let mut address = address.parse::<S3Address>().map_err(BucketError::from)?;
         let file = address.split_off_file(object_names::ARCHIVE);
         let s3 = S3::from_environment(address).map_err(BucketError::from)?;
-        Ok(BackupBucket { s3: Arc::new(s3), file, key: None, is_forced: false })
+        Ok(BackupBucket { s3: Arc::new(s3), file, key: None, is_forced: false, skip: Vec::new() })
     }
 
     /// Encrypts and decrypts all objects with the key in a file: at least 32 random characters, for example from
@@ -146,6 +148,15 @@ impl BackupBucket {
     #[must_use]
     pub fn forced(self) -> BackupBucket {
         BackupBucket { is_forced: true, ..self }
+    }
+
+    /// Lets [`BackupBucket::fetch`] drop the writes in these log entries that this binary cannot repeat, each as a
+    /// whole, although they may have been acknowledged. The description of the resulting backup lists them. Each call
+    /// adds entries.
+    #[must_use]
+    pub fn skipping(mut self, entries: LogEntries) -> BackupBucket {
+        self.skip.push(entries);
+        self
     }
 
     /// Whether the address refers to a single backup instead of the prefix of a cluster.

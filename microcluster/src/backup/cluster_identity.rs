@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use crate::cluster::Node;
+use crate::cluster::{Node, skipped_writes};
 use crate::db::{self, AsInternal, Consistency};
 
 /// A row in the settings of the cluster, which a restore does not copy.
@@ -25,7 +25,7 @@ impl ClusterIdentity {
     pub async fn establish(node: &Node) -> Result<ClusterIdentity, db::Error> {
         loop {
             if let Some(cluster) = node.system_db.query_row_as(Consistency::Linearizable, SELECT_ID, ()).await? {
-                return Ok(ClusterIdentity::new(node, cluster));
+                return ClusterIdentity::new(node, cluster).await;
             }
             node.system_db.execute(INSERT_ID, (random_id(),)).await?;
         }
@@ -34,7 +34,7 @@ impl ClusterIdentity {
     /// Reads the identity from the local replica. `None` before the cluster's first backup.
     pub async fn local(node: &Node) -> Option<ClusterIdentity> {
         let cluster = node.system_db.query_row_as(Consistency::Local, SELECT_ID, ()).await.ok()??;
-        Some(ClusterIdentity::new(node, cluster))
+        ClusterIdentity::new(node, cluster).await.ok()
     }
 
     /// Parses the `owner` field of a backup description.
@@ -43,11 +43,10 @@ impl ClusterIdentity {
         Some(ClusterIdentity { cluster: cluster.to_owned(), incarnation: incarnation.to_owned() })
     }
 
-    fn new(node: &Node, cluster: String) -> ClusterIdentity {
-        ClusterIdentity {
-            cluster,
-            incarnation: node.system_db.internal().generation().own().unwrap_or_default().to_string(),
-        }
+    async fn new(node: &Node, cluster: String) -> Result<ClusterIdentity, db::Error> {
+        let last = node.system_db.internal().generation().own().unwrap_or_default();
+        let incarnation = node.system_db.read(Consistency::Local, move |db| skipped_writes::incarnation(db, last));
+        Ok(ClusterIdentity { cluster, incarnation: incarnation.await? })
     }
 }
 

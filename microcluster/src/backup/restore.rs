@@ -21,7 +21,7 @@ use super::restore_source::{SourceError, unpack};
 use super::schema_inference::SchemaError;
 use super::storage_probe::storage_fault;
 use crate::cluster::migrations::MigrationRecord;
-use crate::cluster::{Node, schema};
+use crate::cluster::{Node, schema, skipped_writes};
 use crate::db::AsInternal;
 use crate::db::{
     self, ApplicationFileError, Consistency, Counter, Level, PreparedFile, RestoreParameters, SnapshotError,
@@ -288,6 +288,7 @@ async fn replace_tables(
     access.append(granted);
     warnings.extend(replaced.warnings);
     then.push(record(backup.as_ref()));
+    then.extend(backup.as_ref().and_then(|backup| skipped_writes::record(&backup.skipped_writes)));
     let mut counters: Vec<Counter> = restores.counters.iter().cloned().chain(node.feeds.counters()).collect();
     if takeover == Takeover::Users {
         then.extend(skip_ahead(file.path(), counters.clone()).await?);

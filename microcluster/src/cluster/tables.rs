@@ -12,5 +12,6 @@ pub mod registrations;
 pub mod request_records;
 pub mod schema;
 pub mod settings;
+pub mod skipped_writes;
 pub mod tokens;
 pub mod versions;

@@ -9,7 +9,7 @@ use crate::backup::{Credentials, Import};
 use crate::changes::{Feed, Histories};
 use crate::components::OptionalComponents;
 use crate::config::Settings;
-use crate::db::{Counter, ModuleSchemas, SchemaUpdate};
+use crate::db::{Counter, LogEntries, ModuleSchemas, SchemaUpdate};
 use crate::extension::Server;
 use crate::hooks::ApplicationHooks;
 use crate::jobs::Job;
@@ -64,6 +64,8 @@ pub(crate) struct Application {
     pub given_up: Vec<String>,
     /// The schema updates of the modules.
     pub module_schemas: ModuleSchemas,
+    /// The log entries whose failing writes a sole member drops at startup.
+    pub skipped_entries: Vec<LogEntries>,
     /// The file that a bootstrap imports.
     pub import: Option<Import>,
     /// A bootstrap restores its file before `post_bootstrap` instead of after it.

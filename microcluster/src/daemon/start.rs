@@ -88,6 +88,12 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
     let dir = lock_state_dir(&settings).await.map_err(with_remedy)?;
     let (dir, server, stored) =
         blocking("state directory", move || load(dir, &pre_init_listeners).map_err(with_remedy)).await??;
+    if matches!(stored, Stored::Member(_)) && !application.skipped_entries.is_empty() {
+        let (dir, entries) = (dir.clone(), application.skipped_entries);
+        let path = dir.database();
+        let skipped = blocking("skipped entries", move || recovery::skip_at_start(&dir, &entries)).await?;
+        skipped.map_err(|error| StartError::Content { path, reason: Chain(&error).to_string() })?;
+    }
     let group = socket_group_id(&settings)?;
     let (commands_in, commands) = mpsc::channel(COMMANDS_MAX);
     let (control, internal) = mpsc::channel(COMMANDS_MAX);

@@ -54,7 +54,7 @@ pub(super) fn of_cluster(survey: &Survey) -> Option<Problem> {
     (!members.is_empty()).then(|| Problem::ReplicasDiffer { members: members.join(", ") })
 }
 
-/// A warning for each diverged replica that a rebuild has replaced.
+/// A warning for each diverged replica that a rebuild has replaced, and for skipped writes.
 pub fn repair_warnings(survey: &Survey) -> Vec<String> {
     let mut warnings = Vec::new();
     for (member, record) in &survey.probes {
@@ -66,6 +66,9 @@ pub fn repair_warnings(survey: &Survey) -> Vec<String> {
                 in_tables(tables)
             ));
         }
+    }
+    for write in survey.probes.get(&survey.report.status.name).iter().flat_map(|record| &record.divergence.skipped) {
+        warnings.push(format!("Warning: {write}. After checking the data, run: microctl cluster repair --dismiss"));
     }
     warnings
 }

@@ -71,6 +71,10 @@ impl From<ArchiveError> for ReadError {
 pub(super) struct Backup(Option<PathBuf>);
 
 impl Backup {
+    pub fn path(&self) -> &Path {
+        self.0.as_deref().unwrap_or(Path::new(""))
+    }
+
     /// Keeps the file, and returns its path.
     pub fn keep(mut self) -> PathBuf {
         self.0.take().unwrap_or_default()

@@ -19,7 +19,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
-use microcluster::db::WriteTimeouts;
+use microcluster::db::{LogEntries, WriteTimeouts};
 use microcluster::{BackupBucket, BackupSchedule, Builder, Daemon, Issuers, Metrics, RunError, escape};
 use microcluster_client::Address;
 use microcluster_db::internal::support::tasks::blocking;
@@ -62,6 +62,13 @@ pub struct Options {
     /// Keep this member's vote at every shutdown, instead of passing it to another member
     #[arg(long, env = "MICROCLUSTERD_KEEP_VOTE", value_parser = SWITCH, help_heading = CLUSTER)]
     keep_vote: bool,
+    /// Drop the writes in these log entries that this binary cannot apply, so that the only member of a cluster starts
+    ///
+    /// Copy the value from the daemon's error; INDEX can be a range, FIRST-LAST. The writes may have been acknowledged,
+    /// so first try the release that wrote them. The old database is kept. Can be repeated.
+    #[arg(long, value_name = "CLUSTER:TERM:INDEX", env = "MICROCLUSTERD_SKIP_ENTRY", value_delimiter = ',')]
+    #[arg(help_heading = CLUSTER)]
+    skip_entry: Vec<LogEntries>,
     /// Address to listen on, as IP:PORT, if it differs from the address that the other members connect to
     ///
     /// Use this behind NAT, or in a container with a published port. By default, the daemon listens on the address
@@ -235,6 +242,7 @@ impl Options {
         let builder = builder.cpu_profiler(profiler::sample);
         let mut builder = builder.heartbeat_interval(self.heartbeat).allow_plain_http(self.allow_plain_http);
         builder = self.proxy_protocol_from.into_iter().fold(builder, Builder::proxy_protocol_from);
+        builder = self.skip_entry.into_iter().fold(builder, Builder::skip_entries);
         builder = self.voters.into_iter().fold(builder, Builder::voters);
         builder = self.stand_bys.into_iter().fold(builder, Builder::stand_bys).keep_vote(self.keep_vote);
         builder = self.listen.iter().map(Address::to_string).fold(builder, Builder::listen);

@@ -76,7 +76,7 @@ pub enum Command {
     },
     /// Recover from permanent quorum loss by editing the member list
     #[command(long_about = recovery::ABOUT)]
-    Edit,
+    Edit(recovery::Edit),
 }
 
 /// The help of `microctl cluster readdress`.
@@ -109,7 +109,7 @@ impl Command {
     /// What the command waits for; `None` if it is interactive.
     pub(super) fn awaited(&self) -> Option<&'static str> {
         Some(match self {
-            Command::Edit => return None,
+            Command::Edit(_) => return None,
             Command::Verify(_) => "the members to compare their databases",
             Command::Repair(_) => "the members to rebuild their databases",
             Command::Leader(_) => "the leader",
@@ -129,7 +129,7 @@ impl Command {
                 super::certificates::mismatches::check_member(client).await;
                 Ok(())
             }
-            Command::Edit => recovery::run(&context.app()?).await,
+            Command::Edit(edit) => recovery::run(&context.app()?, edit).await,
             Command::List(List { local: true, output, .. }) => list_local(context, output).await,
             Command::List(List { local: false, selector, filter, show_labels, output }) => {
                 let mut members = match &filter {

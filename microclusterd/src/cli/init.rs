@@ -121,7 +121,9 @@ impl Arguments {
                 Some(Restored { file, arguments, schema_version, keep, beside, first: name.clone() })
             }
             None if moment.flags().is_empty() => None,
-            None => return Err(Usage::new("--at and --backup-key need --restore s3://BUCKET/PREFIX").into()),
+            None => {
+                return Err(Usage::new("--at, --backup-key and --skip-entry need --restore s3://BUCKET/PREFIX").into());
+            }
         };
         if let Some(restored) = &restored {
             restored.check().await?;

@@ -44,7 +44,7 @@ pub struct Restore {
     ///
     /// The member that ran the restore keeps the replaced tables until the next restore, or until it needs the disk
     /// space.
-    #[arg(long, conflicts_with_all = ["file", "check", "at", "backup_key"])]
+    #[arg(long, conflicts_with_all = ["file", "check", "at", "backup_key", "skip_entry"])]
     undo: bool,
     /// Only check that the backup can be restored, and show when it was created
     #[arg(long, conflicts_with = "target")]

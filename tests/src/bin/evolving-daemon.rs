@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Parser;
 use cluster_tests::evolving::{Function, Migration, Release, shop};
@@ -19,6 +20,9 @@ struct Arguments {
     /// The release, as JSON
     #[arg(long)]
     release: String,
+    /// Runs the migrations as functions, and defines `for_reads()` and `only_once()`
+    #[arg(long, env = "FUNCTION_MIGRATIONS")]
+    function_migrations: bool,
     #[command(flatten)]
     options: microclusterd::daemon::Options,
 }
@@ -30,16 +34,19 @@ fn main() -> Result<ExitCode, Box<dyn Error>> {
         return Ok(microclusterd::cli::main());
     }
     let shop = shop::Shop::from_environment()?;
-    let Arguments { state_dir, release, options } = Arguments::parse();
+    let Arguments { state_dir, release, function_migrations, options } = Arguments::parse();
     let Release { version, functions, migrations, serves_older_schemas } = serde_json::from_str(&release)?;
     functions.into_iter().try_for_each(|(name, function)| define(name, function))?;
+    if function_migrations {
+        define_unrepeatable()?;
+    }
     Ok(options.run(state_dir, |builder| {
         let resources = Resources::at("1.0").endpoint(Endpoint::new("transaction").post(transaction_run));
         let builder = if serves_older_schemas { builder.serves_schema_since(1) } else { builder };
         shop.into_iter()
             .fold(builder, shop::application)
             .version(version.to_string())
-            .schema(migrations.into_iter().map(schema_update))
+            .schema(migrations.into_iter().map(|migration| schema_update(migration, function_migrations)))
             .server("evolving", Server::core_api().serve_unix().resources(resources))
     }))
 }
@@ -55,8 +62,23 @@ fn define(name: String, Function { offset, wording }: Function) -> Result<(), db
     })
 }
 
-fn schema_update(Migration { sql, span, accepted_changes }: Migration) -> SchemaUpdate {
-    accepted_changes.into_iter().fold(SchemaUpdate::sql(sql).squashes(span), SchemaUpdate::accept_change)
+fn define_unrepeatable() -> Result<(), db::Error> {
+    static WAS_CALLED: AtomicBool = AtomicBool::new(false);
+    let flags = FunctionFlags::SQLITE_UTF8;
+    db::register_functions(move |connection| connection.create_scalar_function("for_reads", 0, flags, |_| Ok(1)))?;
+    db::declare_deterministic("only_once");
+    db::register_functions(move |connection| {
+        connection.create_scalar_function("only_once", 0, flags, |_| match WAS_CALLED.swap(true, Ordering::Relaxed) {
+            true => Err(rusqlite::Error::UserFunctionError("not a second time".into())),
+            false => Ok(1),
+        })
+    })
+}
+
+fn schema_update(Migration { sql, span, accepted_changes }: Migration, is_function: bool) -> SchemaUpdate {
+    let update =
+        if is_function { SchemaUpdate::function(move |tx| tx.execute_batch(&sql)) } else { SchemaUpdate::sql(sql) };
+    accepted_changes.into_iter().fold(update.squashes(span), SchemaUpdate::accept_change)
 }
 
 /// Runs a script on this member first, whereas a plain write runs first on the leader.

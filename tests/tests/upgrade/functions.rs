@@ -10,7 +10,7 @@ const INSERT: &str = "INSERT INTO t VALUES (f(1))";
 const VERIFY: [&str; 2] = ["cluster", "verify"];
 
 /// A release in which `f` adds this offset, or which lacks `f`.
-fn release(offset: Option<i64>) -> Release {
+pub(super) fn release(offset: Option<i64>) -> Release {
     let functions = offset.map(|offset| ("f".to_owned(), Function { offset, wording: 0 })).into_iter().collect();
     let version = offset.map_or(0, |offset| offset as u32 + 1);
     Release { version, functions, ..Release::of(&["CREATE TABLE t (a)"]) }
@@ -31,7 +31,7 @@ async fn install(daemon: &mut Daemon, offset: Option<i64>) {
     daemon.start_again().await;
 }
 
-async fn cluster(offsets: &[Option<i64>]) -> TestCluster {
+pub(super) async fn cluster(offsets: &[Option<i64>]) -> TestCluster {
     let mut cluster = TestCluster { members: vec![start(NAMES[0], offsets[0]).await] };
     cluster.members[0].bootstrap().await;
     for offset in &offsets[1..] {
@@ -48,13 +48,13 @@ async fn join(cluster: &mut TestCluster, offset: Option<i64>) {
 }
 
 /// The sum of the rows, as soon as the member serves a linearizable read.
-async fn sum(member: &Daemon) -> i64 {
+pub(super) async fn sum(member: &Daemon) -> i64 {
     let read = async || member.try_sql("SELECT coalesce(sum(a), 0) FROM t").await.map_err(|error| error.to_string());
     eventually("the member serves", read).await[0][0].as_i64().unwrap()
 }
 
 /// Stops all members with [`INSERT`] in their logs but not in their databases, as after a power loss.
-async fn stop_with_unapplied_write(cluster: &mut TestCluster) {
+pub(super) async fn stop_with_unapplied_write(cluster: &mut TestCluster) {
     for member in &mut cluster.members {
         assert!(member.stop().await.success());
         fs::create_dir(member.dir().join("earlier")).unwrap();

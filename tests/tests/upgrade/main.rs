@@ -8,6 +8,8 @@ mod own_certificate;
 mod restart_gate;
 mod rolling;
 mod serving;
+mod skipped_entries;
+mod unrepeatable_migrations;
 
 use cluster_tests::{Daemon, TestCluster, binary, microctl};
 

@@ -72,6 +72,11 @@ impl Script {
         &self.text[self.begin..self.end]
     }
 
+    /// Like [`Script::sql`], also if the statement did not compile.
+    pub fn current(&self) -> &str {
+        if self.end > self.begin { self.sql() } else { &self.text[self.begin..self.begin + self.length_ahead()] }
+    }
+
     /// The text after the current statement.
     pub fn rest(&self) -> &str {
         &self.text[self.end..]

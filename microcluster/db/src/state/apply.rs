@@ -8,6 +8,7 @@ mod execute_first;
 mod isolated;
 mod outcome_check;
 mod savepoint_policy;
+mod skipping;
 #[cfg(test)]
 mod tests;
 
@@ -41,6 +42,7 @@ pub use deferred_keys::KEY_PROBE_TABLE;
 pub(crate) use execute_first::{BATCH_TIME_MAX, Candidate};
 pub(crate) use isolated::is_sound;
 pub(crate) use outcome_check::OnDivergence;
+pub(crate) use skipping::Skipping;
 
 /// The requests of a log entry.
 struct Decoded<'a> {
@@ -84,6 +86,10 @@ pub(crate) struct Applier {
     pub node_id: Option<NodeId>,
     divergence: Option<Divergence>,
     pub on_divergence: OnDivergence,
+    pub skipping: Skipping,
+    /// SQL with an unknown name contradicts its first run even if its entry does not say that it has succeeded. Only a
+    /// log of 0.1.6 or earlier has SQL that failed so in its first run.
+    pub requires_all_names: bool,
     pub access_index: AccessIndex,
 }
 
@@ -123,6 +129,8 @@ impl Applier {
             node_id: None,
             divergence,
             on_divergence: OnDivergence::Stop,
+            skipping: Skipping::default(),
+            requires_all_names: false,
             access_index: AccessIndex::default(),
         })
     }
@@ -418,6 +426,8 @@ impl Applier {
             node_id: self.node_id,
             is_reopened: true,
             on_divergence: self.on_divergence,
+            skipping: std::mem::take(&mut self.skipping),
+            requires_all_names: self.requires_all_names,
             access_index,
             ..opened
         };

@@ -3,7 +3,7 @@
 use std::io;
 
 use super::layout::FORMAT;
-use crate::entry::{DecodeError, Entry};
+use crate::entry::{DecodeError, Entry, LogEntries};
 
 /// Why entries could not be applied. The daemon stops after this error.
 #[derive(Debug, thiserror::Error)]
@@ -23,10 +23,11 @@ pub enum ApplyError {
     #[error("the state file has format {found}, this version knows {FORMAT}: upgrade this member")]
     Format { found: i64 },
     #[error(
-        "log entry {index} has succeeded in the cluster, but fails with this binary ({cause}); use the release of the \
-         application that wrote it, with its SQL functions registered and declared"
+        "this binary cannot apply log entry {index} ({cause}) in: {statement}. First try the release of the \
+         application that wrote it, with its SQL functions registered and declared. Otherwise add the option \
+         `--skip-entry {entry}` to drop the write, which may have been acknowledged"
     )]
-    Diverged { index: u64, cause: String },
+    Diverged { index: u64, entry: Box<LogEntries>, statement: String, cause: String },
 }
 
 /// Why the writer thread could not do a job.
@@ -69,6 +70,8 @@ pub enum CopyLost {
     Purged,
     #[error("the tables were restored in the meantime")]
     Restored,
+    #[error("the copy cannot repeat a write of log entry {index}")]
+    Diverged { index: u64 },
     #[error(transparent)]
     Apply(#[from] ApplyError),
     #[error("cannot read the log")]

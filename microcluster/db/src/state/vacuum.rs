@@ -98,6 +98,10 @@ pub(crate) fn catch_up(copy: &mut Applier, until: u64, read: &mut ReadEntries) -
         if entries.iter().any(is_restore) {
             return Err(CopyLost::Restored);
         }
-        copy.apply(&entries)?;
+        copy.apply(&entries).map_err(|error| match error {
+            // A vacuum skips nothing, and can simply be repeated.
+            ApplyError::Diverged { index, .. } => CopyLost::Diverged { index },
+            error => error.into(),
+        })?;
     }
 }

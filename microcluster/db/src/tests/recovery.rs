@@ -14,7 +14,7 @@ use crate::tests::virtual_time;
 async fn recover(dir: PathBuf) -> Result<RecoveryId, OfflineError> {
     let work = move || {
         let target = dir.join("new");
-        let (draft, outline) = Draft::copy(&dir, 1, &target)?;
+        let (draft, outline) = Draft::copy(&dir, 1, &target, &[])?;
         let nodes = BTreeMap::from([(1, peer(1)), (2, peer(2)), (3, peer(3))]);
         let mark =
             draft.recover(&outline, 1, [1].into(), nodes, |db| db.execute_batch("CREATE TABLE by_recovery(a)"))?;

@@ -20,7 +20,7 @@ use crate::backup::offline_check::BackupError;
 use crate::backup::restore_source::{SourceError, unpack};
 use crate::bulk_io;
 use crate::cluster::{members, schema};
-use crate::db::{Replay, ReplayError, check_space, level};
+use crate::db::{LogEntries, Replay, ReplayError, check_space, level};
 use crate::s3::Object;
 use crate::tasks::blocking;
 
@@ -97,6 +97,7 @@ impl BackupBucket {
             source,
             folder: folder.to_owned(),
             until_ms: at_ms,
+            skip: self.skip.clone(),
             made_at: timestamp(at_ms.unwrap_or(last_ms)),
         };
         let replayed = blocking("replay", move || moment.make(&full, downloads));
@@ -201,6 +202,7 @@ struct RestorePoint {
     source: Full,
     folder: PathBuf,
     until_ms: Option<i64>,
+    skip: Vec<LogEntries>,
     made_at: Timestamp,
 }
 
@@ -218,8 +220,8 @@ impl RestorePoint {
             return Err(BucketError::Misnamed { url: self.url.clone(), made_at: description.made_at });
         }
         bulk_io::remove_file(full).map_err(failed)?;
-        let mut replay = Replay::open(&state, schema::INTERNAL.len() as u64).map_err(not_applied)?;
-        replay.requires_all_names = description.sdk_version.is_some();
+        let (internal_max, requires_all_names) = (schema::INTERNAL.len() as u64, description.sdk_version.is_some());
+        let mut replay = Replay::open(&state, internal_max, requires_all_names, &self.skip).map_err(not_applied)?;
         while let Some(downloaded) = downloads.blocking_recv() {
             if self.apply(&mut replay, &downloaded)? {
                 break;
@@ -228,6 +230,8 @@ impl RestorePoint {
         drop(downloads);
         (description.log_term, description.log_index) = replay.position();
         description.made_at = self.made_at;
+        description.skipped_writes = replay.take_skipped();
+        description.skipped_writes.iter_mut().for_each(|write| write.kept_in.clone_from(&self.address));
         let (rows, level) = replay.finish(|db| Ok((members::all(db)?, level(db)?))).map_err(not_applied)?;
         describe_state(&mut description, rows, &level, fs::metadata(&state).map_err(failed)?.len());
         self.write(&description, &state, &backup).map_err(failed)?;

@@ -10,6 +10,7 @@ use super::status::Work;
 use super::{RETRY_DELAY, ShipError, Shipper, sleep_unless_requested};
 use crate::backup::bucket::{Full, timestamp};
 use crate::backup::create::{CreateError, check_source, take};
+use crate::cluster::rebuild::divergence_check;
 use crate::db::{self, AsInternal, Consistency, level};
 
 /// The longest time between two listings of the log.
@@ -19,13 +20,21 @@ const BACKOFF: Backoff = Backoff::new(RETRY_DELAY, Duration::from_secs(600));
 /// A backup that is dated further in the future comes from a wrong clock, and does not count.
 const AHEAD_MAX_MS: i64 = 3_600_000;
 
+/// What the newest full backup must have for the log after it to be replayed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Basis {
+    level: u64,
+    /// The index of the last repair; 0 while this member's own rows are still in doubt.
+    repaired_at: u64,
+}
+
 impl Shipper<'_> {
     /// Makes the full backups of the run until it ends. A running upload finishes first, so that a bucket that is
     /// slower than the writes still receives full backups.
     pub(super) async fn upload_full_backups(&self, mut expectation: Expectation) {
         let (mut backoff, mut requests) = (BACKOFF, self.shipping.requests.subscribe());
         loop {
-            let (level, request) = (self.level().await.ok(), *requests.borrow_and_update());
+            let (basis, request) = (self.basis().await.ok(), *requests.borrow_and_update());
             let made = self.make_due(&mut expectation).await;
             self.save(&mut expectation).await;
             self.shipping.note(Work::Full, request, made.as_ref().err());
@@ -35,7 +44,7 @@ impl Shipper<'_> {
                 () = self.ended.cancelled() => return,
                 () = sleep_unless_requested(backoff.next_delay(), &mut requests), if wait.is_none() => {}
                 () = tokio::time::sleep(wait.unwrap_or_default()), if wait.is_some() => {}
-                () = self.other_level(level), if wait.is_some() => {}
+                () = self.other_basis(basis), if wait.is_some() => {}
                 () = self.tampered(&expectation), if wait.is_some() => {}
             }
             if wait.is_some() {
@@ -44,7 +53,7 @@ impl Shipper<'_> {
         }
     }
 
-    /// Makes a full backup if the run has no recent one of the current level, or if the log after it has a gap.
+    /// Makes a full backup if the run has no recent one with the current [`Basis`], or if the log after it has a gap.
     /// Returns how long to wait.
     async fn make_due(&self, expectation: &mut Expectation) -> Result<Duration, ShipError> {
         let (db, schedule) = (&self.node.system_db, &self.shipping.schedule);
@@ -55,10 +64,12 @@ impl Shipper<'_> {
         self.save(expectation).await;
         // Also before a backup, because the bucket may be full. That backup matters more than a failed deletion.
         let deleted = self.apply_retention(old, kept).await;
-        let level = self.level().await?;
-        let newest = kept.last().filter(|full| full.run == Some(self.run));
-        if let Some(newest) = newest {
-            self.note_full(newest.made_at_ms);
+        let Basis { level, repaired_at } = self.basis().await?;
+        let newest = kept.last().filter(|full| full.run == Some(self.run) && full.index >= repaired_at);
+        match newest {
+            Some(newest) => self.note_full(newest.made_at_ms),
+            // A flush has to wait for the next one.
+            None => self.shipping.known.send_modify(|known| known.has_full = false),
         }
         let age_ms = newest.filter(|full| full.level == level).map(|full| db.internal().now_ms() - full.made_at_ms);
         let age = age_ms.filter(|age| *age > -AHEAD_MAX_MS).map(|age| Duration::from_millis(age.max(0).unsigned_abs()));
@@ -104,15 +115,23 @@ impl Shipper<'_> {
         Ok(())
     }
 
-    async fn level(&self) -> Result<u64, db::Error> {
-        Ok(Full::level_of(&self.node.system_db.read(Consistency::Local, level).await?.all_kinds().collect()))
+    async fn basis(&self) -> Result<Basis, db::Error> {
+        let db = &self.node.system_db;
+        let level = Full::level_of(&db.read(Consistency::Local, level).await?.all_kinds().collect());
+        let repaired_at = divergence_check::repaired_at(db).await?;
+        Ok(Basis { level, repaired_at: if db.internal().divergence().is_known() { 0 } else { repaired_at } })
     }
 
-    /// Returns when the level of the cluster changes.
-    async fn other_level(&self, known: Option<u64>) {
-        let mut changes = self.node.system_db.watch(["core_schema"]);
-        while self.level().await.ok() == known {
-            if changes.changed().await.is_err() {
+    /// Returns after a repair, or when the level of the cluster changes.
+    async fn other_basis(&self, known: Option<Basis>) {
+        let mut changes = self.node.system_db.watch(["core_schema", "core_cluster_settings"]);
+        let mut divergence = self.node.system_db.internal().divergence().subscribe();
+        while self.basis().await.ok() == known {
+            let is_open = tokio::select! {
+                changed = changes.changed() => changed.is_ok(),
+                changed = divergence.changed() => changed.is_ok(),
+            };
+            if !is_open {
                 return std::future::pending().await;
             }
         }

@@ -59,13 +59,17 @@ pub(super) fn expired(fulls: &[Full], schedule: &BackupSchedule, now_ms: i64) ->
     too_old(&fulls.iter().map(|full| full.made_at_ms).collect::<Vec<_>>(), schedule, now_ms)
 }
 
-/// Retention keeps the number of backups in the schedule, and also the time that this number covers: restores, upgrades
-/// and gaps cause extra backups, which must not shorten that time.
+/// Retention keeps the number of backups in the schedule, and also the time that this number covers: restores,
+/// upgrades, repairs and gaps cause extra backups, which must not make another one expire early.
 fn too_old(times_ms: &[i64], schedule: &BackupSchedule, now_ms: i64) -> usize {
-    let covered = schedule.interval.saturating_mul(u32::try_from(schedule.kept - 1).unwrap_or(u32::MAX));
-    let since_ms = now_ms.saturating_sub(i64::try_from(covered.as_millis()).unwrap_or(i64::MAX));
-    let replaced = times_ms.iter().rposition(|time_ms| *time_ms <= since_ms).unwrap_or(0);
-    replaced.min(times_ms.len().saturating_sub(schedule.kept))
+    let last_before = |intervals: usize| {
+        let age = schedule.interval.saturating_mul(u32::try_from(intervals).unwrap_or(u32::MAX));
+        let since_ms = now_ms.saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
+        times_ms.iter().rposition(|time_ms| *time_ms <= since_ms)
+    };
+    let replaced = last_before(schedule.kept - 1).unwrap_or(0);
+    let aged = last_before(schedule.kept).map_or(0, |last| last + 1);
+    replaced.min(aged).min(times_ms.len().saturating_sub(schedule.kept))
 }
 
 #[cfg(test)]
@@ -83,6 +87,8 @@ mod tests {
         assert_eq!(too_old(&[], 30), 0);
         assert_eq!(too_old(&[0, 10, 20, 30], 30), 1);
         assert_eq!(too_old(&[0, 10, 20, 27, 28, 29, 30], 30), 1, "extra backups");
+        assert_eq!(too_old(&[0, 2, 12, 22], 22), 0, "an extra backup has shifted the schedule");
+        assert_eq!(super::too_old(&[0, 2000], &schedule.clone().kept(1), 3000), 0, "the only scheduled backup");
         assert_eq!(too_old(&[0, 10, 20, 30], 9999), 1, "a clock that is far ahead");
         assert_eq!(too_old(&[0, 9999, 20, 30, 40, 50], 50), 3, "a backup by such a clock");
     }

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, bail};
 use clap::Args;
-use microcluster::db::rusqlite;
+use microcluster::db::{LogEntries, rusqlite};
 use microcluster::{BackupBucket, Restorable, describe_backup};
 use microcluster_client::Timestamp;
 use tempfile::TempDir;
@@ -29,6 +29,10 @@ pub(in crate::cli) struct RestorePoint {
     /// Decrypt the backups with the key in this file (S3 only)
     #[arg(long, value_name = "FILE")]
     backup_key: Option<PathBuf>,
+    /// Drop the writes in these log entries that this binary cannot apply (S3 only); copy the value from the error.
+    /// INDEX can be a range, FIRST-LAST. Can be repeated
+    #[arg(long, value_name = "CLUSTER:TERM:INDEX")]
+    skip_entry: Vec<LogEntries>,
 }
 
 /// A file on this machine: the one that the command names, or a temporary one with a state from S3.
@@ -44,8 +48,12 @@ impl RestorePoint {
             if self.at.is_some() {
                 bail!(Usage::new("a backup file holds a single point in time; --at needs s3://BUCKET/PREFIX"));
             }
+            if !self.skip_entry.is_empty() {
+                bail!(Usage::new("a backup file has no log; --skip-entry needs s3://BUCKET/PREFIX"));
+            }
             return Ok(LocalFile { path: source.to_owned(), _folder: None });
         };
+        let bucket = self.skip_entry.iter().cloned().fold(bucket, BackupBucket::skipping);
         let folder = private_folder()?;
         let mut progress = ProgressLine::new("downloaded", None);
         let show = move |bytes, total| {
@@ -53,7 +61,13 @@ impl RestorePoint {
             progress.show(bytes);
         };
         let path = bucket.fetch_with_total(self.at, folder.path(), show).await?;
-        let sqlite = describe_backup(&path)?.and_then(|backup| backup.schema.get("sqlite").copied());
+        let description = describe_backup(&path)?;
+        let skipped = description.as_ref().map_or(&[][..], |backup| &backup.skipped_writes);
+        skipped.iter().for_each(|write| note(&format!("Warning: {write}.")));
+        if skipped.is_empty() && !self.skip_entry.is_empty() {
+            note("--skip-entry has dropped nothing, because no write fails in those entries");
+        }
+        let sqlite = description.and_then(|backup| backup.schema.get("sqlite").copied());
         if !bucket.is_file() && sqlite.is_some_and(|then| then < u64::from(rusqlite::version_number().unsigned_abs())) {
             note(&format!(
                 "the cluster had an older SQLite at that time; its log was replayed with SQLite {}, so a statement \
@@ -67,7 +81,9 @@ impl RestorePoint {
     /// These flags, for a command that an error proposes.
     pub fn flags(&self) -> String {
         let at = self.at.map(|at| format!(" --at {at}"));
-        at.into_iter().chain(self.backup_key.iter().map(|key| format!(" --backup-key {}", key.display()))).collect()
+        let key = self.backup_key.as_ref().map(|key| format!(" --backup-key {}", key.display()));
+        let skipped = self.skip_entry.iter().map(|entries| format!(" --skip-entry {entries}"));
+        at.into_iter().chain(key).chain(skipped).collect()
     }
 }
 

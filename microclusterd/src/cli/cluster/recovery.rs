@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, bail};
+use clap::Args;
+use microcluster::db::LogEntries;
 use microcluster::{App, PreparedRecovery, RaftMember, Recovery, yaml};
 use microcluster_client::{Role, text};
 use microcluster_db::internal::support::tasks::blocking;
@@ -32,10 +34,22 @@ On a terminal the list opens in $VISUAL, $EDITOR or vi. Otherwise it is read fro
 /// Most bytes of a list of members.
 const TEXT_BYTES_MAX: usize = 4 << 20;
 
+/// The flags of the command.
+#[derive(Debug, Args)]
+pub struct Edit {
+    /// Drop the writes in these log entries that this binary cannot apply; copy the value from the error. INDEX can be
+    /// a range, FIRST-LAST. Can be repeated
+    #[arg(long, value_name = "CLUSTER:TERM:INDEX")]
+    skip_entry: Vec<LogEntries>,
+}
+
 /// Recovers the cluster on the member of a state directory.
-pub async fn run(app: &App) -> anyhow::Result<()> {
+pub async fn run(app: &App, Edit { skip_entry }: Edit) -> anyhow::Result<()> {
     tell("Copying the database and its log …");
-    let prepared = app.prepare_recovery().await?;
+    let prepared = app.prepare_recovery_skipping(skip_entry.clone()).await?;
+    if !skip_entry.is_empty() && prepared.skipped_writes().is_empty() {
+        note("--skip-entry drops nothing, because no write fails in those entries");
+    }
     for warning in prepared.warnings() {
         note(&format!("Warning: {warning}."));
     }
@@ -48,6 +62,9 @@ pub async fn run(app: &App) -> anyhow::Result<()> {
     .context("cannot read the member list")??;
     tell("Writing the backup and the recovery archive …");
     let recovery = prepared.commit(members).await?;
+    for write in &recovery.skipped_writes {
+        note(&format!("Warning: {write}."));
+    }
     advise(&report(&recovery, &present))
 }
 
@@ -96,6 +113,10 @@ fn draft(prepared: &PreparedRecovery) -> anyhow::Result<String> {
     );
     for warning in prepared.warnings() {
         writeln!(text, "# WARNING: {warning}.")?;
+    }
+    for write in prepared.skipped_writes() {
+        let (index, statement) = (write.first_index, &write.statement);
+        writeln!(text, "# WARNING: this drops the writes from log entry {index} on that fail in {statement:?}.")?;
     }
     text += "#\n# Give the surviving members the role voter (or stand-by), and the lost members the role spare.\n\
              # You can also change addresses. Do not change names or IDs, and keep every member in the list.\n";

@@ -23,7 +23,7 @@ pub struct Repair {
     /// The member whose data is correct
     #[arg(long, value_name = "NAME", required_unless_present = "dismiss")]
     from: Option<Name>,
-    /// Only dismiss the warnings about earlier repairs; the old databases stay
+    /// Only dismiss the warnings about earlier repairs and skipped writes; the old databases stay
     #[arg(long, conflicts_with = "from")]
     dismiss: bool,
     /// How long to wait for the repair to finish

@@ -60,6 +60,7 @@ impl Applier {
         };
         // Before the rollback, which forgets the statements of the request.
         let may_be_in_any_order = self.executor.may_be_in_any_order(&failure);
+        let statement = self.executor.take_failed_statement();
         self.roll_back()?;
         if may_be_in_any_order {
             if let Ok(outcome) = self.run_in_transaction(request, place, true)? {
@@ -67,7 +68,7 @@ impl Applier {
             }
             self.roll_back()?;
         }
-        let failure = if self.has_contradiction { self.diverge(place.log_id.index, failure)? } else { failure };
+        let failure = if self.has_contradiction { self.diverge(place, statement, failure)? } else { failure };
         self.record_failure(request, place.log_id.index, failure)
     }
 

@@ -51,7 +51,7 @@ pub use registrations::{declare_deterministic, declared_names, register_function
 pub(crate) use registrations::{install_declared, install_for_reads};
 pub(in crate::state) use string_functions::{Bound, Deadline, install as install_texts};
 pub(crate) use unlisted_use::UnlistedUse;
-pub(crate) use unlisted_use::unknown_name;
+pub(crate) use unlisted_use::{lacks_read_name, unknown_name};
 
 /// SQLite's date functions, which take modifiers.
 pub(crate) const DATE_FUNCTIONS: &[&str] = &["date", "time", "datetime", "julianday", "unixepoch", "strftime"];

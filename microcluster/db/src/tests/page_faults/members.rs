@@ -45,7 +45,7 @@ fn a_lone_member_fails_only_what_meets_the_damage_until_it_is_salvaged() {
         cluster.restart(1).await;
         until("a restart finds the damage again", async || cluster.db(1).internal().corruption().is_known()).await;
         cluster.kill(1).await;
-        let error = Draft::copy(cluster.dir(1), 1, &cluster.dir(1).join("draft")).unwrap_err().to_string();
+        let error = Draft::copy(cluster.dir(1), 1, &cluster.dir(1).join("draft"), &[]).unwrap_err().to_string();
         assert!(error.contains("microctl cluster salvage"), "{error}");
         cluster.start(1).await;
         cluster.db(1).internal().replica_check().run().await.unwrap_err();

@@ -10,11 +10,14 @@ use crate::cluster::local::LocalMember;
 use crate::cluster::operations::events;
 use crate::cluster::operations::upgrade::Upgrades;
 use crate::cluster::tables::comparison::{Rows, StoredComparison};
-use crate::db::{self, AsInternal, Comparison, Consistency, Divergence, Level, Verdict};
+use crate::cluster::tables::settings;
+use crate::db::{self, AsInternal, Comparison, Consistency, Database, Divergence, Level, Verdict};
 use crate::supervisor::Task;
 
 /// The maximum delay from startup to the first comparison, so that it also runs on a daemon that restarts daily.
 const VERIFY_FIRST: Duration = Duration::from_secs(600);
+/// The setting for [`repaired_at`].
+const REPAIRED_AT: &str = "repaired_at";
 
 /// Compares the members once per `interval` while this member leads, until the tasks are stopped.
 pub(crate) async fn detect_divergence(
@@ -108,11 +111,30 @@ pub(super) async fn adopt(local: &LocalMember, comparison: &StoredComparison) ->
     match (own.rows, database.divergence().is_known()) {
         (Rows::Wrong, false) => {
             let reason = format!("its content differed from that of the other members at log entry {}", own.index);
-            database.mark_diverged(own.index, reason).await
+            database.mark_diverged(own.index, reason).await?;
+            note_repair(local, own.index).await
         }
-        (Rows::Correct, true) => database.accept_replica(own.index).await,
+        (Rows::Correct, true) => {
+            note_repair(local, own.index).await?;
+            database.accept_replica(own.index).await
+        }
         _ => Ok(()),
     }
+}
+
+/// The log index of the last comparison that has decided whose rows are correct. An earlier backup may have other rows,
+/// or be followed by a write that no member could repeat.
+pub async fn repaired_at(database: &Database) -> Result<u64, db::Error> {
+    let rows = database.read(Consistency::Local, settings::all).await?.unwrap_or_default();
+    Ok(rows.get(REPAIRED_AT).and_then(|index| index.parse().ok()).unwrap_or(0))
+}
+
+async fn note_repair(local: &LocalMember, index: u64) -> Result<(), db::Error> {
+    // Each write to the settings makes the members adopt the comparison again.
+    if repaired_at(&local.system_db).await? < index {
+        local.system_db.execute(settings::PUT, (REPAIRED_AT, index.to_string())).await?;
+    }
+    Ok(())
 }
 
 /// Adopts each stored comparison, and adds an event when this member diverges.

@@ -4,7 +4,7 @@ use microcluster_client::{DivergenceReport, ReplacedReplica};
 
 use crate::cluster::local::LocalMember;
 use crate::cluster::operations::rebuild::divergence_check;
-use crate::cluster::tables::settings;
+use crate::cluster::tables::{settings, skipped_writes};
 use crate::db::{self, AsInternal, Consistency};
 use crate::error::Error;
 use crate::state_dir::{FileError, StateDir};
@@ -24,6 +24,8 @@ impl LocalMember {
             report.differing.insert(member.name.clone(), member.tables.iter().cloned().collect());
         }
         let settings = self.system_db.read(Consistency::Local, settings::all).await?.unwrap_or_default();
+        report.skipped = skipped_writes::all(&settings)
+            .map_err(|error| Error::internal("cannot list the skipped writes").caused_by(error))?;
         let dismissed = settings.get(DISMISSED).and_then(|index| index.parse().ok()).unwrap_or(0);
         let (dir, id) = (self.dir.clone(), self.id);
         let replaced = blocking("earlier rebuilds", move || replaced_replicas(&dir, id, dismissed)).await?;
@@ -32,9 +34,10 @@ impl LocalMember {
         Ok(report)
     }
 
-    /// Dismisses the warnings about all members' earlier rebuilds.
+    /// Dismisses the warnings about all members' earlier rebuilds, and about skipped writes.
     pub async fn dismiss_replaced_replicas(&self) -> Result<(), db::Error> {
         self.system_db.linearize().await?;
+        self.system_db.execute(skipped_writes::DISMISS, ()).await?;
         self.system_db.execute(settings::PUT, (DISMISSED, self.system_db.seen_index().to_string())).await.map(drop)
     }
 }

@@ -76,7 +76,7 @@ async fn in_closure(db: &Database, sql: &'static str) -> Result<u64, Error> {
 }
 
 async fn interactively(db: &Database, sql: &'static str) -> Result<u64, Error> {
-    let mut tx = db.begin().await.unwrap();
+    let tx = db.begin().await.unwrap();
     let result = tx.execute(sql, ()).await;
     tx.commit().await.unwrap();
     result

@@ -161,7 +161,8 @@ fn definitions(connection: &Connection, has_temporary: bool) -> Result<Vec<(Stri
         let mut select = connection.prepare(&sql)?;
         let mut rows = select.query([])?;
         while let Some(row) = rows.next()? {
-            let text = |column| Ok::<_, Error>(String::from_utf8_lossy(row.get_ref(column)?.as_bytes()?).into_owned());
+            let text =
+                |column: usize| Ok::<_, Error>(String::from_utf8_lossy(row.get_ref(column)?.as_bytes()?).into_owned());
             definitions.push((text(0)?, text(1)?));
         }
     }

@@ -181,13 +181,22 @@ impl UnlistedUse {
 
 /// If SQLite's `message` says that it lacks a name which another member may have: the message for the client.
 pub(crate) fn unknown_name(message: &str) -> Option<String> {
-    let (_, name) = UNKNOWN.iter().find_map(|start| message.split_once(start))?;
-    let name = name.split(|c: char| c.is_whitespace() || c == '(').next()?.to_ascii_lowercase();
+    let name = lacking_name(message)?;
     if is_only_for_reads(&name) {
         return Some(format!("{message}: it is registered only for reads; {}", remedy(&name)));
     }
     // With a schema, it is the missing parent of a foreign key, which the request may create later.
     (!name.starts_with("main.")).then(|| message.to_owned())
+}
+
+/// Whether SQLite's `message` says that it lacks a name which this process has only for reads.
+pub(crate) fn lacks_read_name(message: &str) -> bool {
+    lacking_name(message).is_some_and(|name| is_only_for_reads(&name))
+}
+
+fn lacking_name(message: &str) -> Option<String> {
+    let (_, name) = UNKNOWN.iter().find_map(|start| message.split_once(start))?;
+    Some(name.split(|c: char| c.is_whitespace() || c == '(').next()?.to_ascii_lowercase())
 }
 
 /// The column `rank` of a full-text table calls `bm25()`, or the function that the table is configured with.

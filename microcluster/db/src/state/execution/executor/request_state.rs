@@ -47,6 +47,7 @@ pub(super) struct RequestState {
     pub writes_schema: bool,
     pub virtual_tables: Vec<VirtualTable>,
     pub sequences: Option<Sequences>,
+    pub failed_statement: Option<String>,
     /// Other statements follow the failed one.
     pub has_more: bool,
     /// No statement has failed, and only the checks at the end of the request remain.
@@ -95,6 +96,11 @@ impl Executor {
     /// Whether the last script failed before its last statement.
     pub fn has_unrun_statements(&self) -> bool {
         self.request_state.borrow().has_more
+    }
+
+    /// The statement at which the last request has failed.
+    pub fn take_failed_statement(&self) -> Option<String> {
+        self.request_state.borrow_mut().failed_statement.take()
     }
 
     /// Whether all statements of the last request have succeeded. It may still have failed a check at its end.

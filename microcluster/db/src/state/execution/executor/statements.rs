@@ -72,6 +72,17 @@ impl Executor {
         scope: Scope,
         collected: &mut Collected,
     ) -> Result<(), Stop> {
+        let ran = self.try_statement(index, statement, scope, collected);
+        ran.inspect_err(|_| self.request_state.borrow_mut().failed_statement = Some(statement.sql.clone()))
+    }
+
+    fn try_statement(
+        &self,
+        index: u64,
+        statement: &Statement,
+        scope: Scope,
+        collected: &mut Collected,
+    ) -> Result<(), Stop> {
         if index > 0 && operation::should_stop() {
             return Err(interrupted().into());
         }
@@ -155,6 +166,7 @@ impl Executor {
                 Err(stop) if self.rules.get() == Rules::First => return Err(stop),
                 Err(stop) => {
                     self.request_state.borrow_mut().has_more = script.has_more();
+                    self.request_state.borrow_mut().failed_statement = Some(script.current().to_owned());
                     let place = match &stop {
                         Stop::Sqlite(error) => script.place(Some(error)),
                         Stop::Failure(_) => script.place(None),
