@@ -71,7 +71,7 @@ fn round_trip(seed: u64) -> usize {
     let expected = contents(&state);
 
     let replayed = dir.path().join("replayed.db");
-    let mut replay = Replay::open(&replayed, u64::MAX).unwrap();
+    let mut replay = Replay::open(&replayed, u64::MAX, false, &[]).unwrap();
     for segment in member.log.chunks(7) {
         assert!(!replay.apply(chunk::encode(segment).into(), None).unwrap(), "{context}");
     }
