@@ -15,6 +15,7 @@ mod caller;
 mod connection_user;
 mod context;
 mod cors;
+mod disconnect;
 mod dispatch;
 mod envelope;
 mod extract;
@@ -47,6 +48,8 @@ pub use caller::{Caller, ClientAddress, ClientCertificates, Notification};
 pub(crate) use connection_user::ConnectionUser;
 pub(crate) use context::RequestContext;
 pub(crate) use cors::{AllowedOrigin, OriginError};
+#[cfg(feature = "internal")]
+pub use disconnect::Disconnect;
 pub(crate) use dispatch::other_listeners::OtherListeners;
 pub(crate) use dispatch::{Api, allow_header};
 pub(crate) use envelope::{enveloped, fit_to_status};
@@ -73,8 +76,8 @@ pub(crate) use release_signal::ReleaseSignal;
 pub(crate) use request_scope::RequestScope;
 pub(crate) use route::Access as CoreAccess;
 pub(crate) use route::{
-    AcceptedClient, AccessCheck, Connection, ErrorForm, Handler, Head, ListenerKind, Owner, Peer, Phase, Route,
-    Tracking, WhileStopping, erase, takes_raw_body,
+    AcceptedClient, AccessCheck, BodyRules, Capacity, Confirmation, Connection, ErrorForm, Handler, Head, ListenerKind,
+    OnDisconnect, Owner, Peer, Phase, Placement, Route, Tracking, Visibility, WhileStopping, erase, takes_raw_body,
 };
 pub(crate) use route_table::description::Description;
 #[cfg(any(test, feature = "test-util"))]

@@ -189,7 +189,7 @@ pub use self::{
 // For the other crates of this workspace.
 #[doc(hidden)]
 #[cfg(feature = "internal")]
-pub use api::WatchDeadline;
+pub use api::{Disconnect, WatchDeadline};
 #[doc(hidden)]
 #[cfg(feature = "internal")]
 pub use backup::{NewFile, copy_sqlite_file};

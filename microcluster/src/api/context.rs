@@ -10,9 +10,11 @@ use http::header::USER_AGENT;
 use http::request::Parts;
 use http::{Extensions, HeaderValue, Method, Uri};
 use microcluster_client::NOTIFICATION_USER_AGENT;
+use microcluster_client::internal::CallScope;
 
 use super::auth::revocation::Revocation;
 use super::caller::{Caller, ClientAddress, ClientCertificates, Notification};
+use super::disconnect::Disconnect;
 use super::origin_policy::OriginPolicy;
 use super::release_signal::ReleaseSignal;
 use super::route::{Connection, Peer};
@@ -44,6 +46,10 @@ pub(crate) struct RequestContext {
     pub wants_framed_chunks: bool,
     /// Set once the request has passed the access checks.
     pub revocation: Option<Revocation>,
+    /// Counts the possible effects of an application's request that has passed the access checks.
+    pub calls: Option<Arc<CallScope>>,
+    /// Set for an application's handler that continues without its client.
+    pub disconnect: Option<Disconnect>,
     pub body_max: BodySizeLimit,
     /// How long a body that is collected in memory may take, unless it keeps arriving.
     pub body_timeout: Duration,

@@ -35,7 +35,7 @@ use super::limits::admission_control::{is_member, is_reserved};
 use super::limits::unread_body::Unread;
 use super::origin_policy::OriginPolicy;
 use super::release_signal::ReleaseSignal;
-use super::route::{Connection, ListenerKind, Peer, Route};
+use super::route::{Capacity, Connection, ListenerKind, Peer, Route, Visibility};
 use super::route_table::{health_routes, table};
 use super::stages::{self, Exchange};
 use crate::cluster::Credential;
@@ -160,7 +160,9 @@ impl Api {
         let route = self.fixed.get(request.uri().path()).and_then(|routes| routes.route(request.method()));
         // A Raft transport can move only once, and may arrive before this member has started or trusts its sender.
         let may_be_transport = connection.certificate.is_some() && request.headers().contains_key(UPGRADE);
-        route.is_some_and(|route| route.reserved && may_be_transport || is_reserved(route, &self.state, connection))
+        route.is_some_and(|route| {
+            route.capacity == Capacity::Reserved && may_be_transport || is_reserved(route, &self.state, connection)
+        })
     }
 
     /// Responds to one request once `ready` has completed, and passes the response through `finish`. Errors are
@@ -228,6 +230,8 @@ impl Api {
             caller: None,
             user: None,
             revocation: None,
+            calls: None,
+            disconnect: None,
             accepted: None,
             origins: self.origins.clone(),
             body_meter: None,
@@ -275,7 +279,7 @@ impl PathRoutes {
         unread: &mut Unread,
     ) -> Response {
         // Without a subscriber, `tracing` would pass each span to the `log` crate, as an error.
-        let span = if route.traced && LevelFilter::current() != LevelFilter::OFF {
+        let span = if route.visibility != Visibility::Hidden && LevelFilter::current() != LevelFilter::OFF {
             span(context, request)
         } else {
             Span::none()
@@ -296,7 +300,7 @@ impl PathRoutes {
                 error_causes::show(&mut response, shown);
             }
         }
-        if route.leader && context.connection.forwarded_over.is_some() {
+        if route.placement.is_leader() && context.connection.forwarded_over.is_some() {
             mark_handled(&mut response);
         }
         response

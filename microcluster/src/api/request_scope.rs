@@ -6,9 +6,12 @@ use microcluster_client::internal::CallScope;
 use parking_lot::Mutex;
 
 use super::auth::revocation::Revocation;
+use super::context::RequestContext;
 use super::slots::Admitted;
 use crate::db::{Authorization, Requester};
-use crate::memory_budget::RequestMemory;
+use crate::fair_share::ClientKey;
+use crate::memory_budget::{Bound, RequestMemory};
+use crate::state::State;
 
 tokio::task_local! {
     static CURRENT: Grant;
@@ -31,6 +34,23 @@ pub(super) struct Grant {
     pub revocation: Option<Revocation>,
 }
 
+/// The parts of a request's scope that its work keeps in another task, where no task-local has them.
+pub(super) struct GuardedWork {
+    calls: Option<Arc<CallScope>>,
+    client: Mutex<Option<ClientKey>>,
+}
+
+impl GuardedWork {
+    pub fn of(context: &RequestContext) -> GuardedWork {
+        GuardedWork { calls: context.calls.clone(), client: Mutex::default() }
+    }
+
+    /// Sets the client whose shares the work uses.
+    pub fn count_against(&self, client: Option<ClientKey>) {
+        *self.client.lock() = client;
+    }
+}
+
 impl RequestScope {
     /// All parts are empty outside of a request, except for the description of a job.
     pub(super) fn current() -> RequestScope {
@@ -42,8 +62,16 @@ impl RequestScope {
         }
     }
 
-    pub(super) fn is_entered() -> bool {
-        CURRENT.try_with(|_| ()).is_ok()
+    /// The scope for [`Revocation::guard`]. In another task, the work may outlive the request, so it gets a memory
+    /// account of its own.
+    pub(super) fn of_guarded_work(revocation: &Revocation, state: &State) -> RequestScope {
+        let mut scope = RequestScope::current().revoked_by(revocation);
+        let is_other_task = CURRENT.try_with(|_| ()).is_err();
+        if is_other_task && let Some(client) = *revocation.guarded_work().client.lock() {
+            scope.requester.key = Some(client);
+            scope.memory = RequestMemory::new(state.budgets().memory.charge(Some(client)), Bound::None, 0).ok();
+        }
+        scope
     }
 
     /// The scope for a stream or a WebSocket, which outlives its handler: the request's memory and authorization, and
@@ -59,7 +87,7 @@ impl RequestScope {
     /// Ties the scope's writes and SQL permissions to this access.
     pub fn revoked_by(mut self, revocation: &Revocation) -> RequestScope {
         self.requester.writes = Some(Arc::clone(revocation.writes()));
-        self.calls = self.calls.or_else(|| revocation.calls().cloned());
+        self.calls = self.calls.or_else(|| revocation.guarded_work().calls.clone());
         self.grant.revocation = Some(revocation.clone());
         self.authorized_by(revocation)
     }

@@ -1,6 +1,7 @@
 //! The route type: path, method, listeners, access rules and handler.
 
 pub(super) mod operation;
+mod policy;
 
 use std::any::type_name;
 use std::borrow::Cow;
@@ -29,6 +30,7 @@ use crate::fair_share::ClientKey;
 use crate::runtimes::WatchedHandler;
 use crate::state::State;
 use operation::Operation;
+pub(crate) use policy::{BodyRules, Capacity, Confirmation, OnDisconnect, Placement, Visibility};
 
 /// The kind of a listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -257,39 +259,19 @@ pub(crate) struct Route {
     /// The version of the cluster's own tables that the handler needs.
     pub since: Option<u64>,
     pub stop: WhileStopping,
-    /// Only the leader runs the handler. Other members forward the request.
-    pub leader: bool,
-    /// Replaces the usual way to the leader, for a request with its own rules for retries.
-    pub forwarder: Option<Forwarder>,
-    /// With `?target=NAME` that member runs the handler. Other members forward the request.
-    pub target: bool,
+    pub placement: Placement,
     /// Ensures that the warning about an ignored target is logged only once.
     pub target_warning: Arc<Once>,
-    /// Whether its concurrent requests are limited. False for the routes with which members and operators keep an
-    /// overloaded cluster running.
-    pub bounded: bool,
-    /// Served on the control runtime and in reserve connection slots, to members and the control socket, or to all
-    /// clients if the route is open. The handler must be quick and must not run application code.
-    pub reserved: bool,
-    /// The maximum body size in bytes.
-    pub body_max: usize,
-    /// `None` for the listener's default.
-    pub body_timeout: Option<Duration>,
-    /// The handler may collect its body with code that has no timeout, such as axum's extractors.
-    pub may_collect_body: bool,
-    /// The objects of a JSON body become structs, not maps, so the body needs less of the memory budget.
-    pub has_typed_body: bool,
-    /// The handler continues when the client hangs up.
-    pub detached: bool,
+    pub on_disconnect: OnDisconnect,
+    pub confirmation: Confirmation,
+    pub capacity: Capacity,
+    pub body: BodyRules,
     /// A repetition does no harm, so an effect changes no status.
     pub is_idempotent: bool,
     pub tracking: Tracking,
-    /// A core route that operators and members need during an outage, so its caller need not be confirmed first.
-    pub works_without_quorum: bool,
     /// How long the handler may take.
     pub timeout: Option<Duration>,
-    /// Requests have a span in the log. Off for routes with a high rate.
-    pub traced: bool,
+    pub visibility: Visibility,
     /// The response can contain keys or tokens, so the audit log records reads too.
     pub has_secrets: bool,
     pub handler: Handler,
@@ -310,12 +292,6 @@ pub(super) const UNIX: &[ListenerKind] = &[ListenerKind::Unix];
 impl Route {
     pub(super) fn is_core(&self) -> bool {
         self.owner == Owner::CoreApi
-    }
-
-    /// Whether the route is an operation of the cluster. It runs to completion, with its hooks, even if it revokes its
-    /// own caller.
-    pub(super) fn is_operation(&self) -> bool {
-        self.detached && self.is_core()
     }
 
     /// Whether the route needs authentication and admits some users.

@@ -16,7 +16,8 @@ use tower::{Service, ServiceExt};
 use super::access::Access;
 use super::layers::Layers;
 use crate::api::{
-    self, BODY_MAX, ErrorForm, ListenerKind, Operation, Owner, Phase, Route, Tracking, WhileStopping, erase,
+    self, BODY_MAX, BodyRules, Capacity, Confirmation, ErrorForm, ListenerKind, OnDisconnect, Operation, Owner, Phase,
+    Placement, Route, Tracking, Visibility, WhileStopping, erase,
 };
 use crate::error::Error;
 use crate::state::State;
@@ -44,8 +45,7 @@ pub struct Action {
     pub(super) gates: Layers,
     /// `None` for that of the resources.
     pub(super) access: Option<Access>,
-    pub(super) target: bool,
-    pub(super) leader: bool,
+    pub(super) placement: Placement,
     before_init: bool,
     is_idempotent: bool,
     tracking: Tracking,
@@ -139,14 +139,14 @@ impl Action {
     /// Lets clients choose the member that runs the action with `?target=NAME`. Other members forward the request,
     /// including WebSockets.
     pub fn proxy_target(self) -> Action {
-        Action { target: true, leader: false, ..self }
+        Action { placement: Placement::Target, ..self }
     }
 
     /// Runs the action on the leader. Other members forward the request, including WebSockets.
     ///
     /// This is no lock: a handler continues after a change of leader, while the new leader starts others.
     pub fn leader_only(self) -> Action {
-        Action { target: false, leader: true, ..self }
+        Action { placement: Placement::Leader(None), ..self }
     }
 
     /// Declares effects that the daemon cannot see: the handler runs programs, writes files, spawns tasks or uses the
@@ -157,7 +157,7 @@ impl Action {
         let handler: api::Handler = Arc::new(move |request, state| {
             // Through the request, because a middleware may run the handler in another task.
             let context = api::RequestContext::of(request.extensions()).ok();
-            Effect::begin_in(context.and_then(|context| context.revocation.as_ref()?.calls().cloned()));
+            Effect::begin_in(context.and_then(|context| context.calls.clone()));
             inner(request, state)
         });
         Action { handler, ..self }
@@ -296,8 +296,7 @@ impl Action {
         Action {
             handler,
             access: None,
-            target: false,
-            leader: false,
+            placement: Placement::Here,
             before_init: false,
             is_idempotent: false,
             tracking: if takes_once { Tracking::InTransaction } else { Tracking::None },
@@ -324,8 +323,20 @@ impl Action {
         listeners: &[ListenerKind],
     ) -> Route {
         let (access, users, check) = access.into_parts();
+        let (on_disconnect, confirmation) = match method {
+            None | Some(Method::GET) => (OnDisconnect::Cancel, Confirmation::WithData),
+            Some(_) if self.placement.may_forward() => (OnDisconnect::Continue, Confirmation::AlsoIfForwarded),
+            Some(_) => (OnDisconnect::Continue, Confirmation::WithData),
+        };
+        let visibility = match (self.traced, self.tracking.is_tracked()) {
+            (false, _) => Visibility::Hidden,
+            // A tracked request is listed once it has its record, so that its repetitions are not.
+            (true, true) => Visibility::Logged,
+            (true, false) => Visibility::Listed,
+        };
         Route {
-            detached: method.as_ref().is_some_and(|method| *method != Method::GET),
+            on_disconnect,
+            confirmation,
             method,
             path: Cow::Owned(path),
             listeners: Cow::Owned(listeners.to_vec()),
@@ -333,26 +344,24 @@ impl Action {
             users,
             check,
             preflight: None,
-            forwarder: None,
             is_idempotent: self.is_idempotent,
             tracking: self.tracking.clone(),
             phase: if self.before_init { Phase::Always } else { Phase::Current },
             since: None,
             owner: Owner::Application,
-            bounded: true,
-            reserved: false,
+            capacity: Capacity::Shared,
             stop: if self.during_shutdown { WhileStopping::Allowed } else { WhileStopping::Rejected },
-            leader: self.leader,
-            target: self.target,
+            placement: self.placement,
             target_warning: Arc::new(Once::new()),
-            body_max: self.body_max.unwrap_or(BODY_MAX),
-            body_timeout: self.body_timeout,
-            may_collect_body: !self.takes_raw_body,
-            has_typed_body: self.has_typed_body,
+            body: BodyRules {
+                bytes_max: self.body_max.unwrap_or(BODY_MAX),
+                timeout: self.body_timeout,
+                may_be_collected: !self.takes_raw_body,
+                is_typed: self.has_typed_body,
+            },
             timeout: self.timeout,
-            traced: self.traced,
+            visibility,
             has_secrets: false,
-            works_without_quorum: false,
             watched: None,
             handler: self.gates.around(api::with_tracking(&self.tracking, self.handler.clone()), false),
             errors: self.errors.clone(),

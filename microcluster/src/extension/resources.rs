@@ -219,7 +219,7 @@ impl Resources {
 
     /// The path of the first action that may run on another member than the one that gets the request.
     pub(super) fn forwarded(&self) -> Option<String> {
-        self.first_path(|action| self.proxies_target || action.target || action.leader)
+        self.first_path(|action| self.proxies_target || action.placement.may_forward())
     }
 
     /// The path of the first action that is only for members.
@@ -268,7 +268,9 @@ impl Resources {
     fn with_defaults(&self, action: &Action) -> Action {
         let mut action = action.clone();
         action.body_max = action.body_max.or(self.body_max);
-        action.target |= self.proxies_target && !action.leader;
+        if self.proxies_target && !action.placement.is_leader() {
+            action.placement = api::Placement::Target;
+        }
         action
     }
 

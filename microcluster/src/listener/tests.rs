@@ -404,7 +404,7 @@ async fn mounted(server: &Server, limits: Limits, handler: Handler) -> ([Listene
         path: "/".into(),
         access: CoreAccess::Open,
         phase: Phase::Always,
-        may_collect_body: true,
+        body: crate::api::BodyRules { may_be_collected: true, ..Default::default() },
         handler,
         ..table().into_iter().find(|route| route.path == "/core/1.0").unwrap()
     };

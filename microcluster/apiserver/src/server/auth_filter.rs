@@ -9,7 +9,7 @@ use microcluster::axum::http::header::AUTHORIZATION;
 use microcluster::axum::http::request::Parts;
 use microcluster::axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use microcluster::axum::response::{IntoResponse as _, Response};
-use microcluster::{Caller, ClientAddress, ClientCertificates, Revocation, State};
+use microcluster::{Caller, ClientAddress, ClientCertificates, Disconnect, Revocation, State};
 use microcluster_db::internal::Authorization;
 use serde::Deserialize as _;
 use serde_json::Value;
@@ -119,8 +119,8 @@ impl AuthFilter {
         }
         parts.extensions.insert(CheckedAt::recently(&state, &self.rbac));
         if !parts.method.is_safe() {
-            let revocation = Revocation::from_request_parts(&mut parts, &()).await.ok();
-            parts.extensions.insert(WaitingClient::new(revocation));
+            let disconnect = Disconnect::from_request_parts(&mut parts, &()).await.ok();
+            parts.extensions.insert(WaitingClient::new(disconnect));
         }
         let known = parts.extensions.get::<Authenticated>().map(|user| Requester::clone(&user.0));
         let own = match known {

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
-use microcluster::Revocation;
+use microcluster::Disconnect;
 use tokio::time::{Instant, sleep_until};
 
 use super::api_error::{ApiError, Result};
@@ -15,11 +15,11 @@ pub(crate) struct WaitingClient {
     received_at: Instant,
     deadline: Option<Instant>,
     /// `None` for an in-process client, which drops its request instead of disconnecting.
-    request: Option<Revocation>,
+    request: Option<Disconnect>,
 }
 
 impl WaitingClient {
-    pub fn new(request: Option<Revocation>) -> WaitingClient {
+    pub fn new(request: Option<Disconnect>) -> WaitingClient {
         WaitingClient { received_at: Instant::now(), deadline: None, request }
     }
 
@@ -30,7 +30,7 @@ impl WaitingClient {
 
     /// Fails if the client has given up.
     pub fn check(&self) -> Result<()> {
-        let has_left = self.request.as_ref().is_some_and(|request| request.client_left().is_cancelled());
+        let has_left = self.request.as_ref().is_some_and(Disconnect::is_disconnected);
         if has_left || self.deadline.is_some_and(|deadline| deadline <= Instant::now()) {
             Err(abandoned())
         } else {
@@ -40,7 +40,7 @@ impl WaitingClient {
 
     /// Runs `work` until the client gives up.
     pub async fn limit<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
-        let left = self.request.as_ref().map(|request| request.client_left().cancelled_owned());
+        let left = self.request.as_ref().map(Disconnect::disconnected);
         tokio::select! {
             biased;
             Some(()) = OptionFuture::from(left) => Err(abandoned()),

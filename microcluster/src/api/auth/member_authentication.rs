@@ -38,7 +38,7 @@ pub(crate) async fn find_caller(
     unsure: &mut Option<Error>,
 ) -> Option<Caller> {
     let forwarded_for = rare_headers::find(headers, &PASSED_ON).map(Caller::from_header);
-    if forwarded_for.is_none() && route.check.is_none() && !route.leader && !route.target {
+    if forwarded_for.is_none() && route.check.is_none() && !route.placement.may_forward() {
         return None;
     }
     let (state, connection) = (&context.state, &*context.connection);

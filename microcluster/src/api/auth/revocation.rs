@@ -1,8 +1,8 @@
 //! Stops a request, its stream and its transactions when the access that admitted it is revoked.
 
 mod abort;
+mod cancel_on_disconnect;
 mod confirmation;
-mod disconnect;
 mod forwarded;
 
 use std::fmt;
@@ -16,7 +16,6 @@ use axum::extract::FromRequestParts;
 use futures_util::future::OptionFuture;
 use http::HeaderMap;
 use http::request::Parts;
-use microcluster_client::internal::CallScope;
 use microcluster_client::{Fingerprint, SqlPermissions};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -26,19 +25,17 @@ use crate::api::caller::{Caller, PASSED_ON};
 use crate::api::connection_user::Acceptance;
 use crate::api::context::RequestContext;
 use crate::api::rare_headers;
-use crate::api::request_scope::RequestScope;
-use crate::api::route::{Access, Route};
+use crate::api::request_scope::{GuardedWork, RequestScope};
+use crate::api::route::{Access, Confirmation, OnDisconnect, Route};
 use crate::api::streams::websocket_close::End;
 use crate::cluster::Credential;
 use crate::db::{AsInternal, Authorization, Denial, Requirement, Revocable, RevocableWrites};
 use crate::error::Error;
-use crate::fair_share::ClientKey;
-use crate::memory_budget::{Bound, RequestMemory};
 use crate::state::State;
 use crate::tasks::Tasks;
 
 pub(in crate::api) use abort::{cut_off_request, while_valid};
-pub(in crate::api) use disconnect::{CancelOnDisconnect, NoteDisconnect};
+pub(in crate::api) use cancel_on_disconnect::CancelOnDisconnect;
 pub(in crate::api) use forwarded::ForwardedCredential;
 
 const UNCONFIRMED: &str = "this member cannot confirm the caller's access";
@@ -88,17 +85,13 @@ struct Admitted {
     /// When the credential behind a forwarded request expires, if it is not stored in a table.
     expires_at: Option<tokio::time::Instant>,
     authorization: Arc<Authorization>,
-    /// `None` for a core route.
-    calls: Option<Arc<CallScope>>,
+    guarded: GuardedWork,
     writes: OnceLock<Arc<RevocableWrites>>,
-    client: Mutex<Option<ClientKey>>,
     /// The SQL permissions that the request has used, and that are therefore checked again.
     sql: Mutex<Vec<Arc<SqlPermissions>>>,
     end: OnceLock<End>,
     /// Cancelled on revocation, and when the request is over.
     over: OnceLock<CancellationToken>,
-    /// Cancelled when the client disconnects while its handler continues.
-    client_left: OnceLock<CancellationToken>,
 }
 
 impl Revocation {
@@ -131,7 +124,8 @@ impl Revocation {
     /// # Errors
     /// 401 or 403 if the access is revoked first; 503 or 504 if it cannot be confirmed.
     pub async fn guard<T>(&self, work: impl Future<Output = T>) -> Result<T, Error> {
-        let done = self.until_ended(self.scope().enter(work)).await.map_err(|end| self.rejection(end))?;
+        let scope = RequestScope::of_guarded_work(self, &self.0.state);
+        let done = self.until_ended(scope.enter(work)).await.map_err(|end| self.rejection(end))?;
         // The work itself may have found the revocation.
         self.verdict().map(|()| done)
     }
@@ -158,7 +152,7 @@ impl Revocation {
                 || node.trust.is_trusted(&certificate);
             // A mutating request continues even if the member that forwarded it is removed, because the request may be
             // that removal.
-            let is_initial = is_forwarded && route.detached;
+            let is_initial = is_forwarded && route.on_disconnect != OnDisconnect::Cancel;
             members[0] = (is_member && !is_initial).then_some(certificate);
             let mut sender = None;
             match (&context.caller, ForwardedCredential::read(headers)) {
@@ -175,19 +169,18 @@ impl Revocation {
                 }
                 _ => {}
             }
-            // Members find and diagnose each other with these reads, even while their member tables differ.
             let is_internal =
-                route.is_core() && (!route.is_for_users() || route.works_without_quorum && !route.detached);
+                route.is_core() && !route.is_for_users() || route.confirmation == Confirmation::WithDataOfUsers;
             if is_member && !is_internal {
                 requirements.push(Requirement { is_initial, ..node.users.members.of(certificate) });
                 requirements.extend(sender.map(|sender| node.users.members.of(sender)));
             }
         }
         let (state, tasks) = (context.state.clone(), context.tasks.clone());
-        let calls = (!route.is_core()).then(|| CallScope::new(rare_headers::find(headers, &CallScope::CHAIN).cloned()));
+        let (guarded, is_uninterrupted) = (GuardedWork::of(context), route.on_disconnect == OnDisconnect::Complete);
         Revocation(Arc::new_cyclic(|admitted: &Weak<Admitted>| {
-            let authorization = Authorization::new(admitted.clone(), requirements, route.is_operation());
-            let (writes, client, sql, end, over, client_left) = Default::default();
+            let authorization = Authorization::new(admitted.clone(), requirements, is_uninterrupted);
+            let (writes, sql, end, over) = Default::default();
             Admitted {
                 state,
                 tasks,
@@ -196,24 +189,17 @@ impl Revocation {
                 members,
                 expires_at,
                 authorization,
-                calls,
+                guarded,
                 writes,
-                client,
                 sql,
                 end,
                 over,
-                client_left,
             }
         }))
     }
 
     pub(crate) fn authorization(&self) -> &Arc<Authorization> {
         &self.0.authorization
-    }
-
-    /// The scope that records the effects of the handler and of its guarded work.
-    pub(crate) fn calls(&self) -> Option<&Arc<CallScope>> {
-        self.0.calls.as_ref()
     }
 
     /// The error for a request that was stopped.
@@ -257,21 +243,9 @@ impl Revocation {
         self.0.writes()
     }
 
-    /// Sets the client that guarded work counts against.
-    pub(crate) fn count_against(&self, client: Option<ClientKey>) {
-        *self.0.client.lock() = client;
-    }
-
-    /// The scope of guarded work. In another task, it may outlive the request, so it gets a memory account of its own.
-    fn scope(&self) -> RequestScope {
-        let mut scope = RequestScope::current().revoked_by(self);
-        if !RequestScope::is_entered()
-            && let Some(client) = *self.0.client.lock()
-        {
-            scope.requester.key = Some(client);
-            scope.memory = RequestMemory::new(self.0.state.budgets().memory.charge(Some(client)), Bound::None, 0).ok();
-        }
-        scope
+    /// What [`Revocation::guard`] passes from the request to another task.
+    pub(in crate::api) fn guarded_work(&self) -> &GuardedWork {
+        &self.0.guarded
     }
 
     /// Notes that the current task's request uses these SQL permissions. Returns its revocation the first time.

@@ -273,7 +273,7 @@ impl<'a> Proxied<'a> {
         if rare_headers::contains(&headers, &REQUIRE_KEY) {
             require_key(&mut headers);
         }
-        if let Some(group) = context.revocation.as_ref().and_then(|access| access.calls()?.lock_group.get()) {
+        if let Some(group) = context.calls.as_ref().and_then(|calls| calls.lock_group.get()) {
             headers.insert(LOCK_GROUP, group.clone());
         }
 
@@ -376,7 +376,7 @@ mod tests {
     #[test]
     fn forwarding_takes_longer_than_the_handler_may_take() {
         let hook_timeout = Duration::from_secs(900);
-        for route in table().iter().filter(|route| route.leader || route.target) {
+        for route in table().iter().filter(|route| route.placement.may_forward()) {
             let of_route = timeout(route, hook_timeout);
             assert!(of_route > HOOKS_MAX * hook_timeout, "{}: {of_route:?}", route.path);
             let action = |timeout| Route { owner: Owner::Application, timeout, ..route.clone() };

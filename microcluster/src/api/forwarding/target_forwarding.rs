@@ -16,12 +16,14 @@ use crate::state::State;
 
 /// If the route would ignore the request's target, rejects a request that requires it, and otherwise warns once.
 pub(crate) fn check_ignored(route: &Route, state: &State, request: &Request) -> Result<(), Error> {
-    if route.target || request.uri().query().is_none() {
+    if route.placement.is_target() || request.uri().query().is_none() {
         return Ok(());
     }
     let is_required = || request.headers().contains_key(REQUIRE_TARGET);
     let problem = match target(request.uri()) {
-        Ok(Some(_)) if route.leader => "this route always runs on the leader; omit the target".to_owned(),
+        Ok(Some(_)) if route.placement.is_leader() => {
+            "this route always runs on the leader; omit the target".to_owned()
+        }
         Ok(Some(name)) if state.name().as_ref() != Some(&name) => format!(
             "this route is not forwarded to a target; send the request to {name} itself{}",
             if route.is_core() { "" } else { ", or add `proxy_target()` to the route's action" }

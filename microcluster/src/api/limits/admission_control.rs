@@ -11,7 +11,7 @@ use crate::User;
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
 use crate::api::request_scope::RequestScope;
-use crate::api::route::{Access, Connection, ListenerKind, Route};
+use crate::api::route::{Access, Capacity, Connection, ListenerKind, Route};
 use crate::api::slots::Admission;
 use crate::error::Error;
 use crate::fair_share::{ClientKey, Share};
@@ -51,7 +51,7 @@ impl State {
         }
         scope.requester.key = Some(client);
         if let Some(revocation) = &scope.grant.revocation {
-            revocation.count_against(Some(client));
+            revocation.guarded_work().count_against(Some(client));
         }
         Ok(scope.enter(work).await)
     }
@@ -83,7 +83,7 @@ pub(crate) fn request_slot(context: &RequestContext, client: ClientKey) -> Resul
 /// Whether the request may use the control runtime. On routes that need authentication, users are excluded so that they
 /// cannot keep it busy.
 pub(crate) fn is_reserved(route: &Route, state: &State, connection: &Connection) -> bool {
-    route.reserved
+    route.capacity == Capacity::Reserved
         && (route.access == Access::Open
             || connection.listener == ListenerKind::Unix
             || connection.certificate.is_some_and(|certificate| is_member(state, &certificate)))

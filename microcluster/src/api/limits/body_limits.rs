@@ -47,10 +47,10 @@ pub(crate) fn bound(route: &Route, request: &mut Request) -> Expiry {
     if !route.is_core() || !is_short(request.body()) {
         limit_axum_extractors(request);
     }
-    let body = limited(std::mem::take(request.body_mut()), route.body_max);
-    let context = route.may_collect_body.then(|| RequestContext::of(request.extensions()).ok()).flatten();
+    let body = limited(std::mem::take(request.body_mut()), route.body.bytes_max);
+    let context = route.body.may_be_collected.then(|| RequestContext::of(request.extensions()).ok()).flatten();
     // The daemon cannot see how a mounted service reads its body, and guesses that only for unknown clients.
-    let may_set_pace = route.method.is_none() && route.body_timeout.is_none();
+    let may_set_pace = route.method.is_none() && route.body.timeout.is_none();
     let context = context.filter(|context| !(may_set_pace && context.is_authenticated()));
     let pace = context.map(|context| (context.body_timeout, Arc::default()));
     *request.body_mut() = match &pace {

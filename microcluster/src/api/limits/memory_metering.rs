@@ -19,7 +19,7 @@ use super::backlog::Backlog;
 use super::body_limits::rewrapped;
 use crate::api::context::{BodyMeter, RequestContext};
 use crate::api::request_scope::RequestScope;
-use crate::api::route::{Access, Route};
+use crate::api::route::{Access, Capacity, Route};
 use crate::error::Error;
 use crate::fair_share::ClientKey;
 use crate::memory_budget::{Bound, JsonScan, Peak, RequestMemory};
@@ -76,7 +76,7 @@ impl Metered {
         client: Option<ClientKey>,
         request: &mut Request,
     ) -> Result<Option<Metered>, Error> {
-        if !(route.bounded || context.user.is_some() || route.access == Access::Open) {
+        if !(route.capacity == Capacity::Shared || context.user.is_some() || route.access == Access::Open) {
             return Ok(None);
         }
         let client = Some(client.unwrap_or_else(|| client_key(context)));
@@ -84,22 +84,22 @@ impl Metered {
         let target = request.uri().path_and_query().map_or(0, |target| target.as_str().len());
         let headers: usize = request.headers().values().map(|value| size_of_val(value) + value.len()).sum();
         // An admin must be able to cancel statements and remove users even while they hold their whole share.
-        let bound = match route.bounded {
-            _ if route.reserved => Bound::None,
-            true => Bound::Share,
-            false => Bound::Budget,
+        let bound = match route.capacity {
+            Capacity::Reserved => Bound::None,
+            Capacity::Shared => Bound::Share,
+            Capacity::Exempt => Bound::Budget,
         };
         let memory = RequestMemory::new(budget.charge(client), bound, target + headers)?;
         let mut backlog = None;
         if !route.is_core() && !request.body().is_end_stream() {
             let length = request.body().size_hint().exact();
-            context.body_meter = Some(BodyMeter { memory: memory.clone(), is_typed: route.has_typed_body, length });
+            context.body_meter = Some(BodyMeter { memory: memory.clone(), is_typed: route.body.is_typed, length });
         }
         if !is_small(request.body()) {
-            meter_body(request, memory.clone(), route.has_typed_body);
+            meter_body(request, memory.clone(), route.body.is_typed);
             backlog = request.extensions_mut().remove::<Backlog>().inspect(|it| it.transfer(budget.charge(client)));
         }
-        let (is_mutating, is_reserved) = (!request.method().is_safe(), route.reserved);
+        let (is_mutating, is_reserved) = (!request.method().is_safe(), route.capacity == Capacity::Reserved);
         Ok(Some(Metered { memory, is_mutating, is_reserved, backlog }))
     }
 

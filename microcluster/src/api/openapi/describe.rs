@@ -31,7 +31,7 @@ pub(super) fn describe(route: &Route, operation: &Operation, id: &str, schemas: 
         "security": security,
         "responses": responses,
     });
-    parameters.extend(route.target.then(target));
+    parameters.extend(route.placement.is_target().then(target));
     parameters.extend((route.tracking != Tracking::None).then(idempotency_key));
     // Several extractors can read the same parameter.
     let mut seen = BTreeSet::new();
@@ -183,7 +183,7 @@ fn errors(route: &Route, operation: &Operation, has_parameters: bool) -> BTreeMa
     if operation.body.is_some() {
         add(400, "The body is invalid; the message names the field.");
         add(408, "The body did not arrive in time.");
-        add(413, &format!("The body is larger than {} bytes.", route.body_max));
+        add(413, &format!("The body is larger than {} bytes.", route.body.bytes_max));
     }
     if route.is_core() && route.path.contains("{name}") {
         add(400, "The name in the path is invalid.");
@@ -191,15 +191,15 @@ fn errors(route: &Route, operation: &Operation, has_parameters: bool) -> BTreeMa
     if route.is_core() && route.path.contains("{fingerprint}") {
         add(400, "The fingerprint in the path is invalid.");
     }
-    if route.target {
+    if route.placement.is_target() {
         add(400, "The name in `target` is invalid.");
         add(404, "No member has the name in `target`.");
         add(503, "The member named in `target` is unreachable.");
     }
-    if route.leader {
+    if route.placement.is_leader() {
         add(503, "The cluster has no leader, or the leader is unreachable.");
     }
-    if route.target || route.leader {
+    if route.placement.may_forward() {
         add(504, "The connection to the member handling the request was lost; the outcome is unknown.");
     }
     if needs_certificate(route.access) {

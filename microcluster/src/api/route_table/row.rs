@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use http::Method;
 
-use crate::api::limits::body_limits::BODY_MAX;
 use crate::api::openapi::{IntoOperation, Parameter, Success};
 use crate::api::rbac::Users;
 use crate::api::route::{
-    Access, Forwarder, Handler, ListenerKind, Owner, Phase, Route, Tracking, UNIX, UNIX_AND_TLS, WhileStopping, erase,
+    Access, BodyRules, Capacity, Confirmation, Forwarder, Handler, ListenerKind, OnDisconnect, Owner, Phase, Placement,
+    Route, Tracking, UNIX, UNIX_AND_TLS, Visibility, WhileStopping, erase,
 };
 use crate::state::State;
 
@@ -27,9 +27,14 @@ macro_rules! methods {
 methods!(get GET, post POST, put PUT, patch PATCH, delete DELETE);
 
 fn usual(method: Method, path: &'static str, handler: Handler) -> Route {
+    let (on_disconnect, confirmation) = match method {
+        Method::GET => (OnDisconnect::Cancel, Confirmation::WithData),
+        _ => (OnDisconnect::Complete, Confirmation::First),
+    };
     Route {
         owner: Owner::CoreApi,
-        detached: method != Method::GET,
+        on_disconnect,
+        confirmation,
         // Among users, only admins may use a route unless its row allows more. Routes below `/core/internal` are for
         // calls between members.
         users: if path.starts_with("/core/1.0") { Users::admins_and(&[]) } else { Users::None },
@@ -39,25 +44,18 @@ fn usual(method: Method, path: &'static str, handler: Handler) -> Route {
         access: Access::Member,
         check: None,
         preflight: None,
-        forwarder: None,
         is_idempotent: false,
         tracking: Tracking::None,
         phase: Phase::Member,
         since: None,
         stop: WhileStopping::UntilClosed,
-        leader: false,
-        target: false,
-        bounded: false,
-        reserved: false,
-        body_max: BODY_MAX,
-        body_timeout: None,
-        may_collect_body: false,
+        placement: Placement::Here,
         target_warning: std::sync::Once::new().into(),
-        has_typed_body: false,
+        capacity: Capacity::Exempt,
+        body: BodyRules::default(),
         timeout: None,
-        traced: true,
+        visibility: Visibility::Logged,
         has_secrets: false,
-        works_without_quorum: false,
         handler,
         watched: None,
         errors: None,
@@ -121,11 +119,11 @@ impl Route {
     }
 
     pub(super) fn leader(self) -> Route {
-        Route { leader: true, ..self }
+        Route { placement: Placement::Leader(None), ..self }
     }
 
     pub(super) fn leader_through(self, forwarder: Forwarder) -> Route {
-        Route { forwarder: Some(forwarder), ..self.leader() }
+        Route { placement: Placement::Leader(Some(forwarder)), ..self }
     }
 
     /// The handler's duration grows with the database, so a member that forwards the request sets no deadline.
@@ -134,36 +132,45 @@ impl Route {
     }
 
     pub(super) fn target(self) -> Route {
-        Route { target: true, ..self }
+        Route { placement: Placement::Target, ..self }
     }
 
+    /// Operators and members need the route during an outage.
     pub(super) fn without_quorum(self) -> Route {
-        Route { works_without_quorum: true, ..self }
+        let confirmation = match self.on_disconnect {
+            OnDisconnect::Cancel => Confirmation::WithDataOfUsers,
+            OnDisconnect::Continue | OnDisconnect::Complete => Confirmation::FirstIfQuorum,
+        };
+        Route { confirmation, ..self }
     }
 
     pub(super) fn bounded(self) -> Route {
-        Route { bounded: true, ..self }
+        Route { capacity: Capacity::Shared, ..self }
     }
 
     pub(super) fn reserved(self) -> Route {
-        Route { reserved: true, ..self }
+        Route { capacity: Capacity::Reserved, ..self }
     }
 
     pub(in crate::api) fn body_max(self, bytes: usize) -> Route {
-        Route { body_max: bytes, ..self }
+        Route { body: BodyRules { bytes_max: bytes, ..self.body }, ..self }
     }
 
     pub(super) fn typed_body(self) -> Route {
-        Route { has_typed_body: true, ..self }
+        Route { body: BodyRules { is_typed: true, ..self.body }, ..self }
     }
 
     /// Cancels the handler when the client hangs up.
     pub(super) fn attached(self) -> Route {
-        Route { detached: false, ..self }
+        let confirmation = match self.confirmation {
+            Confirmation::FirstIfQuorum | Confirmation::WithDataOfUsers => Confirmation::WithDataOfUsers,
+            Confirmation::First | Confirmation::WithData | Confirmation::AlsoIfForwarded => Confirmation::WithData,
+        };
+        Route { on_disconnect: OnDisconnect::Cancel, confirmation, ..self }
     }
 
     pub(super) fn untraced(self) -> Route {
-        Route { traced: false, ..self }
+        Route { visibility: Visibility::Hidden, ..self }
     }
 
     pub(super) fn with_secrets(self) -> Route {

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use super::*;
-use crate::api::route::{ListenerKind, UNIX};
+use crate::api::route::{ListenerKind, Placement, UNIX};
 
 /// The member that runs the handler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -143,11 +143,10 @@ fn the_table_equals_the_reviewed_copy() {
     assert_eq!(table.len(), EXPECTED.len(), "every route has a row in this test");
     for route in &table {
         let listeners: String = route.listeners.iter().map(letter).collect();
-        let done = match (route.leader, route.target) {
-            (true, false) => Done::Leader,
-            (false, true) => Done::Target,
-            (false, false) => Done::Here,
-            (true, true) => panic!("{} is for the leader and for a target", route.path),
+        let done = match route.placement {
+            Placement::Leader(_) => Done::Leader,
+            Placement::Target => Done::Target,
+            Placement::Here => Done::Here,
         };
         let method = route.method.as_ref().map_or("any", Method::as_str);
         let row = (&*route.path, method, &*listeners, route.access, route.phase, done);

@@ -20,7 +20,7 @@ pub(super) async fn admit(Exchange { route, context, request, .. }: &mut Exchang
     let turn = Turn(if is_reserved { None } else { on_connection(context).await? });
     let is_stopped = route.stop == WhileStopping::Rejected && context.state.stopping().is_cancelled();
     // A stopping leader still serves forwarded requests, because there is no other leader yet.
-    if is_stopped && !(route.leader && is_forwarded(request)) {
+    if is_stopped && !(route.placement.is_leader() && is_forwarded(request)) {
         return Err(LifecycleError::ShuttingDown.into());
     }
     Ok(turn)

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use microcluster_client::Fingerprint;
+use microcluster_client::internal::CallScope;
 
 use super::admit::Turn;
 use super::authenticate::Authenticated;
@@ -11,9 +12,11 @@ use crate::api::auth::access_checks::{check, is_on_socket, repeat_check};
 use crate::api::auth::revocation::{CancelOnDisconnect, ForwardedCredential, Revocation};
 use crate::api::caller::Caller;
 use crate::api::cors::is_preflight;
+use crate::api::disconnect::Disconnect;
 use crate::api::forwarding::proxy::is_forwarded;
 use crate::api::limits::admission_control::on_connection;
-use crate::api::route::{Access, Head, Tracking};
+use crate::api::rare_headers;
+use crate::api::route::{Access, Head, OnDisconnect, Tracking, Visibility};
 use crate::api::tracking::owner::AcceptedName;
 use crate::error::Error;
 
@@ -54,20 +57,25 @@ pub(super) async fn authorize(
         }
         _ => None,
     };
+    if !route.is_core() {
+        context.calls = Some(CallScope::new(rare_headers::find(request.headers(), &CallScope::CHAIN).cloned()));
+    }
+    context.disconnect = (route.on_disconnect == OnDisconnect::Continue).then(Disconnect::default);
     let revocation = Revocation::of(route, context, request.headers(), forwarded_user, acceptance);
     for check in route.check.iter().chain(&recheck) {
         repeat_check(check, context, Head::of(request, &context.connection), &revocation);
     }
     context.revocation = Some(revocation.clone());
     let is_mutating = !request.method().is_safe();
-    if route.access == Access::Socket && is_mutating && route.traced {
+    if route.access == Access::Socket && is_mutating && route.visibility != Visibility::Hidden {
         // The span names the user and the process.
         tracing::info!("received a control socket request to change the daemon or its cluster");
     }
     Ok(Authorized {
         revocation,
         is_revocable: !route.is_core() || context.user.is_some() || (route.is_for_users() && !is_on_socket(context)),
-        cancels_on_disconnect: !route.detached && CancelOnDisconnect::is_requested(request.headers()),
+        cancels_on_disconnect: route.on_disconnect == OnDisconnect::Cancel
+            && CancelOnDisconnect::is_requested(request.headers()),
         is_mutating,
     })
 }

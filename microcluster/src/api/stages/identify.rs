@@ -5,7 +5,7 @@ use microcluster_client::internal::key_headers::{REQUIRE_KEY, require_key};
 use super::exchange::Call;
 use crate::api::forwarding::proxy::is_forwarded;
 use crate::api::rare_headers;
-use crate::api::route::Tracking;
+use crate::api::route::{Placement, Tracking};
 use crate::api::tracking::key::RequestKey;
 use crate::error::Error;
 
@@ -42,7 +42,11 @@ async fn read_key(Call { route, state, request, .. }: &mut Call) -> Result<Ident
         // The member that this one forwards to may run another release.
         require_key(request.headers_mut());
     }
-    let may_be_forwarded = (route.leader || route.target && request.uri().query().is_some()) && !is_forwarded(request);
+    let may_be_forwarded = match route.placement {
+        Placement::Here => false,
+        Placement::Target => request.uri().query().is_some() && !is_forwarded(request),
+        Placement::Leader(_) => !is_forwarded(request),
+    };
     key.is_repetition =
         may_be_forwarded && route.tracking != Tracking::InTransaction && key.find(state).await?.is_some();
     let identified = if key.is_repetition { Identified::Repetition } else { Identified::MayRun };

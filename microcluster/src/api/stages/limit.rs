@@ -17,7 +17,7 @@ use crate::api::limits::admission_control::{client_key, request_slot};
 use crate::api::limits::body_limits;
 use crate::api::limits::memory_metering::Metered;
 use crate::api::request_scope::{Grant, RequestScope};
-use crate::api::route::Access;
+use crate::api::route::{Access, Capacity};
 use crate::api::slots::Admitted;
 use crate::db::Requester;
 use crate::error::Error;
@@ -32,7 +32,9 @@ pub(super) async fn limit(exchange: &mut Exchange<'_>, access: &Authorized) -> R
     limit_body(exchange, access)?;
     let slot = match exchange.route.access {
         Access::Token => Admitted::Token(Box::pin(token_slot(exchange)).await?),
-        _ if exchange.route.bounded => Admitted::Share(request_slot(exchange.context, client_key(exchange.context))?),
+        _ if exchange.route.capacity == Capacity::Shared => {
+            Admitted::Share(request_slot(exchange.context, client_key(exchange.context))?)
+        }
         _ => Admitted::Unlimited,
     };
     let Exchange { route, context, request, .. } = exchange;
@@ -48,7 +50,7 @@ pub(super) async fn limit(exchange: &mut Exchange<'_>, access: &Authorized) -> R
         memory: metered.as_ref().map(|metered| metered.memory.clone()),
         grant: Grant { slot: Some(Arc::new(Mutex::new(slot))), revocation: None },
     };
-    context.is_for_leader = route.leader;
+    context.is_for_leader = route.placement.is_leader();
     context.forward_timeout = proxy::timeout(route, context.state.settings().hook_timeout);
     request.extensions_mut().insert(context.clone());
     let call = Call {
@@ -63,13 +65,13 @@ pub(super) async fn limit(exchange: &mut Exchange<'_>, access: &Authorized) -> R
 /// The member that runs the handler counts and times the bytes, so that a forwarded request fails as a direct one does.
 fn limit_body(exchange: &mut Exchange<'_>, access: &Authorized) -> Result<(), Error> {
     let Exchange { route, context, request, unread, .. } = exchange;
-    unread.lend(request, route.body_max);
+    unread.lend(request, route.body.bytes_max);
     let length = request.headers().get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<usize>().ok());
-    context.body_max = BodySizeLimit { bytes: route.body_max, is_adjustable: !route.is_core() };
-    if length.is_some_and(|length| length > route.body_max) {
+    context.body_max = BodySizeLimit { bytes: route.body.bytes_max, is_adjustable: !route.is_core() };
+    if length.is_some_and(|length| length > route.body.bytes_max) {
         return Err(body_limits::too_large(context.body_max));
     }
-    context.body_timeout = route.body_timeout.unwrap_or(context.body_timeout);
+    context.body_timeout = route.body.timeout.unwrap_or(context.body_timeout);
     if access.is_revocable {
         cut_off_request(&access.revocation, request);
     }

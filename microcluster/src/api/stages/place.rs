@@ -5,7 +5,7 @@ use axum::response::Response;
 use super::exchange::Call;
 use crate::api::forwarding::leader_forwarding::to_leader;
 use crate::api::forwarding::target_forwarding::{check_ignored, to_target};
-use crate::api::route::Outcome;
+use crate::api::route::{Outcome, Placement};
 use crate::error::Error;
 
 #[allow(clippy::large_enum_variant, reason = "it is matched immediately")]
@@ -16,13 +16,11 @@ pub(super) enum Placed {
 
 pub(super) async fn place(call: Call) -> Result<Placed, Error> {
     check_ignored(&call.route, &call.state, &call.request)?;
-    let forwarded = match call.route.forwarder {
-        Some(forward) => forward(&call.state, call.request),
-        None if call.route.leader => Box::pin(to_leader(&call.state, call.request)),
-        None if call.route.target && call.request.uri().query().is_some() => {
-            Box::pin(to_target(&call.state, call.request))
-        }
-        None => return Ok(Placed::Here(call)),
+    let forwarded = match call.route.placement {
+        Placement::Leader(Some(forward)) => forward(&call.state, call.request),
+        Placement::Leader(None) => Box::pin(to_leader(&call.state, call.request)),
+        Placement::Target if call.request.uri().query().is_some() => Box::pin(to_target(&call.state, call.request)),
+        Placement::Target | Placement::Here => return Ok(Placed::Here(call)),
     };
     Ok(match forwarded.await? {
         Outcome::Here(request) => Placed::Here(Call { request, ..call }),

@@ -10,18 +10,22 @@ use super::exchange::Call;
 use crate::api::auth::revocation::Revocation;
 use crate::api::forwarding::proxy::is_forwarded;
 use crate::api::limits::body_limits;
-use crate::api::route::Route;
+use crate::api::route::{Confirmation, Visibility};
 use crate::api::streams::file_ranges::RangeRequest;
 use crate::error::Error;
 
 pub(super) async fn run(Call { route, state, mut request, revocation }: Call) -> Result<Response, Error> {
-    // A tracked request is listed once it has its record, so that its repetitions are not.
-    let is_listed = !route.is_core() && route.traced && !request.method().is_safe() && !route.tracking.is_tracked();
+    let is_listed = route.visibility == Visibility::Listed && !request.method().is_safe();
     let daemon = is_listed.then(|| state.clone());
     let _listed = daemon.as_ref().and_then(|daemon| daemon.components().running_handlers.enter(&route, &request));
     let (route, access) = (&*route, revocation.as_ref());
-    if let Some(access) = access.filter(|_| route.is_operation() || route.detached && (route.leader || route.target)) {
-        Box::pin(confirm_first(route, access, is_forwarded(&request))).await?;
+    if let Some(access) = access {
+        match route.confirmation {
+            Confirmation::First => Box::pin(access.confirm()).await?,
+            Confirmation::FirstIfQuorum => Box::pin(access.try_confirm()).await?,
+            Confirmation::AlsoIfForwarded if is_forwarded(&request) => access.confirm_in_background(false),
+            Confirmation::AlsoIfForwarded | Confirmation::WithData | Confirmation::WithDataOfUsers => {}
+        }
     }
     let timeout = route.timeout.or(state.settings().request_timeout.filter(|_| !route.is_core()));
     let may_use_cache = !route.is_core() && request.method().is_safe();
@@ -45,18 +49,6 @@ pub(super) async fn run(Call { route, state, mut request, revocation }: Call) ->
         check.await?;
     }
     Ok(response)
-}
-
-/// An operation of the cluster has effects before its first write, so it starts with a read barrier.
-async fn confirm_first(route: &Route, access: &Revocation, is_forwarded: bool) -> Result<(), Error> {
-    if route.is_operation() {
-        return if route.works_without_quorum { access.try_confirm().await } else { access.confirm().await };
-    }
-    if is_forwarded {
-        // Once the access is confirmed, the handler may remove the member that forwarded the request.
-        access.confirm_in_background(false);
-    }
-    Ok(())
 }
 
 async fn within(timeout: Option<Duration>, run: impl Future<Output = Response>) -> Response {

@@ -19,7 +19,7 @@ pub(super) async fn settle(exchange: &mut Exchange<'_>, access: Authorized, mut 
     if revocation.is_revoked() || response.status() == StatusCode::REQUEST_TIMEOUT {
         unread.abandon();
     }
-    if let Some(calls) = revocation.calls() {
+    if let Some(calls) = &context.calls {
         if is_mutating && !route.is_idempotent && calls.is_misreported_by(response.status()).await {
             response = Box::pin(unknown_outcome::instead_of(response, route.errors.is_some())).await;
         }

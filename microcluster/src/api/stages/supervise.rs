@@ -14,8 +14,9 @@ use tracing::Instrument;
 use super::authorize::Authorized;
 use super::exchange::Exchange;
 use super::limit::Allotment;
-use crate::api::auth::revocation::{CancelOnDisconnect, NoteDisconnect, Revocation, while_valid};
-use crate::api::route::Route;
+use crate::api::auth::revocation::{CancelOnDisconnect, Revocation, while_valid};
+use crate::api::disconnect::SignalOnDrop;
+use crate::api::route::{OnDisconnect, Route, Visibility};
 use crate::error::Error;
 use crate::tasks::{Tasks, panic_message};
 
@@ -28,15 +29,17 @@ pub(super) fn supervise(
     work: Work,
 ) -> impl Future<Output = Response> {
     // The exchange itself cannot be shared between threads.
-    let (route, tasks) = (exchange.route, &exchange.context.tasks);
+    let (route, tasks, disconnect) = (exchange.route, &exchange.context.tasks, exchange.context.disconnect.as_ref());
     async move {
+        let signal = SignalOnDrop(disconnect);
         let on_disconnect = CancelOnDisconnect(access.cancels_on_disconnect.then_some(&access.revocation));
         let scoped = pin!(in_scope(route, tasks, access.enforced(), held, work));
         let response = match access.enforced() {
-            Some(revocation) => while_valid(revocation, route.detached, scoped).await,
+            Some(revocation) => while_valid(revocation, route.on_disconnect, scoped).await,
             None => scoped.await,
         };
         on_disconnect.disarm();
+        signal.disarm();
         response
     }
 }
@@ -56,8 +59,11 @@ async fn in_scope(
         {
             return e.into_response();
         }
-        revocation.count_against(scope.requester.key);
-        scope = if route.is_operation() { scope.authorized_by(revocation) } else { scope.revoked_by(revocation) };
+        revocation.guarded_work().count_against(scope.requester.key);
+        scope = match route.on_disconnect {
+            OnDisconnect::Complete => scope.authorized_by(revocation),
+            OnDisconnect::Cancel | OnDisconnect::Continue => scope.revoked_by(revocation),
+        };
     }
     let own_route = Arc::clone(route);
     let work = async move {
@@ -70,27 +76,24 @@ async fn in_scope(
     // A panic drops all that the handler held, so no half-changed value remains.
     let work = AssertUnwindSafe(scope.enter(work)).catch_unwind();
     let work = work.map(move |done| done.unwrap_or_else(|panic| panicked(&own_route, &*panic)));
-    if route.detached {
-        return detached(route, tasks, revocation, work.boxed()).await;
+    match route.on_disconnect {
+        OnDisconnect::Complete => detached(route, tasks, None, work.boxed()).await,
+        OnDisconnect::Continue => detached(route, tasks, revocation.cloned(), work.boxed()).await,
+        OnDisconnect::Cancel if route.visibility == Visibility::Hidden => work.await,
+        OnDisconnect::Cancel => tasks.counted("request", pin!(work)).await.unwrap_or_else(|lost| {
+            log_dropped(route);
+            Error::from(lost).into_response()
+        }),
     }
-    if !route.traced {
-        return work.await;
-    }
-    tasks.counted("request", pin!(work)).await.unwrap_or_else(|lost| {
-        log_dropped(route);
-        Error::from(lost).into_response()
-    })
 }
 
-/// Runs `work` in a task that continues without the client.
+/// Runs `work` in a task that continues without the client, and that watches for the `revocation`.
 async fn detached(
     route: &Arc<Route>,
     tasks: &Tasks,
-    revocation: Option<&Revocation>,
+    revocation: Option<Revocation>,
     work: BoxFuture<'static, Response>,
 ) -> Response {
-    let on_disconnect = NoteDisconnect(revocation);
-    let revocation = revocation.filter(|_| !route.is_core()).cloned();
     let route = Arc::clone(route);
     let task = async move {
         let unfinished = Unfinished(&route);
@@ -102,7 +105,6 @@ async fn detached(
         response
     };
     let done = tasks.detached("request", task.in_current_span()).await;
-    on_disconnect.disarm();
     done.unwrap_or_else(|lost| Error::from(lost).into_response())
 }
 

@@ -76,8 +76,7 @@ impl RunningHandlers {
         loop {
             let remaining = self.list(|RunningHandler { context, started_at, .. }| {
                 // Such a handler may be waiting for this very removal.
-                let calls = context.revocation.as_ref().and_then(|access| access.calls());
-                !calls.is_some_and(|calls| calls.removes_member())
+                !context.calls.as_ref().is_some_and(|calls| calls.removes_member())
                     && (*started_at <= drain_started_at || started_at.elapsed() >= BRIEF)
             });
             if remaining.is_empty() || drain_started_at.elapsed() >= timeout {

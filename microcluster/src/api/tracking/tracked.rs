@@ -16,6 +16,7 @@ use super::owner;
 use super::replay::{self, StoredResponse};
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
+use crate::api::disconnect::Disconnect;
 use crate::api::route::Handler;
 use crate::api::unknown_outcome;
 use crate::cluster::request_records::{self, KeyRecord, NewRecord, Obstacle, Reply};
@@ -92,7 +93,7 @@ impl TrackedRequest {
     ) -> Response {
         let (state, route) = (&self.context.state, &self.key.route);
         let member = state.name().map(|name| name.to_string()).unwrap_or_default();
-        let calls = self.context.revocation.as_ref().and_then(|access| access.calls());
+        let calls = self.context.calls.as_ref();
         if let Some(calls) = calls {
             calls.lock_group.get_or_init(|| group.into());
         }
@@ -144,13 +145,14 @@ impl TrackedRequest {
         let mut earlier = replay::earlier(obstacle, &self.record, owner::sees_all(&self.context.caller()))?;
         let (id, access) = (earlier.record.id, self.context.revocation()?);
         // From here on, no error may say that the request was not executed.
-        let effect = Effect::begin_in(access.calls().cloned());
+        let effect = Effect::begin_in(self.context.calls.clone());
         if earlier.record.state == OperationState::Running {
+            let disconnect = Disconnect::of(&self.context);
             let ended = tokio::select! {
                 ended = access.guard(self.ended(id)) => ended??,
                 // Unlike a handler, a repetition delays no shutdown, and does not outlast its client.
                 () = self.context.state.stopping().cancelled() => return StoredResponse::of(earlier)?.into_response(),
-                () = access.disconnected().cancelled() => return StoredResponse::of(earlier)?.into_response(),
+                () = disconnect.disconnected() => return StoredResponse::of(earlier)?.into_response(),
             };
             let Some(ended) = ended else {
                 effect.withdraw();

@@ -12,6 +12,7 @@ use http::StatusCode;
 use hyper::body::{Frame, SizeHint};
 
 use super::{Revocation, rejection};
+use crate::api::route::OnDisconnect;
 use crate::api::streams::websocket_close::End;
 
 /// A response up to this size is sent in full, even if the access has been revoked in the meantime.
@@ -27,10 +28,13 @@ pub(in crate::api) fn cut_off_request(revocation: &Revocation, request: &mut Req
 /// Runs a request until its access is revoked. A detached request is awaited, because it continues anyway.
 pub(in crate::api) async fn while_valid(
     revocation: &Revocation,
-    is_detached: bool,
+    on_disconnect: OnDisconnect,
     run: Pin<&mut impl Future<Output = Response>>,
 ) -> Response {
-    let response = if is_detached { Ok(run.await) } else { revocation.until_ended(run).await };
+    let response = match on_disconnect {
+        OnDisconnect::Cancel => revocation.until_ended(run).await,
+        OnDisconnect::Continue | OnDisconnect::Complete => Ok(run.await),
+    };
     let response = response.and_then(|response| match (revocation.0.end.get(), response.status()) {
         // The handler reports a truncated body or a cancelled write. The client has to learn the cause.
         (Some(end), StatusCode::BAD_REQUEST | StatusCode::SERVICE_UNAVAILABLE) => Err(*end),

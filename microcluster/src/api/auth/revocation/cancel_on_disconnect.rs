@@ -1,9 +1,8 @@
-//! Tells a request that its client has disconnected, and cancels its writes if the client has asked for that.
+//! Revokes a request's access when its client disconnects, if the client has asked for that.
 //!
 //! By default a write continues without its client, which may retry with an idempotency key to learn the outcome.
 
 use http::{HeaderMap, HeaderName};
-use tokio_util::sync::CancellationToken;
 
 use super::Revocation;
 use crate::api::rare_headers;
@@ -34,36 +33,5 @@ impl Drop for CancelOnDisconnect<'_> {
         if let Some(revocation) = self.0 {
             revocation.0.revoke(End::Forbidden);
         }
-    }
-}
-
-/// Signals `Revocation::client_left` if it is dropped before the handler has returned.
-pub(in crate::api) struct NoteDisconnect<'a>(pub Option<&'a Revocation>);
-
-impl NoteDisconnect<'_> {
-    pub fn disarm(mut self) {
-        self.0 = None;
-    }
-}
-
-impl Drop for NoteDisconnect<'_> {
-    fn drop(&mut self) {
-        if let Some(revocation) = self.0 {
-            revocation.disconnected().cancel();
-        }
-    }
-}
-
-impl Revocation {
-    pub(in crate::api) fn disconnected(&self) -> &CancellationToken {
-        self.0.client_left.get_or_init(CancellationToken::new)
-    }
-
-    /// Cancelled when the client disconnects while its handler continues.
-    #[cfg(feature = "internal")]
-    #[doc(hidden)]
-    #[must_use]
-    pub fn client_left(&self) -> CancellationToken {
-        self.disconnected().clone()
     }
 }
