@@ -7,7 +7,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use crate::bulk_io::{self, BulkWriter};
+use crate::bulk_io::BulkWriter;
 use crate::state_dir::MODE_SECRET;
 
 /// The longest chain of symbolic links.
@@ -81,9 +81,8 @@ impl NewFile {
     pub fn finish(mut self) -> io::Result<()> {
         let Some(Names { temporary, path }) = &self.names else { return self.file.flush() };
         self.file.file()?.sync_all()?;
-        bulk_io::replace_file(path, || {
-            fs::rename(temporary, path).and_then(|()| File::open(folder(path))?.sync_all())
-        })?;
+        fs::rename(temporary, path)?;
+        File::open(folder(path))?.sync_all()?;
         self.names = None;
         Ok(())
     }
@@ -103,7 +102,7 @@ impl Drop for NewFile {
     fn drop(&mut self) {
         if let Some(Names { temporary, .. }) = &self.names {
             // Otherwise the next writer of the file removes it.
-            let _ = bulk_io::remove_file(temporary);
+            let _ = fs::remove_file(temporary);
         }
     }
 }
@@ -128,7 +127,7 @@ pub(super) fn remove_left(dir: &Path, is_left: impl Fn(&str) -> bool) -> io::Res
         if let Ok(file) = File::open(entry.path())
             && file.try_lock().is_ok()
         {
-            drop(bulk_io::remove_file(&entry.path()));
+            drop(fs::remove_file(entry.path()));
         }
     }
     Ok(())
@@ -195,6 +194,17 @@ mod tests {
         drop(other);
         assert_eq!(fs::read_to_string(&path).unwrap(), "one", "the other writer has given up");
         assert_eq!(names(dir.path()), [".daily.tar.gz.notes", "daily.tar.gz"]);
+    }
+
+    #[test]
+    fn a_replaced_file_keeps_its_content_for_readers_that_no_lease_reveals() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, old) = (dir.path().join("daily.tar.gz"), "x".repeat(3 << 20));
+        write(&path, &old).unwrap();
+        // Like a reader below an overlay or behind a file server, such a descriptor does not prevent a lease.
+        let reader = rustix::fs::open(&path, rustix::fs::OFlags::PATH, Mode::empty()).map(File::from).unwrap();
+        write(&path, "new").unwrap();
+        assert_eq!(reader.metadata().unwrap().len(), old.len() as u64);
     }
 
     #[test]

@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use super::atomic_file::{part_of, remove_left};
 use super::mounts::Mount;
 use super::offline_check::describe_backup;
-use crate::bulk_io;
 use crate::state_dir::{FileError, MODE_PUBLIC, read_file, sync_name, write_file};
 
 const SUFFIX: &str = ".tar.gz";
@@ -167,7 +166,7 @@ impl BackupFiles {
     pub fn remove_oldest(&self, kept: usize, now: Timestamp) -> io::Result<usize> {
         let all = self.all(now)?;
         let old = all.len().saturating_sub(kept);
-        all[..old].iter().try_for_each(|(_, path)| bulk_io::remove_file(path))?;
+        all[..old].iter().try_for_each(|(_, path)| fs::remove_file(path))?;
         Ok(old)
     }
 

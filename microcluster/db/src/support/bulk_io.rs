@@ -3,6 +3,7 @@
 //! A sync of the log waits for everything that the device has been given before it. So large files are written and
 //! freed in small steps, and a sync finds at most one step of each file in front of it.
 
+mod file_system;
 mod read_ahead;
 mod removal;
 mod write_behind;
@@ -10,7 +11,7 @@ mod write_behind;
 pub(crate) use read_ahead::ReadAhead;
 #[cfg(test)]
 pub(crate) use removal::Remains;
+pub use removal::remove_file;
 pub(crate) use removal::{free_now, remove_database};
-pub use removal::{remove_file, replace_file};
 pub(crate) use write_behind::WriteBehind;
 pub use write_behind::{BulkWriter, Flush, Flushable};

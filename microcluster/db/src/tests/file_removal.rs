@@ -11,10 +11,15 @@ use rand::rngs::StdRng;
 use super::power_loss::Machine;
 use crate::harness::until;
 use crate::log::{Injection, StorageFault};
-use crate::support::bulk_io::{self, Remains};
+use crate::support::bulk_io::Remains;
 use crate::support::files::{self, File};
 
 const BYTES: u64 = 3 << 20;
+
+/// A directory on a file system whose files are freed in steps. The usual one may be on overlayfs.
+fn local_dir() -> tempfile::TempDir {
+    tempfile::tempdir_in("/dev/shm").unwrap()
+}
 
 fn large_file(dir: &Path) -> PathBuf {
     let path = dir.join("large");
@@ -31,7 +36,7 @@ fn size_of_file(path: &Path) -> impl Fn() -> u64 + use<> {
 
 #[tokio::test]
 async fn a_file_shrinks_only_after_its_last_reader() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = local_dir();
     let path = large_file(dir.path());
     let (size, reader) = (size_of_file(&path), fs::File::open(&path).unwrap());
     let remains = parking_lot::Mutex::new(Remains::of(&path).unwrap());
@@ -46,9 +51,11 @@ async fn a_file_shrinks_only_after_its_last_reader() {
 
 #[test]
 fn another_link_keeps_the_content() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = local_dir();
     let (path, link) = (large_file(dir.path()), dir.path().join("link"));
-    bulk_io::replace_file(&path, || fs::hard_link(&path, &link).and_then(|()| fs::remove_file(&path))).unwrap();
+    let mut remains = Remains::of(&path).unwrap();
+    fs::hard_link(&path, &link).and_then(|()| fs::remove_file(&path)).unwrap();
+    assert_eq!(remains.step(), None);
     assert_eq!(link.metadata().unwrap().len(), BYTES);
     std::os::unix::fs::symlink(&link, &path).unwrap();
     assert!(Remains::of(&path).is_none());

@@ -18,7 +18,6 @@ use crate::backup::create::describe_state;
 use crate::backup::disk_space::Bounded;
 use crate::backup::offline_check::BackupError;
 use crate::backup::restore_source::{SourceError, unpack};
-use crate::bulk_io;
 use crate::cluster::{members, schema};
 use crate::db::{LogEntries, Replay, ReplayError, check_space, level};
 use crate::s3::Object;
@@ -219,7 +218,7 @@ impl RestorePoint {
         if !self.source.is_named_for(&description) {
             return Err(BucketError::Misnamed { url: self.url.clone(), made_at: description.made_at });
         }
-        bulk_io::remove_file(full).map_err(failed)?;
+        fs::remove_file(full).map_err(failed)?;
         let (internal_max, requires_all_names) = (schema::INTERNAL.len() as u64, description.sdk_version.is_some());
         let mut replay = Replay::open(&state, internal_max, requires_all_names, &self.skip).map_err(not_applied)?;
         while let Some(downloaded) = downloads.blocking_recv() {
@@ -253,6 +252,6 @@ impl RestorePoint {
     fn write(&self, description: &BackupDescription, state: &Path, to: &Path) -> io::Result<()> {
         let file = BufWriter::new(Bounded::create(to, &self.folder)?);
         checksummed_archive::write(file, description, File::open(state)?)?.flush()?;
-        bulk_io::remove_file(state)
+        fs::remove_file(state)
     }
 }

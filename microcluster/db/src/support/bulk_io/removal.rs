@@ -1,4 +1,4 @@
-//! Removes large files. The name goes immediately, and the blocks follow in steps.
+//! Removes the daemon's own large files. The name goes immediately, and the blocks follow in steps.
 //!
 //! Freeing blocks can take as long as writing them, above all on a file system that discards them. So a descriptor
 //! keeps the removed file alive, and a thread truncates it bit by bit. Closing that descriptor frees the rest, which is
@@ -13,6 +13,7 @@ use std::{fs, io, thread};
 
 use parking_lot::Mutex;
 
+use super::file_system::FileSystem;
 use crate::support::disk_health::DiskHealth;
 use crate::support::errors::ignore_missing;
 use crate::support::files::{self, File, with_suffix};
@@ -44,6 +45,9 @@ pub(crate) struct Remains {
 }
 
 /// Like [`fs::remove_file`], but frees a large file in the background.
+///
+/// Only for private files in the state directory. A backup, or any path that a user names, may have readers that no
+/// lease reveals, such as the clients of a file server.
 pub fn remove_file(path: &Path) -> io::Result<()> {
     let remains = Remains::of(path);
     files::remove_file(path)?;
@@ -69,18 +73,6 @@ pub(crate) fn remove_database(path: &Path) -> io::Result<()> {
     ["", "-wal", "-shm", "-journal"]
         .iter()
         .try_for_each(|suffix| ignore_missing(remove_file(&with_suffix(path, suffix))))
-}
-
-/// Runs `replace`, which gives the name `path` to another file, and then frees the former file on this thread.
-pub fn replace_file(path: &Path, replace: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-    let remains = Remains::of(path);
-    replace()?;
-    if let Some(mut remains) = remains.filter(|remains| matches!(remains.has_readers(), Ok(false))) {
-        while let Some(pause) = remains.step() {
-            thread::sleep(pause);
-        }
-    }
-    Ok(())
 }
 
 /// Frees all removed files at once, because their space is needed.
@@ -115,6 +107,9 @@ impl Remains {
             .ok()
             .filter(|file| file.is_file() && file.nlink() == 1 && file.len() > STEP_BYTES)?;
         let dir = std::path::absolute(path).ok()?.parent()?.canonicalize().ok()?;
+        if FileSystem::at(&dir) != FileSystem::Local {
+            return None;
+        }
         let file = files::open_for_writing(path).ok()?;
         Some(Remains { file, unsynced: Some(dir), opened_at: Instant::now() }).filter(Remains::is_affordable)
     }

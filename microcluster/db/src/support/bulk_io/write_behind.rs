@@ -7,6 +7,8 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::AsRawFd;
 
+use super::file_system::FileSystem;
+
 /// The write-back starts after this many bytes. The small files of the tests must reach it too.
 const STEP_BYTES: u64 = if cfg!(test) { 16 << 10 } else { 256 << 10 };
 /// A sync follows after this many. It empties the device's cache, and bounds the dirty pages on file systems that
@@ -27,6 +29,11 @@ pub enum Flush {
 pub trait Flushable {
     /// The bare system call. Use `Flush::apply`.
     fn flush_pages(&self, flush: Flush) -> io::Result<()>;
+
+    /// Whether the file is on a disk of this machine. Elsewhere, each flush may upload the whole file again.
+    fn is_on_local_disk(&self) -> bool {
+        true
+    }
 }
 
 /// Counts the bytes that are written to one file.
@@ -40,7 +47,8 @@ pub(crate) struct WriteBehind {
 #[derive(Debug)]
 pub struct BulkWriter<F = File> {
     file: F,
-    behind: WriteBehind,
+    /// `None` unless the file is on a local disk.
+    behind: Option<WriteBehind>,
     /// The kernel does not report this again, so all later calls do.
     failure: Option<i32>,
 }
@@ -74,6 +82,10 @@ impl Flushable for File {
             _ => Err(io::Error::last_os_error()),
         }
     }
+
+    fn is_on_local_disk(&self) -> bool {
+        FileSystem::of(self) != FileSystem::Other
+    }
 }
 
 impl WriteBehind {
@@ -95,7 +107,7 @@ impl WriteBehind {
 
 impl<F: Flushable> BulkWriter<F> {
     pub fn new(file: F) -> BulkWriter<F> {
-        BulkWriter { file, behind: WriteBehind::default(), failure: None }
+        BulkWriter { behind: file.is_on_local_disk().then(WriteBehind::default), file, failure: None }
     }
 
     /// The file, for its final sync.
@@ -108,7 +120,8 @@ impl<F: Flushable> BulkWriter<F> {
 
     /// Counts bytes that were written to the file, also through another descriptor.
     pub(crate) fn advance(&mut self, bytes: u64) -> io::Result<()> {
-        let flushed = self.behind.count(bytes).map_or(Ok(()), |flush| flush.apply(&self.file));
+        let due = self.behind.as_mut().and_then(|behind| behind.count(bytes));
+        let flushed = due.map_or(Ok(()), |flush| flush.apply(&self.file));
         // `write_all` would repeat an interrupted write forever.
         let code = |error: io::Error| error.raw_os_error().filter(|code| *code != libc::EINTR).unwrap_or(libc::EIO);
         self.failure = self.failure.or(flushed.err().map(code));
@@ -139,12 +152,17 @@ mod tests {
         dirty: Cell<u64>,
         flushes: RefCell<Vec<(Flush, u64)>>,
         error: Cell<Option<i32>>,
+        is_remote: bool,
     }
 
     impl Flushable for Recorder {
         fn flush_pages(&self, flush: Flush) -> io::Result<()> {
             self.flushes.borrow_mut().push((flush, self.dirty.take()));
             self.error.take().map_or(Ok(()), |code| Err(io::Error::from_raw_os_error(code)))
+        }
+
+        fn is_on_local_disk(&self) -> bool {
+            !self.is_remote
         }
     }
 
@@ -179,6 +197,14 @@ mod tests {
             assert_eq!(writer.write_all(&[0; STEP_BYTES as usize]).unwrap_err().kind(), io::ErrorKind::StorageFull);
         }
         assert!(writer.flush().is_err() && writer.file().is_err());
+    }
+
+    #[test]
+    fn a_remote_file_is_left_to_its_final_sync() {
+        let mut writer = BulkWriter::new(Recorder { is_remote: true, ..Recorder::default() });
+        writer.write_all(&vec![0; 2 * SYNC_BYTES as usize]).unwrap();
+        assert_eq!(writer.file().unwrap().flushes.take(), []);
+        assert!(!File::open("/proc/self/status").unwrap().is_on_local_disk());
     }
 
     #[test]
