@@ -6,13 +6,15 @@ use std::sync::Once;
 
 use axum::extract::Request;
 use axum::response::Response;
-use http::header::{HOST, ORIGIN, UPGRADE};
+use http::header::{HOST, ORIGIN, REFERER, UPGRADE};
 use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use microcluster_client::Name;
 
 use super::cors::{self, AllowedOrigin};
 use crate::error::Error;
+
+const SEC_FETCH_SITE: &str = "sec-fetch-site";
 
 #[derive(Debug)]
 pub(crate) struct OriginPolicy {
@@ -64,13 +66,22 @@ impl OriginPolicy {
                  allowed hosts"
             )));
         }
-        if self.foreign_origin(request, hosts).is_some() || is_embedded_elsewhere(request.headers()) {
-            return Err(Error::forbidden(format!(
-                "the server {server} rejects requests from the pages of other sites; to serve this page, add it to \
-                 the server's allowed hosts or CORS origins"
-            )));
-        }
-        Ok(())
+        let page = match self.foreign_origin(request, hosts) {
+            Some(origin) => origin.to_str().ok().filter(|origin| *origin != "null"),
+            None if is_embedded_elsewhere(request.headers()) => {
+                let page = referring_origin(request.headers());
+                if self.is_served(page.unwrap_or_default(), request, hosts) {
+                    return Ok(());
+                }
+                page
+            }
+            None => return Ok(()),
+        };
+        let advice = match page {
+            Some(_) => "to serve this page, add it to the server's allowed hosts or CORS origins",
+            None => "this page hides its origin, so give it another referrer policy, such as strict-origin",
+        };
+        Err(Error::forbidden(format!("the server {server} rejects requests from the pages of other sites; {advice}")))
     }
 
     pub(super) fn begin(&self, request: &Request) -> Option<Box<CrossOrigin<'_>>> {
@@ -86,13 +97,17 @@ impl OriginPolicy {
 
     fn foreign_origin<'a>(&self, request: &'a Request, hosts: &[Authority]) -> Option<&'a HeaderValue> {
         let header = request.headers().get(ORIGIN)?;
-        let origin = header.to_str().unwrap_or_default();
+        // The server's own form sends the origin `null` if its page has the referrer policy `no-referrer`.
+        let is_same_origin = request.headers().get(SEC_FETCH_SITE).is_some_and(|site| site == "same-origin");
+        (!is_same_origin && !self.is_served(header.to_str().unwrap_or_default(), request, hosts)).then_some(header)
+    }
+
+    /// Whether the pages of this origin are the server's own, or allowed ones.
+    fn is_served(&self, origin: &str, request: &Request, hosts: &[Authority]) -> bool {
         // A proxy may terminate TLS, and replace the `Host` header.
-        let page = origin.strip_prefix("http://").or(origin.strip_prefix("https://"));
         let mut own = hosts.iter().map(Authority::as_str).chain(host(request));
-        let is_own = page.is_some_and(|page| own.any(|host| host.eq_ignore_ascii_case(page)));
-        let is_allowed = self.allowed.iter().any(|allowed| *allowed == AllowedOrigin::Any || allowed.names(origin));
-        (!is_own && !is_allowed).then_some(header)
+        own.any(|host| is_origin_of(host, origin))
+            || self.allowed.iter().any(|allowed| *allowed == AllowedOrigin::Any || allowed.names(origin))
     }
 }
 
@@ -121,6 +136,22 @@ fn host(request: &Request) -> Option<&str> {
     request.uri().authority().map(Authority::as_str).or_else(header)
 }
 
+fn is_origin_of(host: &str, origin: &str) -> bool {
+    // Browsers omit the default port.
+    let (page, default_port) = match origin.split_once("://") {
+        Some(("http", page)) => (page, ":80"),
+        Some(("https", page)) => (page, ":443"),
+        _ => return false,
+    };
+    [Some(host), host.strip_suffix(default_port)].into_iter().flatten().any(|host| host.eq_ignore_ascii_case(page))
+}
+
+/// The origin in `Referer`. A page can omit that header, but cannot name another site in it.
+fn referring_origin(headers: &HeaderMap) -> Option<&str> {
+    let url = headers.get(REFERER)?.to_str().ok()?;
+    Some(url.match_indices('/').nth(2).map_or(url, |(path_start, _)| &url[..path_start]))
+}
+
 /// No DNS server decides where an IP address or `localhost` leads.
 fn is_expected(host: &str, hosts: &[Authority]) -> bool {
     host.parse::<Authority>().is_ok_and(|host| {
@@ -131,7 +162,7 @@ fn is_expected(host: &str, hosts: &[Authority]) -> bool {
 
 /// Whether another site loads the URL as an image, a script or a frame. Such a request has no `Origin`.
 fn is_embedded_elsewhere(headers: &HeaderMap) -> bool {
-    headers.get("sec-fetch-site").is_some_and(|site| site == "cross-site" || site == "same-site")
+    headers.get(SEC_FETCH_SITE).is_some_and(|site| site == "cross-site" || site == "same-site")
         && headers.get("sec-fetch-dest").is_none_or(|destination| destination != "document")
         && !headers.contains_key(ORIGIN)
 }

@@ -1,12 +1,18 @@
-//! A daemon with every kind of route, for `tests/greedy`: an application with a feed, Hrana and the API server.
+//! A daemon with every kind of route, for `tests/greedy` and `tests/browser`: an application with a feed, Hrana, the API
+//! server and a web page.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::{Mutex, PoisonError};
 
 use clap::Parser;
+use microcluster::axum::response::Html;
 use microcluster::changes::Kept;
 use microcluster::db::Consistency;
-use microcluster::{Access, Endpoint, Feed, Json, Query, Resources, Response, Result, Server, State, action, feed};
+use microcluster::{
+    Access, AdditionalServer, Endpoint, Feed, Json, Path, Query, Resources, Response, Result, Server, State, action,
+    feed,
+};
 use microcluster_apiserver::ApiServer;
 use microcluster_hrana::Hrana;
 use serde::Deserialize;
@@ -20,6 +26,12 @@ struct Arguments {
     /// Address of the Kubernetes API
     #[arg(long)]
     apiserver: String,
+    /// Address of a server that rejects foreign origins
+    #[arg(long, requires = "cors_origin")]
+    web: Option<String>,
+    /// The origin whose pages may use that server too
+    #[arg(long)]
+    cors_origin: Option<String>,
     #[command(flatten)]
     options: microclusterd::daemon::Options,
 }
@@ -30,12 +42,15 @@ struct Listing {
 }
 
 fn main() -> ExitCode {
-    let Arguments { state_dir, apiserver, options } = Arguments::parse();
+    let Arguments { state_dir, apiserver, web, cors_origin, options } = Arguments::parse();
     let notes = Endpoint::new("notes")
         .get(action(notes_list).access(Access::User))
         .put(action(note_put).access(Access::User).body_limit(16 << 20));
     let changes = Endpoint::new("changes").get(feed("notes").access(Access::User));
-    options.run(state_dir, |builder| {
+    options.run(state_dir, |mut builder| {
+        if let Some((address, origin)) = web.zip(cors_origin) {
+            builder = builder.server("web", web_server(&address).cors_origin(origin));
+        }
         builder
             .schema(["CREATE TABLE notes (id INTEGER PRIMARY KEY, text TEXT)"])
             .feed("notes", Feed::of(["notes"]).kept(Kept { changes: 2, ..Kept::default() }))
@@ -43,6 +58,21 @@ fn main() -> ExitCode {
             .module(Hrana::new())
             .module(ApiServer::new().listen(apiserver))
     })
+}
+
+/// Every path is a page that hides its origin, except `/handled`, which lists the paths since its last request.
+fn web_server(address: &str) -> AdditionalServer {
+    static HANDLED: Mutex<Vec<String>> = Mutex::new(Vec::new());
+    let handled = || HANDLED.lock().unwrap_or_else(PoisonError::into_inner);
+    let page = move |Path(path): Path<String>| async move {
+        handled().push(path);
+        ([("referrer-policy", "no-referrer")], Html("//"))
+    };
+    let resources = Resources::at("")
+        .access(Access::Open)
+        .endpoint(Endpoint::new("handled").get(move || async move { Json(std::mem::take(&mut *handled())) }))
+        .endpoint(Endpoint::new("{path}").get(page).post(page));
+    Server::listen(address).without_tls().reject_foreign_origins().resources(resources)
 }
 
 /// Like most handlers, it takes no care of the size of its result.

@@ -103,8 +103,11 @@ async fn a_server_can_reject_foreign_pages_and_hosts() {
     let resources = Resources::at("").access(Access::Open).endpoint(Endpoint::new("").post(caller_show));
     let server = |address: &str| Server::listen(address).without_tls().resources(resources.clone());
     let [strict, lenient] = [(); 2].map(|()| address_free().to_string());
-    let guarded =
-        server(&strict).reject_foreign_origins().allowed_host("app.example").cors_origin("https://ui.example");
+    let guarded = server(&strict)
+        .reject_foreign_origins()
+        .allowed_host("app.example")
+        .allowed_host("proxy.example:443")
+        .cors_origin("https://ui.example");
     let plain = server(&lenient);
     let _cluster = Cluster::start(1, move |it| it.server("a", guarded.clone()).server("b", plain.clone())).await;
     for (host, header, status) in [
@@ -117,6 +120,13 @@ async fn a_server_can_reject_foreign_pages_and_hosts() {
         ("127.0.0.1:80", "origin: https://app.example:81", "403"),
         ("127.0.0.1:80", "origin: null", "403"),
         ("127.0.0.1:80", "sec-fetch-site: cross-site", "403"),
+        ("127.0.0.1:80", "origin: https://proxy.example", "200"),
+        ("127.0.0.1:80", "origin: http://proxy.example", "403"),
+        ("127.0.0.1:80", "origin: null\r\nsec-fetch-site: same-origin", "200"),
+        ("127.0.0.1:80", "sec-fetch-site: cross-site\r\nreferer: https://ui.example/a/b", "200"),
+        ("127.0.0.1:80", "sec-fetch-site: cross-site\r\nreferer: https://ui.example.org/", "403"),
+        ("127.0.0.1:80", "origin: null\r\nreferer: https://ui.example/", "403"),
+        ("other.example:80", "sec-fetch-site: same-origin", "403"),
         ("other.example:80", "origin: http://other.example:80", "403"),
     ] {
         let head = format!("POST / HTTP/1.1\r\nhost: {host}\r\n{header}");
