@@ -218,7 +218,8 @@ where
     // hyper would start a timer for each request. This one is polled only when it fires.
     let mut idle = FuturesUnordered::from_iter([slot.running.idle_for(limits.head)]);
     builder.header_read_timeout(None).max_buf_size(HEAD_BYTES_MAX as usize);
-    // hyper's limit of 100 headers stays, because any explicit one costs each request an allocation.
+    // As many as fit in HTTP/2, which counts 32 bytes for each. Impersonation sends one header for each group.
+    builder.max_headers(HEAD_BYTES_MAX as usize / 32);
     builder.half_close(limits.allows_half_close).keep_alive(true).pipeline_flush(false).ignore_invalid_headers(false);
     let service = service_fn(move |request: Request<Incoming>| handle(request.map(Body::new)));
     let mut serving = pin!(builder.serve_connection(TokioIo::new(stream), service).with_upgrades());

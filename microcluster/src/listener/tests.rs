@@ -154,7 +154,7 @@ async fn an_incomplete_body_is_rejected() {
 async fn a_head_that_is_too_large_is_rejected() {
     let server = Server::new();
     let (listener, path) = server.unix(Limits::default());
-    let many: String = (0..200).map(|number| format!("x-{number}: y\r\n")).collect();
+    let many = "x: y\r\n".repeat(3000);
     let long = format!("x: {}\r\n", "y".repeat(100 << 10));
     for headers in [many, long] {
         let mut stream = UnixStream::connect(&path).await.unwrap();
@@ -164,7 +164,12 @@ async fn a_head_that_is_too_large_is_rejected() {
         assert!(response.starts_with("HTTP/1.1 431") || response.is_empty(), "{response}");
     }
     let mut stream = UnixStream::connect(&path).await.unwrap();
-    assert!(responded(&mut stream).await.starts_with("HTTP/1.1 200"), "others are served");
+    let groups = "impersonate-group: a\r\n".repeat(2000);
+    stream
+        .write_all(format!("GET /core/1.0 HTTP/1.1\r\nhost: x\r\nconnection: close\r\n{groups}\r\n").as_bytes())
+        .await
+        .unwrap();
+    assert!(rest(&mut stream).await.starts_with("HTTP/1.1 200"), "many headers that fit are served");
     drop(stream);
     listener.close(DEADLINE).await;
 }
