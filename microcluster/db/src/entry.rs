@@ -22,6 +22,7 @@ mod request;
 mod restore_parameters;
 mod script_parameters;
 mod seed;
+mod serialize;
 mod shortage;
 mod size_limits;
 mod snapshot;

@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use rusqlite::ToSql;
+use serde::Serialize;
 
 use super::error::Error;
 use super::parameters::{Parameters, places, value};
+use super::serialize::to_fields;
 use super::value::Value;
 
 /// Values for a statement's named parameters: `:name`, `@name` or `$name`. Names include the prefix character.
@@ -23,7 +25,12 @@ use super::value::Value;
 /// ```
 #[derive(Clone, Debug, Default)]
 #[must_use]
-pub struct Named(BTreeMap<String, Value>);
+pub struct Named {
+    /// The statement must use each of these.
+    bound: BTreeMap<String, Value>,
+    /// By name, without a prefix character.
+    fields: BTreeMap<String, Value>,
+}
 
 impl Named {
     /// Creates an empty set of parameters.
@@ -31,12 +38,41 @@ impl Named {
         Named::default()
     }
 
+    /// Creates parameters from the fields of a struct or a map: the field `zone` supplies `:zone`. The statement need
+    /// not use every field, and [`bind`](Named::bind) can add or replace values.
+    ///
+    /// The values are stored so that [`from_row`](crate::from_row) reads them back: `None` as NULL, a `bool` as 0 or 1,
+    /// an enum as its variant's name, a `Vec<u8>` as a blob, and other sequences, maps and structs as JSON. A field that
+    /// serde skips supplies no value.
+    ///
+    /// ```
+    /// # mod microcluster { pub use microcluster_db as db; }
+    /// use microcluster::db::{Database, Error, Named};
+    ///
+    /// #[derive(serde::Serialize)]
+    /// struct Host {
+    ///     name: String,
+    ///     labels: Vec<String>,
+    /// }
+    ///
+    /// async fn add(database: &Database, host: &Host) -> Result<u64, Error> {
+    ///     database.execute("INSERT INTO hosts (name, labels) VALUES (:name, :labels)", Named::of(host)?).await
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    /// If `row` is no struct or map, if an integer exceeds SQLite's range, or if a field is an enum variant with data.
+    #[doc(alias("serde", "serialize"))]
+    pub fn of(row: &(impl Serialize + ?Sized)) -> Result<Named, Error> {
+        Ok(Named { bound: BTreeMap::new(), fields: to_fields(row)? })
+    }
+
     /// Binds a value to a parameter name.
     ///
     /// # Errors
     /// If the value cannot be converted to a SQLite type.
     pub fn bind(mut self, name: impl Into<String>, parameter: impl ToSql) -> Result<Named, Error> {
-        self.0.insert(name.into(), value(&parameter)?);
+        self.bound.insert(name.into(), value(&parameter)?);
         Ok(self)
     }
 }
@@ -47,10 +83,11 @@ impl Parameters for Named {
         let values = places(sql).into_iter().enumerate().map(|(index, name)| {
             let name =
                 name.ok_or_else(|| wrong(format!("the parameter {} of the statement has no name", index + 1)))?;
-            self.0.remove(name).ok_or_else(|| wrong(format!("there is no value for the parameter {name}")))
+            let value = self.bound.remove(name).or_else(|| self.fields.get(&name[1..]).cloned());
+            value.ok_or_else(|| wrong(format!("there is no value for the parameter {name}")))
         });
         let values = values.collect::<Result<_, _>>()?;
-        match self.0.into_keys().next() {
+        match self.bound.into_keys().next() {
             None => Ok(values),
             Some(name) => Err(wrong(format!("the statement has no parameter {name}"))),
         }
@@ -61,7 +98,7 @@ impl Parameters for Named {
 impl Parameters for &[(&str, &dyn ToSql)] {
     fn into_values(self, sql: &str) -> Result<Vec<Value>, Error> {
         let named = self.iter().map(|(name, parameter)| Ok(((*name).to_owned(), value(parameter)?)));
-        Named(named.collect::<Result<_, Error>>()?).into_values(sql)
+        Named { bound: named.collect::<Result<_, Error>>()?, fields: BTreeMap::new() }.into_values(sql)
     }
 }
 
@@ -125,6 +162,42 @@ mod tests {
                 prop_assert_eq!(found, expected, "{}", sql);
             }
         }
+    }
+
+    #[test]
+    fn the_fields_of_a_struct_are_stored_as_queries_read_them() {
+        #[derive(Debug, PartialEq, Serialize, serde::Deserialize)]
+        enum Status {
+            Up,
+            Since(i64),
+        }
+        #[derive(Debug, PartialEq, Serialize, serde::Deserialize)]
+        struct Host {
+            cores: u64,
+            status: Status,
+            zone: Option<String>,
+            is_virtual: bool,
+            key: Vec<u8>,
+            disks: Vec<u16>,
+            labels: Option<BTreeMap<String, bool>>,
+        }
+        let labels = Some([("new".to_owned(), true)].into());
+        let host =
+            Host { cores: 8, status: Status::Up, zone: None, is_virtual: true, key: vec![], disks: vec![], labels };
+        let names = ["cores", "status", "zone", "is_virtual", "key", "disks", "labels"].map(String::from);
+        let values = Named::of(&host).unwrap().into_values(&format!("SELECT :{}", names.join(", :"))).unwrap();
+        assert_eq!(values[..4], [8.into(), "Up".into(), Value::Null, 1.into()]);
+        assert_eq!(values[4..], [Value::Blob(vec![]), "[]".into(), r#"{"new":true}"#.into()]);
+        assert_eq!(crate::entry::deserialize::from_values::<Host>(&names, &values).unwrap(), host);
+
+        let host = Host { key: vec![0, 255], ..host };
+        let replaced = Named::of(&host).unwrap().bind(":cores", 9).unwrap().into_values("SELECT @key, :cores").unwrap();
+        assert_eq!(replaced, [Value::Blob(vec![0, 255]), 9.into()]);
+        let host = Host { cores: u64::MAX, ..host };
+        assert!(Named::of(&host).unwrap_err().to_string().contains(r#"the field "cores" cannot be bound"#));
+        let host = Host { cores: 1, status: Status::Since(7), ..host };
+        assert!(Named::of(&host).unwrap_err().to_string().contains("Status::Since has data"));
+        assert!(Named::of(&[1, 2]).unwrap_err().to_string().contains("a struct or a map"));
     }
 
     #[test]
