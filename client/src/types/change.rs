@@ -1,5 +1,7 @@
 //! A row change in a change feed (change data capture).
 
+mod stored_row;
+
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -67,9 +69,14 @@ impl Change {
 
     /// Deserializes the row. Returns `None` if the change carries no row.
     ///
+    /// `T` can be the type that the database's `query_as` reads: a `bool` is decoded from 0 or 1, a `Vec<u8>` from a
+    /// blob, and other sequences, maps and structs from JSON in the column.
+    ///
     /// # Errors
     /// Fails if the row does not match `T`.
     pub fn row<T: DeserializeOwned>(&self) -> Result<Option<T>, serde_json::Error> {
-        self.row.as_ref().map(|row| serde_json::from_str(row.get())).transpose()
+        // The conversions come second, so that they never change a row that is valid as plain JSON.
+        let decode = |row: &str| serde_json::from_str(row).or_else(|_| stored_row::decode(row));
+        self.row.as_ref().map(|row| decode(row.get())).transpose()
     }
 }

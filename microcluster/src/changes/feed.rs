@@ -1,6 +1,7 @@
 //! Change feeds: histories that triggers fill with every change to a set of application tables.
 
 mod schema_index;
+mod selection;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -23,7 +24,9 @@ use super::retention::Kept;
 use super::type_erased::Histories;
 use crate::db::{self, AsInternal, Consistency, Counter, Database, SchemaCheck, SchemaUpdate, Statement};
 use crate::error::Error;
+use crate::mistakes::warn_once;
 use schema_index::SchemaIndex;
+use selection::{Selection, SelectionError};
 use trigger_repair::{FeedError, check_tables, plan};
 
 /// The most bytes of a feed's name.
@@ -52,13 +55,32 @@ const ATTEMPTS_MAX: usize = 10;
 #[must_use]
 pub struct Feed {
     tables: Vec<String>,
+    selection: Selection,
     kept: Kept,
 }
 
 impl Feed {
     /// Creates a feed of these tables.
     pub fn of<S: Into<String>>(tables: impl IntoIterator<Item = S>) -> Feed {
-        Feed { tables: tables.into_iter().map(Into::into).collect(), kept: Kept::default() }
+        Feed {
+            tables: tables.into_iter().map(Into::into).collect(),
+            selection: Selection::default(),
+            kept: Kept::default(),
+        }
+    }
+
+    /// Names the columns of `table` that subscribers receive, including its primary key. Without this, they receive all
+    /// columns, also those that a later migration adds.
+    ///
+    /// It also applies to retained changes. The feed's own table still stores whole rows. The daemon does not start if
+    /// a name is wrong; with a function migration, it can only warn of that once the schema exists.
+    ///
+    /// ```
+    /// let feed = microcluster::Feed::of(["users", "posts"]).columns("users", ["id", "name"]);
+    /// ```
+    pub fn columns<S: Into<String>>(mut self, table: &str, columns: impl IntoIterator<Item = S>) -> Feed {
+        self.selection.add(table, columns.into_iter().map(Into::into));
+        self
     }
 
     /// Sets the retention limits. See [`Kept`] for the defaults.
@@ -158,6 +180,8 @@ pub(crate) enum FeedDescriptionError {
     Twice { name: String },
     #[error("the feed {name} has no tables")]
     Empty { name: String },
+    #[error("the columns of the feed {name} are invalid: {source}")]
+    Columns { name: String, source: SelectionError },
     #[error(transparent)]
     Table(#[from] FeedError),
 }
@@ -169,6 +193,7 @@ pub(crate) struct Feeds(BTreeMap<String, OwnFeed>);
 #[derive(Debug)]
 struct OwnFeed {
     tables: Vec<String>,
+    selection: Selection,
     history: History<FeedChange>,
 }
 
@@ -176,6 +201,7 @@ impl Feeds {
     /// Checks the feeds of an application before anything is opened. Their tables are checked too, if the schema is SQL
     /// alone.
     pub fn check(feeds: &[(String, Feed)], schema: &[SchemaUpdate]) -> Result<(), FeedDescriptionError> {
+        let invalid = |name: &String, source| FeedDescriptionError::Columns { name: name.clone(), source };
         let mut names = BTreeSet::new();
         for (name, feed) in feeds {
             let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
@@ -188,10 +214,14 @@ impl Feeds {
             if feed.tables.is_empty() {
                 return Err(FeedDescriptionError::Empty { name: name.clone() });
             }
+            feed.selection.check_tables(&feed.tables).map_err(|source| invalid(name, source))?;
         }
         let Some(connection) = (!feeds.is_empty()).then(|| schema_alone(schema)).flatten() else { return Ok(()) };
-        let feeds: Vec<_> = feeds.iter().map(|(name, feed)| (name.clone(), feed.tables.clone())).collect();
-        Ok(check_tables(&connection, &feeds)?)
+        let tables: Vec<_> = feeds.iter().map(|(name, feed)| (name.clone(), feed.tables.clone())).collect();
+        check_tables(&connection, &tables)?;
+        feeds
+            .iter()
+            .try_for_each(|(name, feed)| feed.selection.check_columns(&connection).map_err(|e| invalid(name, e)))
     }
 
     pub fn new(feeds: &[(String, Feed)]) -> Feeds {
@@ -202,8 +232,13 @@ impl Feeds {
                 time: "at",
                 carried: &["kind", "table_name", "key", "row"],
             };
-            let history = History::new(columns, feed.kept, FeedChange::read);
-            (name.clone(), OwnFeed { tables: feed.tables.clone(), history })
+            let Feed { tables, selection, kept } = feed.clone();
+            let history = History::new(columns, kept, move |row| {
+                let mut read = FeedChange::read(row)?;
+                selection.apply(&tables, &mut read.change);
+                Ok(read)
+            });
+            (name.clone(), OwnFeed { tables: feed.tables.clone(), selection: feed.selection.clone(), history })
         };
         Feeds(feeds.iter().map(feed_of).collect())
     }
@@ -256,7 +291,7 @@ impl Feeds {
         for _ in 0..ATTEMPTS_MAX {
             let missing = self.missing(database, schema).await?;
             if missing.is_empty() {
-                return Ok(());
+                return self.warn_of_invalid_columns(database).await;
             }
             for text in missing {
                 match database.internal().script(text).await {
@@ -269,6 +304,20 @@ impl Feeds {
             database.linearize().await?;
         }
         Err(db::Error::Conflict { attempts: ATTEMPTS_MAX as u32 })
+    }
+
+    /// Covers the schemas that [`Feeds::check`] cannot build.
+    async fn warn_of_invalid_columns(&self, database: &Database) -> Result<(), db::Error> {
+        let feeds: Vec<_> = self.0.iter().map(|(name, feed)| (name.clone(), feed.selection.clone())).collect();
+        let check = move |connection: &Connection| {
+            for (name, selection) in feeds {
+                if let Err(source) = selection.check_columns(connection) {
+                    warn_once(FeedDescriptionError::Columns { name, source }.to_string());
+                }
+            }
+            Ok(())
+        };
+        database.read(Consistency::Local, check).await
     }
 
     /// The statements that create the triggers for the tables as these SQL scripts leave them; `None` if no triggers

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http::Method;
 use http_body_util::BodyExt;
 use microcluster::testing::{Cluster, eventually};
-use microcluster::{Builder, Daemon, Endpoint, Resources, SchemaUpdate, Server, feed};
+use microcluster::{Builder, Daemon, Endpoint, Feed, Resources, SchemaUpdate, Server, feed};
 use microcluster_client::{Change, ChangeKind, Client, Identity, ServerTrust, SqlRequest};
 
 const HOSTS: &str = "CREATE TABLE hosts (name TEXT PRIMARY KEY, zone TEXT NOT NULL) STRICT";
@@ -206,5 +206,42 @@ async fn a_daemon_does_not_start_with_a_feed_that_cannot_be() {
     ] {
         let rejected = builder.start().await.map(|_| ()).unwrap_err().to_string();
         assert!(rejected.contains(expected), "{rejected}");
+    }
+}
+
+#[tokio::test]
+async fn subscribers_decode_the_named_columns_as_queries_do() {
+    #[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Check {
+        name: String,
+        is_enabled: bool,
+        tags: Option<Vec<String>>,
+        key: Vec<u8>,
+    }
+    let product = |builder: Builder, columns: &[&str]| {
+        builder
+            .schema([
+                "CREATE TABLE checks (name TEXT PRIMARY KEY, is_enabled INT, tags TEXT, key BLOB, secret TEXT) STRICT",
+            ])
+            .feed("checks", Feed::of(["checks"]).columns("Checks", columns.iter().copied()))
+    };
+    let cluster = Cluster::start(1, move |builder| product(builder, &["name", "is_enabled", "TAGS", "key"])).await;
+    let state = cluster.member(0).state();
+    let check = Check { name: "web".into(), is_enabled: true, tags: Some(vec!["a".into()]), key: vec![0, 255] };
+    let insert = "INSERT INTO checks VALUES (:name, :is_enabled, :tags, :key, 'hidden');";
+    state.database().unwrap().execute(insert, microcluster::db::Named::of(&check).unwrap()).await.unwrap();
+    // As a migration leaves the changes of a table that it has renamed.
+    let renamed = "INSERT INTO feed_checks SELECT 2, at, kind, 'former', key, row FROM feed_checks WHERE number = 1";
+    state.database().unwrap().execute(renamed, ()).await.unwrap();
+
+    let mut changes = state.feed_after("checks", 0).await.unwrap();
+    assert_eq!(changes.next().await.unwrap().row::<Check>().unwrap(), Some(check));
+    assert!(changes.next().await.unwrap().row.is_none());
+
+    for (columns, mistake) in [(["name", "tag"], "has no column \"tag\""), (["tags", "key"], "add \"name\"")] {
+        let dir = tempfile::tempdir().unwrap();
+        let error = product(Daemon::builder(dir.path()), &columns).start().await.map(drop).unwrap_err().to_string();
+        assert!(error.contains(mistake), "{error}");
     }
 }

@@ -1,0 +1,89 @@
+//! The columns that a feed passes to its subscribers.
+//!
+//! Each member selects them when it reads a change. The selection therefore also covers retained changes, and those
+//! that the triggers of another release have recorded.
+
+use std::collections::BTreeMap;
+
+use microcluster_client::Change;
+use rusqlite::Connection;
+use serde_json::value::RawValue;
+
+use super::schema_index::SchemaIndex;
+use super::table::{FeedTable, TableError};
+
+/// The named columns of a feed's tables. A table without an entry has all its columns.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Selection(BTreeMap<String, Vec<String>>);
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SelectionError {
+    #[error("it names columns of {table}, which is not among its tables")]
+    Table { table: String },
+    #[error("the table {table} has no column {column:?}")]
+    Column { table: String, column: String },
+    #[error("every change contains the primary key of {table}, so add {column:?} to its columns")]
+    Key { table: String, column: String },
+    #[error(transparent)]
+    Unreadable(#[from] TableError),
+}
+
+impl Selection {
+    pub fn add(&mut self, table: &str, columns: impl Iterator<Item = String>) {
+        self.0.entry(table.to_ascii_lowercase()).or_default().extend(columns);
+    }
+
+    pub fn check_tables(&self, tables: &[String]) -> Result<(), SelectionError> {
+        let unknown = self.0.keys().find(|table| !contains(tables, table));
+        unknown.map_or(Ok(()), |table| Err(SelectionError::Table { table: table.clone() }))
+    }
+
+    pub fn check_columns(&self, connection: &Connection) -> Result<(), SelectionError> {
+        if self.0.is_empty() {
+            return Ok(());
+        }
+        let index = SchemaIndex::read(connection).map_err(TableError::from)?;
+        for (table, named) in &self.0 {
+            let FeedTable { name: table, columns, key, .. } = FeedTable::read(&index, table)?;
+            let existing: Vec<String> = columns.into_iter().map(|column| column.name).collect();
+            if let Some(column) = named.iter().find(|column| !contains(&existing, column)) {
+                return Err(SelectionError::Column { table, column: column.clone() });
+            }
+            // The key of a table without a primary key is the rowid, which is no column.
+            if let Some(key) = key.into_iter().find(|key| contains(&existing, &key.name) && !contains(named, &key.name))
+            {
+                return Err(SelectionError::Key { table, column: key.name });
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the other columns from a change of a feed with these tables.
+    pub fn apply(&self, tables: &[String], change: &mut Change) {
+        if self.0.is_empty() {
+            return;
+        }
+        match self.0.get(&change.table.to_ascii_lowercase()) {
+            Some(named) => change.row = change.row.take().and_then(|row| only(named, &row)),
+            None if contains(tables, &change.table) => {}
+            // The table has since been renamed, or has left the feed.
+            None => change.row = None,
+        }
+    }
+}
+
+fn only(named: &[String], row: &RawValue) -> Option<Box<RawValue>> {
+    let mut values: BTreeMap<String, &RawValue> = serde_json::from_str(row.get()).ok()?;
+    let mut fields = Vec::new();
+    for name in named {
+        let stored = values.keys().find(|stored| stored.eq_ignore_ascii_case(name)).cloned();
+        if let Some((stored, value)) = stored.and_then(|stored| values.remove_entry(&stored)) {
+            fields.push(format!("{}:{value}", serde_json::Value::String(stored)));
+        }
+    }
+    RawValue::from_string(format!("{{{}}}", fields.join(","))).ok()
+}
+
+fn contains(names: &[String], name: &str) -> bool {
+    names.iter().any(|other| other.eq_ignore_ascii_case(name))
+}
