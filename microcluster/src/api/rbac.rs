@@ -21,6 +21,7 @@ const ADMINS: &str = "admins";
 pub(super) const VIEWERS: &str = "viewers";
 /// May list, approve, reject and label machines.
 pub(super) const APPROVERS: &str = "approvers";
+pub(super) const BUILT_IN_GROUPS: [&str; 3] = [ADMINS, VIEWERS, APPROVERS];
 
 impl Users {
     /// Admins, and the users in `groups`.

@@ -18,14 +18,15 @@ impl Builder {
     /// and returns the client's [`User::external`], or `None` if it does not know the client.
     ///
     /// ```
-    /// use microcluster::db::Consistency;
+    /// use microcluster::db::Consistency::Linearizable;
     /// use microcluster::{Caller, Daemon, User};
     ///
     /// let daemon = Daemon::builder("/var/lib/myapp").authenticate(|state, caller, _request| async move {
     ///     let Caller::Certificate(fingerprint) = caller else { return Ok(None) };
-    ///     let (database, sql) = (state.database()?, "SELECT name FROM admins WHERE fingerprint = ?1");
-    ///     let name = database.query_row(Consistency::Local, sql, (fingerprint.to_string(),), |row| row.get(0)).await?;
-    ///     Ok(name.map(|name: String| User::external(&name, ["admins".parse().unwrap()])))
+    ///     let (database, sql) = (state.database()?, "SELECT name FROM editors WHERE fingerprint = ?1");
+    ///     // A local read could accept a certificate that was just revoked on another member.
+    ///     let name = database.query_row(Linearizable, sql, (fingerprint.to_string(),), |row| row.get(0)).await?;
+    ///     Ok(name.map(|name: String| User::external(&name, ["editors".parse().unwrap()])))
     /// });
     /// ```
     ///
@@ -33,6 +34,10 @@ impl Builder {
     /// [`Access::User`](crate::Access), [`Access::group`](crate::Access::group) or a custom check. The function runs
     /// only for such routes, so it can neither open the routes between members nor lock a member out. If it fails, its
     /// error is the response.
+    ///
+    /// The groups `admins`, `viewers` and `approvers` are built in, and open the Core API; `admins` includes SQL and
+    /// backups. The daemon warns once if the function returns one, unless you call
+    /// [`grants_built_in_groups`](Builder::grants_built_in_groups).
     ///
     /// While a request or its stream is open, the function runs again every 3 seconds. A different result, a 401 or a
     /// 403 [revokes](crate::Revocation) the request, and so does a duration of 24 hours.
@@ -45,6 +50,13 @@ impl Builder {
         let erased =
             Authenticator(Box::new(move |state, caller, head| Box::pin(authenticate(state, caller, head.into()))));
         self.application.optional.authenticator = Some(Arc::new(erased));
+        self
+    }
+
+    /// States that [`authenticate`](Builder::authenticate) returns built-in groups on purpose, which silences the
+    /// warning about them.
+    pub fn grants_built_in_groups(mut self) -> Self {
+        self.application.optional.grants_built_in_groups = true;
         self
     }
 

@@ -8,7 +8,7 @@ use http::request::Parts;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::query_string;
+use super::query_string::{self, QueryTypes};
 use crate::api::{RequestContext, enveloped, meter_replaced_body, parse_json, read_body};
 use crate::error::Error;
 
@@ -63,6 +63,9 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Query<T> {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, Error> {
+        if parts.uri.query().is_some() {
+            QueryTypes::of(parts).add::<T>();
+        }
         query_string::parse(parts).map(Query)
     }
 }

@@ -17,8 +17,8 @@ use serde::{Deserialize, Serialize};
 
 use self::cursor::{AFTER, AFTER_KEY, Cursor};
 use self::keyset::Keyset;
-use super::extract::{Json, Query};
-use super::query_string::TARGET;
+use super::extract::Json;
+use super::query_string::{QueryTypes, TARGET};
 use crate::api::{RequestContext, ServiceUri};
 use crate::db::{Consistency, Parameters, Value, from_row, identifier};
 use crate::error::{Error, Result};
@@ -53,6 +53,9 @@ const LIMIT_NAME: &str = "limit";
 ///
 /// - Each column of the `SELECT` is a filter: `?status=up` returns the rows with that value, and
 ///   `?status=up&status=new` those with either value. An unknown name results in a 400 that lists the filters.
+/// - The fields of the handler's own [`Query`](crate::Query) are accepted too, such as the start of a time range. A
+///   field that has the name of a column still filters.
+/// - `target` always selects a member. To filter by a column of that name, select it under another one.
 /// - `limit` is the page size: 100 by default, 1000 at most.
 /// - `after` continues after the row with this key. [`Page::next`] has the path and query of the next page. It
 ///   uses the opaque `after-key` for a key that text cannot express, such as a blob or several columns.
@@ -69,6 +72,7 @@ pub struct List {
     after: Option<Cursor>,
     limit: usize,
     is_descending: bool,
+    query_types: QueryTypes,
 }
 
 /// One page of a list.
@@ -85,11 +89,11 @@ pub struct Page<T> {
 impl<S: Send + Sync> FromRequestParts<S> for List {
     type Rejection = Error;
 
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self> {
-        let Query(pairs) = Query::<Vec<(String, String)>>::from_request_parts(parts, state).await?;
+    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self> {
+        let query_types = QueryTypes::of(parts).clone();
         let mounted = || RequestContext::of(&parts.extensions).ok()?.full_uri.as_deref();
         let uri = parts.extensions.get().map(|ServiceUri(uri)| uri).or_else(mounted).unwrap_or(&parts.uri);
-        List::parse(uri.path(), parts.uri.query().unwrap_or_default(), pairs)
+        List::parse(uri.path(), parts.uri.query().unwrap_or_default(), query_types)
     }
 }
 
@@ -137,7 +141,7 @@ impl List {
         Ok(Json(database.read(Consistency::Linearizable, read).await??))
     }
 
-    fn parse(path: &str, query: &str, pairs: Vec<(String, String)>) -> Result<List> {
+    fn parse(path: &str, query: &str, query_types: QueryTypes) -> Result<List> {
         let mut list = List {
             path: path.to_owned(),
             query: query.to_owned(),
@@ -145,7 +149,9 @@ impl List {
             after: None,
             limit: LIMIT,
             is_descending: false,
+            query_types,
         };
+        let pairs = list.pairs();
         let count = pairs.len();
         if count > VALUES_MAX {
             return Err(Error::bad_request(format!("the query has {count} values; at most {VALUES_MAX} are allowed")));
@@ -166,6 +172,10 @@ impl List {
         Ok(list)
     }
 
+    fn pairs(&self) -> Vec<(String, String)> {
+        QueryString(&self.query).pairs().map(|(name, value)| (name.into(), value.into())).collect()
+    }
+
     /// Reads a page. The outer error is one of the database, the inner one a mistake in the request or the key.
     fn read<T: DeserializeOwned>(
         &self,
@@ -175,7 +185,14 @@ impl List {
         key: &str,
     ) -> rusqlite::Result<Result<Page<T>>> {
         let columns = columns(connection, select)?;
-        if let Some(unknown) = self.filters.keys().find(|name| !columns.contains_key(*name)) {
+        if columns.contains_key(TARGET) {
+            warn_once(format!(
+                "a list cannot filter by its column {TARGET:?}, because ?{TARGET}= selects a member; select the column \
+                 under another name: {select:.200}"
+            ));
+        }
+        let is_known = |name: &String| columns.contains_key(name) || self.query_types.read(&self.pairs(), name);
+        if let Some(unknown) = self.filters.keys().find(|name| !is_known(name)) {
             return Ok(Err(unknown_filter(unknown, &columns)));
         }
         let mut conditions = Vec::new();
@@ -183,7 +200,7 @@ impl List {
             parameters.push(Value::Text(value.to_owned()));
             format!("?{}", parameters.len())
         };
-        for (name, values) in &self.filters {
+        for (name, values) in self.filters.iter().filter(|(name, _)| columns.contains_key(*name)) {
             let texts: Vec<String> = values.iter().map(|value| bind(value)).collect();
             let mut condition = format!("{} IN ({})", columns[name], texts.join(", "));
             // SQLite stores a `bool` as 0 or 1.
@@ -250,7 +267,7 @@ fn columns(connection: &Connection, select: &str) -> rusqlite::Result<BTreeMap<S
 }
 
 fn unknown_filter(name: &str, columns: &BTreeMap<String, String>) -> Error {
-    let known: Vec<&str> = columns.keys().map(String::as_str).collect();
+    let known: Vec<&str> = columns.keys().map(String::as_str).filter(|name| *name != TARGET).collect();
     Error::bad_request(format!(
         "this list has no filter {name:?}; it has {}, and {AFTER} and {LIMIT_NAME} for pagination",
         known.join(", ")
@@ -339,6 +356,36 @@ mod tests {
         assert_eq!(ids("/?letters=true").await, [1]);
         assert_eq!(ids("/?letters=false&id=1").await, [0; 0]);
         assert_eq!(ids("/?name=true").await, [3]);
+    }
+
+    #[tokio::test]
+    async fn the_fields_of_the_handlers_query_are_no_unknown_filters() {
+        #[derive(Deserialize)]
+        #[allow(dead_code)]
+        struct Own {
+            since: Option<i64>,
+            name: Option<String>,
+            #[serde(default)]
+            tags: Vec<String>,
+            #[serde(flatten)]
+            search: Search,
+        }
+        #[derive(Deserialize)]
+        #[allow(dead_code)]
+        struct Search {
+            text: Option<String>,
+        }
+        let ids = async |uri: &str| {
+            let mut parts = Request::builder().uri(uri).body(()).unwrap().into_parts().0;
+            let list = List::from_request_parts(&mut parts, &()).await.unwrap();
+            crate::Query::<Own>::from_request_parts(&mut parts, &()).await.unwrap();
+            crate::Query::<BTreeMap<String, String>>::from_request_parts(&mut parts, &()).await.unwrap();
+            let page = list.read::<(i64, String)>(&hosts(), "SELECT id, name FROM hosts", Vec::new(), "id").unwrap();
+            page.map(|page| page.items.iter().map(|host| host.0).collect::<Vec<_>>()).map_err(|e| e.to_string())
+        };
+        assert_eq!(ids("/?since=1&tags=a&tags=b&text=x&limit=2").await.unwrap(), [2, 9]);
+        assert_eq!(ids("/?since=1&name=z").await.unwrap(), [11]);
+        assert!(ids("/?since=1&snce=2").await.unwrap_err().contains("no filter \"snce\""));
     }
 
     #[tokio::test]

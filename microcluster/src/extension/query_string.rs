@@ -5,9 +5,11 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use http::request::Parts;
 use microcluster_client::internal::QueryString;
+use parking_lot::Mutex;
 use serde::de::value::{Error as ValueError, MapDeserializer, SeqDeserializer};
 use serde::de::{DeserializeOwned, Deserializer, Error as _, IntoDeserializer, Visitor};
 use serde::forward_to_deserialize_any;
@@ -27,6 +29,35 @@ pub(super) fn parse<T: DeserializeOwned>(parts: &Parts) -> Result<T, Error> {
     parsed.map_err(|error| Error::bad_request(format!("Failed to deserialize query string: {error}")))
 }
 
+/// The types of a request's `Query` extractors. `List` shares this, so that the order of the extractors is irrelevant.
+#[derive(Clone, Debug, Default)]
+pub(super) struct QueryTypes(Arc<Mutex<Vec<HasField>>>);
+
+type HasField = fn(&[(String, String)], &str) -> bool;
+
+impl QueryTypes {
+    pub fn of(parts: &mut Parts) -> &QueryTypes {
+        parts.extensions.get_or_insert_default::<QueryTypes>()
+    }
+
+    pub fn add<T: DeserializeOwned>(&self) {
+        self.0.lock().push(has_field::<T>);
+    }
+
+    /// Whether one of the types reads the parameter `name` of this query, which they have all accepted.
+    pub fn read(&self, pairs: &[(String, String)], name: &str) -> bool {
+        self.0.lock().iter().any(|has_field| has_field(pairs, name))
+    }
+}
+
+/// A flattened struct does not list its fields. But every struct rejects a repeated field, and ignores other keys.
+fn has_field<T: DeserializeOwned>(pairs: &[(String, String)], name: &str) -> bool {
+    let accepts =
+        |repeated, skips_target| T::deserialize(&mut Pairs { repeated, ..Pairs::new(pairs, skips_target) }).is_ok();
+    let repeated = pairs.iter().find(|(key, _)| key == name);
+    [false, true].into_iter().any(|skips_target| accepts(None, skips_target) && !accepts(repeated, skips_target))
+}
+
 fn targets_this_member(parts: &Parts, pairs: &[(String, String)]) -> bool {
     let name = RequestContext::of(&parts.extensions).ok().and_then(|context| context.state.name());
     name.is_some_and(|name| pairs.iter().any(|(key, value)| key == TARGET && value == name.as_str()))
@@ -36,6 +67,8 @@ struct Pairs<'a> {
     in_order: &'a [(String, String)],
     by_key: BTreeMap<&'a str, Values<'a>>,
     skips_target: bool,
+    /// A pair that is passed once more, at the end.
+    repeated: Option<&'a (String, String)>,
 }
 
 /// All values of one key.
@@ -51,16 +84,17 @@ impl<'a> Pairs<'a> {
         for (key, value) in in_order {
             by_key.entry(key.as_str()).or_default().texts.push(value);
         }
-        Pairs { in_order, by_key, skips_target }
+        Pairs { in_order, by_key, skips_target, repeated: None }
     }
 
     /// Each pair, except the repetitions of a key that a sequence has collected.
     fn entries(&self) -> impl Iterator<Item = (Text<'_>, Text<'_>)> {
-        self.in_order.iter().filter_map(|(key, value)| {
+        let entries = self.in_order.iter().filter_map(|(key, value)| {
             let values = &self.by_key[key.as_str()];
             let is_skipped = values.is_collected.get() || self.skips_target && key == TARGET;
             (!is_skipped).then_some((Text(key, None), Text(value, Some(values))))
-        })
+        });
+        entries.chain(self.repeated.map(|(key, value)| (Text(key, None), Text(value, None))))
     }
 }
 

@@ -9,7 +9,8 @@ use http::Method;
 use microcluster::changes::{Columns, History, Kept};
 use microcluster::db::{Consistency, Counter};
 use microcluster::{
-    App, Builder, Daemon, Endpoint, List, Module, Name, Path, Resources, Result, SchemaUpdate, Server, State, action,
+    App, Builder, Daemon, Endpoint, List, Module, Name, Path, Resources, Result, SchemaUpdate, Server, State, User,
+    action,
 };
 
 /// A daemon for tests of the SDK's checks
@@ -45,7 +46,8 @@ fn main() -> ExitCode {
         let mistake = action(move |state, Path(kind)| mistake(state, dir.clone(), kind)).proxy_target();
         let routes =
             |path: &str| Resources::at("1.0").endpoint(Endpoint::new(path).get(mistake.clone()).post(mistake.clone()));
-        let builder = if misdeclared { builder.module(misdeclared_module()) } else { builder };
+        let viewer = async |_, _, _| Ok(Some(User::external("ann", ["viewers".parse()?])));
+        let builder = if misdeclared { builder.module(misdeclared_module()).authenticate(viewer) } else { builder };
         builder
             .schema(migration.into_iter().map(schema_update))
             .module(Module::new("shop").schema(module_migration))
@@ -75,7 +77,8 @@ fn misdeclared_module() -> Module {
     let swapped = Endpoint::new("{zone}/{host}").alias("old/{host}/{zone}").get(async || ()).get(async || ());
     let ordered = Endpoint::new("list").get(async |state: State, list: List| {
         list.page::<i64>(&state, "SELECT * FROM (SELECT id FROM m_good LIMIT 1)", "id").await?;
-        list.page::<i64>(&state, "SELECT id FROM m_bad ORDER BY at", "id").await
+        list.page::<i64>(&state, "SELECT id FROM m_bad ORDER BY at", "id").await?;
+        list.page::<(i64, i64)>(&state, "SELECT id, at AS target FROM m_bad", "id").await
     });
     Module::new("m")
         .member_job("slow", [""; 0], Duration::from_secs(3600), async |_| {

@@ -75,7 +75,11 @@ async fn mistakes_that_cause_no_error_are_logged() {
     let cluster = TestCluster::of(vec![product("c1", &["--misdeclared"])]).await;
     cluster.any().client().query::<()>(Method::POST, "/1.0/mistakes/quiet", ()).await.unwrap();
     cluster.any().client().list::<i64>("/m/list").await.unwrap();
+    let unknown = microcluster_client::Client::tls(cluster.any().address(), None, &cluster.any().trust()).unwrap();
+    unknown.query::<serde_json::Value>(Method::GET, "/core/1.0/cluster", ()).await.unwrap();
     for warning in [
+        "returned the built-in group viewers",
+        "a list cannot filter by its column",
         "two actions for a method",
         "m_unwatched",
         "in their order of appearance",
