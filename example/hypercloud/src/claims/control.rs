@@ -154,6 +154,13 @@ pub(crate) fn role_ref(name: &str) -> RoleRef {
 
 /// What owners may do in their namespaces. They may see the namespace and its quota, but change neither.
 fn owner_role() -> ClusterRole {
+    let mut rules = rules_without_limit_ranges();
+    // `kubectl describe namespace` lists them.
+    rules.push(rule(&["get", "list", "watch"], "", &["limitranges"]));
+    ClusterRole { metadata: named(OWNER_ROLE), rules: Some(rules), ..ClusterRole::default() }
+}
+
+fn rules_without_limit_ranges() -> Vec<PolicyRule> {
     let apps = ["deployments", "replicasets", "statefulsets", "daemonsets"];
     let mut rules = rules_without_workloads();
     rules.extend([
@@ -166,7 +173,7 @@ fn owner_role() -> ClusterRole {
         rule(ALL_VERBS, "policy", &["poddisruptionbudgets"]),
         rule(&["get", "list", "watch"], "", &["resourcequotas"]),
     ]);
-    ClusterRole { metadata: named(OWNER_ROLE), rules: Some(rules), ..ClusterRole::default() }
+    rules
 }
 
 fn rules_without_workloads() -> Vec<PolicyRule> {
@@ -179,15 +186,17 @@ fn rules_without_workloads() -> Vec<PolicyRule> {
     ]
 }
 
-/// Adds the workloads to the role that 0.1.15 has created, unless an operator has edited it. This happens only once, so
-/// an operator can remove them again.
+/// Adds the new rules to the role that an earlier version has created, unless an operator has edited it. This happens
+/// only once for each version, so an operator can remove them again.
 async fn upgrade_owner_role(client: &Client) -> kube::Result<()> {
     let roles: Api<ClusterRole> = Api::all(client.clone());
     let mut role = roles.get(OWNER_ROLE).await?;
-    if role.annotations_mut().insert("claim.tmax.io/role-version".into(), "2".into()).is_some() {
-        return Ok(());
-    }
-    if role.rules == Some(rules_without_workloads()) {
+    let unedited = match role.annotations_mut().insert("claim.tmax.io/role-version".into(), "3".into()).as_deref() {
+        None => rules_without_workloads(),
+        Some("2") => rules_without_limit_ranges(),
+        Some(_) => return Ok(()),
+    };
+    if role.rules == Some(unedited) {
         role.rules = owner_role().rules;
     }
     roles.replace(OWNER_ROLE, &PostParams::default(), &role).await.map(drop)

@@ -47,6 +47,10 @@ async fn an_owner_creates_workloads_within_the_limits_of_the_claim() {
             "resourceName": "shop", "spec": {"hard": hard}, "specLimit": {"limitMemory": "1Gi"},
         })
     };
+    // A full quota in another namespace must not affect the claims.
+    let full = json!({"metadata": {"name": "full"}, "spec": {"hard": {"resourcequotas": "1"}}});
+    let other_quotas = "/api/v1/namespaces/default/resourcequotas";
+    eventually("`default` has a quota", async || send(member, None, "POST", other_quotas, full.clone()).await).await;
     for (hard, cause) in [(json!({"cpus": 2}), "cpus"), (json!({"limits.cpu": "many"}), "limits.cpu")] {
         assert_rejected(send(member, None, "POST", CLAIMS, claim(hard)).await, "422", cause);
     }
@@ -56,6 +60,7 @@ async fn an_owner_creates_workloads_within_the_limits_of_the_claim() {
     assert_rejected(ann("POST", PODS, pod("1", "1Mi")).await, "403", "limits.cpu");
     assert_rejected(ann("POST", PODS, pod("1m", "1Gi")).await, "403", "limits.memory");
     assert_rejected(ann("POST", "/api/v1/namespaces/default/pods", pod("1", "1Mi")).await, "403", "ann");
+    ann("GET", "/api/v1/namespaces/shop/limitranges", Value::Null).await.unwrap();
     assert_rejected(ann("DELETE", QUOTA, Value::Null).await, "403", "ann");
 
     let (path, more) = (format!("{CLAIMS}/shop"), json!({"spec": {"hard": {"limits.cpu": 3}}}));
