@@ -48,12 +48,12 @@ pub use caller::{Caller, ClientAddress, ClientCertificates, Notification};
 pub(crate) use connection_user::ConnectionUser;
 pub(crate) use context::RequestContext;
 pub(crate) use cors::{AllowedOrigin, OriginError};
-#[cfg(feature = "internal")]
 pub use disconnect::Disconnect;
 pub(crate) use dispatch::other_listeners::OtherListeners;
 pub(crate) use dispatch::{Api, allow_header};
 pub(crate) use envelope::{enveloped, fit_to_status};
 pub(crate) use extract::parse_json;
+pub(crate) use forwarding::disconnect_notice::ForwardedClients;
 pub(crate) use forwarding::proxy::FORWARDING_HEADER_BYTES;
 pub(crate) use handlers::metrics::metrics_show;
 pub(crate) use handlers::sql::HeldSessions;

@@ -7,7 +7,10 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::api::{Authenticator, Description, Executions, HeldSessions, KeyedRoutes, OtherListeners, RunningHandlers};
+use crate::api::{
+    Authenticator, Description, Executions, ForwardedClients, HeldSessions, KeyedRoutes, OtherListeners,
+    RunningHandlers,
+};
 use crate::backup::{Backups, FileVersion, Restores, Shipping};
 use crate::cluster::ModuleTables;
 use crate::diagnosis::ProblemMetric;
@@ -32,6 +35,7 @@ pub(crate) struct Components {
     pub keyed_routes: KeyedRoutes,
     pub running_handlers: RunningHandlers,
     pub executions: Executions,
+    pub forwarded_clients: ForwardedClients,
     pub other_listeners: OtherListeners,
 
     pub job_progress: Arc<JobProgress>,
@@ -55,6 +59,8 @@ pub(crate) struct Components {
 #[derive(Clone, Default)]
 pub(crate) struct OptionalComponents {
     pub authenticator: Option<Arc<Authenticator>>,
+    /// Whether the application means its authenticator to grant built-in groups.
+    pub grants_built_in_groups: bool,
     pub shipping: Option<Arc<Shipping>>,
     /// Finds the schema version of a restored file.
     pub file_version: Option<FileVersion>,
@@ -83,6 +89,7 @@ impl Components {
             keyed_routes: KeyedRoutes::default(),
             running_handlers: RunningHandlers::default(),
             executions: Executions::default(),
+            forwarded_clients: ForwardedClients::default(),
             other_listeners: OtherListeners::new(&[], std::iter::empty()),
             job_progress: Arc::default(),
             member_jobs: MemberJobs::default(),

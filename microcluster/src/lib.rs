@@ -189,7 +189,7 @@ pub use self::{
 // For the other crates of this workspace.
 #[doc(hidden)]
 #[cfg(feature = "internal")]
-pub use api::{Disconnect, WatchDeadline};
+pub use api::WatchDeadline;
 #[doc(hidden)]
 #[cfg(feature = "internal")]
 pub use backup::{NewFile, copy_sqlite_file};
@@ -208,7 +208,7 @@ pub use oidc::{Discovery, DiscoveryError};
 
 /// The identity of a request's caller, and single sign-on.
 pub mod authentication {
-    pub use crate::api::{Caller, ClientAddress, ClientCertificates, Revocation};
+    pub use crate::api::{Caller, ClientAddress, ClientCertificates, Disconnect, Revocation};
     pub use crate::cluster::User;
     #[cfg(feature = "oidc")]
     pub use crate::oidc::{Issuers, IssuersError};

@@ -9,7 +9,29 @@ use tokio_util::sync::CancellationToken;
 use super::context::RequestContext;
 use crate::error::Error;
 
-/// Signals that the client of a request has disconnected before its response.
+/// An extractor that tells a handler when its client has disconnected, also if another member forwarded the request.
+///
+/// A POST, PUT, PATCH or DELETE handler keeps running without its client. A long poll should stop instead, so that it
+/// claims no work for a client that cannot receive it:
+///
+/// ```
+/// use microcluster::{Disconnect, Error, Json, Result};
+///
+/// # async fn work_is_available() {}
+/// # async fn claim() -> Result<i64> { Ok(7) }
+/// async fn task_claim(disconnect: Disconnect) -> Result<Json<i64>> {
+///     tokio::select! {
+///         biased;
+///         () = disconnect.disconnected() => Err(Error::unavailable("the client has disconnected")),
+///         () = work_is_available() => claim().await.map(Json),
+///     }
+/// }
+/// ```
+///
+/// The client can still disconnect just after the check, so a claim also needs a lease. A GET handler and a mounted
+/// service need no signal, because a disconnect cancels them. For a forwarded request, the signal needs all members at
+/// version 0.1.17.
+#[doc(alias("long_poll", "cancellation"))]
 #[derive(Clone, Debug, Default)]
 pub struct Disconnect(
     /// The token is created on first use, because most requests never need it.
@@ -23,7 +45,6 @@ impl Disconnect {
     }
 
     /// Whether the client has disconnected.
-    #[cfg(feature = "internal")]
     #[must_use]
     pub fn is_disconnected(&self) -> bool {
         self.0.get().is_some_and(CancellationToken::is_cancelled)
@@ -32,6 +53,10 @@ impl Disconnect {
     /// The signal of a request. It never fires for a handler that a disconnect cancels.
     pub(super) fn of(context: &RequestContext) -> Disconnect {
         context.disconnect.clone().unwrap_or_default()
+    }
+
+    pub(super) fn signal(&self) {
+        self.token().cancel();
     }
 
     fn token(&self) -> &CancellationToken {
@@ -59,7 +84,7 @@ impl SignalOnDrop<'_> {
 impl Drop for SignalOnDrop<'_> {
     fn drop(&mut self) {
         if let Some(disconnect) = self.0 {
-            disconnect.token().cancel();
+            disconnect.signal();
         }
     }
 }

@@ -2,6 +2,7 @@
 //! member, and `proxy` carries the request there. `doc/request-path.md` has the design.
 
 pub(super) mod chunk_framing;
+pub(super) mod disconnect_notice;
 pub(super) mod leader_forwarding;
 pub(super) mod origin;
 pub(super) mod proxy;

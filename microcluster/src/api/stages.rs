@@ -24,7 +24,7 @@ use self::limit::limit;
 use self::place::{Placed, place};
 use self::run::run;
 use self::settle::settle;
-use self::supervise::supervise;
+use self::supervise::{list_forwarded_client, supervise};
 use super::auth::user_authentication::add_warning;
 use crate::error::Error;
 
@@ -37,6 +37,7 @@ pub(super) async fn respond(mut exchange: Exchange<'_>) -> Response {
         let mut turn = admit(&mut exchange).await?;
         let access = authorize(&mut exchange, authenticated, &mut turn).await?;
         let (mut call, held) = limit(&mut exchange, &access).await?;
+        let listed = list_forwarded_client(&exchange, &call);
         let work = Box::pin(async move {
             let placed = match identify(&mut call).await? {
                 Identified::MayRun => place(call).await?,
@@ -48,6 +49,7 @@ pub(super) async fn respond(mut exchange: Exchange<'_>) -> Response {
             }
         });
         let response = supervise(&exchange, &access, held, work).await;
+        drop(listed);
         Ok::<_, Error>(settle(&mut exchange, access, response).await)
     };
     let mut response = stages.await.unwrap_or_else(IntoResponse::into_response);

@@ -111,6 +111,7 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
         keyed_routes: KeyedRoutes::new(&routes),
         running_handlers: RunningHandlers::default(),
         executions: Executions::default(),
+        forwarded_clients: crate::api::ForwardedClients::default(),
         other_listeners: OtherListeners::new(&routes, additional_routes),
         job_progress: Arc::default(),
         member_jobs,

@@ -1,9 +1,9 @@
-//! Cluster operations, Hrana requests and SQL writes whose client disconnects.
+//! Handlers, cluster operations, Hrana requests and SQL writes whose client disconnects.
 
 use cluster_tests::DEADLINE;
 use microcluster::db::Consistency;
 use microcluster::testing::{Cluster, Member, eventually};
-use microcluster::{Hooks, Result, State};
+use microcluster::{Disconnect, Endpoint, Hooks, Resources, Result, Server, State, action};
 use microcluster_hrana::Hrana;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -79,6 +79,32 @@ async fn a_running_sql_write_is_cancelled_only_if_its_client_has_asked_for_it() 
             member.client().cancel_statement(&id).await.expect("the write is still running");
         }
         eventually("the write stops", async || endless_statement(member).await.map_or(Ok(()), Err)).await;
+    }
+}
+
+#[tokio::test]
+async fn a_handler_learns_of_its_clients_disconnect_also_when_it_was_forwarded() {
+    let (report, mut reports) = mpsc::unbounded_channel();
+    let poll = move |disconnect: Disconnect| {
+        let report = report.clone();
+        async move {
+            report.send(disconnect.is_disconnected()).unwrap();
+            disconnect.disconnected().await;
+            report.send(disconnect.is_disconnected()).unwrap();
+        }
+    };
+    let resources = Resources::at("1.0")
+        .endpoint(Endpoint::new("poll").post(action(poll.clone()).proxy_target()))
+        .endpoint(Endpoint::new("lead").post(action(poll).leader_only()));
+    let server = Server::core_api().serve_unix().resources(resources);
+    let cluster = Cluster::start(2, move |builder| builder.server("app", server.clone())).await;
+    let leader = cluster.leader().await;
+    let (target, follower) = (cluster.member(leader).name(), cluster.member(1 - leader));
+    for request in ["POST /1.0/poll", &format!("POST /1.0/poll?target={target}"), "POST /1.0/lead"] {
+        let connection = send(follower, request, "", "").await;
+        assert_eq!(timeout(DEADLINE, reports.recv()).await, Ok(Some(false)), "{request}");
+        disconnect(connection).await;
+        assert_eq!(timeout(DEADLINE, reports.recv()).await, Ok(Some(true)), "{request}");
     }
 }
 

@@ -23,6 +23,7 @@ use microcluster_client::internal::key_headers::{LOCK_GROUP, REQUIRE_KEY, requir
 use microcluster_client::{self as client, Address, Name, Server};
 use tokio::time::Instant;
 
+use super::disconnect_notice::DisconnectNotice;
 use super::replay::Replay;
 use super::tunnel::Tunnel;
 use super::{chunk_framing, origin};
@@ -71,6 +72,8 @@ pub(crate) struct Proxied<'a> {
     pub timeout: Duration,
     context: RequestContext,
     body: Replay,
+    /// Set for a handler that continues without its client.
+    notice: Option<DisconnectNotice>,
 }
 
 /// A response body that holds its request's stream or connection.
@@ -100,7 +103,10 @@ impl<'a> Proxied<'a> {
     pub fn new(node: &'a Node, request: Request, replay_bytes_max: usize) -> Result<Proxied<'a>, Error> {
         let (head, body) = request.into_parts();
         let context = RequestContext::of(&head.extensions)?.clone();
-        Ok(Proxied { node, head, timeout: context.forward_timeout, context, body: Replay::new(body, replay_bytes_max) })
+        let has_notices = |_: &_| node.system_db.internal().has_version(Level::DISCONNECT_NOTICES);
+        let notice = context.disconnect.clone().filter(has_notices).map(DisconnectNotice::new);
+        let body = Replay::new(body, replay_bytes_max);
+        Ok(Proxied { node, head, timeout: context.forward_timeout, context, body, notice })
     }
 
     pub fn is_core(&self) -> bool {
@@ -121,6 +127,14 @@ impl<'a> Proxied<'a> {
         let sent = match is_dedicated {
             true => self.over_dedicated(&to, shares).boxed(),
             false => self.over_shared(&to, shares).boxed(),
+        };
+        let sent = async {
+            let Some(notice) = &self.notice else { return sent.await };
+            tokio::select! {
+                biased;
+                sent = sent => sent,
+                never = notice.send_when_due(self.node, address) => match never {},
+            }
         };
         let late = |_| client::Error::Timeout { server: Server::Tls(address), after: self.timeout };
         let sent = tokio::time::timeout(self.timeout, sent).await.map_err(|e| Failure::Unknown(late(e).into()))?;
@@ -269,6 +283,7 @@ impl<'a> Proxied<'a> {
             headers.append(PASSED_ON, origin::describe_chain(&context.connection.chain));
         }
         ForwardedCredential::write(ForwardedCredential::of(context), &mut headers);
+        DisconnectNotice::write(self.notice.as_ref(), &mut headers);
         self.node.peers.mark(&mut headers);
         if rare_headers::contains(&headers, &REQUIRE_KEY) {
             require_key(&mut headers);

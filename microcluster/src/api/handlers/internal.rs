@@ -82,6 +82,12 @@ pub async fn member_job_wait(state: State, Body(request): Body<RunRequest>) -> R
     Ok(ApiResponse(wait_for_local_run(&state, &request).await?))
 }
 
+/// POST `/core/internal/disconnects/{id}`: the client of a request that the caller has forwarded has disconnected.
+pub async fn disconnect_signal(state: State, Path(id): Path<u64>) -> Result<ApiResponse<Empty>> {
+    let is_running = state.components().forwarded_clients.signal(id);
+    is_running.then_some(EMPTY).ok_or_else(|| Error::not_found("this member is not running that request"))
+}
+
 /// GET `/core/internal/backup`: whether this member is taking a scheduled backup. Other members wait for their turn.
 pub async fn backup_phase_show(state: State) -> ApiResponse<BackupPhase> {
     ApiResponse(state.components().backups.phase())

@@ -41,6 +41,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new(Method::GET, "/core/internal/jobs", internal::jobs_show),
         Route::new(Method::POST, "/core/internal/member-jobs", internal::member_job_wait).attached(),
         Route::new(Method::GET, "/core/internal/requests", operations::requests_list).reserved(),
+        Route::new(Method::POST, "/core/internal/disconnects/{id}", internal::disconnect_signal).untraced().attached(),
         Route::new(Method::GET, "/core/internal/backup", internal::backup_phase_show),
         Route::new(Method::POST, "/core/internal/presence", internal::presence_show).untraced().attached(),
         Route::new(Method::POST, "/core/internal/truststore", internal::trust_nudge),

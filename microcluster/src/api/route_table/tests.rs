@@ -123,6 +123,7 @@ const EXPECTED: &[(&str, &str, &str, Access, Phase, Done)] = &[
     ("/core/1.0/operations/support", "GET", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/operations/{id}/abandon", "POST", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/internal/requests", "GET", "ut", Access::Member, Phase::Member, Done::Here),
+    ("/core/internal/disconnects/{id}", "POST", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/internal/backup", "GET", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/internal/presence", "POST", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/internal/truststore", "POST", "ut", Access::Member, Phase::Member, Done::Here),

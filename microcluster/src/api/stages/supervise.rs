@@ -12,10 +12,11 @@ use futures_util::future::BoxFuture;
 use tracing::Instrument;
 
 use super::authorize::Authorized;
-use super::exchange::Exchange;
+use super::exchange::{Call, Exchange};
 use super::limit::Allotment;
 use crate::api::auth::revocation::{CancelOnDisconnect, Revocation, while_valid};
 use crate::api::disconnect::SignalOnDrop;
+use crate::api::forwarding::disconnect_notice::ListedClient;
 use crate::api::route::{OnDisconnect, Route, Visibility};
 use crate::error::Error;
 use crate::tasks::{Tasks, panic_message};
@@ -42,6 +43,12 @@ pub(super) fn supervise(
         signal.disarm();
         response
     }
+}
+
+/// Lets the member that has forwarded the request report its client's disconnect, until the result is dropped.
+pub(super) fn list_forwarded_client<'a>(exchange: &'a Exchange<'_>, call: &Call) -> Option<ListedClient<'a>> {
+    let context = &*exchange.context;
+    context.state.components().forwarded_clients.add(call.request.headers(), context.disconnect.as_ref()?)
 }
 
 async fn in_scope(

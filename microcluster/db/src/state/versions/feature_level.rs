@@ -107,6 +107,8 @@ impl Level {
 
     /// The built-in CA has a mode, added names and machine names.
     pub const CA_SETTINGS: u64 = 23;
+    /// A member that forwards a request reports the disconnect of its client.
+    pub const DISCONNECT_NOTICES: u64 = 23;
     /// Members record the number of arguments of each function that they declare.
     pub const DECLARED_ARITIES: u64 = 23;
     /// Members that failed writes have marked as diverged tell each other the log indices of these writes.

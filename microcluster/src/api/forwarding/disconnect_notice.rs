@@ -1,0 +1,97 @@
+//! Tells the member that runs a forwarded handler that the client has disconnected.
+//!
+//! The forwarding member cannot simply drop its request, because one that has not started yet would then never run. So
+//! the request carries a random ID, and a second call names that ID.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use http::{HeaderMap, HeaderName, HeaderValue, Method};
+use microcluster_client::Address;
+use microcluster_client::internal::CallScope;
+use parking_lot::Mutex;
+use serde::de::IgnoredAny;
+
+use crate::api::caller::PASSED_ON;
+use crate::api::disconnect::Disconnect;
+use crate::api::rare_headers;
+use crate::cluster::Node;
+
+const HEADER: HeaderName = HeaderName::from_static("microcluster-waiting-client");
+/// Replaces the ID if the client has disconnected before the request is sent.
+const GONE: HeaderValue = HeaderValue::from_static("gone");
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(10);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
+
+/// The client of a request that this member forwards.
+pub(super) struct DisconnectNotice {
+    id: u64,
+    disconnect: Disconnect,
+}
+
+impl DisconnectNotice {
+    pub fn new(disconnect: Disconnect) -> DisconnectNotice {
+        DisconnectNotice { id: rand::random(), disconnect }
+    }
+
+    pub fn write(notice: Option<&DisconnectNotice>, headers: &mut HeaderMap) {
+        rare_headers::remove(headers, &HEADER);
+        if let Some(DisconnectNotice { id, disconnect }) = notice {
+            headers.insert(HEADER, if disconnect.is_disconnected() { GONE } else { HeaderValue::from(*id) });
+        }
+    }
+
+    /// Waits for the disconnect, and reports it. The caller drops this when the response arrives.
+    pub async fn send_when_due(&self, node: &Node, member: Address) -> Infallible {
+        self.disconnect.disconnected().await;
+        let report = async {
+            let (client, mut pause) = (node.client(member).timeout(CALL_TIMEOUT), RETRY_PAUSE_MIN);
+            let path = format!("/core/internal/disconnects/{}", self.id);
+            // The notice gets a 404 if it overtakes its request.
+            while client.query::<IgnoredAny>(Method::POST, &path, ()).await.is_err() {
+                tokio::time::sleep(pause).await;
+                pause = RETRY_PAUSE_MAX.min(pause * 2);
+            }
+        };
+        // The notice is no effect of the request.
+        Box::pin(CallScope::enter(None, report)).await;
+        std::future::pending().await
+    }
+}
+
+/// The clients of the forwarded requests that this member runs.
+#[derive(Default)]
+pub(crate) struct ForwardedClients(Mutex<HashMap<u64, Disconnect>>);
+
+/// Removes a client from the list when it is dropped.
+pub(in crate::api) struct ListedClient<'a> {
+    clients: &'a ForwardedClients,
+    id: u64,
+}
+
+impl ForwardedClients {
+    /// Lists the client of a forwarded request, so that a notice can find its signal.
+    pub(in crate::api) fn add(&self, headers: &HeaderMap, disconnect: &Disconnect) -> Option<ListedClient<'_>> {
+        // The access checks remove `PASSED_ON` unless a member has sent it.
+        let value = rare_headers::find(headers, &HEADER).filter(|_| rare_headers::contains(headers, &PASSED_ON))?;
+        if *value == GONE {
+            disconnect.signal();
+        }
+        let id = value.to_str().ok()?.parse().ok()?;
+        self.0.lock().insert(id, disconnect.clone());
+        Some(ListedClient { clients: self, id })
+    }
+
+    /// Signals a client's disconnect. False if its request is not running.
+    pub(in crate::api) fn signal(&self, id: u64) -> bool {
+        self.0.lock().get(&id).map(Disconnect::signal).is_some()
+    }
+}
+
+impl Drop for ListedClient<'_> {
+    fn drop(&mut self) {
+        self.clients.0.lock().remove(&self.id);
+    }
+}
