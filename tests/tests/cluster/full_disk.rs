@@ -90,6 +90,24 @@ async fn a_stand_by_takes_the_vote_of_a_voter_whose_disk_hangs() {
     status_says(&cluster.members[leader], "The cluster is healthy.").await;
 }
 
+#[tokio::test]
+async fn a_joiner_waits_for_space_on_the_leader_and_is_not_blamed() {
+    let cluster = TestCluster::start(1).await;
+    let (leader, joiner) = (cluster.any(), Daemon::start("c2").await);
+    let token = leader.token(joiner.name()).await;
+    joiner.expect_faults();
+    set_free(leader, Some(RESERVE));
+    let observe = async {
+        status_says(leader, "c2 cannot receive a snapshot: on the leader, not enough disk space").await;
+        // A disk counts as stalled after 8 s.
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        let status = microctl(leader, &["status"]).await.done();
+        assert!(!status.contains("its disk is unresponsive") && !leader.log().contains("stalled disks"), "{status}");
+        set_free(leader, None);
+    };
+    tokio::join!(joiner.join(&token), observe).0.unwrap();
+}
+
 /// The leader reaches both followers, so the cluster has a quorum, but no majority can store a log entry.
 #[tokio::test]
 async fn a_cluster_without_room_names_the_full_disks() {
