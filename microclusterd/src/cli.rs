@@ -17,6 +17,7 @@ mod demo;
 mod envtest;
 mod events;
 mod exit_code;
+mod global_flags;
 #[cfg(test)]
 mod handbook_tests;
 mod help;
@@ -52,6 +53,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
+use self::global_flags::GlobalFlags;
 use crate::daemon::DemoDaemon;
 
 pub use apiservice::Arguments as ApiService;
@@ -117,6 +119,7 @@ enum MicroctlCommand {
 
 /// The commands that every microcluster daemon supports.
 #[derive(Debug, Subcommand)]
+#[command(share_target_flag())]
 pub enum Command {
     /// Bootstrap a new cluster, or join an existing one with a join token
     Init(init::Arguments),
@@ -151,6 +154,7 @@ pub enum Command {
 /// Additional `microctl` commands. They are separate from [`Command`] because an application may already have commands
 /// with these names.
 #[derive(Debug, Subcommand)]
+#[command(share_target_flag())]
 pub enum OperatorCommand {
     /// Back up the running cluster to a file or to S3
     Backup(backup::Backup),

@@ -113,7 +113,7 @@ impl Change {
         let (Change::Set { name, target, .. } | Change::Unset { name, target } | Change::Renew { name, target, .. }) =
             &self;
         let client = &match (name.as_str(), &self) {
-            ("cluster" | "service-accounts", _) if target.is_named() => {
+            ("cluster" | "service-accounts", _) if target.is_named_for_command() => {
                 bail!(Usage::new(format!("all members share `{name}`; omit --target")))
             }
             ("cluster" | "service-accounts", _) => client.clone(),

@@ -5,6 +5,7 @@ use clap::{Args, Command, CommandFactory, Subcommand};
 use clap_complete::Shell;
 use clap_mangen::Man;
 
+use super::global_flags::GlobalFlags;
 use super::output::print;
 use super::program_name::named_in_help;
 
@@ -64,8 +65,8 @@ impl ShellCommand {
     /// Fails if the output cannot be written.
     pub fn run<C: CommandFactory>(self) -> anyhow::Result<()> {
         match self {
-            ShellCommand::Completions(Completions { shell }) => completions(C::command(), shell),
-            ShellCommand::Man => man(named_in_help(C::command())),
+            ShellCommand::Completions(Completions { shell }) => completions(C::command().without_collisions(), shell),
+            ShellCommand::Man => man(named_in_help(C::command().without_collisions())),
         }
     }
 }

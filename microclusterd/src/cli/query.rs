@@ -11,10 +11,11 @@ use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use microcluster::axum::http::header::{ACCEPT, COOKIE};
 use microcluster::axum::http::{HeaderMap, HeaderName, HeaderValue, Method};
+use microcluster_client::Client;
 use microcluster_client::internal::key_headers::KEY;
-use microcluster_client::{Client, Name};
 
 use super::exit_code::Usage;
+use super::member_selection::Target;
 use super::{Context, Running, supervised, waiting};
 use key::QueryKey;
 use response::Printer;
@@ -49,9 +50,8 @@ pub struct Arguments {
     /// Add a request header; can be repeated
     #[arg(short = 'H', long, value_name = "NAME: VALUE", value_parser = header)]
     header: Vec<(HeaderName, HeaderValue)>,
-    /// Run the request on this member; fails if the route cannot be forwarded
-    #[arg(long, value_name = "MEMBER")]
-    target: Option<Name>,
+    #[command(flatten)]
+    target: Target,
     /// Print the status line and the response headers before the body
     #[arg(short, long)]
     include: bool,
@@ -104,11 +104,10 @@ impl Arguments {
             let separator = if name == COOKIE { "; " } else { ", " };
             client = client.header(name.clone(), HeaderValue::from_bytes(&values.join(separator.as_bytes()))?);
         }
-        let Some(member) = &self.target else { return Ok(client) };
-        if self.path.split(['?', '&']).any(|parameter| parameter.starts_with("target=")) {
+        if self.target.is_named() && self.path.split(['?', '&']).any(|parameter| parameter.starts_with("target=")) {
             bail!(Usage::new("the path already has a target; remove it, or omit --target"));
         }
-        Ok(client.on_member(member.clone()))
+        Ok(self.target.if_named(&client))
     }
 }
 

@@ -126,7 +126,7 @@ impl Arguments {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         let form = Form { format: self.output.format, has_header: self.header };
         let query = self.query.as_deref();
-        if self.target.is_named() && !self.local {
+        if self.target.is_named_for_command() && !self.local {
             bail!(Usage::new("--target applies only to --local: all members give the same result otherwise"));
         }
         if self.running {

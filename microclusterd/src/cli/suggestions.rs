@@ -8,6 +8,7 @@ use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, Parser};
 
+use super::global_flags::GlobalFlags;
 use super::program_name;
 
 /// Commands that stop or replace something. Those in [`REMOVALS`] are destructive too.
@@ -45,6 +46,9 @@ const SYNONYMS: [&[&str]; 7] = [
 /// the matching command. A destructive command such as `reset` is never suggested just because its spelling is similar.
 ///
 /// Help and messages then use the name of the running binary instead of `microctl` for the commands that it includes.
+///
+/// A global flag of the application may have the name of an argument of those commands. After such a command, the name
+/// means the command's argument.
 #[must_use]
 pub fn parse<P: Parser>() -> P {
     let arguments: Vec<OsString> = std::env::args_os().collect();
@@ -56,8 +60,10 @@ pub fn parse<P: Parser>() -> P {
 
 /// `with_help` prepares the help, which only a command line that does not run needs.
 pub(super) fn parse_from<P: Parser>(arguments: &[OsString], with_help: fn(Command) -> Command) -> P {
-    P::try_parse_from(arguments).unwrap_or_else(|error| {
-        let command = with_help(P::command());
+    let matches = P::command().without_collisions().try_get_matches_from(arguments);
+    let parse = |mut matches| P::from_arg_matches_mut(&mut matches).map_err(|it| it.format(&mut P::command()));
+    matches.and_then(parse).unwrap_or_else(|error| {
+        let command = with_help(P::command().without_collisions());
         // clap gives the help as an error.
         let error = command.clone().try_get_matches_from(arguments).err().unwrap_or(error);
         with_tips(error, &command, arguments).exit()
