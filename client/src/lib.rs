@@ -114,7 +114,7 @@ pub use types::{
     InitConfig, InitConfigError, InvitationRequest, Issuer, JobStatus, JoinRequest, JoinResponse, KeyPair, Labels,
     Leader, LogLevels, Member, MemberLocal, MemberProbe, MemberReport, MemberStatus, MemberUpdate, MemberVerdict,
     NewMemberHook, OperationList, OperationRecord, OperationState, ProbeResult, RegistrationRecord, RegistrationState,
-    RemovalHook, RenewedCertificate, RepairProgress, ReplacedReplica, ResetRequest, RestoreReport, Role, RoleWish,
+    RemovalHook, RenewedCertificate, RepairProgress, ReplacedReplica, ResetRequest, RestoreOptions, RestoreReport, Role, RoleWish,
     RunningRequest, RunningStatement, ServerConfig, ServerReport, ServerStatus, ShutdownReport, ShutdownRequest,
     SignedIn, SkippedWrite, SqlBatch, SqlDump, SqlGrant, SqlPermissions, SqlRequest, SqlResult, SqlResultType,
     SqlResults, SqlStatement, StatementKind, StepProgress, TaskStatus, TicketRecord, TicketRequest, Timestamp,

@@ -39,7 +39,8 @@ mod users;
 pub use activity::{RunningStatement, StatementKind};
 pub use availability::{FaultTolerance, ShutdownReport, ShutdownRequest};
 pub use backup::{
-    BackupDescription, BackupGap, BackupIncident, BackupRange, BucketSettings, BucketStatus, RestoreReport,
+    BackupDescription, BackupGap, BackupIncident, BackupRange, BucketSettings, BucketStatus, RestoreOptions,
+    RestoreReport,
 };
 pub use built_in_ca::{CaMode, CaUpdate, ClusterTrust, ClusterTrustUpdate};
 pub use certificates::{BootstrapOptions, CertificateRenewal, ClusterAuthority, RenewedCertificate};

@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, ReadBuf};
 use super::certificates::Bootstrap;
 use super::sql::next_chunk;
 use super::{Client, ORDINARY_USER_AGENT, rejection};
-use crate::{BootstrapOptions, BucketStatus, ControlRequest, Error, RestoreReport};
+use crate::{BootstrapOptions, BucketStatus, ControlRequest, Error, RestoreOptions, RestoreReport};
 
 /// The default timeout of a restore. Distributing a large file to all members is slow.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
@@ -68,6 +68,18 @@ impl Client {
         self.restore_at(&format!("/core/1.0/restore?schema_version={schema_version}"), file).await
     }
 
+    /// Like [`Client::restore`], with all options.
+    ///
+    /// # Errors
+    /// Same as [`Client::restore_at_version`].
+    pub async fn restore_with(
+        &self,
+        file: impl AsyncRead + Send + 'static,
+        options: &RestoreOptions,
+    ) -> Result<RestoreReport, Error> {
+        self.restore_at(&format!("/core/1.0/restore?{}", options.query()), file).await
+    }
+
     /// Bootstraps a cluster and restores `file` into it, as one operation on the control socket. `users` and
     /// `schema_version` are as for [`Client::restore`] and [`Client::restore_at_version`].
     ///
@@ -82,8 +94,22 @@ impl Client {
         users: bool,
         schema_version: Option<u64>,
     ) -> Result<RestoreReport, Error> {
-        let version = schema_version.map(|version| format!("&schema_version={version}")).unwrap_or_default();
-        let path = format!("/core/control/restore?users={}{version}", u8::from(users));
+        let restore = RestoreOptions { with_users: users, schema_version, ..RestoreOptions::default() };
+        self.bootstrap_and_restore_with(request, options, file, &restore).await
+    }
+
+    /// Like [`Client::bootstrap_and_restore`], with all options of a restore.
+    ///
+    /// # Errors
+    /// Same as [`Client::bootstrap_and_restore`].
+    pub async fn bootstrap_and_restore_with(
+        &self,
+        request: &ControlRequest,
+        options: &BootstrapOptions,
+        file: impl AsyncRead + Send + 'static,
+        restore: &RestoreOptions,
+    ) -> Result<RestoreReport, Error> {
+        let path = format!("/core/control/restore?{}", restore.query());
         let line = serde_json::to_string(&Bootstrap { request, options });
         let line = line.map_err(|e| Error::Request { path: path.clone(), source: e.into() })? + "\n";
         self.upload(&path, Upload { first: Some(line.into()), file: Box::pin(file) }).await

@@ -69,6 +69,36 @@ impl BackupDescription {
     }
 }
 
+/// How a file is restored.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RestoreOptions {
+    /// Whether a backup also brings its users, and the cluster certificate that they trust.
+    pub with_users: bool,
+    /// How many of the application's migrations an SQLite database or an SQL script has. Inferred by default.
+    pub schema_version: Option<u64>,
+    /// The IDs of the migrations that the release has only edited since the backup, from the error of an earlier
+    /// attempt. Daemons before 0.1.17 ignore them.
+    pub accepted_changes: Vec<String>,
+}
+
+impl RestoreOptions {
+    /// The query string of a restore.
+    pub(crate) fn query(&self) -> String {
+        let mut query = format!("users={}", u8::from(self.with_users));
+        query.extend(self.schema_version.map(|version| format!("&schema_version={version}")));
+        if !self.accepted_changes.is_empty() {
+            let encode = |byte: u8| match byte.is_ascii_alphanumeric() {
+                true => char::from(byte).to_string(),
+                false => format!("%{byte:02X}"),
+            };
+            query.push_str("&accept_change=");
+            query.extend(self.accepted_changes.join(",").bytes().map(encode));
+        }
+        query
+    }
+}
+
 /// The result of a restore into a running cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -47,7 +47,7 @@ impl Import {
         let file = from.display().to_string();
         note_import(state, &from).await;
         let copy = move |to: &Path| copy_sqlite_file(&from, to).map(|()| None).map_err(RestoreError::Copy);
-        let versioning = Versioning { version: Some(self.version.clone()), may_assume: false };
+        let versioning = Versioning { version: Some(self.version.clone()), may_assume: false, ..Versioning::default() };
         let report = restore_file(state, node, Takeover::Nothing, versioning, copy).await?;
         node.upgrades.finish_import().await?.map_err(|reason| RestoreError::Migration { reason })?;
         for warning in &report.warnings {
@@ -60,7 +60,7 @@ impl Import {
 
 /// Restores the upload of `init --restore`, and waits for its missing migrations.
 pub(crate) async fn restore_initial(state: &State, node: &Node, upload: InitialRestore) -> Result<(), RestoreError> {
-    let report = restore(state, node, upload.source, upload.with_users, upload.schema_version).await?;
+    let report = restore(state, node, upload.source, upload.options).await?;
     node.upgrades.due_migrations().await?.map_err(|reason| RestoreError::Migration { reason })?;
     node.users.refresh().await?;
     node.events.record(EventKind::Restore, &node.now().to_string()).await;

@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use http::StatusCode;
-use microcluster_client::{BackupDescription, EventKind, RestoreReport};
+use microcluster_client::{BackupDescription, EventKind, RestoreOptions, RestoreReport};
 use rusqlite::Connection;
 use tokio::sync::Mutex;
 
@@ -110,13 +110,15 @@ pub(super) enum Takeover {
     Dropped,
 }
 
-/// How a restore finds the schema version of a file that does not come from a cluster.
+/// How a restore finds the schema version of a file that does not come from a cluster, and which edits of migrations it
+/// accepts in one that does.
 #[derive(Default)]
 pub(super) struct Versioning {
     /// Without this, the version is inferred from the file's tables.
     pub version: Option<FileVersion>,
     /// Whether a file with all columns is restored, with a warning, if its tables fit several versions.
     pub may_assume: bool,
+    pub accepted_changes: Vec<String>,
 }
 
 impl Restores {
@@ -134,18 +136,22 @@ impl Restores {
 }
 
 /// Replaces the application's tables on all members with those in `source`: a backup, an SQLite file, or an SQL
-/// script. With `with_users`, a backup also brings its users, its cluster certificate and the modules' credentials.
-/// `version` is the number of migrations that a file or script has. If the others fail, the restore is undone.
+/// script. With its users, a backup also brings its cluster certificate and the modules' credentials. If the migrations
+/// that a file or script lacks fail, the restore is undone.
 pub(crate) async fn restore(
     state: &State,
     node: &Node,
     source: impl Read + Send + 'static,
-    with_users: bool,
-    version: Option<u64>,
+    options: RestoreOptions,
 ) -> Result<RestoreReport, RestoreError> {
+    let RestoreOptions { with_users, schema_version: version, accepted_changes, .. } = options;
     let takeover = if with_users { Takeover::Users } else { Takeover::Nothing };
     let of_application = || state.components().optional.file_version.clone();
-    let versioning = Versioning { version: version.map(FileVersion::from).or_else(of_application), may_assume: true };
+    let versioning = Versioning {
+        version: version.map(FileVersion::from).or_else(of_application),
+        may_assume: true,
+        accepted_changes,
+    };
     let fill = move |path: &Path| {
         let backup = unpack(source, path)?;
         version.map_or(Ok(()), |version| check_recorded_version(path, version))?;
@@ -269,6 +275,7 @@ async fn replace_tables(
         true => node.upgrades.restorable_level().await?,
         false => node.system_db.read(Consistency::Local, level).await?,
     };
+    let accepted_changes = versioning.accepted_changes.clone();
     let (file_level, schema_version) = match file_level {
         // The cluster's own tables stay, and so do their versions.
         Some(Level { external, modules, .. }) => (Level { external, modules, ..cluster }, None),
@@ -280,7 +287,7 @@ async fn replace_tables(
         }
     };
     let (schema, is_upgrading) = schema_versions(file_level.clone(), node.upgrades.restorable_level().await?)?;
-    let (installation, changes) = migration_record::take_over(node, migrations, &file_level).await?;
+    let (installation, changes) = migration_record::take_over(node, migrations, &file_level, &accepted_changes).await?;
     then.extend(installation);
     warnings.extend(changes);
 

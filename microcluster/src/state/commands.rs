@@ -96,8 +96,7 @@ pub(crate) struct InitRequest {
 /// A file that a bootstrap restores before it completes.
 pub(crate) struct InitialRestore {
     pub source: Box<dyn io::Read + Send + Sync>,
-    pub with_users: bool,
-    pub schema_version: Option<u64>,
+    pub options: microcluster_client::RestoreOptions,
     /// Receives the report, which counts only if the bootstrap succeeds.
     pub report: oneshot::Sender<RestoreReport>,
 }

@@ -17,6 +17,7 @@ use super::certificates::{built_in_ca, read};
 use super::exit_code::{AlreadyMember, Usage};
 use super::output::{note, tell};
 use super::progress::with_steps;
+use super::restore::AcceptedChanges;
 use super::secret_file;
 use from_backup::{Kept, Restored};
 
@@ -72,6 +73,8 @@ pub struct Arguments {
     /// inferred from the file]
     #[arg(long, value_name = "N", requires = "restore", conflicts_with = "keep")]
     schema_version: Option<u32>,
+    #[command(flatten)]
+    accepted: Box<AcceptedChanges>,
     /// With --restore: `users` also restores the users and the cluster certificate that they trust; `members` prints a
     /// new join token for each other member in the backup
     #[arg(long, value_name = "WHAT", value_delimiter = ',', requires = "restore")]
@@ -110,16 +113,18 @@ struct How {
 
 impl Arguments {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
-        let Arguments { name, address, how, moment, schema_version, keep, beside, .. } = self;
+        let Arguments { name, address, how, moment, schema_version, accepted, keep, beside, .. } = self;
         let from_file = how.token_file.map(|path| secret_file::read(&path, "join token")).transpose()?;
         let restored = match self.restore {
             Some(source) => {
                 let version = schema_version.map(|version| format!(" --schema-version {version}")).unwrap_or_default();
                 let file = moment.local_file(&source).await?;
                 let arguments = format!("{}{}{version}", source.display(), moment.flags());
-                let schema_version = schema_version.map(u64::from);
-                Some(Restored { file, arguments, schema_version, keep, beside, first: name.clone() })
+                let mut options = accepted.options(schema_version.map(u64::from));
+                options.with_users = keep.contains(&Kept::Users);
+                Some(Restored { file, arguments, options, keep, beside, first: name.clone() })
             }
+            None if !accepted.is_empty() => return Err(Usage::new("--accept-change needs --restore").into()),
             None if moment.flags().is_empty() => None,
             None => {
                 return Err(Usage::new("--at, --backup-key and --skip-entry need --restore s3://BUCKET/PREFIX").into());

@@ -5,7 +5,7 @@ mod source;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use microcluster_client::{Address, BackupDescription, Client, Name, RestoreReport};
+use microcluster_client::{Address, BackupDescription, Client, Name, RestoreOptions, RestoreReport};
 
 use super::backup::{RestorePoint, validated};
 use super::confirmation::{confirm, is_asking};
@@ -40,14 +40,16 @@ pub struct Restore {
     /// rest [default: inferred from the file]
     #[arg(long, value_name = "N", conflicts_with_all = ["undo", "check"])]
     schema_version: Option<u64>,
+    #[command(flatten)]
+    accepted: Box<AcceptedChanges>,
     /// Undo the last restore
     ///
     /// The member that ran the restore keeps the replaced tables until the next restore, or until it needs the disk
     /// space.
-    #[arg(long, conflicts_with_all = ["file", "check", "at", "backup_key", "skip_entry"])]
+    #[arg(long, conflicts_with_all = ["file", "check", "at", "backup_key", "skip_entry", "accept_change"])]
     undo: bool,
     /// Only check that the backup can be restored, and show when it was created
-    #[arg(long, conflicts_with = "target")]
+    #[arg(long, conflicts_with_all = ["target", "accept_change"])]
     check: bool,
     /// Replace the current tables without confirmation
     #[arg(short, long)]
@@ -56,10 +58,36 @@ pub struct Restore {
     target: Target,
 }
 
+#[derive(Debug, Args)]
+pub(super) struct AcceptedChanges {
+    /// Restore a backup although this release has edited its migrations; the error of a restore names the IDs
+    #[arg(long, value_name = "ID,…", value_delimiter = ',', value_parser = change_id)]
+    accept_change: Vec<String>,
+}
+
+impl AcceptedChanges {
+    pub fn is_empty(&self) -> bool {
+        self.accept_change.is_empty()
+    }
+
+    pub fn options(self, schema_version: Option<u64>) -> RestoreOptions {
+        let mut options = RestoreOptions::default();
+        (options.schema_version, options.accepted_changes) = (schema_version, self.accept_change);
+        options
+    }
+}
+
+fn change_id(text: &str) -> Result<String, &'static str> {
+    match !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        true => Ok(text.to_ascii_lowercase()),
+        false => Err("copy the hexadecimal ID from the error of the restore"),
+    }
+}
+
 impl Restore {
     /// Runs the command. `client` is called only if a daemon is needed.
     pub async fn run(self, client: impl FnOnce() -> Result<Client, Usage>) -> anyhow::Result<()> {
-        let Restore { file, moment, schema_version, undo, check, yes, target } = self;
+        let Restore { file, moment, schema_version, accepted, undo, check, yes, target } = self;
         let asks = is_asking(yes);
         let Some(file) = file else {
             debug_assert!(undo, "clap demands one of the two");
@@ -90,7 +118,7 @@ impl Restore {
             let effect = "It will replace the application's tables on all members.";
             confirm(&format!("{} is {source}. {effect}", file.display())).await?;
         }
-        let report = send(&target.pinned(&client).await?, &local.path, false, schema_version, None).await?;
+        let report = send(&target.pinned(&client).await?, &local.path, &accepted.options(schema_version), None).await?;
         tell_of(&report, &members(&client).await);
         Ok(())
     }

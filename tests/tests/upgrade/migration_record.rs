@@ -67,6 +67,40 @@ async fn a_backup_brings_its_record_or_is_rejected_with_a_way_out() {
 }
 
 #[tokio::test]
+async fn a_new_cluster_restores_the_backups_that_the_running_one_does() {
+    let mut running = bootstrap(&Release::of(&[PRICES, CENTS])).await;
+    let file = backup(&running).await;
+    install(&mut running, &Release::of(&[PRICES, CENTS, TAGS])).await.start_again().await;
+    for (before, after, needs_flag) in [("-- SPDX-License-Identifier: MIT\n", "", false), ("", " -- Why.\n;", true)] {
+        let edited = [PRICES, CENTS].map(|text| format!("{before}{text}{after}"));
+        let release = Release::of(&[&edited[0], &edited[1], TAGS]);
+        install(&mut running, &release).await.start_again().await;
+        status_says(&running, WARNING).await;
+        eventually("the edits are recorded", async || {
+            let rows = running.sql("SELECT count(*) FROM core_cluster_migrations WHERE NOT has_run").await;
+            (rows == [[json!(2 + 2 * u8::from(needs_flag))]]).then_some(()).ok_or(format!("{rows:?}"))
+        })
+        .await;
+        microctl(&running, &["restore", &file]).await.done();
+        has_cents_and_tags(&running).await;
+
+        let mut new = Daemon::new("c1");
+        install(&mut new, &release).await.start_again().await;
+        let address = new.address().to_string();
+        let init = ["init", "c1", &address, "--bootstrap", "--restore", &file];
+        let mut flag = String::new();
+        if needs_flag {
+            let error = microctl(&new, &[&init[..], &["--accept-change", "0123abcd"]].concat()).await.failed();
+            flag = error.split('`').find(|part| part.starts_with("--accept-change")).expect(&error).to_owned();
+        }
+        let restored = microctl(&new, &init.into_iter().chain(flag.split_whitespace()).collect::<Vec<_>>()).await;
+        assert!(restored.code == Some(0) && restored.stderr.contains(WARNING), "{restored:?}");
+        install(&mut new, &release).await.start_again().await;
+        has_cents_and_tags(&new).await;
+    }
+}
+
+#[tokio::test]
 async fn squashed_migrations_keep_their_numbers_and_none_is_skipped() {
     let mut daemon = bootstrap(&Release::of(&[PRICES])).await;
     let fresh = bootstrap(&squashed()).await;

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use http::HeaderValue;
 use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
-use microcluster_client::{BucketStatus, EventKind, RestoreReport};
+use microcluster_client::{BucketStatus, EventKind, RestoreOptions, RestoreReport};
 use tokio::sync::mpsc;
 
 use crate::api::context::RequestContext;
@@ -82,7 +82,7 @@ pub async fn backup_restore(state: State, flags: Flags, request: Request) -> Res
         node.events.record(EventKind::Restore, &node.now().to_string()).await;
         return Ok(ApiResponse(restored));
     }
-    let version = flags.number("schema_version")?;
+    let options = restore_options(&flags)?;
     let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
     let mut body = request.into_body().into_data_stream();
     let send = async move {
@@ -94,11 +94,19 @@ pub async fn backup_restore(state: State, flags: Flags, request: Request) -> Res
         }
     };
     let upload = Upload { chunks, piece: Bytes::new() };
-    let restore = backup::restore(&state, &node, upload, flags.has("users"), version);
+    let restore = backup::restore(&state, &node, upload, options);
     let ((), restored) = tokio::join!(send, restore);
     let restored = restored?;
     node.events.record(EventKind::Restore, &node.now().to_string()).await;
     Ok(ApiResponse(restored))
+}
+
+pub(super) fn restore_options(flags: &Flags) -> Result<RestoreOptions> {
+    let mut options = RestoreOptions::default();
+    (options.with_users, options.schema_version) = (flags.has("users"), flags.number("schema_version")?);
+    let ids = flags.text("accept_change").unwrap_or_default();
+    options.accepted_changes = ids.split(',').filter(|id| !id.is_empty()).map(str::to_owned).collect();
+    Ok(options)
 }
 
 /// A blocking reader of a request body.

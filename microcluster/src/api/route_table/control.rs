@@ -45,6 +45,7 @@ pub(super) fn routes() -> Vec<Route> {
             )
             .flag("users", "Also restore a backup's users and the cluster certificate that they trust.")
             .query("schema_version", "The number of migrations that an SQLite file or SQL script already has.")
+            .query("accept_change", "The IDs of edited migrations that the error of a restore names, with commas.")
             .fails(400, "The request is invalid, or the file cannot be restored.")
             .fails(409, "The daemon is already initialised, the address is in use, or the file is too new."),
         post("/core/control/shutdown", "Stop the daemon", control::daemon_shutdown)

@@ -76,6 +76,7 @@ pub(super) fn routes() -> Vec<Route> {
                 "How many of the application's migrations an SQLite file or SQL script has. The cluster applies the \
                  rest. By default the number is inferred from the file.",
             )
+            .query("accept_change", "The IDs of edited migrations that the error of a restore names, with commas.")
             .flag(
                 "replaced",
                 "`1` or `true`, without a body: undo the last restore on this member by bringing back the tables that \

@@ -42,7 +42,7 @@ pub(super) async fn level_of_tables(
     node: &Node,
     file: PathBuf,
     cluster: Level,
-    Versioning { version, may_assume }: Versioning,
+    Versioning { version, may_assume, .. }: Versioning,
 ) -> Result<(Level, Vec<String>), RestoreError> {
     let (schema, module_schemas) = (node.upgrades.external_schema.clone(), node.upgrades.module_schemas.clone());
     let compare = move || -> Result<_, RestoreError> {

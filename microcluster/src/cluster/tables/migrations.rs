@@ -6,6 +6,7 @@
 //! recognised too.
 
 mod comparison;
+mod edits;
 mod lists;
 mod record;
 #[cfg(test)]

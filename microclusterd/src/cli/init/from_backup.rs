@@ -5,8 +5,8 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use clap::ValueEnum;
 use microcluster_client::{
-    Address, BackupDescription, BootstrapOptions, Client, ControlRequest, Name, RestoreReport, ServerTrust,
-    TokenRequest,
+    Address, BackupDescription, BootstrapOptions, Client, ControlRequest, Name, RestoreOptions, RestoreReport,
+    ServerTrust, TokenRequest,
 };
 use tokio::task::JoinSet;
 
@@ -32,7 +32,7 @@ pub(super) struct Restored {
     pub file: LocalFile,
     /// What `microctl restore` needs for the same tables.
     pub arguments: String,
-    pub schema_version: Option<u64>,
+    pub options: RestoreOptions,
     pub keep: Vec<Kept>,
     /// The old cluster may still run.
     pub beside: bool,
@@ -83,18 +83,18 @@ impl Restored {
         request: &ControlRequest,
         options: &BootstrapOptions,
     ) -> anyhow::Result<RestoreReport> {
-        let (arguments, keeps_users) = (&self.arguments, self.keep.contains(&Kept::Users));
+        let arguments = &self.arguments;
         // An empty request finds out whether the daemon has the route, because a pipe can be sent only once.
         let probed =
             client.bootstrap_and_restore(&ControlRequest::default(), options, tokio::io::empty(), false, None).await;
         if probed.err().and_then(|error| error.code()) != Some(404) {
-            return send(client, &self.file.path, keeps_users, self.schema_version, Some((request, options))).await;
+            return send(client, &self.file.path, &self.options, Some((request, options))).await;
         }
         // A daemon before 0.1.14 needs two requests.
         client.bootstrap(request, options).await?;
         let again =
             || format!("the new cluster is running but has no data yet; try again with `microctl restore {arguments}`");
-        let restored = send(client, &self.file.path, keeps_users, self.schema_version, None).await;
+        let restored = send(client, &self.file.path, &self.options, None).await;
         // Only the text is kept, so that the caller cannot take a 409 of the restore for "already a member".
         restored.map_err(|error| anyhow::anyhow!("{error:#}")).with_context(again)
     }

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 
 use anyhow::{Context as _, bail};
 use microcluster::{copy_sqlite_file, describe_backup};
-use microcluster_client::{BackupDescription, BootstrapOptions, Client, ControlRequest, RestoreReport};
+use microcluster_client::{BackupDescription, BootstrapOptions, Client, ControlRequest, RestoreOptions, RestoreReport};
 use microcluster_db::internal::support::tasks::blocking;
 use tempfile::NamedTempFile;
 use tokio::fs::File;
@@ -25,13 +25,12 @@ const SQLITE: &[u8] = b"SQLite format 3\0";
 pub(in crate::cli) async fn send(
     client: &Client,
     file: &Path,
-    users: bool,
-    schema_version: Option<u64>,
+    options: &RestoreOptions,
     bootstrap: Option<(&ControlRequest, &BootstrapOptions)>,
 ) -> anyhow::Result<RestoreReport> {
     if file == Path::new("-") {
         let stdin = io::stdin().as_fd().try_clone_to_owned().context("cannot read standard input")?;
-        return upload(client, File::from_std(stdin.into()), users, schema_version, bootstrap).await;
+        return upload(client, File::from_std(stdin.into()), options, bootstrap).await;
     }
     if file.is_dir() {
         bail!("{} is a directory: specify a file in it", file.display());
@@ -41,28 +40,26 @@ pub(in crate::cli) async fn send(
     let whole = blocking("restore source", move || with_log(&path)).await??;
     let file = whole.as_ref().map_or(file, NamedTempFile::path);
     let opened = File::open(file).await.with_context(|| format!("cannot read {}", file.display()))?;
-    upload(client, opened, users, schema_version, bootstrap).await
+    upload(client, opened, options, bootstrap).await
 }
 
 async fn upload(
     client: &Client,
     file: File,
-    users: bool,
-    version: Option<u64>,
+    options: &RestoreOptions,
     bootstrap: Option<(&ControlRequest, &BootstrapOptions)>,
 ) -> anyhow::Result<RestoreReport> {
     // A pipe has no size.
     let size = file.metadata().await.ok().filter(fs::Metadata::is_file).map(|metadata| metadata.len());
     let file = Upload { file, bytes: 0, progress: Some(ProgressLine::new("sent", size)) };
     let restored = async {
-        match (bootstrap, version) {
-            (Some((request, options)), _) => client.bootstrap_and_restore(request, options, file, users, version).await,
-            (None, Some(version)) => client.restore_at_version(file, version).await,
-            (None, None) => client.restore(file, users).await,
+        match bootstrap {
+            Some((request, settings)) => client.bootstrap_and_restore_with(request, settings, file, options).await,
+            None => client.restore_with(file, options).await,
         }
     };
     let report = with_steps(client, restored).await?;
-    if version.is_some() && report.schema_version.is_none() && report.backup.is_none() {
+    if options.schema_version.is_some() && report.schema_version.is_none() && report.backup.is_none() {
         note("Warning: --schema-version had no effect: the file comes from a cluster, or the daemon is too old");
     }
     Ok(report)

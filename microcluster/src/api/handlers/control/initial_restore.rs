@@ -14,7 +14,7 @@ use super::initialise;
 use crate::api::context::RequestContext;
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::{Flags, parse_object};
-use crate::api::handlers::backup::{CHUNKS_MAX, Upload};
+use crate::api::handlers::backup::{CHUNKS_MAX, Upload, restore_options};
 use crate::api::limits::body_limits::CONTROL_BODY_MAX;
 use crate::error::{Error, Result};
 use crate::state::{InitialRestore, State};
@@ -45,8 +45,8 @@ pub async fn daemon_restore(
         return Err(Error::bad_request("only a bootstrap can restore a file; set bootstrap to true"));
     }
     let (report, reported) = oneshot::channel();
-    let (with_users, schema_version) = (flags.has("users"), flags.number("schema_version")?);
-    let restore = InitialRestore { source: Box::new(Upload { chunks, piece }), with_users, schema_version, report };
+    let options = restore_options(&flags)?;
+    let restore = InitialRestore { source: Box::new(Upload { chunks, piece }), options, report };
     initialise(state, request, parse_object(&line)?, Some(restore)).await?;
     reported.await.map(ApiResponse).map_err(|_| Error::internal("the bootstrap has not restored the file"))
 }

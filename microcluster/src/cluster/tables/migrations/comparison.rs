@@ -84,6 +84,7 @@ impl Pair<'_> {
             // While the migration that has run keeps its place, any text may be appended.
             let is_displaced = texts.run_instead_of(listed).next().is_some();
             let displaced = texts.single().filter(|checksum| is_displaced && *checksum != listed);
+            let displaced = displaced.filter(|checksum| *checksum != FUNCTION || self.can_trace_function(number));
             let mut found = displaced.chain(texts.squashes()).filter_map(|it| unrecorded.get_key_value(it));
             if let Some((checksum, other)) = found.next() {
                 moves.push(format!("migration {number} is now number {other}"));
@@ -95,6 +96,15 @@ impl Pair<'_> {
             moves: moves.join(", "),
             has_unnamed_function,
         })
+    }
+
+    /// Whether a new unnamed function may be the one that has run at `number`. They all look alike, so within a squash
+    /// only one case is suspect: a new squash that counts too many migrations, and is followed by its own last one.
+    fn can_trace_function(&self, number: u64) -> bool {
+        let Some(squash) = self.listed(number).filter(|listed| listed.is_squash()) else { return true };
+        number == squash.number()
+            && !self.is_recorded(squash)
+            && self.listed(number + 1).is_some_and(|next| next.checksum == FUNCTION)
     }
 
     fn partly_squashed(&self) -> Option<Conflict> {
@@ -110,8 +120,15 @@ impl Pair<'_> {
         let previous = self.listed(self.version - 1)?;
         let acceptance = self.missing_acceptance(self.version)?;
         let is_changed = previous.is_squash() || self.missing_acceptance(previous.number()).is_some();
-        (self.record.has_later_texts && is_changed && !self.is_recorded(last) && !self.is_recorded(previous))
-            .then(|| Conflict::Shortened { owner: self.owner(), last: self.version, acceptance })
+        let is_new = |listed: &ListedMigration| {
+            let texts = self.texts(listed.number());
+            !self.is_recorded(listed) && !listed.checksums_with_fewer_comments().iter().any(|it| texts.contains(it))
+        };
+        (self.record.has_later_texts && is_changed && is_new(last) && is_new(previous)).then(|| Conflict::Shortened {
+            owner: self.owner(),
+            last: self.version,
+            acceptance,
+        })
     }
 
     fn warning(&self, number: u64) -> Option<String> {

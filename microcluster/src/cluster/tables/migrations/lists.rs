@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use sha2::{Digest, Sha256};
 
-use crate::db::{AsInternal, Level, ModuleSchemas, SchemaUpdate};
+use crate::db::{AsInternal, Level, ModuleSchemas, SchemaUpdate, tokens};
 
 /// The checksum prefix of a function migration. The function's name follows, if it has one.
 pub(super) const FUNCTION: &str = "function:";
@@ -13,6 +13,8 @@ pub(super) const FUNCTION: &str = "function:";
 pub(super) const SQUASH: &str = "squash:";
 /// The number of hexadecimal digits in the ID of a change.
 const CHANGE_ID_LENGTH: usize = 12;
+/// The longest comment at the top of a script that is recognised as added.
+const HEADER_LINES_MAX: usize = 200;
 
 /// This release's migrations by module. The application's own have the empty name.
 pub struct MigrationLists(pub(super) BTreeMap<String, Vec<ListedMigration>>);
@@ -22,7 +24,7 @@ pub(super) struct ListedMigration {
     /// Several if it squashes others.
     pub numbers: RangeInclusive<u64>,
     pub checksum: String,
-    accepted_changes: Vec<String>,
+    migration: SchemaUpdate,
 }
 
 impl MigrationLists {
@@ -41,22 +43,19 @@ impl MigrationLists {
 }
 
 impl ListedMigration {
-    fn new(number: u64, migration: &SchemaUpdate) -> Option<ListedMigration> {
-        let migration = migration.internal();
+    fn new(number: u64, update: &SchemaUpdate) -> Option<ListedMigration> {
+        let migration = update.internal();
         if migration.has_journal() || migration.is_placeholder() {
             return None;
         }
         let checksum = match migration.text() {
-            // Ignores indentation and line endings, which editors and Git change.
-            Some(text) => {
-                sha256(&text.trim_start_matches('\u{feff}').split_ascii_whitespace().collect::<Vec<_>>().join(" "))
-            }
+            Some(text) => text_checksum(text),
             None => format!("{FUNCTION}{}", migration.function_name().unwrap_or_default().escape_default()),
         };
         Some(ListedMigration {
             numbers: number + 1 - migration.span()..=number,
             checksum: if migration.span() > 1 { format!("{SQUASH}{checksum}") } else { checksum },
-            accepted_changes: migration.accepted_changes().to_vec(),
+            migration: update.clone(),
         })
     }
 
@@ -74,17 +73,41 @@ impl ListedMigration {
         self.numbers.contains(&version) && version < self.number()
     }
 
-    /// The ID of the change from `earlier` to this migration, unless the application accepts it. It depends on both
-    /// texts, so that an acceptance does not cover the next edit.
-    pub fn unaccepted_change(&self, earlier: &str) -> Option<String> {
+    /// The ID of the change from `earlier` to this migration. It depends on both texts, so that an acceptance does not
+    /// cover the next edit.
+    pub fn change_id(&self, earlier: &str) -> String {
         let mut id = sha256(&format!("{earlier}\n{}", self.checksum));
         id.truncate(CHANGE_ID_LENGTH);
-        (!self.accepted_changes.contains(&id)).then_some(id)
+        id
+    }
+
+    /// That ID, unless the application accepts the change.
+    pub fn unaccepted_change(&self, earlier: &str) -> Option<String> {
+        Some(self.change_id(earlier)).filter(|id| !self.migration.internal().accepted_changes().contains(id))
+    }
+
+    /// The checksums that this script had before comments were added: a header, or all that it has.
+    pub fn checksums_with_fewer_comments(&self) -> Vec<String> {
+        let Some(text) = self.migration.internal().text() else { return Vec::new() };
+        let (mut bare, mut end) = (String::new(), 0);
+        for (at, token) in tokens(text) {
+            bare.extend([if at > end { " " } else { "" }, token]);
+            end = at + token.len();
+        }
+        let header = &text[..tokens(text).next().map_or(0, |(at, _)| at)];
+        let lines = header.match_indices('\n').take(HEADER_LINES_MAX).map(|(at, _)| &text[at..]);
+        let prefix = if self.is_squash() { SQUASH } else { "" };
+        lines.chain([bare.as_str()]).map(|text| format!("{prefix}{}", text_checksum(text))).collect()
     }
 }
 
 pub(super) fn version(level: &Level, module: &str) -> u64 {
     if module.is_empty() { level.external } else { level.modules.version(module) }
+}
+
+/// Ignores indentation and line endings, which editors and Git change.
+fn text_checksum(text: &str) -> String {
+    sha256(&text.trim_start_matches('\u{feff}').split_ascii_whitespace().collect::<Vec<_>>().join(" "))
 }
 
 fn sha256(text: &str) -> String {

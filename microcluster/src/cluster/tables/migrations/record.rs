@@ -69,6 +69,12 @@ impl MigrationRecord {
         }
     }
 
+    /// Adds a text that has not run.
+    pub(super) fn add_later_text(&mut self, module: &str, listed: &ListedMigration) {
+        let texts = self.numbers.entry((module.to_owned(), listed.number())).or_default();
+        texts.0.entry(listed.checksum.clone()).or_insert(false);
+    }
+
     /// The statements that make this the record of a cluster whose restored tables are at `level`.
     pub fn installation(&self, lists: &MigrationLists, level: &Level) -> Vec<String> {
         let delete = (level.internal >= Level::MIGRATION_CHECKSUMS).then(|| format!("DELETE FROM {TABLE}"));

@@ -56,6 +56,7 @@ fn a_release_that_would_repeat_or_skip_migrations_is_rejected() {
         ("ab axy", "axyb", ": migration 2 is now number 4"),
         ("abc", "__sc", ": migration 3 is now number 4"),
         ("abcd", "_sde", ": migration 4 is now number 3"),
+        ("a??", "__s?", ": migration 3 is now number 4"),
         ("ab", "__s", "squashes migrations 1 to 3, but only those up to 2"),
         ("abc", "sde", "2 and 3, both differ"),
         ("abc", "asde", "2 and 3, both differ"),
@@ -82,6 +83,9 @@ fn edits_only_warn_and_identical_scripts_are_no_move() {
         ("a? a1", "a1?", 0),
         ("a? a1 a2", "a2", 1),
         ("a?", "ax1", 1),
+        ("a? _s", "_s?", 0),
+        ("?b", "_s?", 0),
+        ("a?", "_sx?", 0),
         ("abc", "ab", 0),
         ("abc", "_scd", 0),
         ("abc _sc", "abc", 0),
@@ -114,6 +118,59 @@ fn a_backup_tolerates_the_edits_that_its_cluster_has_seen_since() {
     assert_eq!(counts(&Comparison::new(&lists("AB", ""), &backup, &level)), (1, 0));
     backup.learn_from(&after("ab Ab AB", Level::MIGRATION_RUNS).0, &lists("AB", ""));
     assert_eq!(counts(&Comparison::new(&lists("AB", ""), &backup, &level)), (0, 2));
+}
+
+/// Each history is one that a cluster accepts, and each of its releases has made a backup.
+#[test]
+fn a_new_cluster_restores_every_backup_that_the_running_one_does() {
+    let mut accepted = 0;
+    for history in ["ab abc ABc", "ab aa xa", "abc Abc ABc ABC ABCd", "abc _sc _Sc _SC", "a? _s _s?", "a1 a1b A2b"] {
+        let releases: Vec<&str> = history.split(' ').collect();
+        let last = releases[releases.len() - 1];
+        let release = lists(last, "");
+        for count in 1..=releases.len() {
+            let (backup, level) = after(&releases[..count].join(" "), Level::MIGRATION_RUNS);
+            let [running, mut new] = [history, last].map(|cluster| {
+                let mut record = backup.clone();
+                record.learn_from(&after(cluster, Level::MIGRATION_RUNS).0, &release);
+                record
+            });
+            assert_eq!(counts(&Comparison::new(&release, &running, &level)).0, 0, "{history}, backup {count}");
+            let ids = new.edits_to_accept(&release, &level).unwrap();
+            assert_eq!(ids.len(), counts(&Comparison::new(&release, &new, &level)).0, "{history}, backup {count}");
+            assert_eq!(new.accept_edits(&release, &level, &ids), [""; 0]);
+            assert_eq!(counts(&Comparison::new(&release, &new, &level)).0, 0, "{history}, backup {count}");
+            accepted += ids.len();
+        }
+    }
+    assert!(accepted >= 4, "{accepted}");
+}
+
+#[test]
+fn an_accepted_edit_lets_no_migration_run_twice_and_covers_no_other_text() {
+    let (mut backup, level) = after("ab", Level::MIGRATION_RUNS);
+    for release in ["axb", "__s"] {
+        assert_eq!(backup.edits_to_accept(&lists(release, ""), &level), None, "{release}");
+    }
+    let ids = backup.edits_to_accept(&lists("AB", ""), &level).unwrap();
+    assert_eq!(backup.accept_edits(&lists("AX", ""), &level, &ids), ids);
+    assert_eq!(counts(&Comparison::new(&lists("AX", ""), &backup, &level)), (1, 0));
+}
+
+#[test]
+fn added_comments_are_edits_and_no_sign_of_a_shortened_list() {
+    let (record, level) = after("ab", Level::MIGRATION_RUNS);
+    let compare = |texts: [&str; 2]| {
+        let release = MigrationLists::new(&texts.map(SchemaUpdate::sql), &ModuleSchemas::new());
+        counts(&Comparison::new(&release, &record, &level))
+    };
+    assert_eq!(compare(["-- MIT\na", "-- MIT\nb"]), (0, 2));
+    assert_eq!(compare(["x", "/* MIT */ b -- why"]), (0, 2));
+    assert_eq!(compare(["-- MIT\nx", "-- MIT\ny"]), (1, 0));
+    let listed =
+        |text: &str| MigrationLists::new(&[text.into()], &ModuleSchemas::new()).0.remove("").unwrap().remove(0);
+    let earlier = listed("-- Why.\nSELECT '--'").checksum;
+    assert!(listed("/*\n MIT\n*/\n-- Why.\nSELECT '--'").checksums_with_fewer_comments().contains(&earlier));
 }
 
 #[test]
