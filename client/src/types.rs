@@ -73,5 +73,5 @@ pub use sql_permissions::{SqlGrant, SqlPermissions};
 pub use status_report::{BackupStatus, ClosedServer, DaemonReport, UpgradeStatus};
 pub use tickets::{TicketRecord, TicketRequest};
 pub use timestamp::{Timestamp, TimestampError};
-pub use upgrade::{UpgradeMember, UpgradeReport, UpgradeRequest};
+pub use upgrade::{DeclarationDifference, UpgradeMember, UpgradeReport, UpgradeRequest};
 pub use users::{CredentialKind, CredentialRecord, InvitationRequest, SignedIn, UserRecord, UserRemoval, UserRequest};

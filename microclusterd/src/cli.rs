@@ -12,6 +12,7 @@ mod completions;
 mod confirmation;
 mod console;
 mod debug;
+mod declarations;
 mod demo;
 #[cfg(feature = "apiserver")]
 mod envtest;

@@ -13,7 +13,7 @@ use crate::{Daemon, binary};
 pub struct Release {
     /// The application's version.
     pub version: u32,
-    /// The declared SQL functions by name.
+    /// The declared SQL functions by name. `f/2` is an overload that ignores its second argument.
     pub functions: BTreeMap<String, Function>,
     /// The migrations, oldest first.
     pub migrations: Vec<Migration>,

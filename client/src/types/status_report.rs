@@ -28,6 +28,9 @@ pub struct DaemonReport {
     /// serving at the older versions meanwhile.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub coming_upgrade: Option<UpgradeStatus>,
+    /// The SQL functions and collations that only some members declare, according to this member's replica.
+    #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "Vec::is_empty")]
+    pub declaration_differences: Vec<crate::DeclarationDifference>,
     /// The version of SQLite with which this member applies statements.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sqlite: Option<String>,
@@ -161,6 +164,7 @@ impl DaemonReport {
             status,
             upgrade: None,
             coming_upgrade: None,
+            declaration_differences: Vec::new(),
             sqlite: None,
             closed_servers: BTreeMap::new(),
             jobs: BTreeMap::new(),

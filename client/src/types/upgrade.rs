@@ -1,5 +1,7 @@
 //! The progress of a rolling upgrade.
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 
 use crate::Name;
@@ -10,8 +12,8 @@ use crate::Name;
 #[serde(default)]
 #[non_exhaustive]
 pub struct UpgradeReport {
-    /// The cluster is at the newest versions that any member has. Members that the upgrade skipped may
-    /// still be behind.
+    /// The cluster is at the newest versions that any member has, and there are no `declaration_differences`. Members
+    /// that the upgrade skipped may still be behind.
     pub is_complete: bool,
     /// The responding member has finished its step and no migration is about to be applied. The next member can
     /// restart if there are also no `quorum_risks`.
@@ -34,6 +36,9 @@ pub struct UpgradeReport {
     pub next: Option<Name>,
     /// The unresponsive members that block the upgrade.
     pub blocked_by: Vec<Name>,
+    /// The SQL functions and collations that only some members declare.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub declaration_differences: Vec<DeclarationDifference>,
     /// Why the last attempt to apply the schema migrations failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
@@ -54,7 +59,8 @@ pub struct UpgradeMember {
     /// Its application version. Omitted if the member is unresponsive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// Whether it has the newest schema, API extensions and SQLite version of any member.
+    /// Whether it has the newest schema, API extensions and SQLite version of any member. False for an unresponsive
+    /// member whose declared SQL functions differ from those of all responsive ones.
     pub is_upgraded: bool,
     /// Whether the upgrade is skipping, or has skipped, this member.
     pub is_left_out: bool,
@@ -82,6 +88,55 @@ impl UpgradeMember {
             votes: false,
             leads: false,
         }
+    }
+}
+
+/// An SQL function or collation that only some members declare. Writes that need it are rejected.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct DeclarationDifference {
+    /// The declared name, in lower case.
+    pub name: String,
+    /// The number of arguments, if only that overload is missing; -1 for an overload that accepts any number.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub arguments: Option<i32>,
+    /// The members that lack it, in the order of their latest join or rebuild.
+    pub missing_on: Vec<Name>,
+    /// The members that declare it, in the same order.
+    pub declared_on: Vec<Name>,
+}
+
+impl DeclarationDifference {
+    /// Creates a difference that lists no members yet.
+    #[must_use]
+    pub fn new(name: String, arguments: Option<i32>) -> Self {
+        DeclarationDifference { name, arguments, ..DeclarationDifference::default() }
+    }
+
+    /// What is missing, such as `slug` or `slug with 2 arguments`.
+    #[must_use]
+    pub fn subject(&self) -> String {
+        let name = &self.name;
+        match self.arguments {
+            None => name.clone(),
+            Some(..=-1) => format!("{name} with any number of arguments"),
+            Some(1) => format!("{name} with 1 argument"),
+            Some(count) => format!("{name} with {count} arguments"),
+        }
+    }
+}
+
+impl fmt::Display for DeclarationDifference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let list = |names: &[Name]| names.iter().map(Name::as_str).collect::<Vec<_>>().join(", ");
+        let (subject, declared, missing) = (self.subject(), list(&self.declared_on), list(&self.missing_on));
+        write!(
+            f,
+            "the SQL function or collation {subject} is declared on {declared} but not on {missing}, so writes that \
+             need it are rejected"
+        )
     }
 }
 

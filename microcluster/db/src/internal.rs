@@ -18,7 +18,7 @@ pub use crate::state::disk::condemnation::{DIVERGENCE_NOTE, condemn_for_corrupti
 pub use crate::state::disk::free_space::free_bytes;
 pub use crate::state::dump::DUMP_BYTES_MAX;
 pub use crate::state::execution::authorizer::is_reserved;
-pub use crate::state::execution::determinism::declared_names;
+pub use crate::state::execution::determinism::{Arities, Declaration, Declarations, SchemaObject, declared_names};
 pub use crate::state::hook_check::check_hooks;
 pub use crate::state::operation::without_depth_limit;
 pub use crate::state::restore::{ApplicationFileError, PreparedFile, SqlFileError, keep_application_tables, load_sql};

@@ -259,7 +259,7 @@ impl CoreShared {
             }
             certificates::put(tx, &cluster)?;
             owner.iter().try_for_each(|owner| owner.insert(tx))?;
-            members::set_declarations(tx, members::insert(tx, &first)?, Some(&db::declared_names()))
+            members::set_declarations(tx, members::insert(tx, &first)?, Some(&db::Declarations::of_process()?))
         });
         entry.await?;
         node.users.refresh().await?;

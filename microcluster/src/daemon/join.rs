@@ -22,7 +22,7 @@ use super::bootstrap::{failure_of, is_transient};
 use super::hedged_calls::HedgedCalls;
 use super::member_tasks::{MemberIdentity, versions};
 use crate::cluster::certificates::CLUSTER;
-use crate::cluster::join::{Claim, JoinRecord, JoinerVersions};
+use crate::cluster::join::{Claim, JoinRecord, JoinerVersions, SentDeclarations};
 use crate::cluster::members;
 use crate::cluster::{HookError, Node, Versions, serves_since};
 use crate::config::MemberConfig;
@@ -102,7 +102,7 @@ impl CoreShared {
         let further = JoinerVersions {
             modules,
             serves_since: Some(serves_since(self.state.settings())),
-            declarations: Some(crate::db::declared_names()),
+            declared: SentDeclarations::of_process()?,
         };
         let joiner = Presented { request: joiner, further };
         let response = request_admission(token, &server.identity(), &joiner, sqlite).await?;

@@ -21,11 +21,11 @@ use self::turn::{space_for_rebuild, turn_request};
 use super::hedged_calls::HedgedCalls;
 use super::join::JoinStep;
 use super::{Core, CoreShared};
-use crate::cluster::join::JoinRecord;
+use crate::cluster::join::{JoinRecord, SentDeclarations};
 use crate::cluster::rebuild::readmission::{Readmission, RebuildRequest};
 use crate::cluster::{Node, Peers, was_removed};
 use crate::db::offline_recovery::RecoveryId;
-use crate::db::{AsInternal, NodeId, RecoveryGeneration, declared_names};
+use crate::db::{AsInternal, NodeId, RecoveryGeneration};
 use crate::error::{Chain, Fatal};
 use crate::state::{InitError, Lifecycle, LifecycleError, State};
 use crate::state_dir::read_file;
@@ -235,7 +235,7 @@ impl CorruptMember {
                 member_id: self.id,
                 reason: Some(reason.to_owned()),
                 free_bytes,
-                declarations: Some(declared_names()),
+                declared: SentDeclarations::of_process()?,
                 ..RebuildRequest::default()
             };
             // Members that are asked at the same time give the same response.

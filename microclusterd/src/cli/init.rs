@@ -14,6 +14,7 @@ use microcluster_client::{
 
 use super::backup::RestorePoint;
 use super::certificates::{built_in_ca, read};
+use super::declarations::warn_after_join;
 use super::exit_code::{AlreadyMember, Usage};
 use super::output::{note, tell};
 use super::progress::with_steps;
@@ -196,6 +197,9 @@ impl Arguments {
         }
         if options.built_in_ca {
             built_in_ca::check_bootstrap(client).await?;
+        }
+        if let Some(name) = request.name.as_ref().filter(|_| !request.bootstrap) {
+            warn_after_join(client, name).await;
         }
         note(&done);
         Ok(())

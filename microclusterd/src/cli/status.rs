@@ -13,6 +13,7 @@ use microcluster_client::{Client, Error, RunningRequest, ServerStatus, Timestamp
 
 use self::details::Details;
 use super::certificates::mismatches;
+use super::declarations;
 use super::exit_code::advice;
 use super::member_selection::Target;
 use super::output::{Format, Look, Rendered, note, tell};
@@ -54,6 +55,7 @@ impl Arguments {
                 warnings.extend(diagnosis::backup_warnings(&survey));
                 warnings.extend(diagnosis::repair_warnings(&survey));
                 warnings.extend(changed_migrations::warnings(&survey.probes));
+                warnings.extend(if is_outage { Vec::new() } else { declarations::warnings(&survey) });
                 let tolerance = fault_tolerance::of(&survey, &problems);
                 warnings.extend(tolerance.and_then(fault_tolerance::warning));
                 let text = match format {

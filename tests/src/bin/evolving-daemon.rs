@@ -52,10 +52,12 @@ fn main() -> Result<ExitCode, Box<dyn Error>> {
 }
 
 fn define(name: String, Function { offset, wording }: Function) -> Result<(), db::Error> {
+    let (name, arguments) = name.split_once('/').unwrap_or((&name, "1"));
+    let (name, arguments) = (name.to_owned(), arguments.parse::<i32>().map_err(db::Error::other)?);
     db::declare_deterministic(&name);
     db::register_functions(move |connection| {
         let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_DETERMINISTIC;
-        connection.create_scalar_function(name.as_str(), 1, flags, move |call| match call.get::<i64>(0)? {
+        connection.create_scalar_function(name.as_str(), arguments, flags, move |call| match call.get::<i64>(0)? {
             ..0 => Err(rusqlite::Error::UserFunctionError(format!("negative, in wording {wording}").into())),
             number => Ok(number + offset),
         })

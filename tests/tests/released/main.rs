@@ -7,6 +7,7 @@
 mod api_server;
 mod bucket;
 mod conversion;
+mod declarations;
 mod health;
 mod keyed_requests;
 mod manifest;

@@ -1,6 +1,7 @@
 //! Zero-downtime upgrades of real daemons, and renewal of member certificates.
 
 mod absent_members;
+mod declarations;
 mod functions;
 mod migration_lists;
 mod migration_record;

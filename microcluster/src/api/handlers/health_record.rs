@@ -126,6 +126,7 @@ pub(super) async fn status(state: &State, node: &Node) -> Result<DaemonReport> {
     report.sqlite = Some(rusqlite::version().to_owned());
     report.upgrade = node.upgrades.check_serving().err().map(UpgradeStatus::from);
     report.coming_upgrade = node.upgrades.coming().map(UpgradeStatus::from);
+    report.declaration_differences = node.upgrades.declaration_differences().await?;
     let addresses = state.servers();
     for (name, reason) in node.config.closed_servers() {
         if let Some(address) = addresses.get(&name) {

@@ -13,7 +13,7 @@ use microcluster_client::{Address, InitConfig, MemberLocal, Name, Secret};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::admission::{AdmitError, ConfirmError, JoinerState};
-use crate::db::{Level, ModuleVersions, NodeId};
+use crate::db::{self, Arities, Declarations, Level, ModuleVersions, NodeId};
 
 /// What a joiner needs to continue after a crash. It stores this before it does anything else.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,9 +51,30 @@ pub(crate) struct JoinerVersions {
     /// The lowest level of a cluster in which the joiner serves. Earlier releases serve at their own level alone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serves_since: Option<Level>,
-    /// The SQL functions and collations that the joiner declares. 0.1.15 neither sends nor reads them.
+    #[serde(flatten)]
+    pub declared: SentDeclarations,
+}
+
+/// The SQL functions and collations that a joining or rebuilt member declares.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct SentDeclarations {
+    /// Their names. 0.1.15 neither sends nor reads them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub declarations: Option<BTreeSet<String>>,
+    declarations: Option<BTreeSet<String>>,
+    /// The numbers of arguments of the functions. 0.1.16 neither sends nor reads them.
+    #[serde(default, skip_serializing_if = "Arities::is_empty")]
+    arities: Arities,
+}
+
+impl SentDeclarations {
+    pub fn of_process() -> Result<SentDeclarations, db::Error> {
+        let Declarations { names, arities } = Declarations::of_process()?;
+        Ok(SentDeclarations { declarations: Some(names), arities })
+    }
+
+    pub fn received(self) -> Option<Declarations> {
+        Some(Declarations { names: self.declarations?, arities: self.arities })
+    }
 }
 
 /// What an admitted joiner sends with the request to confirm it or to drop it.

@@ -26,7 +26,7 @@ mod sqlite_row_reconciliation;
 mod version_compatibility;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use microcluster_client::{Name, UpgradeStatus};
@@ -74,8 +74,8 @@ pub(crate) struct Upgrades {
     has_caught_up: AtomicBool,
     /// Holds the migrations of a new cluster back until it has the imported tables.
     awaits_import: AtomicBool,
-    /// This process has recorded its SQL functions and collations.
-    has_declared: AtomicBool,
+    /// The cluster's internal schema version when this process recorded its SQL functions and collations; 0 before.
+    declared_at: AtomicU64,
     /// Held while `standing` is updated.
     refreshing: tokio::sync::Mutex<()>,
     /// Wakes the upgrade coordinator after another member was upgraded.
@@ -201,7 +201,7 @@ impl Upgrades {
             last_check: Mutex::default(),
             has_caught_up: AtomicBool::new(false),
             awaits_import: AtomicBool::new(false),
-            has_declared: AtomicBool::new(false),
+            declared_at: AtomicU64::new(0),
             refreshing: tokio::sync::Mutex::new(()),
             upgraded: Notify::new(),
             // Raft has not filled in its status yet, so read the index from the watch.

@@ -12,7 +12,7 @@ use crate::cluster::tables::columns::{bad_text, new_column, new_parsed, parsed};
 use crate::cluster::tables::marks::Marks;
 use crate::cluster::tables::versions::Versions;
 use crate::cluster::tables::{abandoned_joins, schema};
-use crate::db::{Error, Level, ModuleVersions, NodeId, Peer, Status, Transaction};
+use crate::db::{Declarations, Error, Level, ModuleVersions, NodeId, Peer, Status, Transaction};
 use crate::trust_store::{TrustSet, TrustedMember};
 
 /// Identifies a member from its join to its departure. Unlike the Raft ID, it survives a rebuild.
@@ -44,6 +44,8 @@ pub(crate) struct MemberRow {
     pub replaced_certificate: Option<String>,
     pub role: RowRole,
     pub versions: Versions,
+    /// `None` until the member has recorded them, and while an upgrade has left it out.
+    pub declarations: Option<Declarations>,
     /// The last log entry that the member applied with the cluster's SQLite version before it switched to another. 0 if
     /// it never switched, or if its tables have since been found to match the other members'.
     pub sqlite_since: u64,
@@ -284,22 +286,26 @@ pub(crate) fn set_modules(tx: &Transaction<'_>, id: NodeId, modules: &ModuleVers
     tx.execute("UPDATE core_cluster_members SET modules = ?2 WHERE id = ?1", (id.cast_signed(), modules)).map(drop)
 }
 
-/// Records the SQL functions and collations of a member, if the table has the column. Writes need not wait for a member
-/// without a list.
+/// Records the SQL functions and collations of a member, as far as the table has the columns. Writes need not wait for
+/// a member without a list.
 pub(crate) fn set_declarations(
     tx: &Transaction<'_>,
     id: NodeId,
-    names: Option<&BTreeSet<String>>,
+    declarations: Option<&Declarations>,
 ) -> Result<(), Error> {
-    if crate::db::level_in(tx)?.internal < Level::DECLARATIONS {
-        return Ok(());
-    }
-    // Serializing strings to JSON cannot fail.
-    let names = names.map(|names| serde_json::to_string(names).unwrap_or_default());
-    let values = (id.cast_signed(), names.as_deref());
-    let outdated = "SELECT 1 FROM core_cluster_members WHERE id = ?1 AND declarations IS NOT ?2";
-    if !tx.query(outdated, values, |_| Ok(()))?.is_empty() {
-        tx.execute("UPDATE core_cluster_members SET declarations = ?2 WHERE id = ?1", values)?;
+    let internal = crate::db::level_in(tx)?.internal;
+    // Serializing names and numbers to JSON cannot fail.
+    let names = declarations.map(|it| serde_json::to_string(&it.names).unwrap_or_default());
+    let arities = declarations.filter(|it| !it.arities.is_empty());
+    let arities = arities.map(|it| serde_json::to_string(&it.arities).unwrap_or_default());
+    for (since, column, json) in
+        [(Level::DECLARATIONS, "declarations", names), (Level::DECLARED_ARITIES, "arities", arities)]
+    {
+        let values = (id.cast_signed(), json.as_deref());
+        let outdated = format!("SELECT 1 FROM core_cluster_members WHERE id = ?1 AND {column} IS NOT ?2");
+        if internal >= since && !tx.query(&outdated, values, |_| Ok(()))?.is_empty() {
+            tx.execute(&format!("UPDATE core_cluster_members SET {column} = ?2 WHERE id = ?1"), values)?;
+        }
     }
     Ok(())
 }
@@ -377,6 +383,7 @@ fn from_row(row: &Row<'_>) -> rusqlite::Result<MemberRow> {
             sqlite: new_column::<i64>(row, "sqlite_version")?.map_or(Level::FIRST_SQLITE, i64::cast_unsigned),
             modules: modules.unwrap_or_default(),
         },
+        declarations: Declarations::of_row(row)?,
         sqlite_since: new_column::<i64>(row, "sqlite_since")?.map_or(0, i64::cast_unsigned),
         last_heartbeat: parsed(row, 8)?,
         token_id: row.get(9)?,
@@ -422,6 +429,7 @@ pub(crate) mod tests {
             replaced_certificate: None,
             role,
             versions: versions(),
+            declarations: None,
             sqlite_since: 0,
             last_heartbeat: Timestamp::ZERO,
             token_id: None,

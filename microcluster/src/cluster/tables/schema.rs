@@ -434,7 +434,8 @@ ALTER TABLE core_certificates ADD COLUMN is_ca_enabled INTEGER NOT NULL DEFAULT 
 /// [`Level::DECLARED_ARITIES`](crate::db::Level::DECLARED_ARITIES), and the other features of 0.1.17.
 const DECLARED_ARITIES: &str = "
 ALTER TABLE core_certificates ADD COLUMN ca_settings TEXT NOT NULL DEFAULT '{}';
--- Declared functions have a number of arguments.
+-- The numbers of arguments of the functions in `declarations`, as a JSON object. NULL while they are unknown.
+ALTER TABLE core_cluster_members ADD COLUMN arities TEXT;
 ";
 
 /// The error message for a call that needs an upgrade first.

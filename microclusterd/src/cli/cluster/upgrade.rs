@@ -8,8 +8,8 @@ use microcluster_client::{Client, Error, Name, TIMEOUT_DEFAULT, UpgradeMember, U
 
 use crate::cli::member_selection::Target;
 use crate::cli::output::{Field, Format, Listing, Output, advise, note};
-use crate::cli::parse_duration;
 use crate::cli::status::running_requests;
+use crate::cli::{declarations, parse_duration};
 
 /// Pause between two questions of `--wait`.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -125,7 +125,12 @@ fn risk(report: &UpgradeReport) -> Option<String> {
 fn listing(report: &UpgradeReport) -> Listing {
     let mut listing = Listing::new(["NAME", "VERSION", "UPGRADED", "STATE"]);
     for member in &report.members {
+        let lacks = report.declaration_differences.iter().any(|it| it.missing_on.contains(&member.name));
         let upgraded = match member {
+            // Only the operator knows whether the new release adds or drops them.
+            UpgradeMember { is_upgraded: true, .. } if lacks && report.cluster == report.target => {
+                Field::new("fewer functions")
+            }
             UpgradeMember { is_upgraded: true, .. } => Field::good("yes"),
             UpgradeMember { is_left_out: true, .. } => Field::bad("left out"),
             _ => Field::new("no"),
@@ -144,15 +149,18 @@ fn listing(report: &UpgradeReport) -> Listing {
 
 /// Where the upgrade stands, and the next step.
 fn sentences(report: &UpgradeReport) -> String {
+    let only_declarations_differ = !report.declaration_differences.is_empty() && report.cluster == report.target;
     let mut lines = match report.is_complete {
         true => vec![format!("No upgrade is in progress. The cluster has {}.", report.cluster)],
+        false if only_declarations_differ => vec!["An upgrade of the SQL functions is in progress.".to_owned()],
         false => vec![format!("An upgrade is in progress.\n  from {}\n  to   {}", report.cluster, report.target)],
     };
+    lines.extend(report.declaration_differences.iter().map(declarations::warning));
     lines.extend(report.next.iter().map(|name| format!("Next: install the new version on {name}, and restart it.")));
     lines.extend(report.blocked_by.iter().map(|name| {
         format!(
-            "{name} is unreachable and blocks the upgrade. Start it with the new version, or run: microctl cluster \
-             upgrade --without {name}"
+            "{name} is unreachable and blocks the upgrade. Start it with the new version, or run `microctl cluster \
+             upgrade --without {name}`."
         )
     }));
     let left_out = report.members.iter().filter(|member| member.is_left_out);
@@ -161,6 +169,7 @@ fn sentences(report: &UpgradeReport) -> String {
     );
     match &report.error {
         Some(error) => lines.push(format!("The upgrade is failing: {error}")),
+        None if only_declarations_differ => {}
         None if !report.is_complete && report.next.is_none() && report.blocked_by.is_empty() => {
             lines.push("The migrations are about to be applied.".to_owned());
         }

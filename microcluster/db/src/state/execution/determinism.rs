@@ -14,6 +14,7 @@
 pub(crate) mod allow_list;
 mod check_constraints;
 pub(crate) mod clock;
+mod declarations;
 mod hazard_detection;
 mod inventory;
 mod known_answers;
@@ -23,6 +24,7 @@ mod missing_declarations;
 mod random;
 mod read_names;
 mod registrations;
+mod schema_needs;
 mod string_functions;
 #[cfg(test)]
 mod tests;
@@ -43,12 +45,14 @@ use crate::entry::{PATTERN_BYTES_MAX, Seed, VALUE_BYTES_MAX};
 use random::Random;
 
 pub(crate) use check_constraints::{repair_checks, with_clock_in_checks};
+pub use declarations::{Arities, Declaration, Declarations};
 pub(crate) use hazard_detection::Hazard;
 pub(in crate::state) use hazard_detection::{LARGE_ROWID, Suspects, check_rowids};
 pub(crate) use missing_declarations::MissingDeclarations;
 pub(crate) use read_names::{Reach, ReadNames};
 pub use registrations::{declare_deterministic, declared_names, register_functions};
 pub(crate) use registrations::{install_declared, install_for_reads};
+pub use schema_needs::SchemaObject;
 pub(in crate::state) use string_functions::{Bound, Deadline, install as install_texts};
 pub(crate) use unlisted_use::UnlistedUse;
 pub(crate) use unlisted_use::{lacks_read_name, unknown_name};

@@ -20,7 +20,7 @@ use crate::cluster::tables::departures::{self, Reservation};
 use crate::cluster::tables::members::{self, MemberRow, NewMember, RowRole};
 use crate::cluster::tables::registrations;
 use crate::cluster::tables::tokens::{self, InvalidToken};
-use crate::db::{self, AsInternal, Consistency, Database, Level, NodeId};
+use crate::db::{self, AsInternal, Consistency, Database, Level, NodeId, SchemaObject};
 use crate::tls::{Certificate, CertificateError};
 
 /// The maximum number of joiners that wait for their turn in an open request. Further joiners retry, because open
@@ -179,7 +179,6 @@ impl Joins {
             return Err(AdmitError::CertificateName { name: request.name, names });
         }
         let sqlite = state.sqlite.unwrap_or(Level::FIRST_SQLITE);
-        let declarations = state.further.declarations.clone();
         let joiner = Joiner::new(request, certificate.fingerprint, sqlite, state.further);
         let MemberLocal { name, address, .. } = joiner.identity.clone();
         // This check runs without the lock, so that rejected joiners do not delay others. It precedes the reachability
@@ -204,7 +203,12 @@ impl Joins {
         let (local, now, join) = (self.local.versions.clone(), self.local.now(), members::new_join());
         let admitted = self.system_db.local_transaction(move |tx| {
             let (tokens, members, cluster) = (tokens::all_in(tx)?, members::all_in(tx)?, db::level_in(tx)?);
-            let situation = Situation { tokens: &tokens, members: &members, leader: &local, cluster, now };
+            let schema = match eligibility::needs_schema(&members, &joiner) {
+                true => tx.query(SchemaObject::SELECT, (), SchemaObject::of_row)?,
+                false => Vec::new(),
+            };
+            let situation =
+                Situation { tokens: &tokens, members: &members, schema: &schema, leader: &local, cluster, now };
             let Admission { token_id, earlier } = eligibility::admit(&situation, &joiner)
                 .map_err(|rejection| db::Error::other(AdmitError::from(rejection)))?;
             // Read here, because the transaction may have waited behind other joins.
@@ -227,7 +231,7 @@ impl Joins {
             }
             let id = members::insert(tx, &NewMember::joining(&joiner, &situation.cluster, token_id))?;
             members::set_join(tx, id, join)?;
-            members::set_declarations(tx, id, declarations.as_ref())?;
+            members::set_declarations(tx, id, joiner.declarations.as_ref())?;
             registrations::mark_member(tx, token_id, id)?;
             Ok(id)
         });
@@ -252,7 +256,9 @@ impl Joins {
         let (tokens, members, cluster) =
             self.system_db.read(Consistency::Linearizable, read).await.map_err(database)?;
         let (leader, now) = (&self.local.versions, self.local.now());
-        Ok(eligibility::admit(&Situation { tokens: &tokens, members: &members, leader, cluster, now }, joiner)?)
+        // Only the admission itself checks the schema, which can change until then.
+        let situation = Situation { tokens: &tokens, members: &members, schema: &[], leader, cluster, now };
+        Ok(eligibility::admit(&situation, joiner)?)
     }
 
     /// Makes an admitted joiner a member, or only a learner if it asks for that. Idempotent: a retry does the

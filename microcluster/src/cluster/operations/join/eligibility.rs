@@ -1,6 +1,7 @@
 //! Decides whether the leader admits a joiner: its name, address and certificate must be unused.
-//! `tokens` checks its token, and `version_check` its versions.
+//! `tokens` checks its token, `version_check` its versions, and `declaration_check` its SQL functions.
 
+mod declaration_check;
 mod version_check;
 
 use microcluster_client::{Address, Fingerprint, JoinRequest, MemberLocal, Name, Secret, Timestamp};
@@ -9,7 +10,9 @@ use super::JoinerVersions;
 use crate::cluster::tables::members::{MemberRow, RowRole};
 use crate::cluster::tables::tokens::{self, InvalidToken, TokenRow};
 use crate::cluster::tables::versions::Versions;
-use crate::db::{Level, NodeId};
+use crate::db::{Declarations, Level, NodeId, SchemaObject};
+
+pub(crate) use declaration_check::needs_schema;
 
 /// A daemon that presents a join token.
 #[derive(Clone, Debug)]
@@ -20,18 +23,20 @@ pub(crate) struct Joiner {
     pub versions: Versions,
     /// As [`JoinerVersions::serves_since`].
     pub serves_since: Option<Level>,
+    /// `None` if its version does not send them.
+    pub declarations: Option<Declarations>,
     /// The secret in the token.
     pub secret: Secret,
 }
 
 impl Joiner {
     pub fn new(request: JoinRequest, fingerprint: Fingerprint, sqlite: u64, further: JoinerVersions) -> Self {
-        let JoinerVersions { modules, serves_since, .. } = further;
+        let JoinerVersions { modules, serves_since, declared } = further;
         let (schema_internal, schema_external) = (request.schema_internal_version, request.schema_external_version);
         let JoinRequest { name, address, certificate, extensions, secret, .. } = request;
         let identity = MemberLocal { name, address, certificate };
         let versions = Versions { schema_internal, schema_external, extensions, sqlite, modules };
-        Joiner { identity, fingerprint, versions, serves_since, secret }
+        Joiner { identity, fingerprint, versions, serves_since, declarations: declared.received(), secret }
     }
 }
 
@@ -39,6 +44,8 @@ impl Joiner {
 pub(crate) struct Situation<'a> {
     pub tokens: &'a [TokenRow],
     pub members: &'a [MemberRow],
+    /// The stored schema, if the decision [needs it](needs_schema).
+    pub schema: &'a [SchemaObject],
     pub leader: &'a Versions,
     /// The versions that the replicated database has.
     pub cluster: Level,
@@ -87,6 +94,12 @@ pub(crate) enum Rejection {
     Upgrading,
     #[error("{what} of the joining daemon is {joiner}, the cluster has {cluster}; install the same version on both")]
     VersionDiffers { what: &'static str, joiner: String, cluster: String },
+    #[error(
+        "the joining daemon does not declare the SQL function or collation {declaration}, which the {object} needs, so \
+         its join would stop writes on all members. Nothing was changed: install the release of the other members, \
+         and use the token again"
+    )]
+    Undeclared { declaration: String, object: String },
 }
 
 /// Decides whether a joiner is admitted.
@@ -108,6 +121,7 @@ pub(crate) fn admit(situation: &Situation<'_>, joiner: &Joiner) -> Result<Admiss
         }
     }
     version_check::check(situation, joiner)?;
+    declaration_check::check(situation, joiner)?;
     let earlier = members.iter().find(is_earlier_try).map(|row| {
         let is_same = row.identity.address == *address && row.has_certificate(joiner.fingerprint);
         if is_same { Earlier::Same(row.id) } else { Earlier::Other(row.id) }
@@ -153,6 +167,7 @@ mod tests {
                 identity,
                 versions: leader.clone(),
                 serves_since: None,
+                declarations: None,
                 secret: tokens[0].secret.clone(),
             },
             tokens,
@@ -163,7 +178,10 @@ mod tests {
     impl Fixture {
         fn admit(&self) -> Result<Admission, Rejection> {
             let Fixture { tokens, members, leader, cluster, joiner } = self;
-            admit(&Situation { tokens, members, leader, cluster: cluster.clone(), now: Timestamp::now() }, joiner)
+            let db = rusqlite::Connection::open_in_memory().unwrap();
+            db.execute_batch("CREATE TABLE t (a); CREATE INDEX by_size ON t (abs(a))").unwrap();
+            let (schema, cluster) = (&SchemaObject::all(&db).unwrap(), cluster.clone());
+            admit(&Situation { tokens, members, schema, leader, cluster, now: Timestamp::now() }, joiner)
         }
     }
 
@@ -234,6 +252,27 @@ mod tests {
         let mut f = fixture();
         f.joiner.versions.modules = modules(None);
         assert!(f.admit().is_ok(), "a daemon that has given up the module needs no version of it");
+    }
+
+    #[test]
+    fn a_joiner_may_lack_a_needed_function_only_with_the_migrations_of_a_release_that_drops_it() {
+        let declare = |names: &[&str]| {
+            Some(Declarations { names: names.iter().map(|it| (*it).to_owned()).collect(), ..Declarations::default() })
+        };
+        let mut f = fixture();
+        assert!(f.admit().is_ok());
+        (f.members[0].declarations, f.joiner.declarations) = (declare(&["abs", "unused"]), declare(&["abs"]));
+        assert!(f.admit().is_ok());
+        f.joiner.declarations = declare(&["unused"]);
+        let rejection = Err(Rejection::Undeclared { declaration: "abs".into(), object: "index by_size".into() });
+        assert_eq!(f.admit(), rejection);
+        f.members.push(MemberRow { declarations: declare(&[]), ..row(3, RowRole::Voter) });
+        assert_eq!(f.admit(), rejection, "another member with the wrong release");
+        (f.members[1].versions.schema_external, f.joiner.versions.schema_external) = (1, 1);
+        f.joiner.serves_since = Some(f.cluster.clone());
+        assert!(f.admit().is_ok(), "the pending migration may drop the index");
+        f.members[1].declarations = declare(&["abs"]);
+        assert_eq!(f.admit(), rejection, "the upgraded member has the function");
     }
 
     #[test]

@@ -36,9 +36,8 @@ pub(crate) struct RebuildRequest {
     /// Its files are intact, but its rows are wrong.
     #[serde(default)]
     pub has_diverged: bool,
-    /// The SQL functions and collations that it declares. 0.1.15 neither sends nor reads them.
-    #[serde(default)]
-    pub declarations: Option<BTreeSet<String>>,
+    #[serde(flatten)]
+    pub declared: crate::cluster::operations::join::SentDeclarations,
 }
 
 impl RebuildRequest {
@@ -104,7 +103,7 @@ impl Joins {
             let new = members::insert(tx, &NewMember::rebuilding(row, db::level_in(tx)?, token_id))?;
             members::set_join(tx, new, row.join)?;
             row.marks.store(tx, new)?;
-            members::set_declarations(tx, new, request.declarations.as_ref())?;
+            members::set_declarations(tx, new, request.declared.clone().received().as_ref())?;
             if row.host.is_some() {
                 members::set_host(tx, new, row.host.as_ref())?;
             }

@@ -1,21 +1,25 @@
 //! Members that an upgrade skips, because an operator named them or they were unresponsive for longer
 //! than the cluster setting allows. A skipped member keeps its row with the old versions until it is
-//! upgraded.
+//! upgraded. One that differs only in its SQL functions loses its list of them until it returns.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use microcluster_client::{Name, Timestamp};
 use rusqlite::Connection;
 
+use super::declarations::differ;
 use super::{Upgrades, VersionView};
-use crate::cluster::tables::members::{MemberRow, highest};
+use crate::cluster::tables::members::{self, MemberRow, highest};
 use crate::cluster::tables::settings;
-use crate::db::{self, AsInternal, Level, NodeId, Statement};
+use crate::db::{self, AsInternal, Consistency, Level, NodeId, Transaction};
 
 /// The reason for rebuilding a member whose old version has applied log entries from after the upgrade.
 const APPLIED_BY_OLD_RULES: &str =
     "the cluster was upgraded without this member, which has applied later entries with its old version";
+
+/// The value of a member's [`note`] if it was left out because of its declarations.
+const ONLY_DECLARATIONS: &str = "declarations";
 
 /// Why an upgrade does not wait for a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +37,10 @@ pub(super) enum Absence {
 pub(crate) enum LeaveOutError {
     #[error("there is no member {name}; `microctl cluster upgrade` lists the members")]
     NotFound { name: Name },
-    #[error("no upgrade waits for {name}, because no member has a newer version; upgrade another member first")]
+    #[error(
+        "no upgrade waits for {name}, because no member has a newer version or other SQL functions; upgrade another \
+         member first"
+    )]
     NotBehind { name: Name },
     #[error("{name} is responding, so the upgrade waits for it; install the new version there, or stop its daemon")]
     Responsive { name: Name },
@@ -83,7 +90,34 @@ fn absence(
     }
 }
 
-/// The name of the setting that stores the level to which the cluster may upgrade without this member.
+/// The members whose declarations are skipped.
+pub(super) fn skipped_declarations(db: &Connection, rows: &[MemberRow]) -> rusqlite::Result<BTreeSet<NodeId>> {
+    let mut unlisted: BTreeSet<_> = rows.iter().filter(|row| row.declarations.is_none()).map(|row| row.id).collect();
+    if !unlisted.is_empty() {
+        let settings = settings::all(db)?.unwrap_or_default();
+        unlisted.retain(|id| settings.get(&note(*id)).is_some_and(|value| value == ONLY_DECLARATIONS));
+    }
+    Ok(unlisted)
+}
+
+/// Lets writes use the names that this member lacks, until it records its declarations again.
+fn skip_declarations(tx: &Transaction<'_>, id: NodeId) -> Result<(), db::Error> {
+    tx.execute(settings::PUT, (note(id), ONLY_DECLARATIONS))?;
+    members::set_declarations(tx, id, None)
+}
+
+impl VersionView {
+    /// Whether the member's declarations differ from another's, and no change of the level is waiting for it. Such a
+    /// change removes the lists of the absent members itself.
+    fn only_declarations_wait_for(&self, row: &MemberRow) -> bool {
+        let level = row.level();
+        (level.is_behind(&self.cluster) || !level.delays(&highest(&self.rows), &self.cluster))
+            && self.rows.iter().any(|other| differ(row, other))
+    }
+}
+
+/// The name of the setting that stores the level to which the cluster may upgrade without this member, or
+/// [`ONLY_DECLARATIONS`].
 fn note(id: NodeId) -> String {
     format!("upgrade_without_{id}")
 }
@@ -93,24 +127,49 @@ impl Upgrades {
     pub async fn skip_members(&self, names: &[Name]) -> Result<(), LeaveOutError> {
         self.system_db.linearize().await?;
 
-        let VersionView { rows, cluster, .. } = self.view().await?;
-        let target = highest(&rows);
-        let mut notes = Vec::new();
+        let view = self.view().await?;
+        let target = highest(&view.rows);
+        let (mut named, mut differing) = (Vec::new(), Vec::new());
         for name in names.iter().cloned() {
-            let Some(row) = rows.iter().find(|row| row.identity.name == name) else {
+            let Some(row) = view.rows.iter().find(|row| row.identity.name == name) else {
                 return Err(LeaveOutError::NotFound { name });
             };
-            if !row.level().delays(&target, &cluster) {
+            if view.only_declarations_wait_for(row) {
+                differing.push(row.id);
+            } else if row.level().delays(&target, &view.cluster) {
+                named.push(row.id);
+            } else if !view.skipped_declarations.contains(&row.id) {
                 return Err(LeaveOutError::NotBehind { name });
             }
             if row.id == self.local.id || self.local.responds(row).await {
                 return Err(LeaveOutError::Responsive { name });
             }
-            notes.push(Statement::new(settings::PUT).bind(note(row.id)).bind(target.to_string()));
         }
-        if !notes.is_empty() {
-            self.system_db.batch(notes).await?;
+        if !named.is_empty() || !differing.is_empty() {
+            let skip = self.system_db.local_transaction(move |tx| {
+                for id in &named {
+                    tx.execute(settings::PUT, (note(*id), target.to_string()))?;
+                }
+                differing.iter().try_for_each(|id| skip_declarations(tx, *id))
+            });
+            skip.await?;
             tracing::warn!(members = ?names, "the upgrade proceeds without some members, as an operator requested");
+        }
+        Ok(())
+    }
+
+    /// Skips the members that differ only in their declarations, once the cluster setting allows that.
+    pub(super) async fn skip_unresponsive_declarations(&self, view: &VersionView) -> Result<(), db::Error> {
+        let settings = self.system_db.read(Consistency::Local, settings::all).await?.unwrap_or_default();
+        let Some(idle_timeout) = settings::upgrade_without_after(&settings) else { return Ok(()) };
+        for row in view.rows.iter().filter(|row| !row.role.is_joining() && view.only_declarations_wait_for(row)) {
+            let (id, since) = (row.id, settings::absent_since(&settings, row.id, row.last_heartbeat));
+            if self.local.now().since(since).is_some_and(|silence| silence >= idle_timeout)
+                && self.is_unresponsive(row).await
+            {
+                self.system_db.local_transaction(move |tx| skip_declarations(tx, id)).await?;
+                tracing::warn!(member = %row.identity.name, "the upgrade proceeded without a member");
+            }
         }
         Ok(())
     }
@@ -131,13 +190,16 @@ impl Upgrades {
     /// Whether the members that this leader is about to skip are still unresponsive.
     pub(super) async fn are_still_absent(&self, view: &VersionView) -> Result<bool, db::Error> {
         for row in view.absent_by(Absence::Unresponsive) {
-            // After a full cluster shutdown all stored heartbeats are old, so this leader's own heartbeats must have
-            // failed too.
-            if !self.liveness.unreachable().contains(&row.id) || self.local.responds(row).await {
+            if !self.is_unresponsive(row).await {
                 return Ok(false);
             }
         }
         Ok(!self.count_returned(view).await?)
+    }
+
+    /// After a full cluster shutdown all stored heartbeats are old, so this leader's own heartbeats must have failed too.
+    async fn is_unresponsive(&self, row: &MemberRow) -> bool {
+        self.liveness.unreachable().contains(&row.id) && !self.local.responds(row).await
     }
 
     /// Triggers a rebuild if this replica has applied entries past an internal schema migration that

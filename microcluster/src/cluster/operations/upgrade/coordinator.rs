@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use microcluster_client::Backoff;
+use microcluster_client::{Backoff, DeclarationDifference};
 
 use super::sqlite_row_reconciliation::LEFT_OUT;
 use super::{Standing, TooOld, Upgrades, VersionView};
@@ -40,6 +40,8 @@ struct Coordinator {
     upgrades: Arc<Upgrades>,
     /// Whether this member's row has its versions.
     is_recorded: bool,
+    /// The declarations that only some members had in the last step.
+    differences: Vec<DeclarationDifference>,
     postponed: Option<Postponed>,
     /// When this member last transferred leadership.
     transferred: Option<Instant>,
@@ -61,9 +63,11 @@ pub(crate) async fn coordinate_upgrades(upgrades: Arc<Upgrades>, task: Arc<Task>
     let (mut changes, mut restores) =
         (upgrades.system_db.applied_index_watch(), upgrades.system_db.watch([TABLE, migrations::TABLE]));
     let (mut deciding, mut raft) = (upgrades.system_db.watch(DECIDING_TABLES), upgrades.system_db.status_watch());
+    let mut rows = upgrades.system_db.watch(["core_cluster_members"]);
     let mut coordinator = Coordinator {
         upgrades: upgrades.clone(),
         is_recorded: false,
+        differences: Vec::new(),
         postponed: None,
         transferred: None,
         converting_since: None,
@@ -72,8 +76,14 @@ pub(crate) async fn coordinate_upgrades(upgrades: Arc<Upgrades>, task: Arc<Task>
         changes.mark_unchanged();
         let pause = match task.note(coordinator.step().await) {
             Some(Standing::TooOld(too_old)) => return Err(too_old),
-            Some(Standing::Current) if coordinator.is_recorded && !upgrades.has_to_declare() => {
-                match upgrades.other_versions(&mut restores).await {
+            Some(Standing::Current)
+                if coordinator.is_recorded && coordinator.differences.is_empty() && !upgrades.has_to_declare() =>
+            {
+                let changed = tokio::select! {
+                    changed = upgrades.other_versions(&mut restores) => changed,
+                    changed = upgrades.other_declarations(&mut rows) => changed,
+                };
+                match changed {
                     Ok(()) => continue,
                     Err(db::Error::ShuttingDown) => return Ok(()),
                     Err(error) => task.failed(&error.to_string()),
@@ -121,9 +131,7 @@ impl Coordinator {
         };
         upgrades.system_db.internal().avoid_leadership(!serving.is_empty());
         // Before the versions, which can start a migration that needs the new names.
-        if upgrades.has_to_declare() {
-            upgrades.record_declarations().await?;
-        }
+        upgrades.record_declarations().await?;
         if !self.is_recorded {
             self.is_recorded = upgrades.record_versions().await?;
         }
@@ -145,6 +153,7 @@ impl Coordinator {
         if self.is_recorded {
             upgrades.record_later_texts().await?;
         }
+        self.differences = upgrades.compare_declarations(&self.differences).await?;
         Ok(standing)
     }
 

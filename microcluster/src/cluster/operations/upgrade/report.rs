@@ -1,16 +1,17 @@
 //! The upgrade report for operators: the next member to upgrade, what blocks the upgrade, and the
 //! downtime that clients will see.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use microcluster_client::{MemberStatus, Name, ServerStatus, UpgradeMember, UpgradeReport};
 
 use super::absent_members::Absence;
-use super::{Standing, Upgrades, VersionView};
+use super::{Standing, Upgrades, VersionView, declarations};
 use crate::cluster::local::LocalMember;
 use crate::cluster::observation::fan_out;
 use crate::cluster::tables::members::{MemberRow, RowRole, highest};
-use crate::db::{self, Level};
+use crate::db::{self, Level, NodeId};
 
 /// Timeout for asking a member whether it is serving.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
@@ -36,7 +37,7 @@ impl Upgrades {
         let assessment = Box::pin(self.membership.assess(down.map(|(peer, _)| (*id, *peer)).collect()));
         let (statuses, assessment) = tokio::join!(fan_out::each(responding, status), assessment);
         let (target, leader) = (highest(&view.rows), self.system_db.status().leader);
-        let member = |row| member(&view, row, &target, statuses.get(&row.id), leader == Some(row.id));
+        let member = |row| member(&view, row, &target, &statuses, leader == Some(row.id));
         let critical = assessment.as_ref().map(|it| it.critical_voters()).unwrap_or_default();
         let mut report = report(&view.cluster, &target, view.rows.iter().map(member).collect(), &critical);
         let left_out = view.rows.iter().zip(&report.members).filter(|(_, member)| member.is_left_out);
@@ -48,6 +49,8 @@ impl Upgrades {
             Ok(assessment) => assessment.restart_risks(&left_out.map(|(row, _)| row.id).collect()),
             Err(error) => vec![format!("the voters cannot be checked: {error}")],
         });
+        report.declaration_differences = declarations::differences(&view.rows);
+        report.is_complete &= report.declaration_differences.is_empty();
         report.reported_by = Some(self.local.name.clone());
         let has_started = statuses.get(&self.local.id).is_some_and(|status| status.ready);
         let is_settled = is_settled && self.announcer.check_recorded().await.is_ok();
@@ -66,18 +69,23 @@ fn member(
     view: &VersionView,
     row: &MemberRow,
     target: &Level,
-    status: Option<&ServerStatus>,
+    statuses: &BTreeMap<NodeId, ServerStatus>,
     leads: bool,
 ) -> UpgradeMember {
+    let status = statuses.get(&row.id);
     let mut member = UpgradeMember::new(row.identity.name.clone());
     member.version = status.map(|status| status.version.clone());
     (member.answers, member.serves) = (status.is_some(), status.is_some_and(|status| status.ready));
     (member.votes, member.leads) = (view.voters.contains(&row.id), leads);
-    member.is_upgraded = !row.level().delays(target, &view.cluster);
+    // Declarations do not show which release is newer, so only a member that is down can count as behind in them.
+    let is_skipped = !member.answers && view.skipped_declarations.contains(&row.id);
+    let mut responsive = view.rows.iter().filter(|other| statuses.contains_key(&other.id)).peekable();
+    let stands_out = responsive.peek().is_some() && responsive.all(|other| declarations::differ(row, other));
+    member.is_upgraded = !row.level().delays(target, &view.cluster) && !is_skipped && !stands_out;
     member.is_left_out = match view.absent.get(&row.id) {
         Some(Absence::LeftBehind) => true,
         Some(Absence::Named | Absence::Unresponsive) => !member.answers,
-        None => false,
+        None => is_skipped && !row.level().delays(target, &view.cluster),
     };
     member
 }

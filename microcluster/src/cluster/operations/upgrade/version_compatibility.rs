@@ -19,13 +19,16 @@ pub(super) struct VersionView {
     pub voters: BTreeSet<NodeId>,
     /// The members with older versions that the upgrade does not wait for.
     pub absent: BTreeMap<NodeId, Absence>,
+    /// The members whose lists of SQL functions were removed, so that writes do not wait for them.
+    pub skipped_declarations: BTreeSet<NodeId>,
 }
 
 impl VersionView {
     pub fn read(db: &Connection, voters: BTreeSet<NodeId>, now: Timestamp) -> rusqlite::Result<VersionView> {
         let (rows, cluster) = (members::all(db)?, level(db)?);
         let absent = absent_members::find(db, &rows, &cluster, now)?;
-        Ok(VersionView { rows, cluster, voters, absent })
+        let skipped_declarations = absent_members::skipped_declarations(db, &rows)?;
+        Ok(VersionView { rows, cluster, voters, absent, skipped_declarations })
     }
 
     pub fn row(&self, id: NodeId) -> Option<&MemberRow> {
@@ -101,7 +104,13 @@ pub(super) mod tests {
             row
         };
         let (rows, voters) = (members.iter().map(row).collect(), voters.iter().copied().collect());
-        VersionView { rows, cluster: level_of(cluster), voters, absent: BTreeMap::new() }
+        VersionView {
+            rows,
+            cluster: level_of(cluster),
+            voters,
+            absent: BTreeMap::new(),
+            skipped_declarations: BTreeSet::new(),
+        }
     }
 
     #[test]

@@ -21,24 +21,32 @@ const BEFORE_TABLE: &[&str] = &[
 
 /// Whether the words may call `function`.
 pub(super) fn calls(words: &[Word], function: &str) -> bool {
-    if function.starts_with("->") {
-        return words.windows(2).any(|pair| pair[0].is("-") && pair[1].is(">"));
-    }
-    if OPERATORS.contains(&function) && words.iter().any(|word| word.is(function)) {
-        return true;
-    }
-    let is_index = words.iter().take(3).any(|word| word.is("index"));
-    words.windows(3).any(|window| {
-        let [before, name, after] = window else { return false };
-        let follows_mark = before.text.len() == 1 && "(,=<>+-*/%|&~".contains(&before.text);
-        let is_expression = follows_mark || BEFORE_EXPRESSION.iter().any(|word| before.is(word));
-        name.text == function && after.is("(") && is_expression && !(is_index && before.is("on"))
-    })
+    uses_operator(words, function) || argument_lists(words, function).next().is_some()
+}
+
+/// The numbers of arguments with which the words may call `function`.
+pub(super) fn argument_counts(words: &[Word], function: &str) -> Vec<i32> {
+    let of_operator: &[i32] = match function {
+        _ if !uses_operator(words, function) => &[],
+        "current_date" | "current_time" | "current_timestamp" => &[0],
+        _ if words.iter().any(|word| word.is("escape")) => &[2, 3],
+        _ => &[2],
+    };
+    argument_lists(words, function).map(count_arguments).chain(of_operator.iter().copied()).collect()
+}
+
+/// Whether a query reads `table`.
+pub(super) fn selects_from(words: &[Word], table: &str) -> bool {
+    listed_tables(words).contains(&table) || words.windows(2).any(|pair| pair[0].is("in") && pair[1].text == table)
 }
 
 /// The names after `COLLATE`.
 pub(super) fn collations(words: &[Word]) -> impl Iterator<Item = &str> {
     words.windows(2).filter(|pair| pair[0].is("collate")).map(|pair| &*pair[1].text)
+}
+
+pub(super) fn is_collation_or_tokenizer(words: &[Word], name: &str) -> bool {
+    collations(words).any(|collation| collation == name) || virtual_table(words).1.iter().any(|it| it == name)
 }
 
 /// All names that may be tables, views or modules.
@@ -96,6 +104,41 @@ pub(super) fn virtual_table(definition: &[Word]) -> (Option<&str>, Vec<String>) 
     (Some(&module.text), tokenizers)
 }
 
+fn uses_operator(words: &[Word], function: &str) -> bool {
+    if function.starts_with("->") {
+        return words.windows(2).any(|pair| pair[0].is("-") && pair[1].is(">"));
+    }
+    OPERATORS.contains(&function) && words.iter().any(|word| word.is(function))
+}
+
+/// The arguments of each call of `function`, from the opening parenthesis on.
+fn argument_lists<'a>(words: &'a [Word], function: &str) -> impl Iterator<Item = &'a [Word]> {
+    let is_index = words.iter().take(3).any(|word| word.is("index"));
+    let is_call = move |at: &usize| {
+        let (before, name) = (&words[at - 2], &words[at - 1]);
+        let follows_mark = before.text.len() == 1 && "(,=<>+-*/%|&~".contains(&before.text);
+        let is_expression = follows_mark || BEFORE_EXPRESSION.iter().any(|word| before.is(word));
+        name.text == function && words[*at].is("(") && is_expression && !(is_index && before.is("on"))
+    };
+    (2..words.len()).filter(is_call).map(|at| in_parentheses(&words[at..]))
+}
+
+fn count_arguments(list: &[Word]) -> i32 {
+    if matches!(list, [_]) || matches!(list, [_, only] if only.is("*")) {
+        return 0;
+    }
+    let (mut depth, mut count) = (0, 1);
+    for word in list {
+        depth += i32::from(word.is("(")) - i32::from(word.is(")"));
+        // An aggregate can sort its input by several terms.
+        if depth == 1 && word.is("order") {
+            break;
+        }
+        count += i32::from(depth == 1 && word.is(","));
+    }
+    count
+}
+
 /// The words up to the parenthesis that closes the first one.
 fn in_parentheses(words: &[Word]) -> &[Word] {
     let mut depth = 0;
@@ -127,6 +170,14 @@ mod tests {
             assert_eq!(calls(&words(sql), "f"), expected, "{sql}");
         }
         assert!(calls(&words("SELECT a NOT LIKE b"), "like") && calls(&words("SELECT a->>1"), "->>"));
+    }
+
+    #[test]
+    fn arguments_are_counted() {
+        let sql =
+            "SELECT f(), f(*), f('a,b'), f(g(1, 2), f(3)), f(DISTINCT a ORDER BY b, c), f((SELECT 1 ORDER BY 1), 2)";
+        assert_eq!(argument_counts(&words(sql), "f"), [0, 0, 1, 2, 1, 1, 2]);
+        assert_eq!(argument_counts(&words("SELECT a REGEXP b"), "regexp"), [2]);
     }
 
     #[test]

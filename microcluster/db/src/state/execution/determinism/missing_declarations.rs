@@ -1,41 +1,42 @@
-//! Rejects a write that needs a function, collation, module or tokenizer which another member has not declared.
+//! Rejects a write that needs a function, collation, module or tokenizer which another member has not declared, or that
+//! calls a function with a number of arguments which another member does not define.
 //!
 //! Each member lists its declarations in its row. A row without a list counts as having all names.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use rusqlite::types::Type;
-use rusqlite::{Connection, Error, Result};
+use rusqlite::{Connection, Result};
 
-use super::registrations::declared_names;
+use super::declarations::{Declaration, Declarations};
+use super::mentions::is_collation_or_tokenizer;
+use super::schema_needs::SchemaObject;
 use super::unlisted_use::is_definition;
 use super::{Suspects, mentions};
 use crate::entry::AccessedTables;
-use crate::sql::{Word, begins_with, words};
+use crate::sql::{Word, begins_with, contains, words};
 
 const HAS_COLUMN: &str =
     "SELECT EXISTS (SELECT 1 FROM sqlite_schema WHERE name = 'core_cluster_members' AND instr(sql, 'declarations'))";
-const MEMBERS: &str = "SELECT name, declarations FROM core_cluster_members
-    WHERE declarations IS NOT NULL AND role <> 'leaving' ORDER BY name";
+/// `*`, because the table may not have the column `arities` yet.
+const MEMBERS: &str = "SELECT * FROM core_cluster_members WHERE role <> 'leaving' ORDER BY name";
 const DEFINITIONS: &str = "SELECT type, sql FROM sqlite_schema WHERE tbl_name = ?1 COLLATE NOCASE AND sql IS NOT NULL";
 
-/// The names that this process declares, with the members that do not.
+/// The names that this process declares, each with the members that lack it or one of its overloads.
 #[derive(Default, PartialEq, Eq)]
-pub(crate) struct MissingDeclarations(BTreeMap<String, Vec<String>>);
+pub(crate) struct MissingDeclarations(BTreeMap<String, BTreeMap<String, Declarations>>);
 
 impl MissingDeclarations {
     pub fn read(connection: &Connection) -> Result<MissingDeclarations> {
-        let (declared, mut missing) = (declared_names(), MissingDeclarations::default());
-        if declared.is_empty() || !connection.query_row(HAS_COLUMN, [], |row| row.get(0))? {
+        let (declared, mut missing) = (Declarations::of_process()?, MissingDeclarations::default());
+        if declared.names.is_empty() || !connection.query_row(HAS_COLUMN, [], |row| row.get(0))? {
             return Ok(missing);
         }
         let mut members = connection.prepare(MEMBERS)?;
         let mut rows = members.query([])?;
         while let Some(row) = rows.next()? {
-            let theirs: BTreeSet<String> = serde_json::from_str(row.get_ref(1)?.as_str()?)
-                .map_err(|error| Error::FromSqlConversionFailure(1, Type::Text, error.into()))?;
-            for name in declared.difference(&theirs) {
-                missing.0.entry(name.clone()).or_default().push(row.get(0)?);
+            let Some(theirs) = Declarations::of_row(row)? else { continue };
+            for Declaration { name, .. } in theirs.lacks(&declared) {
+                missing.0.entry(name).or_default().insert(row.get("name")?, theirs.clone());
             }
         }
         Ok(missing)
@@ -56,20 +57,39 @@ impl MissingDeclarations {
         // Dropping what uses a name is the way to stop needing it.
         let uses_schema = !begins_with(sql, &["DROP"]);
         for (name, members) in &self.0 {
-            if suspects.functions.contains(name)
+            let is_needed = suspects.functions.contains(name)
                 || is_definition(&statement) && mentions::calls(&statement, name)
                 || is_collation_or_tokenizer(&statement, name)
-                || uses_schema && is_needed_by(connection, tables, name)?
-            {
-                let members = members.join(", ");
-                return Ok(Some(format!(
-                    "this write needs {name}, which the application does not declare on {members}; every member \
-                     repeats each write, so first install a release that declares it on all members"
-                )));
+                || uses_schema && is_needed_by(connection, tables, name)?;
+            if !is_needed {
+                continue;
+            }
+            let overloads = argument_counts(connection, &statement, name)?.into_iter().map(Some);
+            for arguments in [None].into_iter().chain(overloads) {
+                let needed = Declaration { name: name.clone(), arguments };
+                let lacking: Vec<&str> = members.iter().filter(|it| !it.1.has(&needed)).map(|it| &**it.0).collect();
+                if !lacking.is_empty() {
+                    return Ok(Some(format!(
+                        "this write needs {needed}, which the application does not declare on {}; every member repeats \
+                         each write, so first install a release that declares it on all members; `microctl cluster \
+                         upgrade` shows the next step",
+                        lacking.join(", ")
+                    )));
+                }
             }
         }
         Ok(None)
     }
+}
+
+/// The numbers of arguments with which a statement may call `function`. SQLite's authorizer reports only the name, so
+/// this counts the calls in the text, and in all stored definitions.
+fn argument_counts(connection: &Connection, statement: &[Word], function: &str) -> Result<Vec<i32>> {
+    let mut counts = mentions::argument_counts(statement, function);
+    for object in SchemaObject::all(connection)?.iter().filter(|object| contains(&object.definition, function)) {
+        counts.extend(mentions::argument_counts(&words(&object.definition), function));
+    }
+    Ok(counts)
 }
 
 /// Whether the stored definitions of the tables need `name` in a way that SQLite's authorizer does not report.
@@ -98,9 +118,4 @@ fn is_needed_by(connection: &Connection, tables: &AccessedTables, name: &str) ->
         }
     }
     Ok(false)
-}
-
-fn is_collation_or_tokenizer(words: &[Word], name: &str) -> bool {
-    mentions::collations(words).any(|collation| collation == name)
-        || mentions::virtual_table(words).1.iter().any(|tokenizer| tokenizer == name)
 }

@@ -59,7 +59,8 @@ pub fn register_functions(
 ///
 /// Every member repeats each write. So you declare that the result depends only on the arguments, and is the same on
 /// all members and in all later versions of the application. Otherwise the replicas diverge. While any member runs a
-/// version without this call, writes that need the name are rejected.
+/// version without this call, writes that need the name are rejected. So are calls with a number of arguments that a
+/// member's version does not define.
 pub fn declare_deterministic(name: &str) {
     DECLARED.write().insert(name.to_ascii_lowercase());
 }
@@ -67,6 +68,10 @@ pub fn declare_deterministic(name: &str) {
 /// The names of [`declare_deterministic`], in lower case.
 pub fn declared_names() -> BTreeSet<String> {
     DECLARED.read().clone()
+}
+
+pub(super) fn registration_count() -> usize {
+    REGISTRATIONS.read().len()
 }
 
 fn register(define: Arc<Define>) -> Result<(), Error> {

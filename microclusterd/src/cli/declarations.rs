@@ -1,0 +1,44 @@
+//! The messages about SQL functions and collations that only some members declare.
+
+use microcluster::diagnosis::Survey;
+use microcluster_client::{Client, DeclarationDifference, MemberStatus, Name};
+
+use super::output::note;
+use crate::escape;
+
+const REMEDY: &str = "Install the same release on all members.";
+
+/// The warnings of `status`.
+pub(super) fn warnings(survey: &Survey) -> Vec<String> {
+    let differences = &survey.report.declaration_differences;
+    let mut warnings: Vec<String> = differences.iter().map(warning).collect();
+    let members = || survey.members.iter().map(|report| &report.member);
+    let is_down = |name: &Name| members().any(|it| it.name == *name && it.status == MemberStatus::Unreachable);
+    for name in members().map(|member| &member.name) {
+        // Leaving members out ends a difference only if all on one side of it are down.
+        let is_in_the_way = |side: &[Name]| side.contains(name) && side.iter().all(is_down);
+        if differences.iter().any(|it| is_in_the_way(&it.missing_on) || is_in_the_way(&it.declared_on)) {
+            warnings.push(format!(
+                "Warning: {name} is unreachable and has other SQL functions. Start it with the release of the other \
+                 members, or run `microctl cluster upgrade --without {name}`."
+            ));
+        }
+    }
+    warnings
+}
+
+/// Warns about the declarations that writes have lost with the join of `joiner`.
+pub(super) async fn warn_after_join(client: &Client, joiner: &Name) {
+    match client.daemon_report().await {
+        Ok(report) => {
+            let lost = report.declaration_differences.iter().filter(|it| it.missing_on.first() == Some(joiner));
+            lost.for_each(|difference| note(&warning(difference)));
+        }
+        // The join itself has succeeded.
+        Err(error) => note(&format!("Warning: the new member reports no status yet: {error}; run `microctl status`.")),
+    }
+}
+
+pub(super) fn warning(difference: &DeclarationDifference) -> String {
+    format!("Warning: {}. {REMEDY}", escape::line(&difference.to_string()))
+}
