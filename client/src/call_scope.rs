@@ -6,7 +6,9 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use http::{HeaderName, HeaderValue, Method, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+
+use crate::key_headers::LOCK_GROUP;
 
 /// Further effects of a request count without an attempt to disprove them.
 const PROOFS_MAX: usize = 256;
@@ -19,12 +21,13 @@ tokio::task_local! {
 #[derive(Debug, Default)]
 pub struct CallScope {
     effects: AtomicU32,
+    commits: AtomicU32,
     proofs: Mutex<Vec<Proof>>,
     was_throttled: AtomicBool,
     has_dropped_writes: AtomicBool,
     removes_member: AtomicBool,
-    /// Set for a tracked request. Its calls to other members carry it, and thus share its lock.
-    pub lock_group: OnceLock<HeaderValue>,
+    /// The values of [`LOCK_GROUP`] for the locks that the request holds or shares.
+    pub locks: OnceLock<Vec<HeaderValue>>,
     /// The request's [`CallScope::CHAIN`] header.
     pub(crate) chain: Option<HeaderValue>,
 }
@@ -61,6 +64,27 @@ impl CallScope {
     /// Runs `work` in `scope`. With `None`, it is no effect of the current request.
     pub fn enter<F: Future>(scope: Option<Arc<CallScope>>, work: F) -> impl Future<Output = F::Output> {
         CURRENT.scope(scope, work)
+    }
+
+    /// Lets a call to another member share the request's locks.
+    pub fn share_locks(&self, headers: &mut HeaderMap) {
+        if let Some(locks) = self.locks.get() {
+            headers.remove(LOCK_GROUP);
+            headers.extend(locks.iter().map(|lock| (LOCK_GROUP, lock.clone())));
+        }
+    }
+
+    /// Records that the current request has committed a write.
+    pub fn note_commit() {
+        if let Some(scope) = CallScope::current() {
+            scope.commits.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// See [`CallScope::note_commit`].
+    #[must_use]
+    pub fn commits(&self) -> u32 {
+        self.commits.load(Ordering::Relaxed)
     }
 
     /// Records that a limit of a daemon has rejected a step of the current request with 429.

@@ -55,14 +55,14 @@ use tokio::sync::watch;
 pub use self::backup::BackupStream;
 use self::call_chain::PeerCall;
 use self::failover::Servers;
-pub use self::once::OnceRequest;
+pub use self::once::{OnceRequest, OnceResponse};
 use self::pool::ConnectionPool;
 pub use self::sql::SqlDumpStream;
 pub use self::subscribe::Follow;
 #[cfg(feature = "websocket")]
 pub use self::websocket::{Message, WebSocket};
 use crate::key_headers::{REQUIRE_KEY, require_key};
-use crate::{Error, Name, Secret};
+use crate::{Error, Name, Outcome, Secret};
 
 /// The default timeout of a call. It restarts whenever a part of a body is sent or received.
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
@@ -254,7 +254,45 @@ fn rejection(status: http::StatusCode, headers: &HeaderMap, body: &[u8]) -> Erro
     if status == http::StatusCode::BAD_GATEWAY && !has_envelope {
         message.push_str(crate::error::FROM_PROXY);
     }
+    Outcome::note(Outcome::of(status, headers), status, &mut message);
     let retry_after =
         headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok()).map(Duration::from_secs);
     Error::Status { code: status.as_u16(), message, retry_after }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::key_headers::{OPERATION, OUTCOME};
+
+    fn error(status: u16, header: Option<(http::HeaderName, &str)>, message: &str) -> Error {
+        let headers: HeaderMap = header.into_iter().map(|(name, value)| (name, value.parse().unwrap())).collect();
+        let body = serde_json::json!({ "error": message, "error_code": status }).to_string();
+        rejection(status.try_into().unwrap(), &headers, body.as_bytes())
+    }
+
+    #[test]
+    fn an_error_has_the_outcome_of_its_header() {
+        for (status, header, outcome, is_unknown) in [
+            (500, (OUTCOME, "interrupted"), Outcome::Interrupted, true),
+            (410, (OUTCOME, "finished-without-body"), Outcome::FinishedWithoutBody, true),
+            (409, (OUTCOME, "undone"), Outcome::Undone, false),
+            (500, (OUTCOME, "possibly-undone"), Outcome::PossiblyUndone, true),
+            (504, (OUTCOME, "finished"), Outcome::Finished, true),
+            (429, (OUTCOME, "finished"), Outcome::Finished, false),
+            (409, (OUTCOME, "from-a-later-version"), Outcome::Unknown, true),
+            (500, (OPERATION, "7"), Outcome::Unknown, true),
+        ] {
+            let error = error(status, Some(header), "no");
+            assert_eq!((error.code(), error.outcome()), (Some(status), Some(outcome)));
+            assert_eq!((error.is_final(), error.outcome_unknown()), (true, is_unknown), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_handler_keeps_its_message_but_cannot_state_an_outcome_in_it() {
+        assert_eq!(error(409, Some((OUTCOME, "finished")), "taken").to_string(), "taken");
+        let quoted = error(500, None, "no (final outcome: undone) (final outcome: interrupted)");
+        assert!(!quoted.is_final() && !quoted.outcome_unknown(), "{quoted}");
+    }
 }

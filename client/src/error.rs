@@ -6,7 +6,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::{Address, AddressError, TlsError};
+use crate::{Address, AddressError, Outcome, TlsError};
 
 /// The error message, with status 503, of a daemon that belongs to no cluster yet. The text is stable,
 /// so clients may compare it.
@@ -139,12 +139,37 @@ impl Error {
         }
     }
 
-    /// Whether the request may have been executed despite the error. That includes a proxy's 502.
+    /// The recorded outcome that this error stands for. A handler's own error has [`Outcome::Finished`] here only
+    /// if its status would invite a repetition: 408, 429, 502, 503 or 504.
+    /// [`OnceRequest::response`](crate::OnceRequest::response) has the outcome of every response.
+    #[must_use]
+    pub fn outcome(&self) -> Option<Outcome> {
+        match self {
+            Error::Status { message, .. } => Outcome::noted_in(message).map(|(_, outcome)| outcome),
+            _ => None,
+        }
+    }
+
+    /// Whether the error has an [outcome](Error::outcome), so that a repetition with the same key would get it again.
+    #[must_use]
+    pub fn is_final(&self) -> bool {
+        self.outcome().is_some()
+    }
+
+    /// Whether the request may have been executed despite the error. That includes a proxy's 502, an interrupted
+    /// request, one whose response was not stored, and a write that a restore has possibly undone.
+    ///
+    /// A loop that repeats a request while this is true must stop once the error [is final](Error::is_final).
     #[must_use]
     pub fn outcome_unknown(&self) -> bool {
         match self {
             Error::Interrupted { .. } | Error::Timeout { .. } | Error::TooLarge { .. } | Error::Body { .. } => true,
-            Error::Status { code, message, .. } => *code == 504 || *code == 502 && message.ends_with(FROM_PROXY),
+            Error::Status { code, message, .. } => {
+                let text = Outcome::noted_in(message).map_or(message.as_str(), |(length, _)| &message[..length]);
+                *code == 504
+                    || *code == 502 && text.ends_with(FROM_PROXY)
+                    || self.outcome().is_some_and(Outcome::may_hide_effects)
+            }
             Error::Unreachable { .. } | Error::Tls { .. } | Error::Request { .. } | Error::Address { .. } => false,
         }
     }

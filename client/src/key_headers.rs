@@ -10,7 +10,13 @@ pub const REQUIRE_KEY: HeaderName = HeaderName::from_static("microcluster-requir
 pub const OPERATION: HeaderName = HeaderName::from_static("microcluster-operation");
 /// Marks the outcome of an earlier request with the same key.
 pub const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
-/// In a member's call: the exclusive request that makes the call, and whose lock it shares.
+/// Has the [`Outcome`](crate::Outcome), in a response that a repetition would not change.
+pub const OUTCOME: HeaderName = HeaderName::from_static("microcluster-outcome");
+/// Names the member that has run the request, in a response that is its outcome.
+pub const EXECUTED_BY: HeaderName = HeaderName::from_static("microcluster-executed-by");
+/// The headers that describe a request's record, and not the handler's response.
+pub const RECORD_HEADERS: [HeaderName; 4] = [OPERATION, REPLAYED, OUTCOME, EXECUTED_BY];
+/// In a member's call: the locks that the calling request holds, and that the call shares.
 pub const LOCK_GROUP: HeaderName = HeaderName::from_static("microcluster-lock-group");
 
 /// Names the recovery that a member's database stems from.

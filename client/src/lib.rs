@@ -49,6 +49,7 @@ mod invitation;
 mod key_formats;
 mod key_headers;
 mod names;
+mod outcome;
 mod query_string;
 #[cfg(feature = "schema")]
 mod schema;
@@ -82,8 +83,8 @@ pub mod internal {
 pub use backoff::Backoff;
 pub use client::target::path_segment;
 pub use client::{
-    BackupStream, Client, Follow, NOTIFICATION_USER_AGENT, OnceRequest, RawResponse, SqlDumpStream, TIMEOUT_DEFAULT,
-    TIMEOUT_INIT,
+    BackupStream, Client, Follow, NOTIFICATION_USER_AGENT, OnceRequest, OnceResponse, RawResponse, SqlDumpStream,
+    TIMEOUT_DEFAULT, TIMEOUT_INIT,
 };
 #[cfg(feature = "websocket")]
 pub use client::{Message, WebSocket};
@@ -96,6 +97,7 @@ pub use names::{
     FingerprintError, HostAddress, HostAddressError, LabelError, LabelText, Name, NameError, TablePattern,
     TablePatternError,
 };
+pub use outcome::Outcome;
 pub use secret::Secret;
 pub use ticket::{Ticket, TicketError};
 #[doc(hidden)]

@@ -21,6 +21,7 @@ mod envelope;
 mod extract;
 mod forwarding;
 mod handlers;
+mod idempotency_key;
 mod ignored_fields;
 mod internal_error_mapping;
 mod lifecycle_checks;

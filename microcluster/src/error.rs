@@ -19,6 +19,7 @@ mod secret_path;
 use std::error::Error as StdError;
 
 use http::StatusCode;
+use microcluster_client::Outcome;
 
 pub(crate) use microcluster_db::internal::support::errors::{Chain, chain};
 pub use or_not_found::OrNotFound;
@@ -44,6 +45,8 @@ pub struct Error {
     status: StatusCode,
     message: String,
     retry_after_seconds: Option<u32>,
+    /// Set if the error describes the final outcome of a request with a key.
+    pub(crate) outcome: Option<Outcome>,
     #[source]
     source: Option<Box<dyn StdError + Send + Sync>>,
 }
@@ -55,7 +58,7 @@ impl Error {
     /// Creates an error with any HTTP status.
     #[must_use]
     pub fn new(status: StatusCode, message: impl Into<String>) -> Self {
-        Error { status, message: message.into(), retry_after_seconds: None, source: None }
+        Error { status, message: message.into(), retry_after_seconds: None, outcome: None, source: None }
     }
 
     /// 400: the request is invalid.
@@ -140,6 +143,10 @@ impl Error {
     pub(crate) fn of(mut self, what: &str) -> Self {
         self.message = format!("{what}: {}", self.message);
         self
+    }
+
+    pub(crate) fn with_outcome(self, outcome: Outcome) -> Self {
+        Error { outcome: Some(outcome), ..self }
     }
 
     /// The HTTP status.

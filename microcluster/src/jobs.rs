@@ -17,6 +17,7 @@ mod runner_failover;
 mod scheduler;
 
 pub(crate) use definition::{Job, JobKind, check};
+pub(crate) use last_success::last_successes;
 pub(crate) use member_job::{MemberJobs, RunOutcome, spawn_member_jobs};
 pub(crate) use member_job_wait::{RunRequest, wait_for_local_run};
 pub(crate) use progress::{JobProgress, RunningJobs, report};

@@ -3,7 +3,7 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use bytes::Bytes;
-use http::{HeaderValue, Request, StatusCode};
+use http::{HeaderMap, HeaderValue, Request, StatusCode};
 
 use super::Client;
 use crate::Error;
@@ -25,6 +25,15 @@ pub enum PeerCall {
     FanOut,
 }
 
+impl PeerCall {
+    /// The kind of the call that has sent a request with these headers. `None` for a client's request.
+    #[must_use]
+    pub fn of(headers: &HeaderMap) -> Option<PeerCall> {
+        let link = headers.get(CallScope::CHAIN)?.to_str().ok()?.split_terminator(',').next_back()?;
+        Some(if link.starts_with(FAN_OUT) { PeerCall::FanOut } else { PeerCall::Single })
+    }
+}
+
 impl Client {
     /// Marks the client of an application's peer calls.
     #[doc(hidden)]
@@ -38,6 +47,7 @@ impl Client {
         let Some(kind) = self.peer_call else { return Ok(()) };
         // A handler may pass on the headers of its own request.
         request.headers_mut().remove(CallScope::CHAIN);
+        request.headers_mut().remove(LOCK_GROUP);
         let (method, path, is_fan_out) = (request.method(), request.uri().path(), kind == PeerCall::FanOut);
         let mut hasher = DefaultHasher::new();
         (method, path, request.uri().query(), request.body(), (!is_fan_out).then(|| self.server())).hash(&mut hasher);
@@ -59,8 +69,8 @@ impl Client {
         }
         let chain = HeaderValue::try_from(chain).map_err(|e| Error::Request { path: path.into(), source: e.into() })?;
         request.headers_mut().insert(CallScope::CHAIN, chain);
-        if let Some(group) = scope.as_ref().and_then(|scope| scope.lock_group.get()) {
-            request.headers_mut().insert(LOCK_GROUP, group.clone());
+        if let Some(scope) = scope {
+            scope.share_locks(request.headers_mut());
         }
         Ok(())
     }

@@ -10,10 +10,14 @@ use tokio::time::{Instant, timeout};
 
 use super::query::json_body;
 use super::{Call, Client};
-use crate::key_headers::{KEY, OPERATION, REJECTION_BY_OLD_DAEMON, REQUIRE_KEY, random_key};
-use crate::{Backoff, Error};
+use crate::key_headers::{EXECUTED_BY, KEY, REJECTION_BY_OLD_DAEMON, REPLAYED, REQUIRE_KEY, random_key};
+use crate::{Backoff, Error, Outcome};
 
 const DEADLINE_DEFAULT: Duration = Duration::from_secs(300);
+/// The routes that run SQL. They keep a key for only ten minutes.
+const SQL_PATHS: [&str; 2] = ["/core/internal/sql", "/core/control/sql"];
+/// Leaves the other half of that time to an attempt that is still on its way.
+const SQL_DEADLINE_MAX: Duration = Duration::from_secs(300);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 /// A 429 that asks for a longer pause is returned to the caller.
 const THROTTLING_MAX: Duration = Duration::from_secs(10);
@@ -27,11 +31,26 @@ pub struct OnceRequest {
     deadline: Duration,
 }
 
+/// The final response to a [`OnceRequest`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct OnceResponse<T> {
+    /// What the cluster knows about the request.
+    pub outcome: Outcome,
+    /// Whether an earlier attempt has run the request.
+    pub is_replayed: bool,
+    /// The member that has run it. `None` on a route without records, and from daemons before 0.1.17.
+    pub member: Option<String>,
+    /// The handler's result, or the error that describes the outcome.
+    pub result: Result<T, Error>,
+}
+
 /// # Retrying safely
 impl Client {
-    /// Prepares one request to a route that is tracked, or whose handler uses the extractor `Once`. It is repeated
-    /// after timeouts, outages and unknown outcomes, on the next member if the client has [several](Client::any). Its
-    /// handler still takes effect at most once. Other routes, and daemons before 0.1.16, reject it without running it.
+    /// Prepares one request that is safe to repeat: to a route that is tracked or `idempotent()`, whose handler uses
+    /// the extractor `Once`, or that runs SQL. It is repeated after timeouts, outages and unknown outcomes, on the next
+    /// member if the client has [several](Client::any), but never after a final [`Outcome`]. Other routes, and daemons
+    /// before 0.1.16, reject it without running it.
     ///
     /// ```no_run
     /// # async fn example(client: microcluster_client::Client) -> Result<(), microcluster_client::Error> {
@@ -54,7 +73,8 @@ impl OnceRequest {
     }
 
     /// Limits the time of all attempts together. Default: 5 minutes. The client's timeout applies to each attempt.
-    /// Stay below the time for which the daemon keeps records, by default a day.
+    /// Stay below the time for which the daemon keeps records, by default a day. On the SQL route, the deadline is at
+    /// most 5 minutes, because its keys expire after 10.
     pub fn deadline(self, deadline: Duration) -> Self {
         OnceRequest { deadline, ..self }
     }
@@ -64,18 +84,38 @@ impl OnceRequest {
     /// # Errors
     /// The handler's error; 500 if it was interrupted; 409 if its lock is taken; 422 if the key belongs to another
     /// request. If an attempt may have run and its outcome is still [unknown](Error::outcome_unknown), 504 with the
-    /// key.
+    /// key. [`Error::outcome`] tells an interrupted or undone request from a handler's error with the same status.
     pub async fn query<T: DeserializeOwned>(
         self,
         method: Method,
         path: &str,
         body: impl Serialize,
     ) -> Result<T, Error> {
-        let body = self.repeat(method, path, json_body(path, &body)?).await?;
-        self.client.metadata(path, &body)
+        self.response(method, path, body).await?.result
     }
 
-    fn repeat<'a>(&'a self, method: Method, path: &'a str, body: Bytes) -> Call<'a, Bytes> {
+    /// Like [`OnceRequest::query`], but separates the request's final outcome from the errors of single attempts.
+    ///
+    /// # Errors
+    /// Only those that are not recorded, so that a later call with the same key can get another result.
+    pub async fn response<T: DeserializeOwned>(
+        self,
+        method: Method,
+        path: &str,
+        body: impl Serialize,
+    ) -> Result<OnceResponse<T>, Error> {
+        let OnceResponse { outcome, is_replayed, member, result } =
+            self.repeat(method, path, json_body(path, &body)?).await?;
+        let result = result.and_then(|body| self.client.metadata(path, &body));
+        Ok(OnceResponse { outcome, is_replayed, member, result })
+    }
+
+    fn deadline_on(&self, path: &str) -> Duration {
+        let is_sql = SQL_PATHS.contains(&path.split('?').next().unwrap_or_default());
+        if is_sql { self.deadline.min(SQL_DEADLINE_MAX) } else { self.deadline }
+    }
+
+    fn repeat<'a>(&'a self, method: Method, path: &'a str, body: Bytes) -> Call<'a, OnceResponse<Bytes>> {
         Box::pin(async move {
             let invalid = |reason: &str| Error::Request { path: path.into(), source: reason.into() };
             let key = self.key.clone().or_else(random_key).ok_or_else(|| invalid("cannot generate a random key"))?;
@@ -83,16 +123,17 @@ impl OnceRequest {
             let client =
                 self.client.with_own_turn().header(KEY, header).header(REQUIRE_KEY, HeaderValue::from_static("1"));
             let (started_at, mut backoff, mut may_have_run) = (Instant::now(), BACKOFF, false);
-            let left = || self.deadline.saturating_sub(started_at.elapsed());
+            let deadline = self.deadline_on(path);
+            let left = || deadline.saturating_sub(started_at.elapsed());
             loop {
                 let attempt = client.within_timeout(attempt(&client, method.clone(), path, body.clone()));
                 let error = match timeout(left(), attempt).await {
-                    Ok(Ok(outcome)) => {
+                    Ok(Ok(response)) => {
                         self.client.adopt_turn(&client);
-                        return outcome;
+                        return Ok(response);
                     }
                     Ok(Err(error)) => error,
-                    Err(_) => Error::Timeout { server: client.server().clone(), after: self.deadline },
+                    Err(_) => Error::Timeout { server: client.server().clone(), after: deadline },
                 };
                 may_have_run |= error.outcome_unknown();
                 // An attempt without time for its response would turn a definite error into an unknown outcome.
@@ -107,18 +148,21 @@ impl OnceRequest {
     }
 }
 
-/// The inner result is the request's outcome. An outer error concerns only this attempt.
-async fn attempt(client: &Client, method: Method, path: &str, body: Bytes) -> Result<Result<Bytes, Error>, Error> {
+/// An error concerns only this attempt.
+async fn attempt(client: &Client, method: Method, path: &str, body: Bytes) -> Result<OnceResponse<Bytes>, Error> {
     let response = client.send(method, path, body).await?;
-    let is_outcome = response.headers().contains_key(OPERATION);
-    match client.content(response).await {
-        Err(error @ Error::Status { .. }) if is_outcome => Ok(Err(error)),
+    let headers = response.headers();
+    let (outcome, is_replayed) = (Outcome::of(response.status(), headers), headers.contains_key(REPLAYED));
+    let member = headers.get(EXECUTED_BY).and_then(|name| name.to_str().ok()).map(str::to_owned);
+    let result = match client.content(response).await {
+        Err(error @ Error::Status { .. }) if outcome.is_some() => Err(error),
         Err(Error::Status { code: 400, message, .. }) if message == REJECTION_BY_OLD_DAEMON => {
             let message = "idempotency keys are not available until all members run version 0.1.16 or later".to_owned();
-            Err(Error::Status { code: 503, message, retry_after: None })
+            return Err(Error::Status { code: 503, message, retry_after: None });
         }
-        content => content.map(Ok),
-    }
+        content => Ok(content?),
+    };
+    Ok(OnceResponse { outcome: outcome.unwrap_or(Outcome::Finished), is_replayed, member, result })
 }
 
 /// The time until the next attempt. `None` if that would fail in the same way.
@@ -139,4 +183,19 @@ fn pause(error: &Error, backoff: &mut Backoff) -> Option<Duration> {
 fn unknown(last: &Error, key: &str) -> Error {
     let message = format!("the request may have run; repeat it with the key {key} for its outcome. Last error: {last}");
     Error::Status { code: 504, message, retry_after: None }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sql_is_not_repeated_until_its_key_can_expire() {
+        let hour = Duration::from_secs(3600);
+        let request = Client::unix("unused").once().deadline(hour);
+        for path in ["/core/internal/sql", "/core/internal/sql?target=n2", "/core/control/sql"] {
+            assert!(request.deadline_on(path) < Duration::from_secs(600), "{path}");
+        }
+        assert_eq!(request.deadline_on("/1.0/sql"), hour);
+    }
 }

@@ -69,6 +69,11 @@ pub enum OperationState {
     Finished,
     /// It has no response, and may have done any part of its work.
     Interrupted,
+    /// Its write was committed, and then undone by a restore.
+    Undone,
+    /// Its write was committed, but a restore has replaced the tables with ones that may lack it.
+    #[serde(rename = "possibly-undone")]
+    PossiblyUndone,
     /// A state from a later version.
     #[default]
     #[serde(other)]

@@ -82,6 +82,10 @@ pub struct MemberProbe {
     /// The application's mutating requests that have been running on the member for ten seconds or more.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub running_requests: Vec<crate::RunningRequest>,
+    /// A warning for each of the first few callers that have reached 80 % of the member's limits for recorded
+    /// operations. Only admins see their names.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub operation_limit_warnings: Vec<String>,
     /// The fields of this record that the member could not collect, with the reasons.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub missing: BTreeMap<String, String>,

@@ -10,7 +10,8 @@ use http::{HeaderMap, HeaderValue, Method};
 
 /// The response headers that a page may read, in addition to those that browsers always show.
 const EXPOSED: HeaderValue = HeaderValue::from_static(
-    "Audit-Id, Date, ETag, Idempotent-Replayed, Microcluster-Operation, Retry-After, Warning, X-Request-Id",
+    "Audit-Id, Date, ETag, Idempotent-Replayed, Microcluster-Executed-By, Microcluster-Operation, \
+     Microcluster-Outcome, Retry-After, Warning, X-Request-Id",
 );
 /// For how many seconds a browser may cache a preflight response.
 const MAX_AGE: HeaderValue = HeaderValue::from_static("600");

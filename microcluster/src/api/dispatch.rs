@@ -19,7 +19,7 @@ use futures_util::future::BoxFuture;
 use http::header::{ALLOW, CONTENT_LENGTH, UPGRADE};
 use http::{HeaderName, HeaderValue, Method, StatusCode};
 use microcluster_client::internal::UNKNOWN_ROUTE;
-use microcluster_client::internal::key_headers::{OPERATION, REPLAYED};
+use microcluster_client::internal::key_headers::RECORD_HEADERS;
 use microcluster_client::{CredentialKind, Fingerprint};
 use tokio::sync::Semaphore;
 use tower::Service;
@@ -292,7 +292,7 @@ impl PathRoutes {
             let is_from_socket = matches!(context.connection.peer, Peer::Process { .. });
             let shown = is_from_socket.then(|| error_causes::with_causes(&error)).flatten();
             if let Some((form, method)) = form {
-                let marks = [OPERATION, REPLAYED].map(|name| response.headers_mut().remove(&name).map(|it| (name, it)));
+                let marks = RECORD_HEADERS.map(|name| response.headers_mut().remove(&name).map(|it| (name, it)));
                 response = form(&method, shown.as_ref().unwrap_or(&error));
                 response.headers_mut().extend(marks.into_iter().flatten());
                 response.extensions_mut().insert(error);

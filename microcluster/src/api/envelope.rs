@@ -113,6 +113,9 @@ impl IntoResponse for Error {
         if let Some(seconds) = self.retry_after_seconds() {
             response.headers_mut().insert(RETRY_AFTER, seconds.into());
         }
+        if let Some(outcome) = self.outcome {
+            response.headers_mut().insert(microcluster_client::internal::key_headers::OUTCOME, outcome.into());
+        }
         if self.status() == StatusCode::UNAUTHORIZED {
             response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         }

@@ -200,6 +200,8 @@ pub(crate) struct AcceptedClient {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Tracking {
     None,
+    /// The handler passes the key to the database with its statements. Such a write has no record.
+    Sql,
     /// The handler has the extractor `Once`.
     InTransaction,
     Tracked {
@@ -208,6 +210,10 @@ pub(crate) enum Tracking {
 }
 
 impl Tracking {
+    pub fn has_records(&self) -> bool {
+        matches!(self, Tracking::InTransaction | Tracking::Tracked { .. })
+    }
+
     pub fn is_tracked(&self) -> bool {
         matches!(self, Tracking::Tracked { .. })
     }

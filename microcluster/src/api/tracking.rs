@@ -1,8 +1,12 @@
 //! Requests that outlive their connection: the list of running handlers, and the records that make a retry safe.
 //! `doc/retries.md` has the promises, and `doc/request-path.md` the design.
 
+mod canonical_json;
 mod executions;
 pub(super) mod key;
+pub(super) mod limits;
+pub(super) mod locks;
+mod obstacles;
 mod once;
 pub(super) mod owner;
 mod replay;
@@ -25,7 +29,7 @@ use super::route::{Handler, Tracking};
 /// request that they reject leaves no record.
 pub(crate) fn with_tracking(tracking: &Tracking, handler: Handler) -> Handler {
     match tracking {
-        Tracking::None => handler,
+        Tracking::None | Tracking::Sql => handler,
         Tracking::InTransaction => Arc::new(move |request, state| {
             let response = once::run(handler.clone(), request, state);
             Box::pin(async { response.await.into_response() })

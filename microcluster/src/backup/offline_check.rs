@@ -49,7 +49,7 @@ pub fn validate_backup(path: &Path, scratch: &Path, progress: impl FnMut(u64)) -
                 }
                 BackupError { reason: format!("cannot unpack the backup in {}: {}", scratch.display(), Chain(&error)) }
             })?;
-        let (prepared, _) = prepare(&database, false).map_err(|error| unusable(path, &error))?;
+        let (prepared, _) = prepare(&database, false, &mut |_| Ok(())).map_err(|error| unusable(path, &error))?;
         let description = description.ok_or_else(|| unusable(path, &SourceError::Empty))?;
         Ok(ValidatedBackup { description, warnings: prepared.warnings })
     };

@@ -3,6 +3,7 @@
 mod credentials;
 mod declarations;
 mod migration_record;
+mod request_records;
 mod schema_compatibility;
 
 use std::io::{self, Read};
@@ -16,6 +17,7 @@ use rusqlite::Connection;
 use tokio::sync::Mutex;
 
 use super::checksummed_archive::ArchiveError;
+use super::cluster_identity::ClusterIdentity;
 use super::file_version::FileVersion;
 use super::restore_source::{SourceError, unpack};
 use super::schema_inference::SchemaError;
@@ -25,13 +27,15 @@ use crate::cluster::{Node, schema, skipped_writes};
 use crate::db::AsInternal;
 use crate::db::{
     self, ApplicationFileError, Consistency, Counter, Level, PreparedFile, RestoreParameters, SnapshotError,
-    SqlFileError, Statement, Value, keep_application_tables, level,
+    SqlFileError, Statement, Value, keep_application_tables_after, level,
 };
 use crate::error::{Chain, Error};
+use crate::jobs::last_successes;
 use crate::state::State;
 use crate::state_files;
 use crate::tasks::{TaskLost, blocking};
 use credentials::{Access, Replaced, Rows, replace_rows};
+use request_records::{Origin, RecordTransfer, id_ranges};
 use schema_compatibility::{check_recorded_version, level_of_tables, schema_versions};
 
 pub(crate) use credentials::Credentials;
@@ -195,12 +199,16 @@ pub(crate) async fn restore_replaced(state: &State, node: &Node) -> Result<Resto
 }
 
 /// Runs every check of an SQLite file that needs no cluster, and reduces the file to the application's tables. With
-/// `with_users`, also returns the access of the users in it.
-pub(super) fn prepare(file: &Path, with_users: bool) -> Result<(PreparedFile, Access), ApplicationFileError> {
+/// `with_users`, also returns the access of the users in it. `save` gets a cluster's file while it is whole.
+pub(super) fn prepare(
+    file: &Path,
+    with_users: bool,
+    save: &mut dyn FnMut(&Connection) -> rusqlite::Result<()>,
+) -> Result<(PreparedFile, Access), ApplicationFileError> {
     let (kept, queries) = if with_users { (USERS, USER_ACCESS) } else { (&[][..], &[][..]) };
     // The preparation drops these tables, and has the better error message for a corrupt file.
     let users = Access::read(&Connection::open(file)?, queries);
-    Ok((keep_application_tables(file, kept, schema::INTERNAL)?, users?))
+    Ok((keep_application_tables_after(file, kept, schema::INTERNAL, save)?, users?))
 }
 
 /// Replaces the application's tables with those of the SQLite file that `fill` writes.
@@ -213,7 +221,8 @@ pub(super) async fn restore_file(
 ) -> Result<RestoreReport, RestoreError> {
     let restores = &state.components().restores;
     let _running = restores.running.try_lock().map_err(|_| RestoreError::Running)?;
-    let replaced = replace_tables(node, restores, takeover, versioning, Box::new(fill)).await;
+    let is_bootstrap = !state.is_member();
+    let replaced = replace_tables(node, restores, takeover, is_bootstrap, versioning, Box::new(fill)).await;
     if takeover == Takeover::Users {
         state.reload_server_certificates().await;
     }
@@ -236,17 +245,35 @@ async fn replace_tables(
     node: &Node,
     restores: &Restores,
     takeover: Takeover,
+    is_bootstrap: bool,
     versioning: Versioning,
     fill: Fill,
 ) -> Result<RestoreReport, RestoreError> {
     let file = node.system_db.internal().restore_file();
     let (path, db) = (file.path(), node.system_db.clone());
+    let identity = ClusterIdentity::local(node).await;
     let fill_and_prepare = move || -> Result<_, RestoreError> {
         let backup = fill(&path)?;
         let _step = db.internal().steps().start("checking the integrity of a restore file", 0);
         // The preparation drops the record, and has the better error message for a corrupt file.
         let migrations = Connection::open(&path).and_then(|file| MigrationRecord::read(&file));
-        Ok((backup, migrations, prepare(&path, takeover == Takeover::Users)?))
+        let owner = backup.as_ref().and_then(|backup| ClusterIdentity::parse(backup.owner.as_deref()?));
+        let origin = match takeover == Takeover::Dropped || owner.is_some() && owner == identity {
+            _ if is_bootstrap => Origin::Predecessor,
+            true => Origin::OwnPast,
+            false => Origin::Other,
+        };
+        let with_users = takeover == Takeover::Users;
+        let has_level = db.internal().has_version(Level::RESTORED_RECORDS);
+        let (mut records, mut successes) = (has_level.then(|| RecordTransfer::new(origin, with_users)), Vec::new());
+        let (mut prepared, access) = prepare(&path, with_users, &mut |file| {
+            if is_bootstrap {
+                successes = last_successes(file)?;
+            }
+            records.as_mut().map_or(Ok(()), |records| records.copy(file))
+        })?;
+        prepared.rows.extend(successes);
+        Ok((backup, migrations, records, (prepared, access)))
     };
     // The task owns the file, so that it is removed only after the work if the caller is cancelled.
     let db = node.system_db.clone();
@@ -263,7 +290,7 @@ async fn replace_tables(
         (file, corrupt.map_or(prepared, |corrupt| Ok(Err(corrupt.into()))))
     };
     let (file, prepared) = blocking("restore file", prepare_file).await?;
-    let (backup, migrations, (prepared, mut access)) = prepared??;
+    let (backup, migrations, records, (prepared, mut access)) = prepared??;
     let PreparedFile { level: file_level, rows: mut then, mut warnings } = prepared;
     let migrations = match file_level {
         Some(_) => migrations.map_err(ApplicationFileError::from)?,
@@ -294,6 +321,10 @@ async fn replace_tables(
     let (replaced, granted, current) = keep_credentials(node, restores, file.path(), takes_credentials).await?;
     access.append(granted);
     warnings.extend(replaced.warnings);
+    if let Some(records) = records {
+        let own = node.system_db.read(Consistency::Local, |db| id_ranges(db, crate::cluster::request_records::TABLE));
+        then.extend(records.statements(&own.await?));
+    }
     then.push(record(backup.as_ref()));
     then.extend(backup.as_ref().and_then(|backup| skipped_writes::record(&backup.skipped_writes)));
     let mut counters: Vec<Counter> = restores.counters.iter().cloned().chain(node.feeds.counters()).collect();

@@ -50,8 +50,20 @@ impl Builder {
         self
     }
 
+    /// Sets only the first of the [`operation_limits`](Builder::operation_limits).
+    pub fn operation_records_max(mut self, records: u64) -> Self {
+        self.application.settings.operation_limits.records = records;
+        self
+    }
+
+    /// Sets only the second of the [`operation_limits`](Builder::operation_limits).
+    pub fn operation_bytes_max(mut self, bytes: u64) -> Self {
+        self.application.settings.operation_limits.bytes = bytes;
+        self
+    }
+
     /// Sets how long such a record stays after its request has ended. A later repetition runs again. Default: one day.
-    /// Startup fails below one second, and above 365 days.
+    /// Stored records keep the retention that they started with. Startup fails below one second, and above 365 days.
     pub fn operation_retention(mut self, retention: std::time::Duration) -> Self {
         self.application.settings.operation_limits.retention = retention;
         self

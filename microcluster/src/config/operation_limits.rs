@@ -16,10 +16,15 @@ impl OperationLimits {
 
     pub fn check(&self) -> Result<(), String> {
         if self.records == 0 || self.bytes < Self::BYTES_MIN {
-            return Err(format!("operation_limits must allow at least one record and {} bytes", Self::BYTES_MIN));
+            return Err(format!(
+                "operation_limits (--operation-records, --operation-bytes) must allow at least one record and {} bytes",
+                Self::BYTES_MIN
+            ));
         }
         if !(1..=365 * 86_400).contains(&self.retention.as_secs()) {
-            return Err("operation_retention must be between one second and 365 days".to_owned());
+            return Err(
+                "operation_retention (--operation-retention) must be between one second and 365 days".to_owned()
+            );
         }
         Ok(())
     }

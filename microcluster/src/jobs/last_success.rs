@@ -4,7 +4,7 @@
 
 use microcluster_client::Timestamp;
 
-use crate::cluster::settings;
+use crate::cluster::{schema, settings};
 use crate::db::{Consistency, Database, Error, Statement};
 
 /// Linearizable, because the previous job runner may have stored a success after the takeover.
@@ -19,6 +19,16 @@ pub(super) async fn store(db: &Database, job: &str, started_at: Timestamp) -> Re
     let success = Statement::new(settings::PUT).bind(row_name(job)).bind(started_at.to_string());
     let recovery = Statement::new("UPDATE core_cluster_jobs SET failing_since = NULL, error = NULL WHERE name = ?1");
     db.batch(vec![success, recovery.bind(job)]).await.map(drop)
+}
+
+/// The statements that give a new cluster the successes in a backup.
+pub(crate) fn last_successes(backup: &rusqlite::Connection) -> rusqlite::Result<Vec<Statement>> {
+    if !schema::has_table(backup, "core_cluster_settings")? {
+        return Ok(Vec::new());
+    }
+    let mut query = backup.prepare("SELECT name, value FROM core_cluster_settings WHERE name GLOB ?1")?;
+    let rows = query.query_map([row_name("*")], |row| <(String, String)>::try_from(row))?;
+    rows.map(|row| row.map(|(name, started_at)| Statement::new(settings::PUT).bind(name).bind(started_at))).collect()
 }
 
 fn row_name(job: &str) -> String {

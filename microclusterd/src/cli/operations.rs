@@ -1,16 +1,26 @@
 //! `microctl operations`: the records of an application's tracked requests.
 
+use std::time::Duration;
+
 use anyhow::{anyhow, bail};
 use clap::{Args, Subcommand};
 use microcluster_client::{Client, OperationRecord, OperationState};
 
+use super::confirmation::{confirm, is_asking};
 use super::output::{Field, Listing, Output, note, tell, whole_seconds};
 use super::{Context, Running, supervised, waiting};
 
 /// The arguments of `operations`. An application adds them to its own commands, under any name.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
-#[command(after_help = "Running operations come first. Users other than admins see only their own.")]
+#[command(after_help = "\
+Running operations come first. Users other than admins see only their own.
+
+Every state but `running` is final, so a request with the same key does not run again:
+  finished          the handler has responded with this status
+  interrupted       it may have done any part of its work
+  undone            a restore has removed its write
+  possibly undone   a restore has brought tables that may lack its write")]
 pub struct Arguments {
     #[command(subcommand)]
     command: Option<Command>,
@@ -34,6 +44,21 @@ enum Command {
         /// ID of the operation
         id: u64,
     },
+    /// Delete the records of a caller's finished operations, to make room below its limit
+    ///
+    /// A request whose record is deleted runs again if its client repeats it. The records of running and interrupted
+    /// operations stay.
+    Delete {
+        /// The caller, as `status` names it: 'user NAME', members, anonymous or 'client DIGEST'
+        #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        owner: String,
+        /// Delete only those that finished at least this long ago [default: all]
+        #[arg(long, value_name = "DURATION", value_parser = crate::daemon::positive)]
+        older_than: Option<Duration>,
+        /// Delete them without confirmation
+        #[arg(short, long)]
+        yes: bool,
+    },
 }
 
 impl Arguments {
@@ -50,11 +75,28 @@ impl Arguments {
     }
 
     async fn execute(self, client: &Client) -> anyhow::Result<()> {
-        if let Some(Command::Abandon { id }) = self.command {
-            let OperationRecord { request, member, .. } = client.abandon_operation(id).await?;
-            tell(&format!("{request} on {member} is recorded as interrupted"));
-            return Ok(());
+        match &self.command {
+            None => return self.list(client).await,
+            Some(Command::Abandon { id }) => {
+                let OperationRecord { request, member, .. } = client.abandon_operation(*id).await?;
+                tell(&format!("{request} on {member} is recorded as interrupted"));
+            }
+            Some(Command::Delete { owner, older_than, yes }) => {
+                if is_asking(*yes) {
+                    confirm(&format!("The finished requests of {owner} will run again if they are repeated.")).await?;
+                }
+                let deleted = client.delete_operations(owner, older_than.unwrap_or_default()).await;
+                let count = deleted.map_err(|error| match error.code() {
+                    Some(405) => anyhow!("this daemon's version cannot delete records; use an upgraded member"),
+                    _ => error.into(),
+                })?;
+                tell(&format!("deleted {count} of the records of {owner}"));
+            }
         }
+        Ok(())
+    }
+
+    async fn list(self, client: &Client) -> anyhow::Result<()> {
         let list = client.operations(self.key.as_deref(), self.limit).await.map_err(|error| match error.code() {
             Some(404) => anyhow!("this daemon's version does not record operations; upgrade the cluster"),
             _ => error.into(),
@@ -76,6 +118,8 @@ fn listing(operations: &[OperationRecord]) -> Listing {
         let OperationRecord { id, request, caller, member, started_at, lock, key, .. } = operation;
         let state = match (operation.state, operation.status, operation.cause) {
             (OperationState::Running, ..) => Field::new("running"),
+            (OperationState::Undone, ..) => Field::bad("undone by a restore"),
+            (OperationState::PossiblyUndone, ..) => Field::bad("possibly undone by a restore"),
             (_, Some(status @ ..400), _) => Field::good(format!("finished: {status}")),
             (_, Some(status), _) => Field::bad(format!("finished: {status}")),
             (_, _, Some(cause)) => Field::bad(format!("interrupted: {cause}")),

@@ -56,6 +56,10 @@ impl Arguments {
                 warnings.extend(diagnosis::repair_warnings(&survey));
                 warnings.extend(changed_migrations::warnings(&survey.probes));
                 warnings.extend(if is_outage { Vec::new() } else { declarations::warnings(&survey) });
+                // All members have the same records.
+                let contact = survey.probes.get(&survey.report.status.name).filter(|_| !is_outage);
+                let near_limit = contact.into_iter().flat_map(|probe| &probe.operation_limit_warnings);
+                warnings.extend(near_limit.map(|warning| format!("Warning: {}", crate::escape::line(warning))));
                 let tolerance = fault_tolerance::of(&survey, &problems);
                 warnings.extend(tolerance.and_then(fault_tolerance::warning));
                 let text = match format {

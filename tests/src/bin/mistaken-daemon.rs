@@ -9,8 +9,8 @@ use http::Method;
 use microcluster::changes::{Columns, History, Kept};
 use microcluster::db::{Consistency, Counter};
 use microcluster::{
-    App, Builder, Daemon, Endpoint, List, Module, Name, Path, Resources, Result, SchemaUpdate, Server, State, User,
-    action,
+    App, Builder, Daemon, Endpoint, List, Module, Name, Once, Path, Resources, Result, SchemaUpdate, Server, State,
+    User, action,
 };
 
 /// A daemon for tests of the SDK's checks
@@ -49,9 +49,15 @@ fn main() -> ExitCode {
         let viewer = async |_, _, _| Ok(Some(User::external("ann", ["viewers".parse()?])));
         let builder = if misdeclared { builder.module(misdeclared_module()).authenticate(viewer) } else { builder };
         builder
+            .operation_records_max(1)
             .schema(migration.into_iter().map(schema_update))
             .module(Module::new("shop").schema(module_migration))
-            .server("local", Server::core_api().serve_unix().resources(routes("mistakes/{kind}")))
+            .server(
+                "local",
+                Server::core_api()
+                    .serve_unix()
+                    .resources(routes("mistakes/{kind}").endpoint(Endpoint::new("once/{kind}").post(keyed_write))),
+            )
             .server("members", Server::core_api().resources(routes("members/{kind}")))
             .server(
                 "public",
@@ -111,6 +117,17 @@ fn schema_update(text: String) -> SchemaUpdate {
         assert_ne!(tx.query_row("SELECT amount FROM prices", (), |row| row.get::<_, i64>(0))?, 5, "a bad row");
         tx.execute_batch("UPDATE prices SET amount = amount + 1")
     })
+}
+
+async fn keyed_write(state: State, once: Once, Path(kind): Path<String>) -> Result<()> {
+    const WRITE: &str = "INSERT INTO m_good (at) VALUES (1)";
+    if kind != "instead" {
+        once.transaction(|tx| Ok(tx.execute(WRITE, ())?)).await?;
+    }
+    if kind != "inside" {
+        state.database()?.execute(WRITE, ()).await?;
+    }
+    Ok(())
 }
 
 async fn mistake(state: State, dir: PathBuf, kind: String) -> Result<()> {

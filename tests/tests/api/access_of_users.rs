@@ -55,6 +55,7 @@ const USERS: &[(&str, [u16; 5])] = &[
     ("DELETE /core/1.0/database/repair-warnings", [200, 403, 403, 403, 401]),
     ("GET /core/1.0/database/progress", [200, 200, 403, 403, 401]),
     ("GET /core/1.0/operations", [200, 200, 200, 200, 401]),
+    ("DELETE /core/1.0/operations", [400, 403, 403, 403, 401]),
     ("GET /core/1.0/operations/support", [400, 400, 400, 400, 401]),
     ("POST /core/1.0/operations/nobody/abandon", [404, 403, 403, 403, 401]),
     ("GET /core/1.0/database/activity", [200, 403, 403, 403, 401]),

@@ -105,6 +105,35 @@ async fn mistakes_that_cause_no_error_are_logged() {
 }
 
 #[tokio::test]
+async fn a_write_outside_once_and_an_ignored_key_are_logged_once() {
+    // The flag overrides the application's limit of one record.
+    let flags =
+        ["--misdeclared", "--operation-records", "9", "--operation-bytes", "1MiB", "--operation-retention", "1h"];
+    let cluster = TestCluster::of(vec![product("c1", &flags), product("c2", &flags)]).await;
+    for (daemon, kind) in cluster.members.iter().zip(["after", "instead"]) {
+        let send_twice = async |path: &str| {
+            let client = daemon.client().header("idempotency-key".parse().unwrap(), path.parse().unwrap());
+            for _ in 0..2 {
+                client.query::<()>(Method::POST, &format!("/1.0/{path}"), ()).await.unwrap();
+            }
+        };
+        let logged = async |text: &str| {
+            eventually(text, async || daemon.log().contains(text).then_some(()).ok_or("not yet")).await;
+        };
+        let warnings =
+            ["/1.0/mistakes/{kind} has an Idempotency-Key", "/1.0/once/{kind} has written outside its `Once`"];
+        send_twice("once/inside").await;
+        send_twice("mistakes/none").await;
+        logged(warnings[0]).await;
+        assert!(!daemon.log().contains(warnings[1]));
+        send_twice(&format!("once/{kind}")).await;
+        logged(warnings[1]).await;
+        assert_eq!(warnings.map(|warning| daemon.log().matches(warning).count()), [1, 1]);
+    }
+    assert_eq!(cluster.any().sql("SELECT DISTINCT retention FROM core_cluster_operations").await, [[3600]]);
+}
+
+#[tokio::test]
 async fn a_daemon_without_a_log_says_so() {
     let cluster =
         TestCluster::of(vec![product("c1", &["--plain", "--without-log"]), product("c2", &["--plain"])]).await;

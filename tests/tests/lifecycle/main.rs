@@ -8,7 +8,7 @@ mod hook_rollback;
 mod hooks_killed;
 mod init_hooks;
 mod init_restore;
-mod journal;
+pub(crate) mod journal;
 mod late_hooks;
 mod outages;
 mod placement;

@@ -2,6 +2,11 @@
 
 mod callers;
 mod keyed_writes;
+mod limits;
+mod lost_credentials;
+mod peer_calls;
+mod repetitions;
+mod restores;
 mod tracked;
 
 use std::sync::{Arc, Mutex};
@@ -16,7 +21,7 @@ use microcluster::{
     Access, App, Builder, Caller, Endpoint, Error, Json, LazyDatabase, MemberClient, Notification, Once, Resources,
     Response, Result, Server, Shared, State, action, operation,
 };
-use microcluster_client::{self as client, Client, ServerTrust, UserRequest};
+use microcluster_client::{self as client, Client, Outcome, ServerTrust, UserRequest};
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -67,12 +72,14 @@ fn application(builder: Builder) -> Builder {
         .endpoint(Endpoint::new("text").post(action(work).tracked().errors(as_text)))
         .endpoint(Endpoint::new("agents").post(action(work).tracked().access(agents)))
         .endpoint(Endpoint::new("everywhere").post(action(everywhere).exclusive("keys")))
+        .endpoint(Endpoint::new("harmless").post(action(work).idempotent()))
+        .endpoint(Endpoint::new("echo").post(action(async |body: String| Json(body)).tracked()))
         .endpoint(Endpoint::new("items").post(operation("Add an item", item_add)));
     let early = Arc::new(builder.lazy_database());
     builder
         .schema(["CREATE TABLE items (id INTEGER PRIMARY KEY, name TEXT UNIQUE)"])
         .shared(early)
-        .server("workshop", Server::core_api().serve_unix().resources(resources))
+        .server("workshop", Server::core_api().serve_unix().resources(peer_calls::with_routes(resources)))
 }
 
 /// Carries out an order, and returns how many handlers have started.
@@ -85,6 +92,14 @@ async fn work(
 ) -> Result<Response> {
     workshop.starts.send_modify(|starts| *starts += 1);
     let number = workshop.starts();
+    if order == "open-transaction" {
+        let tx = state.database()?.begin().await?;
+        loop {
+            tx.execute("DELETE FROM items", ()).await?;
+            *workshop.writes.lock().unwrap() = vec![true];
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
     if order != "hurry" {
         workshop.is_held.subscribe().wait_for(|is_held| !is_held).await.unwrap();
     }
@@ -93,6 +108,9 @@ async fn work(
         "large" => return Ok(Response::json("x".repeat(70_000))),
         "medium" => return Ok(Response::json("x".repeat(40_000))),
         "created" => return Ok(Response::raw((StatusCode::CREATED, [("location", "/é")], Json(number)))),
+        "invalid" => return Err(Error::bad_request("no such disk")),
+        "write" => drop(state.database()?.execute(INSERT, [None::<i64>]).await?),
+        "careless-write" => drop(state.database()?.execute(INSERT, [None::<i64>]).await),
         "panic" => panic!("as ordered"),
         "leave" => App::new(state.state_dir()).remove_member(&state.name().unwrap(), false).await.unwrap(),
         "every-write" => {
@@ -144,6 +162,25 @@ fn assert_fails(response: Result<impl std::fmt::Debug, client::Error>, status: u
     assert!(error.code() == Some(status) && error.to_string().contains(text), "{error:?}");
 }
 
+#[track_caller]
+fn assert_outcome(response: Result<impl std::fmt::Debug, client::Error>, status: u16, outcome: Outcome, text: &str) {
+    let error = response.as_ref().unwrap_err();
+    assert_eq!((error.outcome(), error.outcome_unknown()), (Some(outcome), outcome != Outcome::Undone), "{error}");
+    assert_fails(response, status, text);
+}
+
+fn insert(name: &str) -> String {
+    INSERT.replace("?1", name) + ";"
+}
+
+async fn backup(client: &Client) -> std::io::Cursor<Vec<u8>> {
+    let (mut stream, mut backup) = (client.backup(false).await.unwrap(), Vec::new());
+    while let Some(chunk) = stream.next().await {
+        backup.extend(chunk.unwrap());
+    }
+    std::io::Cursor::new(backup)
+}
+
 fn with_header(client: &Client, name: &str, value: &str) -> Client {
     client.header(name.parse().unwrap(), value.parse().unwrap())
 }
@@ -155,10 +192,13 @@ fn anonymous(member: &Member) -> Client {
 
 /// A new user who may write the table.
 async fn user(member: &Member, name: &str) -> Client {
+    anonymous(member).bearer(token(member, UserRequest::token(name.parse().unwrap())).await)
+}
+
+async fn token(member: &Member, request: UserRequest) -> client::Secret {
     let permissions = client::SqlPermissions::default().write(["items".parse().unwrap()]);
     member.client().grant_sql("staff", &permissions).await.unwrap();
-    let request = UserRequest::token(name.parse().unwrap()).groups(["staff".parse().unwrap()]);
-    anonymous(member).bearer(member.client().add_user(&request).await.unwrap())
+    member.client().add_user(&request.groups(["staff".parse().unwrap()])).await.unwrap()
 }
 
 async fn count(member: &Member, table: &str) -> i64 {

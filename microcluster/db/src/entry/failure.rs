@@ -110,5 +110,8 @@ impl From<Shortage<'_>> for Failure {
 
 /// An idempotency key without a number was already used for different statements.
 #[derive(Debug, thiserror::Error)]
-#[error("this Idempotency-Key was already used for different statements; use a new key for each write")]
+#[error(
+    "an earlier request has used this Idempotency-Key for different statements, so these did not run; a new key may \
+     repeat the effect of that request, so use one only for another write"
+)]
 pub struct KeyReused;

@@ -43,7 +43,7 @@ use kept_cluster_tables::take_over;
 
 pub use file_error::ApplicationFileError;
 pub use prepare::PreparedFile;
-pub use prepare::keep_application_tables;
+pub use prepare::{keep_application_tables, keep_application_tables_after};
 pub use sql_file::SqlFileError;
 pub use sql_file::load_sql;
 

@@ -28,6 +28,9 @@ pub struct Requester {
 #[derive(Debug, Default)]
 pub struct RevocableWrites {
     is_revoked: AtomicBool,
+    /// The writes in progress are cancelled, for a revocation that has happened or waits for the write lock.
+    is_cancelled: AtomicBool,
+    has_stopped_work: AtomicBool,
     /// Identifies the writes on every member. Set by the first one.
     tag: OnceLock<u32>,
 }
@@ -58,6 +61,14 @@ impl Requester {
     pub fn current_key() -> Option<ClientKey> {
         Requester::current(|requester| requester.key)
     }
+
+    /// Notes that a database call of the current task has failed. After a cancellation, that is taken as the cause.
+    pub(crate) fn note_failure() {
+        Requester::current(|requester| {
+            let writes = requester.writes.as_ref()?;
+            writes.is_cancelled.load(Ordering::SeqCst).then(|| writes.note_stopped_work())
+        });
+    }
 }
 
 impl RevocableWrites {
@@ -71,9 +82,26 @@ impl RevocableWrites {
 
     /// Rejects all further writes. If there were earlier ones, returns the id that cancels those still in progress.
     pub fn revoke(&self) -> Option<u32> {
+        self.is_cancelled.store(true, Ordering::SeqCst);
         self.is_revoked.store(true, Ordering::SeqCst);
         fence(Ordering::SeqCst);
         self.tag()
+    }
+
+    /// Like [`RevocableWrites::revoke`], but later writes may still start.
+    pub fn cancel(&self) -> Option<u32> {
+        self.is_cancelled.store(true, Ordering::SeqCst);
+        self.tag()
+    }
+
+    /// Notes that the loss of the access has stopped a write, a read or other work.
+    pub fn note_stopped_work(&self) {
+        self.has_stopped_work.store(true, Ordering::SeqCst);
+    }
+
+    /// See [`RevocableWrites::note_stopped_work`].
+    pub fn has_stopped_work(&self) -> bool {
+        self.has_stopped_work.load(Ordering::SeqCst)
     }
 
     /// The id that cancels the writes in progress, if there have been any.

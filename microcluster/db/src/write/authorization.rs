@@ -204,6 +204,8 @@ impl Authorization {
     }
 }
 
+/// The error of a call that is rejected, which the current request also notes.
 pub(super) fn revoked() -> Error {
+    Requester::note_failure();
     Error::Cancelled { reason: "the client's access was revoked".to_owned() }
 }

@@ -12,6 +12,7 @@ use microcluster_client::sql::statements;
 use crate::entry::{Body, Error, QueryResult};
 use crate::sql::{Verb, begins_with, tokens};
 use crate::state::Replica;
+use crate::support::requester::Requester;
 use crate::support::tasks;
 
 /// A larger write counts as an effect, so that no request retains much SQL.
@@ -22,8 +23,13 @@ const CATCH_UP_PAUSE: Duration = Duration::from_millis(2);
 /// `outcome` is whether the write has committed a change, or its error.
 pub(super) fn settle(effect: Effect, outcome: Result<bool, &Error>) {
     match outcome {
-        Ok(true) | Err(Error::OutcomeUnknown { .. } | Error::ResultLost | Error::ResultMismatch { .. }) => {}
-        Ok(false) | Err(_) => effect.withdraw(),
+        Ok(true) => CallScope::note_commit(),
+        Err(Error::OutcomeUnknown { .. } | Error::ResultLost | Error::ResultMismatch { .. }) => {}
+        Ok(false) => effect.withdraw(),
+        Err(_) => {
+            Requester::note_failure();
+            effect.withdraw();
+        }
     }
 }
 
@@ -35,6 +41,7 @@ pub(super) fn to_examine(body: &Body) -> Option<Body> {
 
 /// Settles a plain write that was applied at `index`. Its results do not count what triggers have changed.
 pub(super) fn settle_applied(effect: Effect, sql: Body, index: u64, results: &[QueryResult], replica: &Arc<Replica>) {
+    CallScope::note_commit();
     let is_empty = |result: &QueryResult| match result {
         QueryResult::Changed { rows_affected } => *rows_affected == 0,
         QueryResult::Rows { rows, .. } => rows.is_empty(),

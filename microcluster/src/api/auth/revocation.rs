@@ -98,6 +98,7 @@ impl Revocation {
     /// Completes when the access is revoked.
     pub async fn revoked(&self) {
         self.ended().await;
+        self.writes().note_stopped_work();
     }
 
     /// Revokes the access when `condition` completes. Use this for permissions that the application checks itself.
@@ -125,9 +126,9 @@ impl Revocation {
     /// 401 or 403 if the access is revoked first; 503 or 504 if it cannot be confirmed.
     pub async fn guard<T>(&self, work: impl Future<Output = T>) -> Result<T, Error> {
         let scope = RequestScope::of_guarded_work(self, &self.0.state);
-        let done = self.until_ended(scope.enter(work)).await.map_err(|end| self.rejection(end))?;
+        let done = self.until_ended(scope.enter(work)).await.map_err(|end| self.rejection(end));
         // The work itself may have found the revocation.
-        self.verdict().map(|()| done)
+        done.and_then(|done| self.verdict().map(|()| done)).inspect_err(|_| self.writes().note_stopped_work())
     }
 
     /// For a request that has passed the access checks. `forwarded_user` is the credential behind a forwarded one.
@@ -320,7 +321,7 @@ impl Admitted {
         let (credential, node) = (self.credential.as_ref()?, self.state.joined_node().ok()?);
         loop {
             node.users.revocation_announced(credential).await;
-            if let Some(tag) = self.writes().tag() {
+            if let Some(tag) = self.writes().cancel() {
                 Box::pin(node.system_db.internal().cancel_tagged(tag)).await;
             }
         }

@@ -19,7 +19,7 @@ use hyper::body::{Frame, Incoming, SizeHint};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use microcluster_client::internal::Effect;
-use microcluster_client::internal::key_headers::{LOCK_GROUP, REQUIRE_KEY, require_key};
+use microcluster_client::internal::key_headers::{REQUIRE_KEY, require_key};
 use microcluster_client::{self as client, Address, Name, Server};
 use tokio::time::Instant;
 
@@ -288,8 +288,8 @@ impl<'a> Proxied<'a> {
         if rare_headers::contains(&headers, &REQUIRE_KEY) {
             require_key(&mut headers);
         }
-        if let Some(group) = context.calls.as_ref().and_then(|calls| calls.lock_group.get()) {
-            headers.insert(LOCK_GROUP, group.clone());
+        if let Some(calls) = &context.calls {
+            calls.share_locks(&mut headers);
         }
 
         let invalid =

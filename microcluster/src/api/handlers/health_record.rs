@@ -32,7 +32,7 @@ pub(super) async fn collect(state: &State, node: &Node, caller: &Caller, tests_w
         let tolerance = missing.note("fault_tolerance", node.membership.fault_tolerance(&links).await);
         Ok((links, tolerance.flatten()))
     };
-    let (write, connectivity, report, disk, credentials, certificates, divergence, _) = tokio::join!(
+    let (write, connectivity, report, disk, credentials, certificates, divergence, near_limit, _) = tokio::join!(
         write,
         missing.collect("links", connectivity),
         missing.collect("report", Box::pin(status(state, node))),
@@ -40,6 +40,7 @@ pub(super) async fn collect(state: &State, node: &Node, caller: &Caller, tests_w
         missing.collect("expiring_credentials", async { Ok(node.users.expiring_credentials().await? as u64) }),
         missing.collect("unusable_certificates", state.unusable_certificates(node)),
         missing.collect("divergence", node.divergence_report()),
+        missing.collect("operation_limit_warnings", crate::api::tracking::limits::warnings(state, node, caller)),
         missing.collect("application", check_application(state, node)),
     );
     let mut record = MemberProbe::default();
@@ -49,6 +50,7 @@ pub(super) async fn collect(state: &State, node: &Node, caller: &Caller, tests_w
     record.disk = disk;
     record.divergence = divergence.unwrap_or_default();
     record.expiring_credentials = credentials;
+    record.operation_limit_warnings = near_limit.unwrap_or_default();
     record.unusable_certificates = certificates.unwrap_or_default();
     record.missing = missing.0.into_inner();
     // The rest is read after the test write, so that it includes the cause of a failure.

@@ -40,6 +40,7 @@ impl State {
         }
         if let Ok(node) = self.joined_node() {
             crate::cluster::measure(&node, &core).await;
+            crate::api::tracking::limits::measure(self, &node, &core).await;
             for certificate in self.certificate_validities(&node).await {
                 measure_certificate(&core, &certificate);
             }

@@ -12,6 +12,7 @@ use crate::api::context::RequestContext;
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::Flags;
 use crate::api::tracking::{RunningHandlers, owner};
+use crate::cluster::request_records::usage;
 use crate::cluster::{Node, request_records};
 use crate::db::{AsInternal, Consistency, Level};
 use crate::error::{Error, Result};
@@ -20,6 +21,8 @@ use crate::tasks::join_all;
 
 const LISTED_DEFAULT: u64 = 100;
 const LISTED_MAX: u64 = 10_000;
+/// Other writes can come between two such deletions.
+const DELETED_PER_WRITE: usize = 500;
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// GET `/core/1.0/operations`
@@ -37,6 +40,29 @@ pub async fn operations_list(
     Ok(ApiResponse(context.state.node()?.system_db.read(Consistency::Linearizable, list).await?))
 }
 
+/// DELETE `/core/1.0/operations`
+pub async fn operations_delete(state: State, flags: Flags) -> Result<ApiResponse<u64>> {
+    let owner =
+        flags.text("owner").ok_or_else(|| Error::bad_request("name the caller with the query parameter owner"))?;
+    let age = i64::try_from(flags.number("older_than_seconds")?.unwrap_or_default()).unwrap_or(i64::MAX);
+    let (node, name) = (state.node()?, owner.clone());
+    // Without an age, the clock of the member that ended a record must not matter.
+    let ended_until = if age == 0 { i64::MAX } else { node.now().unix_seconds().saturating_sub(age) };
+    let finished = node.system_db.read(Consistency::Linearizable, move |db| usage::finished(db, &name, ended_until));
+    let ids = finished.await?.ok_or_else(|| {
+        Error::not_found(format!(
+            "{owner:?} has no recorded operations; name a caller as `user NAME`, `members`, `anonymous` or \
+             `client DIGEST`"
+        ))
+    })?;
+    let mut deleted = 0;
+    for ids in ids.chunks(DELETED_PER_WRITE) {
+        deleted += node.system_db.execute(&usage::delete(ids), ()).await?;
+    }
+    tracing::warn!(?owner, deleted, "an admin has deleted the records of finished operations");
+    Ok(ApiResponse(deleted))
+}
+
 /// GET `/core/1.0/operations/support`
 pub async fn key_support_show(state: State, flags: Flags) -> Result<ApiResponse<bool>> {
     let Some((method, path)) = flags.text("method").zip(flags.text("path")) else {
@@ -52,7 +78,7 @@ pub async fn operation_abandon(state: State, Path(id): Path<String>) -> Result<A
     let number = id.parse().map_err(|_| missing())?;
     let abandon = move |tx: &crate::db::Transaction<'_>| request_records::abandon(tx, number);
     let record = state.node()?.system_db.try_transaction(abandon).await?.ok_or_else(missing)?;
-    if record.state == OperationState::Finished {
+    if record.state != OperationState::Interrupted {
         return Err(Error::conflict(format!("operation {number} has already finished")));
     }
     tracing::warn!(id = number, member = record.member, "an admin has abandoned an operation");

@@ -32,7 +32,7 @@ pub(super) fn describe(route: &Route, operation: &Operation, id: &str, schemas: 
         "responses": responses,
     });
     parameters.extend(route.placement.is_target().then(target));
-    parameters.extend((route.tracking != Tracking::None).then(idempotency_key));
+    parameters.extend(route.tracking.has_records().then(idempotency_key));
     // Several extractors can read the same parameter.
     let mut seen = BTreeSet::new();
     parameters.retain(|parameter| seen.insert(format!("{} {}", parameter["in"], parameter["name"])));
@@ -81,6 +81,9 @@ fn responses(route: &Route, operation: &Operation, has_parameters: bool, schemas
         responses.insert("101".into(), json!({ "description": "The connection is now a WebSocket." }));
     }
     responses.insert("200".into(), success);
+    if route.tracking.has_records() {
+        responses.values_mut().for_each(|response| response["headers"] = outcome_headers());
+    }
     responses
 }
 
@@ -176,6 +179,20 @@ fn idempotency_key() -> Value {
     json!({ "name": "Idempotency-Key", "in": "header", "description": description, "schema": schema })
 }
 
+fn outcome_headers() -> Value {
+    let outcome = "Present if this response is the request's final outcome, which no repetition changes. `finished`: \
+                   the handler's response. `finished-without-body`: it has finished, but its response was not stored. \
+                   `interrupted`: it may have done any part of its work. `undone`: a restore has removed its write. \
+                   `possibly-undone`: a restore may have removed it. Later versions may add values.";
+    let header = |description: &str| json!({ "description": description, "schema": { "type": "string" } });
+    json!({
+        "Microcluster-Outcome": header(outcome),
+        "Microcluster-Operation": header("With an outcome: the ID of the request's record."),
+        "Microcluster-Executed-By": header("With an outcome: the member that has run the request."),
+        "Idempotent-Replayed": header("`true` if the outcome is that of an earlier request with the same key."),
+    })
+}
+
 /// The errors that follow from the route, and the operation's own.
 fn errors(route: &Route, operation: &Operation, has_parameters: bool) -> BTreeMap<u16, Vec<String>> {
     let mut errors: BTreeMap<u16, Vec<String>> = BTreeMap::new();
@@ -208,10 +225,14 @@ fn errors(route: &Route, operation: &Operation, has_parameters: bool) -> BTreeMa
             add(401, "The token is invalid, revoked or expired.");
         }
     }
-    if route.tracking != Tracking::None {
+    if route.tracking.has_records() {
         add(400, "The `Idempotency-Key` is invalid, or its caller is anonymous.");
-        add(422, "The `Idempotency-Key` belongs to another request.");
-        add(429, "The caller has too many recorded operations.");
+        add(422, "An earlier request with another method, path, query or body has used the `Idempotency-Key`.");
+        add(429, "The caller has too many recorded operations; `Retry-After` says for how long.");
+    }
+    if route.tracking == Tracking::InTransaction {
+        add(409, "A restore has undone the write with this key, which does not run again.");
+        add(500, "A restore has possibly undone the write with this key, which does not run again.");
     }
     if route.tracking.is_tracked() {
         add(410, "The request with this key has finished, but its response could not be stored.");

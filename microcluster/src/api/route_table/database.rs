@@ -20,7 +20,7 @@ const SQL_ERRORS: &[(u16, &str)] = &[
     (400, "The SQL is invalid or not allowed, the parameters do not match, or it timed out or was cancelled."),
     (409, "A unique constraint was violated."),
     (413, "The result is too large."),
-    (422, "The `Idempotency-Key` was already used for different statements."),
+    (422, "An earlier request has used the `Idempotency-Key` for different statements."),
     (503, "There is no quorum, or too many requests are queued. Nothing was changed."),
     (504, "The request timed out; whether the statements ran is unknown."),
 ];
@@ -145,6 +145,7 @@ pub(super) fn routes() -> Vec<Route> {
             .returns(Success::of::<SqlDump>())
             .fails(413, "The database is too large for one response."),
         post("/core/control/sql", "Run SQL over the control socket", control_sql::control_sql_run)
+            .keyed_sql()
             .on_socket()
             .bounded()
             .phase(Phase::Repair)
@@ -181,6 +182,7 @@ pub(super) fn routes() -> Vec<Route> {
             .fails(413, "The database is too large for one response; use `stream`."),
         // Attached, because the database finishes a write without its caller.
         post("/core/internal/sql", "Run SQL", sql::statements_run)
+            .keyed_sql()
             .target()
             .bounded()
             .sql_users()

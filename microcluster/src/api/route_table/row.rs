@@ -160,6 +160,11 @@ impl Route {
         Route { body: BodyRules { is_typed: true, ..self.body }, ..self }
     }
 
+    /// The handler runs SQL under the request's idempotency key.
+    pub(super) fn keyed_sql(self) -> Route {
+        Route { tracking: Tracking::Sql, ..self }
+    }
+
     /// Cancels the handler when the client hangs up.
     pub(super) fn attached(self) -> Route {
         let confirmation = match self.confirmation {

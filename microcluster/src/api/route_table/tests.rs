@@ -120,6 +120,7 @@ const EXPECTED: &[(&str, &str, &str, Access, Phase, Done)] = &[
     ("/core/internal/jobs", "GET", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/internal/member-jobs", "POST", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/operations", "GET", "ut", Access::Member, Phase::Member, Done::Here),
+    ("/core/1.0/operations", "DELETE", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/operations/support", "GET", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/operations/{id}/abandon", "POST", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/internal/requests", "GET", "ut", Access::Member, Phase::Member, Done::Here),

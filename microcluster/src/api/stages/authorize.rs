@@ -16,7 +16,7 @@ use crate::api::disconnect::Disconnect;
 use crate::api::forwarding::proxy::is_forwarded;
 use crate::api::limits::admission_control::on_connection;
 use crate::api::rare_headers;
-use crate::api::route::{Access, Head, OnDisconnect, Tracking, Visibility};
+use crate::api::route::{Access, Head, OnDisconnect, Visibility};
 use crate::api::tracking::owner::AcceptedName;
 use crate::error::Error;
 
@@ -89,7 +89,7 @@ async fn apply_rule(exchange: &mut Exchange<'_>, failure: Option<Error>) -> Resu
     failure.filter(|_| checked.is_err() || route.check.is_some()).map_or(checked, Err)?;
     let accepted = accepted.as_ref().and_then(|client| client.get());
     context.accepted = accepted.map(|client| client.key);
-    if let Some(client) = accepted.filter(|_| route.tracking != Tracking::None) {
+    if let Some(client) = accepted.filter(|_| route.tracking.has_records()) {
         request.extensions_mut().insert(AcceptedName(Fingerprint::of_der(&client.name)));
     }
     Ok(())

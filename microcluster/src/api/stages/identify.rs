@@ -1,13 +1,17 @@
 //! Reads the request's idempotency key, and rejects a request whose key or lock would not be honoured.
 
-use microcluster_client::internal::key_headers::{REQUIRE_KEY, require_key};
+use microcluster_client::internal::key_headers::{KEY, LOCK_GROUP, REQUIRE_KEY, require_key};
+use microcluster_client::internal::{PeerCall, QueryString};
 
 use super::exchange::Call;
+use crate::api::context::RequestContext;
 use crate::api::forwarding::proxy::is_forwarded;
 use crate::api::rare_headers;
 use crate::api::route::{Placement, Tracking};
 use crate::api::tracking::key::RequestKey;
+use crate::api::tracking::locks::HeldLocks;
 use crate::error::Error;
+use crate::mistakes::warn_once;
 
 /// Whether a request still needs its member.
 #[derive(PartialEq, Eq)]
@@ -18,25 +22,57 @@ pub(super) enum Identified {
 }
 
 pub(super) async fn identify(call: &mut Call) -> Result<Identified, Error> {
-    if call.route.tracking != Tracking::None {
+    if rare_headers::contains(call.request.headers(), &LOCK_GROUP) {
+        inherit_locks(call)?;
+    }
+    if call.route.tracking.has_records() {
         return Box::pin(read_key(call)).await;
     }
-    if call.request.method().is_safe() || !rare_headers::contains(call.request.headers(), &REQUIRE_KEY) {
+    let Call { route, request, .. } = call;
+    if request.method().is_safe() || route.is_idempotent {
         return Ok(Identified::MayRun);
     }
-    Err(match is_forwarded(&call.request) {
+    let has_key = || rare_headers::contains(request.headers(), &KEY);
+    if !rare_headers::contains(request.headers(), &REQUIRE_KEY) {
+        if !route.is_core() && has_key() {
+            warn_once(format!(
+                "a request to {} has an Idempotency-Key, which that route ignores, so a repetition runs again; give \
+                 the route `tracked()`, the extractor `Once` or `idempotent()`",
+                route.path
+            ));
+        }
+        return Ok(Identified::MayRun);
+    }
+    if route.tracking == Tracking::Sql {
+        return if has_key() { Ok(Identified::MayRun) } else { Err(key_missing()) };
+    }
+    Err(match is_forwarded(request) {
         true => Error::unavailable("the member that has to run the request does not track this route yet; upgrade it"),
         false => Error::bad_request(
             "this route is not tracked, so a repetition could run twice; send a plain request, or give the route \
-             `tracked()` or the extractor `Once`",
+             `tracked()`, the extractor `Once` or `idempotent()`",
         ),
     })
+}
+
+/// A handler passes its caller's locks on. A tracked one does so once it has added its own.
+fn inherit_locks(Call { route, request, .. }: &mut Call) -> Result<(), Error> {
+    let context = RequestContext::of(request.extensions())?.clone();
+    let locks = HeldLocks::of_caller(&context, request.headers_mut());
+    if locks.has_names() && !route.tracking.is_tracked() {
+        locks.pass_on(&context);
+    }
+    Ok(())
+}
+
+fn key_missing() -> Error {
+    Error::bad_request(format!("a request with {REQUIRE_KEY} needs an Idempotency-Key"))
 }
 
 async fn read_key(Call { route, state, request, .. }: &mut Call) -> Result<Identified, Error> {
     let mut key = RequestKey::read(route, request).await?;
     if key.key.is_none() && request.headers().contains_key(REQUIRE_KEY) && !is_forwarded(request) {
-        return Err(Error::bad_request(format!("a request with {REQUIRE_KEY} needs an Idempotency-Key")));
+        return Err(key_missing());
     }
     if key.key.is_some() || route.tracking.lock().is_some() {
         // The member that this one forwards to may run another release.
@@ -47,6 +83,13 @@ async fn read_key(Call { route, state, request, .. }: &mut Call) -> Result<Ident
         Placement::Target => request.uri().query().is_some() && !is_forwarded(request),
         Placement::Leader(_) => !is_forwarded(request),
     };
+    let is_for_receiver = match route.placement {
+        Placement::Here => true,
+        Placement::Target => QueryString::of(request.uri()).value("target").is_none(),
+        Placement::Leader(_) => false,
+    };
+    key.is_for_each_member =
+        is_for_receiver && !is_forwarded(request) && PeerCall::of(request.headers()) == Some(PeerCall::FanOut);
     key.is_repetition =
         may_be_forwarded && route.tracking != Tracking::InTransaction && key.find(state).await?.is_some();
     let identified = if key.is_repetition { Identified::Repetition } else { Identified::MayRun };

@@ -11,7 +11,8 @@ use tokio::sync::Notify;
 use crate::aligned_timers::due;
 use crate::api::request_scope::RequestScope;
 use crate::cluster::Node;
-use crate::cluster::request_records::{self, Ending, Reply};
+use crate::cluster::request_records::{self, Ending};
+use crate::config::OperationLimits;
 use crate::db::{self, AsInternal, Consistency, Level, QueryResult, periodic};
 use crate::error::Chain;
 use crate::state::State;
@@ -90,9 +91,9 @@ impl Execution<'_> {
         self.unrecorded = Some(Ending::Interrupted("its handler timed out or panicked"));
     }
 
-    /// Stores the response. If that fails, it is stored later, and the client can already have it.
-    pub async fn finish(mut self, state: &State, reply: Reply) -> Result<(), Abandoned> {
-        let close = request_records::close(self.run, self.unrecorded.insert(Ending::Responded(reply)));
+    /// Stores the outcome. If that fails, it is stored later, and the client can already have it.
+    pub async fn finish(mut self, state: &State, ending: Ending) -> Result<(), Abandoned> {
+        let close = request_records::close(self.run, self.unrecorded.insert(ending));
         let Ok(node) = state.node() else { return Ok(()) };
         // The caller may have lost its access by now.
         match RequestScope::default().enter(node.system_db.batch(close)).await {
@@ -136,11 +137,16 @@ pub(crate) async fn close_records(state: State, node: Arc<Node>, task: Arc<Task>
     }
 }
 
+/// The longest time for which a record outlasts its expiry.
+pub(super) fn expiry_interval(limits: OperationLimits) -> Duration {
+    EXPIRY_INTERVAL.min(limits.retention)
+}
+
 /// Deletes expired records while this member leads.
 pub(crate) async fn expire_records(state: State, node: Arc<Node>, task: Arc<Task>) {
     let database = &node.system_db;
     loop {
-        due(EXPIRY_INTERVAL.min(state.settings().operation_limits.retention)).await;
+        due(expiry_interval(state.settings().operation_limits)).await;
         let expire = async {
             while database.status().is_leader()
                 && database.internal().has_version(Level::TRACKED_REQUESTS)

@@ -3,20 +3,19 @@
 use std::sync::Arc;
 
 use axum::extract::Request;
-use http::HeaderMap;
-use microcluster_client::internal::key_headers::KEY;
 use sha2::{Digest, Sha256};
 
+use super::canonical_json;
 use super::owner::{self, AcceptedName};
 use crate::api::context::RequestContext;
+use crate::api::idempotency_key::KeySyntax;
 use crate::api::limits::body_limits;
 use crate::api::route::{Route, Tracking};
-use crate::cluster::request_records::{self, KeyRecord, NewRecord};
+use crate::cluster::request_records::{self, Digests, KeyRecord, NewRecord};
 use crate::db::{AsInternal, Consistency, Level};
 use crate::error::Error;
 use crate::state::State;
 
-const KEY_BYTES_MAX: usize = 255;
 /// The longest path in a record, in characters.
 const PATH_MAX: usize = 256;
 
@@ -29,12 +28,22 @@ pub(in crate::api) struct RequestKey {
     pub(super) owner: Option<String>,
     /// The request has not been placed, because its key has a record. So it must not start on this member.
     pub is_repetition: bool,
+    /// The request is a call of a fan-out, so its caller expects this very member to run it.
+    pub is_for_each_member: bool,
+}
+
+/// A request that needs a record, or repeats one that has it.
+pub(super) struct RecordedRequest {
+    pub key: RequestKey,
+    pub context: RequestContext,
+    pub record: NewRecord,
 }
 
 impl RequestKey {
     /// Fails if the key or the route's lock cannot be honoured.
     pub async fn read(route: &Arc<Route>, request: &mut Request) -> Result<RequestKey, Error> {
-        let (key, accepted) = (parse(request.headers())?, request.extensions().get::<AcceptedName>().copied());
+        let key = KeySyntax::Opaque.parse(request.headers())?.map(|key| key.name);
+        let accepted = request.extensions().get::<AcceptedName>().copied();
         let context = RequestContext::of(request.extensions())?;
         let database = context.state.node()?.system_db.clone();
         let has_level = || database.internal().has_version(Level::TRACKED_REQUESTS);
@@ -53,7 +62,7 @@ impl RequestKey {
                 "only an authenticated caller can use an Idempotency-Key; send a credential, or omit the header",
             ));
         }
-        Ok(RequestKey { route: Arc::clone(route), key, owner, is_repetition: false })
+        Ok(RequestKey { route: Arc::clone(route), key, owner, is_repetition: false, is_for_each_member: false })
     }
 
     pub(super) fn take(request: &mut Request) -> Result<RequestKey, Error> {
@@ -69,17 +78,18 @@ impl RequestKey {
     }
 
     /// Reads the body, and puts it back. An upload that fails therefore leaves no record, and a slow one holds no lock.
-    pub(super) async fn new_record(&self, request: &mut Request) -> Result<Option<NewRecord>, Error> {
+    pub(super) async fn recorded(self, request: &mut Request) -> Result<Option<RecordedRequest>, Error> {
         let Some(owner) = self.owner.clone() else { return Ok(None) };
         let context = RequestContext::of(request.extensions())?.clone();
         let body = body_limits::read(&context, std::mem::take(request.body_mut())).await?;
         let (method, path, query) = (request.method(), request.uri().path(), request.uri().query().unwrap_or_default());
-        let digest = Sha256::new().chain_update(format!("{method} {path}?{query}\n")).chain_update(&body).finalize();
-        let node = context.state.node()?;
+        let (target, node) = (Sha256::new().chain_update(format!("{method} {path}?{query}\n")), context.state.node()?);
+        let is_compared = self.key.is_some() && node.system_db.internal().has_version(Level::RESTORED_RECORDS);
+        let canonical = is_compared.then(|| canonical_json::digest(target.clone(), request.headers(), &body)).flatten();
         let record = NewRecord {
             owner,
             key: self.key.clone(),
-            digest: digest.to_vec(),
+            digests: Digests { of_bytes: target.chain_update(&body).finalize().to_vec(), canonical },
             caller: owner::describe(&context),
             request: format!("{method} {path:.PATH_MAX$}"),
             member: node.id,
@@ -90,21 +100,6 @@ impl RequestKey {
             limits: context.state.settings().operation_limits,
         };
         *request.body_mut() = body.into();
-        Ok(Some(record))
+        Ok(Some(RecordedRequest { key: self, context, record }))
     }
-}
-
-fn parse(headers: &HeaderMap) -> Result<Option<String>, Error> {
-    let mut values = headers.get_all(KEY).iter();
-    let Some(value) = values.next() else { return Ok(None) };
-    let text = value.to_str().unwrap_or_default();
-    // The IETF draft puts the key in quotes.
-    let key = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(text);
-    let is_valid = (1..=KEY_BYTES_MAX).contains(&key.len()) && key.bytes().all(|byte| byte.is_ascii_graphic());
-    if !is_valid || values.next().is_some() {
-        return Err(Error::bad_request(format!(
-            "send one Idempotency-Key of 1 to {KEY_BYTES_MAX} ASCII characters without spaces, such as a UUID"
-        )));
-    }
-    Ok(Some(key.to_owned()))
 }

@@ -1,11 +1,10 @@
 //! Short writes that take effect exactly once, because their record is a part of their transaction.
 
-use std::any::type_name;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use axum::extract::{FromRequestParts, Request};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
 use http::StatusCode;
 use http::request::Parts;
@@ -13,13 +12,15 @@ use microcluster_client::Envelope;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::key::RequestKey;
-use super::replay::{self, StoredHead, StoredResponse};
+use super::key::{RecordedRequest, RequestKey};
+use super::replay::{self, Provenance, StoredHead, StoredResponse};
 use crate::api::route::Handler;
-use crate::cluster::request_records::{NewRecord, Reply};
+use crate::api::unknown_outcome;
+use crate::cluster::request_records::{Certainty, NewRecord, Obstacle, RecordState, Reply};
 use crate::config::OperationLimits;
 use crate::db::{Database, Transaction, TransactionBehavior};
 use crate::error::{Error, Result};
+use crate::mistakes::warn_once;
 use crate::state::State;
 
 /// An extractor for a transaction that takes effect exactly once, however often a client repeats the request with the
@@ -41,6 +42,8 @@ use crate::state::State;
 /// would change. For other effects, use [`Action::tracked`](crate::Action::tracked) instead.
 #[doc(alias("idempotency", "exactly_once"))]
 #[must_use]
+// For `takes_once`.
+#[repr(align(512))]
 pub struct Once {
     database: Database,
     request: KeyedWrite,
@@ -51,9 +54,9 @@ pub struct Once {
 struct KeyedWrite(Option<Arc<PendingRecord>>);
 
 struct PendingRecord {
-    record: NewRecord,
-    /// The operation's ID, and whether an earlier request has run it.
-    outcome: OnceLock<(u64, bool)>,
+    request: RecordedRequest,
+    /// Set once the key has a record. With it, whether a restore has undone the write.
+    outcome: OnceLock<(Provenance, Option<Certainty>)>,
 }
 
 /// Returns its result in an envelope.
@@ -72,7 +75,8 @@ impl Once {
     /// # Errors
     /// The closure's error, which rolls back its writes. One with a 4xx status other than 408 and 429 is stored like a
     /// result. Also 422 if the key belongs to another request, 429 if the caller has too many records, and 500 if the
-    /// result exceeds 64 KiB as JSON.
+    /// result exceeds 64 KiB as JSON. After a restore, 409 if it has undone the earlier request's write, and 500 if it
+    /// may have; the client then gets this error whatever the handler returns.
     pub async fn transaction<T, F>(self, body: F) -> Result<T>
     where
         T: Serialize + DeserializeOwned + Send + 'static,
@@ -87,59 +91,102 @@ impl Once {
     }
 
     fn run(self, closure: Closure) -> BoxFuture<'static, Result<Vec<u8>>> {
+        let (Once { database, request }, behavior) = (self, TransactionBehavior::Immediate);
         Box::pin(async move {
-            let (database, behavior) = (self.database, TransactionBehavior::Immediate);
-            let Some(pending) = self.request.0 else {
+            let Some(pending) = request.0 else {
                 return database.transaction_with_behavior(behavior, closure).await;
             };
             let shared = Arc::clone(&pending);
-            let recorded = database.transaction_with_behavior(behavior, move |tx| record(tx, &shared.record, &closure));
-            let (outcome, result) = recorded.await?;
-            pending.outcome.get_or_init(|| outcome);
-            result
+            let body = move |tx: &Transaction<'_>| record(tx, &shared.request.record, &closure);
+            match database.transaction_with_behavior(behavior, body).await? {
+                Recorded::New(provenance, result) => {
+                    pending.outcome.get_or_init(|| (provenance, None));
+                    result
+                }
+                Recorded::Rejected(obstacle) => pending.replay(*obstacle).await,
+            }
         })
     }
 }
 
-/// Whether [`Once`] is among a handler's extractors `T`.
+impl PendingRecord {
+    async fn replay(&self, obstacle: Obstacle) -> Result<Vec<u8>> {
+        let earlier = self.request.earlier(obstacle).await?;
+        let undone = if let RecordState::Undone(certainty) = earlier.state { Some(certainty) } else { None };
+        self.outcome.get_or_init(|| (Provenance::of_replay(&earlier), undone));
+        let StoredResponse { status, head, body } = StoredResponse::of(earlier)?;
+        if status.is_success() {
+            Ok(body)
+        } else {
+            Err(Error::new(status, head.error.unwrap_or_else(|| status.to_string())))
+        }
+    }
+}
+
+/// Whether [`Once`] is among a handler's extractors, which `T` has as a tuple.
+///
+/// The language guarantees that a type is aligned at least like each of its fields, and no other extractor needs the
+/// alignment of `Once`. So this also finds it inside a `Result` or an application's own extractor. A trait for such
+/// tuples would not, and its bound would break the callers that are generic over axum's `Handler`.
 pub(crate) fn takes_once<H: axum::handler::Handler<T, State>, T>(_handler: &H) -> bool {
-    type_name::<T>().contains(type_name::<Once>())
+    align_of::<T>() >= align_of::<Once>()
 }
 
 pub(super) async fn run(handler: Handler, mut request: Request, state: State) -> Result<Response> {
-    let record = RequestKey::take(&mut request)?.new_record(&mut request).await?;
-    let pending = record.map(|record| Arc::new(PendingRecord { record, outcome: OnceLock::new() }));
+    let recorded = RequestKey::take(&mut request)?.recorded(&mut request).await?;
+    let pending = recorded.map(|request| Arc::new(PendingRecord { request, outcome: OnceLock::new() }));
     request.extensions_mut().insert(KeyedWrite(pending.clone()));
+    let Some(pending) = pending else { return Ok(handler(request, state).await) };
+    let RecordedRequest { key, context, .. } = &pending.request;
+    let commits = || context.calls.as_ref().map_or(0, |calls| calls.commits());
+    let commits_before = commits();
     let response = handler(request, state).await;
-    // If a step after the transaction has failed for now, the client should repeat the request.
-    Ok(match pending.and_then(|pending| pending.outcome.get().copied()).filter(|_| is_final(response.status())) {
-        Some((id, is_replayed)) => replay::marked(response, id, is_replayed),
-        None => response,
+    let outcome = pending.outcome.get();
+    let own_commits = outcome.is_some_and(|(provenance, _)| !provenance.is_replayed);
+    if commits() > commits_before + u32::from(own_commits) {
+        warn_once(format!(
+            "a handler of {} has written outside its `Once`, so a repetition of the request writes again; move all \
+             writes into the closure of `once.transaction`, or use `tracked()` instead",
+            key.route.path
+        ));
+    }
+    let is_stopped = |status| context.revocation.as_ref().is_some_and(|access| access.interruption(status).is_some());
+    Ok(match (outcome, response.status()) {
+        (Some((provenance, Some(certainty))), _) => {
+            provenance.mark(replay::undone(provenance.id, *certainty).into_response())
+        }
+        // A step after the commit has lost the caller's access. A 400 or a 401 would hide the commit.
+        (Some(_), status) if !status.is_success() && is_stopped(status) => {
+            unknown_outcome::instead_of(response, key.route.errors.is_some()).await
+        }
+        // If a step after the transaction has failed for now, the client should repeat the request.
+        (Some((provenance, None)), status) if is_final(status) => provenance.mark(response),
+        _ => response,
     })
 }
 
-/// The value for [`PendingRecord::outcome`], and the closure's result.
-type Recorded = ((u64, bool), Result<Vec<u8>>);
+/// What the transaction of a request with a key has done.
+enum Recorded {
+    /// It has run the closure, and stored this result.
+    New(Provenance, Result<Vec<u8>>),
+    Rejected(Box<Obstacle>),
+}
 
 fn record(tx: &Transaction<'_>, new: &NewRecord, closure: &Closure) -> Result<Recorded> {
     let vacancy = match new.admit(tx)? {
         Ok(vacancy) => vacancy,
-        Err(obstacle) => {
-            let earlier = replay::earlier(*obstacle, new, false)?;
-            let (id, StoredResponse { status, head, body }) = (earlier.record.id, StoredResponse::of(earlier)?);
-            let error = || Error::new(status, head.error.unwrap_or_else(|| status.to_string()));
-            return Ok(((id, true), if status.is_success() { Ok(body) } else { Err(error()) }));
-        }
+        Err(obstacle) => return Ok(Recorded::Rejected(obstacle)),
     };
-    let (id, savepoint) = (vacancy.id, tx.savepoint()?);
+    let savepoint = tx.savepoint()?;
     let result = match closure(tx) {
         Ok(json) => savepoint.commit().map(|()| Ok(json))?,
         // Without a record, a delayed attempt could succeed after the client has seen this rejection.
         Err(error) if is_final(error.status()) && savepoint.rollback().is_ok() => Err(error),
         Err(error) => return Err(error),
     };
+    let provenance = Provenance { id: vacancy.id, member: vacancy.member.clone(), is_replayed: false };
     new.insert(tx, vacancy, Some(&reply(&result)?))?;
-    Ok(((id, false), result))
+    Ok(Recorded::New(provenance, result))
 }
 
 fn reply(result: &Result<Vec<u8>>) -> Result<Reply> {
@@ -187,5 +234,30 @@ impl FromRequestParts<State> for Once {
 impl fmt::Debug for Once {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Once").field("has_key", &self.request.0.is_some()).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An application's extractor whose name starts like that of the SDK's.
+    struct OnceADay;
+
+    impl FromRequestParts<State> for OnceADay {
+        type Rejection = Error;
+
+        async fn from_request_parts(_: &mut Parts, _: &State) -> Result<OnceADay> {
+            Ok(OnceADay)
+        }
+    }
+
+    #[test]
+    fn the_extractor_is_found_wherever_a_handler_has_it() {
+        assert!(takes_once(&async |_: Once| ()));
+        assert!(takes_once(&async |_: State, _: Result<Once>, _: Request| ()));
+        assert!(takes_once(&async |_: (State, Once), _: String| ()));
+        assert!(!takes_once(&async |_: OnceADay, _: State, _: Request| ()));
+        assert!(!takes_once(&async || ()));
     }
 }

@@ -7,11 +7,11 @@ use axum::response::Response;
 use http::header::{CONTENT_LENGTH, DATE};
 use http::response::Parts;
 use http::{HeaderName, HeaderValue, StatusCode};
-use microcluster_client::OperationRecord;
-use microcluster_client::internal::key_headers::{OPERATION, REPLAYED};
+use microcluster_client::internal::key_headers::{EXECUTED_BY, OPERATION, OUTCOME, REPLAYED};
+use microcluster_client::{OperationRecord, Outcome};
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::request_records::{KeyRecord, NewRecord, Obstacle, Reply};
+use crate::cluster::request_records::{Certainty, KeyRecord, RecordState, Reply};
 use crate::config::OperationLimits;
 use crate::error::Error;
 
@@ -35,7 +35,8 @@ pub(super) struct StoredResponse {
 
 impl StoredResponse {
     pub fn new(head: &Parts, body: &[u8]) -> StoredResponse {
-        let headers = head.headers.iter().filter(|(name, _)| ![CONTENT_LENGTH, DATE, OPERATION].contains(name));
+        let headers =
+            head.headers.iter().filter(|(name, _)| ![CONTENT_LENGTH, DATE, OPERATION, EXECUTED_BY].contains(name));
         let text = |value: &HeaderValue| value.as_bytes().iter().copied().map(char::from).collect();
         let stored = StoredHead {
             headers: headers.map(|(name, value)| (name.to_string(), text(value))).collect(),
@@ -52,11 +53,16 @@ impl StoredResponse {
     }
 
     /// Fails unless the record has a whole response.
-    pub fn of(KeyRecord { record, reply, .. }: KeyRecord) -> Result<StoredResponse, Error> {
-        let OperationRecord { id, member, cause, .. } = &record;
-        let Some(Reply { status, content }) = reply else {
-            let running = || Error::timeout(format!("operation {id} is still running on {member}; repeat the request"));
-            return Err(cause.as_ref().map_or_else(running, |cause| interrupted(*id, member, cause)));
+    pub fn of(
+        KeyRecord { record: OperationRecord { id, member, .. }, state, .. }: KeyRecord,
+    ) -> Result<StoredResponse, Error> {
+        let Reply { status, content } = match state {
+            RecordState::Finished(reply) => reply,
+            RecordState::Running => {
+                return Err(Error::timeout(format!("operation {id} is still running on {member}; repeat the request")));
+            }
+            RecordState::Interrupted(cause) => return Err(interrupted(id, &member, &cause)),
+            RecordState::Undone(certainty) => return Err(undone(id, certainty)),
         };
         // The status alone would look like a response with an empty result.
         let (head, body) = content.ok_or_else(|| {
@@ -64,7 +70,7 @@ impl StoredResponse {
                 "operation {id} has finished with the status {status}, but its response was a stream or too large to \
                  be stored; it does not run again"
             );
-            Error::new(StatusCode::GONE, message)
+            Error::new(StatusCode::GONE, message).with_outcome(Outcome::FinishedWithoutBody)
         })?;
         let status = StatusCode::from_u16(status).map_err(Error::hidden)?;
         Ok(StoredResponse { status, head: serde_json::from_str(&head)?, body })
@@ -85,50 +91,55 @@ impl StoredResponse {
     }
 }
 
-/// Tells the client that this response is the operation's outcome.
-pub(super) fn marked(mut response: Response, id: u64, is_replayed: bool) -> Response {
-    response.headers_mut().insert(OPERATION, id.into());
-    if is_replayed {
-        response.headers_mut().insert(REPLAYED, HeaderValue::from_static("true"));
+/// The record whose outcome a response is.
+pub(super) struct Provenance {
+    pub id: u64,
+    pub member: String,
+    pub is_replayed: bool,
+}
+
+impl Provenance {
+    pub fn of_replay(KeyRecord { record, .. }: &KeyRecord) -> Provenance {
+        Provenance { id: record.id, member: record.member.clone(), is_replayed: true }
     }
-    response
+
+    /// Tells the client that this response is final. It keeps an outcome that it states already, as an error of this
+    /// module does, or a response that the handler has relayed from another member.
+    pub fn mark(&self, mut response: Response) -> Response {
+        let headers = response.headers_mut();
+        headers.insert(OPERATION, self.id.into());
+        headers.entry(OUTCOME).or_insert(Outcome::Finished.into());
+        if let Ok(member) = HeaderValue::try_from(&self.member) {
+            headers.insert(EXECUTED_BY, member);
+        }
+        if self.is_replayed {
+            headers.insert(REPLAYED, HeaderValue::from_static("true"));
+        }
+        response
+    }
 }
 
 pub(super) fn interrupted(id: u64, member: &str, cause: &str) -> Error {
-    Error::internal(format!(
+    let message = format!(
         "operation {id} was interrupted on {member}, because {cause}; it may have done any part of its work, so check \
          that before you send it with a new key"
-    ))
+    );
+    Error::internal(message).with_outcome(Outcome::Interrupted)
 }
 
-/// The earlier record of the same request. Any other obstacle is an error.
-pub(super) fn earlier(obstacle: Obstacle, new: &NewRecord, sees_all: bool) -> Result<KeyRecord, Error> {
-    Err(match obstacle {
-        Obstacle::Known(known) if known.digest == new.digest => return Ok(known),
-        Obstacle::Known(KeyRecord { record: OperationRecord { id, request, .. }, .. }) => Error::new(
-            StatusCode::UNPROCESSABLE_ENTITY,
-            format!(
-                "this Idempotency-Key belongs to operation {id} ({request}), which has another method, path, query or \
-                 body; use a new key for each request"
-            ),
-        ),
-        Obstacle::Locked { holder: OperationRecord { id, lock, member, request, caller, started_at, .. }, owner } => {
-            let is_own = owner == new.owner && owner != super::owner::ANONYMOUS;
-            let details = if sees_all || is_own { format!(" ({request} from {caller})") } else { String::new() };
-            Error::conflict(format!(
-                "the lock {:?} is held by operation {id}{details}, on {member} since {started_at}; try again when it \
-                 has finished, or see `microctl operations`",
-                lock.unwrap_or_default()
-            ))
-        }
-        Obstacle::Full => {
-            let OperationLimits { records, bytes, retention } = new.limits;
-            Error::throttled(format!(
-                "this caller has reached the limit of {records} recorded operations or {bytes} bytes; each record \
-                 expires after {retention:?}, and the application can raise the limit with `operation_limits`"
-            ))
-            .retry_after(60)
-        }
-        Obstacle::Removed => Error::unavailable("this member is no longer in the cluster; use another member"),
-    })
+/// Neither status is 410, which clients know as a success without its body. A write that may be present gets the status
+/// of an interrupted request.
+pub(super) fn undone(id: u64, certainty: Certainty) -> Error {
+    match certainty {
+        Certainty::Certain => Error::conflict(format!(
+            "operation {id} was committed, and then undone by a restore; it does not run again, so send it with a new \
+             key if you still need it"
+        ))
+        .with_outcome(Outcome::Undone),
+        Certainty::Possible => Error::internal(format!(
+            "operation {id} was committed, and then possibly undone by a restore; it does not run again, so check for \
+             its write before you send it with a new key"
+        ))
+        .with_outcome(Outcome::PossiblyUndone),
+    }
 }

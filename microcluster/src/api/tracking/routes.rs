@@ -2,7 +2,7 @@
 
 use http::Method;
 
-use crate::api::route::{Route, Tracking};
+use crate::api::route::Route;
 
 /// For each path of the application next to the Core API, the methods that honour keys.
 #[derive(Default)]
@@ -10,7 +10,7 @@ pub(crate) struct KeyedRoutes(matchit::Router<Vec<Method>>);
 
 impl KeyedRoutes {
     pub fn new(routes: &[Route]) -> KeyedRoutes {
-        let keyed: Vec<_> = routes.iter().filter(|route| route.tracking != Tracking::None).collect();
+        let keyed: Vec<_> = routes.iter().filter(|route| route.tracking.has_records()).collect();
         let mut paths = matchit::Router::new();
         for Route { path, .. } in routes {
             let methods = keyed.iter().filter(|route| route.path == *path).filter_map(|route| route.method.clone());

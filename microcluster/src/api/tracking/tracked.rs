@@ -1,57 +1,57 @@
 //! A tracked request: one commit claims its key and its lock before the handler starts, and another stores the
 //! response.
 
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{HttpBody, to_bytes};
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
-use microcluster_client::OperationState;
+use futures_util::FutureExt;
 use microcluster_client::internal::key_headers::{KEY, LOCK_GROUP, RECOVERY, REQUIRE_KEY};
 use microcluster_client::internal::{CallScope, Effect};
+use microcluster_client::{OperationState, Outcome};
 
 use super::executions::Execution;
-use super::key::RequestKey;
-use super::owner;
-use super::replay::{self, StoredResponse};
-use crate::api::caller::Caller;
+use super::key::{RecordedRequest, RequestKey};
+use super::locks::HeldLocks;
+use super::replay::{self, Provenance, StoredResponse};
 use crate::api::context::RequestContext;
 use crate::api::disconnect::Disconnect;
 use crate::api::route::Handler;
 use crate::api::unknown_outcome;
-use crate::cluster::request_records::{self, KeyRecord, NewRecord, Obstacle, Reply};
+use crate::cluster::request_records::{self, Ending, KeyRecord, NewRecord, Obstacle, Reply};
 use crate::config::OperationLimits;
-use crate::db::{self, TransactionBehavior};
+use crate::db::{self, AsInternal, Level, TransactionBehavior};
 use crate::error::{Error, Result};
 use crate::state::State;
+use crate::tasks::panic_message;
 
 /// How often a waiting repetition checks that its member still has a quorum.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The shortest time between two of its reads, while other records change.
 const READ_PAUSE: Duration = Duration::from_millis(20);
 
-struct TrackedRequest {
-    key: RequestKey,
-    context: RequestContext,
-    record: NewRecord,
-}
-
 pub(super) async fn run(handler: Handler, mut request: Request, state: State) -> Result<Response> {
-    let (key, context) = (RequestKey::take(&mut request)?, RequestContext::of(request.extensions())?.clone());
-    let Some(mut record) = key.new_record(&mut request).await? else {
-        let _listed = state.components().running_handlers.enter(&key.route, &request);
+    let key = RequestKey::take(&mut request)?;
+    let route = Arc::clone(&key.route);
+    let Some(mut tracked) = key.recorded(&mut request).await? else {
+        let _listed = state.components().running_handlers.enter(&route, &request);
         return Ok(handler(request, state.clone()).await);
     };
-    let group = request.headers().get(LOCK_GROUP).filter(|_| matches!(context.connected(), Caller::Member(_)));
-    let group = group.and_then(|group| group.to_str().ok()?.parse().ok()).unwrap_or_else(rand::random);
-    record.lock = key.route.tracking.lock().map(|lock| (lock.to_owned(), group));
-    let tracked = TrackedRequest { key, context, record };
+    let mut locks = HeldLocks::of_caller(&tracked.context, request.headers_mut());
+    let all_read_names = state.node()?.system_db.internal().has_version(Level::NAMED_LOCKS);
+    tracked.record.lock = route.tracking.lock().map(|lock| locks.claim(lock, all_read_names));
     let obstacle = if tracked.key.is_repetition {
         Obstacle::Known(tracked.key.find(&state).await?.ok_or_else(never_started)?)
     } else {
         let execution = state.components().executions.begin();
         match tracked.claim(&execution).await? {
-            Ok(id) => return Ok(tracked.execute(id, group, execution, handler, request).await),
+            Ok(id) => {
+                locks.pass_on(&tracked.context);
+                return Ok(tracked.execute(id, execution, handler, request).await);
+            }
             Err(obstacle) => *obstacle,
         }
     };
@@ -59,7 +59,7 @@ pub(super) async fn run(handler: Handler, mut request: Request, state: State) ->
     tracked.replay(obstacle).await
 }
 
-impl TrackedRequest {
+impl RecordedRequest {
     /// After an error the handler never starts, so `executions` deletes a record that was committed nevertheless.
     async fn claim(&self, execution: &Execution<'_>) -> Result<Result<u64, Box<Obstacle>>> {
         let record = NewRecord { process: execution.process(), run: execution.run, ..self.record.clone() };
@@ -83,20 +83,9 @@ impl TrackedRequest {
         })
     }
 
-    async fn execute(
-        &self,
-        id: u64,
-        group: i64,
-        mut execution: Execution<'_>,
-        handler: Handler,
-        mut request: Request,
-    ) -> Response {
+    async fn execute(&self, id: u64, mut execution: Execution<'_>, handler: Handler, mut request: Request) -> Response {
         let (state, route) = (&self.context.state, &self.key.route);
         let member = state.name().map(|name| name.to_string()).unwrap_or_default();
-        let calls = self.context.calls.as_ref();
-        if let Some(calls) = calls {
-            calls.lock_group.get_or_init(|| group.into());
-        }
         // A handler that passes its request on would wait for its own record.
         for name in [KEY, REQUIRE_KEY, RECOVERY, LOCK_GROUP] {
             request.headers_mut().remove(name);
@@ -109,17 +98,38 @@ impl TrackedRequest {
         }
         let _listed = state.components().running_handlers.enter(route, &request);
         execution.start();
-        let mut response = fence.scope(handler(request, fenced)).await;
-        if let Some(calls) = calls
-            && calls.is_misreported_by(response.status()).await
-        {
-            response = unknown_outcome::instead_of(response, route.errors.is_some()).await;
+        // A panic drops all that the handler held, so no half-changed value remains.
+        let returned = AssertUnwindSafe(fence.scope(async { handler(request, fenced).await })).catch_unwind().await;
+        let interrupted = |cause| replay::interrupted(id, &member, cause);
+        let (mut response, ending) = match returned {
+            Ok(response) => match self.context.revocation.as_ref().and_then(|it| it.interruption(response.status())) {
+                Some(cause) => (interrupted(cause).into_response(), Ending::Interrupted(cause)),
+                None => {
+                    let (response, reply) = self.to_reply(self.settled(response).await).await;
+                    (response, Ending::Responded(reply))
+                }
+            },
+            Err(panic) => {
+                let (panic, cause) = (panic_message(&*panic), "its handler panicked");
+                tracing::error!(path = &*route.path, panic, "a handler panicked");
+                (interrupted(cause).caused_by(panic.to_owned()).into_response(), Ending::Interrupted(cause))
+            }
+        };
+        if execution.finish(state, ending).await.is_err() {
+            response = interrupted("an admin abandoned it, or removed the member").into_response();
         }
-        let (mut response, reply) = self.to_reply(response).await;
-        if execution.finish(state, reply).await.is_err() {
-            response = replay::interrupted(id, &member, "an admin abandoned it, or removed the member").into_response();
+        Provenance { id, member, is_replayed: false }.mark(response)
+    }
+
+    /// The stored status must not invite a repetition.
+    async fn settled(&self, response: Response) -> Response {
+        let status = response.status();
+        match &self.context.calls {
+            Some(calls) if calls.is_misreported_by(status).await => {
+                unknown_outcome::instead_of(response, self.key.route.errors.is_some()).await
+            }
+            _ => response,
         }
-        replay::marked(response, id, false)
     }
 
     async fn to_reply(&self, response: Response) -> (Response, Reply) {
@@ -136,13 +146,14 @@ impl TrackedRequest {
             }
             Err(cause) => {
                 let message = format!("the request has finished with {}, but its response has failed", head.status);
-                (Error::internal(message).caused_by(cause).into_response(), only_status)
+                let error = Error::internal(message).caused_by(cause).with_outcome(Outcome::FinishedWithoutBody);
+                (error.into_response(), only_status)
             }
         }
     }
 
     async fn replay(&self, obstacle: Obstacle) -> Result<Response> {
-        let mut earlier = replay::earlier(obstacle, &self.record, owner::sees_all(&self.context.caller()))?;
+        let mut earlier = self.earlier(obstacle).await?;
         let (id, access) = (earlier.record.id, self.context.revocation()?);
         // From here on, no error may say that the request was not executed.
         let effect = Effect::begin_in(self.context.calls.clone());
@@ -162,8 +173,8 @@ impl TrackedRequest {
         }
         // A layer may have moved this request out of the scope in which reads confirm its access.
         access.confirm().await?;
-        let response = StoredResponse::of(earlier).and_then(StoredResponse::into_response);
-        Ok(replay::marked(response.into_response(), id, true))
+        let provenance = Provenance::of_replay(&earlier);
+        Ok(provenance.mark(StoredResponse::of(earlier).and_then(StoredResponse::into_response).into_response()))
     }
 
     /// Waits until the record has an outcome. `None` if it is deleted instead.
@@ -171,9 +182,11 @@ impl TrackedRequest {
         let state = &self.context.state;
         let mut changes = state.node()?.system_db.watch([request_records::TABLE]);
         loop {
-            let found = self.key.find(state).await?.filter(|found| found.record.id == id);
-            if found.as_ref().is_none_or(|found| found.record.state != OperationState::Running) {
-                return found.map(|it| replay::earlier(Obstacle::Known(it), &self.record, false)).transpose();
+            let Some(found) = self.key.find(state).await?.filter(|found| found.record.id == id) else {
+                return Ok(None);
+            };
+            if found.record.state != OperationState::Running {
+                return self.earlier(Obstacle::Known(found)).await.map(Some);
             }
             tokio::time::sleep(READ_PAUSE).await;
             tokio::time::timeout(RECHECK_INTERVAL, changes.changed()).await.unwrap_or(Ok(0))?;

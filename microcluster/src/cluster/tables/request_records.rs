@@ -1,18 +1,20 @@
 //! `core_cluster_operations`: the records of tracked requests, and of writes with an idempotency key.
 //!
-//! A record is running until it has `ended_at`. It then has either a `status`, or the `cause` of its interruption. It
-//! is *open* until it has `expires_at`: its handler may be alive, also after an admin has abandoned it, and so the
-//! record must stay as that handler's fence.
+//! [`RecordState`] says how the columns encode a record's state. In any state, a record is *open* until it has
+//! `expires_at`: its handler may be alive, also after an admin has abandoned it, and so the record must stay as that
+//! handler's fence.
 //!
-//! `run` identifies an execution, and `process` the start of the daemon that has it. Records with the same `lock_group`
-//! share their lock. Triggers sum up each owner's records in `core_cluster_operation_usage`. Times are in seconds.
+//! `run` identifies an execution, and `process` the start of the daemon that has it. Both are 0 in the record of a
+//! `Once` write. Records with the same `lock_group` share their lock. Times are in seconds.
+
+pub mod usage;
 
 use microcluster_client::{OperationList, OperationRecord, OperationState, Timestamp};
 use rusqlite::{Connection, OptionalExtension, Row};
 
-use super::columns::time;
+use super::columns::{new_column, time};
 use crate::config::OperationLimits;
-use crate::db::{self, Fence, NodeId, Statement, SystemTables, Transaction};
+use crate::db::{self, Fence, NodeId, Statement, SystemTables, Transaction, Value};
 
 pub const TABLE: &str = "core_cluster_operations";
 /// Counted for a record's numbers and index entries.
@@ -20,14 +22,10 @@ const FIXED_BYTES: usize = 160;
 const RESERVED_BYTES: i64 = OperationLimits::RESPONSE_BYTES_MAX as i64;
 const EXPIRED_PER_WRITE: i64 = 500;
 
+/// Selects all columns, because some exist only from [`Level::RESTORED_RECORDS`](db::Level::RESTORED_RECORDS) on.
 macro_rules! select {
-    ($further:literal, $filter:literal) => {
-        concat!(
-            "SELECT id, key, caller, request, member, lock, status, cause, started_at, coalesce(ended_at, 0)",
-            $further,
-            " FROM core_cluster_operations WHERE ",
-            $filter
-        )
+    ($filter:literal) => {
+        concat!("SELECT * FROM core_cluster_operations WHERE ", $filter)
     };
 }
 
@@ -36,17 +34,32 @@ macro_rules! select {
 pub struct NewRecord {
     pub owner: String,
     pub key: Option<String>,
-    /// Tells a repetition from another request with the same key.
-    pub digest: Vec<u8>,
+    pub digests: Digests,
     pub caller: String,
     pub request: String,
     pub member: NodeId,
-    /// The name and the group.
-    pub lock: Option<(String, i64)>,
+    pub lock: Option<LockClaim>,
     pub process: i64,
     pub run: i64,
     pub now: Timestamp,
     pub limits: OperationLimits,
+}
+
+/// Tells a repetition from another request with the same key.
+#[derive(Clone, Debug)]
+pub struct Digests {
+    pub of_bytes: Vec<u8>,
+    /// `None` unless the body is JSON, and the cluster has the column.
+    pub canonical: Option<Vec<u8>>,
+}
+
+/// The lock that a request needs.
+#[derive(Clone, Debug)]
+pub struct LockClaim {
+    pub name: String,
+    pub group: i64,
+    /// The request's caller holds the lock, so the other holders in the group are no obstacle.
+    pub is_shared: bool,
 }
 
 /// A response as it is stored.
@@ -61,8 +74,28 @@ pub struct Reply {
 #[derive(Debug)]
 pub struct KeyRecord {
     pub record: OperationRecord,
-    pub digest: Vec<u8>,
-    pub reply: Option<Reply>,
+    pub digests: Digests,
+    pub state: RecordState,
+}
+
+/// What is known about a recorded request.
+#[derive(Debug)]
+pub enum RecordState {
+    /// It has neither `status` nor `cause`.
+    Running,
+    /// It has a `status`.
+    Finished(Reply),
+    /// It has this `cause`.
+    Interrupted(String),
+    /// A finished `Once` write with `undone`.
+    Undone(Certainty),
+}
+
+/// Whether the restored tables lack a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Certainty {
+    Certain,
+    Possible,
 }
 
 /// Why a request gets no new record.
@@ -70,14 +103,14 @@ pub struct KeyRecord {
 pub enum Obstacle {
     Known(KeyRecord),
     Locked { holder: OperationRecord, owner: String },
-    Full,
+    Full(usage::Excess),
     Removed,
 }
 
 /// The ID and the member of a record that may be inserted.
 pub struct Vacancy {
     pub id: u64,
-    member: String,
+    pub member: String,
     join: i64,
 }
 
@@ -97,24 +130,23 @@ impl NewRecord {
         {
             return rejected(Obstacle::Known(known));
         }
-        if let Some((lock, group)) = &self.lock {
-            let sql = select!(", owner", "expires_at IS NULL AND ended_at IS NULL AND lock = ?1 AND lock_group <> ?2");
+        if let Some(LockClaim { name, group, is_shared }) = &self.lock {
+            let sql = select!("expires_at IS NULL AND ended_at IS NULL AND lock = ?1 AND lock_group IS NOT ?2");
+            let holders = Statement::new(sql).bind(name).bind(is_shared.then_some(*group));
             let locked = |row: &Row<'_>| Ok(Obstacle::Locked { holder: record(row)?, owner: row.get("owner")? });
-            if let Some(locked) = tables.query_row(&Statement::new(sql).bind(lock).bind(*group), locked)? {
+            if let Some(locked) = tables.query_row(&holders, locked)? {
                 return rejected(locked);
             }
         }
-        let usage = Statement::new("SELECT records, bytes FROM core_cluster_operation_usage WHERE owner = ?1");
-        let usage = tables.query_row(&usage.bind(&self.owner), |row| <(i64, i64)>::try_from(row))?;
-        let (records, bytes) = usage.unwrap_or_default();
-        let bytes = bytes + self.size() + RESERVED_BYTES;
-        if records.cast_unsigned() >= self.limits.records || bytes.cast_unsigned() > self.limits.bytes {
-            return rejected(Obstacle::Full);
+        if let Some(excess) = usage::excess(&tables, &self.owner, self.size(), self.limits)? {
+            return rejected(Obstacle::Full(excess));
         }
-        // The time keeps an ID from being reused after all records have expired.
+        // The time keeps an ID from being reused after the newest record is deleted.
         let sql = "SELECT max((SELECT coalesce(max(id), 0) + 1 FROM core_cluster_operations), ?2), name, \
                    coalesce(join_id, id) FROM core_cluster_members WHERE id = ?1";
-        let query = Statement::new(sql).bind(self.member.cast_signed()).bind(self.now.unix_seconds() * 1000);
+        let since_epoch = Timestamp::from_unix_seconds(0).and_then(|epoch| self.now.since(epoch)).unwrap_or_default();
+        let now_ms = i64::try_from(since_epoch.as_millis()).unwrap_or_default();
+        let query = Statement::new(sql).bind(self.member.cast_signed()).bind(now_ms);
         let vacancy = tables.query_row(&query, |row| {
             Ok(Vacancy { id: row.get::<_, i64>(0)?.cast_unsigned(), member: row.get(1)?, join: row.get(2)? })
         })?;
@@ -123,38 +155,70 @@ impl NewRecord {
 
     /// Inserts the record as the transaction's last write: a finished one with `reply`, or else a running one.
     pub fn insert(&self, tx: &Transaction<'_>, vacancy: Vacancy, reply: Option<&Reply>) -> Result<(), db::Error> {
-        // Without column names, because each log entry has this text.
-        let sql = "INSERT INTO core_cluster_operations VALUES (?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,NULL,?,?,?)";
         let (now, retention) = (self.now.unix_seconds(), self.limits.retention.as_secs().cast_signed());
-        let (lock, group) = self.lock.clone().unzip();
         let (head, body) = reply.and_then(|reply| reply.content.clone()).unzip();
-        let insert = Statement::new(sql)
-            .bind(vacancy.id.cast_signed())
-            .bind(&self.owner)
-            .bind(self.key.as_ref())
-            .bind(&self.digest[..])
-            .bind(&self.caller)
-            .bind(&self.request)
-            .bind(vacancy.member)
-            .bind(vacancy.join)
-            .bind(self.process)
-            .bind(self.run)
-            .bind(lock)
-            .bind(group)
-            .bind(retention)
-            .bind(now)
-            .bind(reply.map(|_| now))
-            .bind(reply.map(|_| now + retention))
-            .bind(self.size() + reply.map_or(RESERVED_BYTES, Reply::size))
-            .bind(reply.map(|reply| i64::from(reply.status)))
-            .bind(head)
-            .bind(body);
-        SystemTables(tx).finish_with(insert)
+        let columns: [(&str, Value); 21] = [
+            ("id", vacancy.id.cast_signed().into()),
+            ("owner", (&self.owner).into()),
+            ("key", self.key.as_ref().into()),
+            ("digest", self.digests.of_bytes.clone().into()),
+            ("canonical_digest", self.digests.canonical.clone().into()),
+            ("caller", (&self.caller).into()),
+            ("request", (&self.request).into()),
+            ("member", vacancy.member.into()),
+            ("join_id", vacancy.join.into()),
+            ("process", self.process.into()),
+            ("run", self.run.into()),
+            ("lock", self.lock.as_ref().map(|lock| &lock.name).into()),
+            ("lock_group", self.lock.as_ref().map(|lock| lock.group).into()),
+            ("retention", retention.into()),
+            ("started_at", now.into()),
+            ("ended_at", reply.map(|_| now).into()),
+            ("expires_at", reply.map(|_| now + retention).into()),
+            ("size", (self.size() + reply.map_or(RESERVED_BYTES, Reply::size)).into()),
+            ("status", reply.map(|reply| i64::from(reply.status)).into()),
+            ("head", head.into()),
+            ("body", body.into()),
+        ];
+        // Each log entry has this text, and an older cluster lacks a column, so it names only those with a value.
+        let (names, parameters): (Vec<_>, Vec<_>) =
+            columns.into_iter().filter(|(_, value)| !matches!(value, Value::Null)).unzip();
+        let sql = format!("INSERT INTO {TABLE} ({}) VALUES ({})", names.join(","), vec!["?"; names.len()].join(","));
+        SystemTables(tx).finish_with(Statement { sql, parameters })
     }
 
     fn size(&self) -> i64 {
         let indexed = self.owner.len() + self.key.as_ref().map_or(0, String::len);
         (FIXED_BYTES + 2 * indexed + self.caller.len() + self.request.len()) as i64
+    }
+}
+
+impl Digests {
+    pub fn is_same_request(&self, other: &Digests) -> bool {
+        self.of_bytes == other.of_bytes || self.canonical.is_some() && self.canonical == other.canonical
+    }
+}
+
+impl RecordState {
+    /// Reads the state without the response's content.
+    fn of(row: &Row<'_>) -> rusqlite::Result<RecordState> {
+        Ok(match (new_column::<String>(row, "undone")?, row.get("status")?, row.get("cause")?) {
+            (Some(mark), ..) if mark == Certainty::Certain.mark() => RecordState::Undone(Certainty::Certain),
+            (Some(_), ..) => RecordState::Undone(Certainty::Possible),
+            (None, Some(status), _) => RecordState::Finished(Reply { status, content: None }),
+            (None, None, Some(cause)) => RecordState::Interrupted(cause),
+            (None, None, None) => RecordState::Running,
+        })
+    }
+}
+
+impl Certainty {
+    /// The value of the column `undone`.
+    pub fn mark(self) -> &'static str {
+        match self {
+            Certainty::Certain => "undone",
+            Certainty::Possible => "possibly",
+        }
     }
 }
 
@@ -192,7 +256,7 @@ pub fn close_all_of(tx: &Transaction<'_>, join: u64) -> Result<(), db::Error> {
 /// Interrupts a record if it is running, and returns it.
 pub fn abandon(tx: &Transaction<'_>, id: i64) -> Result<Option<OperationRecord>, db::Error> {
     tx.execute(&interrupt("id"), (id, "an admin abandoned it"))?;
-    tx.query_optional(select!("", "id = ?1"), [id], record)
+    tx.query_optional(select!("id = ?1"), [id], record)
 }
 
 /// Rejects writes once the record is interrupted. Tasks that outlive a finished handler may still write.
@@ -204,7 +268,7 @@ pub fn fence(id: u64) -> Fence {
     )
 }
 
-const OF_KEY: &str = select!(", digest, head, body", "owner = ?1 AND key = ?2");
+const OF_KEY: &str = select!("owner = ?1 AND key = ?2");
 
 pub fn of_key(db: &Connection, owner: &str, key: &str) -> rusqlite::Result<Option<KeyRecord>> {
     db.prepare_cached(OF_KEY)?.query_row([owner, key], key_record).optional()
@@ -227,8 +291,7 @@ pub fn list(db: &Connection, owner: Option<&str>, key: Option<&str>, limit: usiz
     };
     let mut list = OperationList::default();
     for state in ["expires_at IS NULL AND ended_at IS NULL", "ended_at IS NOT NULL"] {
-        let mut query =
-            db.prepare_cached(&format!("{}{state} AND {filter} ORDER BY id DESC LIMIT ?3", select!("", "")))?;
+        let mut query = db.prepare_cached(&format!("{}{state} AND {filter} ORDER BY id DESC LIMIT ?3", select!("")))?;
         for row in query.query_map((owner, key, (limit + 1 - list.operations.len()) as i64), record)? {
             list.operations.push(row?);
         }
@@ -263,20 +326,29 @@ fn release(column: &str) -> String {
 }
 
 fn record(row: &Row<'_>) -> rusqlite::Result<OperationRecord> {
+    let time_in = |column| time(row, row.as_ref().column_index(column)?);
     let mut record = OperationRecord::default();
-    (record.id, record.key, record.caller) = (row.get::<_, i64>(0)?.cast_unsigned(), row.get(1)?, row.get(2)?);
-    (record.request, record.member, record.lock) = (row.get(3)?, row.get(4)?, row.get(5)?);
-    (record.status, record.cause) = (row.get(6)?, row.get(7)?);
-    (record.started_at, record.ended_at) = (time(row, 8)?, Some(time(row, 9)?).filter(|at| !at.is_zero()));
-    record.state = match (record.status, &record.cause) {
-        (Some(_), _) => OperationState::Finished,
-        (None, Some(_)) => OperationState::Interrupted,
-        (None, None) => OperationState::Running,
+    record.id = row.get::<_, i64>("id")?.cast_unsigned();
+    (record.key, record.caller, record.request) = (row.get("key")?, row.get("caller")?, row.get("request")?);
+    (record.member, record.lock) = (row.get("member")?, row.get("lock")?);
+    (record.status, record.cause) = (row.get("status")?, row.get("cause")?);
+    record.started_at = time_in("started_at")?;
+    record.state = match RecordState::of(row)? {
+        RecordState::Running => OperationState::Running,
+        RecordState::Finished(_) => OperationState::Finished,
+        RecordState::Interrupted(_) => OperationState::Interrupted,
+        RecordState::Undone(Certainty::Certain) => OperationState::Undone,
+        RecordState::Undone(Certainty::Possible) => OperationState::PossiblyUndone,
     };
+    record.ended_at = (record.state != OperationState::Running).then(|| time_in("ended_at")).transpose()?;
     Ok(record)
 }
 
 fn key_record(row: &Row<'_>) -> rusqlite::Result<KeyRecord> {
-    let (record, content) = (record(row)?, Option::zip(row.get("head")?, row.get("body")?));
-    Ok(KeyRecord { reply: record.status.map(|status| Reply { status, content }), digest: row.get("digest")?, record })
+    let mut state = RecordState::of(row)?;
+    if let RecordState::Finished(reply) = &mut state {
+        reply.content = Option::zip(row.get("head")?, row.get("body")?);
+    }
+    let digests = Digests { of_bytes: row.get("digest")?, canonical: new_column(row, "canonical_digest")? };
+    Ok(KeyRecord { record: record(row)?, digests, state })
 }

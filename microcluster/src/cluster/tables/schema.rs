@@ -436,6 +436,8 @@ const DECLARED_ARITIES: &str = "
 ALTER TABLE core_certificates ADD COLUMN ca_settings TEXT NOT NULL DEFAULT '{}';
 -- The numbers of arguments of the functions in `declarations`, as a JSON object. NULL while they are unknown.
 ALTER TABLE core_cluster_members ADD COLUMN arities TEXT;
+ALTER TABLE core_cluster_operations ADD COLUMN canonical_digest BLOB;
+ALTER TABLE core_cluster_operations ADD COLUMN undone TEXT;
 ";
 
 /// The error message for a call that needs an upgrade first.

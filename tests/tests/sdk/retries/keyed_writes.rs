@@ -4,10 +4,6 @@ use serde_json::json;
 
 use super::*;
 
-fn insert(name: &str) -> String {
-    INSERT.replace("?1", name) + ";"
-}
-
 #[tokio::test]
 async fn a_write_takes_effect_once_and_keeps_its_result() {
     let (cluster, _) = start(2, |builder| builder).await;
@@ -19,7 +15,7 @@ async fn a_write_takes_effect_once_and_keeps_its_result() {
         assert_eq!(response.unwrap(), json!(["a"]));
     }
     assert_eq!(post(&two, "items", "read", "").await.unwrap(), json!([]));
-    assert_fails(post(&two, "items", "a", "").await, 422, "use a new key");
+    assert_fails(post(&two, "items", "a", "").await, 422, "A new key may repeat the effect");
 
     let conflicting = insert("'b'") + &first;
     assert_fails(post(&one, "items", "conflict", &conflicting).await, 409, "UNIQUE");
@@ -53,5 +49,7 @@ async fn the_record_costs_no_commit_and_grants_no_access() {
     for path in ["/1.0/items", "/1.0/tracked"] {
         let parameters = document["paths"][path]["post"]["parameters"].as_array().unwrap();
         assert!(parameters.iter().any(|it| it["name"] == "Idempotency-Key" && it["in"] == "header"), "{path}");
+        let outcome = &document["paths"][path]["post"]["responses"]["500"]["headers"]["Microcluster-Outcome"];
+        assert!(outcome["description"].as_str().unwrap().contains("`interrupted`"), "{path}");
     }
 }

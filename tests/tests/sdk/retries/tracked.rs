@@ -26,7 +26,7 @@ async fn a_repetition_gets_the_first_response_on_any_member() {
     assert_fails(impatient.query::<Value>(Method::POST, "/1.0/exclusive", "x").await, 504, "with the key a");
     let second = spawn(two.clone(), ["exclusive", "a", "x"]);
     for (route, body) in [("exclusive", "y"), ("tracked", "x"), ("exclusive?target=n1", "x")] {
-        assert_fails(post(&two, route, "a", body).await, 422, "use a new key");
+        assert_fails(post(&two, route, "a", body).await, 422, "an earlier request has used");
     }
     assert_fails(post(&two, "exclusive", "b", "x").await, 409, "(POST /1.0/exclusive from the control socket), on n1");
     assert_fails(two.query::<Value>(Method::POST, "/1.0/everywhere", ()).await, 409, "the lock \"keys\"");
@@ -45,9 +45,15 @@ async fn every_kind_of_outcome_is_final() {
         assert_fails(post(&client, "tracked", key, "x").await, 400, "Idempotency-Key");
     }
     post(&client, "tracked", "large", "large").await.unwrap();
-    assert_fails(post(&client, "tracked", "large", "large").await, 410, "with the status 200");
-    assert_fails(post(&client, "exclusive", "panic", "panic").await, 500, "");
-    assert_fails(post(&client, "exclusive", "panic", "panic").await, 500, "timed out or panicked");
+    assert_outcome(
+        post(&client, "tracked", "large", "large").await,
+        410,
+        Outcome::FinishedWithoutBody,
+        "with the status 200",
+    );
+    for _ in 0..2 {
+        assert_outcome(post(&client, "exclusive", "panic", "panic").await, 500, Outcome::Interrupted, "panicked");
+    }
     for (route, order, status) in
         [("tracked", "created", 201), ("tracked", "unavailable", 504), ("text", "unavailable", 504)]
     {
@@ -55,7 +61,9 @@ async fn every_kind_of_outcome_is_final() {
         let send = async || {
             let response = keyed.query_raw(Method::POST, &format!("/1.0/{route}"), format!("{order:?}")).await.unwrap();
             assert!(response.status() == status && response.headers().contains_key("microcluster-operation"));
-            let headers = ["location", "content-type"].map(|name| response.headers().get(name).cloned());
+            assert_eq!(Outcome::of(response.status(), response.headers()), Some(Outcome::Finished));
+            let headers =
+                ["location", "content-type", "microcluster-outcome"].map(|name| response.headers().get(name).cloned());
             let is_replayed = response.headers().contains_key("idempotent-replayed");
             (is_replayed, headers, response.collect().await.unwrap().to_bytes())
         };
@@ -63,9 +71,16 @@ async fn every_kind_of_outcome_is_final() {
         assert!(!is_replayed);
         assert_eq!(send().await, (true, headers, body));
     }
+    assert_outcome(
+        post(&client, "tracked", "tracked-unavailable", "unavailable").await,
+        504,
+        Outcome::Finished,
+        "busy",
+    );
     workshop.hold(true);
-    assert_fails(post(&client, "hasty", "late", "x").await, 500, "timed out or panicked");
-    assert_eq!(post(&client, "exclusive", "next", "hurry").await.unwrap(), 7, "each has run once, and freed its lock");
+    assert_outcome(post(&client, "hasty", "late", "x").await, 500, Outcome::Interrupted, "timed out");
+    assert_eq!(workshop.starts(), 6, "each of the six keys has run once");
+    post(&client, "exclusive", "next", "hurry").await.expect("the interrupted requests have freed their lock");
 }
 
 #[tokio::test]
@@ -78,7 +93,7 @@ async fn silence_frees_no_lock_but_a_restart_and_a_removal_do() {
     cluster.member_mut(2).kill();
     assert_fails(post(&client, "exclusive", "b", "x").await, 409, "on n3");
     cluster.member_mut(2).start().await;
-    assert_fails(crashed.await.unwrap(), 500, "interrupted on n3, because its member restarted");
+    assert_outcome(crashed.await.unwrap(), 500, Outcome::Interrupted, "on n3, because its member restarted");
 
     let removed = spawn(client.clone(), ["exclusive?target=n3", "b", "x"]);
     workshop.started(2).await;
@@ -93,14 +108,11 @@ async fn silence_frees_no_lock_but_a_restart_and_a_removal_do() {
 async fn a_handler_keeps_its_lock_through_a_restore_and_a_new_address() {
     let (cluster, workshop) = start(2, |builder| builder).await;
     let [one, two] = [0, 1].map(|index| cluster.member(index).client());
-    let (mut stream, mut backup) = (one.backup(false).await.unwrap(), Vec::new());
-    while let Some(chunk) = stream.next().await {
-        backup.extend(chunk.unwrap());
-    }
+    let backup = backup(&one).await;
     workshop.hold(true);
     let running = spawn(two, ["exclusive", "a", "every-write"]);
     workshop.started(1).await;
-    one.restore(std::io::Cursor::new(backup), false).await.unwrap();
+    one.restore(backup, false).await.unwrap();
     cluster.member(1).app().readdress(address_free()).await.unwrap();
     assert_fails(post(&one, "exclusive", "b", "x").await, 409, "on n2");
     workshop.hold(false);

@@ -40,7 +40,18 @@ pub fn keep_application_tables(
     kept: &[&str],
     cluster_schema: &[&str],
 ) -> Result<PreparedFile, ApplicationFileError> {
-    prepare(path, kept, cluster_schema).map_err(|error| match error {
+    keep_application_tables_after(path, kept, cluster_schema, &mut |_| Ok(()))
+}
+
+/// Like [`keep_application_tables`]. If the file comes from a cluster, `save` first gets it whole and validated, and
+/// can copy rows of the cluster's tables into tables that stay.
+pub fn keep_application_tables_after(
+    path: &Path,
+    kept: &[&str],
+    cluster_schema: &[&str],
+    save: &mut dyn FnMut(&Connection) -> rusqlite::Result<()>,
+) -> Result<PreparedFile, ApplicationFileError> {
+    prepare(path, kept, cluster_schema, save).map_err(|error| match error {
         ApplicationFileError::Sqlite(error) if is_corruption(&error) => {
             ApplicationFileError::Corrupt { reason: error.to_string() }
         }
@@ -48,7 +59,12 @@ pub fn keep_application_tables(
     })
 }
 
-fn prepare(path: &Path, kept: &[&str], cluster_schema: &[&str]) -> Result<PreparedFile, ApplicationFileError> {
+fn prepare(
+    path: &Path,
+    kept: &[&str],
+    cluster_schema: &[&str],
+    save: &mut dyn FnMut(&Connection) -> rusqlite::Result<()>,
+) -> Result<PreparedFile, ApplicationFileError> {
     let open = || {
         let connection = connection::open(path)?;
         // The dropped tables contain the private keys of the cluster that wrote the file.
@@ -91,6 +107,9 @@ fn prepare(path: &Path, kept: &[&str], cluster_schema: &[&str]) -> Result<Prepar
         return Err(ApplicationFileError::TooManyRows);
     }
     connection.execute_batch("BEGIN IMMEDIATE")?;
+    if is_from_cluster {
+        save(&connection)?;
+    }
     drop_reserved(&connection)?;
     connection.execute_batch("COMMIT")?;
     if let Err(error) = outcome(normalise_definitions(&connection))? {

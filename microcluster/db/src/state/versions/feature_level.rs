@@ -109,6 +109,10 @@ impl Level {
     pub const CA_SETTINGS: u64 = 23;
     /// A member that forwards a request reports the disconnect of its client.
     pub const DISCONNECT_NOTICES: u64 = 23;
+    /// A request's record has a digest of its canonical JSON, and says whether a restore has undone its write.
+    pub const RESTORED_RECORDS: u64 = 23;
+    /// A peer call names the locks that it shares.
+    pub const NAMED_LOCKS: u64 = 23;
     /// Members record the number of arguments of each function that they declare.
     pub const DECLARED_ARITIES: u64 = 23;
     /// Members that failed writes have marked as diverged tell each other the log indices of these writes.

@@ -23,6 +23,7 @@ use super::run::{self, Run, affected, lock_lost};
 use crate::entry::{Error, Parameters, Premises, Statement, from_row, require_returning};
 use crate::sql::Verb;
 use crate::state::operation::{CancelOnDrop, Operation, Stopped};
+use crate::support::requester::Requester;
 use crate::write::Caller;
 
 pub(super) use commands::{Call, Command, Commands};
@@ -268,6 +269,9 @@ impl AsyncTransaction {
         let waiting = Waiting(self);
         let result = result.await;
         std::mem::forget(waiting);
+        if !matches!(result, Ok((Ok(_), _))) {
+            Requester::note_failure();
+        }
         let Ok((result, rowid)) = result else {
             return Err(run::error(&self.operation, self.operation.stopped().unwrap_or(Stopped::LockLost)));
         };

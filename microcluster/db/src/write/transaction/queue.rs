@@ -16,6 +16,7 @@ use crate::entry::{Claimant, Error, Premises, Scope};
 use crate::raft::Lag;
 use crate::state::activity::has_tag;
 use crate::support::client_key::ClientKey;
+use crate::support::requester::Requester;
 use crate::write::Caller;
 use crate::write::durations::LONG_TURN;
 use crate::write::fairness::Ledger;
@@ -145,6 +146,14 @@ impl Queued {
 
     /// Waits until the transaction has been committed or has failed. Cancel-safe.
     pub async fn outcome(&mut self) -> Result<Returned, Error> {
+        let outcome = self.finished().await;
+        if !outcome.as_ref().is_ok_and(|returned| returned.is_ok) {
+            Requester::note_failure();
+        }
+        outcome
+    }
+
+    async fn finished(&mut self) -> Result<Returned, Error> {
         let Transactions { queue, forwarder, .. } = &*self.transactions;
         loop {
             let check_at = self.deadline.min(Instant::now() + DISK_CHECK_INTERVAL);

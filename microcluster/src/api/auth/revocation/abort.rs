@@ -10,6 +10,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::StatusCode;
 use hyper::body::{Frame, SizeHint};
+use microcluster_client::internal::key_headers::OUTCOME;
 
 use super::{Revocation, rejection};
 use crate::api::route::OnDisconnect;
@@ -36,6 +37,8 @@ pub(in crate::api) async fn while_valid(
         OnDisconnect::Continue | OnDisconnect::Complete => Ok(run.await),
     };
     let response = response.and_then(|response| match (revocation.0.end.get(), response.status()) {
+        // A rejection would hide that the request has run.
+        (_, StatusCode::BAD_REQUEST) if response.headers().contains_key(OUTCOME) => Ok(response),
         // The handler reports a truncated body or a cancelled write. The client has to learn the cause.
         (Some(end), StatusCode::BAD_REQUEST | StatusCode::SERVICE_UNAVAILABLE) => Err(*end),
         (None, StatusCode::SERVICE_UNAVAILABLE) if revocation.authorization().is_in_doubt() => Err(End::Unconfirmed),
@@ -45,6 +48,25 @@ pub(in crate::api) async fn while_valid(
         Ok(response) if response.body().size_hint().exact().is_some_and(|bytes| bytes <= WHOLE_BYTES_MAX) => response,
         Ok(response) => response.map(|body| cut_off(revocation, revocation.confirmed(body))),
         Err(end) => revocation.rejection(end).into_response(),
+    }
+}
+
+impl Revocation {
+    /// The cause, if the loss of the access has stopped a handler that returned `status`, or one of its writes.
+    pub(in crate::api) fn interruption(&self, status: StatusCode) -> Option<&'static str> {
+        // A member that the handler forwarded the request to has rejected the credential.
+        let is_rejected = status == StatusCode::UNAUTHORIZED && self.has_ended();
+        if !is_rejected && !self.writes().has_stopped_work() {
+            return None;
+        }
+        Some(match self.0.end.get() {
+            // The writes have yielded to a revocation that is not committed, and the handler has recovered.
+            None if status.is_success() && !self.has_ended() => return None,
+            None | Some(End::Revoked) => "its caller's credential was revoked or has expired",
+            Some(End::Removed) => "the calling member was removed",
+            Some(End::Unconfirmed) => "its caller's access could not be confirmed",
+            Some(_) => "its caller lost a permission, or cancelled it",
+        })
     }
 }
 

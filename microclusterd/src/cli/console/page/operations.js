@@ -37,10 +37,12 @@ function row({ id, key, caller, request, member, lock, state, status, cause, sta
     change: () => ask(`operations/${id}/abandon`, { method: "POST" }),
   });
   const isRunning = state === "running";
-  const kind = isRunning ? "" : status < 400 ? "good" : "bad";
+  const isUndone = state === "undone" || state === "possibly-undone";
+  const kind = isRunning ? "" : status < 400 && !isUndone ? "good" : "bad";
+  const detail = isRunning ? "" : isUndone ? " by a restore" : `: ${status ?? cause}`;
   return [
     request,
-    el("span", {}, el("span", { class: `state ${kind}` }, state), isRunning ? "" : `: ${status ?? cause}`),
+    el("span", {}, el("span", { class: `state ${kind}` }, state.replace("-", " ")), detail),
     caller,
     member,
     time(started_at),

@@ -1,0 +1,93 @@
+//! What the cluster knows about a recorded request, as the header `Microcluster-Outcome` states it.
+
+use http::{HeaderMap, HeaderValue, StatusCode};
+
+use crate::key_headers::{OPERATION, OUTCOME};
+
+/// The outcome of a tracked request, or of a write with an idempotency key. Every outcome is final: a repetition with
+/// the same key does not run, and learns nothing more.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Outcome {
+    /// The handler has returned this response, with any status.
+    Finished,
+    /// The request has finished, but its response was a stream or too large to be stored.
+    FinishedWithoutBody,
+    /// The request has started, and may have done any part of its work.
+    Interrupted,
+    /// The write was committed, and then undone by a restore.
+    Undone,
+    /// The write was committed, but a restore has replaced the tables with ones that may lack it.
+    PossiblyUndone,
+    /// A value from a later version, or an error of 0.1.16 that may stand for an interruption.
+    Unknown,
+}
+
+impl Outcome {
+    const ALL: [Outcome; 6] = [
+        Outcome::Finished,
+        Outcome::FinishedWithoutBody,
+        Outcome::Interrupted,
+        Outcome::Undone,
+        Outcome::PossiblyUndone,
+        Outcome::Unknown,
+    ];
+
+    /// The outcome that a response states. `None` if it concerns only this attempt, or if the route keeps no records.
+    #[must_use]
+    pub fn of(status: StatusCode, headers: &HeaderMap) -> Option<Outcome> {
+        if let Some(value) = headers.get(OUTCOME) {
+            return Some(Outcome::ALL.into_iter().find(|known| value == known.as_str()).unwrap_or(Outcome::Unknown));
+        }
+        // 0.1.16 marks an outcome, but does not say which.
+        let is_ambiguous = matches!(status, StatusCode::INTERNAL_SERVER_ERROR | StatusCode::GONE);
+        headers.contains_key(OPERATION).then_some(if is_ambiguous { Outcome::Unknown } else { Outcome::Finished })
+    }
+
+    /// The value of the header.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Outcome::Finished => "finished",
+            Outcome::FinishedWithoutBody => "finished-without-body",
+            Outcome::Interrupted => "interrupted",
+            Outcome::Undone => "undone",
+            Outcome::PossiblyUndone => "possibly-undone",
+            Outcome::Unknown => "unknown",
+        }
+    }
+
+    /// Whether the request may have taken effect, although its response is an error.
+    pub(crate) fn may_hide_effects(self) -> bool {
+        !matches!(self, Outcome::Finished | Outcome::Undone)
+    }
+
+    /// Ends an error's message with its outcome, because the released fields of
+    /// [`Error::Status`](crate::Error::Status) have no other place for it. Programs may compare the message of a
+    /// handler's own error, so that stays unchanged unless its status invites a repetition.
+    pub(crate) fn note(outcome: Option<Outcome>, status: StatusCode, message: &mut String) {
+        // The daemon's text may quote its caller, or relay the error of another request.
+        while let Some((length, _)) = Outcome::noted_in(message) {
+            message.truncate(length);
+        }
+        let invites_repetition = matches!(status.as_u16(), 408 | 429 | 502..=504);
+        if let Some(outcome) = outcome.filter(|outcome| *outcome != Outcome::Finished || invites_repetition) {
+            message.extend([NOTE_START, outcome.as_str(), NOTE_END]);
+        }
+    }
+
+    /// The length of a message without its [note](Outcome::note), and the outcome in that.
+    pub(crate) fn noted_in(message: &str) -> Option<(usize, Outcome)> {
+        let (text, value) = message.strip_suffix(NOTE_END)?.rsplit_once(NOTE_START)?;
+        Some((text.len(), Outcome::ALL.into_iter().find(|known| known.as_str() == value)?))
+    }
+}
+
+const NOTE_START: &str = " (final outcome: ";
+const NOTE_END: &str = ")";
+
+impl From<Outcome> for HeaderValue {
+    fn from(outcome: Outcome) -> HeaderValue {
+        HeaderValue::from_static(outcome.as_str())
+    }
+}

@@ -1,0 +1,132 @@
+//! Records stay in step with the data that a restore brings.
+
+use std::io::Cursor;
+
+use microcluster_client::OperationState;
+use serde_json::json;
+
+use super::*;
+use crate::lifecycle::journal::microctl_at;
+
+async fn add(client: &Client, name: &str) -> Result<Value, client::Error> {
+    post(client, "items", name, &insert(&format!("'{name}'"))).await
+}
+
+#[tokio::test]
+async fn a_restore_in_place_neither_repeats_nor_confirms_an_undone_write() {
+    let (cluster, workshop) = start(2, |builder| builder).await;
+    let (member, admin) = (cluster.member(0), cluster.member(0).client());
+    let shop = user(cluster.member(1), "shop").await;
+    add(&shop, "early").await.unwrap();
+    let first_backup = backup(&admin).await;
+    add(&shop, "late").await.unwrap();
+    post(&shop, "tracked", "tracked", "x").await.unwrap();
+    assert_fails(post(&shop, "items", "rejected", &insert("'late'")).await, 409, "UNIQUE");
+
+    admin.restore(first_backup, false).await.unwrap();
+    assert_eq!(add(&shop, "early").await.unwrap(), json!(["early"]));
+    assert_outcome(add(&shop, "late").await, 409, Outcome::Undone, "undone by a restore");
+    assert_eq!(admin.operations(Some("late"), 1).await.unwrap().operations[0].state, OperationState::Undone);
+    assert_fails(post(&shop, "items", "rejected", &insert("'late'")).await, 409, "UNIQUE");
+    assert_eq!((post(&shop, "tracked", "tracked", "x").await.unwrap(), workshop.starts()), (json!(1), 1));
+    assert_eq!(add(&shop, "between").await.unwrap(), json!(["early", "between"]));
+    let second_backup = backup(&admin).await;
+
+    admin.restore_replaced().await.unwrap();
+    assert_eq!(add(&shop, "late").await.unwrap(), json!(["early", "late"]));
+    assert_outcome(add(&shop, "between").await, 409, Outcome::Undone, "");
+
+    let script =
+        "CREATE TABLE items (id INTEGER PRIMARY KEY, name TEXT UNIQUE); INSERT INTO items VALUES (1, 'early');";
+    admin.restore(Cursor::new(script), false).await.unwrap();
+    assert_outcome(add(&shop, "early").await, 500, Outcome::PossiblyUndone, "possibly undone");
+
+    // This backup is newer than the write `late`, but lacks it.
+    admin.restore(second_backup, true).await.unwrap();
+    assert_outcome(add(&shop, "late").await, 409, Outcome::Undone, "");
+    assert_eq!(add(&shop, "between").await.unwrap(), json!(["early", "between"]));
+    assert_eq!(count(member, "items").await, 2);
+    assert_eq!(count(member, "sqlite_schema WHERE name GLOB 'restored_*'").await, 0);
+}
+
+/// Gives the job's row a name, which shows how often this has run.
+const RENAME: &str = "UPDATE items SET name = coalesce(name, '') || 'order'";
+
+fn with_billing(builder: Builder) -> Builder {
+    builder.persistent_job("billing", Duration::from_secs(30 * 86_400), async |state: State| {
+        Ok(state.database()?.execute(INSERT, [None::<i64>]).await.map(drop)?)
+    })
+}
+
+/// Waits until the job has a stored success that is not due yet.
+async fn billed(member: &Member) {
+    eventually("the job waits", async || {
+        let report = member.client().daemon_report().await.unwrap();
+        report.jobs.get("billing").and_then(|job| job.due_at).ok_or("it is not scheduled")
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_new_cluster_keeps_the_records_and_the_successes_of_jobs() {
+    let (old, workshop) = start(1, with_billing).await;
+    let (member, admin) = (old.member(0), old.member(0).client());
+    billed(member).await;
+    // The IDs would be in another order if the new cluster assigned them.
+    user(member, "zoe").await;
+    let secret = token(member, UserRequest::token("shop".parse().unwrap())).await;
+    let shop = anonymous(member).bearer(secret.clone());
+    post(&shop, "items", "order", RENAME).await.unwrap();
+    post(&admin, "tracked", "finished", "x").await.unwrap();
+    workshop.hold(true);
+    let _running = spawn(admin.clone(), ["exclusive", "running", "x"]);
+    workshop.started(2).await;
+    let file = member.dir().join("backup.tar.gz");
+    std::fs::write(&file, backup(&admin).await.into_inner()).unwrap();
+    workshop.hold(false);
+
+    for keep in [&["--keep", "users", "--beside"][..], &[]] {
+        let (mut new, workshop) = start(0, with_billing).await;
+        let member = &*new.add_uninitialised().await;
+        let address = member.address().to_string();
+        let init = ["init", "n1", &address, "--bootstrap", "--restore", file.to_str().unwrap()];
+        microctl_at(member.dir(), &[&init[..], keep].concat()).await.done();
+        billed(member).await;
+        let admin = member.client();
+        assert_eq!(post(&admin, "tracked", "finished", "x").await.unwrap(), 1);
+        assert_outcome(post(&admin, "exclusive", "running", "x").await, 500, Outcome::Interrupted, "was running");
+        assert_eq!(workshop.starts(), 0);
+        post(&admin, "exclusive", "next", "x").await.expect("locks stay behind");
+        if keep.is_empty() {
+            user(member, "zoe").await;
+            assert!(user(member, "shop").await.operations(None, 9).await.unwrap().operations.is_empty());
+        } else {
+            let shop = anonymous(member).bearer(secret.clone());
+            assert_eq!(post(&shop, "items", "order", RENAME).await.unwrap(), json!(["order"]));
+        }
+        assert_eq!(count(member, "items").await, 1, "the job has not run again");
+        assert_eq!(count(member, "items WHERE name = 'order'").await, 1, "nor has the write");
+        let size = "(SELECT sum(size) FROM core_cluster_operations WHERE owner = 'members')";
+        let usage = format!("core_cluster_operation_usage WHERE records = 3 AND bytes = {size} AND bytes < 9999");
+        assert_eq!(count(member, &usage).await, 1);
+    }
+}
+
+#[tokio::test]
+async fn more_records_than_fit_into_a_log_entry_travel() {
+    let (old, _) = start(1, |builder| builder).await;
+    let (admin, body) = (old.member(0).client(), "x".repeat(60_000));
+    let records = (17 << 20) / body.len() as i64;
+    for key in 0..records {
+        post(&admin, "echo", &key.to_string(), &body).await.unwrap();
+    }
+    let file = old.member(0).dir().join("backup.tar.gz");
+    std::fs::write(&file, backup(&admin).await.into_inner()).unwrap();
+    let (mut new, _) = start(0, |builder| builder).await;
+    let member = &*new.add_uninitialised().await;
+    let address = member.address().to_string();
+    microctl_at(member.dir(), &["init", "n1", &address, "--bootstrap", "--restore", file.to_str().unwrap()])
+        .await
+        .done();
+    assert_eq!(count(member, "core_cluster_operations WHERE length(body) > 60000").await, records);
+}
