@@ -46,7 +46,7 @@ impl Source<Usage> for Usages {
     }
 
     async fn changed(&self, state: &State) -> Result<()> {
-        state.database()?.watch(["metering_hours"]).changed().await?;
+        state.database()?.watch_rows(["metering_hours"]).changed().await?;
         Ok(())
     }
 }

@@ -30,6 +30,7 @@ mod submit;
 mod temporary_copy;
 mod transactions;
 mod vacuum;
+mod watches;
 
 use std::panic::resume_unwind;
 use std::sync::{Arc, OnceLock};
@@ -48,7 +49,7 @@ use super::state::disk::corruption::Fault;
 use super::state::disk::free_space::RESERVE_BYTES;
 use super::state::operation::Operation;
 use super::state::{
-    Condition, Corruption, DiskSpace, ReadScheduler, Reader, Readers, Replica, Shortage, Watch, Writer, level,
+    Condition, Corruption, DiskSpace, ReadScheduler, Reader, Readers, Replica, Shortage, Writer, level,
 };
 use super::timeouts::{Timings, WriteTimeouts};
 use super::write::{AccessCheck, Authorization, Caller, Fence, Forwarder, Transactions, client};
@@ -253,33 +254,12 @@ impl Database {
     }
 
     /// The former name of [`Database::applied_index_watch`].
-    #[deprecated(since = "0.1.9", note = "use `watch` for changes of tables, or `applied_index_watch`, its new name")]
+    #[deprecated(
+        since = "0.1.9",
+        note = "use `watch_rows` for changes of tables, or `applied_index_watch`, its new name"
+    )]
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.applied_index_watch()
-    }
-
-    /// Watches tables for changes. The watch is notified of every committed write to one of them, from any member,
-    /// including writes by triggers and foreign key actions. It uses only the local replica.
-    ///
-    /// ```no_run
-    /// # mod microcluster { pub use microcluster_db as db; }
-    /// # async fn example(database: microcluster::db::Database) -> Result<(), microcluster::db::Error> {
-    /// use microcluster::db::Consistency;
-    ///
-    /// let mut watch = database.watch(["kv"]);
-    /// loop {
-    ///     let keys: Vec<String> = database.query_as(Consistency::Local, "SELECT key FROM kv", ()).await?;
-    ///     println!("{keys:?}");
-    ///     watch.changed().await?;
-    /// }
-    /// # }
-    /// ```
-    pub fn watch<T: AsRef<str>>(&self, tables: impl IntoIterator<Item = T>) -> Watch {
-        let reviews = &self.inner.shared.readers.reviews;
-        let tables = tables.into_iter().inspect(|table| reviews.note_watch(self.caller.scope, table.as_ref()));
-        let tables = tables.map(|table| table.as_ref().to_lowercase()).collect();
-        let clock = Arc::clone(&self.inner.shared.tables);
-        Watch::new(tables, self.caller.scope, clock, self.applied_index_watch(), self.inner.cancelled.clone())
     }
 
     /// The index of the last entry that log compaction has purged.

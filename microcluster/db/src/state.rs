@@ -61,6 +61,7 @@ pub(crate) use reads::read_scheduler::ReadScheduler;
 pub use reads::reader_pool::WatchingJob;
 pub(crate) use reads::reader_pool::{ReadTransaction, Reader, Readers, Subject, open_read_only};
 pub use reads::table_watch::Watch;
+pub(crate) use reads::wake_loop::WriteTarget;
 pub(crate) use replica::Replica;
 pub(crate) use replica::digests::{Digest, TableSums};
 pub(crate) use replica::wal_status::Holder;

@@ -148,6 +148,19 @@ async fn mistake(state: State, dir: PathBuf, kind: String) -> Result<()> {
             database.query_as::<serde_json::Value>(Consistency::Local, twice, ()).await?;
             database.begin().await?.execute("DELETE FROM m_bad", ()).await?;
         }
+        "wakes" => {
+            let database = state.database()?;
+            database.execute("CREATE TABLE counts AS SELECT 0 AS n", ()).await?;
+            let (mut empty, mut counting) = (database.watch(["counts"]), database.watch_rows(["counts"]));
+            for _ in 0..60 {
+                database.try_transaction(|tx| tx.execute("DELETE FROM counts WHERE n < 0", ())).await?;
+                empty.changed().await?;
+            }
+            for _ in 0..60 {
+                database.execute("UPDATE counts SET n = n + 1", ()).await?;
+                counting.changed().await?;
+            }
+        }
         "panic" => panic!("a secret"),
         "block" => {
             while !dir.join("unblock").exists() {

@@ -46,4 +46,5 @@ mod two_members;
 mod unknown_outcome;
 mod unresponsive;
 mod users;
+mod watches;
 mod websockets;

@@ -60,7 +60,7 @@ struct Live {
 impl Live {
     async fn run(mut self, mut socket: WebSocket) -> Result<()> {
         let database = self.state.database()?;
-        let objects = database.watch(["apiserver_objects"]);
+        let objects = database.watch_rows(["apiserver_objects"]);
         let mut changes = pin!(stream::unfold(objects, |mut objects| async {
             objects.changed().await.ok()?;
             tokio::time::sleep(ROLES_INTERVAL).await;

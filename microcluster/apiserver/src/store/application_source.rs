@@ -52,7 +52,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 ///     }
 ///
 ///     async fn changed(&self, state: &State) -> Result<()> {
-///         state.database()?.watch(["hosts"]).changed().await?;
+///         state.database()?.watch_rows(["hosts"]).changed().await?;
 ///         Ok(())
 ///     }
 /// }

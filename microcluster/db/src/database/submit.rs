@@ -11,7 +11,7 @@ use super::Database;
 use super::scripts::{parts, without_end};
 use crate::entry::{Body, ClientWrite, Error, IdempotencyKey, QueryResult, Statement};
 use crate::sql::{begins_with, contains, unsupported_vacuum, unused_setting, unused_temporary};
-use crate::state::NumberedWrite;
+use crate::state::{NumberedWrite, WriteTarget};
 use crate::support::internal_handle::{AsInternal, Internal};
 
 /// What the texts of a write may contain.
@@ -107,12 +107,17 @@ impl Internal<Database> {
             if let Some(key) = key {
                 return Box::pin(self.submit_keyed(key, Body::Parts { parts: bound(texts)?, is_piece })).await;
             }
+            let target = texts.last().and_then(|text| WriteTarget::of(&text.sql));
             let body = match form {
                 WriteForm::Script => Body::Script(texts.into_iter().map(|text| text.sql).collect()),
                 WriteForm::Parts | WriteForm::Chunk => Body::Parts { parts: texts, is_piece },
                 WriteForm::Statements => Body::Statements(texts.into()),
             };
-            Ok(self.submit(body, None).await?.1)
+            let (_, results) = self.submit(body, None).await?;
+            if let (Some(target), Some(result)) = (target, results.last()) {
+                target.note(result);
+            }
+            Ok(results)
         })
     }
 }

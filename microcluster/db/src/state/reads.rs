@@ -5,3 +5,4 @@ pub(super) mod premises;
 pub(super) mod read_scheduler;
 pub(super) mod reader_pool;
 pub(super) mod table_watch;
+pub(super) mod wake_loop;

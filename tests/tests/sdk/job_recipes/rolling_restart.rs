@@ -9,7 +9,7 @@ use tokio::sync::Mutex;
 
 async fn roll(state: State) -> Result<()> {
     let database = state.database()?;
-    let mut changes = database.watch(["restarts"]);
+    let mut changes = database.watch_rows(["restarts"]);
     loop {
         let sql = "SELECT member FROM restarts ORDER BY rowid LIMIT 1";
         while let Some(member) = database.query_as::<String>(Consistency::Linearizable, sql, ()).await?.pop() {

@@ -1,13 +1,14 @@
 //! Table change notifications: tracks the last write to each table, and wakes the callers that wait for the next one.
 
 use std::collections::HashMap;
-use std::panic::RefUnwindSafe;
+use std::panic::{Location, RefUnwindSafe};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::wake_loop::WakeLoop;
 use crate::entry::{Error, Scope};
 use crate::state::execution::authorizer::{SEQUENCES, is_cluster_table};
 use crate::state::execution::written_tables::Written;
@@ -22,11 +23,17 @@ pub struct TableClock(Mutex<Times>);
 #[derive(Debug, Default)]
 struct Times {
     tables: HashMap<Arc<str>, u64>,
+    /// The last write to each table that may have changed a row.
+    changed: HashMap<Arc<str>, u64>,
     everything: u64,
+    /// The last write to unknown tables that has changed no row.
+    unknown_empty_write: u64,
     /// The last change of the schema.
     schema: u64,
     /// The last write to any table.
     any: u64,
+    /// The last write that may have changed a row of any table.
+    any_change: u64,
     /// The last write to anything but the cluster's own tables.
     application: u64,
     /// The last entry that was noted.
@@ -42,7 +49,7 @@ impl TableClock {
     /// Notes what the entries up to `index` have written. By now, `applied` must have this index.
     pub fn advance(&self, index: u64, written: Written) {
         let mut times = self.0.lock();
-        let is_general = written.everything || written.schema;
+        let is_general = written.everything || written.schema || written.has_unknown_empty_write;
         let writes = is_general || !written.tables.is_empty();
         if writes {
             times.any = index;
@@ -50,25 +57,33 @@ impl TableClock {
         if is_general || written.tables.iter().any(|table| !is_cluster_table(table)) {
             times.application = index;
         }
+        if written.everything || written.schema || !written.changed.is_empty() {
+            times.any_change = index;
+        }
         times.noted = index;
         let wake = |waiting: &Vec<Arc<Notify>>| waiting.iter().for_each(|one| one.notify_one());
         if written.everything || times.tables.len() > TABLES_MAX {
             times.everything = index;
             times.tables.clear();
+            times.changed.clear();
             times.waiting.values().for_each(wake);
             return;
         }
         if written.schema {
             times.schema = index;
+        }
+        if written.has_unknown_empty_write {
+            times.unknown_empty_write = index;
+        }
+        if is_general {
             times.waiting.values().for_each(wake);
         }
         // SQLite does not report when AUTOINCREMENT writes to this table.
         let sequences = writes.then_some(SEQUENCES);
         let tables = written.tables.iter().map(|table| &**table).chain(sequences);
         tables.filter_map(|table| times.waiting.get(table)).for_each(wake);
-        for table in written.tables {
-            times.tables.insert(table, index);
-        }
+        times.tables.extend(written.tables.into_iter().map(|table| (table, index)));
+        times.changed.extend(written.changed.into_iter().map(|table| (table, index)));
     }
 
     /// Whether the entries after `since` have written only the cluster's own tables. `None` until the entries up to
@@ -84,13 +99,18 @@ impl TableClock {
         (times.noted >= until).then_some(times.schema.max(times.everything))
     }
 
-    fn last(&self, tables: &[String], follows_schema: bool) -> u64 {
+    /// The index at which a row of these tables, given in lower case, may have changed last. `None` until the entries
+    /// up to `until` are noted.
+    pub(crate) fn last_row_change(&self, tables: &[String], until: u64) -> Option<u64> {
         let times = self.0.lock();
-        let last = tables.iter().filter_map(|table| match table.as_str() {
-            SEQUENCES => Some(times.any),
-            table => times.tables.get(table).copied(),
-        });
-        last.max().unwrap_or(0).max(times.everything).max(if follows_schema { times.schema } else { 0 })
+        (times.noted >= until).then(|| times.last_change(tables, true))
+    }
+
+    /// The last write to these tables, and the last one that may have changed a row.
+    fn last(&self, tables: &[String], follows_schema: bool) -> (u64, u64) {
+        let times = self.0.lock();
+        let changed = times.last_change(tables, follows_schema);
+        (latest(&times.tables, times.any, tables).max(times.unknown_empty_write).max(changed), changed)
     }
 
     fn add(&self, tables: &[String], one: &Arc<Notify>) {
@@ -113,11 +133,27 @@ impl TableClock {
     }
 }
 
-/// A subscription to changes in a set of tables. Created by [`Database::watch`](crate::Database::watch).
+impl Times {
+    fn last_change(&self, tables: &[String], follows_schema: bool) -> u64 {
+        let schema = if follows_schema { self.schema } else { 0 };
+        latest(&self.changed, self.any_change, tables).max(self.everything).max(schema)
+    }
+}
+
+fn latest(indexes: &HashMap<Arc<str>, u64>, any: u64, tables: &[String]) -> u64 {
+    let index = |table: &String| if table == SEQUENCES { Some(any) } else { indexes.get(table.as_str()).copied() };
+    tables.iter().filter_map(index).max().unwrap_or(0)
+}
+
+/// A subscription to changes in a set of tables. Created by [`Database::watch_rows`](crate::Database::watch_rows) or
+/// [`Database::watch`](crate::Database::watch).
 #[derive(Debug)]
 pub struct Watch {
     tables: Vec<String>,
     follows_schema: bool,
+    skips_empty_writes: bool,
+    /// `None` for the daemon's own watches.
+    wake_loop: Option<WakeLoop>,
     clock: Arc<TableClock>,
     applied: watch::Receiver<u64>,
     closed: CancellationToken,
@@ -126,6 +162,7 @@ pub struct Watch {
 }
 
 impl Watch {
+    #[track_caller]
     pub(crate) fn new(
         mut tables: Vec<String>,
         scope: Scope,
@@ -142,22 +179,36 @@ impl Watch {
         let follows_schema = scope == Scope::User || !tables.iter().all(|table| is_cluster_table(table));
         clock.add(&tables, &written);
         let seen = *applied.borrow();
-        Watch { tables, follows_schema, clock, applied, closed, written, seen }
+        let is_own = scope == Scope::Core || tables.iter().all(|it| is_cluster_table(it) || it.starts_with("feed_"));
+        let wake_loop = (!is_own).then_some(WakeLoop::new(Location::caller()));
+        Watch { tables, follows_schema, skips_empty_writes: false, wake_loop, clock, applied, closed, written, seen }
+    }
+
+    pub(crate) fn skipping_empty_writes(mut self) -> Watch {
+        self.skips_empty_writes = true;
+        self
     }
 
     /// Waits until a write to one of the tables has been committed since the last call, or since the watch was created.
     /// Returns a log index; a subsequent read sees all writes up to that index.
     ///
-    /// Several writes may be coalesced into one notification, but none is missed. Schema changes, and some writes that
-    /// change nothing, also trigger a notification.
+    /// Several writes may be coalesced into one notification, but none is missed. Schema changes and restores also
+    /// trigger a notification. Cancel safe.
     ///
     /// # Errors
     /// [`Error::ShuttingDown`] if the database was closed.
     pub async fn changed(&mut self) -> Result<u64, Error> {
+        if let Some(wake_loop) = &mut self.wake_loop {
+            wake_loop.begin_wait(&self.tables);
+        }
         loop {
             // Reads the applied index first, so that later writes count for the next call.
             let applied = *self.applied.borrow();
-            if self.clock.last(&self.tables, self.follows_schema) > self.seen {
+            let (written, changed) = self.clock.last(&self.tables, self.follows_schema);
+            if changed > self.seen || written > self.seen && !self.skips_empty_writes {
+                if let Some(wake_loop) = &mut self.wake_loop {
+                    wake_loop.end_wait(&self.tables, changed > self.seen);
+                }
                 self.seen = applied;
                 return Ok(applied);
             }
@@ -187,7 +238,7 @@ mod tests {
             let written = Written {
                 tables: tables.iter().map(|table| Arc::from(*table)).collect(),
                 everything: tables.is_empty(),
-                schema: false,
+                ..Written::default()
             };
             applied.send_replace(index);
             clock.advance(index, written);

@@ -36,7 +36,7 @@ impl Executor {
         // The authorizer does not report the daemon's own statements.
         if Verb::of(&epilogue.sql) == Verb::Insert {
             let writes = tokens(&epilogue.sql).nth(2).map(|(_, table)| table.to_owned()).into_iter().collect();
-            self.notes.note_once(AccessedTables { writes, ..AccessedTables::default() });
+            self.notes.note_once(AccessedTables { writes, ..AccessedTables::default() }, false);
         }
         Ok(())
     }
@@ -96,10 +96,12 @@ impl Executor {
                 run_nothing(&statement.parameters, collected)?;
             }
             prepared => {
+                let changes_before = self.connection.total_changes();
                 if self.run_prepared(prepared?, statement, collected)? {
+                    let is_empty = self.is_empty_write(&statement.sql, changes_before);
                     match self.end_without_change(version)? {
-                        Some(touched) => self.notes.note_once(touched),
-                        None => self.notes.note(&statement.sql, self.end_compiling()),
+                        Some(touched) => self.notes.note_once(touched, is_empty),
+                        None => self.notes.note(&statement.sql, self.end_compiling(), is_empty),
                     }
                 }
             }
@@ -210,6 +212,7 @@ impl Executor {
             return Ok(true);
         }
         operation::note_statement(script.sql());
+        let changes_before = self.connection.total_changes();
         let ran = self.run_one(&mut prepared, &[], collected);
         self.note_hazard(script.sql());
         ran?;
@@ -219,8 +222,14 @@ impl Executor {
         self.request_state.borrow_mut().has_written |= !prepared.readonly();
         let touched = self.end_without_change(version)?.unwrap_or_else(|| self.end_compiling());
         self.note_written(&touched);
-        self.notes.note_once(touched);
+        self.notes.note_once(touched, self.is_empty_write(script.sql(), changes_before));
         Ok(true)
+    }
+
+    /// Whether the statement that has just succeeded has certainly changed no row. SQLite's total includes triggers and
+    /// foreign key actions, but not the rows that other statements write, such as `ANALYZE`.
+    fn is_empty_write(&self, sql: &str, changes_before: u64) -> bool {
+        self.connection.total_changes() == changes_before && Verb::of(sql).changes_rows()
     }
 
     /// Checks a compiled statement before it runs, and carries out a directive.

@@ -1,0 +1,82 @@
+//! Which writes wake each form of table watch.
+
+use futures_util::FutureExt;
+use microcluster::db::{Consistency, Database, Watch};
+use microcluster::testing::{Cluster, Member};
+use tokio::time::timeout;
+
+use super::member_jobs::DEADLINE;
+
+const SCHEMA: &str = "
+    CREATE TABLE marks (a);
+    CREATE TABLE parents (id INTEGER PRIMARY KEY);
+    CREATE TABLE t (id INTEGER PRIMARY KEY, parent REFERENCES parents ON DELETE CASCADE) WITHOUT ROWID;
+    CREATE TABLE ignored (id);
+    CREATE TRIGGER ignoring BEFORE INSERT ON ignored BEGIN
+        INSERT INTO t (id) SELECT new.id WHERE new.id > 0; SELECT RAISE(IGNORE); END;
+    CREATE VIEW v AS SELECT id FROM t;
+    CREATE TRIGGER removing INSTEAD OF DELETE ON v BEGIN DELETE FROM t WHERE id = old.id; END;
+    CREATE VIRTUAL TABLE texts USING fts5(body);
+    INSERT INTO parents VALUES (1)";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_changed_row_wakes_a_watch_of_rows() {
+    let cluster = Cluster::start(2, |builder| builder.schema([SCHEMA]).feed("t", ["t"])).await;
+    let database = cluster.member(0).state().database().unwrap();
+    // Each statement returns no row and counts none if only its trigger writes.
+    let writes = [
+        ("UPDATE t SET parent = 1 WHERE id = 1 RETURNING id", false),
+        ("INSERT INTO t VALUES (1, 1)", true),
+        ("INSERT OR IGNORE INTO t VALUES (1, 1)", false),
+        ("DELETE FROM parents WHERE id = 2", false),
+        ("DELETE FROM parents WHERE id = 1", true),
+        ("INSERT INTO parents VALUES (1)", false),
+        ("INSERT INTO ignored VALUES (0)", false),
+        ("INSERT INTO ignored VALUES (2)", true),
+        ("DELETE FROM v WHERE id = 3", false),
+        ("DELETE FROM v WHERE id = 2", true),
+        ("REPLACE INTO t (id) VALUES (3)", true),
+        ("DELETE FROM t", true),
+        ("WITH none AS (SELECT 0) DELETE FROM t", false),
+        ("INSERT INTO texts VALUES ('a')", true),
+        ("DELETE FROM texts WHERE rowid > 0", true),
+    ];
+    // The second round of statements comes from SQLite's cache.
+    for form in ["statement", "statement", "script", "closure"] {
+        for (sql, changes_rows) in writes {
+            let mut watches = Vec::new();
+            for member in cluster.members() {
+                let replica = settled(member).await;
+                watches.push((replica.watch_rows(["T", "texts"]), replica.watch(["t", "texts"])));
+            }
+            match form {
+                "statement" => drop(database.execute(sql, ()).await.unwrap()),
+                "script" => drop(database.sql(sql, vec![], Consistency::Linearizable).await.unwrap()),
+                _ => drop(database.try_transaction(move |tx| tx.execute(sql, ())).await.unwrap()),
+            }
+            for (member, (rows, all)) in cluster.members().zip(&mut watches) {
+                settled(member).await;
+                assert_eq!(has_woken(rows), changes_rows, "{form} on {}: {sql}", member.name());
+                assert!(has_woken(all) || sql.starts_with("INSERT INTO parents"), "{form}: {sql}");
+            }
+        }
+    }
+    let mut watch = database.watch_rows(["t"]);
+    database.execute("ALTER TABLE t ADD COLUMN note", ()).await.unwrap();
+    timeout(DEADLINE, watch.changed()).await.expect("a schema change notifies").unwrap();
+}
+
+/// Returns once the member's watches know of all earlier writes.
+async fn settled(member: &Member) -> Database {
+    let database = member.state().database().unwrap();
+    database.linearize().await.unwrap();
+    let mut marks = database.watch_rows(["marks"]);
+    database.execute("INSERT INTO marks VALUES (1)", ()).await.unwrap();
+    database.linearize().await.unwrap();
+    timeout(DEADLINE, marks.changed()).await.unwrap().unwrap();
+    database
+}
+
+fn has_woken(watch: &mut Watch) -> bool {
+    watch.changed().now_or_never().is_some()
+}
