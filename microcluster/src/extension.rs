@@ -18,7 +18,7 @@ mod websocket;
 
 pub use access::{Access, RequestHead};
 pub use action::{Action, IntoAction, action, service};
-pub use extract::{Json, Path, Query, Shared};
+pub use extract::{Cached, Json, Path, Query, Shared};
 pub use feed::feed;
 pub use metrics::metrics;
 pub use operation::operation;

@@ -1,21 +1,25 @@
-//! Jobs: application work that runs on one cluster member at a time, or on every member (`member_job`).
+//! Jobs: application work that runs on one cluster member at a time, or on every member (`member_job`, which also
+//! runs each `member_task` and `cache`).
 //!
 //! A replicated row records which member is the job runner. The leader takes that role if it is serving requests;
 //! otherwise another serving member does (`runner_election`). Each takeover is a log entry with a new generation. A
 //! job's writes carry its generation as a fencing token, and every member rejects writes from an older generation when
 //! it applies them (`db::Fence`). A former runner that has not yet learned of its successor therefore cannot write.
 
+mod cache;
 mod definition;
 mod execution;
 mod last_success;
 mod member_job;
 mod member_job_wait;
+mod member_task;
 mod progress;
 mod retry_backoff;
 mod runner_election;
 mod runner_failover;
 mod scheduler;
 
+pub(crate) use cache::cache_job;
 pub(crate) use definition::{Job, JobKind, check};
 pub(crate) use last_success::last_successes;
 pub(crate) use member_job::{MemberJobs, RunOutcome, spawn_member_jobs};

@@ -48,6 +48,8 @@
 //! | identify callers | [`authentication`] |
 //! | subscribe to row changes (CDC) | [`changes`] |
 //! | run background jobs on one member | [`Builder::job`], [`Builder::leader_task`] |
+//! | run background work on every member | [`Builder::member_job`], [`Builder::member_task`] |
+//! | keep tables in memory | [`Builder::cache`], [`Cached`] |
 //! | react to bootstrap, join and removal | [`Hooks`], [`lifecycle`] |
 //! | call other members | [`State::connect`], [`members`] |
 //! | export metrics | [`monitoring`] |
@@ -61,13 +63,13 @@
 //! | To | Use | Otherwise |
 //! |---|---|---|
 //! | use the database | [`query_as`], [`execute`], [`try_transaction`] | [other ways](db::Database#other-ways) |
-//! | react to changes | a [feed](Builder::feed) | [`watch`], if it is enough to know that a table changed |
+//! | react to changes | a [feed](Builder::feed) | [`watch_rows`], if it is enough to know that a table changed |
 //! | work in the background | [`Builder::job`] | [`Builder::leader_task`], for a loop that must run on the leader |
 //!
 //! [`execute`]: db::Database::execute
 //! [`try_transaction`]: db::Database::try_transaction
 //! [`query_as`]: db::Database::query_as
-//! [`watch`]: db::Database::watch
+//! [`watch_rows`]: db::Database::watch_rows
 //!
 //! # Features
 //!
@@ -271,7 +273,7 @@ pub mod monitoring {
 pub mod routing {
     pub use crate::api::Once;
     pub use crate::extension::{
-        Action, AdditionalServer, CoreApiServer, Describe, IntoAction, IntoOperation, List, Page, RequestHead,
+        Action, AdditionalServer, Cached, CoreApiServer, Describe, IntoAction, IntoOperation, List, Page, RequestHead,
         WebSocket, WebSocketUpgrade, feed, operation, service,
     };
     pub use crate::fair_share::{FairShare, Share};

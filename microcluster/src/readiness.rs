@@ -1,5 +1,6 @@
 //! Named readiness checks, which determine whether this daemon can accept requests.
 
+mod cache_checks;
 mod client_release;
 
 use std::collections::BTreeMap;
@@ -19,6 +20,7 @@ use crate::runtimes::run_on;
 use crate::state::{Lifecycle, LifecycleError, State};
 use crate::tasks::{join_all, panic_message};
 
+use cache_checks::cache_checks;
 use client_release::ClientRelease;
 pub(crate) use client_release::{ClientHandle, release_clients_while_unready};
 
@@ -105,7 +107,7 @@ impl Health {
             let reason = format!("the checks took more than {REPORT_TIMEOUT:?}");
             return self.checks.iter().map(|check| (check.name.clone(), reason.clone())).collect();
         };
-        let outcomes = outcomes.into_iter().filter(|outcome| !OWN.contains(&outcome.name.as_str()));
+        let outcomes = outcomes.into_iter().filter(|outcome| self.checks.iter().any(|it| it.name == outcome.name));
         outcomes.filter_map(|outcome| Some((outcome.name, outcome.failure?))).collect()
     }
 
@@ -167,8 +169,10 @@ async fn own(state: &State) -> Vec<CheckOutcome> {
         Ok(node) if has_quorum => node.announcer.check_recorded().await.err(),
         _ => (!has_quorum).then(|| "too few members of the cluster can be reached".to_owned()),
     };
-    let failures = [started, member.err().map(|e| e.message().to_owned()), quorum];
-    OWN[1..].iter().zip(failures).map(|(name, failure)| CheckOutcome { name: (*name).to_owned(), failure }).collect()
+    let (caches, awaited_cache) = cache_checks(state);
+    let failures = [started, member.err().map(|e| e.message().to_owned()).or(awaited_cache), quorum];
+    let own = OWN[1..].iter().zip(failures).map(|(name, failure)| CheckOutcome { name: (*name).to_owned(), failure });
+    own.chain(caches).collect()
 }
 
 impl fmt::Debug for Check {

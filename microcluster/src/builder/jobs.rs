@@ -1,10 +1,10 @@
-//! Builder methods for jobs and presence groups.
+//! Builder methods for jobs, caches and presence groups.
 
 use std::time::Duration;
 
 use super::Builder;
 use crate::error::Result;
-use crate::jobs::{Job, JobKind};
+use crate::jobs::{Job, JobKind, cache_job};
 use crate::presence::absence_job;
 use crate::state::State;
 
@@ -87,7 +87,7 @@ impl Builder {
     /// use microcluster::{Daemon, Result, State};
     ///
     /// async fn reconcile(state: State) -> Result<()> {
-    ///     let mut hosts = state.database()?.watch(["hosts"]);
+    ///     let mut hosts = state.database()?.watch_rows(["hosts"]);
     ///     loop {
     ///         // Compare the table with the machines, then wait for its next change.
     ///         tokio::select! {
@@ -150,6 +150,97 @@ impl Builder {
         R: Future<Output = Result<()>> + Send + 'static,
     {
         self.add_job(Job::new(name, JobKind::Member(interval), work).watching(tables))
+    }
+
+    /// Adds a long-running task, which runs on every member.
+    ///
+    /// ```
+    /// use microcluster::{Daemon, Result, State};
+    ///
+    /// async fn work(state: State) -> Result<()> {
+    ///     let mut tasks = state.database()?.watch_rows(["tasks"]);
+    ///     loop {
+    ///         // Claim and run the tasks that are due, then wait for the next one.
+    ///         tokio::select! {
+    ///             () = state.cancelled() => return Ok(()),
+    ///             changed = tasks.changed() => drop(changed?),
+    ///         }
+    ///     }
+    /// }
+    ///
+    /// let daemon = Daemon::builder("/var/lib/myapp").member_task("worker", work);
+    /// ```
+    ///
+    /// The task starts when the member has started and caught up, and again after an address change or a rebuild.
+    /// [`State::cancelled`] completes before these, and at shutdown. It keeps running without a quorum, and its writes
+    /// are not fenced.
+    ///
+    /// Like a [`Builder::leader_task`], it has no timeout. After an error or panic, it restarts with backoff, and
+    /// `microctl status` shows the error. If it returns `Ok`, it does not run again until the member restarts.
+    pub fn member_task<F, R>(self, name: &str, work: F) -> Self
+    where
+        F: Fn(State) -> R + Send + Sync + 'static,
+        R: Future<Output = Result<()>> + Send + 'static,
+    {
+        self.add_job(Job::new(name, JobKind::MemberTask, work))
+    }
+
+    /// Adds a value that every member loads from `tables`, and reloads after their rows change. Handlers get it by its
+    /// type, with the extractor [`Cached`](crate::Cached) or from [`State::cached`].
+    ///
+    /// ```
+    /// use std::collections::HashSet;
+    ///
+    /// use microcluster::db::Consistency;
+    /// use microcluster::{Cached, Daemon, Json, Path, Result, State};
+    ///
+    /// struct DenyList(HashSet<String>);
+    ///
+    /// async fn load(state: State) -> Result<DenyList> {
+    ///     let hosts = state.database()?.query_as(Consistency::Local, "SELECT host FROM denied", ()).await?;
+    ///     Ok(DenyList(hosts.into_iter().collect()))
+    /// }
+    ///
+    /// async fn is_denied(Cached(denied): Cached<DenyList>, Path(host): Path<String>) -> Json<bool> {
+    ///     Json(denied.0.contains(&host))
+    /// }
+    ///
+    /// let daemon = Daemon::builder("/var/lib/myapp").cache("denied", ["denied"], load);
+    /// ```
+    ///
+    /// - **First load.** It starts when the member has caught up, and does not wait for `on_start`. Until it succeeds,
+    ///   the check `cache.NAME` of `/readyz` fails, and handlers wait for up to 2 s and then get 503. While the member
+    ///   waits for a rolling upgrade, the check `member` fails instead, so the upgrade continues.
+    /// - **Reloads.** Handlers get the previous value during a reload. Changes coalesce, and continuous ones slow the
+    ///   cache to one reload per second.
+    /// - **Failure.** A load fails like a run of a [`Builder::member_job`], and is retried and reported in the same
+    ///   way. Its timeout is [`Builder::hook_timeout`].
+    /// - **No stale values.** Handlers get 503 after a failed reload, on a member without a quorum until it has caught
+    ///   up again, and on a member whose replica is unusable. [`Builder::stale_cache`] serves the last value instead.
+    ///
+    /// Startup fails if two caches have the same type, or if `tables` is empty. The name follows the rules of
+    /// [`Builder::job`].
+    pub fn cache<T, F, R>(self, name: &str, tables: impl IntoIterator<Item: AsRef<str>>, load: F) -> Self
+    where
+        T: Send + Sync + 'static,
+        F: Fn(State) -> R + Send + Sync + 'static,
+        R: Future<Output = Result<T>> + Send + 'static,
+    {
+        self.add_job(cache_job(name, tables, false, load))
+    }
+
+    /// Like [`Builder::cache`], for a value that is better stale than unavailable, such as a status page.
+    ///
+    /// Handlers get the last loaded value after a failed reload, without a quorum, and on a diverged member. A member
+    /// that starts without a quorum loads the value from its own replica, so `load` should read with
+    /// `Consistency::Local`. Until the first load, handlers still get 503.
+    pub fn stale_cache<T, F, R>(self, name: &str, tables: impl IntoIterator<Item: AsRef<str>>, load: F) -> Self
+    where
+        T: Send + Sync + 'static,
+        F: Fn(State) -> R + Send + Sync + 'static,
+        R: Future<Output = Result<T>> + Send + 'static,
+    {
+        self.add_job(cache_job(name, tables, true, load))
     }
 
     /// Declares a presence group, with a handler that is called for each name that misses its heartbeat. See

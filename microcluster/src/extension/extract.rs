@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 
 use super::query_string::{self, QueryTypes};
 use crate::api::{RequestContext, enveloped, meter_replaced_body, parse_json, read_body};
+use crate::db::Consistency;
 use crate::error::Error;
 
 /// A JSON value. As an extractor, it parses the request body regardless of its content type. As a response, it wraps
@@ -34,6 +35,11 @@ pub struct Query<T>(pub T);
 /// Extracts the value that the application passed to [`crate::Builder::shared`].
 #[derive(Debug)]
 pub struct Shared<T>(pub Arc<T>);
+
+/// Extracts the last loaded value of a [cache](crate::Builder::cache), or responds with 503. For a value that includes
+/// all acknowledged writes, call [`State::cached`](crate::State::cached).
+#[derive(Debug)]
+pub struct Cached<T>(pub Arc<T>);
 
 impl<T: DeserializeOwned, S: Sync> FromRequest<S> for Json<T> {
     type Rejection = Error;
@@ -77,5 +83,14 @@ impl<T: Send + Sync + 'static, S: Sync> FromRequestParts<S> for Shared<T> {
         let missing =
             || Error::internal(format!("the application has no shared value of type {}", std::any::type_name::<T>()));
         RequestContext::of(&parts.extensions)?.state.shared::<T>().map(Shared).ok_or_else(missing)
+    }
+}
+
+impl<T: Send + Sync + 'static, S: Sync> FromRequestParts<S> for Cached<T> {
+    type Rejection = Error;
+
+    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, Error> {
+        let state = RequestContext::of(&parts.extensions)?.state.clone();
+        state.cached(Consistency::Local).await.map(Cached)
     }
 }

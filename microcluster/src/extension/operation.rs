@@ -3,7 +3,7 @@
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
 use super::action::Action;
-use super::extract::{Json, Path, Query, Shared};
+use super::extract::{Cached, Json, Path, Query, Shared};
 use super::pagination::List;
 use super::response::Response;
 use super::websocket::WebSocketUpgrade;
@@ -82,6 +82,7 @@ fn list_query(_: &mut SchemaGenerator) -> Schema {
 // The path of the route names its parts.
 impl<T> Describe for Path<T> {}
 impl<T> Describe for Shared<T> {}
+impl<T> Describe for Cached<T> {}
 
 impl Describe for Response {
     fn describe_response(types: &mut Types) {

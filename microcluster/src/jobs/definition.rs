@@ -1,6 +1,7 @@
 //! Job definitions and their validation.
 
-use std::collections::BTreeSet;
+use std::any::TypeId;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +26,7 @@ const INTERVAL_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 pub(crate) struct Job {
     pub name: Arc<str>,
     pub kind: JobKind,
-    /// The tables that a member job watches.
+    /// The tables that a member job or a cache watches.
     pub tables: Vec<String>,
     pub watched: Arc<WatchedHandler>,
     pub work: Arc<dyn Fn(State) -> BoxFuture<'static, Result<()>> + Send + Sync>,
@@ -44,6 +45,17 @@ pub(crate) enum JobKind {
     Absence,
     /// On every member: after changes, and once per interval.
     Member(Duration),
+    /// On every member, for as long as it serves.
+    MemberTask,
+    /// On every member, after changes of rows. It returns a value.
+    Cache(CacheKind),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct CacheKind {
+    /// Handlers find the cache by the type of its value.
+    pub value_type: TypeId,
+    pub allows_stale: bool,
 }
 
 impl Job {
@@ -69,11 +81,30 @@ impl Job {
         Job { tables: tables.into_iter().map(|table| table.as_ref().to_owned()).collect(), ..self }
     }
 
-    /// `None` for a job that keeps running.
+    /// `None` for a job that is not periodic.
     pub fn interval(&self) -> Option<Duration> {
         match self.kind {
             JobKind::Interval(interval) | JobKind::Persistent(interval) | JobKind::Member(interval) => Some(interval),
-            JobKind::Continuous | JobKind::Absence => None,
+            JobKind::Continuous | JobKind::Absence | JobKind::MemberTask | JobKind::Cache(_) => None,
+        }
+    }
+
+    /// How long a run may take. `None` for a job that keeps running.
+    pub fn timeout(&self, hook_timeout: Duration) -> Option<Duration> {
+        self.interval().map(|interval| interval.max(hook_timeout)).or(self.cache().map(|_| hook_timeout))
+    }
+
+    pub fn cache(&self) -> Option<CacheKind> {
+        if let JobKind::Cache(kind) = self.kind { Some(kind) } else { None }
+    }
+
+    /// What messages call a job that runs on every member. `None` for the jobs of the job runner.
+    pub fn member_noun(&self) -> Option<&'static str> {
+        match self.kind {
+            JobKind::Member(_) => Some("member job"),
+            JobKind::MemberTask => Some("member task"),
+            JobKind::Cache(_) => Some("cache"),
+            JobKind::Interval(_) | JobKind::Persistent(_) | JobKind::Continuous | JobKind::Absence => None,
         }
     }
 
@@ -95,7 +126,7 @@ pub(crate) fn check(jobs: &[Job]) -> Result<(), String> {
     if count > JOBS_MAX {
         return Err(format!("it has {count} jobs, but at most {JOBS_MAX} are allowed; combine several into one"));
     }
-    let mut names = BTreeSet::new();
+    let (mut names, mut cache_types) = (BTreeSet::new(), BTreeMap::new());
     for job in jobs {
         let name = &job.name;
         let (what, own_name) = job.presence_group().map_or(("job", &**name), |group| ("presence group", group));
@@ -107,6 +138,14 @@ pub(crate) fn check(jobs: &[Job]) -> Result<(), String> {
         }
         if !names.insert(name) {
             return Err(format!("duplicate {what} {own_name:?}; rename one of them"));
+        }
+        if let Some(cache) = job.cache() {
+            if job.tables.is_empty() {
+                return Err(format!("the cache {name:?} would never be reloaded; list the tables that it reads"));
+            }
+            if let Some(other) = cache_types.insert(cache.value_type, name) {
+                return Err(format!("the caches {other:?} and {name:?} have the same type; wrap one in a struct"));
+            }
         }
         if let Some(interval) = job.interval()
             && !(INTERVAL_MIN..=INTERVAL_MAX).contains(&interval)

@@ -2,7 +2,7 @@
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -12,7 +12,7 @@ use super::definition::Job;
 use crate::cluster::Node;
 use crate::db::{Fence, Requester};
 use crate::error::Chain;
-use crate::state::{JobRun, PreviousRun, State};
+use crate::state::{JobRun, LoadedValue, PreviousRun, State};
 use crate::tasks::panic_message;
 
 /// How long a cancelled run may take to return before it is dropped. When the daemon stops, it has the drain timeout.
@@ -21,6 +21,7 @@ pub(super) const GRACE: Duration = Duration::from_millis(500);
 const ERROR_BYTES_MAX: usize = 1_000;
 
 /// The outcome of a run.
+#[derive(Default)]
 pub(super) struct Ended {
     /// Why it failed.
     pub error: Option<String>,
@@ -30,6 +31,8 @@ pub(super) struct Ended {
     pub is_cut_off: bool,
     /// It succeeded, and cannot have returned early because of a cancellation.
     pub is_complete: bool,
+    /// The value of a cache, if the run is complete.
+    pub loaded: Option<LoadedValue>,
 }
 
 /// Runs the job once.
@@ -41,7 +44,7 @@ pub(super) async fn run_once(
     fence: Option<Fence>,
     previous: PreviousRun,
 ) -> Ended {
-    let job_run = Arc::new(JobRun { previous, watches_cancellation: AtomicBool::new(false) });
+    let job_run = Arc::new(JobRun { previous, ..JobRun::default() });
     let job_state = state.for_job(node.clone(), cancelled.clone(), fence, job_run.clone());
     // Unwind safe: the future is dropped after a panic. The application has to keep its shared values consistent.
     let requester = Requester::described_as(format!("job {}", job.name));
@@ -51,7 +54,7 @@ pub(super) async fn run_once(
     };
     let run = AssertUnwindSafe(requester.scope(work)).catch_unwind();
     let mut run = std::pin::pin!(run);
-    let limit = job.interval().map(|interval| interval.max(state.settings().hook_timeout));
+    let limit = job.timeout(state.settings().hook_timeout);
     let ended = tokio::select! {
         ended = &mut run => Some(ended),
         () = tokio::time::sleep(limit.unwrap_or_default()), if limit.is_some() => None,
@@ -81,7 +84,8 @@ pub(super) async fn run_once(
     };
     let may_have_skipped = cancelled.is_cancelled() && job_run.watches_cancellation.load(Ordering::Relaxed);
     let is_complete = error.is_none() && !may_have_skipped;
-    Ended { error: error.map(cut), message, is_cut_off, is_complete }
+    let loaded = job_run.loaded.lock().take().filter(|_| is_complete);
+    Ended { error: error.map(cut), message, is_cut_off, is_complete, loaded }
 }
 
 /// Completes when a cancelled run has to return.

@@ -1,6 +1,7 @@
 //! Runs the member jobs: at the start, after changes of their tables or the members, and once per interval.
 //!
 //! Each run first notes the applied log index, and so covers all writes up to it. The result stays in memory.
+//! Caches use the same loop, and member tasks the same runs.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -17,11 +18,12 @@ use tracing::Instrument;
 
 use super::definition::{Job, JobKind};
 use super::execution::{Ended, run_once};
+use super::member_task::keep_running;
 use crate::aligned_timers::due;
 use crate::cluster::Node;
 use crate::cluster::members::{self, MemberRow};
-use crate::db::{Consistency, WatchingJob};
-use crate::state::{Lifecycle, PreviousRun, State};
+use crate::db::{Consistency, Watch, WatchingJob};
+use crate::state::{Lifecycle, LoadedValue, PreviousRun, State};
 use crate::supervisor::{RetryPolicy, Task};
 use crate::tasks::Tasks;
 
@@ -31,28 +33,34 @@ const COALESCING_TIME: Duration = Duration::from_millis(50);
 /// A job may be triggering itself if its tables keep changing during its runs. After this many, it is throttled.
 const RETRIGGERS_MAX: u32 = 20;
 const THROTTLED_COALESCING_TIME: Duration = Duration::from_secs(1);
+/// How long a starting member looks for a quorum before it loads the caches that allow stale values.
+const QUORUM_WAIT: Duration = Duration::from_secs(1);
 
 tokio::task_local! {
     /// The name of the member job that the current task runs.
     pub(super) static CURRENT_JOB: Arc<str>;
 }
 
-/// The member jobs of a daemon.
+/// The member jobs, member tasks and caches of a daemon.
 #[derive(Default)]
 pub(crate) struct MemberJobs(pub(super) Vec<Arc<MemberJob>>);
 
 pub(super) struct MemberJob {
     pub job: Job,
-    phase: watch::Sender<RunProgress>,
+    pub phase: watch::Sender<RunProgress>,
     /// Notified by callers that need another run.
     requested: Notify,
 }
 
-#[derive(Clone, Default)]
-struct RunProgress {
+#[derive(Default)]
+pub(super) struct RunProgress {
     is_running: bool,
     /// The last finished run, with the log index that it covers.
-    last_run: Option<(u64, RunOutcome)>,
+    pub last_run: Option<(u64, RunOutcome)>,
+    /// The result of a cache's last successful run.
+    pub value: Option<LoadedValue>,
+    /// A cache has had a run for all writes since the member last gained a quorum, and the quorum still holds.
+    pub has_caught_up: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -66,10 +74,10 @@ pub(crate) struct RunOutcome {
 /// Starts the member jobs. They stop with `node`, and start again with its successor after a rebuild or a move.
 pub(crate) fn spawn_member_jobs(state: &State, node: &Arc<Node>, tasks: &Tasks) {
     for job in &state.components().member_jobs.0 {
-        let (name, context) = (format!("member job {}", job.job.name), (job.clone(), state.clone(), node.clone()));
+        let (name, context) = (format!("{} {}", job.noun(), job.job.name), (job.clone(), state.clone(), node.clone()));
         state.supervisor().spawn(tasks, &name, &context, |(job, state, node), task| async move {
             let span = tracing::info_span!("job", job = &*job.job.name, member = node.name.as_str());
-            job.repeat(&state, &node, &task).instrument(span).await;
+            job.supervise(&state, &node, &task).instrument(span).await;
         });
     }
 }
@@ -77,8 +85,7 @@ pub(crate) fn spawn_member_jobs(state: &State, node: &Arc<Node>, tasks: &Tasks) 
 impl MemberJobs {
     /// Separates the member jobs from those of the job runner.
     pub fn split_off(jobs: Vec<Job>) -> (MemberJobs, Vec<Job>) {
-        let (member_jobs, others): (Vec<_>, _) =
-            jobs.into_iter().partition(|job| matches!(job.kind, JobKind::Member(_)));
+        let (member_jobs, others): (Vec<_>, _) = jobs.into_iter().partition(|job| job.member_noun().is_some());
         let new = |job| Arc::new(MemberJob { job, phase: watch::Sender::default(), requested: Notify::new() });
         (MemberJobs(member_jobs.into_iter().map(new).collect()), others)
     }
@@ -106,48 +113,76 @@ impl MemberJob {
         }
     }
 
-    async fn repeat(&self, state: &State, node: &Arc<Node>, task: &Task) {
+    async fn supervise(&self, state: &State, node: &Arc<Node>, task: &Task) {
         let _reset = ResetOnDrop(&self.phase);
         task.set_policy(RetryPolicy::strict(BACKOFF));
-        state.has_started().await;
+        if self.job.kind == JobKind::MemberTask {
+            return keep_running(self, state, node, task).await;
+        }
+        self.wait_for_start(state, node).await;
+        tokio::select! {
+            () = self.repeat(state, node, task) => {}
+            never = self.track_quorum(node), if self.job.cache().is_some() && !self.allows_stale() => match never {},
+        }
+    }
+
+    pub async fn wait_for_start(&self, state: &State, node: &Arc<Node>) {
+        // The hook `on_start` may use the caches, and does not run without a quorum.
+        if self.job.cache().is_none() {
+            state.has_started().await;
+        }
         state.until(|now| is_member_as(now, node)).await;
-        // A member that was down must not apply outdated rows to its machine.
-        node.upgrades.wait_until_usable().await;
-        let mut throttle = Throttle::default();
-        let mut is_periodic = false;
+        let is_alone = async {
+            sleep(QUORUM_WAIT).await;
+            node.system_db.status_watch().wait_for(|status| !status.has_quorum).await.is_ok()
+        };
+        tokio::select! {
+            // A member that was down must not apply outdated rows to its machine.
+            () = node.upgrades.wait_until_usable() => {}
+            true = is_alone, if self.allows_stale() => {}
+        }
+    }
+
+    pub async fn wait_until_serving(&self, node: &Node) {
+        if self.allows_stale() {
+            node.upgrades.wait_until_serving_locally().await;
+        } else if node.upgrades.check_serving().is_err() {
+            node.upgrades.wait_until_serving().await;
+        }
+    }
+
+    async fn repeat(&self, state: &State, node: &Arc<Node>, task: &Task) {
+        let (mut throttle, mut is_periodic) = (Throttle::default(), false);
+        let follows_members = self.job.cache().is_none();
         loop {
-            if node.upgrades.check_serving().is_err() {
-                node.upgrades.wait_until_serving().await;
-            }
+            self.wait_until_serving(node).await;
             // All subscriptions precede the run, so that it misses no change.
-            let members = member_rows(node).await;
+            let members = if follows_members { member_rows(node).await } else { None };
             state.until(|now| is_member_as(now, node)).await;
-            let (mut tables, mut trusted) = (node.app_db.watch(&self.job.tables), node.trust.watch());
+            let (mut tables, mut trusted) = (self.watch_tables(node), node.trust.watch());
             let is_upgrading = node.upgrades.coming().is_some();
-            self.phase.send_modify(|phase| phase.is_running = true);
-            if state.stopping().is_cancelled() {
-                return;
-            }
-            // This run serves the requests so far.
-            self.requested.notified().now_or_never();
-            let index = *node.app_db.applied_index_watch().borrow();
+            let Some(index) = self.begin_run(state, node) else { return };
             let watch = self.watch_run(state, node, task, std::mem::take(&mut is_periodic), members.clone());
-            let outcome = tokio::select! {
+            let ended = tokio::select! {
                 biased;
                 never = watch => match never {},
-                outcome = self.run(state, node, is_upgrading) => outcome,
+                ended = self.run(state, node, is_upgrading) => ended,
             };
-            let Some(outcome) = outcome else {
-                self.phase.send_replace(RunProgress::default());
-                continue;
-            };
-            let has_succeeded = outcome.error.is_none();
-            match &outcome.error {
-                Some(error) => task.failed(error),
-                None => task.succeeded(),
+            let error = ended.as_ref().map(|ended| ended.error.as_deref());
+            let has_succeeded = error == Some(None);
+            match error {
+                // The upgrade brings the cache's table, so nobody has to act.
+                Some(Some(error)) if is_upgrading && !follows_members && self.check_tables(node).await.is_err() => {
+                    tracing::debug!(error, "a cache waits for the upgrade");
+                }
+                Some(Some(error)) => task.failed(error),
+                Some(None) => task.succeeded(),
+                None => {}
             }
             let (mut is_retriggered, end_index) = (tables.changed().now_or_never().is_some(), node.app_db.seen_index());
-            self.phase.send_replace(RunProgress { is_running: false, last_run: Some((index, outcome)) });
+            if self.end_run(index, ended).is_none() {
+                continue;
+            }
             let changed = async {
                 if is_retriggered {
                     return;
@@ -155,9 +190,9 @@ impl MemberJob {
                 tokio::select! {
                     // A write of the run may have returned before this replica has applied it.
                     changed = tables.changed() => is_retriggered = changed.is_ok_and(|index| index <= end_index),
-                    () = members_differ(node, members) => {}
+                    () = members_differ(node, members), if follows_members => {}
                     // `State::trusted_members` follows the table with a delay.
-                    Ok(()) = trusted.changed() => {}
+                    Ok(()) = trusted.changed(), if follows_members => {}
                     () = node.upgrades.wait_until_upgraded(), if is_upgrading => {}
                 }
             };
@@ -169,6 +204,34 @@ impl MemberJob {
             }
             throttle.note(is_retriggered, task);
         }
+    }
+
+    /// Returns the log index that the run covers, or `None` if the daemon stops.
+    pub fn begin_run(&self, state: &State, node: &Node) -> Option<u64> {
+        self.phase.send_modify(|phase| phase.is_running = true);
+        if state.stopping().is_cancelled() {
+            return None;
+        }
+        // This run serves the requests so far.
+        self.requested.notified().now_or_never();
+        Some(*node.app_db.applied_index_watch().borrow())
+    }
+
+    /// Publishes the result of a run. One that was cancelled has none.
+    pub fn end_run(&self, index: u64, ended: Option<Ended>) -> Option<RunOutcome> {
+        let Some(Ended { error, message, mut loaded, .. }) = ended else {
+            self.phase.send_modify(|phase| (phase.is_running, phase.last_run) = (false, None));
+            return None;
+        };
+        let outcome = RunOutcome { error, message };
+        self.phase.send_modify(|phase| {
+            (phase.is_running, phase.last_run) = (false, Some((index, outcome.clone())));
+            // The previous value may be large, so it is dropped outside the lock.
+            if loaded.is_some() {
+                std::mem::swap(&mut phase.value, &mut loaded);
+            }
+        });
+        Some(outcome)
     }
 
     /// Has `status` report the current run once it has kept the machine stale for the hook timeout. A periodic run
@@ -185,7 +248,7 @@ impl MemberJob {
         let _attempt = EndAttemptOnDrop(task);
         if is_periodic {
             task.set_running_attempt(Some((started_at, timeout.max(self.job.interval().unwrap_or_default()))));
-            let mut tables = node.app_db.watch(&self.job.tables);
+            let mut tables = self.watch_tables(node);
             tokio::select! {
                 _ = tables.changed() => {}
                 () = members_differ(node, members) => {}
@@ -195,30 +258,48 @@ impl MemberJob {
         std::future::pending().await
     }
 
-    /// Runs the job once. Returns `None` if the run was cancelled, because it may then have skipped its work.
-    async fn run(&self, state: &State, node: &Arc<Node>, is_upgrading: bool) -> Option<RunOutcome> {
+    async fn run(&self, state: &State, node: &Arc<Node>, is_upgrading: bool) -> Option<Ended> {
         // A pending migration may create the tables.
         if !is_upgrading && let Err(error) = self.check_tables(node).await {
-            return Some(RunOutcome { error: Some(error), message: None });
+            return Some(Ended { error: Some(error), ..Ended::default() });
         }
+        let watching = WatchingJob { kind: self.noun(), name: self.job.name.clone(), tables: self.job.tables.clone() };
+        watching.scope(CURRENT_JOB.scope(self.job.name.clone(), self.run_until_stop(state, node))).await
+    }
+
+    /// Runs the job once. Returns `None` if the run was cancelled, because it may then have skipped its work.
+    pub async fn run_until_stop(&self, state: &State, node: &Arc<Node>) -> Option<Ended> {
         let cancelled = CancellationToken::new();
         let _cancel = cancelled.clone().drop_guard();
-        let watching = WatchingJob { name: self.job.name.clone(), tables: self.job.tables.clone() };
         let previous = match &self.phase.borrow().last_run {
             Some((_, RunOutcome { error: None, .. })) => PreviousRun::Succeeded,
             Some(_) => PreviousRun::Failed,
             None => PreviousRun::Unknown,
         };
-        let run = watching.scope(run_once(&self.job, state, node, cancelled.clone(), None, previous));
-        let mut run = std::pin::pin!(CURRENT_JOB.scope(self.job.name.clone(), run));
+        let mut run = std::pin::pin!(run_once(&self.job, state, node, cancelled.clone(), None, previous));
         tokio::select! {
             biased;
             () = stops_serving(state, node) => {}
-            Ended { error, message, .. } = &mut run => return Some(RunOutcome { error, message }),
+            ended = &mut run => return Some(ended),
         }
         cancelled.cancel();
         run.await;
         None
+    }
+
+    fn watch_tables(&self, node: &Node) -> Watch {
+        match self.job.cache() {
+            Some(_) => node.app_db.watch_rows(&self.job.tables),
+            None => node.app_db.watch(&self.job.tables),
+        }
+    }
+
+    fn noun(&self) -> &'static str {
+        self.job.member_noun().unwrap_or("job")
+    }
+
+    fn allows_stale(&self) -> bool {
+        self.job.cache().is_some_and(|cache| cache.allows_stale)
     }
 
     async fn check_tables(&self, node: &Node) -> Result<(), String> {
@@ -227,7 +308,7 @@ impl MemberJob {
             let found = node.system_db.query_row(Consistency::Local, sql, (table.as_str(),), |_| Ok(())).await;
             found.map_err(|error| error.to_string())?.ok_or_else(|| {
                 format!(
-                    "it watches {table:?}, which is not a table; correct the name in `member_job`, add the migration, \
+                    "it watches {table:?}, which is not a table; correct the name, add the migration, \
                      or list the tables behind a view"
                 )
             })?;
@@ -241,7 +322,7 @@ pub(super) async fn stops_serving(state: &State, node: &Arc<Node>) {
     state.stopping().run_until_cancelled(state.until(|now| !is_member_as(now, node))).await;
 }
 
-fn is_member_as(lifecycle: &Lifecycle, node: &Arc<Node>) -> bool {
+pub(super) fn is_member_as(lifecycle: &Lifecycle, node: &Arc<Node>) -> bool {
     matches!(lifecycle, Lifecycle::Member(current) if Arc::ptr_eq(current, node))
 }
 

@@ -7,6 +7,7 @@ use microcluster_client::Name;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::definition::JobKind;
 use super::member_job::{CURRENT_JOB, RunOutcome, stops_serving};
 use crate::cluster::Node;
 use crate::cluster::members::{self, MemberRow, RowRole};
@@ -69,7 +70,8 @@ impl State {
 /// Waits for the run on this member.
 pub(crate) async fn wait_for_local_run(state: &State, request: &RunRequest) -> Result<RunOutcome> {
     let (node, jobs) = (state.node()?, &state.components().member_jobs);
-    let Some(job) = jobs.0.iter().find(|job| *job.job.name == request.job) else {
+    let Some(job) = jobs.0.iter().find(|job| *job.job.name == request.job && job.job.kind != JobKind::MemberTask)
+    else {
         return Err(request.no_such_job(&node.name));
     };
     node.upgrades.check_serving()?;

@@ -1,4 +1,4 @@
-//! How long a failed job waits before it runs again.
+//! How long a failed job waits before it runs again, and when it counts as recovered.
 
 use std::time::Duration;
 
@@ -7,12 +7,19 @@ use microcluster_client::Backoff;
 /// The initial backoff, which doubles with each further failure, and its maximum.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
+const RECOVERY_TIME_MIN: Duration = Duration::from_secs(5);
+const RECOVERY_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// The backoff after this many consecutive failures. Jitter does not shorten it below the first delay.
 pub(super) fn pause(interval: Duration, failures: u32) -> Duration {
     let first = interval.max(PAUSE_MIN);
     let mut backoff = Backoff::new(first, PAUSE_MAX.max(interval));
     (0..failures.min(16)).fold(first, |_, _| backoff.next_delay().max(first))
+}
+
+/// How long a job that keeps running has to run before its last failure is cleared.
+pub(super) fn recovery_time(failed_run: Duration) -> Duration {
+    failed_run.saturating_mul(2).clamp(RECOVERY_TIME_MIN, RECOVERY_TIME_MAX)
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use super::definition::{Job, JobKind};
 use super::execution::{Ended, GRACE, run_once};
 use super::last_success;
 use super::progress::JobProgress;
-use super::retry_backoff::pause;
+use super::retry_backoff::{pause, recovery_time};
 use super::runner_election::{fence_of_job, fence_of_part};
 use crate::aligned_timers::next_multiple;
 use crate::cluster::Node;
@@ -21,9 +21,6 @@ use crate::db::{AsInternal, Consistency, Database, Error};
 use crate::state::{PreviousRun, State};
 use crate::supervisor::Task;
 
-/// A job that is not periodic has recovered once it runs twice as long as its last failed run, within these bounds.
-const STABLE_AFTER_MIN: Duration = Duration::from_secs(5);
-const STABLE_AFTER_MAX: Duration = Duration::from_secs(60);
 /// How often a waiting persistent job reads the cluster time, which can jump, unlike a timer.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -161,7 +158,7 @@ impl Runs {
     /// writes, since the caller may drop it at any time.
     async fn clear_failure(&self, record: &JobRecord, last_run: Duration, is_cleared: &mut bool) -> Infallible {
         if record.failing_since.is_some() && self.job.interval().is_none() {
-            sleep(last_run.saturating_mul(2).clamp(STABLE_AFTER_MIN, STABLE_AFTER_MAX)).await;
+            sleep(recovery_time(last_run)).await;
             *is_cleared = true;
             self.progress.change(&self.job.name, |job| (job.failing_since, job.error) = (None, None));
             tracing::info!(job = &*self.job.name, "a job has recovered");

@@ -1,15 +1,15 @@
-//! The jobs and presence groups of a module.
+//! The jobs, caches and presence groups of a module.
 
 use std::future::Future;
 use std::time::Duration;
 
 use super::Module;
 use crate::error::Result;
-use crate::jobs::{Job, JobKind};
+use crate::jobs::{Job, JobKind, cache_job};
 use crate::presence::absence_job;
 use crate::state::State;
 
-/// All jobs of a daemon need different names, and so do its presence groups.
+/// All jobs and caches of a daemon need different names, and so do its presence groups.
 impl Module {
     /// Adds a periodic job that runs on one member at a time, like [`Builder::job`](crate::Builder::job).
     pub fn job<F, R>(self, name: &str, interval: Duration, work: F) -> Module
@@ -51,6 +51,35 @@ impl Module {
         R: Future<Output = Result<()>> + Send + 'static,
     {
         self.add_job(Job::new(name, JobKind::Member(interval), work).watching(tables))
+    }
+
+    /// Adds a long-running task on every member, like [`Builder::member_task`](crate::Builder::member_task).
+    pub fn member_task<F, R>(self, name: &str, work: F) -> Module
+    where
+        F: Fn(State) -> R + Send + Sync + 'static,
+        R: Future<Output = Result<()>> + Send + 'static,
+    {
+        self.add_job(Job::new(name, JobKind::MemberTask, work))
+    }
+
+    /// Adds a value that every member loads from tables, like [`Builder::cache`](crate::Builder::cache).
+    pub fn cache<T, F, R>(self, name: &str, tables: impl IntoIterator<Item: AsRef<str>>, load: F) -> Module
+    where
+        T: Send + Sync + 'static,
+        F: Fn(State) -> R + Send + Sync + 'static,
+        R: Future<Output = Result<T>> + Send + 'static,
+    {
+        self.add_job(cache_job(name, tables, false, load))
+    }
+
+    /// Adds a cache that may be stale, like [`Builder::stale_cache`](crate::Builder::stale_cache).
+    pub fn stale_cache<T, F, R>(self, name: &str, tables: impl IntoIterator<Item: AsRef<str>>, load: F) -> Module
+    where
+        T: Send + Sync + 'static,
+        F: Fn(State) -> R + Send + Sync + 'static,
+        R: Future<Output = Result<T>> + Send + 'static,
+    {
+        self.add_job(cache_job(name, tables, true, load))
     }
 
     /// Declares a presence group with a handler for absent names, like

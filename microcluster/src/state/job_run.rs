@@ -1,6 +1,10 @@
 //! The part of a [`State`] that belongs to one run of a job.
 
+use std::any::Any;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+
+use parking_lot::Mutex;
 
 use super::State;
 
@@ -17,10 +21,15 @@ pub enum PreviousRun {
     Unknown,
 }
 
+/// The value of a cache.
+pub(crate) type LoadedValue = Arc<dyn Any + Send + Sync>;
+
+#[derive(Default)]
 pub(crate) struct JobRun {
     pub previous: PreviousRun,
     /// The job has called [`State::cancelled`] or [`State::cancellation`], and so may return `Ok` before it is done.
     pub watches_cancellation: AtomicBool,
+    pub loaded: Mutex<Option<LoadedValue>>,
 }
 
 impl State {
@@ -39,6 +48,13 @@ impl State {
     #[must_use]
     pub fn previous_run(&self) -> PreviousRun {
         self.job_run().map(|run| run.previous).unwrap_or_default()
+    }
+
+    /// Hands the result of a cache's load to its runner, which publishes it only if the run counts as a success.
+    pub(crate) fn set_loaded(&self, value: LoadedValue) {
+        if let Some(run) = self.job_run() {
+            *run.loaded.lock() = Some(value);
+        }
     }
 
     pub(super) fn job_run(&self) -> Option<&JobRun> {

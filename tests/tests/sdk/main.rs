@@ -2,6 +2,7 @@
 
 mod admitted_clients;
 mod app;
+mod caches;
 mod certificates;
 mod compiler_messages;
 mod connect;
@@ -21,6 +22,7 @@ mod jobs;
 mod layers;
 mod lost_heartbeats;
 mod member_jobs;
+mod member_tasks;
 mod memory_budget;
 mod modules;
 mod observability;

@@ -77,6 +77,17 @@ impl Database {
 
 /// Prepares linearizable reads.
 impl Internal<Database> {
+    /// Waits as a read with this consistency does.
+    pub async fn reach_consistency(&self, consistency: Consistency) -> Result<(), Error> {
+        self.0.reach(consistency).await
+    }
+
+    /// Checks the access of the current request after it has taken data of this replica from memory, as a read does.
+    pub async fn check_read_access(&self) -> Result<(), Error> {
+        let Some(check) = self.0.check_read() else { return Ok(()) };
+        check.await
+    }
+
     /// Confirms that the leader has a quorum, and returns the index that a linearizable read would wait for.
     pub fn read_index(&self) -> BoxFuture<'_, Result<u64, Error>> {
         Box::pin(self.inner.forwarder.read_index())

@@ -312,6 +312,12 @@ impl Upgrades {
         self.wait_for(Standing::serves).await;
     }
 
+    /// The same, with or without a quorum.
+    pub async fn wait_until_serving_locally(&self) {
+        // This cannot fail, because `self` owns the sender.
+        let _ = self.standing.subscribe().wait_for(Standing::serves).await;
+    }
+
     /// Waits until the cluster has all versions of this member, and there is a quorum.
     pub async fn wait_until_upgraded(&self) {
         self.wait_for(|standing| *standing == Standing::Current).await;

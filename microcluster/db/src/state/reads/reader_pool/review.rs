@@ -29,6 +29,8 @@ tokio::task_local! {
 /// A job that runs after changes of its tables.
 #[derive(Debug, Hash)]
 pub struct WatchingJob {
+    /// What it is, such as "member job".
+    pub kind: &'static str,
     /// The name in warnings.
     pub name: Arc<str>,
     /// The tables that it watches.
@@ -142,9 +144,9 @@ impl Reader {
         for table in tables.reads.iter().filter(|table| job.misses(table) && !is_cluster_table(table)) {
             if self.has_table(table)? {
                 warn_once(format!(
-                    "the member job {} reads {table:?} without watching it, so changes wait for its next run; add the \
-                     table to `member_job`, unless that is intended",
-                    job.name
+                    "the {} {} reads {table:?} without watching it, so changes wait for its next run; add the table to \
+                     its list, unless that is intended",
+                    job.kind, job.name
                 ));
             }
         }

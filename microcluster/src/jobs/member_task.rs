@@ -1,0 +1,48 @@
+//! Runs a member task: work that keeps running on every member, and restarts after a failure.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::member_job::{MemberJob, is_member_as};
+use super::retry_backoff::recovery_time;
+use crate::cluster::Node;
+use crate::state::State;
+use crate::supervisor::Task;
+
+/// Returns when the work has succeeded, or the daemon stops.
+pub(super) async fn keep_running(job: &MemberJob, state: &State, node: &Arc<Node>, task: &Task) {
+    job.wait_for_start(state, node).await;
+    let mut last_run = Duration::ZERO;
+    loop {
+        job.wait_until_serving(node).await;
+        state.until(|now| is_member_as(now, node)).await;
+        let Some(index) = job.begin_run(state, node) else { return };
+        let started_at = Instant::now();
+        let ended = tokio::select! {
+            ended = job.run_until_stop(state, node) => ended,
+            never = recover(task, last_run) => match never {},
+        };
+        last_run = started_at.elapsed();
+        match job.end_run(index, ended).map(|outcome| outcome.error) {
+            None => {}
+            Some(Some(error)) => {
+                task.failed(&error);
+                task.retry_due().await;
+            }
+            Some(None) => {
+                task.succeeded();
+                return tracing::info!("a member task has returned, and runs again after a restart");
+            }
+        }
+    }
+}
+
+/// Clears the last failure while the work is running, because it may never return.
+async fn recover(task: &Task, failed_run: Duration) -> Infallible {
+    sleep(recovery_time(failed_run)).await;
+    task.succeeded();
+    std::future::pending().await
+}
