@@ -36,6 +36,8 @@ struct Embedding;
 struct Feeds;
 #[doc = include_str!("../../doc/jobs.md")]
 struct Jobs;
+#[doc = include_str!("../../doc/patterns.md")]
+struct Patterns;
 #[doc = include_str!("../../doc/hooks.md")]
 struct Hooks;
 #[doc = include_str!("../../doc/modules.md")]

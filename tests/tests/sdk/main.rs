@@ -27,6 +27,7 @@ mod memory_budget;
 mod modules;
 mod observability;
 mod overload;
+mod patterns;
 mod plain_http;
 mod presence;
 mod public_server;
