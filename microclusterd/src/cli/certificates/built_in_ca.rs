@@ -139,6 +139,13 @@ fn warnings(current: &ClusterTrust, planned: &ClusterTrust) -> Vec<String> {
             listed(&overridden)
         ));
     }
+    if planned.has_machine_names && !current.has_machine_names && planned.ca_mode == CaMode::Partial {
+        warnings.push(
+            "Warning: at a machine's host name and further addresses, listeners on 0.0.0.0 or [::] then present a \
+             certificate from the CA. Clients there that have only cluster.crt and do not verify names need trust.pem."
+                .to_owned(),
+        );
+    }
     if is_full(current) && !is_full(planned) {
         warnings.push(
             "Warning: outside the full mode, clients that have only the CA's certificate, such as a Java trust store, \

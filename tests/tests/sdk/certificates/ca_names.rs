@@ -58,7 +58,8 @@ async fn only_a_wildcard_listener_gets_the_host_name_and_only_on_request() {
     // The cluster certificate has that name already.
     let is_listed = host == "localhost";
     assert_eq!(verifies_name(all, &host, &trust).await, is_listed);
-    microctl(member, "certificates ca --machine-names on").await.done();
+    let changed = microctl(member, "certificates ca --machine-names on").await;
+    assert!(changed.stderr.contains("only cluster.crt"), "{changed:?}");
     assert!(verifies_name(all, &host, &trust).await);
     assert_eq!(verifies_name(web, &host, &trust).await, is_listed);
     microctl(member, "certificates ca --machine-names off").await.done();
