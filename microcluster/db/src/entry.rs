@@ -60,9 +60,11 @@ pub(crate) use raft_types::{
 pub use raft_types::{NodeId, Peer};
 pub(crate) use receipt::Receipt;
 pub use recovery_id::RecoveryId;
+#[cfg(test)]
+pub(crate) use request::command_of;
 pub(crate) use request::{
     Batch, Body, ClientWrite, DecodeError, IdempotencyKey, NO_SPACE, Outcome, Request, RequestId, Scope, Seeded,
-    command_of, is_mark, is_restore, now_ms,
+    is_mark, is_restore, now_ms,
 };
 pub use restore_parameters::{Counter, RestoreParameters};
 pub(crate) use seed::{RandomKey, Seed};
