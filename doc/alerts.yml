@@ -99,13 +99,14 @@ groups:
       - alert: MicroclusterDiskFull
         expr: >-
           microcluster_disk_free_bytes < clamp(microcluster_disk_size_bytes * 0.05, 1e9, 5e9)
+          or max without (kind) (microcluster_problems{kind="disk_nearly_full"}) > 0
           or max without (kind) (increase(microcluster_incidents_total{kind="disk_full"}[5m])) > 0
         for: 1m
         labels:
           severity: critical
         annotations:
           summary: The disk of {{ $labels.instance }} is almost full, or has just been full
-          description: Free disk space. Below 64 MiB, the member rejects writes.
+          description: Free disk space or inodes. Below 64 MiB, the member rejects writes.
       - alert: MicroclusterApplyBlocked
         expr: >-
           (microcluster_apply_blocked > 0

@@ -100,6 +100,12 @@ pub struct DiskStatus {
     pub free_bytes: u64,
     /// The size of the file system; 0 if it reports none.
     pub size_bytes: u64,
+    /// How many more files the daemon may create.
+    #[serde(default)]
+    pub free_inodes: u64,
+    /// The number of inodes of the file system; 0 if it does not count them.
+    #[serde(default)]
+    pub inodes: u64,
     /// Whether the disk is too full for the writes of clients.
     pub is_full: bool,
     /// Whether it is also too full for log entries.

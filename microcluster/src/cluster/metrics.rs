@@ -31,6 +31,7 @@ async fn disk_status(system_db: &Database) -> DiskStatus {
     let measured = system_db.internal().stats().await.disk;
     let mut disk = DiskStatus::default();
     (disk.free_bytes, disk.size_bytes) = (measured.free_bytes, measured.size_bytes);
+    (disk.free_inodes, disk.inodes) = (measured.free_inodes, measured.inodes);
     (disk.is_full, disk.is_full_for_log) = match *system_db.internal().space().borrow() {
         DiskSpace::Enough | DiskSpace::FreePages => (false, false),
         DiskSpace::Reserve => (true, false),

@@ -27,6 +27,8 @@ pub(super) fn of_quorum(survey: &Survey) -> Vec<Problem> {
     let without_data = || survey.members.iter().filter(|report| report.lacks_data);
     if blocks_majority(survey, without_data()) && !has_quorum(survey) {
         problems.push(Problem::MajorityWithoutData { members: list(without_data().map(|report| &report.member.name)) });
+    } else if let Some(members) = failing_disks(survey).filter(|_| !has_quorum(survey)) {
+        problems.push(Problem::NoQuorumOfDisks { members });
     } else if !has_quorum(survey) && (!is_not_reached || unreachable(survey).next().is_some()) {
         let names = unreachable(survey).filter(|report| !report.lacks_data).map(|report| &report.member.name);
         let (running, down): (Vec<&Name>, Vec<&Name>) = names.partition(|name| is_reached(survey, name));
@@ -87,6 +89,19 @@ fn unreachable(survey: &Survey) -> impl Iterator<Item = &MemberReport> {
     survey.members.iter().filter(|report| report.member.status == MemberStatus::Unreachable)
 }
 
+/// The voters with storage errors, if a majority responds but is none without them.
+fn failing_disks(survey: &Survey) -> Option<String> {
+    let is_failing = |report: &&MemberReport| {
+        let record = survey.probes.get(&report.member.name).filter(|_| report.member.role == Role::Voter);
+        record.is_some_and(|record| {
+            !record.storage_errors.is_empty() || record.disk.is_some_and(|disk| disk.is_full_for_log)
+        })
+    };
+    let failing = || survey.members.iter().filter(is_failing);
+    (!lacks_majority(survey) && blocks_majority(survey, failing().chain(unreachable(survey))))
+        .then(|| list(failing().map(|report| &report.member.name)))
+}
+
 fn lacks_majority(survey: &Survey) -> bool {
     blocks_majority(survey, unreachable(survey))
 }
@@ -145,6 +160,21 @@ mod tests {
             diagnosis::of(&survey, Timestamp::now()),
             [Problem::MajorityWithoutData { members: "c2, c3".into() }]
         );
+    }
+
+    #[test]
+    fn storage_errors_explain_a_lost_quorum_only_if_a_majority_responds() {
+        let cause = |statuses: [&str; 3], failing: &[&str]| {
+            let mut survey = Survey::example("c1", &statuses);
+            survey.report.status.quorum = false;
+            failing.iter().for_each(|name| survey.probe_mut(name).storage_errors.push("write its Raft log".into()));
+            of_quorum(&survey).remove(0)
+        };
+        let disks = |members: &str| Problem::NoQuorumOfDisks { members: members.into() };
+        assert_eq!(cause(["ONLINE"; 3], &["c1", "c3"]), disks("c1, c3"));
+        assert_eq!(cause(["ONLINE", "ONLINE", "UNREACHABLE"], &["c2"]), disks("c2"));
+        assert!(matches!(cause(["ONLINE"; 3], &["c3"]), Problem::NoQuorum { .. }));
+        assert!(matches!(cause(["ONLINE", "UNREACHABLE", "UNREACHABLE"], &["c1"]), Problem::NoQuorum { .. }));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Problems with free disk space.
+//! Problems with free disk space and inodes.
 
 use microcluster_client::{DiskStatus, MemberStatus, Name, Role};
 
@@ -11,6 +11,9 @@ use crate::metrics::number;
 const DISK_SHARE_MIN: f64 = 0.05;
 const DISK_FREE_MIN: f64 = 1e9;
 const DISK_FREE_ENOUGH: f64 = 5e9;
+/// The same bounds for inodes. The daemon itself needs a few dozen.
+const INODES_FREE_MIN: f64 = 64.0;
+const INODES_FREE_ENOUGH: f64 = 10_000.0;
 
 /// Writes need space on the disk of the leader, and for the log on those of a majority of the voters.
 pub(super) fn of_cluster(survey: &Survey) -> Option<Problem> {
@@ -30,6 +33,14 @@ pub(super) fn of_member(name: &Name, disk: DiskStatus) -> Option<Problem> {
     let (free, size) = (number(disk.free_bytes), number(disk.size_bytes));
     (size > 0.0 && free < (size * DISK_SHARE_MIN).clamp(DISK_FREE_MIN, DISK_FREE_ENOUGH))
         .then(|| Problem::DiskNearlyFull { member: name.to_string(), free: bytes(free) })
+}
+
+/// Few inodes stop no writes: most writes create no file, and those that fail are repeated. A file system such as btrfs
+/// reports none at all.
+pub(super) fn of_inodes(name: &Name, disk: DiskStatus) -> Option<Problem> {
+    let enough = (number(disk.inodes) * DISK_SHARE_MIN).clamp(INODES_FREE_MIN, INODES_FREE_ENOUGH);
+    (disk.inodes > 0 && number(disk.free_inodes) < enough)
+        .then(|| Problem::FewInodes { member: name.to_string(), free: disk.free_inodes })
 }
 
 /// A number of bytes in few characters.
@@ -59,6 +70,17 @@ mod tests {
         assert!(problem(4_000, 100, 0).unwrap().contains("nearly full: 4.0 GB left"));
         assert!(problem(900, 10, 0).unwrap().contains("900 MB left"));
         assert!(problem(70, 10, 1).unwrap().contains("cannot accept writes"));
+    }
+
+    #[test]
+    fn few_inodes_are_reported_where_they_are_counted() {
+        let is_reported = |(free, all)| {
+            let mut disk = disk(9_000, 10, 0);
+            (disk.free_inodes, disk.inodes) = (free, all);
+            of_inodes(&"k1".parse().unwrap(), disk).is_some()
+        };
+        assert_eq!([(0, 200), (4_999, 100_000), (9_999, 1 << 30)].map(is_reported), [true; 3]);
+        assert_eq!([(0, 0), (150, 200), (5_000, 100_000), (10_000, 1 << 30)].map(is_reported), [false; 4]);
     }
 
     #[test]

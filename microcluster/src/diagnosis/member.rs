@@ -17,6 +17,7 @@ pub(super) fn problems(survey: &Survey, name: &Name, now: Timestamp) -> Vec<Prob
             .or_else(|| shortages::of_member(name, record))
             .or_else(|| disks::of_member(name, record.disk?)),
     );
+    problems.extend(record.disk.and_then(|disk| disks::of_inodes(name, disk)));
     problems.extend(divergence::of_member(survey, name, record));
     if survey.has_record(name) {
         problems.extend(shortages::failed_snapshots(record));

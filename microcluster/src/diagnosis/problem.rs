@@ -8,6 +8,8 @@ pub(super) const INCOMPLETE: &str = "incomplete_diagnosis";
 pub enum Problem {
     #[error("{}", no_quorum(unresponsive))]
     NoQuorum { unresponsive: String },
+    #[error("Too few voters can write to their disks. Fix the storage on: {members}. The quorum then returns.")]
+    NoQuorumOfDisks { members: String },
     #[error(
         "Votes move when members shut down, so this member may not know the last voters. Before you consider a \
          recovery, also start: {members}"
@@ -125,6 +127,8 @@ pub enum Problem {
     DiskFull { member: String },
     #[error("The disk of {member} is nearly full: {free} left. Free some disk space.")]
     DiskNearlyFull { member: String, free: String },
+    #[error("The disk of {member} is running out of inodes: {free} left. Delete files there; df -i shows the count.")]
+    FewInodes { member: String, free: u64 },
     #[error("The upgrade {waits}. For the next step, run: microctl cluster upgrade")]
     Upgrade { waits: String },
     #[error(
@@ -210,7 +214,7 @@ impl Problem {
     /// The label `kind` of the metric `microcluster_problems`. Alerts depend on these values.
     pub fn kind(&self) -> &'static str {
         match self {
-            Problem::NoQuorum { .. } => "no_quorum",
+            Problem::NoQuorum { .. } | Problem::NoQuorumOfDisks { .. } => "no_quorum",
             Problem::PossibleVoters { .. } => "possible_voters",
             Problem::MajorityWithoutData { .. } => "majority_without_data",
             Problem::Damaged { .. } => "damaged",
@@ -246,7 +250,7 @@ impl Problem {
             Problem::NotTrusted { .. } => "not_trusted",
             Problem::OtherDaemon { .. } => "other_daemon",
             Problem::DiskFull { .. } => "disk_full",
-            Problem::DiskNearlyFull { .. } => "disk_nearly_full",
+            Problem::DiskNearlyFull { .. } | Problem::FewInodes { .. } => "disk_nearly_full",
             Problem::Upgrade { .. } => "upgrade",
             Problem::FewVoters { .. } => "few_voters",
             Problem::Behind { .. } => "behind",
@@ -306,6 +310,7 @@ impl Problem {
             | Problem::Backup { .. }
             | Problem::Incomplete { .. } => Rank::Consequence,
             Problem::DiskNearlyFull { .. }
+            | Problem::FewInodes { free: 1.., .. }
             | Problem::Certificate { left: Some(_), .. }
             | Problem::Access { .. }
             | Problem::BucketMismatch { .. }
@@ -333,6 +338,7 @@ impl Problem {
         matches!(
             self,
             Problem::NoQuorum { .. }
+                | Problem::NoQuorumOfDisks { .. }
                 | Problem::MajorityWithoutData { .. }
                 | Problem::Damaged { .. }
                 | Problem::CutOff
@@ -367,6 +373,7 @@ mod tests {
         vec![
             Problem::NoQuorum { unresponsive: String::new() },
             Problem::NoQuorum { unresponsive: text() },
+            Problem::NoQuorumOfDisks { members: text() },
             Problem::MajorityWithoutData { members: text() },
             Problem::Damaged { member: text(), reason: text() },
             Problem::AwaitsRebuild { member: text(), reason: text() },
@@ -404,6 +411,7 @@ mod tests {
             Problem::OtherDaemon { member: text() },
             Problem::DiskFull { member: text() },
             Problem::DiskNearlyFull { member: text(), free: text() },
+            Problem::FewInodes { member: text(), free: 12 },
             Problem::Upgrade { waits: "waits for …".to_owned() },
             Problem::FewVoters { voters: 1 },
             Problem::Behind { member: text(), entries: 20_000 },

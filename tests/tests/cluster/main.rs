@@ -23,6 +23,7 @@ mod join_crash;
 mod join_many;
 mod latency;
 mod leadership;
+mod machine_disks;
 mod member_status;
 mod memory;
 pub(crate) mod oidc;

@@ -49,6 +49,9 @@ pub struct Disk {
     /// What the daemon may still write.
     pub free_bytes: u64,
     pub size_bytes: u64,
+    pub free_inodes: u64,
+    /// 0 if the file system does not count them.
+    pub inodes: u64,
 }
 
 /// Reports what the member has stored and is doing.
@@ -108,6 +111,8 @@ impl Disk {
             wal_bytes,
             free_bytes: free_bytes(dir).unwrap_or_default(),
             size_bytes: disk.f_blocks * disk.f_frsize,
+            free_inodes: disk.f_favail,
+            inodes: disk.f_files,
         }
     }
 }

@@ -13,9 +13,7 @@ pub(in crate::cli) fn headline(problems: &[Problem]) -> &'static str {
     // The worst is the first.
     match problems.first() {
         None => "The cluster is healthy.",
-        Some(Problem::NoQuorum { .. } | Problem::MajorityWithoutData { .. }) => {
-            "The cluster has no quorum and cannot accept writes:"
-        }
+        Some(problem) if is_lost_quorum(problem) => "The cluster has no quorum and cannot accept writes:",
         Some(Problem::Damaged { .. }) => "The cluster's only database is unusable:",
         Some(Problem::NotReached { .. } | Problem::CutOff | Problem::UnknownLeader { .. }) => {
             "This member has no quorum and cannot accept writes:"
@@ -29,10 +27,15 @@ pub(in crate::cli) fn headline(problems: &[Problem]) -> &'static str {
     }
 }
 
+fn is_lost_quorum(problem: &Problem) -> bool {
+    matches!(problem, Problem::NoQuorum { .. } | Problem::NoQuorumOfDisks { .. } | Problem::MajorityWithoutData { .. })
+}
+
 /// What works without a quorum. Recovery is no way out while the other members may have one.
 pub(super) fn ways_out(problems: &[Problem]) -> &'static [&'static str] {
     match problems.first() {
         Some(Problem::NoQuorum { .. } | Problem::MajorityWithoutData { .. }) => &[LOCAL_READS, RECOVERY],
+        Some(Problem::NoQuorumOfDisks { .. }) => &[LOCAL_READS],
         Some(Problem::NotReached { .. } | Problem::CutOff | Problem::UnknownLeader { .. }) => &[LOCAL_READS],
         _ => &[],
     }
@@ -54,7 +57,7 @@ pub(in crate::cli) fn verdict(survey: &Survey, problems: &[Problem]) -> String {
     let is_online = |member: &&MemberReport| member.member.status.is_online();
     let voters = members.iter().filter(|member| member.member.role == Role::Voter).count();
     // The daemon still names the last leader after the quorum is lost.
-    let has_quorum = !matches!(problems.first(), Some(Problem::NoQuorum { .. } | Problem::MajorityWithoutData { .. }));
+    let has_quorum = !problems.first().is_some_and(is_lost_quorum);
     let leader = status.leader.as_ref().filter(|_| has_quorum);
     let leader = leader.map_or_else(|| "no leader".to_owned(), |leader| format!("the leader is {}", leader.name));
     let count = match status.members {
