@@ -29,6 +29,7 @@ mod log;
 mod member_selection;
 mod operations;
 mod output;
+mod packaged_daemon;
 mod program_name;
 mod progress;
 mod query;
@@ -277,7 +278,8 @@ impl Command {
 /// Runs `microctl` with the arguments of the process.
 pub fn main() -> ExitCode {
     let arguments = argument_order::moved(std::env::args_os().collect());
-    let Microctl { context, command } = suggestions::parse_from(&arguments, help::arranged);
+    let Microctl { mut context, command } = suggestions::parse_from(&arguments, help::arranged);
+    packaged_daemon::select(&mut context, &command);
     match command {
         MicroctlCommand::DemoDaemon(daemon) => daemon.main(),
         MicroctlCommand::Daemon(command) => block_on(async { command.run(&context).await }),

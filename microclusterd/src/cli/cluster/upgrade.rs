@@ -45,6 +45,10 @@ pub struct Arguments {
 }
 
 impl Arguments {
+    pub(in crate::cli) fn is_read_only(&self) -> bool {
+        self.without.is_empty()
+    }
+
     /// What the command waits for with `--wait`.
     pub(super) fn awaited(&self) -> Option<&'static str> {
         self.wait.map(|_| match self.require_quorum {
