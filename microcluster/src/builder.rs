@@ -254,6 +254,14 @@ impl Builder {
         self.application.stop_signals = signals.into_iter().collect();
         self
     }
+
+    /// Makes [`Builder::start`] and [`Builder::start_ready`] notify systemd as [`Builder::run`] does, for a unit with
+    /// `Type=notify`. The daemon sends `READY=1` once it is running, even without a quorum, and then feeds the watchdog
+    /// if the unit has `WatchdogSec=`. Omit this if the application notifies systemd itself.
+    pub fn notify_systemd(mut self) -> Self {
+        self.application.notifies_systemd = true;
+        self
+    }
 }
 
 /// # Hook options

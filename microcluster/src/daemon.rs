@@ -114,14 +114,22 @@ impl Handle {
 }
 
 /// Runs a daemon until a signal or its control API stops it.
-pub(crate) fn run(application: Application) -> BoxFuture<'static, Result<(), RunError>> {
+pub(crate) fn run(mut application: Application) -> BoxFuture<'static, Result<(), RunError>> {
+    application.notifies_systemd = true;
     Box::pin(run_until_ended(application))
 }
 
 /// Starts a daemon, and returns when it is up.
 pub(crate) fn start(application: Application) -> BoxFuture<'static, Result<Handle, StartError>> {
     // Boxed, like `run`: otherwise the crate of every application would compile the whole daemon again.
-    Box::pin(start::start(application))
+    Box::pin(async move {
+        let notifies_systemd = application.notifies_systemd;
+        let handle = start::start(application).await?;
+        if notifies_systemd {
+            systemd::ready(&handle.state);
+        }
+        Ok(handle)
+    })
 }
 
 /// Starts a daemon, and returns when the application can use its database.
@@ -182,7 +190,6 @@ async fn run_until_ended(application: Application) -> Result<(), RunError> {
         }
     };
     tell_without_log("warnings and errors are discarded; call microcluster::log_to_stderr(), or install a subscriber");
-    systemd::ready();
     loop {
         tokio::select! {
             ended = handle.finished() => return Ok(ended?),

@@ -17,6 +17,6 @@ struct Extendedd {
 }
 
 fn main() -> ExitCode {
-    let Extendedd { state_dir, options } = Extendedd::parse();
+    let Extendedd { state_dir, options } = microclusterd_options::parse();
     options.run(state_dir, extended::product)
 }

@@ -13,7 +13,8 @@ async fn main() -> anyhow::Result<()> {
         .import(env::var("DATABASE_FILE")?, sqlx::cluster::file_version(&migrations))
         .auto_init(env::var("CLUSTER_ADDRESS")?)
         .member_name(env::var("MEMBER_NAME")?)
-        .join_token(env::var("JOIN_TOKEN").ok());
+        .join_token(env::var("JOIN_TOKEN").ok())
+        .notify_systemd();
     let (daemon, pool) = sqlx::cluster::start(daemon).await?;
     let listener = tokio::net::TcpListener::bind(env::var("LISTEN")?).await?;
     tokio::select! {

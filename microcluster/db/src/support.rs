@@ -3,6 +3,7 @@
 
 pub mod aligned_timers;
 pub mod backoff;
+pub mod blocking_names;
 pub mod bulk_io;
 pub mod client_key;
 pub mod disk_health;

@@ -38,6 +38,8 @@ pub(crate) struct Application {
     pub failure_domain: u64,
     /// The signals that stop the daemon.
     pub stop_signals: Vec<SignalKind>,
+    /// Whether the daemon reports to systemd for the whole process.
+    pub notifies_systemd: bool,
     /// The jobs that one member runs at a time.
     pub jobs: Vec<Job>,
     /// The checks of `/readyz`.

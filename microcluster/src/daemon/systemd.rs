@@ -1,10 +1,25 @@
-//! Notifies systemd when the daemon is ready and when it is stopping. Does nothing without systemd.
+//! Notifies systemd when the daemon is ready and when it is stopping, and feeds its watchdog. See `sd_notify(3)`.
+//! Does nothing without systemd.
 
+use std::env;
 use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::time::Duration;
 
-pub(super) fn ready() {
+use crate::state::State;
+
+/// How many notifications are sent within the watchdog's timeout, so that some may be late or lost.
+const NOTIFICATIONS_PER_TIMEOUT: u32 = 4;
+
+/// Turns the watchdog off when the daemon's threads stop, because the process may still have work of its own.
+struct Armed;
+
+pub(super) fn ready(state: &State) {
+    if let Some(timeout) = watchdog_timeout() {
+        // The runtime owns this task, and cancels it when it shuts down.
+        state.runtimes().control.spawn(feed_watchdog(state.clone(), timeout, Armed));
+    }
     tell("READY=1");
 }
 
@@ -12,34 +27,44 @@ pub(super) fn stopping() {
     tell("STOPPING=1");
 }
 
+/// The unit's `WatchdogSec=`, unless this process has only inherited the variable.
+fn watchdog_timeout() -> Option<Duration> {
+    let is_watched = env::var("WATCHDOG_PID").map_or(true, |id| id.parse() == Ok(std::process::id()));
+    let timeout = Duration::from_micros(env::var("WATCHDOG_USEC").ok()?.parse().ok()?);
+    (is_watched && !timeout.is_zero()).then_some(timeout)
+}
+
+/// Judges the process as `/livez` does. A restart would not bring back a quorum or a disk.
+async fn feed_watchdog(state: State, timeout: Duration, _armed: Armed) {
+    loop {
+        if state.check_liveness().await.is_ok() {
+            // This must not block the thread that it vouches for, so it neither waits for systemd nor logs.
+            notify("WATCHDOG=1", false).ok();
+        }
+        tokio::time::sleep(timeout / NOTIFICATIONS_PER_TIMEOUT).await;
+    }
+}
+
+impl Drop for Armed {
+    fn drop(&mut self) {
+        tell("WATCHDOG_USEC=0");
+    }
+}
+
 fn tell(what: &str) {
-    let Ok(socket) = std::env::var("NOTIFY_SOCKET") else { return };
-    if let Err(e) = send(&socket, what) {
+    if let Err(e) = notify(what, true) {
         tracing::warn!(error = %e, what, "cannot notify systemd");
     }
 }
 
 /// Sends one datagram to a path, or to an abstract name that begins with `@`.
-fn send(socket: &str, what: &str) -> io::Result<()> {
-    let address = match socket.strip_prefix('@') {
+fn notify(what: &str, may_block: bool) -> io::Result<()> {
+    let Ok(path) = env::var("NOTIFY_SOCKET") else { return Ok(()) };
+    let address = match path.strip_prefix('@') {
         Some(name) => SocketAddr::from_abstract_name(name)?,
-        None => SocketAddr::from_pathname(socket)?,
+        None => SocketAddr::from_pathname(&path)?,
     };
-    UnixDatagram::unbound()?.send_to_addr(what.as_bytes(), &address).map(|_| ())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_datagram_is_sent() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("notify");
-        let socket = UnixDatagram::bind(&path).unwrap();
-        send(path.to_str().unwrap(), "READY=1").unwrap();
-        let mut buffer = [0; 32];
-        let length = socket.recv(&mut buffer).unwrap();
-        assert_eq!(&buffer[..length], b"READY=1");
-    }
+    let socket = UnixDatagram::unbound()?;
+    socket.set_nonblocking(!may_block)?;
+    socket.send_to_addr(what.as_bytes(), &address).map(|_| ())
 }

@@ -1,25 +1,54 @@
 //! Parses flags that can also be set through environment variables.
 
 use std::ffi::OsStr;
+use std::io::{self, Write as _};
 use std::sync::OnceLock;
 
-use clap::{Command, Parser};
+use clap::{Arg, Command, Parser};
+
+use crate::log::as_error;
 
 /// How the variables of the daemon and of `microctl` begin.
 const STEM: &str = "MICROCLUSTER";
+const STATE_DIR: &str = "MICROCLUSTERD_STATE_DIR";
 /// The variables that belong to no flag, to `microctl`, or only to the reference daemon.
-const ALWAYS_KNOWN: [&str; 3] = ["MICROCLUSTERD_LOG", "MICROCLUSTERD_STATE_DIR", "MICROCLUSTER_STATE_DIR"];
+const ALWAYS_KNOWN: [&str; 3] = ["MICROCLUSTERD_LOG", STATE_DIR, "MICROCLUSTER_STATE_DIR"];
 
 /// The names of the variables that look like options but are none. They are logged once the log exists.
 static UNKNOWN: OnceLock<Vec<String>> = OnceLock::new();
 
-/// Like [`Parser::parse`], but treats an empty environment variable as unset, because files such as
-/// `/etc/default/microclusterd` list variables without values.
+/// Like [`Parser::parse`], for a daemon that runs as a service:
+///
+/// - An empty environment variable counts as unset, because files such as `/etc/default/microclusterd` list variables
+///   without values.
+/// - [`Options::run`](crate::Options::run) warns of each unknown variable that starts with `MICROCLUSTER`.
+/// - A required `--state-dir` falls back to `MICROCLUSTERD_STATE_DIR`.
+/// - In systemd's journal, an invalid option has the priority of an error.
 #[must_use]
 pub fn parse<P: Parser>() -> P {
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     UNKNOWN.get_or_init(|| unknown(&P::command(), names));
-    P::from_arg_matches(&without_empty(P::command()).get_matches()).unwrap_or_else(|error| error.exit())
+    let matches = without_empty(P::command()).mut_args(with_state_dir).try_get_matches();
+    matches.and_then(|matches| P::from_arg_matches(&matches)).unwrap_or_else(|error| exit(&error))
+}
+
+fn exit(error: &clap::Error) -> ! {
+    let is_journald = std::env::var_os("MICROCLUSTERD_LOG_FORMAT").is_some_and(|format| format == "journald");
+    let plain = error.to_string();
+    let prefixed = as_error(&plain, is_journald);
+    // clap also gives the help as an error, and has colours for terminals.
+    if !error.use_stderr() || prefixed == plain {
+        error.exit();
+    }
+    let _ = io::stderr().write_all(prefixed.as_bytes());
+    std::process::exit(error.exit_code())
+}
+
+/// An application's own variable comes first.
+fn with_state_dir(arg: Arg) -> Arg {
+    let is_set = |name: &OsStr| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    let is_missing = arg.get_long() == Some("state-dir") && arg.is_required_set() && !arg.get_env().is_some_and(is_set);
+    if is_missing && is_set(OsStr::new(STATE_DIR)) { arg.env(STATE_DIR) } else { arg }
 }
 
 /// Warns of misspelt variables: one of them can silently turn off backups or their encryption.

@@ -2,6 +2,7 @@
 
 mod duration;
 mod environment;
+mod exit;
 mod log;
 #[cfg(feature = "profiler")]
 mod profiler;
@@ -27,6 +28,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 pub use duration::{DurationError, parse_duration};
 pub use environment::parse;
+use exit::CountedRuntime;
 use log::{Log, LogFile, Queue};
 use switch::SWITCH;
 use value_parsers::{heartbeat, log_interval, positive, voters};
@@ -218,6 +220,10 @@ impl Options {
         workers: usize,
         describe: Box<dyn FnOnce(Builder) -> Builder + '_>,
     ) -> ExitCode {
+        let is_journald = self.log.is_journald();
+        let error_line = |error: &anyhow::Error| {
+            log::as_error(&format!("Error: {}\n", escape::text(&format!("{error:#}"))), is_journald)
+        };
         let log = match self.log.init() {
             Ok(log) => log,
             Err(error) => {
@@ -230,11 +236,7 @@ impl Options {
             environment::warn_of_unknown();
             switch::warn_of_unknown();
             let (levels, lines) = (log.levels.clone(), log.lines.clone());
-            let runtime = tokio::runtime::Builder::new_multi_thread()
-                .worker_threads(workers)
-                .enable_all()
-                .build()
-                .context("cannot start the asynchronous runtime")?;
+            let runtime = CountedRuntime::start(workers).context("cannot start the asynchronous runtime")?;
             let Options { operation_records, operation_bytes, operation_retention, .. } = self;
             let builder = self.builder(state_dir)?.log_levels(move |change| levels(change));
             let builder = builder.measure(move |_, metrics| {
@@ -245,7 +247,9 @@ impl Options {
             let builder = operation_records.into_iter().fold(describe(builder), Builder::operation_records_max);
             let builder = operation_bytes.into_iter().fold(builder, Builder::operation_bytes_max);
             let builder = operation_retention.into_iter().fold(builder, Builder::operation_retention);
-            runtime.block_on(with_log(log.file.clone(), builder.run()))
+            let ended = runtime.runtime.block_on(with_log(log.file.clone(), builder.run()));
+            runtime.shut_down();
+            ended
         };
         let error = run().err().as_ref().map(error_line);
         log.finish(error.as_deref());
@@ -311,10 +315,6 @@ impl Options {
             None => builder,
         })
     }
-}
-
-fn error_line(error: &anyhow::Error) -> String {
-    format!("Error: {}\n", escape::text(&format!("{error:#}")))
 }
 
 #[allow(clippy::cast_precision_loss)]

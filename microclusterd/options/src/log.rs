@@ -19,6 +19,7 @@ use super::environment::without_comment;
 use super::switch::SWITCH;
 pub(super) use file::LogFile;
 use journald::Journald;
+pub(super) use journald::as_error;
 use levels::{Levels, SetLevels};
 pub(super) use queue::Queue;
 
@@ -92,6 +93,10 @@ impl Log {
         };
         queue_panics(lines.clone(), stderr.clone());
         Ok(ProcessLog { levels: levels.install(self.layer(lines.clone()))?, file, lines, stderr })
+    }
+
+    pub(super) fn is_journald(&self) -> bool {
+        self.log_format == LogFormat::Journald
     }
 
     /// Formats the lines.

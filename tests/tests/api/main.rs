@@ -20,6 +20,7 @@ mod openapi;
 mod operations;
 mod query;
 mod ready;
+mod service_manager;
 mod sql;
 mod sql_load;
 mod sql_prompt;

@@ -47,7 +47,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    let arguments = Hypercloudd::parse();
+    let arguments = microclusterd::daemon::parse();
     let Hypercloudd { command, state_dir, console, hosts, apiserver, notify, prometheus, options } = arguments;
     // Without a command, clap insists on the directory.
     let (None, Some(state_dir)) = (command, state_dir) else { return microclusterd::cli::block_on(hypercloud::demo()) };

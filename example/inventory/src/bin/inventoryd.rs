@@ -17,6 +17,6 @@ struct Inventoryd {
 }
 
 fn main() -> ExitCode {
-    let Inventoryd { state_dir, options } = Inventoryd::parse();
+    let Inventoryd { state_dir, options } = microclusterd::daemon::parse();
     options.run(state_dir, inventory::product)
 }

@@ -19,6 +19,6 @@ struct Kvd {
 }
 
 fn main() -> std::process::ExitCode {
-    let Kvd { state_dir, metrics, options } = Kvd::parse();
+    let Kvd { state_dir, metrics, options } = microclusterd::daemon::parse();
     options.run(state_dir, |builder| kv::product(builder, metrics))
 }

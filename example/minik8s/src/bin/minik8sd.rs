@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use clap::{Parser, Subcommand};
 use microcluster::client::Address;
 use microcluster_apiserver::ApiServer;
 use microclusterd::cli::parse_duration;
@@ -13,6 +13,8 @@ use minik8s::{Minik8s, Settings};
 /// The API server of a small orchestrator
 #[derive(Parser)]
 #[command(name = "minik8sd", version, args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+// Clients of the first implementation know `--listen`, so the address for other members has another name.
+#[command(mut_arg("listen", |argument| argument.long("cluster-listen")))]
 struct Minik8sd {
     #[command(subcommand)]
     command: Option<Command>,
@@ -45,10 +47,8 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    // Clients of the first implementation know this address, so the one for other members has another name.
-    let command = Minik8sd::command().mut_arg("listen", |argument| argument.long("cluster-listen"));
     let Minik8sd { command, state_dir, http, hosts, apiserver, data_as_text, node_timeout, options } =
-        Minik8sd::from_arg_matches(&command.get_matches()).unwrap_or_else(|error| error.exit());
+        microclusterd::daemon::parse();
     if let Some(Command::Demo) = command {
         return microclusterd::cli::block_on(minik8s::demo::run());
     }

@@ -26,6 +26,8 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
+use super::blocking_names::Listed;
+
 /// How long aborted tasks may take to end. They end at their next await, so this is generous.
 const ABORT_WAIT: Duration = Duration::from_secs(5);
 
@@ -177,7 +179,11 @@ pub async fn blocking<T: Send + 'static>(
     name: &'static str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, TaskLost> {
-    match caught_erased(&Handle::current(), Box::new(move || Box::new(work()))).await {
+    let listed = move || -> Erased {
+        let _listed = Listed::new(name);
+        Box::new(work())
+    };
+    match caught_erased(&Handle::current(), Box::new(listed)).await {
         Ok(value) => Ok(unerase(value)),
         Err(_) => Err(TaskLost::Panicked { task: name }),
     }

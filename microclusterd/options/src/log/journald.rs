@@ -1,6 +1,9 @@
 //! The journald log format: every line of a message starts with its priority, and journald adds the timestamp.
 
 use std::fmt;
+use std::fs::File;
+use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
 
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::fmt::format::{Format, Full, Writer};
@@ -27,6 +30,23 @@ where
         let priority = priority(*event.metadata().level());
         text.lines().try_for_each(|line| writeln!(writer, "<{priority}>{line}"))
     }
+}
+
+/// A message for standard error that bypasses the log. In the journal, its lines get the priority of an error, whatever
+/// the format of the log is.
+pub(crate) fn as_error(message: &str, is_journald: bool) -> String {
+    if !is_journald && !is_stderr_the_journal() {
+        return message.to_owned();
+    }
+    let lines = message.lines().filter(|line| !line.is_empty());
+    lines.map(|line| format!("<{}>{line}\n", priority(Level::ERROR))).collect()
+}
+
+/// systemd names the device and inode of its stream, because a process can inherit the variable without the stream.
+fn is_stderr_the_journal() -> bool {
+    let Ok(stream) = std::env::var("JOURNAL_STREAM") else { return false };
+    let stderr = std::io::stderr().as_fd().try_clone_to_owned().and_then(|stderr| File::from(stderr).metadata());
+    stderr.is_ok_and(|stderr| stream == format!("{}:{}", stderr.dev(), stderr.ino()))
 }
 
 /// The priority in syslog.
