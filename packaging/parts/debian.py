@@ -24,7 +24,7 @@ HELP = (
 SCRIPTS = ROOT / "packaging/debian"
 
 
-def package(version, arch, binaries, texts, generated):
+def package(version, arch, binaries, texts, generated, *, compressed=True):
     data = [Entry(f"usr/bin/{name}", program, 0o755) for name, program in binaries.items()]
     data += [Entry(path, (ROOT / source).read_bytes()) for source, path in FILES.items()]
     data += [Entry(f"usr/share/doc/microclusterd/{name}", text) for name, text in texts.items()]
@@ -39,8 +39,9 @@ def package(version, arch, binaries, texts, generated):
     members = {
         "debian-binary": b"2.0\n",
         "control.tar.xz": lzma.compress(tar(control, prefix="./")),
-        "data.tar.xz": lzma.compress(tar(data, prefix="./")),
     }
+    archive = tar(data, prefix="./")
+    members |= {"data.tar.xz": lzma.compress(archive)} if compressed else {"data.tar": archive}
     return b"!<arch>\n" + b"".join(ar_member(name, content) for name, content in members.items())
 
 
