@@ -136,10 +136,11 @@ impl BackupFiles {
     fn locate(&self) -> Result<BackupLocation, FolderError> {
         let error = |source| FolderError::Io { dir: self.dir.clone(), source };
         let (mount, last) = (Mount::of(&self.dir).map_err(error)?, self.recorded()?);
+        let state_dir = self.record.parent().unwrap_or(&self.record);
         let place = BackupLocation {
             dir: self.dir.clone(),
             is_mounted: mount.device != fs::metadata("/").map_err(error)?.dev(),
-            is_separate: mount.device != Mount::of(&self.record).map_err(error)?.device,
+            is_separate: mount.device != Mount::of(state_dir).map_err(error)?.device,
             mount_point: Some(mount.point),
             always_names_owner: self.lineage.owner.is_some() && last.as_ref().is_none_or(|it| it.always_names_owner),
         };
@@ -187,7 +188,9 @@ impl BackupLocation {
         let is_outer = points.is_some_and(|(now, last)| now != last && last.starts_with(now));
         // A container's volume keeps its mount point when the host lacks the disk.
         let has_fallen_back = last.is_mounted && !self.is_mounted || last.is_separate && !self.is_separate;
-        self.dir == last.dir && (is_outer || has_fallen_back)
+        // The state directory has the record, so its disk is not missing, even if it has moved.
+        let stays_with_state = last.mount_point.is_some() && !last.is_separate && !self.is_separate;
+        self.dir == last.dir && (is_outer || has_fallen_back) && !stays_with_state
     }
 }
 
@@ -306,7 +309,7 @@ pub(super) mod tests {
         files.prepare().unwrap();
         files.tidy(7, NOW.parse().unwrap()).unwrap();
         files.prepare().unwrap();
-        let place = BackupLocation { mount_point: files.dir.canonicalize().ok(), ..files.locate().unwrap() };
+        let place = BackupLocation { is_separate: true, ..files.locate().unwrap() };
         fs::write(&files.record, serde_json::to_string(&place).unwrap()).unwrap();
         assert!(files.missing_mount().unwrap().ends_with(&format!("rm {}", files.record.display())));
         assert!(files.prepare().is_err() && files.tidy(7, NOW.parse().unwrap()).is_err());
@@ -328,7 +331,7 @@ pub(super) mod tests {
         for below in [at("/", true), at("/var", true), at("/var", false), at("/var/backups", false)] {
             assert!(below.lies_below(&disk) && !disk.lies_below(&below) && !below.lies_below(&below), "{below:?}");
         }
-        assert!(!at("/mnt/linked", true).lies_below(&disk));
+        assert!(!at("/mnt/linked", true).lies_below(&disk) && !at("/", false).lies_below(&at("/var", false)));
         let released = serde_json::from_str(r#"{"dir": "/var/backups/app", "is_mounted": true}"#).unwrap();
         assert!(at("/", false).lies_below(&released) && !disk.lies_below(&released));
     }

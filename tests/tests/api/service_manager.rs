@@ -23,7 +23,7 @@ impl Notifications {
 
     async fn wait_for(&self, expected: &str) {
         let received = async {
-            let (mut buffer, mut length) = ([0; 64], 0);
+            let (mut buffer, mut length) = ([0u8; 64], 0usize);
             while &buffer[..length] != expected.as_bytes() {
                 length = self.0.recv(&mut buffer).await.unwrap();
             }
