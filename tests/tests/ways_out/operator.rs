@@ -115,7 +115,8 @@ impl Site {
         if status.contains("microctl cluster upgrade") && self.follow_upgrade_report(at).await {
             return true;
         }
-        let commands: [(_, &[&str]); 2] = [
+        let commands: [(_, &[&str]); 3] = [
+            ("operator: compare the replicas", &["cluster", "verify"]),
             ("operator: take over the backups", &["backup", "take-over"]),
             ("operator: dismiss a warning", &["cluster", "repair", "--dismiss"]),
         ];

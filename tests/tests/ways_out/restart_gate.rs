@@ -65,7 +65,10 @@ impl Site {
         if !report.is_settled || !report.quorum_risks.as_ref().unwrap().is_empty() {
             return Gate::Closed;
         }
-        for name in &unfit_before & &self.unfit_members().await {
+        let unfit = &unfit_before & &self.unfit_members().await;
+        // If all voters have diverged, no rebuild is due.
+        let has_fit_voter = report.members.iter().any(|member| member.votes && !unfit.contains(member.name.as_str()));
+        for name in unfit.into_iter().filter(|_| has_fit_voter) {
             assert!(
                 super::load::has("NO_FAULT_3") || !depends_on(&report, &name),
                 "the restart gate opens although {name} is unfit: {report:?}"
