@@ -85,6 +85,7 @@ impl Site {
             init.extend(["--accept-change", changes]);
             result = self.run("restore with an accepted change", at, &init).await;
         }
+        assert!(!result.stderr.contains("will fail"), "a false warning: {}", result.stderr);
         result.done();
         self.load.ledger().recovered(&backup.contents.keys);
         self.forget_backups();

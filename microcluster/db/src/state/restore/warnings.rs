@@ -7,6 +7,7 @@ use crate::entry::Scope;
 use crate::sql::identifier;
 use crate::state::dump::columns;
 use crate::state::execution::authorizer::{Guard, Mode};
+use crate::state::execution::determinism::lacks_read_name;
 use crate::state::execution::executor::time_zones::names_time_zone;
 use crate::state::execution::executor::vocabulary_keys;
 use crate::state::execution::replay::Rules;
@@ -43,7 +44,9 @@ pub(super) fn find(
     for (table, statements) in probes {
         for (verb, mode, sql) in statements {
             guard.set_mode(mode);
-            if let Err(error) = outcome(connection.prepare(&sql))? {
+            // Only the connections of queries have the functions and collations for reads.
+            let is_trouble = |error: &String| !(matches!(mode, Mode::Read) && lacks_read_name(error));
+            if let Some(error) = outcome(connection.prepare(&sql))?.err().filter(is_trouble) {
                 let kind = if table.kind == TableKind::View { "view" } else { "table" };
                 let reason = guard.take_rejection().unwrap_or(error);
                 warnings.push(format!("{verb} on {kind} {} will fail: {reason}", table.name));
