@@ -206,7 +206,7 @@ impl CoreShared {
             node.certificates.bootstrap_ca(names).await.map_err(|e| InitError::BuiltInCa(e.into()))?;
         }
         self.install_shared_certificates(&node).await;
-        let restores_users = restore.as_ref().is_some_and(|restore| restore.with_users);
+        let restores_users = restore.as_ref().is_some_and(|restore| restore.options.with_users);
         self.reached("first entries");
         if let Some(import) = import {
             let path = import.file.display().to_string();
