@@ -45,9 +45,11 @@
 //! | embed the daemon in an existing service | [`Builder::auto_init`], [`Builder::router`], [`Builder::import`] |
 //! | migrate the schema | [`Builder::schema`] |
 //! | add HTTP routes with access control | [`Server`], [`Resources`], [`Endpoint`], [`Access`], [`routing`] |
+//! | paginate and filter lists | [`List`] |
+//! | let clients retry safely | [`Once`], [`Action::tracked`], [`Action::exclusive`] |
 //! | identify callers | [`authentication`] |
 //! | subscribe to row changes (CDC) | [`changes`] |
-//! | run background jobs on one member | [`Builder::job`], [`Builder::leader_task`] |
+//! | run background jobs on one member | [`Builder::job`], [`Builder::persistent_job`], [`Builder::leader_task`] |
 //! | run background work on every member | [`Builder::member_job`], [`Builder::member_task`] |
 //! | keep tables in memory | [`Builder::cache`], [`Cached`] |
 //! | react to bootstrap, join and removal | [`Hooks`], [`lifecycle`] |

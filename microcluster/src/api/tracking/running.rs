@@ -16,7 +16,7 @@ use crate::api::route::Route;
 
 /// A request is reported from this age on.
 const LONG: Duration = Duration::from_secs(10);
-/// The member still serves during a drain, so that waits for a later request only once it has this age.
+/// A drain ignores requests that began after it until they are this old, because the member still serves meanwhile.
 const BRIEF: Duration = Duration::from_secs(1);
 const DRAIN_PAUSE: Duration = Duration::from_millis(20);
 
