@@ -54,8 +54,6 @@ impl Fault {
     pub const READ_ONLY: Fault = Fault::new(Errno::ROFS, CREATE | WRITE | RENAME | REMOVE);
     /// A write that exceeds the disk quota.
     pub const OVER_QUOTA: Fault = Fault::new(Errno::DQUOT, WRITE);
-    /// A write to a file system that has become read-only.
-    pub const READ_ONLY: Fault = Fault::new(Errno::ROFS, WRITE);
 
     const fn new(error: Errno, operations: i32) -> Fault {
         Fault { error, operations, is_short: false }
