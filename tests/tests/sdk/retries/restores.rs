@@ -115,13 +115,19 @@ async fn a_new_cluster_keeps_the_records_and_the_successes_of_jobs() {
 #[tokio::test]
 async fn more_records_than_fit_into_a_log_entry_travel() {
     let (old, _) = start(1, |builder| builder).await;
-    let (admin, body) = (old.member(0).client(), "x".repeat(60_000));
-    let records = (17 << 20) / body.len() as i64;
-    for key in 0..records {
-        post(&admin, "echo", &key.to_string(), &body).await.unwrap();
-    }
-    let file = old.member(0).dir().join("backup.tar.gz");
-    std::fs::write(&file, backup(&admin).await.into_inner()).unwrap();
+    let (admin, directory, records) = (old.member(0).client(), tempfile::tempdir().unwrap(), 300);
+    post(&admin, "tracked", "first", "x").await.unwrap();
+    // Copies of the record in the unpacked backup are much quicker than requests.
+    std::fs::write(directory.path().join("backup.tar.gz"), backup(&admin).await.into_inner()).unwrap();
+    let mut tar = tokio::process::Command::new("tar");
+    cluster_tests::finished(tar.args(["-xf", "backup.tar.gz"]).current_dir(directory.path())).await.done();
+    let file = directory.path().join("state.db");
+    let copy = "WITH RECURSIVE numbers (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM numbers WHERE n < ?1)
+        INSERT INTO core_cluster_operations (owner, key, digest, caller, request, member, join_id, process, run,
+            retention, started_at, ended_at, expires_at, size, status, head, body)
+        SELECT owner, n, digest, caller, request, member, join_id, process, run, retention, started_at, ended_at,
+            expires_at, size, status, head, zeroblob(64000) FROM numbers, core_cluster_operations";
+    microcluster::db::rusqlite::Connection::open(&file).unwrap().execute(copy, [records]).unwrap();
     let (mut new, _) = start(0, |builder| builder).await;
     let member = &*new.add_uninitialised().await;
     let address = member.address().to_string();
