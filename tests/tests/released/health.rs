@@ -21,7 +21,7 @@ async fn a_rolling_upgrade_raises_no_new_problem_and_hides_none() {
         assert!(member.stop().await.success());
         member.run_program(binary("microclusterd"));
         member.start_again().await;
-        microctl(member, &["cluster", "upgrade", "--wait", "50s"]).await.done();
+        microctl(member, &["cluster", "upgrade", "--wait", "50s", "--require-quorum"]).await.done();
         for member in &cluster.members {
             let survey = Survey::take(&member.client(), member.client().daemon_report().await.unwrap()).await;
             let problems = [diagnosis::of, diagnosis::exported].map(|rules| rules(&survey, Timestamp::now())).concat();

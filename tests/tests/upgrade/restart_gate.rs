@@ -83,8 +83,13 @@ async fn a_read_only_voter_does_not_count_and_status_agrees_with_an_open_gate() 
     disk.inject(Plan { fault: Fault::READ_ONLY, skip: 0, is_lasting: true, includes_database: true });
     cluster.members[0].sql("CREATE TABLE t (a)").await;
     let reason = "c3 cannot write its Raft log: Read-only";
-    status_says(&cluster.members[0], "write its Raft log: Read-only").await;
-    assert_has(&gate(&cluster.members[1], "1ms").await.failed(), &[reason]);
+    // The majority has acknowledged the write, but c3 may not have received it yet.
+    eventually("c3 has failed to store the write", async || {
+        let report = cluster.members[1].client().upgrade_report().await.map_err(|error| error.to_string())?;
+        let risks = report.quorum_risks.unwrap_or_default().join(", ");
+        if risks.contains(reason) { Ok(()) } else { Err(risks) }
+    })
+    .await;
     assert_no_failure_is_tolerated(&cluster, reason).await;
     disk.repair();
     gate(&cluster.members[1], "50s").await.done();
