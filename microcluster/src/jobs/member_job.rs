@@ -153,7 +153,7 @@ impl MemberJob {
 
     async fn repeat(&self, state: &State, node: &Arc<Node>, task: &Task) {
         let (mut throttle, mut is_periodic) = (Throttle::default(), false);
-        let follows_members = self.job.cache().is_none();
+        let (interval, follows_members) = (self.job.interval(), self.job.cache().is_none());
         loop {
             self.wait_until_serving(node).await;
             // All subscriptions precede the run, so that it misses no change.
@@ -200,7 +200,7 @@ impl MemberJob {
                 _ = join(changed, sleep(throttle.coalescing_time())) => {}
                 () = self.requested.notified() => {}
                 () = task.retry_due() => {}
-                () = due(self.job.interval().unwrap_or(Duration::MAX)), if has_succeeded => is_periodic = true,
+                () = due(interval.unwrap_or_default()), if has_succeeded && interval.is_some() => is_periodic = true,
             }
             throttle.note(is_retriggered, task);
         }
