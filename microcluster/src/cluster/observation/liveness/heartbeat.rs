@@ -70,9 +70,12 @@ impl Liveness {
         // A member also stores nothing while it applies a long write or receives a snapshot.
         let is_suspect = |id| matches!(lags.get(id), None | Some((false, _) | (_, Some(Lag::Stalled(_)))));
         let suspects = stored.iter().flatten().filter(|(id, _)| is_suspect(*id));
-        // A joiner stores nothing before its first snapshot, which the leader may be unable to write.
-        let awaits_snapshot = |id| applied.get(id) == Some(&0) && matches!(lags.get(id), Some((_, None)));
-        let suspects = suspects.filter(|(id, _)| !awaits_snapshot(*id));
+        // A joiner stores nothing before its snapshot, which the leader may be unable to write. Only its own report of a
+        // stall counts.
+        let is_joiner =
+            |id: NodeId| !voters.contains(&id) && rows.iter().any(|row| row.id == id && row.role.is_joining());
+        let reports_stall = |id: NodeId| matches!(lags.get(&id), Some((_, Some(Lag::Stalled(_)))));
+        let suspects = suspects.filter(|(id, _)| !is_joiner(**id) || reports_stall(**id));
         self.record_progress(last, &suspects.filter_map(progress).collect());
         self.store_unreachable(&rows, &alive).await?;
         self.store_stalled(&rows).await?;
