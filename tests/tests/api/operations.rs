@@ -71,7 +71,7 @@ async fn query_prints_the_command_that_fetches_a_lost_outcome() {
     assert_eq!(follow(&timed_out.stderr).await.done(), "1\n");
     let interrupted = follow(&cancelled).await.failed();
     assert!(interrupted.contains("interrupted on c1, because an admin abandoned it"), "{interrupted}");
-    assert!(interrupted.contains("It ran on c1. This outcome is final"), "{interrupted}");
+    assert!(interrupted.contains("it ran on c1. This outcome is final"), "{interrupted}");
     assert_eq!(journal.read().matches("start").count(), 2);
     assert_eq!(microctl(member, &["query", "/target/untracked/3", "-d", "0"]).await.done(), "2\n");
 }

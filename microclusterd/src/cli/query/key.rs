@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, bail};
 use microcluster::axum::http::{HeaderValue, Method};
-use microcluster_client::internal::key_headers::{EXECUTED_BY, KEY, REPLAYED, REQUIRE_KEY, random_key};
+use microcluster_client::internal::key_headers::{KEY, REQUIRE_KEY, random_key};
 use microcluster_client::{Client, Error, Outcome, RawResponse, path_segment};
 
 use super::response::Printer;
@@ -58,7 +58,6 @@ impl QueryKey {
             let response = request.await.inspect_err(|error| is_unknown = error.outcome_unknown())?;
             let outcome = Outcome::of(response.status(), response.headers());
             is_unknown = matches!(response.status().as_u16(), 502 | 504) && outcome.is_none();
-            outcome.and_then(|outcome| explanation(outcome, &response)).iter().for_each(|line| note(line));
             printer.print(response).await
         };
         let printed = Interruption::listen()?.unless(exchange).await;
@@ -79,22 +78,6 @@ impl QueryKey {
         let (command, key) = (named("microctl operations"), quoted(self.key.trim_matches('"')));
         note(&format!("It needs the same body. To see only the state, use `{command} --key {key}`."));
     }
-}
-
-/// What an outcome means for the user. `None` for the handler's own response to this attempt.
-fn explanation(outcome: Outcome, response: &RawResponse) -> Option<String> {
-    let meaning = match outcome {
-        Outcome::Finished if !response.headers().contains_key(REPLAYED) => return None,
-        Outcome::Finished => "An earlier request with this key has finished, and this is its response",
-        Outcome::FinishedWithoutBody => "The request has finished, but its response is not available",
-        Outcome::Interrupted => "The request was interrupted, and may have done any part of its work",
-        Outcome::Undone => "The request has finished, but a restore has undone its write",
-        Outcome::PossiblyUndone => "The request has finished, but a restore may have undone its write",
-        _ => "The request may have taken effect",
-    };
-    let member = response.headers().get(EXECUTED_BY).and_then(|name| name.to_str().ok());
-    let place = member.map(|member| format!(" It ran on {member}.")).unwrap_or_default();
-    Some(format!("{meaning}.{place} This outcome is final: the same key does not run it again."))
 }
 
 /// A word as a POSIX shell reads it.

@@ -8,12 +8,13 @@ use anyhow::{Context as _, ensure};
 use microcluster::axum::body::{Body, HttpBody};
 use microcluster::axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, LOCATION};
 use microcluster::axum::http::response::Parts;
-use microcluster_client::{Envelope, Error, RawResponse};
+use microcluster_client::internal::key_headers::{EXECUTED_BY, REPLAYED};
+use microcluster_client::{Envelope, Error, Outcome, RawResponse};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use crate::cli::exit_code::advice;
-use crate::cli::output::{print, print_bytes};
+use crate::cli::output::{note, print, print_bytes};
 use crate::cli::restore::show_warnings;
 
 /// The limit for a response that is parsed.
@@ -45,6 +46,7 @@ impl Printer {
         if !head.status.is_success() {
             return Err(self.failure(&head, body).await?.into());
         }
+        outcome(&head).iter().for_each(|outcome| note(outcome));
         if self.is_raw || !body.is_json_document(&head).await? {
             return body.print().await;
         }
@@ -83,8 +85,25 @@ impl Printer {
             (None, Some(location)) => format!("the route redirects to {location} (HTTP {code})"),
             (None, None) => format!("the daemon responded with {}", head.status),
         };
+        let message = outcome(head).iter().fold(message, |message, outcome| format!("{message}. {outcome}"));
         Ok(Error::Status { code, message, retry_after: None })
     }
+}
+
+/// Explains the outcome of a request with a key. `None` for the handler's own response to this attempt.
+fn outcome(head: &Parts) -> Option<String> {
+    let meaning = match Outcome::of(head.status, &head.headers)? {
+        Outcome::Finished if !head.headers.contains_key(REPLAYED) => return None,
+        Outcome::Finished => "This is the response to an earlier request with the same key",
+        Outcome::FinishedWithoutBody => "The request has finished",
+        Outcome::Interrupted => "The request was interrupted",
+        Outcome::Undone => "The request's write is undone",
+        Outcome::PossiblyUndone => "The request's write is possibly undone",
+        _ => "The request may have taken effect",
+    };
+    let member = head.headers.get(EXECUTED_BY).and_then(|name| name.to_str().ok());
+    let place = member.map(|member| format!("; it ran on {member}")).unwrap_or_default();
+    Some(format!("{meaning}{place}. This outcome is final, so the same key does not run it again."))
 }
 
 /// A body, and the part of it that has arrived but is not printed yet.
