@@ -5,13 +5,14 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 use crate::key_headers::{OPERATION, OUTCOME};
 
 /// The outcome of a tracked request, or of a write with an idempotency key. Every outcome is final: a repetition with
-/// the same key does not run, and learns nothing more.
+/// the same key never takes effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Outcome {
     /// The handler has returned this response, with any status.
     Finished,
-    /// The request has finished, but its response was a stream or too large to be stored.
+    /// The request has finished, but its response was a stream or too large to be stored. Also a server error that a
+    /// handler returns after the commit of its `Once`.
     FinishedWithoutBody,
     /// The request has started, and may have done any part of its work.
     Interrupted,

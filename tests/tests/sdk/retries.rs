@@ -141,11 +141,14 @@ async fn everywhere(state: State, Notification(is_peer): Notification, request: 
 
 /// Runs a script, and returns the names of all items.
 async fn item_add(state: State, caller: Caller, once: Once, Json(sql): Json<String>) -> Result<Json<Vec<String>>> {
+    let later_step = sql.rsplit("-- ").next().unwrap_or_default().to_owned();
     let names = once.with_database(caller.database(&state).await?).transaction(move |tx| {
         tx.execute_batch(&sql)?;
         Ok(tx.query_as("SELECT name FROM items ORDER BY id", ())?)
     });
-    Ok(Json(names.await?))
+    let names = names.await?;
+    assert_ne!(later_step, "then panic");
+    if later_step == "then fail" { Err(Error::internal("a later step has failed")) } else { Ok(Json(names)) }
 }
 
 async fn post(client: &Client, route: &str, key: &str, body: &str) -> Result<Value, client::Error> {

@@ -1,14 +1,17 @@
 //! Short writes that take effect exactly once, because their record is a part of their transaction.
 
 use std::fmt;
+use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::{Arc, OnceLock};
 
 use axum::extract::{FromRequestParts, Request};
 use axum::response::{IntoResponse, Response};
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::StatusCode;
 use http::request::Parts;
-use microcluster_client::Envelope;
+use microcluster_client::internal::key_headers::OUTCOME;
+use microcluster_client::{Envelope, Outcome};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +25,7 @@ use crate::db::{Database, Transaction, TransactionBehavior};
 use crate::error::{Error, Result};
 use crate::mistakes::warn_once;
 use crate::state::State;
+use crate::tasks::panic_message;
 
 /// An extractor for a transaction that takes effect exactly once, however often a client repeats the request with the
 /// same `Idempotency-Key`. The key and the result are stored in that transaction, without another commit.
@@ -140,8 +144,13 @@ pub(super) async fn run(handler: Handler, mut request: Request, state: State) ->
     let RecordedRequest { key, context, .. } = &pending.request;
     let commits = || context.calls.as_ref().map_or(0, |calls| calls.commits());
     let commits_before = commits();
-    let response = handler(request, state).await;
+    let returned = AssertUnwindSafe(handler(request, state)).catch_unwind().await;
     let outcome = pending.outcome.get();
+    let mut response = match returned {
+        Ok(response) => response,
+        Err(panic) if outcome.is_none() => resume_unwind(panic),
+        Err(panic) => Error::hidden(format!("the handler panicked: {}", panic_message(&*panic))).into_response(),
+    };
     let own_commits = outcome.is_some_and(|(provenance, _)| !provenance.is_replayed);
     if commits() > commits_before + u32::from(own_commits) {
         warn_once(format!(
@@ -159,9 +168,15 @@ pub(super) async fn run(handler: Handler, mut request: Request, state: State) ->
         (Some(_), status) if !status.is_success() && is_stopped(status) => {
             unknown_outcome::instead_of(response, key.route.errors.is_some()).await
         }
-        // If a step after the transaction has failed for now, the client should repeat the request.
         (Some((provenance, None)), status) if is_final(status) => provenance.mark(response),
-        _ => response,
+        // If a step after the transaction has failed for now, the client should repeat the request.
+        (_, status) if matches!(status.as_u16(), 408 | 429 | 502..=504) => response,
+        // No client repeats this error, so it has to say that the transaction is committed.
+        (Some((provenance, None)), _) => {
+            response.headers_mut().insert(OUTCOME, Outcome::FinishedWithoutBody.into());
+            provenance.mark(response)
+        }
+        (None, _) => response,
     })
 }
 

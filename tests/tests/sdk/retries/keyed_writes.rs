@@ -53,3 +53,14 @@ async fn the_record_costs_no_commit_and_grants_no_access() {
         assert!(outcome["description"].as_str().unwrap().contains("`interrupted`"), "{path}");
     }
 }
+
+#[tokio::test]
+async fn an_error_after_the_commit_is_no_clean_failure() {
+    let (cluster, _) = start(1, |builder| builder).await;
+    let client = cluster.member(0).client();
+    for step in ["fail", "panic", "fail"] {
+        let script = format!("{} -- then {step}", insert("NULL"));
+        assert_outcome(post(&client, "items", step, &script).await, 500, Outcome::FinishedWithoutBody, "");
+    }
+    assert_eq!(count(cluster.member(0), "items").await, 2);
+}
