@@ -29,6 +29,9 @@ pub struct ClusterTrust {
     pub is_ca_enabled: bool,
     /// Whether it issues certificates: it is enabled, and the cluster certificate is a generated one.
     pub is_ca_active: bool,
+    /// Whether an operator has supplied the cluster certificate. Always false before 0.1.17.
+    #[serde(default)]
+    pub has_custom_certificate: bool,
     /// The built-in CA's certificate alone, as PEM. Omitted with an operator's certificate, and before 0.1.17.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_certificate: Option<String>,
@@ -55,6 +58,7 @@ impl ClusterTrust {
             certificates,
             is_ca_enabled,
             is_ca_active,
+            has_custom_certificate: false,
             ca_certificate: None,
             ca_mode: CaMode::default(),
             added_names: Vec::new(),

@@ -232,11 +232,14 @@ async fn renew(client: &Client, name: &Name, cert_names: Option<Vec<CertificateN
             listed(&names)
         ));
     }
-    note(
-        "Renewing the cluster certificate also replaces the built-in CA, and ends all old trust: clients need the new \
-         trust.pem, and remotes, kubeconfigs and unused join tokens stop working. `microctl certificates ca \
-         --add-names` adds a name without that.",
-    );
+    // The daemon rejects the renewal of an operator's certificate.
+    if !client.cluster_trust().await.is_ok_and(|trust| trust.has_custom_certificate) {
+        note(
+            "Renewing the cluster certificate also replaces the built-in CA, and ends all old trust: clients need the \
+             new trust.pem, and remotes, kubeconfigs and unused join tokens stop working. `microctl certificates ca \
+             --add-names` adds a name without that.",
+        );
+    }
     let renewed = client.renew_cluster_certificate(&renewal).await?;
     if !renewed.unchecked_members.is_empty() {
         note(&format!(

@@ -17,13 +17,14 @@ import tempfile
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "python"))
-from harness import Member, form_cluster, wait_for
+from harness import Member, wait_for
 
 
 def upgrade(stack: contextlib.ExitStack, root: Path, binaries: Path, released: Path, converts_key: bool) -> None:
     members = [stack.enter_context(Member(root / f"c{number}", released)) for number in (1, 2)]
-    form_cluster(members)
     first, second = members
+    for member in members:
+        member.initialise(first)
     first.microctl("certificates", "ca", "enable")
     run(root, "openssl", "ec", "-in", first.state / "cluster.key", "-out", "converted.key")
     install = "certificates", "set", "cluster", f"--cert={first.state}/cluster.crt", f"--key={root}/converted.key"

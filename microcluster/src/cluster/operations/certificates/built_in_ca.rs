@@ -138,6 +138,7 @@ impl Certificates {
         let (SharedPair { pair, authority }, settings) = (row.read()?, row.ca);
         let certificates = self.ca.trust(pair.clone(), &authority, settings.mode).map_err(InstallError::BuiltInCa)?;
         let mut trust = ClusterTrust::new(certificates, settings.is_enabled, settings.is_active(&pair.certificate));
+        trust.has_custom_certificate = !pair.certificate.is_generated;
         trust.overridden_names = settings.overridden_names(&pair.certificate);
         trust.ca_certificate = self.ca.certificate(pair).map_err(InstallError::BuiltInCa)?;
         (trust.ca_mode, trust.has_machine_names) = (settings.mode, settings.has_machine_names);
