@@ -53,7 +53,10 @@ impl ReadNames {
     /// No statement may be running. The caller must also discard the parsed schema, which caches the columns of views.
     pub fn remove(&self, connection: &Connection) -> Result<()> {
         connection.flush_prepared_statement_cache();
-        self.signatures().try_for_each(|signature| remove(connection, signature))
+        self.signatures().try_for_each(|signature| remove(connection, signature))?;
+        // A callback for reads could define a removed collation again.
+        connection.collation_needed(|_, _| Ok(()))?;
+        install_declared(connection)
     }
 
     pub fn forget_schema(&self) {
