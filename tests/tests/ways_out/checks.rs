@@ -15,9 +15,9 @@ use super::site::{Member, Site};
 const ROWS: &str = "SELECT group_concat(key) FROM rows WHERE value = key AND key > 0";
 /// Enough to install a release on each member, and to withdraw it.
 const ROUNDS_MAX: u32 = 12;
-/// The series on which the alerts for the cluster's own state rest. A busy test machine may cause other alerts.
-const ALERTING: [&str; 7] = [
-    "microcluster_problems",
+/// The alerts on the cluster's own state rest on these series and on the problems of `status`. A busy test machine may
+/// cause the others.
+const ALERTING: [&str; 6] = [
     "microcluster_rebuilds_total",
     "microcluster_apply_blocked",
     "microcluster_disk_full",
@@ -46,6 +46,7 @@ impl Site {
             })
             .await;
         }
+        self.check_status(0).await;
         self.check_rows().await;
         self.check_feed().await;
     }
@@ -105,11 +106,7 @@ impl Site {
         })
         .await;
         if !self.was_recovered {
-            eventually("status --check passes", async || {
-                let status = finished(&mut self.command(at, &["status", "--check"])).await;
-                (status.code == Some(0)).then_some(()).ok_or(status.stdout)
-            })
-            .await;
+            self.check_status(at).await;
         }
     }
 
@@ -157,6 +154,14 @@ impl Site {
     pub async fn verification(&self) -> Verification {
         let client = self.members[0].daemon.client();
         eventually("the replicas are compared", async || client.verify_database().await).await
+    }
+
+    async fn check_status(&self, at: usize) {
+        eventually("status --check passes", async || {
+            let status = finished(&mut self.command(at, &["status", "--check"])).await;
+            (status.code == Some(0)).then_some(()).ok_or(status.stdout)
+        })
+        .await;
     }
 
     /// `status` does not report migrations that are about to run.

@@ -11,6 +11,7 @@
 //! | `WAYS_OUT_SEED` | the first seed | 1 |
 //! | `WAYS_OUT_STEPS` | the steps of each run | 4 |
 //! | `WAYS_OUT_PARALLEL` | the number of concurrent runs | 3 |
+//! | `WAYS_OUT_EVENTS` | if set, runs that pass also print their events | |
 //! | `WAYS_OUT_FAILURES` | the number of failed runs after which no other starts | 1 |
 //!
 //! A seed fixes the steps, but not the timing, on which their details can depend.

@@ -89,12 +89,16 @@ impl Site {
     async fn is_unfit(&self, at: usize) -> bool {
         let member = &self.members[at];
         let client = member.daemon.client().timeout(PATIENCE_WITH_FAULTS);
-        let series = match member.disk_fault {
-            Some(Fault::ReadOnlyDisk) => "microcluster_problems{kind=\"storage\"} 1.0",
-            Some(_) => "microcluster_disk_full 2.0",
+        let (series, minimum) = match member.disk_fault {
+            Some(Fault::ReadOnlyDisk) => ("microcluster_storage_errors ", 1.0),
+            Some(_) => ("microcluster_disk_full ", 2.0),
             None => return member.may_diverge() && client.probe().await.is_ok_and(|it| it.divergence.reason.is_some()),
         };
-        client.metrics().await.is_ok_and(|metrics| metrics.lines().any(|line| line == series))
+        let metrics = client.metrics().await.unwrap_or_default();
+        metrics
+            .lines()
+            .filter_map(|line| line.strip_prefix(series))
+            .any(|value| value.parse::<f64>().unwrap() >= minimum)
     }
 }
 

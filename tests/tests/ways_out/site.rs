@@ -287,7 +287,7 @@ impl Member {
 
 impl Drop for Site {
     fn drop(&mut self) {
-        if std::thread::panicking() {
+        if std::thread::panicking() || std::env::var_os("WAYS_OUT_EVENTS").is_some() {
             eprintln!("{}", self.journal.join("\n"));
         }
     }
