@@ -12,7 +12,6 @@ mod execution;
 mod last_success;
 mod member_job;
 mod member_job_wait;
-mod member_task;
 mod progress;
 mod retry_backoff;
 mod runner_election;

@@ -3,6 +3,8 @@
 //! Each run first notes the applied log index, and so covers all writes up to it. The result stays in memory.
 //! Caches use the same loop, and member tasks the same runs.
 
+mod member_task;
+
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +20,6 @@ use tracing::Instrument;
 
 use super::definition::{Job, JobKind};
 use super::execution::{Ended, run_once};
-use super::member_task::keep_running;
 use crate::aligned_timers::due;
 use crate::cluster::Node;
 use crate::cluster::members::{self, MemberRow};
@@ -117,7 +118,7 @@ impl MemberJob {
         let _reset = ResetOnDrop(&self.phase);
         task.set_policy(RetryPolicy::strict(BACKOFF));
         if self.job.kind == JobKind::MemberTask {
-            return keep_running(self, state, node, task).await;
+            return member_task::keep_running(self, state, node, task).await;
         }
         self.wait_for_start(state, node).await;
         tokio::select! {
@@ -126,7 +127,7 @@ impl MemberJob {
         }
     }
 
-    pub async fn wait_for_start(&self, state: &State, node: &Arc<Node>) {
+    async fn wait_for_start(&self, state: &State, node: &Arc<Node>) {
         // The hook `on_start` may use the caches, and does not run without a quorum.
         if self.job.cache().is_none() {
             state.has_started().await;
@@ -143,7 +144,7 @@ impl MemberJob {
         }
     }
 
-    pub async fn wait_until_serving(&self, node: &Node) {
+    async fn wait_until_serving(&self, node: &Node) {
         if self.allows_stale() {
             node.upgrades.wait_until_serving_locally().await;
         } else if node.upgrades.check_serving().is_err() {
@@ -207,7 +208,7 @@ impl MemberJob {
     }
 
     /// Returns the log index that the run covers, or `None` if the daemon stops.
-    pub fn begin_run(&self, state: &State, node: &Node) -> Option<u64> {
+    fn begin_run(&self, state: &State, node: &Node) -> Option<u64> {
         self.phase.send_modify(|phase| phase.is_running = true);
         if state.stopping().is_cancelled() {
             return None;
@@ -218,7 +219,7 @@ impl MemberJob {
     }
 
     /// Publishes the result of a run. One that was cancelled has none.
-    pub fn end_run(&self, index: u64, ended: Option<Ended>) -> Option<RunOutcome> {
+    fn end_run(&self, index: u64, ended: Option<Ended>) -> Option<RunOutcome> {
         let Some(Ended { error, message, mut loaded, .. }) = ended else {
             self.phase.send_modify(|phase| (phase.is_running, phase.last_run) = (false, None));
             return None;
@@ -268,7 +269,7 @@ impl MemberJob {
     }
 
     /// Runs the job once. Returns `None` if the run was cancelled, because it may then have skipped its work.
-    pub async fn run_until_stop(&self, state: &State, node: &Arc<Node>) -> Option<Ended> {
+    async fn run_until_stop(&self, state: &State, node: &Arc<Node>) -> Option<Ended> {
         let cancelled = CancellationToken::new();
         let _cancel = cancelled.clone().drop_guard();
         let previous = match &self.phase.borrow().last_run {
@@ -322,7 +323,7 @@ pub(super) async fn stops_serving(state: &State, node: &Arc<Node>) {
     state.stopping().run_until_cancelled(state.until(|now| !is_member_as(now, node))).await;
 }
 
-pub(super) fn is_member_as(lifecycle: &Lifecycle, node: &Arc<Node>) -> bool {
+fn is_member_as(lifecycle: &Lifecycle, node: &Arc<Node>) -> bool {
     matches!(lifecycle, Lifecycle::Member(current) if Arc::ptr_eq(current, node))
 }
 

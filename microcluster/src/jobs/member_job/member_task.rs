@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::member_job::{MemberJob, is_member_as};
-use super::retry_backoff::recovery_time;
+use super::{MemberJob, is_member_as};
 use crate::cluster::Node;
+use crate::jobs::retry_backoff::recovery_time;
 use crate::state::State;
 use crate::supervisor::Task;
 
