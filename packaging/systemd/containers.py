@@ -50,7 +50,9 @@ class Failure(Exception):
 
 def run(*words: str | Path, stdin: str = "") -> str:
     """The standard output of a command that has to succeed."""
-    done = subprocess.run(words, input=stdin, capture_output=True, text=True, timeout=DEADLINE_SECONDS, env=PATH)
+    done = subprocess.run(
+        words, input=stdin, capture_output=True, text=True, timeout=DEADLINE_SECONDS, env=PATH, check=False
+    )
     if done.returncode:
         raise Failure(f"`{' '.join(map(str, words))}` exited with {done.returncode}:\n{done.stdout}{done.stderr}")
     return done.stdout.strip()
@@ -88,7 +90,7 @@ def isolated() -> tuple[Path, Path]:
         try:
             with tempfile.TemporaryDirectory() as scratch:
                 variables = {"REHEARSAL_SCRATCH": scratch, "REHEARSAL_CGROUP": str(cgroup), "HIERARCHY": str(hierarchy)}
-                sys.exit(subprocess.run([*unshare, sys.executable, *sys.argv], env=os.environ | variables).returncode)
+                sys.exit(subprocess.call([*unshare, sys.executable, *sys.argv], env=os.environ | variables))
         finally:
             eventually("the cgroups are empty", lambda: run("find", cgroup, "-depth", "-type", "d", "-delete"))
     directory = Path(os.environ["REHEARSAL_SCRATCH"])
@@ -172,5 +174,5 @@ class Machine:
     def journal(self) -> str:
         """The end of the journal, to explain a failure."""
         with contextlib.suppress(Failure, RuntimeError):
-            return self.sh("journalctl --no-pager --lines 40")
+            return self.sh("journalctl --no-pager --lines 30 --unit microclusterd --unit booking")
         return ""
