@@ -127,7 +127,7 @@ async fn more_records_than_fit_into_a_log_entry_travel() {
             retention, started_at, ended_at, expires_at, size, status, head, body)
         SELECT owner, n, digest, caller, request, member, join_id, process, run, retention, started_at, ended_at,
             expires_at, size, status, head, zeroblob(64000) FROM numbers, core_cluster_operations";
-    microcluster::db::rusqlite::Connection::open(&file).unwrap().execute(copy, [records]).unwrap();
+    rusqlite::Connection::open(&file).unwrap().execute(copy, [records]).unwrap();
     let (mut new, _) = start(0, |builder| builder).await;
     let member = &*new.add_uninitialised().await;
     let address = member.address().to_string();
