@@ -59,7 +59,7 @@ async fn an_error_after_the_commit_is_no_clean_failure() {
     let (cluster, _) = start(1, |builder| builder).await;
     let client = cluster.member(0).client();
     for step in ["fail", "panic", "fail"] {
-        let script = format!("{} -- then {step}", insert("NULL"));
+        let script = format!("{} -- then {step}", insert("hex(randomblob(8))"));
         assert_outcome(post(&client, "items", step, &script).await, 500, Outcome::FinishedWithoutBody, "");
     }
     assert_eq!(count(cluster.member(0), "items").await, 2);
