@@ -79,10 +79,10 @@ fn with_flag(command: Command, flag: &Arg) -> Command {
     }
     let mut copy = flag.clone();
     if command.get_arguments().any(|argument| has_same_long(argument, flag)) {
-        copy = copy.long(None);
+        copy = copy.long(None).alias(None);
     }
     if command.get_arguments().any(|argument| has_same_short(argument, flag)) {
-        copy = copy.short(None);
+        copy = copy.short(None).short_alias(None);
     }
     if copy.is_positional() { command } else { command.arg(copy) }
 }
@@ -92,11 +92,19 @@ fn has_same_type(one: &Arg, other: &Arg) -> bool {
 }
 
 fn has_same_long(one: &Arg, other: &Arg) -> bool {
-    one.get_long().is_some() && one.get_long() == other.get_long()
+    longs(one).any(|long| longs(other).any(|it| it == long))
 }
 
 fn has_same_short(one: &Arg, other: &Arg) -> bool {
-    one.get_short().is_some() && one.get_short() == other.get_short()
+    shorts(one).any(|short| shorts(other).any(|it| it == short))
+}
+
+fn longs(argument: &Arg) -> impl Iterator<Item = &str> {
+    argument.get_all_aliases().into_iter().flatten().chain(argument.get_long())
+}
+
+fn shorts(argument: &Arg) -> impl Iterator<Item = char> {
+    argument.get_all_short_aliases().into_iter().flatten().chain(argument.get_short())
 }
 
 #[cfg(test)]
@@ -187,7 +195,7 @@ mod tests {
         fn collect(command: &Command, names: &mut std::collections::BTreeSet<(String, String)>) {
             for argument in command.get_arguments() {
                 names.insert((argument.get_id().to_string(), "own-flag".to_owned()));
-                names.extend(argument.get_long().map(|long| ("own_flag".to_owned(), long.to_owned())));
+                names.extend(longs(argument).map(|long| ("own_flag".to_owned(), long.to_owned())));
             }
             command.get_subcommands().for_each(|subcommand| collect(subcommand, names));
         }
