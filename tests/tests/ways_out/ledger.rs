@@ -124,7 +124,6 @@ impl Ledger {
             if write.fate != Fate::Acknowledged && write.repeatable_at != Some(Route::Order) {
                 write.repeatable_at = None;
             }
-            write.repeatable_at = write.repeatable_at.filter(|_| super::load::has("HAS_132"));
         }
     }
 

@@ -17,10 +17,6 @@ use tokio::task::JoinSet;
 
 use super::ledger::{Fate, Ledger};
 
-pub fn has(name: &str) -> bool {
-    std::env::var_os(name).is_some()
-}
-
 const REQUESTS_PER_EVENT: usize = 2;
 /// The requests that may wait for their turn.
 const BACKLOG_MAX: usize = 8;
@@ -91,7 +87,7 @@ impl Route {
             Route::Order => "/shop/orders",
             Route::Delivery => "/shop/deliveries",
             Route::Audit => "/shop/audits",
-            Route::Round if !has("HAS_132") => "/shop/deliveries",
+
             Route::Round => "/shop/rounds",
         }
     }
@@ -197,7 +193,7 @@ impl Clients {
                 let repetitions = idle.filter_map(|(key, write)| Some(Request::Repetition(*key, write.repeatable_at?)));
                 repetitions.choose(random).unwrap_or(keyed)
             }
-            34 if has("HAS_132") => Request::ExpiringToken,
+            34 => Request::ExpiringToken,
             _ => Request::Mistake(*Mistake::ALL.choose(random).unwrap()),
         }
     }
@@ -281,7 +277,7 @@ async fn make_mistake(target: &Target, mistake: Mistake, key: i64) -> Result<(),
     let after_row = |failing: &str| format!("INSERT INTO rows VALUES ({key}, {key}); {failing}");
     match mistake {
         Mistake::UnrepeatableWrite => sql(target, shop::UNREPEATABLE_WRITE.to_owned(), false).await,
-        Mistake::UnrepeatableTransaction if has("NO_FAULT_1") => sql(target, "x".to_owned(), true).await,
+
         Mistake::UnrepeatableTransaction => sql(target, after_row(shop::UNREPEATABLE_WRITE), true).await,
         // The index calls a function that rejects negative numbers.
         Mistake::FailingFunction => sql(target, format!("INSERT INTO rows VALUES (-{key}, -{key})"), false).await,

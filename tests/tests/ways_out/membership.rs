@@ -17,7 +17,7 @@ impl Site {
     pub async fn join(&mut self) {
         let Some(through) = self.any_working().filter(|_| self.members.len() < MEMBERS_MAX) else { return };
         let image = match self.random.random_range(0..4) {
-            0 if !super::load::has("NO_FAULT_2") => Source { predates_index: true, ..self.previous.clone() },
+            0 => Source { predates_index: true, ..self.previous.clone() },
             1 => self.previous.clone(),
             _ => self.wanted.clone(),
         };

@@ -69,10 +69,7 @@ impl Site {
         // If all voters have diverged, no rebuild is due.
         let has_fit_voter = report.members.iter().any(|member| member.votes && !unfit.contains(member.name.as_str()));
         for name in unfit.into_iter().filter(|_| has_fit_voter) {
-            assert!(
-                super::load::has("NO_FAULT_3") || !depends_on(&report, &name),
-                "the restart gate opens although {name} is unfit: {report:?}"
-            );
+            assert!(!depends_on(&report, &name), "the restart gate opens although {name} is unfit: {report:?}");
         }
         Gate::Open
     }
