@@ -218,13 +218,16 @@ impl Users {
         kind: CredentialKind,
         fingerprint: Fingerprint,
     ) -> Result<Option<Arc<Credential>>, db::Error> {
-        if !self.is_enabled() {
-            return Ok(None);
-        }
         let now = self.local.now();
         let is_valid = move |db: &rusqlite::Connection| table::is_valid(db, kind, fingerprint, now);
-        // Read only one row, because any client can cause this read.
-        let read = tokio::time::timeout(LOOK_UP_TIMEOUT, self.system_db.read(Consistency::Linearizable, is_valid));
+        let read = tokio::time::timeout(LOOK_UP_TIMEOUT, async {
+            // After a power loss, the replica may have yet to apply the entries that create the tables.
+            if !self.is_enabled() {
+                self.system_db.linearize().await?;
+            }
+            // Read only one row, because any client can cause this read.
+            Ok::<_, db::Error>(self.is_enabled() && self.system_db.read(Consistency::Linearizable, is_valid).await?)
+        });
         let late = |_| Err(db::Error::NoQuorum { detail: "cannot read the users now".to_owned() });
         if !read.await.unwrap_or_else(late)? {
             return Ok(None);
