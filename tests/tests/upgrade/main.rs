@@ -6,6 +6,7 @@ mod functions;
 mod migration_lists;
 mod migration_record;
 mod own_certificate;
+mod power_loss;
 mod restart_gate;
 mod rolling;
 mod serving;

@@ -1,6 +1,8 @@
 //! Digests of the state, for comparing members. At a mark in the log, each member pins its state and hashes and checks
 //! it while writes continue.
 
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 // Faster than `sha2` on a CPU without SHA instructions.
@@ -19,6 +21,7 @@ use crate::state::replica::Replica;
 use crate::state::replica::digests::{Digest, TableSums};
 use crate::state::replica::wal_status::Holder;
 use crate::state::snapshot::PinnedSnapshot;
+use crate::state::state_file;
 use crate::support::errors::chain;
 use crate::support::progress::Step;
 use crate::support::worker;
@@ -26,8 +29,8 @@ use crate::support::worker;
 /// Short values are hashed together, because each call has an overhead.
 const BUFFER_BYTES: usize = 16 << 10;
 
-/// Pins the present state, which is that of `index`, and computes its digest on a separate thread.
-pub(crate) fn start(index: u64, shared: &Arc<Replica>) {
+/// Pins the present state, which is that of `index` in the file at `path`, and computes its digest on a separate thread.
+pub(crate) fn start(index: u64, path: PathBuf, shared: &Arc<Replica>) {
     // A member that catches up passes many old marks, whose digests are not needed.
     let Ok(running) = Arc::clone(&shared.digests.running).try_acquire_owned() else { return };
     if shared.corruption.verdict().is_some() {
@@ -47,13 +50,26 @@ pub(crate) fn start(index: u64, shared: &Arc<Replica>) {
         }
         let hashed = pinned.read(|connection| without_depth_limit(|| digest(connection, &step)));
         match hashed.and_then(|hash| Ok((hash, scrub::check_view(&replica, pinned, &step.meter(), || false)?))) {
-            Ok(((hash, sums), findings)) => replica.digests.set(index, Digest::Done(hash), Some((findings, sums))),
+            Ok(((hash, sums), findings)) => match make_durable(&path, &replica) {
+                Ok(()) => replica.digests.set(index, Digest::Done(hash), Some((findings, sums))),
+                Err(error) => replica.digests.set(index, unreadable(&replica, &error), None),
+            },
             Err(error) => replica.digests.set(index, unreadable(&replica, &error), None),
         }
     };
     // Not joined: the thread has its own connection, and exits when it is done.
     if let Err(error) = worker::detach("checksum", work) {
         shared.digests.set(index, unreadable(shared, &error), None);
+    }
+}
+
+/// The verdict of a comparison is stored, and removes a divergence from before its index. So no power loss may undo the
+/// compared entries: another binary could apply them differently.
+fn make_durable(path: &Path, shared: &Replica) -> io::Result<()> {
+    match state_file::sync(path, &shared.disk) {
+        // The file that has replaced it was synced first.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        synced => synced,
     }
 }
 

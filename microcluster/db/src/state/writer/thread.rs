@@ -272,7 +272,7 @@ impl WriterThread {
     /// Pins the state for a digest, if `entry` is a mark. It must be the last applied entry.
     fn start_digest(&self, entry: &Entry) {
         if is_mark(entry) {
-            digest::start(entry.log_id.index, &self.shared);
+            digest::start(entry.log_id.index, self.path.clone(), &self.shared);
         }
     }
 
