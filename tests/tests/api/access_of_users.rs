@@ -115,7 +115,7 @@ const USERS: &[(&str, [u16; 5])] = &[
     ("GET /core/internal/jobs", [403, 403, 403, 403, 403]),
     ("POST /core/internal/member-jobs", [403, 403, 403, 403, 403]),
     ("GET /core/internal/requests", [403, 403, 403, 403, 403]),
-    ("POST /core/internal/disconnects/7", [403, 403, 403, 403, 403]),
+    ("POST /core/internal/disconnects/nobody", [403, 403, 403, 403, 403]),
     ("GET /core/internal/backup", [403, 403, 403, 403, 403]),
     ("POST /core/internal/presence", [403, 403, 403, 403, 403]),
     ("POST /core/internal/truststore", [403, 403, 403, 403, 403]),
