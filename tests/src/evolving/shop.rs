@@ -1,5 +1,5 @@
-//! The part of `evolving-daemon` that uses all other features: keyed, tracked and exclusive requests, every kind of job,
-//! a feed, and a collation for reads.
+//! The part of `evolving-daemon` that uses all other features: keyed, tracked and exclusive requests, every kind of
+//! job, a feed, and a collation for reads.
 
 use std::fs::File;
 use std::path::PathBuf;

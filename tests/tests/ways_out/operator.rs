@@ -1,5 +1,5 @@
-//! A scripted operator, who does only what `microctl status`, the commands that it names, and the last error of a daemon
-//! advise. The operator knows which machines are permanently lost, and has the binaries of all releases.
+//! A scripted operator, who does only what `microctl status`, the commands that it names, and the last error of a
+//! daemon advise. The operator knows which machines are permanently lost, and has the binaries of all releases.
 
 use std::time::{Duration, Instant};
 

@@ -29,7 +29,7 @@ use crate::support::worker;
 /// Short values are hashed together, because each call has an overhead.
 const BUFFER_BYTES: usize = 16 << 10;
 
-/// Pins the present state, which is that of `index` in the file at `path`, and computes its digest on a separate thread.
+/// Pins the present state of the file at `path`, which is that of `index`, and computes its digest on another thread.
 pub(crate) fn start(index: u64, path: PathBuf, shared: &Arc<Replica>) {
     // A member that catches up passes many old marks, whose digests are not needed.
     let Ok(running) = Arc::clone(&shared.digests.running).try_acquire_owned() else { return };
