@@ -60,7 +60,7 @@ pub(crate) use handlers::metrics::metrics_show;
 pub(crate) use handlers::sql::HeldSessions;
 pub(crate) use limits::admission_control::{application_key, user_key};
 pub(crate) use limits::backlog::Backlog;
-pub(crate) use limits::body_limits::{BODY_MAX, read_body};
+pub(crate) use limits::body_limits::read_body;
 pub(crate) use limits::memory_metering::meter_replaced_body;
 pub(crate) use limits::unread_body::may_stay_unread;
 pub(crate) use mounted_service::{ServiceUri, for_service, without_path};
@@ -77,8 +77,9 @@ pub(crate) use release_signal::ReleaseSignal;
 pub(crate) use request_scope::RequestScope;
 pub(crate) use route::Access as CoreAccess;
 pub(crate) use route::{
-    AcceptedClient, AccessCheck, BodyRules, Capacity, Confirmation, Connection, ErrorForm, Handler, Head, ListenerKind,
-    OnDisconnect, Owner, Peer, Phase, Placement, Route, Tracking, Visibility, WhileStopping, erase, takes_raw_body,
+    AcceptedClient, AccessCheck, BODY_MAX, BodyRules, Capacity, Confirmation, Connection, ErrorForm, Handler, Head,
+    ListenerKind, OnDisconnect, Owner, Peer, Phase, Placement, Route, Tracking, Visibility, WhileStopping, erase,
+    takes_raw_body,
 };
 pub(crate) use route_table::description::Description;
 #[cfg(any(test, feature = "test-util"))]

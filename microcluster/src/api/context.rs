@@ -210,6 +210,21 @@ impl fmt::Display for RequestId {
     }
 }
 
+impl Disconnect {
+    /// The signal of a request. It never fires for a handler that a disconnect cancels.
+    pub(super) fn of(context: &RequestContext) -> Disconnect {
+        context.disconnect.clone().unwrap_or_default()
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for Disconnect {
+    type Rejection = Error;
+
+    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Disconnect, Error> {
+        RequestContext::of(&parts.extensions).map(Disconnect::of)
+    }
+}
+
 impl<S: Sync> FromRequestParts<S> for Caller {
     type Rejection = Error;
 

@@ -2,12 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use axum::extract::FromRequestParts;
-use http::request::Parts;
 use tokio_util::sync::CancellationToken;
-
-use super::context::RequestContext;
-use crate::error::Error;
 
 /// An extractor that tells a handler when its client has disconnected, also if another member forwarded the request.
 ///
@@ -50,25 +45,12 @@ impl Disconnect {
         self.0.get().is_some_and(CancellationToken::is_cancelled)
     }
 
-    /// The signal of a request. It never fires for a handler that a disconnect cancels.
-    pub(super) fn of(context: &RequestContext) -> Disconnect {
-        context.disconnect.clone().unwrap_or_default()
-    }
-
     pub(super) fn signal(&self) {
         self.token().cancel();
     }
 
     fn token(&self) -> &CancellationToken {
         self.0.get_or_init(CancellationToken::new)
-    }
-}
-
-impl<S: Sync> FromRequestParts<S> for Disconnect {
-    type Rejection = Error;
-
-    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Disconnect, Error> {
-        RequestContext::of(&parts.extensions).map(Disconnect::of)
     }
 }
 

@@ -30,7 +30,7 @@ use crate::fair_share::ClientKey;
 use crate::runtimes::WatchedHandler;
 use crate::state::State;
 use operation::Operation;
-pub(crate) use policy::{BodyRules, Capacity, Confirmation, OnDisconnect, Placement, Visibility};
+pub(crate) use policy::{BODY_MAX, BodyRules, Capacity, Confirmation, OnDisconnect, Placement, Visibility};
 
 /// The kind of a listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

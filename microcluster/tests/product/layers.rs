@@ -388,10 +388,11 @@ fn modules_of_used_components(code: &str) -> Vec<String> {
     let module = |field: String| {
         let declaration = definition.split_once(&format!("pub {field}: ")).expect("a field").1.lines().next();
         let type_name = first_name(declaration.and_then(|it| it.rsplit('<').next()).expect("a type"));
-        imports.iter().find(|path| path.last() == Some(&type_name)).expect("an import")[0].clone()
+        let import = imports.iter().find(|path| path.last() == Some(&type_name));
+        (type_name != "bool").then(|| import.expect("an import")[0].clone())
     };
     let code = code.split_whitespace().collect::<Vec<_>>().join(" ").replace(" .", ".").replace(".optional.", ".");
-    code.split(".components().").skip(1).map(first_name).map(module).collect()
+    code.split(".components().").skip(1).map(first_name).filter_map(module).collect()
 }
 
 /// Test builds call into the test modules, for a simulated clock or disk.

@@ -14,12 +14,10 @@ use hyper::body::Frame;
 use super::body_pace::{Paced, TooSlow};
 use super::unread_body::{DRAIN_BYTES_MAX, is_short};
 use crate::api::context::{BodySizeLimit, RequestContext};
-use crate::api::route::Route;
+use crate::api::route::{BODY_MAX, Route};
 use crate::error::Error;
 use crate::memory_budget::OverBudget;
 
-/// The maximum body size in bytes, unless a route overrides it.
-pub(crate) const BODY_MAX: usize = 1 << 20;
 /// Enough for names, addresses and a token.
 pub(crate) const CONTROL_BODY_MAX: usize = 64 << 10;
 /// Enough for chains of certificates and a key.

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use super::Forwarder;
-use crate::api::limits::body_limits::BODY_MAX;
+
+/// The maximum body size in bytes, unless a route overrides it.
+pub(crate) const BODY_MAX: usize = 1 << 20;
 
 /// Which member runs the handler. The other members forward the request to it.
 #[derive(Clone, Copy, Debug)]
