@@ -15,8 +15,7 @@ use tokio::net::TcpListener;
 use self::handshake_responder::answering;
 use self::request_admission::{Presented, request_admission};
 use self::request_confirmation::request_confirmation;
-pub(super) use self::resume_or_undo::JoinStep;
-use self::resume_or_undo::StepOutcome;
+use self::resume_or_undo::{JoinStep, StepOutcome};
 use super::CoreShared;
 use super::bootstrap::{failure_of, is_transient};
 use super::hedged_calls::HedgedCalls;
@@ -79,9 +78,14 @@ impl CoreShared {
     /// Resumes a join that was interrupted when the daemon stopped.
     pub(super) async fn resume_join(&self, record: JoinRecord) {
         tracing::info!(member = %record.name, id = record.id, "resuming a join");
-        if let Err(e) = self.run_join_steps(record, JoinStep::Reopen, None).await {
+        if let Err(e) = self.finish_recorded_join(record).await {
             tracing::error!(error = %Chain(&e), "the join failed");
         }
+    }
+
+    /// Runs the remaining steps of a join whose record is on the disk.
+    pub(super) async fn finish_recorded_join(&self, record: JoinRecord) -> Result<(), InitError> {
+        self.run_join_steps(record, JoinStep::Reopen, None).await
     }
 
     /// Asks the cluster to admit this joiner.
@@ -123,7 +127,7 @@ impl CoreShared {
     }
 
     /// Runs the steps of a join, starting at `first`, until the join has finished or the daemon stops.
-    pub(super) async fn run_join_steps(
+    async fn run_join_steps(
         &self,
         record: JoinRecord,
         first: JoinStep,

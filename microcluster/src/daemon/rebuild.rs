@@ -19,7 +19,6 @@ use serde::de::DeserializeOwned;
 pub(super) use self::turn::rebuild_in_turn;
 use self::turn::{space_for_rebuild, turn_request};
 use super::hedged_calls::HedgedCalls;
-use super::join::JoinStep;
 use super::{Core, CoreShared};
 use crate::cluster::join::{JoinRecord, SentDeclarations};
 use crate::cluster::rebuild::readmission::{Readmission, RebuildRequest};
@@ -165,7 +164,7 @@ impl CoreShared {
         };
         self.write_record(&record).await?;
         self.is_rebuilding.store(false, Ordering::Relaxed);
-        self.run_join_steps(record, JoinStep::Reopen, None).await
+        self.finish_recorded_join(record).await
     }
 }
 
