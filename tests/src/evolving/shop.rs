@@ -61,7 +61,6 @@ pub fn register_collation() -> Result<(), db::Error> {
 }
 
 /// Adds the routes and jobs to a daemon whose first migration has [`SCHEMA`].
-#[must_use]
 pub fn application(builder: Builder, shop: Shop) -> Builder {
     let routes = Resources::at("shop")
         .access(Access::User)
