@@ -67,7 +67,7 @@ impl Target {
         self.target.is_some()
     }
 
-    /// Whether the member was named for this command. An application's global flag is no mistake where it has no effect.
+    /// Whether the member was named for this command. An application's global flag may apply to none.
     pub(super) fn is_named_for_command(&self) -> bool {
         self.is_own
     }

@@ -70,8 +70,8 @@ impl Liveness {
         // A member also stores nothing while it applies a long write or receives a snapshot.
         let is_suspect = |id| matches!(lags.get(id), None | Some((false, _) | (_, Some(Lag::Stalled(_)))));
         let suspects = stored.iter().flatten().filter(|(id, _)| is_suspect(*id));
-        // A joiner stores nothing before its snapshot, which the leader may be unable to write. Only its own report of a
-        // stall counts.
+        // A joiner stores nothing before its snapshot, which the leader may be unable to write. Only its own report
+        // of a stall counts.
         let is_joiner =
             |id: NodeId| !voters.contains(&id) && rows.iter().any(|row| row.id == id && row.role.is_joining());
         let reports_stall = |id: NodeId| matches!(lags.get(&id), Some((_, Some(Lag::Stalled(_)))));

@@ -197,7 +197,7 @@ impl Upgrades {
         Ok(!self.count_returned(view).await?)
     }
 
-    /// After a full cluster shutdown all stored heartbeats are old, so this leader's own heartbeats must have failed too.
+    /// After a full cluster shutdown all stored heartbeats are old, so this leader's own must have failed too.
     async fn is_unresponsive(&self, row: &MemberRow) -> bool {
         self.liveness.unreachable().contains(&row.id) && !self.local.responds(row).await
     }
