@@ -30,10 +30,11 @@ impl Site {
     /// Each mistake fails only its client: no member is marked, and no alert fires.
     pub async fn check_that_mistakes_do_no_harm(&mut self) {
         self.note("mistakes", ());
-        self.write_through_any_member().await;
+        let (first, write) = (self.patient_target(0), Request::Sql { function: None, is_transaction: false });
+        eventually("a first row is written", async || self.load.send(&first, write.clone()).await).await;
         for mistake in Mistake::ALL {
             let at = self.any();
-            drop(self.load.send(&self.target(at), Request::Mistake(mistake)).await);
+            drop(self.load.send(&self.patient_target(at), Request::Mistake(mistake)).await);
         }
         for Member { daemon, .. } in &self.members {
             eventually(&format!("{} raises no alert", daemon.name()), async || {
@@ -84,7 +85,7 @@ impl Site {
         let writes = functions.map(|function| Request::Sql { is_transaction: function.is_some(), function });
         for request in writes.chain(Route::ALL.map(Request::Keyed)).collect::<Vec<_>>() {
             let at = self.any();
-            let (what, target) = (format!("{request:?} succeeds"), self.target(at));
+            let (what, target) = (format!("{request:?} succeeds"), self.patient_target(at));
             eventually(&what, async || self.load.send(&target, request.clone()).await).await;
         }
         self.check_feed().await;
@@ -95,7 +96,11 @@ impl Site {
             (count(&found, Verdict::Same) == self.members.len()).then_some(()).ok_or(format!("{found:?}"))
         })
         .await;
-        assert_eq!(self.wait_at_gate(at).await, Gate::Open, "the restart gate of a healthy cluster");
+        eventually("the restart gate opens", async || match self.ask_gate(at, DEADLINE).await {
+            Gate::Open => Ok(()),
+            gate => Err(format!("{gate:?}")),
+        })
+        .await;
         let echoes = format!("SELECT count(*) FROM echoes WHERE number = {ping}");
         eventually("all jobs run", async || {
             let file = |member: &Member| std::fs::read_to_string(member.daemon.dir().join(shop::ECHO_FILE)).ok();

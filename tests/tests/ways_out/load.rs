@@ -21,7 +21,8 @@ const REQUESTS_PER_EVENT: usize = 2;
 /// The requests that may wait for their turn.
 const BACKLOG_MAX: usize = 8;
 const PAUSE_MAX_MS: u64 = 80;
-const TIMEOUT: Duration = Duration::from_secs(3);
+/// Faults keep many requests from finishing.
+pub const TIMEOUT: Duration = Duration::from_secs(3);
 const SHORT_TOKEN_LIFETIME: Duration = Duration::from_secs(1);
 
 pub struct Load {
@@ -46,6 +47,7 @@ pub struct Target {
     /// Verifies the member's address with the built-in CA, and has no credential.
     pub anonymous: Client,
     pub user: Client,
+    pub timeout: Duration,
 }
 
 #[derive(Clone, Debug)]
@@ -213,7 +215,7 @@ impl Clients {
                 let function = function.as_deref().unwrap_or("abs");
                 sql(target, format!("INSERT INTO rows VALUES ({key}, {function}({key}))"), *is_transaction).await
             }
-            Request::Keyed(route) | Request::Repetition(_, route) => keyed(&target.user, *route, key, 0).await,
+            Request::Keyed(route) | Request::Repetition(_, route) => keyed(target, &target.user, *route, key, 0).await,
             Request::ExpiringToken => self.outlast_token(target, key).await,
             Request::Mistake(mistake) => make_mistake(target, *mistake, key).await,
         };
@@ -240,10 +242,10 @@ impl Clients {
 
     /// The repetition must not report a clean failure for a handler that has started.
     async fn outlast_token(&self, target: &Target, key: i64) -> Result<(), Error> {
-        let token = target.socket.timeout(TIMEOUT).add_user(&token_request(Some(SHORT_TOKEN_LIFETIME))).await?;
+        let token = target.socket.timeout(target.timeout).add_user(&token_request(Some(SHORT_TOKEN_LIFETIME))).await?;
         let duration_ms = u64::try_from(SHORT_TOKEN_LIFETIME.as_millis()).unwrap() + 100;
-        drop(keyed(&target.anonymous.bearer(token), Route::Delivery, key, duration_ms).await);
-        let result = keyed(&target.user, Route::Delivery, key, duration_ms).await;
+        drop(keyed(target, &target.anonymous.bearer(token), Route::Delivery, key, duration_ms).await);
+        let result = keyed(target, &target.user, Route::Delivery, key, duration_ms).await;
         let has_started = self.shop_dir.join(shop::delivery_file(key)).exists();
         if let Err(error) = &result
             && has_started
@@ -261,15 +263,15 @@ pub fn token_request(expire_after: Option<Duration>) -> UserRequest {
 }
 
 async fn sql(target: &Target, sql: String, is_transaction: bool) -> Result<(), Error> {
-    let client = target.socket.timeout(TIMEOUT);
+    let client = target.socket.timeout(target.timeout);
     match is_transaction {
         true => client.query::<Value>(Method::POST, "/1.0/transaction", &sql).await.map(drop),
         false => client.sql(&SqlRequest::new(sql)).await.map(drop),
     }
 }
 
-async fn keyed(client: &Client, route: Route, key: i64, duration_ms: u64) -> Result<(), Error> {
-    let request = client.once().key(format!("row-{key}")).deadline(TIMEOUT);
+async fn keyed(target: &Target, client: &Client, route: Route, key: i64, duration_ms: u64) -> Result<(), Error> {
+    let request = client.once().key(format!("row-{key}")).deadline(target.timeout);
     request.query(Method::POST, route.path(), (key, duration_ms)).await
 }
 
@@ -282,6 +284,8 @@ async fn make_mistake(target: &Target, mistake: Mistake, key: i64) -> Result<(),
         // The index calls a function that rejects negative numbers.
         Mistake::FailingFunction => sql(target, format!("INSERT INTO rows VALUES (-{key}, -{key})"), false).await,
         Mistake::ViolatedConstraint => sql(target, after_row("INSERT INTO rows VALUES (0, NULL)"), true).await,
-        Mistake::WrongToken => keyed(&target.anonymous.bearer("mcu_wrong".to_owned()), Route::Order, key, 0).await,
+        Mistake::WrongToken => {
+            keyed(target, &target.anonymous.bearer("mcu_wrong".to_owned()), Route::Order, key, 0).await
+        }
     }
 }

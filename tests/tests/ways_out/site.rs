@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use cluster_tests::evolving::shop;
 use cluster_tests::machine::Machine;
-use cluster_tests::{Daemon, Finished, binary, eventually, finished};
+use cluster_tests::{DEADLINE, Daemon, Finished, binary, eventually, finished};
 use microcluster_client::{Client, Secret, ServerTrust};
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
@@ -18,7 +18,7 @@ use tokio::process::Command;
 
 use super::Tally;
 use super::ledger::Contents;
-use super::load::{Load, Target, token_request};
+use super::load::{Load, TIMEOUT, Target, token_request};
 use super::plan::{Fault, Plan};
 use super::restores::Backup;
 use super::source::{INDEXED, Source, Warnings};
@@ -175,7 +175,13 @@ impl Site {
         let (daemon, (certificate, token)) = (&self.members[at].daemon, self.credentials.clone().unwrap());
         let name = daemon.address().to_string().rsplit_once(':').unwrap().0.to_owned();
         let anonymous = Client::tls(daemon.address(), None, &ServerTrust::Authority { certificate, name }).unwrap();
-        let target = Target { name: self.name(at), socket: daemon.client(), user: anonymous.bearer(token), anonymous };
+        let target = Target {
+            name: self.name(at),
+            socket: daemon.client(),
+            user: anonymous.bearer(token),
+            anonymous,
+            timeout: TIMEOUT,
+        };
         self.load.targets().insert(self.name(at), target);
     }
 
@@ -195,6 +201,11 @@ impl Site {
 
     pub fn target(&self, at: usize) -> Target {
         self.load.targets()[&self.name(at)].clone()
+    }
+
+    /// For a request whose outcome a check needs, however slow the machine is.
+    pub fn patient_target(&self, at: usize) -> Target {
+        Target { timeout: DEADLINE, ..self.target(at) }
     }
 
     pub fn path(&self, file: &str) -> PathBuf {
