@@ -128,7 +128,7 @@ pub(super) const ROUTES: &[Row] = &[
     ("GET /core/internal/jobs", "", [200, 200, 403, 403, 403, 503]),
     ("POST /core/internal/member-jobs", r#"{"job":"nobody","index":0,"timeout_ms":1}"#, [404, 404, 403, 403, 403, 503]),
     ("GET /core/internal/requests", "", [200, 200, 403, 403, 403, 503]),
-    ("POST /core/internal/disconnects/nobody", "", [400, 400, 403, 403, 403, 503]),
+    ("POST /core/internal/disconnects/nobody", "", [404, 404, 403, 403, 403, 503]),
     ("GET /core/internal/backup", "", [200, 200, 403, 403, 403, 503]),
     ("POST /core/internal/presence", r#"{"group":"a","names":[]}"#, [200, 200, 403, 403, 403, 503]),
     ("POST /core/internal/truststore", "{}", [400, 400, 403, 403, 403, 503]),

@@ -83,9 +83,9 @@ pub async fn member_job_wait(state: State, Body(request): Body<RunRequest>) -> R
 }
 
 /// POST `/core/internal/disconnects/{id}`: the client of a request that the caller has forwarded has disconnected.
-pub async fn disconnect_signal(state: State, Path(id): Path<u64>) -> Result<ApiResponse<Empty>> {
-    let is_running = state.components().forwarded_clients.signal(id);
-    is_running.then_some(EMPTY).ok_or_else(|| Error::not_found("this member is not running that request"))
+pub async fn disconnect_signal(state: State, Path(id): Path<String>) -> Result<ApiResponse<Empty>> {
+    let is_running = id.parse().is_ok_and(|id| state.components().forwarded_clients.signal(id));
+    is_running.then_some(EMPTY).ok_or_else(|| Error::not_found(format!("this member is not running the request {id}")))
 }
 
 /// GET `/core/internal/backup`: whether this member is taking a scheduled backup. Other members wait for their turn.
