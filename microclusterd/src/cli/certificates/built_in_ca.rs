@@ -13,6 +13,7 @@ use crate::cli::output::{advise, note, print};
 Examples:
   microctl certificates ca enable
   microctl certificates ca --add-names lb.example,10.0.0.100 --dry-run
+  microctl certificates ca --add-names lb.example
   microctl certificates ca --remove-names lb.example
   microctl certificates ca enable --mode full --machine-names on")]
 pub struct Arguments {
