@@ -16,11 +16,9 @@ use super::{Context, Running, supervised, waiting};
 #[command(after_help = "\
 Running operations come first. Users other than admins see only their own.
 
-Every state but `running` is final, so a request with the same key does not run again:
-  finished          the handler has responded with this status
-  interrupted       it may have done any part of its work
-  undone            a restore has removed its write
-  possibly undone   a restore has brought tables that may lack its write")]
+Every state but `running` is final, so a request with the same key does not run again. `finished`: the handler has \
+responded with this status. `interrupted`: it may have done any part of its work. `undone`: a restore has removed \
+its write. `possibly undone`: a restore has brought tables that may lack its write.")]
 pub struct Arguments {
     #[command(subcommand)]
     command: Option<Command>,
