@@ -176,8 +176,12 @@ async fn a_machine_killed_at_any_step_joins() {
         let mut machine = machine(&ticket);
         machine.hold_at(step);
         machine.spawn();
-        let held = until_held(&[&machine], step, approve(&fleet)).await;
-        assert!(held.is_some(), "{step}");
+        // A whole join lies between the approval and the last step, so the wait needs its full deadline.
+        let approval = async {
+            approve(&fleet).await;
+            std::future::pending::<()>().await;
+        };
+        assert!(until_held(&[&machine], step, approval).await.is_some(), "{step}");
         machine.kill();
         machine.release();
         machine.spawn();
