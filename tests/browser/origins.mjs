@@ -64,6 +64,7 @@ async function otherSite() {
 
 await run(TESTS, async (context) => {
   [allowed, foreign] = [await otherSite(), await otherSite()];
-  await member(`all-routes-daemon --apiserver ${ownIp()}:6443 --web ${server} --cors-origin ${allowed}`, "w1", "--bootstrap");
+  const daemon = `all-routes-daemon --apiserver ${ownIp()}:6443 --web ${server} --cors-origin ${allowed}`;
+  await member(daemon, "w1", "--bootstrap");
   page = await context.newPage();
 });

@@ -1,5 +1,5 @@
-//! A daemon with every kind of route, for `tests/greedy` and `tests/browser`: an application with a feed, Hrana, the API
-//! server and a web page.
+//! A daemon with every kind of route, for `tests/greedy` and `tests/browser`: an application with a feed, Hrana, the
+//! API server and a web page.
 
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -25,7 +25,7 @@ use super::source::{INDEXED, Source, Warnings};
 use crate::cluster::bucket::server::S3Server;
 
 pub struct Site {
-    /// Each step seeds it anew, so that timing in one step does not change the choices of the next.
+    /// Each step seeds it again, so that timing in one step does not change the choices of the next.
     pub random: StdRng,
     pub step_seeds: StdRng,
     /// The machines that exist. The cluster may list others, which are permanently lost.

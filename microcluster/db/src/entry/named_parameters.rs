@@ -42,8 +42,8 @@ impl Named {
     /// not use every field, and [`bind`](Named::bind) can add or replace values.
     ///
     /// The values are stored so that [`from_row`](crate::from_row) reads them back: `None` as NULL, a `bool` as 0 or 1,
-    /// an enum as its variant's name, a `Vec<u8>` as a blob, and other sequences, maps and structs as JSON. A field that
-    /// serde skips supplies no value.
+    /// an enum as its variant's name, a `Vec<u8>` as a blob, and other sequences, maps and structs as JSON. A field
+    /// that serde skips supplies no value.
     ///
     /// ```
     /// # mod microcluster { pub use microcluster_db as db; }

@@ -1,7 +1,7 @@
 //! The one definition of what can fail, for `status`, the metrics, a shutdown and the restart gate of an upgrade.
 //!
 //! A voter counts if it responds, stays up, and its condition permits that (`db/state/condition.rs`). All callers ask
-//! the voters anew, because an older observation would make them disagree just after a restart.
+//! the voters again, because an older observation would make them disagree just after a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 
