@@ -47,7 +47,7 @@ use super::rpc_server::{self, Service};
 use super::state::activity::{ActivityKind, Listing};
 use super::state::disk::corruption::Fault;
 use super::state::disk::free_space::RESERVE_BYTES;
-use super::state::operation::Operation;
+use super::state::work_unit::WorkUnit;
 use super::state::{
     Condition, Corruption, DiskSpace, ReadScheduler, Reader, Readers, Replica, Shortage, Writer, level,
 };
@@ -217,7 +217,7 @@ impl Database {
             Scope::Core => reader.in_transaction(|connection| Ok(read(connection)?)),
             Scope::User => reader.lend(|connection| Ok(read(connection)?)),
         };
-        let read: ErasedRead = Box::new(move |readers, operation| readers.with_operation(operation, read));
+        let read: ErasedRead = Box::new(move |readers, work_unit| readers.with_work_unit(work_unit, read));
         self.read_erased("", self.inner.timings.read, read).await
     }
 
@@ -272,17 +272,17 @@ impl Database {
     async fn read_sql<T: Send + 'static>(
         &self,
         sql: &str,
-        read: impl Fn(&Readers, &Operation) -> Result<T, Error> + Send + Sync + 'static,
+        read: impl Fn(&Readers, &WorkUnit) -> Result<T, Error> + Send + Sync + 'static,
     ) -> Result<T, Error> {
         let Inner { reads, shared, .. } = &**self.inner;
-        if let Some(result) = reads.inline(&shared.quotas, |operation| read(&shared.readers, operation)) {
+        if let Some(result) = reads.inline(&shared.quotas, |work_unit| read(&shared.readers, work_unit)) {
             if let Some(check) = self.check_read() {
                 check.await?;
             }
             return result;
         }
         // Boxed, so that the future of a quick read stays small.
-        Box::pin(self.read_sql_slow(sql, Arc::new(move |readers, operation| Ok(Box::new(read(readers, operation)?)))))
+        Box::pin(self.read_sql_slow(sql, Arc::new(move |readers, work_unit| Ok(Box::new(read(readers, work_unit)?)))))
             .await
             .map(unerase)
     }
@@ -291,7 +291,7 @@ impl Database {
     async fn read_sql_blocking<T: Send + 'static>(
         &self,
         sql: &str,
-        read: impl FnOnce(&Readers, &Operation) -> Result<T, Error> + Send + 'static,
+        read: impl FnOnce(&Readers, &WorkUnit) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         self.read_sql_within(sql, self.inner.timings.read, read).await
     }
@@ -301,9 +301,9 @@ impl Database {
         &self,
         sql: &str,
         limit: Duration,
-        read: impl FnOnce(&Readers, &Operation) -> Result<T, Error> + Send + 'static,
+        read: impl FnOnce(&Readers, &WorkUnit) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        let read: ErasedRead = Box::new(move |readers, operation| Ok(Box::new(read(readers, operation)?)));
+        let read: ErasedRead = Box::new(move |readers, work_unit| Ok(Box::new(read(readers, work_unit)?)));
         Ok(unerase(self.read_erased(sql, limit, read).await?))
     }
 
@@ -316,22 +316,22 @@ impl Database {
         } else {
             client()
         };
-        let operation = Operation::new(limit).charged_to(&shared.quotas, self.caller.account());
-        operation.note_statement(sql);
+        let work_unit = WorkUnit::new(limit).charged_to(&shared.quotas, self.caller.account());
+        work_unit.note_statement(sql);
         // Neither an operator nor the limit of the write-ahead log stops the cluster's own closures.
         let activity = (self.caller.scope != Scope::Core || !sql.is_empty()).then(|| Arc::clone(&shared.activity));
         let start = move || {
             // The time in the queue does not count.
-            operation.discount(operation.elapsed());
+            work_unit.discount(work_unit.elapsed());
             match activity {
-                Some(activity) => activity.start(ActivityKind::Read, client, operation),
-                None => Listing::hidden(operation),
+                Some(activity) => activity.start(ActivityKind::Read, client, work_unit),
+                None => Listing::hidden(work_unit),
             }
         };
         let (shared, span) = (Arc::clone(shared), tracing::Span::current());
-        let read = move |operation: &Operation| {
+        let read = move |work_unit: &WorkUnit| {
             let _entered = span.enter();
-            read(&shared.readers, operation)
+            read(&shared.readers, work_unit)
         };
         let result = reads.blocking(own_tasks, timings.read, start, read).await;
         if let Some(check) = self.check_read() {
@@ -477,7 +477,7 @@ impl Internal<Database> {
     }
 }
 
-type ErasedRead = Box<dyn FnOnce(&Readers, &Operation) -> Result<Erased, Error> + Send>;
+type ErasedRead = Box<dyn FnOnce(&Readers, &WorkUnit) -> Result<Erased, Error> + Send>;
 type RawRead = Box<dyn FnOnce(&rusqlite::Connection) -> rusqlite::Result<Erased> + Send>;
 
 pub(super) async fn blocking<T: Send + 'static>(

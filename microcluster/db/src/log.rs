@@ -80,7 +80,7 @@ pub(crate) use files::LogFile;
 pub(crate) use files::Storage;
 pub(crate) use read_only::LogView;
 #[cfg(test)]
-pub(crate) use tests::{Disk, Injection, Operation, StorageFault, open as open_on_disk};
+pub(crate) use tests::{Disk, FileOperation, Injection, StorageFault, open as open_on_disk};
 
 use super::entry::{Entry, LogId, Vote};
 use crate::support::disk_health::{DiskHealth, is_transient};

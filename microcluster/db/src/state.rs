@@ -14,7 +14,6 @@ pub(crate) mod hook_check;
 pub(crate) mod integrity;
 mod journal_mode;
 mod layout;
-pub(crate) mod operation;
 mod outcomes;
 mod position;
 pub(crate) mod reads;
@@ -28,6 +27,7 @@ pub(crate) mod vacuum;
 pub(crate) mod verification;
 pub(crate) mod versions;
 mod wal;
+pub(crate) mod work_unit;
 mod writer;
 
 pub use apply::KEY_PROBE_TABLE;

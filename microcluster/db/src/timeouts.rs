@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::state::operation::TIMEOUT_MAX;
+use crate::state::work_unit::TIMEOUT_MAX;
 
 /// How long an interactive transaction may run, or be idle, while no other write waits.
 pub(crate) const UNCONTENDED_MAX: Duration = Duration::from_secs(60);

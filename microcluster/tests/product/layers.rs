@@ -64,9 +64,9 @@ const BACK_IMPORTS: &[(&str, &str, &str)] = &[
     // SQLite's callbacks use the rules that install them.
     ("db/src/state/execution", "replay", "determinism"),
     // The allocator charges an account, which reads its counter. Tests inject faults into both.
-    ("db/src/state/operation", "allocator", "account"),
-    ("db/src/state/operation", "faults", "account"),
-    ("db/src/state/operation", "faults", "allocator"),
+    ("db/src/state/work_unit", "allocator", "account"),
+    ("db/src/state/work_unit", "faults", "account"),
+    ("db/src/state/work_unit", "faults", "allocator"),
     // Parts of one type or one protocol in several files.
     ("db/src/write/transaction", "queue", "interactive"),
     ("db/src/write/transaction", "queue", "group"),
@@ -216,7 +216,7 @@ fn no_state_file_is_opened_without_verification() {
     };
     let names = files.iter().filter_map(|file| file.strip_prefix(root).ok()?.to_str());
     let allowed = [
-        "db/src/state/operation/vfs.rs",
+        "db/src/state/work_unit/vfs.rs",
         // Backups, and files that are about to be restored.
         "db/src/point_in_time_replay.rs",
         "src/backup/import.rs",

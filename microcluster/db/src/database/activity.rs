@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::Database;
 use crate::raft::{Call, Reply};
-use crate::state::activity::{ActivityKind, RunningOperation};
+use crate::state::activity::{ActivityKind, RunningWorkUnit};
 use crate::support::internal_handle::{AsInternal, Internal};
 use crate::support::tasks::join_all;
 
@@ -35,14 +35,14 @@ impl Internal<Database> {
     }
 
     /// What is running on this member, with its name.
-    pub fn own_activity(&self) -> Vec<(String, RunningOperation)> {
+    pub fn own_activity(&self) -> Vec<(String, RunningWorkUnit)> {
         let status = self.status();
         let name = status.nodes.get(&status.node_id).map(|peer| peer.name.clone()).unwrap_or_default();
         self.inner.shared.activity.list().into_iter().map(|running| (name.clone(), running)).collect()
     }
 
     /// What is running on each member that responds, with the member's name, longest first.
-    pub async fn activity(&self) -> Vec<(String, RunningOperation)> {
+    pub async fn activity(&self) -> Vec<(String, RunningWorkUnit)> {
         let mut all = self.own_activity();
         for (name, reply) in self.ask_others(|| Call::Activity).await {
             if let Reply::Activity(list) = reply {

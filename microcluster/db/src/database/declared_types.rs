@@ -19,8 +19,8 @@ impl Internal<Database> {
     /// As [`Database::read`].
     pub async fn declared_types(&self, sql: &str, results: Vec<Vec<String>>) -> Result<Vec<DeclaredTypes>, Error> {
         let text = sql.to_owned();
-        self.read_sql(sql, move |readers, operation| {
-            readers.with_operation(operation, |reader| {
+        self.read_sql(sql, move |readers, work_unit| {
+            readers.with_work_unit(work_unit, |reader| {
                 let connection = reader.connection();
                 // SQLite notices a schema change of another connection when a statement runs, not when it compiles one.
                 connection.prepare_cached("SELECT count(*) FROM sqlite_schema")?.query_row((), |_| Ok(()))?;

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use super::Database;
 use crate::entry::Error;
 use crate::state::activity::ActivityKind;
-use crate::state::operation::Operation;
+use crate::state::work_unit::WorkUnit;
 use crate::state::{Contents, Holder, dump};
 use crate::support::errors::chain;
 use crate::support::internal_handle::Internal;
@@ -42,9 +42,9 @@ impl Database {
         let (contents, permissions) =
             (Contents { schema_only, ..Contents::default() }, self.caller.permissions.clone());
         let shared = Arc::clone(&self.inner.shared);
-        self.read_sql_blocking(STATEMENT, move |readers, operation| {
+        self.read_sql_blocking(STATEMENT, move |readers, work_unit| {
             let _hold = shared.wal.hold(Holder::Dump);
-            readers.with_operation(operation, |reader| {
+            readers.with_work_unit(work_unit, |reader| {
                 reader.in_transaction(|connection| {
                     dump::dump(connection, contents.permitted(connection, permissions.as_deref())?)
                 })
@@ -70,15 +70,15 @@ impl Internal<Database> {
         // The timeouts must also work while the caller's runtime is blocked.
         let runtime = self.inner.own_tasks.runtime().clone();
         let sink = Sink { sender, last, cancelled: self.inner.cancelled.clone(), runtime };
-        let operation = Operation::new(DUMP_LIMIT).charged_to(&shared.quotas, self.caller.account());
-        operation.note_statement(STATEMENT);
+        let work_unit = WorkUnit::new(DUMP_LIMIT).charged_to(&shared.quotas, self.caller.account());
+        work_unit.note_statement(STATEMENT);
         let (hold, listing) =
-            (shared.wal.hold(Holder::Dump), shared.activity.start(ActivityKind::Read, client, operation));
+            (shared.wal.hold(Holder::Dump), shared.activity.start(ActivityKind::Read, client, work_unit));
         self.inner.tasks.spawn_blocking(move || {
-            let dumped = shared.readers.with_new(&listing.operation, |reader| {
+            let dumped = shared.readers.with_new(&listing.work_unit, |reader| {
                 reader.in_transaction(|connection| {
                     let contents = contents.permitted(connection, permissions.as_deref())?;
-                    let mut send = |text: &mut String| sink.send(std::mem::take(text), &listing.operation);
+                    let mut send = |text: &mut String| sink.send(std::mem::take(text), &listing.work_unit);
                     dump::write_dump(connection, contents, &mut send)
                 })
             });
@@ -101,11 +101,11 @@ struct Sink {
 }
 
 impl Sink {
-    fn send(&self, text: String, operation: &Operation) -> Result<(), Error> {
+    fn send(&self, text: String, work_unit: &WorkUnit) -> Result<(), Error> {
         let started = Instant::now();
         loop {
-            if let Some(reason) = operation.stopped() {
-                return Err(operation.failure(reason).into());
+            if let Some(reason) = work_unit.stopped() {
+                return Err(work_unit.failure(reason).into());
             }
             if self.cancelled.is_cancelled() {
                 return Err(Error::ShuttingDown);
@@ -126,7 +126,7 @@ impl Sink {
         tracing::debug!(error = chain(&error), "a dump was aborted");
         let comment = format!("\n-- The dump is incomplete: {}\n", error.to_string().replace(['\n', '\r'], " "));
         // A reader that has timed out is not waited for again.
-        if !matches!(error, Error::TooLong { .. }) && self.send(comment, &Operation::unlimited()).is_ok() {
+        if !matches!(error, Error::TooLong { .. }) && self.send(comment, &WorkUnit::unlimited()).is_ok() {
             std::thread::sleep(ERROR_DELAY);
         }
         self.last.send(Err(error));

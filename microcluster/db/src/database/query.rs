@@ -10,7 +10,7 @@ use rusqlite::{Row, params_from_iter};
 use super::{Consistency, Database, Inner};
 use crate::entry::{Error, Parameters, Permissions, Statement};
 use crate::sql::prepare_one;
-use crate::state::operation::{Operation, check_running};
+use crate::state::work_unit::{WorkUnit, check_running};
 use crate::state::{BRIEF_READ, Readers, reserve_row};
 
 /// A query with more rows does not run on the calling thread, because nothing is known about its function.
@@ -41,13 +41,13 @@ impl Database {
         let query = self.new_query(sql, parameters)?;
         self.reach(consistency).await?;
         let Inner { reads, shared, timings, .. } = &**self.inner;
-        let probe = |operation: &Operation| query.count(&shared.readers, operation, INLINE_ROWS_MAX + 1);
+        let probe = |work_unit: &WorkUnit| query.count(&shared.readers, work_unit, INLINE_ROWS_MAX + 1);
         let inline =
             reads.inline(&shared.quotas, probe).filter(|rows| !matches!(rows, Ok(rows) if *rows > INLINE_ROWS_MAX));
         if let Some(counted) = inline {
             let rows = counted.and_then(|_| {
-                let operation = Operation::new(timings.read).charged_to(&shared.quotas, self.caller.account());
-                query.map_all(&shared.readers, &operation, &map)
+                let work_unit = WorkUnit::new(timings.read).charged_to(&shared.quotas, self.caller.account());
+                query.map_all(&shared.readers, &work_unit, &map)
             });
             if let Some(check) = self.check_read() {
                 check.await?;
@@ -58,7 +58,7 @@ impl Database {
         Box::pin(async move {
             let query = Arc::new(query);
             self.give_way_to_reset(Arc::clone(&query)).await?;
-            self.read_sql_blocking(sql, move |readers, operation| query.map_all(readers, operation, &map)).await
+            self.read_sql_blocking(sql, move |readers, work_unit| query.map_all(readers, work_unit, &map)).await
         })
         .await
     }
@@ -73,7 +73,7 @@ impl Database {
     ) -> Result<Vec<T>, Error> {
         let query = self.new_query(sql, parameters)?;
         self.reach(consistency).await?;
-        self.read_sql(sql, move |readers, operation| query.map_all(readers, operation, &map)).await
+        self.read_sql(sql, move |readers, work_unit| query.map_all(readers, work_unit, &map)).await
     }
 
     /// Runs a query and returns the first row, converted by `map`, or `None` if there are no rows.
@@ -93,10 +93,10 @@ impl Database {
     {
         let query = self.new_query(sql, parameters)?;
         self.reach(consistency).await?;
-        self.read_sql(sql, move |readers, operation| {
+        self.read_sql(sql, move |readers, work_unit| {
             let mut first = None;
             // No step follows the row, so a read that is still running here does not start again.
-            query.for_each_row(readers, operation, 1, &mut |row| {
+            query.for_each_row(readers, work_unit, 1, &mut |row| {
                 check_running().and_then(|()| map(row)).map(|it| first = Some(it))
             })?;
             Ok(first)
@@ -130,7 +130,7 @@ impl Database {
     async fn give_way_to_reset(&self, query: Arc<Query>) -> Result<(), Error> {
         let (wal, sql) = (&self.inner.shared.wal, query.statement.sql.clone());
         if wal.holds_reads() {
-            let probe = move |readers: &Readers, operation: &Operation| query.count(readers, operation, usize::MAX);
+            let probe = move |readers: &Readers, work_unit: &WorkUnit| query.count(readers, work_unit, usize::MAX);
             match self.read_sql_within(&sql, BRIEF_READ, probe).await {
                 Err(Error::TooLong { .. }) => wal.admit_slow_read().await,
                 counted => _ = counted?,
@@ -144,10 +144,10 @@ impl Query {
     fn run<T>(
         &self,
         readers: &Readers,
-        operation: &Operation,
+        work_unit: &WorkUnit,
         read: impl FnOnce(&mut rusqlite::Statement<'_>) -> rusqlite::Result<T>,
     ) -> Result<T, Error> {
-        readers.with_operation(operation, |reader| {
+        readers.with_work_unit(work_unit, |reader| {
             reader.restricted(self.permissions.as_ref(), &self.statement.sql, |sql| {
                 Ok(read(&mut *prepare_one(reader.connection(), sql)?)?)
             })
@@ -155,8 +155,8 @@ impl Query {
     }
 
     /// Steps through at most `rows_max` rows, and returns how many there were.
-    fn count(&self, readers: &Readers, operation: &Operation, rows_max: usize) -> Result<usize, Error> {
-        self.run(readers, operation, |prepared| {
+    fn count(&self, readers: &Readers, work_unit: &WorkUnit, rows_max: usize) -> Result<usize, Error> {
+        self.run(readers, work_unit, |prepared| {
             let rows = prepared.query_map(params_from_iter(&self.statement.parameters), |_| Ok(1))?;
             rows.take(rows_max).sum()
         })
@@ -165,11 +165,11 @@ impl Query {
     fn map_all<T>(
         &self,
         readers: &Readers,
-        operation: &Operation,
+        work_unit: &WorkUnit,
         map: &impl Fn(&Row<'_>) -> rusqlite::Result<T>,
     ) -> Result<Vec<T>, Error> {
         let mut rows = Vec::new();
-        self.for_each_row(readers, operation, usize::MAX, &mut |row| map(row).map(|it| rows.push(it)))?;
+        self.for_each_row(readers, work_unit, usize::MAX, &mut |row| map(row).map(|it| rows.push(it)))?;
         Ok(rows)
     }
 
@@ -177,11 +177,11 @@ impl Query {
     fn for_each_row(
         &self,
         readers: &Readers,
-        operation: &Operation,
+        work_unit: &WorkUnit,
         rows_max: usize,
         visit: &mut dyn FnMut(&Row<'_>) -> rusqlite::Result<()>,
     ) -> Result<(), Error> {
-        self.run(readers, operation, |prepared| {
+        self.run(readers, work_unit, |prepared| {
             let visit = |row: &Row<'_>| reserve_row(row).and_then(|()| visit(row));
             prepared.query_map(params_from_iter(&self.statement.parameters), visit)?.take(rows_max).collect()
         })

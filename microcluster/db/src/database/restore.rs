@@ -15,7 +15,7 @@ use crate::raft::ResponseTimeout;
 use crate::raft::is_majority;
 use crate::raft::network::message::{Call, RestoreFileStart};
 use crate::raft::network::restore_transfer::send_file;
-use crate::state::operation::{Operation, TIMEOUT_MAX, without_depth_limit};
+use crate::state::work_unit::{TIMEOUT_MAX, WorkUnit, without_depth_limit};
 use crate::state::{restore, state_file};
 use crate::support::files::File;
 use crate::support::internal_handle::Internal;
@@ -141,8 +141,8 @@ impl Internal<Database> {
     /// Runs `work` on a file that is to replace the state, with the budgets and the fault detection of a first run. It
     /// has no deadline and no depth limit.
     pub fn prepare_file<T>(&self, work: impl FnOnce() -> T) -> Result<T, Error> {
-        let operation = Operation::new(TIMEOUT_MAX).charged_to(&self.inner.shared.quotas, None);
-        operation.run(|| without_depth_limit(work)).map_err(|reason| operation.error("the restore", reason))
+        let work_unit = WorkUnit::new(TIMEOUT_MAX).charged_to(&self.inner.shared.quotas, None);
+        work_unit.run(|| without_depth_limit(work)).map_err(|reason| work_unit.error("the restore", reason))
     }
 
     /// Replaces the application's tables on all members by those of the file. First each member gets the file, then one

@@ -12,7 +12,7 @@ use rusqlite::backup::{Backup, StepResult};
 
 use super::Database;
 use crate::state::disk::page_checksums::PageChecksums;
-use crate::state::operation::vfs::{self, MainFile};
+use crate::state::work_unit::vfs::{self, MainFile};
 use crate::state::{Corruption, SnapshotError, check_space, open_read_only, read_position, state_file};
 use crate::support::bulk_io::BulkWriter;
 use crate::support::errors::ignore_missing;

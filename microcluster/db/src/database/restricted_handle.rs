@@ -33,7 +33,7 @@ impl Database {
                 }
             })
         };
-        self.read_sql(sql, move |readers, operation| readers.with_operation(operation, &read)).await
+        self.read_sql(sql, move |readers, work_unit| readers.with_work_unit(work_unit, &read)).await
     }
 
     /// Runs the `parts` of a read-only client on one snapshot of the local replica.
@@ -41,8 +41,8 @@ impl Database {
         self.reach(Consistency::Linearizable).await?;
         let permissions = self.caller.permissions.clone();
         let first = parts.first().map(|part| part.sql.clone()).unwrap_or_default();
-        self.read_sql(&first, move |readers, operation| {
-            readers.with_operation(operation, |reader| {
+        self.read_sql(&first, move |readers, work_unit| {
+            readers.with_work_unit(work_unit, |reader| {
                 reader.in_transaction(|_| reader.read_parts(permissions.as_ref(), &parts))
             })
         })

@@ -74,7 +74,7 @@ impl Database {
                 Box::pin(self.read_restricted(sql, values)).await
             } else {
                 let text = sql.to_owned();
-                self.read_sql(sql, move |readers, operation| local_queries::read(readers, &text, &values, operation))
+                self.read_sql(sql, move |readers, work_unit| local_queries::read(readers, &text, &values, work_unit))
                     .await
             };
             if let Read::Results(results) = read? {

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use super::Database;
 use crate::entry::Error;
-use crate::state::operation::Operation;
+use crate::state::work_unit::WorkUnit;
 use crate::state::{BRIEF_READ, Readers};
 use crate::support::tasks::Erased;
 
-type RepeatableRead = dyn Fn(&Readers, &Operation) -> Result<Erased, Error> + Send + Sync;
+type RepeatableRead = dyn Fn(&Readers, &WorkUnit) -> Result<Erased, Error> + Send + Sync;
 
 impl Database {
     /// Runs `read` on a blocking thread. While a reset is under way, a read that is not brief starts again after it.
@@ -17,7 +17,7 @@ impl Database {
         let wal = &self.inner.shared.wal;
         let attempt = |limit: Duration| {
             let read = Arc::clone(&read);
-            self.read_erased(sql, limit, Box::new(move |readers, operation| read(readers, operation)))
+            self.read_erased(sql, limit, Box::new(move |readers, work_unit| read(readers, work_unit)))
         };
         if wal.holds_reads() {
             match attempt(BRIEF_READ).await {

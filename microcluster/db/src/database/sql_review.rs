@@ -42,8 +42,8 @@ impl Internal<Database> {
     }
 
     async fn review(&self, subjects: Arc<[Subject]>) -> Result<(), Error> {
-        self.read_sql_blocking("", move |readers, operation| {
-            readers.with_new(operation, |reader| Ok(subjects.iter().try_for_each(|subject| reader.review(subject))?))
+        self.read_sql_blocking("", move |readers, work_unit| {
+            readers.with_new(work_unit, |reader| Ok(subjects.iter().try_for_each(|subject| reader.review(subject))?))
         })
         .await
     }

@@ -14,7 +14,7 @@ use openraft::{EntryPayload, RaftLogReader};
 
 use super::{LogError, LogOptions, LogStore};
 use crate::entry::{Command, Entry, LeaderId, LogId, Vote};
-pub(crate) use disk::{Disk, Operation};
+pub(crate) use disk::{Disk, FileOperation};
 pub(crate) use injection::{Injection, StorageFault};
 
 /// Small sizes, so that a few entries fill groups, segments and the cache.

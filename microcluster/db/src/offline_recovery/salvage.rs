@@ -13,7 +13,7 @@ use crate::state::disk::condemnation;
 use crate::state::disk::corruption::verdict_of;
 use crate::state::disk::page_checksums::{PageChecksums, sidecar_of};
 use crate::state::integrity::{Findings, table_names};
-use crate::state::operation::attempt;
+use crate::state::work_unit::attempt;
 use crate::state::{ApplyError, open_read_only, read_position};
 use crate::support::errors::{chain, ignore_missing};
 use crate::support::files;

@@ -8,18 +8,18 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::operation::{Operation, Stopped};
+use super::work_unit::{Stopped, WorkUnit};
 use crate::entry::Error;
 use crate::sql::tokens;
 use crate::support::aligned_timers;
 
 /// The log, `status` and a metric report a write that takes longer than this.
 pub const SLOW: Duration = Duration::from_secs(2);
-/// During a shutdown, an operation may take this long before it is cancelled.
+/// During a shutdown, a work unit may take this long before it is cancelled.
 pub(crate) const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The running operations of this member.
+/// The running work units of this member.
 #[derive(Default)]
 pub struct Activity {
     running: Mutex<BTreeMap<u32, ListedActivity>>,
@@ -29,7 +29,7 @@ pub struct Activity {
     session_resets: AtomicU64,
 }
 
-/// What an operation does.
+/// What a work unit does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs)]
 pub enum ActivityKind {
@@ -42,10 +42,10 @@ pub enum ActivityKind {
     Apply,
 }
 
-/// A running operation, as an operator sees it.
+/// A running work unit, as an operator sees it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[allow(missing_docs)]
-pub struct RunningOperation {
+pub struct RunningWorkUnit {
     pub id: u32,
     pub kind: ActivityKind,
     pub client: String,
@@ -57,34 +57,34 @@ pub struct RunningOperation {
 struct ListedActivity {
     kind: ActivityKind,
     client: String,
-    operation: Arc<Operation>,
+    work_unit: Arc<WorkUnit>,
     is_reported: bool,
 }
 
-/// Keeps an operation in the list until it is dropped.
+/// Keeps a work unit in the list until it is dropped.
 #[allow(missing_docs)]
 pub struct Listing {
     activity: Option<Arc<Activity>>,
     id: u32,
-    pub operation: Arc<Operation>,
+    pub work_unit: Arc<WorkUnit>,
 }
 
 #[allow(missing_docs)]
 impl Activity {
-    /// Adds an operation to the list.
-    pub fn start(self: &Arc<Self>, kind: ActivityKind, client: String, operation: Operation) -> Listing {
-        let operation = Arc::new(operation);
+    /// Adds a work unit to the list.
+    pub fn start(self: &Arc<Self>, kind: ActivityKind, client: String, work_unit: WorkUnit) -> Listing {
+        let work_unit = Arc::new(work_unit);
         let mut running = self.running.lock();
         if self.is_closed.load(Ordering::Relaxed) && kind != ActivityKind::Read {
-            operation.stop(Stopped::Shutdown);
+            work_unit.stop(Stopped::Shutdown);
         }
-        // Random, so that an id names one operation in the whole cluster.
+        // Random, so that an id names one work unit in the whole cluster.
         let id = std::iter::repeat_with(rand::random).find(|id| !running.contains_key(id)).unwrap_or_default();
-        running.insert(id, ListedActivity { kind, client, operation: Arc::clone(&operation), is_reported: false });
-        Listing { activity: Some(Arc::clone(self)), id, operation }
+        running.insert(id, ListedActivity { kind, client, work_unit: Arc::clone(&work_unit), is_reported: false });
+        Listing { activity: Some(Arc::clone(self)), id, work_unit }
     }
 
-    pub fn list(&self) -> Vec<RunningOperation> {
+    pub fn list(&self) -> Vec<RunningWorkUnit> {
         self.running.lock().iter().map(|(id, listed)| listed.running(*id)).collect()
     }
 
@@ -97,29 +97,29 @@ impl Activity {
     pub fn oldest_read(&self, least: Duration) -> Option<(u32, Duration)> {
         let running = self.running.lock();
         let reads = running.iter().filter(|(_, listed)| listed.kind == ActivityKind::Read);
-        let oldest = reads.map(|(id, listed)| (*id, listed.operation.elapsed())).max_by_key(|(_, elapsed)| *elapsed);
+        let oldest = reads.map(|(id, listed)| (*id, listed.work_unit.elapsed())).max_by_key(|(_, elapsed)| *elapsed);
         oldest.filter(|(_, elapsed)| *elapsed > least)
     }
 
     /// Stops the reads that have run for longer than `least`.
     pub fn stop_reads(&self, least: Duration, reason: Stopped) {
         for (id, listed) in self.running.lock().iter().filter(|(_, listed)| listed.kind == ActivityKind::Read) {
-            let elapsed = listed.operation.elapsed();
-            if elapsed > least && listed.operation.stopped().is_none() {
-                listed.operation.stop(reason);
-                let (id, failure) = (format!("{id:08x}"), Error::from(listed.operation.failure(reason)));
+            let elapsed = listed.work_unit.elapsed();
+            if elapsed > least && listed.work_unit.stopped().is_none() {
+                listed.work_unit.stop(reason);
+                let (id, failure) = (format!("{id:08x}"), Error::from(listed.work_unit.failure(reason)));
                 tracing::warn!(id, client = listed.client, ?elapsed, %failure, "stopped a read");
             }
         }
     }
 
-    /// Cancels the operation with this id, or those with this [tag](tagged). Returns whether any of them runs on this
+    /// Cancels the work unit with this id, or those with this [tag](tagged). Returns whether any of them runs on this
     /// member and can be cancelled.
     pub fn cancel(&self, id: u32) -> bool {
         let mut is_found = false;
         for (own_id, listed) in self.running.lock().iter() {
             if listed.kind != ActivityKind::Apply && (*own_id == id || has_tag(&listed.client, id)) {
-                listed.operation.stop(Stopped::Cancelled);
+                listed.work_unit.stop(Stopped::Cancelled);
                 is_found = true;
             }
         }
@@ -138,7 +138,7 @@ impl Activity {
         let running = self.running.lock();
         self.is_closed.store(true, Ordering::Relaxed);
         let writes = running.values().filter(|listed| listed.kind != ActivityKind::Read);
-        writes.for_each(|listed| listed.operation.stop(Stopped::Shutdown));
+        writes.for_each(|listed| listed.work_unit.stop(Stopped::Shutdown));
     }
 
     /// How many writes have taken longer than [`SLOW`].
@@ -165,13 +165,13 @@ impl Activity {
     fn check(&self) {
         let is_stopping = self.is_stopping.load(Ordering::Relaxed);
         for (id, listed) in self.running.lock().iter_mut().filter(|(_, listed)| listed.kind != ActivityKind::Read) {
-            let elapsed = listed.operation.elapsed();
+            let elapsed = listed.work_unit.elapsed();
             if is_stopping && listed.kind != ActivityKind::Apply && elapsed > SHUTDOWN_GRACE {
-                listed.operation.stop(Stopped::Shutdown);
+                listed.work_unit.stop(Stopped::Shutdown);
             }
             if elapsed > SLOW && !std::mem::replace(&mut listed.is_reported, true) {
                 self.slow_writes.fetch_add(1, Ordering::Relaxed);
-                let RunningOperation { kind, client, statement, .. } = listed.running(*id);
+                let RunningWorkUnit { kind, client, statement, .. } = listed.running(*id);
                 let id = format!("{id:08x}");
                 tracing::warn!(id, ?kind, client, ?elapsed, statement, "a slow write is delaying other writes");
             }
@@ -180,13 +180,13 @@ impl Activity {
 }
 
 impl ListedActivity {
-    fn running(&self, id: u32) -> RunningOperation {
-        let statement = without_literals(&self.operation.statement());
-        RunningOperation {
+    fn running(&self, id: u32) -> RunningWorkUnit {
+        let statement = without_literals(&self.work_unit.statement());
+        RunningWorkUnit {
             id,
             kind: self.kind,
             client: self.client.clone(),
-            elapsed: self.operation.elapsed(),
+            elapsed: self.work_unit.elapsed(),
             statement,
         }
     }
@@ -194,9 +194,9 @@ impl ListedActivity {
 
 #[allow(missing_docs)]
 impl Listing {
-    /// For an operation that is in no list.
-    pub fn hidden(operation: Operation) -> Listing {
-        Listing { activity: None, id: 0, operation: Arc::new(operation) }
+    /// For a work unit that is in no list.
+    pub fn hidden(work_unit: WorkUnit) -> Listing {
+        Listing { activity: None, id: 0, work_unit: Arc::new(work_unit) }
     }
 
     pub fn client(&self) -> String {
@@ -254,9 +254,9 @@ mod tests {
     fn committed_entries_cannot_be_cancelled() {
         let activity = Arc::<Activity>::default();
         let [write, apply] = [ActivityKind::Write, ActivityKind::Apply]
-            .map(|kind| activity.start(kind, String::new(), Operation::unlimited()));
+            .map(|kind| activity.start(kind, String::new(), WorkUnit::unlimited()));
         assert!(activity.cancel(write.id) && !activity.cancel(apply.id));
-        assert_eq!((write.operation.stopped(), apply.operation.stopped()), (Some(Stopped::Cancelled), None));
+        assert_eq!((write.work_unit.stopped(), apply.work_unit.stopped()), (Some(Stopped::Cancelled), None));
         drop((write, apply));
         assert!(activity.list().is_empty());
     }

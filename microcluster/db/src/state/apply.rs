@@ -23,11 +23,11 @@ use super::execution::determinism::repair_checks;
 use super::execution::executor::{Executor, RESET, RESET_TABLE};
 use super::execution::replay::Rules;
 use super::execution::written_tables::Written;
-use super::operation::{self, without_depth_limit};
 use super::outcomes::deduplication::{self, Deduplication};
 use super::outcomes::idempotency;
 use super::position::{Position, TABLE as POSITION_TABLE, read_position, write_position};
 use super::reads::premises::AccessIndex;
+use super::work_unit::{self, without_depth_limit};
 use crate::entry::{
     Batch, CompletedWrite, Entry, Execution, Failure, LogId, NodeId, Outcome, Request, RequestId, Scope,
     StoredMembership,
@@ -96,7 +96,7 @@ pub(crate) struct Applier {
 impl Applier {
     /// Opens the state file, creating it if it is absent.
     pub fn open(path: &Path) -> Result<Applier, ApplyError> {
-        operation::attempt(|| Applier::try_open(path))
+        work_unit::attempt(|| Applier::try_open(path))
     }
 
     fn try_open(path: &Path) -> Result<Applier, ApplyError> {
@@ -181,7 +181,7 @@ impl Applier {
     /// Applies the entries in order, and returns the outcome of each request. After an error, call
     /// [`Applier::reset_connection`].
     pub fn apply(&mut self, entries: &[Entry]) -> Result<Vec<CompletedWrite>, ApplyError> {
-        operation::attempt(|| self.try_apply(entries))
+        work_unit::attempt(|| self.try_apply(entries))
     }
 
     fn try_apply(&mut self, entries: &[Entry]) -> Result<Vec<CompletedWrite>, ApplyError> {
@@ -217,7 +217,7 @@ impl Applier {
                     return self.run_entries(entries);
                 }
                 Ok(None) => self.roll_back()?,
-                Err(error) if operation::is_stopped() => return Err(error),
+                Err(error) if work_unit::is_stopped() => return Err(error),
                 // `apply_alone` finds out which request is to blame, if any.
                 Err(error) => {
                     tracing::debug!(error = %chain(&error), "log entries cannot share a transaction");

@@ -10,7 +10,7 @@ use rusqlite::Connection;
 use rusqlite::types::ValueRef;
 
 use super::execution::authorizer::{BOOKKEEPING_PREFIX, feed_of, is_cluster_table, readable_tables};
-use super::operation;
+use super::work_unit;
 use crate::entry::{Error, Permissions, Value};
 use crate::sql::{identifier, tokens};
 
@@ -76,7 +76,7 @@ pub(super) struct DumpedColumn {
 pub(crate) fn dump(connection: &Connection, contents: Contents) -> Result<String, Error> {
     let mut whole = String::new();
     write_dump(connection, contents, &mut |text| {
-        operation::reserve(text.len())?;
+        work_unit::reserve(text.len())?;
         whole.push_str(text);
         text.clear();
         if whole.len() > DUMP_BYTES_MAX {
@@ -233,7 +233,7 @@ fn write_rows(connection: &Connection, table: &str, text: &mut String, sink: Sin
     while let Some(row) = rows.next()? {
         // A blob has two digits for each byte, and several chunks may wait for a slow reader.
         let bytes = (0..names.len()).map(|index| row.get_ref(index).map(Value::size_of)).sum::<Result<usize, _>>()?;
-        operation::reserve((bytes * 2 * CHUNKS_MAX).saturating_sub(reserved))?;
+        work_unit::reserve((bytes * 2 * CHUNKS_MAX).saturating_sub(reserved))?;
         reserved = reserved.max(bytes * 2 * CHUNKS_MAX);
         let number = if rowid.is_some() { row.get::<_, i64>(names.len())? } else { next };
         // The rowid is written only if SQLite itself would choose another one.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::execution::determinism::clock;
 use super::execution::executor::Executor;
-use super::operation::{Operation, Stopped, is_allocator_installed};
+use super::work_unit::{Stopped, WorkUnit, is_allocator_installed};
 
 /// Fails with the cause and its remedy.
 pub fn check_hooks() -> Result<(), String> {
@@ -35,8 +35,8 @@ fn missing_hook() -> rusqlite::Result<Option<&'static str>> {
     if !clock::is_zone_read() {
         return Ok(Some("time zone function"));
     }
-    let operation = Operation::new(Duration::MAX);
-    operation.stop(Stopped::Cancelled);
+    let work_unit = WorkUnit::new(Duration::MAX);
+    work_unit.stop(Stopped::Cancelled);
     let long = "WITH RECURSIVE n(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM n LIMIT 10000) SELECT count(*) FROM n";
-    Ok(operation.enter(|| number(long)).is_ok().then_some("progress handler"))
+    Ok(work_unit.enter(|| number(long)).is_ok().then_some("progress handler"))
 }

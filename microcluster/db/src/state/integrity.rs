@@ -9,7 +9,7 @@ use rusqlite::Connection;
 use serde::{Deserialize, Serialize};
 
 use super::execution::executor::cut;
-use super::operation::{self, attempt, without_depth_limit};
+use super::work_unit::{self, attempt, without_depth_limit};
 use crate::entry::{is_corruption, is_local_fault};
 
 /// Starts the report on B-trees and free pages.
@@ -113,9 +113,9 @@ impl Findings {
             Ok(())
         };
         let check = || without_depth_limit(|| connection.pragma(None, "integrity_check", argument, add));
-        // SQLite reports a failed read as a finding, so an operation or an attempt has to notice the fault.
-        let ran = if operation::is_watched() { check() } else { attempt(check) };
-        match operation::check_running().and(ran) {
+        // SQLite reports a failed read as a finding, so a work unit or an attempt has to notice the fault.
+        let ran = if work_unit::is_watched() { check() } else { attempt(check) };
+        match work_unit::check_running().and(ran) {
             Err(error) if is_local_fault(&error) => Err(error),
             ran => Ok(ran.err()),
         }

@@ -30,11 +30,11 @@ use super::apply::{Applier, is_sound};
 use super::error::ApplyError;
 use super::execution::executor::cut;
 use super::layout::RESTORE_PREFIX;
-use super::operation::attempt;
 use super::outcomes::deduplication::Deduplication;
 use super::position::read_position;
 use super::reads::reader_pool::open_read_only;
 use super::state_file;
+use super::work_unit::attempt;
 use crate::entry::{
     Batch, Body, CompletedWrite, Counter, DecodeError, Entry, Failure, LogId, Outcome, Request, RestoreParameters,
     Scope, Statement, is_corruption, is_local_fault,

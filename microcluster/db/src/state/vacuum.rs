@@ -11,7 +11,7 @@ use rusqlite::{Connection, OpenFlags};
 use super::apply::Applier;
 use super::error::{ApplyError, SnapshotError};
 use super::execution::determinism::install_for_schema;
-use super::operation::{vfs, without_depth_limit};
+use super::work_unit::{vfs, without_depth_limit};
 use crate::entry::{Entry, IncomingSnapshot, is_restore};
 use crate::support::files::File;
 use crate::support::progress::Meter;

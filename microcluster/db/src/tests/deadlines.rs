@@ -22,7 +22,7 @@ async fn is_logged(db: &Database, text: &str) -> bool {
     })
 }
 
-/// Waits until an operation of this kind runs the endless query on any member, and returns its id and its client.
+/// Waits until a work unit of this kind runs the endless query on any member, and returns its id and its client.
 async fn running(db: &Database, kind: ActivityKind) -> (u32, String) {
     let find = async || {
         let mut all = db.internal().activity().await.into_iter().map(|(_, running)| running);

@@ -13,7 +13,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::seeds::seeds;
 use crate::harness::{Cluster, DEADLINE, script};
-use crate::state::operation::faults::Fault;
+use crate::state::work_unit::faults::Fault;
 use crate::support::internal_handle::AsInternal;
 use crate::{Database, Error, NodeId};
 

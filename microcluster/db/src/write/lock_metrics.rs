@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::state::operation::Stopped;
+use crate::state::work_unit::Stopped;
 use crate::support::latencies::{self, RawHistogram};
 
 /// The buckets for the number of requests in a log entry.

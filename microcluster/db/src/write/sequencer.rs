@@ -19,7 +19,7 @@ use super::disk_reserve::may_use_reserve;
 use super::lock_metrics::LockMetrics;
 use crate::entry::{Body, LockCall, LockReply, Request, Scope, Submission, SubmitError, Terms, WriteResponse};
 use crate::raft::Consensus;
-use crate::state::operation::TIMEOUT_MAX;
+use crate::state::work_unit::TIMEOUT_MAX;
 use crate::state::{Replica, ResponseSender, Writer};
 use lock_queue::{Queue, Write};
 use task::SequencerTask;

@@ -40,7 +40,7 @@ use super::forwarder::Forwarder;
 use crate::entry::{Error, Scope};
 use crate::state::Replica;
 use crate::state::activity::ActivityKind;
-use crate::state::operation::{CancelOnDrop, Operation, Stopped};
+use crate::state::work_unit::{CancelOnDrop, Stopped, WorkUnit};
 use crate::support::client_key::ClientKey;
 use crate::support::own_tasks::OwnTasks;
 use crate::support::tasks::{Erased, unerase};
@@ -244,11 +244,11 @@ impl Transactions {
         permit: OwnedSemaphorePermit,
     ) -> Result<Option<(Returned, u64)>, Error> {
         let Attempt { caller, body, client, account, runtime } = attempt;
-        let operation = Operation::new(caller.timeouts.execution).charged_to(&self.shared.quotas, account);
-        let listing = self.shared.activity.start(ActivityKind::Read, client, operation);
-        let operation = Arc::clone(&listing.operation);
-        let _cancel = CancelOnDrop::new(&operation);
-        let (this, running) = (Arc::clone(self), Arc::clone(&operation));
+        let work_unit = WorkUnit::new(caller.timeouts.execution).charged_to(&self.shared.quotas, account);
+        let listing = self.shared.activity.start(ActivityKind::Read, client, work_unit);
+        let work_unit = Arc::clone(&listing.work_unit);
+        let _cancel = CancelOnDrop::new(&work_unit);
+        let (this, running) = (Arc::clone(self), Arc::clone(&work_unit));
         let (scope, permissions) = (caller.scope, caller.permissions.clone());
         let running = self.attempts.run(&runtime, move || {
             let (_permit, _listing, session) = (permit, listing, Arc::new(ConnectionSlot::default()));
@@ -263,15 +263,15 @@ impl Transactions {
             Ok(ran) => Some(ran.unwrap_or_else(|panic| resume_unwind(panic))),
             // The closure may never return. Its next statement fails.
             Err(_) => {
-                operation.stop(Stopped::Deadline);
+                work_unit.stop(Stopped::Deadline);
                 None
             }
         };
         // The run decides, whatever the closure has made of the error that it got.
-        match (operation.stopped(), ran) {
+        match (work_unit.stopped(), ran) {
             (Some(Stopped::NeedsLock), _) => Ok(None),
             (None, Some(ran)) => ran.map(Some),
-            (reason, _) => Err(run::error(&operation, reason.unwrap_or(Stopped::Deadline))),
+            (reason, _) => Err(run::error(&work_unit, reason.unwrap_or(Stopped::Deadline))),
         }
     }
 

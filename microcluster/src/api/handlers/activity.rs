@@ -7,7 +7,7 @@ use crate::api::caller::Caller;
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::cluster::Node;
 use crate::db::AsInternal;
-use crate::db::activity::{ActivityKind, RunningOperation, SLOW};
+use crate::db::activity::{ActivityKind, RunningWorkUnit, SLOW};
 use crate::error::{Error, Result};
 use crate::state::State;
 
@@ -41,7 +41,7 @@ pub(super) fn own_slow_writes(node: &Node, caller: &Caller) -> Vec<RunningStatem
     slow_among(node.system_db.internal().own_activity(), caller)
 }
 
-fn slow_among(mut activity: Vec<(String, RunningOperation)>, caller: &Caller) -> Vec<RunningStatement> {
+fn slow_among(mut activity: Vec<(String, RunningWorkUnit)>, caller: &Caller) -> Vec<RunningStatement> {
     activity.retain(|(_, running)| running.kind != ActivityKind::Read && running.elapsed > SLOW);
     if matches!(caller, Caller::User(user) if !user.is_admin()) {
         // Viewers may not see SQL.
@@ -52,7 +52,7 @@ fn slow_among(mut activity: Vec<(String, RunningOperation)>, caller: &Caller) ->
     activity.into_iter().map(public).collect()
 }
 
-fn public((member, running): (String, RunningOperation)) -> RunningStatement {
+fn public((member, running): (String, RunningWorkUnit)) -> RunningStatement {
     let mut statement = RunningStatement::default();
     statement.id = format!("{:08x}", running.id);
     statement.kind = match running.kind {

@@ -51,8 +51,8 @@ impl Session {
             self.database.reach(self.consistency).await?;
             let (permissions, read) = (self.database.caller.permissions.clone(), Arc::new(statement));
             let shared = Arc::clone(&read);
-            let selected = self.database.read_sql(&read.sql, move |readers, operation| {
-                local_queries::with_reader(readers, &shared.sql, operation, |reader| {
+            let selected = self.database.read_sql(&read.sql, move |readers, work_unit| {
+                local_queries::with_reader(readers, &shared.sql, work_unit, |reader| {
                     local_queries::select(reader, permissions.as_ref(), &shared, limits)
                 })
             });
@@ -173,8 +173,8 @@ impl Session {
     pub(super) async fn describe_locally(&self, sql: &str) -> Result<Description, Error> {
         let (permissions, text) = (self.database.caller.permissions.clone(), sql.to_owned());
         let has_keys = self.settings.is_on(Setting::ForeignKeys);
-        let described = self.database.read_sql(sql, move |readers, operation| {
-            readers.with_operation(operation, |reader| {
+        let described = self.database.read_sql(sql, move |readers, work_unit| {
+            readers.with_work_unit(work_unit, |reader| {
                 reader.with_foreign_keys(has_keys, || local_queries::describe(reader, permissions.as_ref(), &text))
             })
         });

@@ -378,8 +378,8 @@ impl Snapshot {
         self.start(database, consistency).await?;
         let (reads, permissions, own) =
             (Arc::clone(&self.reads), database.caller.permissions.clone(), statement.clone());
-        let selected = database.read_sql_blocking(&statement.sql, move |readers, operation| {
-            readers.select_within(&reads, permissions.as_ref(), operation, &own, limits)
+        let selected = database.read_sql_blocking(&statement.sql, move |readers, work_unit| {
+            readers.select_within(&reads, permissions.as_ref(), work_unit, &own, limits)
         });
         selected.await
     }
@@ -393,9 +393,9 @@ impl Snapshot {
     ) -> Result<Description, Error> {
         self.start(database, consistency).await?;
         let (reads, permissions, text) = (Arc::clone(&self.reads), database.caller.permissions.clone(), sql.clone());
-        let described = database.read_sql_blocking(&sql, move |readers, operation| {
+        let described = database.read_sql_blocking(&sql, move |readers, work_unit| {
             let permissions = permissions.as_ref();
-            readers.within(&reads, permissions, operation, |reader| {
+            readers.within(&reads, permissions, work_unit, |reader| {
                 reader.with_foreign_keys(has_keys, || local_queries::describe(reader, permissions, &text))
             })
         });
@@ -405,8 +405,8 @@ impl Snapshot {
     /// Fails unless the reads so far give the same rows on the latest state.
     async fn confirm(&self, database: &Database) -> Result<(), Error> {
         let (reads, permissions) = (Arc::clone(&self.reads), database.caller.permissions.clone());
-        let confirmed = database.read_sql_blocking("the earlier reads of a transaction", move |readers, operation| {
-            readers.confirm(&reads, permissions.as_ref(), operation)
+        let confirmed = database.read_sql_blocking("the earlier reads of a transaction", move |readers, work_unit| {
+            readers.confirm(&reads, permissions.as_ref(), work_unit)
         });
         confirmed.await
     }

@@ -43,7 +43,7 @@ struct State {
     /// The planned fault, in all folders of the machine.
     injection: Arc<Mutex<Option<Injection>>>,
     log_options: Option<LogOptions>,
-    faults: Vec<(Operation, io::ErrorKind)>,
+    faults: Vec<(FileOperation, io::ErrorKind)>,
     is_full: bool,
     syncs_held: bool,
     syncs_waiting: usize,
@@ -70,7 +70,7 @@ enum Change {
 
 /// The operations that tests can let fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Operation {
+pub(crate) enum FileOperation {
     Create,
     Open,
     Read,
@@ -85,9 +85,9 @@ pub(crate) enum Operation {
     Other,
 }
 
-impl Operation {
+impl FileOperation {
     pub(super) fn is_sync(self) -> bool {
-        matches!(self, Operation::Sync | Operation::SyncDir)
+        matches!(self, FileOperation::Sync | FileOperation::SyncDir)
     }
 }
 
@@ -101,7 +101,7 @@ impl Disk {
 
     /// Gives a file another name, atomically.
     pub(crate) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let mut state = self.operate(Operation::Rename, from)?;
+        let mut state = self.operate(FileOperation::Rename, from)?;
         let inode = state.names.remove(from).ok_or(io::ErrorKind::NotFound)?;
         state.names.insert(to.to_owned(), inode);
         state.pending_names.push(vec![(from.to_owned(), None), (to.to_owned(), Some(inode))]);
@@ -137,14 +137,14 @@ impl Disk {
     }
 
     /// Fails if the planned fault hits an operation that needs nothing else from this disk.
-    pub(crate) fn inject(&self, operation: Operation, name: &str) -> io::Result<()> {
+    pub(crate) fn inject(&self, operation: FileOperation, name: &str) -> io::Result<()> {
         self.lock().inject(operation, name)
     }
 
     /// Makes nothing durable. With `waits`, it fails as a sync does, and no later sync reports that.
     pub(crate) fn start_write_back(&self, name: &str, waits: bool) -> io::Result<()> {
         let state = &mut *self.lock();
-        let started = state.inject(if waits { Operation::Sync } else { Operation::WriteBack }, name);
+        let started = state.inject(if waits { FileOperation::Sync } else { FileOperation::WriteBack }, name);
         if let Some(file) = state.names.get(name).and_then(|inode| state.files.get_mut(inode)) {
             file.dirty_bytes = 0;
             if waits && started.is_err() {
@@ -171,7 +171,7 @@ impl Disk {
     }
 
     /// Lets the next operation of that kind fail, and only that one.
-    pub(super) fn fail(&self, operation: Operation, kind: io::ErrorKind) {
+    pub(super) fn fail(&self, operation: FileOperation, kind: io::ErrorKind) {
         self.lock().faults.push((operation, kind));
     }
 
@@ -296,7 +296,7 @@ impl Disk {
         self.0.state.lock()
     }
 
-    fn operate(&self, operation: Operation, name: &str) -> io::Result<MutexGuard<'_, State>> {
+    fn operate(&self, operation: FileOperation, name: &str) -> io::Result<MutexGuard<'_, State>> {
         let mut state = self.lock();
         state.spend(operation)?;
         state.inject(operation, name)?;
@@ -309,11 +309,11 @@ impl State {
         self.power.lock()
     }
 
-    fn inject(&self, operation: Operation, name: &str) -> io::Result<()> {
+    fn inject(&self, operation: FileOperation, name: &str) -> io::Result<()> {
         self.injection.lock().as_mut().map_or(Ok(()), |injection| injection.check(operation, name))
     }
 
-    fn spend(&mut self, operation: Operation) -> io::Result<()> {
+    fn spend(&mut self, operation: FileOperation) -> io::Result<()> {
         match &mut *self.power() {
             Some(0) => return Err(io::Error::other("the power has failed")),
             Some(left) => *left -= 1,
@@ -387,11 +387,11 @@ fn write(file: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
 
 impl Storage for Disk {
     fn list(&self) -> io::Result<Vec<String>> {
-        Ok(self.operate(Operation::Other, "")?.names.keys().cloned().collect())
+        Ok(self.operate(FileOperation::Other, "")?.names.keys().cloned().collect())
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn LogFile>> {
-        let mut state = self.operate(Operation::Create, name)?;
+        let mut state = self.operate(FileOperation::Create, name)?;
         state.inodes += 1;
         let inode = state.inodes;
         state.files.insert(inode, Contents::default());
@@ -401,20 +401,20 @@ impl Storage for Disk {
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn LogFile>> {
-        let state = self.operate(Operation::Open, name)?;
+        let state = self.operate(FileOperation::Open, name)?;
         let inode = *state.names.get(name).ok_or(io::ErrorKind::NotFound)?;
         Ok(Arc::new(Handle { disk: self.clone(), name: name.to_owned(), inode, boot: state.boot }))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        let mut state = self.operate(Operation::Remove, name)?;
+        let mut state = self.operate(FileOperation::Remove, name)?;
         state.names.remove(name).ok_or(io::ErrorKind::NotFound)?;
         state.pending_names.push(vec![(name.to_owned(), None)]);
         Ok(())
     }
 
     fn sync_dir(&self) -> io::Result<()> {
-        let mut state = self.operate(Operation::SyncDir, "")?;
+        let mut state = self.operate(FileOperation::SyncDir, "")?;
         state.pending_names.clear();
         state.durable_names = state.names.clone();
         Ok(())
@@ -434,7 +434,7 @@ struct Handle {
 }
 
 impl Handle {
-    fn with<T>(&self, operation: Operation, run: impl FnOnce(&mut Contents) -> io::Result<T>) -> io::Result<T> {
+    fn with<T>(&self, operation: FileOperation, run: impl FnOnce(&mut Contents) -> io::Result<T>) -> io::Result<T> {
         let mut state = self.disk.operate(operation, &self.name)?;
         if state.boot != self.boot {
             return Err(io::Error::other("the process that opened the file has ended"));
@@ -445,11 +445,11 @@ impl Handle {
 
 impl LogFile for Handle {
     fn len(&self) -> io::Result<u64> {
-        self.with(Operation::Other, |file| Ok(file.live.len() as u64))
+        self.with(FileOperation::Other, |file| Ok(file.live.len() as u64))
     }
 
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
-        self.with(Operation::Read, |file| {
+        self.with(FileOperation::Read, |file| {
             let found = file.live.get(offset as usize..).and_then(|rest| rest.get(..buf.len()));
             buf.copy_from_slice(found.ok_or(io::ErrorKind::UnexpectedEof)?);
             Ok(())
@@ -458,7 +458,7 @@ impl LogFile for Handle {
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let is_full = self.disk.lock().is_full;
-        let written = self.with(Operation::Write, |file| {
+        let written = self.with(FileOperation::Write, |file| {
             if is_full && offset as usize + bytes.len() > file.live.len() {
                 return Err(io::ErrorKind::StorageFull.into());
             }
@@ -473,7 +473,7 @@ impl LogFile for Handle {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.with(Operation::Truncate, |file| {
+        self.with(FileOperation::Truncate, |file| {
             set_len(&mut file.live, len as usize);
             file.pending.push(Change::SetLen(len as usize));
             Ok(())
@@ -490,7 +490,7 @@ impl LogFile for Handle {
         }
         state.syncs_waiting -= 1;
         drop(state);
-        let synced = self.with(Operation::Sync, |file| {
+        let synced = self.with(FileOperation::Sync, |file| {
             file.write_back();
             Ok(())
         });

@@ -9,7 +9,7 @@ use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use super::disk::Operation;
+use super::disk::FileOperation;
 use super::{Content, Disk, LogError, append, content, entry, log_id, open, tiny};
 use crate::entry::Vote;
 
@@ -62,7 +62,7 @@ async fn a_vote_is_acknowledged_after_its_sync_and_not_readable_before() {
 
 /// Lets one operation fail. The log must then reject this change and all later ones without a retry, and open again
 /// with all acknowledged changes.
-async fn stops_after(operation: Operation, kind: ErrorKind, name: &str) {
+async fn stops_after(operation: FileOperation, kind: ErrorKind, name: &str) {
     let disk = Disk::default();
     let log = open(&disk, tiny()).unwrap();
     log.clone().save_vote(&Vote::new(1, 1)).await.unwrap();
@@ -102,7 +102,7 @@ async fn a_full_disk_only_delays_the_log() {
     let disk = Disk::default();
     let log = open(&disk, tiny()).unwrap();
     for index in 0..60 {
-        for operation in [Operation::Create, Operation::Write] {
+        for operation in [FileOperation::Create, FileOperation::Write] {
             disk.fail(operation, ErrorKind::StorageFull);
         }
         append(&log, 1, index..index + 1).await;
@@ -110,7 +110,7 @@ async fn a_full_disk_only_delays_the_log() {
     assert!(log.stats().segments > 1);
     log.needs_space().await;
     let acknowledged = content(&log).await;
-    disk.fail(Operation::Write, ErrorKind::StorageFull);
+    disk.fail(FileOperation::Write, ErrorKind::StorageFull);
     log.stop_waiting();
     assert!(log.clone().save_vote(&Vote::new(2, 1)).await.is_err(), "a shutdown does not wait");
     log.close().await;
@@ -121,27 +121,27 @@ async fn a_full_disk_only_delays_the_log() {
 
 #[tokio::test]
 async fn a_failed_write_stops_the_log() {
-    stops_after(Operation::Write, ErrorKind::Other, "cannot write 0000000000000000000").await;
+    stops_after(FileOperation::Write, ErrorKind::Other, "cannot write 0000000000000000000").await;
 }
 
 #[tokio::test]
 async fn a_sync_that_finds_the_disk_full_stops_the_log() {
-    stops_after(Operation::Sync, ErrorKind::StorageFull, "cannot sync 0000000000000000000").await;
+    stops_after(FileOperation::Sync, ErrorKind::StorageFull, "cannot sync 0000000000000000000").await;
 }
 
 #[tokio::test]
 async fn a_failed_sync_stops_the_log() {
-    stops_after(Operation::Sync, ErrorKind::Other, "cannot sync 0000000000000000000").await;
+    stops_after(FileOperation::Sync, ErrorKind::Other, "cannot sync 0000000000000000000").await;
 }
 
 #[tokio::test]
 async fn a_segment_that_cannot_be_created_stops_the_log() {
-    stops_after(Operation::Create, ErrorKind::Other, "cannot create 0000000000000000000").await;
+    stops_after(FileOperation::Create, ErrorKind::Other, "cannot create 0000000000000000000").await;
 }
 
 #[tokio::test]
 async fn a_directory_that_cannot_be_synced_stops_the_log() {
-    stops_after(Operation::SyncDir, ErrorKind::Other, "cannot sync the directory of 0000000000000000000").await;
+    stops_after(FileOperation::SyncDir, ErrorKind::Other, "cannot sync the directory of 0000000000000000000").await;
 }
 
 #[tokio::test]
@@ -149,7 +149,7 @@ async fn all_waiting_appends_get_the_error() {
     let disk = Disk::default();
     let log = open(&disk, tiny()).unwrap();
     disk.hold_syncs();
-    disk.fail(Operation::Sync, ErrorKind::Other);
+    disk.fail(FileOperation::Sync, ErrorKind::Other);
     let mut stores: Vec<_> = (0..20).map(|_| log.clone()).collect();
     let mut appends: Vec<_> = stores
         .iter_mut()
@@ -172,7 +172,7 @@ async fn a_large_append_ends_with_its_first_failed_group() {
     let log = open(&disk, tiny()).unwrap();
     append(&log, 1, 0..3).await;
     let before = content(&log).await;
-    disk.fail(Operation::Sync, ErrorKind::Other);
+    disk.fail(FileOperation::Sync, ErrorKind::Other);
     let syncs = disk.syncs();
     let large: Vec<_> = (3..20).map(|index| entry(1, index, 1 << 20)).collect();
     assert!(log.clone().blocking_append(large).await.is_err());
@@ -190,7 +190,7 @@ async fn a_segment_that_cannot_be_removed_is_removed_when_the_log_is_opened() {
     append(&log, 1, 0..60).await;
     append(&log, 1, 60..61).await;
     let segments = disk.names().len();
-    disk.fail(Operation::Remove, ErrorKind::PermissionDenied);
+    disk.fail(FileOperation::Remove, ErrorKind::PermissionDenied);
     log.purge_upto(log_id(1, 60)).await.unwrap();
     log.close().await;
     assert!(segments > disk.names().len() || segments == 2);
@@ -243,7 +243,7 @@ async fn opening_writes_the_group_of_a_failed_sync_again() {
         if entries > 0 {
             append(&log, 1, 0..entries).await;
         }
-        disk.fail(Operation::Sync, ErrorKind::Other);
+        disk.fail(FileOperation::Sync, ErrorKind::Other);
         log.clone().save_vote(&Vote::new(7, 1)).await.unwrap_err();
         log.close().await;
         drop(log);

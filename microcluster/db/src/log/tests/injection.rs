@@ -2,7 +2,7 @@
 
 use std::io;
 
-use super::disk::Operation;
+use super::disk::FileOperation;
 
 /// A run of the same operation on the same file counts as this many opportunities at most.
 const RUN_MAX: u32 = 2;
@@ -34,11 +34,11 @@ pub(crate) struct Injection {
     synced_suffix: Option<&'static str>,
     is_armed: bool,
     /// The first operation that has failed, and its file.
-    pub first: Option<(Operation, String)>,
+    pub first: Option<(FileOperation, String)>,
     /// The files whose syncs have failed in the current process. The directory has an empty name.
     pub failed_syncs: Vec<String>,
     /// The last opportunity, and how often in a row it has come.
-    run: (Operation, String, u32),
+    run: (FileOperation, String, u32),
     log_failures: u32,
 }
 
@@ -57,8 +57,8 @@ impl StorageFault {
         })
     }
 
-    fn can_fail(self, operation: Operation) -> bool {
-        use Operation::{Create, Open, Other, Read, Rename, Sync, SyncDir, Write, WriteBack};
+    fn can_fail(self, operation: FileOperation) -> bool {
+        use FileOperation::{Create, Open, Other, Read, Rename, Sync, SyncDir, Write, WriteBack};
         match self {
             Self::Io => operation != Other,
             Self::NoSpace | Self::Quota => matches!(operation, Create | Write | WriteBack | Sync | SyncDir | Rename),
@@ -73,7 +73,7 @@ impl StorageFault {
 
 impl Injection {
     pub fn new(fault: StorageFault, skip: u64, is_lasting: bool) -> Injection {
-        let run = (Operation::Other, String::new(), 0);
+        let run = (FileOperation::Other, String::new(), 0);
         let (synced_suffix, first, failed_syncs, log_failures) = Default::default();
         Injection { fault, skip, is_lasting, synced_suffix, is_armed: true, first, failed_syncs, run, log_failures }
     }
@@ -87,8 +87,8 @@ impl Injection {
     }
 
     /// Fails if the fault hits this operation.
-    pub(super) fn check(&mut self, operation: Operation, name: &str) -> io::Result<()> {
-        let is_selected = self.synced_suffix.is_none_or(|it| operation == Operation::Sync && name.ends_with(it));
+    pub(super) fn check(&mut self, operation: FileOperation, name: &str) -> io::Result<()> {
+        let is_selected = self.synced_suffix.is_none_or(|it| operation == FileOperation::Sync && name.ends_with(it));
         if !self.is_armed || !is_selected || !self.fault.can_fail(operation) || !self.hits(operation, name) {
             return Ok(());
         }
@@ -99,7 +99,7 @@ impl Injection {
         Err(self.fault.error())
     }
 
-    fn hits(&mut self, operation: Operation, name: &str) -> bool {
+    fn hits(&mut self, operation: FileOperation, name: &str) -> bool {
         let Some((first, _)) = &self.first else {
             let count = if (self.run.0, &*self.run.1) == (operation, name) { self.run.2 + 1 } else { 1 };
             self.run = (operation, name.to_owned(), count);
@@ -108,7 +108,7 @@ impl Injection {
         if !self.is_lasting || first.is_sync() != operation.is_sync() {
             return false;
         }
-        if name.ends_with(".log") && matches!(operation, Operation::Create | Operation::Write) {
+        if name.ends_with(".log") && matches!(operation, FileOperation::Create | FileOperation::Write) {
             self.log_failures = (self.log_failures + 1) % (LOG_FAILURES_MAX + 1);
             return self.log_failures != 0;
         }

@@ -16,7 +16,7 @@ use crate::entry::{
     SubmitError, Terms, TypeConfig, Vote, WriteResponse, codec,
 };
 use crate::raft::Speed;
-use crate::state::activity::RunningOperation;
+use crate::state::activity::RunningWorkUnit;
 use crate::state::{Digest, Findings, TableSums};
 use crate::support::progress::Progress;
 
@@ -218,7 +218,7 @@ pub(crate) enum Reply {
     Stored,
     HasRoom(Retired),
     Lock(Result<LockReply, SubmitError>),
-    Activity(Vec<RunningOperation>),
+    Activity(Vec<RunningWorkUnit>),
     /// Whether the member had something to cancel.
     Cancelled(bool),
     Probe(Retired),

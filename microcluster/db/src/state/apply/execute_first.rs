@@ -26,9 +26,9 @@ use crate::state::disk::corruption::means_corruption;
 use crate::state::execution::determinism::Hazard;
 use crate::state::execution::executor::cut;
 use crate::state::execution::replay::Rules;
-use crate::state::operation::{self, Operation, Quotas, Stopped};
 use crate::state::position::write_position;
 use crate::state::versions::feature_level::{Level, level};
+use crate::state::work_unit::{self, Quotas, Stopped, WorkUnit};
 use crate::support::client_key::ClientKey;
 
 /// No further request joins a batch that has run for this long, so that waiting transactions get their turn.
@@ -76,11 +76,11 @@ impl Applier {
         let shared = ClientKey::of("plain writes");
         let start = |candidate: &mut Candidate| {
             let account = (candidate.request.scope == Scope::User).then_some(shared);
-            let operation = Operation::new(candidate.timeout).charged_to(quotas, account);
-            activity.start(ActivityKind::Write, std::mem::take(&mut candidate.client), operation)
+            let work_unit = WorkUnit::new(candidate.timeout).charged_to(quotas, account);
+            activity.start(ActivityKind::Write, std::mem::take(&mut candidate.client), work_unit)
         };
-        let batch = Operation::unlimited().charged_to(quotas, None);
-        batch.enter(|| operation::attempt(|| self.execute_batch(candidates, leader, start, propose)))
+        let batch = WorkUnit::unlimited().charged_to(quotas, None);
+        batch.enter(|| work_unit::attempt(|| self.execute_batch(candidates, leader, start, propose)))
     }
 
     fn execute_batch(
@@ -101,7 +101,7 @@ impl Applier {
         let logs_outcomes = self.logs_outcomes()?;
         self.savepoints.begin_transaction();
         self.executor.engine_execute("BEGIN IMMEDIATE", [])?;
-        operation::check_running()?;
+        work_unit::check_running()?;
         while let Some(mut candidate) = candidates.pop_front() {
             let listing = start(&mut candidate);
             let Candidate { mut request, premises, timeout, .. } = candidate;
@@ -114,7 +114,7 @@ impl Applier {
             }
             self.load_declarations()?;
             let mut request = if has_keys { request.with_key() } else { request };
-            let (ran, is_isolated) = self.try_request(&request, place, requests.is_empty(), &listing.operation)?;
+            let (ran, is_isolated) = self.try_request(&request, place, requests.is_empty(), &listing.work_unit)?;
             execution.is_isolated = is_isolated;
             let is_restricted = request.body.permissions().is_some();
             // A rejection may explain the failure with details that a restricted client must not see.
@@ -129,7 +129,7 @@ impl Applier {
                 }
                 Ran::Rejected(failure) => (is_kept, *request.body.sql_mut()) = (false, Body::Rejected(failure)),
             }
-            if listing.operation.stopped().is_some_and(Stopped::is_shortage) {
+            if listing.work_unit.stopped().is_some_and(Stopped::is_shortage) {
                 self.free_key(&mut request, &requests)?;
             }
             if let Some(failure) = failure {
@@ -147,7 +147,7 @@ impl Applier {
                 break;
             }
         }
-        operation::check_running()?;
+        work_unit::check_running()?;
         debug_assert!(
             requests.iter().all(|request| request.body.permissions().is_none()),
             "permissions are never logged"
@@ -195,7 +195,7 @@ impl Applier {
         if let Err(error) = self.executor.commit() {
             // Applying the entry again finds out whether a request or this machine is at fault.
             tracing::debug!(%error, "cannot commit the executed entry");
-            operation::check_running()?;
+            work_unit::check_running()?;
             return self.reopen().map(|()| None);
         }
         self.position = position;
@@ -213,17 +213,17 @@ impl Applier {
         self.reopen()
     }
 
-    /// Runs a request under `operation`. Also returns whether members have to apply it on a new connection.
+    /// Runs a request under `work_unit`. Also returns whether members have to apply it on a new connection.
     fn try_request(
         &mut self,
         request: &Request,
         place: RequestPosition,
         is_first: bool,
-        operation: &Operation,
+        work_unit: &WorkUnit,
     ) -> Result<(Ran, bool), ApplyError> {
         self.executor.clear_hazard();
         self.failure = None;
-        let mut ran = self.run_under(operation, |applier| applier.run_request(request, place, is_first));
+        let mut ran = self.run_under(work_unit, |applier| applier.run_request(request, place, is_first));
         if let Ok(Err(error)) = &ran
             && error.is_index_corrupt()
         {
@@ -232,7 +232,7 @@ impl Applier {
             if !is_first {
                 return Ok((Ran::NotFirst, false));
             }
-            ran = self.run_under(operation, |applier| {
+            ran = self.run_under(work_unit, |applier| {
                 applier.savepoints.begin_transaction();
                 applier.executor.engine_execute("BEGIN IMMEDIATE", [])?;
                 applier.repair_indexes(error)?;
@@ -251,7 +251,7 @@ impl Applier {
             Ok(Ok((_, Some(Hazard::ConnectionState)))) => {
                 return Ok(if is_first { (Ran::Last, true) } else { (Ran::NotFirst, false) });
             }
-            Err(reason) => operation.failure(reason),
+            Err(reason) => work_unit.failure(reason),
             // Fails if this member's file is corrupt. The check reads the whole file, so a restricted client skips it.
             Ok(Err(error)) if means_corruption(&error) && request.body.permissions().is_none() => {
                 self.failure_for(request, error)?
@@ -265,10 +265,10 @@ impl Applier {
     /// Also returns the worst hazard of the statements.
     fn run_under(
         &mut self,
-        operation: &Operation,
+        work_unit: &WorkUnit,
         run: impl FnOnce(&mut Applier) -> Result<Ran, ApplyError>,
     ) -> Result<Result<(Ran, Option<Hazard>), ApplyError>, Stopped> {
-        operation.run(|| catch_panic(|| Ok((run(self)?, self.executor.take_hazard()))))
+        work_unit.run(|| catch_panic(|| Ok((run(self)?, self.executor.take_hazard()))))
     }
 
     /// Removes the idempotency key from a request that was rejected for a shortage, so that a retry runs again. A key

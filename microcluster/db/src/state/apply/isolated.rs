@@ -13,7 +13,7 @@ use super::{Applier, ApplyError, RESET, RequestPosition, rolled_back};
 use crate::entry::{CompletedWrite, Entry, Failure, Outcome, Request, is_corruption, is_local_fault};
 use crate::state::execution::executor::cut;
 use crate::state::execution::schema_copy::SchemaCopy;
-use crate::state::operation;
+use crate::state::work_unit;
 use crate::support::errors::chain;
 
 impl Applier {
@@ -30,14 +30,14 @@ impl Applier {
         }
         let error = match catch_panic(|| self.run_alone(request, place)) {
             Ok(outcome) => return Ok(outcome),
-            Err(error) if operation::is_stopped() => return Err(error),
+            Err(error) if work_unit::is_stopped() => return Err(error),
             Err(error) => error,
         };
         self.reopen()?;
         self.repair_indexes(&error)?;
         match catch_panic(|| self.run_alone(request, place)) {
             Ok(outcome) => Ok(outcome),
-            Err(error) if operation::is_stopped() => Err(error),
+            Err(error) if work_unit::is_stopped() => Err(error),
             Err(error) => {
                 let failure = self.failure_for(request, error)?;
                 self.reopen()?;
@@ -162,7 +162,7 @@ impl Applier {
 /// Whether the pages of a file are whole. Does not compare indexes with their tables, because an index can differ on
 /// every member.
 pub(crate) fn is_sound(connection: &Connection) -> rusqlite::Result<bool> {
-    match operation::without_depth_limit(|| {
+    match work_unit::without_depth_limit(|| {
         // SQL may store rows that violate a CHECK constraint.
         connection.pragma_update(None, "ignore_check_constraints", true)?;
         let line = connection.query_row("PRAGMA quick_check(1)", [], |row| row.get::<_, String>(0));

@@ -41,7 +41,7 @@ use super::statement_cache::{CacheSize, STATEMENTS_CACHED};
 use super::written_tables::{WriteNotes, Written};
 use crate::entry::{AccessedTables, Failure, Permissions, QueryResult, Receipt, Request, Scope};
 use crate::state::journal_mode::set_journal_mode;
-use crate::state::operation;
+use crate::state::work_unit;
 use error_classification::Stop;
 use hazards::Rowids;
 use request_state::RequestState;
@@ -287,7 +287,7 @@ impl Executor {
         request: &Request,
         in_any_order: bool,
     ) -> Result<Result<Vec<QueryResult>, Failure>, MachineError> {
-        let allocated = operation::allocated_bytes();
+        let allocated = work_unit::allocated_bytes();
         let (seed, streams) = request.randomness();
         self.environment.begin_request(request.time_ms, seed, streams);
         self.rowids_after.borrow_mut().clear();
@@ -325,7 +325,7 @@ impl Executor {
         self.end_request()?;
         self.limit_cache(allocated);
         // SQLite may have turned the interruption into another error, or ignored it.
-        operation::check_running().and(ran)
+        work_unit::check_running().and(ran)
     }
 
     /// The receipts for the `results` of the last request, which consisted of single statements.
@@ -335,18 +335,18 @@ impl Executor {
 
     /// Commits the open transaction, unless a failure that SQLite has ignored may have changed what it does.
     pub fn commit(&self) -> rusqlite::Result<()> {
-        operation::check_running()?;
+        work_unit::check_running()?;
         self.engine_execute("COMMIT", []).map(drop)
     }
 
     /// Stops a first run whose new pages fit into the write-ahead log, but not into the state file as well.
     fn check_growth(&self) -> rusqlite::Result<()> {
-        if operation::has_spilled() && operation::is_first_run() {
+        if work_unit::has_spilled() && work_unit::is_first_run() {
             let pragma = |name| self.as_engine(|db| db.pragma_query_value(None, name, |row| row.get::<_, u32>(0)));
             let bytes = u64::from(pragma("page_count")?) * u64::from(pragma("page_size")?);
             // If the size is unknown, all pages count as new.
             let present = self.connection.path().and_then(|path| std::fs::metadata(path).ok());
-            operation::require_disk_space(bytes.saturating_sub(present.map_or(0, |file| file.len())));
+            work_unit::require_disk_space(bytes.saturating_sub(present.map_or(0, |file| file.len())));
         }
         Ok(())
     }

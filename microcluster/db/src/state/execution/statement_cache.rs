@@ -7,7 +7,7 @@ use std::ffi::c_int;
 use rusqlite::{Connection, ffi};
 
 use super::authorizer::Guard;
-use crate::state::operation::allocated_bytes;
+use crate::state::work_unit::allocated_bytes;
 
 /// How many statements each connection caches.
 pub(crate) const STATEMENTS_CACHED: usize = 128;

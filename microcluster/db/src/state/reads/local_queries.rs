@@ -14,7 +14,7 @@ pub(crate) use crate::state::execution::executor::Limits;
 use crate::state::execution::executor::{Queried, fetch, query};
 use crate::state::execution::replay::Rules;
 use crate::state::execution::spooling::spool;
-use crate::state::operation::Operation;
+use crate::state::work_unit::WorkUnit;
 
 /// The result of [`read`].
 pub(crate) enum Read {
@@ -24,8 +24,8 @@ pub(crate) enum Read {
 }
 
 /// Runs `sql` on the local replica if all of its statements only read.
-pub(crate) fn read(readers: &Readers, sql: &str, parameters: &[Value], operation: &Operation) -> Result<Read, Error> {
-    with_reader(readers, sql, operation, |reader| read_on(reader, sql, parameters))
+pub(crate) fn read(readers: &Readers, sql: &str, parameters: &[Value], work_unit: &WorkUnit) -> Result<Read, Error> {
+    with_reader(readers, sql, work_unit, |reader| read_on(reader, sql, parameters))
 }
 
 /// Calls `read` with a connection for `sql`. `integrity_check` and `quick_check` need a new one: FTS5 compares an index
@@ -33,13 +33,13 @@ pub(crate) fn read(readers: &Readers, sql: &str, parameters: &[Value], operation
 pub(crate) fn with_reader<T>(
     readers: &Readers,
     sql: &str,
-    operation: &Operation,
+    work_unit: &WorkUnit,
     read: impl FnOnce(&Reader) -> Result<T, Error>,
 ) -> Result<T, Error> {
     if contains(sql, "_check") && (contains(sql, "integrity_check") || contains(sql, "quick_check")) {
-        return readers.with_new(operation, read);
+        return readers.with_new(work_unit, read);
     }
-    readers.with_operation(operation, read)
+    readers.with_work_unit(work_unit, read)
 }
 
 /// Runs one statement of a session. `None` if it writes.
@@ -332,7 +332,7 @@ mod tests {
         ) {
             let (_dir, readers) = readers();
             let texts: Vec<_> = statements.iter().map(|(text, _)| *text).collect();
-            let Read::Results(results) = read(&readers, &texts.join(&separator), &[], &Operation::new(LIMIT)).unwrap() else {
+            let Read::Results(results) = read(&readers, &texts.join(&separator), &[], &WorkUnit::new(LIMIT)).unwrap() else {
                 return Err(TestCaseError::fail("it only reads"));
             };
             let counts: Vec<_> = results.iter().map(|result| match result {
@@ -342,7 +342,7 @@ mod tests {
             prop_assert_eq!(counts, statements.iter().map(|(_, rows)| *rows).collect::<Vec<_>>());
             // With a write at the end, the whole text goes to the leader.
             let script = [texts.as_slice(), &["INSERT INTO t VALUES (1, 2)"]].concat().join(&separator);
-            let writes = matches!(read(&readers, &script, &[], &Operation::new(LIMIT)).unwrap(), Read::Writes);
+            let writes = matches!(read(&readers, &script, &[], &WorkUnit::new(LIMIT)).unwrap(), Read::Writes);
             prop_assert!(writes, "{}", script);
         }
 
@@ -351,10 +351,10 @@ mod tests {
         fn any_text_is_read_sent_on_or_rejected(sql in prop_oneof![almost_sql(), any::<String>()]) {
             let (_dir, readers) = readers();
             crate::sql::Verb::of(&sql);
-            let _ = read(&readers, &sql, &[], &Operation::new(LIMIT));
-            let _ = read(&readers, &sql, &[Value::Null, Value::Text("x".into())], &Operation::new(LIMIT));
+            let _ = read(&readers, &sql, &[], &WorkUnit::new(LIMIT));
+            let _ = read(&readers, &sql, &[Value::Null, Value::Text("x".into())], &WorkUnit::new(LIMIT));
             // The connection and the table must be unchanged.
-            let Ok(Read::Results(results)) = read(&readers, "SELECT * FROM t", &[], &Operation::new(LIMIT)) else {
+            let Ok(Read::Results(results)) = read(&readers, "SELECT * FROM t", &[], &WorkUnit::new(LIMIT)) else {
                 return Err(TestCaseError::fail("the pool is damaged"));
             };
             let whole = matches!(&results[..], [QueryResult::Rows { rows, .. }] if rows.len() == 2);

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use crate::entry::Error;
 use crate::state::activity::Listing;
-use crate::state::operation::{CancelOnDrop, Operation, Quotas, Stopped};
+use crate::state::work_unit::{CancelOnDrop, Quotas, Stopped, WorkUnit};
 use crate::support::client_key::ClientKey;
 use crate::support::own_tasks::OwnTasks;
 use crate::support::requester::Requester;
@@ -71,22 +71,22 @@ impl ReadScheduler {
     pub fn inline<T>(
         &self,
         quotas: &Arc<Quotas>,
-        read: impl FnOnce(&Operation) -> Result<T, Error>,
+        read: impl FnOnce(&WorkUnit) -> Result<T, Error>,
     ) -> Option<Result<T, Error>> {
         let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         let now = self.started.elapsed();
         let may_be_long = micros(now) >= self.long_inline_from.load(Ordering::Relaxed);
-        let operation = Operation::new(if may_be_long { INLINE_MAX } else { INLINE_ALWAYS });
-        let operation = operation.charged_to(quotas, Requester::current_key());
-        let result = read(&operation);
-        let took = operation.elapsed();
+        let work_unit = WorkUnit::new(if may_be_long { INLINE_MAX } else { INLINE_ALWAYS });
+        let work_unit = work_unit.charged_to(quotas, Requester::current_key());
+        let result = read(&work_unit);
+        let took = work_unit.elapsed();
         if may_be_long && took > INLINE_ALWAYS {
             self.long_inline_from.store(micros(now + took.min(INLINE_MAX) * (1 + INLINE_PAUSE)), Ordering::Relaxed);
         }
-        Some(result).filter(|_| operation.stopped() != Some(Stopped::Deadline))
+        Some(result).filter(|_| work_unit.stopped() != Some(Stopped::Deadline))
     }
 
-    /// Runs `read` on a blocking thread, as the operation that `start` lists. The read of a client first waits for its
+    /// Runs `read` on a blocking thread, as the work unit that `start` lists. The read of a client first waits for its
     /// turn, for at most `timeout`. Reads outside of requests, such as the cluster's own, do not wait. Dropping the
     /// future cancels the read.
     pub async fn blocking<T: Send + 'static>(
@@ -94,15 +94,15 @@ impl ReadScheduler {
         own_tasks: &OwnTasks,
         timeout: Duration,
         start: impl FnOnce() -> Listing + Send + 'static,
-        read: impl FnOnce(&Operation) -> Result<T, Error> + Send + 'static,
+        read: impl FnOnce(&WorkUnit) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         let runtime = Handle::current();
         let run = move |turn: Option<Turn>| async move {
             let listing = start();
-            let _cancel = CancelOnDrop::new(&listing.operation);
+            let _cancel = CancelOnDrop::new(&listing.work_unit);
             let read = move || {
                 let (_turn, listing) = (turn, listing);
-                read(&listing.operation)
+                read(&listing.work_unit)
             };
             tasks::caught_on(&runtime, read).await.unwrap_or_else(|panic| resume_unwind(panic))
         };
@@ -149,7 +149,7 @@ mod tests {
         let (scheduler, busy) = (ReadScheduler::new(2), ClientKey::of("busy"));
         let running = scheduler.queue_of(busy).try_acquire_many_owned(2).unwrap();
         let tasks = OwnTasks::new(tokio_util::task::TaskTracker::new(), Handle::current(), Default::default());
-        let start = || Listing::hidden(Operation::unlimited());
+        let start = || Listing::hidden(WorkUnit::unlimited());
         let read =
             |client, timeout| Requester::with_key(client).scope(scheduler.blocking(&tasks, timeout, start, |_| Ok(7)));
         assert!(matches!(read(Some(busy), Duration::from_millis(1)).await, Err(Error::Busy { .. })));
@@ -178,13 +178,13 @@ mod tests {
     fn a_long_inline_read_shortens_the_next_ones() {
         let scheduler = ReadScheduler::new(2);
         let quotas = Arc::new(Quotas::new(&Default::default(), "".as_ref()));
-        let slow = scheduler.inline(&quotas, |operation| {
-            while operation.check().is_none() {}
+        let slow = scheduler.inline(&quotas, |work_unit| {
+            while work_unit.check().is_none() {}
             Ok(())
         });
         assert!(slow.is_none());
         assert!(scheduler.long_inline_from.load(Ordering::Relaxed) >= 8_000);
         scheduler.long_inline_from.store(u64::MAX, Ordering::Relaxed);
-        assert_eq!(scheduler.inline(&quotas, |operation| Ok(operation.timeout())).unwrap().unwrap(), INLINE_ALWAYS);
+        assert_eq!(scheduler.inline(&quotas, |work_unit| Ok(work_unit.timeout())).unwrap().unwrap(), INLINE_ALWAYS);
     }
 }

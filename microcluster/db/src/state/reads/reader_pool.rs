@@ -25,8 +25,8 @@ use crate::state::disk::corruption::Corruption;
 use crate::state::execution::authorizer::{Guard, Mode};
 use crate::state::execution::determinism::{self, Deadline};
 use crate::state::execution::statement_cache::{CacheSize, STATEMENTS_CACHED};
-use crate::state::operation::{self, Operation, vfs};
 use crate::state::position::read_applied_index;
+use crate::state::work_unit::{self, WorkUnit, vfs};
 use cached_view::CachedView;
 use idle::Idle;
 use read_transaction::Pinned;
@@ -168,35 +168,35 @@ impl Readers {
 
     /// Runs `read` on a connection, and interrupts its SQL when it takes longer than `limit`.
     pub fn with<T>(&self, limit: Duration, read: impl FnOnce(&Reader) -> Result<T, Error>) -> Result<T, Error> {
-        self.with_operation(&Operation::new(limit), read)
+        self.with_work_unit(&WorkUnit::new(limit), read)
     }
 
-    /// As [`Readers::with`], with the deadline and the cancellation of `operation`.
-    pub fn with_operation<T>(
+    /// As [`Readers::with`], with the deadline and the cancellation of `work_unit`.
+    pub fn with_work_unit<T>(
         &self,
-        operation: &Operation,
+        work_unit: &WorkUnit,
         read: impl FnOnce(&Reader) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        self.run(self.take_for(operation)?, operation, read)
+        self.run(self.take_for(work_unit)?, work_unit, read)
     }
 
     /// As [`Readers::with`], on a new connection.
     pub fn with_new<T>(
         &self,
-        operation: &Operation,
+        work_unit: &WorkUnit,
         read: impl FnOnce(&Reader) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        self.run(self.open_for(operation)?, operation, read)
+        self.run(self.open_for(work_unit)?, work_unit, read)
     }
 
     fn run<T>(
         &self,
         reader: Reader,
-        operation: &Operation,
+        work_unit: &WorkUnit,
         read: impl FnOnce(&Reader) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let (mut read, mut value) = (Some(read), None);
-        self.run_erased(reader, operation, &mut |reader| {
+        self.run_erased(reader, work_unit, &mut |reader| {
             value = read.take().map(|read| read(reader)).transpose()?;
             Ok(())
         })?;
@@ -207,10 +207,10 @@ impl Readers {
     fn run_erased(
         &self,
         reader: Reader,
-        operation: &Operation,
+        work_unit: &WorkUnit,
         read: &mut dyn FnMut(&Reader) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let result = self.run_on(&reader, operation, read);
+        let result = self.run_on(&reader, work_unit, read);
         // A connection with an open transaction is closed, because it would pin the write-ahead log.
         if reader.connection.is_autocommit() {
             self.put_back(reader);
@@ -222,27 +222,27 @@ impl Readers {
     fn run_on<T>(
         &self,
         reader: &Reader,
-        operation: &Operation,
+        work_unit: &WorkUnit,
         read: impl FnOnce(&Reader) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let limit = operation.timeout();
+        let limit = work_unit.timeout();
         let sorting = self
             .sorting
             .try_acquire()
             .ok()
-            .filter(|_| limit > SHORT_READ_MAX && operation.has_memory_for(SORTING_BYTES));
+            .filter(|_| limit > SHORT_READ_MAX && work_unit.has_memory_for(SORTING_BYTES));
         if sorting.is_some() {
             reader.set_page_memory(PAGES_FOR_SORTING_KIB)?;
         }
         reader.guard.set_mode(Mode::Read);
-        let allocated = operation::allocated_bytes();
-        let result = operation.run(|| read(reader));
-        let is_intact = result.is_ok() || reader.is_initialised.get() && operation.is_only_late();
+        let allocated = work_unit::allocated_bytes();
+        let result = work_unit.run(|| read(reader));
+        let is_intact = result.is_ok() || reader.is_initialised.get() && work_unit.is_only_late();
         reader.is_initialised.set(is_intact);
         let has_usual_memory = sorting.is_none() || is_intact && reader.set_page_memory(PAGES_KIB).is_ok();
         reader.is_spent.set(!is_intact || !has_usual_memory);
         reader.cache_size.limit(&reader.connection, &reader.guard, allocated);
-        match result.map_err(|reason| operation.error("the read", reason))? {
+        match result.map_err(|reason| work_unit.error("the read", reason))? {
             Err(error @ Error::Damaged { .. }) => {
                 self.suspect();
                 Err(error)
@@ -267,21 +267,21 @@ impl Readers {
         idle.map_or_else(|| self.open(), Ok)
     }
 
-    fn take_for(&self, operation: &Operation) -> Result<Reader, Error> {
+    fn take_for(&self, work_unit: &WorkUnit) -> Result<Reader, Error> {
         let idle = self.pool.lock().idle.pop();
-        idle.map_or_else(|| self.open_for(operation), Ok)
+        idle.map_or_else(|| self.open_for(work_unit), Ok)
     }
 
-    fn open_for(&self, operation: &Operation) -> Result<Reader, Error> {
-        operation.run(|| self.open()).map_err(|reason| operation.error("the read", reason))?
+    fn open_for(&self, work_unit: &WorkUnit) -> Result<Reader, Error> {
+        work_unit.run(|| self.open()).map_err(|reason| work_unit.error("the read", reason))?
     }
 
     fn open(&self) -> Result<Reader, Error> {
         let opened = self.connect(|path| {
             let generation = self.pool.lock().generation;
-            operation::attempt(|| Reader::open(path, generation))
+            work_unit::attempt(|| Reader::open(path, generation))
         });
-        opened.map_err(operation::explain)
+        opened.map_err(work_unit::explain)
     }
 
     fn put_back(&self, reader: Reader) {
@@ -301,7 +301,7 @@ impl Reader {
         // Opens the write-ahead log. An error recurs in the first read, which checks for corruption.
         connection.execute_batch("PRAGMA schema_version").ok();
         connection.set_prepared_statement_cache_capacity(STATEMENTS_CACHED);
-        connection.progress_handler(STEPS_PER_CHECK, Some(operation::should_stop))?;
+        connection.progress_handler(STEPS_PER_CHECK, Some(work_unit::should_stop))?;
         determinism::bound_values(&connection)?;
         determinism::install_texts(&connection, &Arc::new(Deadline))?;
         determinism::install_for_reads(&connection)?;

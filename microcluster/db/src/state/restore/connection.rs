@@ -8,7 +8,7 @@ use rusqlite::{Connection, OpenFlags};
 
 use crate::entry::{is_corruption, is_local_fault};
 use crate::state::execution::determinism::install_for_schema;
-use crate::state::operation::{self, vfs};
+use crate::state::work_unit::{self, vfs};
 
 const STEPS_PER_CHECK: i32 = 10_000;
 /// The Julian day number of the Unix epoch.
@@ -40,7 +40,7 @@ impl RestoredTable {
 /// `sqlite3`. Nothing is synced, because a crash abandons the file.
 pub(super) fn open(path: &Path) -> rusqlite::Result<Connection> {
     let mut connection = vfs::open(path, OpenFlags::default(), None)?;
-    connection.progress_handler(STEPS_PER_CHECK, Some(operation::should_stop))?;
+    connection.progress_handler(STEPS_PER_CHECK, Some(work_unit::should_stop))?;
     install_for_schema(&connection)?;
     // CHECK constraints read the time through this function. SQLite's own version is rejected there.
     let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_INNOCUOUS;

@@ -19,10 +19,10 @@ use crate::entry::{SnapshotMeta, is_checksum_mismatch};
 use crate::state::disk::free_space::{RESERVE_BYTES, free_bytes};
 use crate::state::disk::page_checksums::{FRAME_HEADER_BYTES, WAL_HEADER_BYTES};
 use crate::state::error::SnapshotError;
-use crate::state::operation::vfs::MainFile;
 use crate::state::replica::Replica;
 use crate::state::replica::wal_status::{Hold, Holder};
 use crate::state::state_file;
+use crate::state::work_unit::vfs::MainFile;
 use crate::support::files::{File, with_suffix};
 
 /// How often a view is pinned until no commit comes in between.

@@ -13,12 +13,12 @@ use crate::state::disk::corruption::{Fault, FileKind, ReadFailure};
 use crate::state::disk::page_checksums::{FRAME_HEADER_BYTES, WAL_HEADER_BYTES};
 use crate::state::error::SnapshotError;
 use crate::state::integrity::Findings;
-use crate::state::operation;
-use crate::state::operation::vfs::MainFile;
 use crate::state::reads::reader_pool::open_read_only;
 use crate::state::replica::Replica;
 use crate::state::replica::wal_status::Holder;
 use crate::state::snapshot::{PinnedPages, PinnedSnapshot};
+use crate::state::work_unit;
+use crate::state::work_unit::vfs::MainFile;
 use crate::support::errors::chain;
 use crate::support::progress::Meter;
 
@@ -86,7 +86,7 @@ pub(crate) fn check_view(
 
 fn check_pages(shared: &Arc<Replica>, meter: &Meter, is_obsolete: &dyn Fn() -> bool) -> Result<(), SnapshotError> {
     let (_, pages, ()) = PinnedPages::take(shared, Holder::Verification, |_| Ok(()))?;
-    pages.verify(|bytes| if is_obsolete() { Err(operation::interrupted().into()) } else { Ok(meter.advance(bytes)?) })
+    pages.verify(|bytes| if is_obsolete() { Err(work_unit::interrupted().into()) } else { Ok(meter.advance(bytes)?) })
 }
 
 /// Reads the pages again whose reads have failed, and names one that is still unreadable.

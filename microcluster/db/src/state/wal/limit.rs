@@ -24,10 +24,10 @@ use super::checkpoint::{Checkpointer, cut_unused, restart, truncate};
 use crate::state::disk::corruption::means_corruption;
 use crate::state::disk::free_space::{ENOUGH_BYTES, free_bytes};
 use crate::state::error::WriterError;
-use crate::state::operation::Stopped;
 use crate::state::replica::Replica;
 use crate::state::replica::wal_status::{Holder, Oversize, READS_HELD_MAX, SLOW_READ};
 use crate::state::state_file;
+use crate::state::work_unit::Stopped;
 use crate::support::errors::chain;
 use crate::support::worker::wait_for_other_threads;
 

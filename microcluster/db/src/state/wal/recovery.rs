@@ -13,8 +13,8 @@ use rusqlite::config::DbConfig;
 
 use crate::state::error::WriterError;
 use crate::state::layout::RESTORE_PREFIX;
-use crate::state::operation::vfs::MainFile;
 use crate::state::state_file;
+use crate::state::work_unit::vfs::MainFile;
 use crate::support::disk_health::DiskHealth;
 use crate::support::files::{open_for_writing, with_suffix};
 

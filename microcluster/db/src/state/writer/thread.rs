@@ -20,7 +20,6 @@ use crate::state::disk::shortage::Need;
 use crate::state::divergence::Divergence;
 use crate::state::error::{ApplyError, Panicked, WriterError};
 use crate::state::execution::written_tables::Written;
-use crate::state::operation::{Operation, without_depth_limit};
 use crate::state::position::Position;
 use crate::state::replica::Replica;
 use crate::state::replica::digests::Digest;
@@ -30,6 +29,7 @@ use crate::state::vacuum::{ReadEntries, catch_up, finish};
 use crate::state::verification::digest;
 use crate::state::wal::checkpoint::{Checkpointer, check_growth, truncate};
 use crate::state::wal::limit::WalLimit;
+use crate::state::work_unit::{WorkUnit, without_depth_limit};
 use crate::support::bulk_io;
 use crate::support::errors::chain;
 use crate::support::files;
@@ -209,8 +209,8 @@ impl WriterThread {
     }
 
     fn apply(&mut self, entries: &[Entry]) -> Result<(), WriterError> {
-        let operation = Operation::unlimited().charged_to(&self.shared.quotas, None);
-        let listing = self.shared.activity.start(ActivityKind::Apply, String::new(), operation);
+        let work_unit = WorkUnit::unlimited().charged_to(&self.shared.quotas, None);
+        let listing = self.shared.activity.start(ActivityKind::Apply, String::new(), work_unit);
         // An earlier attempt may have applied some of the entries.
         let mut done = entries.partition_point(|entry| Some(entry.log_id.index) <= self.applied_index());
         if let Some(last) = entries[..done].last()
@@ -222,7 +222,7 @@ impl WriterThread {
             let Some(last) = group.last() else { continue };
             self.shared.visible.fetch_max(last.log_id.index, Ordering::AcqRel);
             if is_restore(last) {
-                match listing.operation.enter(|| without_depth_limit(|| self.restore(last))) {
+                match listing.work_unit.enter(|| without_depth_limit(|| self.restore(last))) {
                     Err(WriterError::Apply(ApplyError::LacksFile { .. })) => {
                         return Err(WriterError::LacksFile { rest: entries[done..].to_vec() });
                     }
@@ -238,7 +238,7 @@ impl WriterThread {
                 let inherited_until = self.shared.inherited_until.load(Ordering::Relaxed);
                 self.applier.on_divergence = OnDivergence::Record { inherited_until };
                 self.shared.readers.pause_view();
-                listing.operation.enter(|| self.applier.apply(group))?
+                listing.work_unit.enter(|| self.applier.apply(group))?
             };
             self.start_digest(last);
             self.publish(last.log_id.index, self.applier.take_written());

@@ -17,7 +17,7 @@ use crate::database::RestoreFile;
 use crate::harness::disk_faults::{Fault, Image, Target};
 use crate::harness::{Cluster, until};
 use crate::state::disk::page_checksums::sidecar_of;
-use crate::state::operation::faults::BAD_SECTORS;
+use crate::state::work_unit::faults::BAD_SECTORS;
 use crate::state::{SnapshotError, state_file};
 use crate::support::internal_handle::AsInternal;
 use crate::tests::power_loss::files::NO_NEW_FILES;

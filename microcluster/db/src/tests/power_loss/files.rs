@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::vfs::{disk_in, disk_under, on_disk};
-use crate::log::{Disk, LogFile, Operation, Storage};
+use crate::log::{Disk, FileOperation, LogFile, Storage};
 use crate::support::bulk_io::{Flush, Flushable};
 
 /// While a file of this name exists, its directory has no space for files other than SQLite's.
@@ -49,7 +49,7 @@ impl File {
     fn open_with(path: &Path, options: &fs::OpenOptions) -> io::Result<File> {
         let real = options.open(path)?;
         let simulated = match (disk_in(path), disk_under(path)) {
-            (Some(disk), _) => disk.inject(Operation::Open, "").map(|()| Simulated::Directory(disk))?,
+            (Some(disk), _) => disk.inject(FileOperation::Open, "").map(|()| Simulated::Directory(disk))?,
             (_, Some((disk, name))) => {
                 on_disk(&disk, &name, Some(path)).map(|file| Simulated::File(disk, name, file))?
             }
@@ -83,7 +83,7 @@ impl File {
 
     fn before_read(&self) -> io::Result<()> {
         match &self.simulated {
-            Simulated::File(disk, name, _) => disk.inject(Operation::Read, name),
+            Simulated::File(disk, name, _) => disk.inject(FileOperation::Read, name),
             _ => Ok(()),
         }
     }

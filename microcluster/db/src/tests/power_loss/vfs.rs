@@ -17,7 +17,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use rusqlite::ffi;
 
-use crate::log::{Disk, LogFile, Operation, Storage};
+use crate::log::{Disk, FileOperation, LogFile, Storage};
 
 /// The disks under the folders.
 static MOUNTED: Mutex<BTreeMap<PathBuf, Disk>> = Mutex::new(BTreeMap::new());
@@ -211,7 +211,7 @@ unsafe extern "C" fn write(file: *mut ffi::sqlite3_file, bytes: *const c_void, c
 
 unsafe extern "C" fn read(file: *mut ffi::sqlite3_file, bytes: *mut c_void, count: c_int, offset: i64) -> c_int {
     let record = record(file);
-    if let Err(error) = record.disk.inject(Operation::Read, &record.name) {
+    if let Err(error) = record.disk.inject(FileOperation::Read, &record.name) {
         return failed(&error, ffi::SQLITE_IOERR_READ);
     }
     // SAFETY: SQLite's own call, passed on to the open inner file.

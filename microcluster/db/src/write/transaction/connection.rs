@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use super::overlap::Changes;
 use crate::entry::{Error, Permissions, RandomKey, Scope, Seed};
 use crate::sql::Verb;
-use crate::state::operation::{Operation, attempt, explain};
+use crate::state::work_unit::{WorkUnit, attempt, explain};
 use crate::state::{Analysis, DeferredKeys, Executor, KnownTables, Replica, Rules, read_applied_index};
 use crate::support::tasks;
 
@@ -57,8 +57,8 @@ impl ConnectionSlot {
     /// Takes a connection and runs `begin` on it. Returns the log index of the state that it sees.
     pub fn open(&self, connections: &Connections, shared: &Replica, begin: &str) -> Result<u64, Error> {
         let mut slot = self.0.lock();
-        let operation = Operation::unlimited().charged_to(&shared.quotas, None);
-        let opened = operation.enter(|| {
+        let work_unit = WorkUnit::unlimited().charged_to(&shared.quotas, None);
+        let opened = work_unit.enter(|| {
             let mut connection: Connection = shared.readers.connect(|path| attempt(|| connections.take(path)))?;
             let index = attempt(|| connection.begin(begin))?;
             attempt(|| connection.executor.load_declarations(shared.access_index.current(), index))?;

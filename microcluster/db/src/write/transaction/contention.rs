@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::state::operation::{Operation, Stopped};
+use crate::state::work_unit::{Stopped, WorkUnit};
 use crate::timeouts::{UNCONTENDED_MAX, WriteTimeouts};
 
 /// Since when another write has been waiting for the lock that this member holds.
@@ -30,9 +30,9 @@ impl Contention {
     }
 
     /// Stops a transaction that has kept another write waiting for its execution timeout.
-    pub fn check(&self, operation: &Operation, timeouts: &WriteTimeouts) {
-        if self.0.borrow().is_some_and(|since| since.elapsed().min(operation.elapsed()) > timeouts.execution) {
-            operation.stop(Stopped::Contended(timeouts.execution));
+    pub fn check(&self, work_unit: &WorkUnit, timeouts: &WriteTimeouts) {
+        if self.0.borrow().is_some_and(|since| since.elapsed().min(work_unit.elapsed()) > timeouts.execution) {
+            work_unit.stop(Stopped::Contended(timeouts.execution));
         }
     }
 

@@ -27,7 +27,7 @@ use super::run::{self, Run};
 use super::{Returned, Transaction, Transactions};
 use crate::entry::{Claimant, Error, Scope};
 use crate::state::activity::{ActivityKind, Listing};
-use crate::state::operation::{Operation, Stopped};
+use crate::state::work_unit::{Stopped, WorkUnit};
 use crate::state::{Entered, Preemptible};
 use crate::support::tasks;
 use crate::write::Caller;
@@ -131,7 +131,7 @@ impl Group {
                 continue;
             };
             match timeout(JOB_CHECK_INTERVAL, &mut *serving).await {
-                Ok(Some(Some(suspended))) if suspended.operation.stopped().is_none() => {
+                Ok(Some(Some(suspended))) if suspended.work_unit.stopped().is_none() => {
                     std::mem::forget(close);
                     return (std::mem::take(&mut self.state.lock().finished), Some(suspended));
                 }
@@ -143,8 +143,8 @@ impl Group {
         state.is_closed = true;
         if let Some((job, listing)) = state.take_current() {
             // Without a reason to stop, the thread has panicked outside the closure.
-            listing.operation.stop(Stopped::Cancelled);
-            state.stop(job, &listing.operation, self.metrics());
+            listing.work_unit.stop(Stopped::Cancelled);
+            state.stop(job, &listing.work_unit, self.metrics());
         }
         self.transactions.queue.repeat(state.interrupted.take().into_iter().collect(), self.metrics());
         (std::mem::take(&mut state.finished), None)
@@ -160,24 +160,24 @@ impl Group {
     /// Enforces the timeouts of the current job. `busy_at` is when the group was last seen to have one.
     fn has_to_stop(&self, busy_at: &mut Instant) -> bool {
         let state = self.state.lock();
-        let Some((job, Listing { operation, .. })) = &state.current else {
+        let Some((job, Listing { work_unit, .. })) = &state.current else {
             // The application may have no thread to spare.
             return busy_at.elapsed() > self.transactions.forwarder.timeout();
         };
         *busy_at = Instant::now();
         if job.is_abandoned() {
-            operation.stop(Stopped::Abandoned);
+            work_unit.stop(Stopped::Abandoned);
         }
         if job.is_interactive() {
             let timeouts = &job.caller.timeouts;
             self.transactions.queue.contended_since().into_iter().for_each(|since| self.contention.note(since));
-            self.contention.check(operation, timeouts);
+            self.contention.check(work_unit, timeouts);
             // Its predecessors wait too, for a step of SQLite that no deadline can interrupt.
-            if !state.finished.is_empty() && operation.elapsed() > timeouts.execution {
-                operation.stop(Stopped::Contended(timeouts.execution));
+            if !state.finished.is_empty() && work_unit.elapsed() > timeouts.execution {
+                work_unit.stop(Stopped::Contended(timeouts.execution));
             }
         }
-        operation.check().is_some()
+        work_unit.check().is_some()
     }
 
     /// Notes that the finished jobs were committed at `index`, which is 0 if none of them has written.
@@ -196,7 +196,7 @@ impl Group {
         let mut state = self.state.lock();
         state.is_closed = true;
         if let Some((_, listing)) = &state.current {
-            listing.operation.stop(reason);
+            listing.work_unit.stop(reason);
         }
     }
 
@@ -218,8 +218,8 @@ impl Group {
         let fail_first = |error| self.transactions.queue.pop(None).map(|job| job.finish(Err(error)));
         let (open, _thread) = (self.open()?.map_err(fail_first).ok()?, Thread::enter(self));
         loop {
-            let (work, caller, operation) = self.start_next()?;
-            let (ran, is_reusable) = match (self.begin_job(&caller, &operation, None), work) {
+            let (work, caller, work_unit) = self.start_next()?;
+            let (ran, is_reusable) = match (self.begin_job(&caller, &work_unit, None), work) {
                 (Err(error), _) => (Ran::failed(error), false),
                 (Ok(run), Work::Closure(body)) => self.end_job(&run, &caller, body(&Transaction::new(&run))),
                 (Ok(run), Work::Interactive(commands)) => {
@@ -234,7 +234,7 @@ impl Group {
     }
 
     /// Makes the next job that may join this group the current one.
-    fn start_next(&self) -> Option<(Work, Caller, Arc<Operation>)> {
+    fn start_next(&self) -> Option<(Work, Caller, Arc<WorkUnit>)> {
         let Transactions { shared, queue, .. } = &*self.transactions;
         let mut state = self.state.lock();
         let is_full = state.finished.len() >= TRANSACTIONS_MAX || state.bytes >= BYTES_MAX;
@@ -252,9 +252,9 @@ impl Group {
         };
         let timeouts = &job.caller.timeouts;
         let timeout = if job.is_interactive() { Contention::absolute_limit(timeouts) } else { timeouts.execution };
-        let operation = Operation::new(timeout).charged_to(&shared.quotas, job.account);
-        let listing = shared.activity.start(ActivityKind::Transaction, job.client.clone(), operation);
-        let started = (work, job.caller.clone(), Arc::clone(&listing.operation));
+        let work_unit = WorkUnit::new(timeout).charged_to(&shared.quotas, job.account);
+        let listing = shared.activity.start(ActivityKind::Transaction, job.client.clone(), work_unit);
+        let started = (work, job.caller.clone(), Arc::clone(&listing.work_unit));
         state.current = Some((job, listing));
         Some(started)
     }
@@ -264,8 +264,8 @@ impl Group {
         let mut state = self.state.lock();
         // The job is gone if this thread was abandoned.
         let Some((job, listing)) = state.take_current() else { return false };
-        if listing.operation.stopped().is_some() {
-            state.stop(job, &listing.operation, self.metrics());
+        if listing.work_unit.stopped().is_some() {
+            state.stop(job, &listing.work_unit, self.metrics());
             return false;
         }
         state.bytes += ran.writes.as_ref().map_or(0, |writes| writes.body.size());
@@ -291,17 +291,17 @@ impl Drop for GroupTransaction {
 impl GroupJobs {
     fn take_current(&mut self) -> Option<(Job, Listing)> {
         let (job, listing) = self.current.take()?;
-        add_usage(&mut self.usage, job.claimant, listing.operation.elapsed());
+        add_usage(&mut self.usage, job.claimant, listing.work_unit.elapsed());
         Some((job, listing))
     }
 
-    /// Settles a job whose operation was stopped, whatever its closure has returned.
-    fn stop(&mut self, job: Job, operation: &Operation, metrics: &LockMetrics) {
-        match operation.stopped() {
+    /// Settles a job whose work unit was stopped, whatever its closure has returned.
+    fn stop(&mut self, job: Job, work_unit: &WorkUnit, metrics: &LockMetrics) {
+        match work_unit.stopped() {
             Some(Stopped::LockLost) | None => self.interrupted = Some(job),
             Some(reason) => {
                 metrics.count_rollback(reason.into());
-                job.finish(Err(run::error(operation, reason)));
+                job.finish(Err(run::error(work_unit, reason)));
             }
         }
     }

@@ -22,7 +22,7 @@ use super::rows::{Rows, required};
 use super::run::{self, Run, affected, lock_lost};
 use crate::entry::{Error, Parameters, Premises, Statement, from_row, require_returning};
 use crate::sql::Verb;
-use crate::state::operation::{CancelOnDrop, Operation, Stopped};
+use crate::state::work_unit::{CancelOnDrop, Stopped, WorkUnit};
 use crate::support::requester::Requester;
 use crate::write::Caller;
 
@@ -57,7 +57,7 @@ pub(super) use commands::{Call, Command, Commands};
 #[must_use = "a transaction is rolled back when it is dropped"]
 pub struct AsyncTransaction {
     commands: mpsc::UnboundedSender<Command>,
-    operation: Arc<Operation>,
+    work_unit: Arc<WorkUnit>,
     queued: Queued,
     last_insert_rowid: AtomicI64,
     /// Set once a call was dropped before its result, so that its statement may still be running.
@@ -116,9 +116,9 @@ impl AsyncTransaction {
         )?;
         tokio::select! {
             biased;
-            Ok(operation) = has_started => {
+            Ok(work_unit) = has_started => {
                 let (last_insert_rowid, unfinished, open_writes) = Default::default();
-                Ok(AsyncTransaction { commands, operation, queued, last_insert_rowid, unfinished, open_writes })
+                Ok(AsyncTransaction { commands, work_unit, queued, last_insert_rowid, unfinished, open_writes })
             }
             outcome = queued.outcome() => Err(outcome.err().unwrap_or_else(lock_lost)),
         }
@@ -273,7 +273,7 @@ impl AsyncTransaction {
             Requester::note_failure();
         }
         let Ok((result, rowid)) = result else {
-            return Err(run::error(&self.operation, self.operation.stopped().unwrap_or(Stopped::LockLost)));
+            return Err(run::error(&self.work_unit, self.work_unit.stopped().unwrap_or(Stopped::LockLost)));
         };
         self.last_insert_rowid.store(rowid, Ordering::Relaxed);
         result
@@ -285,7 +285,7 @@ struct Waiting<'a>(&'a AsyncTransaction);
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        self.0.unfinished.lock().get_or_insert_with(|| CancelOnDrop::new(&self.0.operation));
+        self.0.unfinished.lock().get_or_insert_with(|| CancelOnDrop::new(&self.0.work_unit));
     }
 }
 

@@ -11,8 +11,8 @@ use super::trial::Trial;
 use crate::entry::{Body, Error, Permissions, QueryResult, REQUEST_BYTES_MAX, Scope, Seed, Seeded, Statement, Value};
 use crate::sql::{Script, TransactionControl, Verb, tokens};
 use crate::state::execution::determinism::Hazard;
-use crate::state::operation::{Operation, Stopped, allocated_bytes};
 use crate::state::reads::local_queries::Limits;
+use crate::state::work_unit::{Stopped, WorkUnit, allocated_bytes};
 use crate::state::{Analysis, Effects, Executor, Queried, Replica, run_query};
 use crate::write::forwarder::Recorded;
 
@@ -44,7 +44,7 @@ pub(super) struct Write {
 pub(super) struct Run {
     session: Arc<ConnectionSlot>,
     pub shared: Arc<Replica>,
-    pub operation: Arc<Operation>,
+    pub work_unit: Arc<WorkUnit>,
     pub access: Access,
     scope: Scope,
     /// Whether the statements run with a client's permissions.
@@ -78,7 +78,7 @@ impl Run {
     pub fn start(
         session: &Arc<ConnectionSlot>,
         shared: &Arc<Replica>,
-        operation: &Arc<Operation>,
+        work_unit: &Arc<WorkUnit>,
         scope: Scope,
         permissions: Option<Arc<Permissions>>,
         access: Access,
@@ -88,7 +88,7 @@ impl Run {
         let mut run = Run {
             session: Arc::clone(session),
             shared: Arc::clone(shared),
-            operation: Arc::clone(operation),
+            work_unit: Arc::clone(work_unit),
             access,
             scope,
             is_restricted: permissions.is_some(),
@@ -161,7 +161,7 @@ impl Run {
             };
             let Some(statement) = statement else { return Ok(()) };
             // The progress handler never runs in a script of short statements.
-            self.trial.as_ref().and_then(|trial| trial.operation.check());
+            self.trial.as_ref().and_then(|trial| trial.work_unit.check());
             self.execute(&statement, Vec::new())?;
         }
     }
@@ -195,7 +195,7 @@ impl Run {
 
     /// Compiles a statement.
     pub fn analyze(&self, sql: &str) -> Result<Arc<Analysis>, Error> {
-        self.operation.note_statement(sql);
+        self.work_unit.note_statement(sql);
         let analysis = self.with(|connection| connection.analyze(sql))?;
         self.check_ordinary(&analysis).map(|()| analysis)
     }
@@ -221,7 +221,7 @@ impl Run {
         let (statement, index) = (Statement { sql: sql.to_owned(), parameters }, self.writes.borrow().len() as u64);
         let bytes = self.writes_bytes.get() + statement.size();
         if bytes > REQUEST_BYTES_MAX {
-            self.operation.stop(Stopped::TooLarge(bytes));
+            self.work_unit.stop(Stopped::TooLarge(bytes));
         }
         let is_independent = self.is_independent(analysis, &statement.parameters)?;
         let stream = match self.environment.1 {
@@ -261,7 +261,7 @@ impl Run {
         self.writes_bytes.set(bytes);
         let result_bytes = result.size();
         self.results_bytes.set(self.results_bytes.get() + result_bytes);
-        self.operation.keep(statement.size());
+        self.work_unit.keep(statement.size());
         let (is_directive, changes_schema) = (analysis.is_directive, analysis.touched.schema);
         let seen = Seen::of(sql, &result, self.effects.get().rowid);
         let is_void = analysis.counts_changes && !self.effects.get().has_written;
@@ -280,40 +280,40 @@ impl Run {
     /// Stops a run without the write lock, so that it is repeated with it.
     pub fn require_lock(&self) -> Result<(), Error> {
         if self.access == Access::ReadOnly {
-            self.operation.stop(Stopped::NeedsLock);
+            self.work_unit.stop(Stopped::NeedsLock);
         }
         self.check()
     }
 
     /// Works on the connection, inside the transaction and under its deadline.
     pub fn with<T>(&self, work: impl FnOnce(&mut Connection) -> Result<T, Error>) -> Result<T, Error> {
-        self.operation.check();
+        self.work_unit.check();
         self.check()?;
         let Some(mut slot) = self.session.0.try_lock() else {
-            // Otherwise another thread is rolling the transaction back, and has stopped the operation.
+            // Otherwise another thread is rolling the transaction back, and has stopped the work unit.
             self.check()?;
             let message = "a transaction cannot be used inside the function that maps its rows".to_owned();
             return Err(Error::Refused { message });
         };
         let Some(connection) = slot.as_mut() else {
-            self.operation.stop(Stopped::LockLost);
-            return Err(error(&self.operation, Stopped::LockLost));
+            self.work_unit.stop(Stopped::LockLost);
+            return Err(error(&self.work_unit, Stopped::LockLost));
         };
         // After `RAISE(ROLLBACK)`, further writes would be outside any transaction, and stay.
         if !connection.executor.is_in_transaction() {
             return Err(Error::Sql { message: "the transaction was rolled back by a statement in it".to_owned() });
         }
         let allocated = allocated_bytes();
-        let operation = self.trial.as_ref().map_or(&*self.operation, |trial| &trial.operation);
-        let result = operation.run(|| work(connection));
+        let work_unit = self.trial.as_ref().map_or(&*self.work_unit, |trial| &trial.work_unit);
+        let result = work_unit.run(|| work(connection));
         // The schema was loaded before the trial, and SQLite recovers from the progress handler's interruption.
-        connection.is_spent |= result.is_err() && !(self.trial.is_some() && operation.is_only_late());
+        connection.is_spent |= result.is_err() && !(self.trial.is_some() && work_unit.is_only_late());
         connection.executor.limit_cache(allocated);
-        result.map_err(|reason| error(&self.operation, reason))?.map_err(|error| note_corruption(&self.shared, error))
+        result.map_err(|reason| error(&self.work_unit, reason))?.map_err(|error| note_corruption(&self.shared, error))
     }
 
     pub fn check(&self) -> Result<(), Error> {
-        self.operation.stopped().map_or(Ok(()), |reason| Err(error(&self.operation, reason)))
+        self.work_unit.stopped().map_or(Ok(()), |reason| Err(error(&self.work_unit, reason)))
     }
 }
 
@@ -332,7 +332,7 @@ pub(super) fn affected(result: &QueryResult) -> u64 {
 }
 
 /// The error of a transaction that was stopped for `reason`.
-pub(super) fn error(operation: &Operation, reason: Stopped) -> Error {
+pub(super) fn error(work_unit: &WorkUnit, reason: Stopped) -> Error {
     match reason {
         Stopped::LockLost => lock_lost(),
         Stopped::NeedsLock => Error::RolledBack {
@@ -346,7 +346,7 @@ pub(super) fn error(operation: &Operation, reason: Stopped) -> Error {
                  --transaction-idle-timeout)"
             ),
         },
-        reason => operation.error("the transaction", reason),
+        reason => work_unit.error("the transaction", reason),
     }
 }
 

@@ -13,7 +13,7 @@ use super::group::{Finished, Group};
 use super::queue::Job;
 use crate::entry::{Error, Failure, Outcome, Scope};
 use crate::state::DiskSpace;
-use crate::state::operation::Stopped;
+use crate::state::work_unit::Stopped;
 use crate::write::disk_reserve::may_use_reserve;
 use crate::write::durations::{AMEND_INTERVAL, CATCH_UP_TIMEOUT, CHARGED_MIN, FLUSH_TIMEOUT, RETRY_DELAY};
 use crate::write::forwarder::Lock;
@@ -99,14 +99,14 @@ impl Transactions {
         self.queue.sort();
         let started = Instant::now();
         let (mut finished, mut suspended) = group.run(None).await;
-        while let Some(operation) = suspended.as_ref().map(|open| Arc::clone(&open.operation)) {
+        while let Some(work_unit) = suspended.as_ref().map(|open| Arc::clone(&open.work_unit)) {
             if !finished.is_empty() {
                 let flushed_at = Instant::now();
                 match self.flush(lock, finished, share).await {
                     Ok(index) => group.note_flush(index),
-                    Err(reason) => operation.stop(reason),
+                    Err(reason) => work_unit.stop(reason),
                 }
-                operation.discount(flushed_at.elapsed());
+                work_unit.discount(flushed_at.elapsed());
             }
             (finished, suspended) = group.run(suspended).await;
         }

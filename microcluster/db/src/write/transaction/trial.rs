@@ -15,14 +15,14 @@ use super::overlap::Test;
 use super::run::{Run, affected, lock_lost};
 use crate::entry::{Error, QueryResult, Statement, Value};
 use crate::state::Analysis;
-use crate::state::operation::{Operation, Stopped};
 use crate::state::reads::local_queries::{Limits, select};
+use crate::state::work_unit::{Stopped, WorkUnit};
 use crate::write::durations::TRIAL_TIME_MAX;
 
 /// One call on trial.
 pub(super) struct Trial {
-    /// Stands in for the transaction's operation, which must survive this deadline.
-    pub operation: Operation,
+    /// Stands in for the transaction's work unit, which must survive this deadline.
+    pub work_unit: WorkUnit,
     /// Whether the connection has uncommitted writes of other transactions.
     is_speculative: bool,
     verdict: Cell<TrialVerdict>,
@@ -41,18 +41,18 @@ pub(super) enum TrialVerdict {
 impl Run {
     /// Runs `call`, which returns whether it has succeeded. Unless the verdict is valid, this run must be dropped.
     pub fn on_trial(&mut self, is_speculative: bool, call: impl FnOnce(&Run) -> bool) -> TrialVerdict {
-        let operation = Operation::new(TRIAL_TIME_MAX).charged_to(&self.shared.quotas, self.operation.client());
-        self.trial = Some(Trial { operation, is_speculative, verdict: Cell::new(TrialVerdict::Valid) });
+        let work_unit = WorkUnit::new(TRIAL_TIME_MAX).charged_to(&self.shared.quotas, self.work_unit.client());
+        self.trial = Some(Trial { work_unit, is_speculative, verdict: Cell::new(TrialVerdict::Valid) });
         let is_ok = call(self);
         let Some(trial) = self.trial.take() else { return TrialVerdict::NeedsThread };
-        match (trial.operation.stopped(), trial.verdict.get()) {
+        match (trial.work_unit.stopped(), trial.verdict.get()) {
             (Some(Stopped::Deadline), _) => TrialVerdict::NeedsThread,
             (Some(reason), _) => {
-                self.operation.stop(reason);
+                self.work_unit.stop(reason);
                 TrialVerdict::NeedsThread
             }
-            // Large writes have to count against the transaction's own operation.
-            (None, _) if trial.operation.has_spilled() => TrialVerdict::NeedsThread,
+            // Large writes have to count against the transaction's own work unit.
+            (None, _) if trial.work_unit.has_spilled() => TrialVerdict::NeedsThread,
             (None, TrialVerdict::Valid) if is_speculative && !is_ok => TrialVerdict::NeedsCommit,
             (None, verdict) => verdict,
         }
@@ -93,7 +93,7 @@ impl Run {
     pub(super) fn committed_rows(&self, sql: &str, parameters: &[Value], limits: Limits) -> Option<Vec<Vec<Value>>> {
         let (trial, readers) = (self.trial.as_ref()?, &self.shared.readers);
         let statement = Statement { sql: sql.to_owned(), parameters: parameters.to_vec() };
-        let result = readers.with_operation(&trial.operation, |reader| select(reader, None, &statement, limits));
+        let result = readers.with_work_unit(&trial.work_unit, |reader| select(reader, None, &statement, limits));
         result.ok()?.filter(|result| result.spool.is_none()).map(|result| result.rows)
     }
 

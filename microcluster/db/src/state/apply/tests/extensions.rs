@@ -10,7 +10,7 @@ use rusqlite::ffi;
 use rusqlite::functions::FunctionFlags;
 
 use super::*;
-use crate::state::operation::Quotas;
+use crate::state::work_unit::Quotas;
 use crate::{Budgets, declare_deterministic};
 
 thread_local! {

@@ -14,7 +14,7 @@ use std::sync::Once;
 
 use rusqlite::{Connection, OpenFlags, Result, ffi};
 
-use crate::state::operation::vfs;
+use crate::state::work_unit::vfs;
 
 /// The beginning of 1970 in SQLite's calendar.
 const YEAR_1970_MS: i64 = 210_866_760_000_000;

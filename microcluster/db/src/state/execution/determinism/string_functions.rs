@@ -15,7 +15,7 @@ use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Error, Result, ffi};
 
 use crate::entry::{Borrowed, RawText, VALUE_BYTES_MAX};
-use crate::state::operation;
+use crate::state::work_unit;
 
 /// A low estimate of the time for one step of SQLite's virtual machine.
 const STEP_NANOS: u64 = 10;
@@ -36,12 +36,12 @@ pub(in crate::state) trait Bound: Send + Sync + 'static {
     fn add(&self, steps: u64) -> bool;
 }
 
-/// The deadline of the current operation.
+/// The deadline of the current work unit.
 pub(in crate::state) struct Deadline;
 
 impl Bound for Deadline {
     fn add(&self, steps: u64) -> bool {
-        operation::has_time_for(Duration::from_nanos(steps.saturating_mul(STEP_NANOS)))
+        work_unit::has_time_for(Duration::from_nanos(steps.saturating_mul(STEP_NANOS)))
     }
 }
 

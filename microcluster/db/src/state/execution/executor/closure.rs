@@ -16,7 +16,7 @@ use crate::sql::{Directive, Script, Verb, expect_one, prepare_one, tokens};
 use crate::state::execution::authorizer::{Mode, SEQUENCES};
 use crate::state::execution::determinism::Hazard;
 use crate::state::execution::replay::Rules;
-use crate::state::operation::{self, Stopped};
+use crate::state::work_unit::{self, Stopped};
 
 /// Replacing a row of this table sets the results of `last_insert_rowid()` and `changes()` to known values.
 pub(crate) const RESET_TABLE: &str = "CREATE TABLE IF NOT EXISTS microcluster_reset(id INTEGER PRIMARY KEY) STRICT";
@@ -100,7 +100,7 @@ impl Executor {
         self.try_in_closure((index, stream), results_bytes, statement, analysis, accept).unwrap_or_else(|error| {
             // A part of the statement may have stayed in the transaction.
             if self.is_in_transaction() && self.engine_execute("ROLLBACK", ()).is_err() {
-                operation::note_fault(Stopped::Io(rusqlite::ffi::SQLITE_IOERR));
+                work_unit::note_fault(Stopped::Io(rusqlite::ffi::SQLITE_IOERR));
             }
             Err(error)
         })

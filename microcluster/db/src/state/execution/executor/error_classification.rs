@@ -5,7 +5,7 @@ use rusqlite::ErrorCode;
 use super::{Executor, MachineError};
 use crate::entry::{Error, Failure, is_corruption, is_local_fault};
 use crate::state::execution::replay::Rules;
-use crate::state::operation;
+use crate::state::work_unit;
 
 /// The longest message of a failure.
 const MESSAGE_BYTES_MAX: usize = 2_048;
@@ -37,7 +37,7 @@ impl From<rusqlite::Error> for Stop {
 impl Executor {
     /// An error of the SQL is an outcome; an error of this machine is not, and stops the state machine.
     pub(super) fn sort(&self, error: rusqlite::Error) -> Result<Failure, MachineError> {
-        operation::check_running()?;
+        work_unit::check_running()?;
         if let Some(failure) = self.take_denial() {
             return Ok(failure);
         }
@@ -59,16 +59,16 @@ impl Executor {
             return Ok(Failure::Sql { message });
         }
         match error.sqlite_error_code() {
-            // A real shortage has stopped the operation. These two are SQLite's own limits, the same on every member.
-            Some(ErrorCode::DiskFull) if operation::is_watched() => {
+            // A real shortage has stopped the work unit. These two are SQLite's own limits, the same on every member.
+            Some(ErrorCode::DiskFull) if work_unit::is_watched() => {
                 Ok(Failure::Sql { message: "AUTOINCREMENT has given its largest number in a table".to_owned() })
             }
-            Some(ErrorCode::OutOfMemory) if operation::is_watched() && !has_heap_limit() => {
+            Some(ErrorCode::OutOfMemory) if work_unit::is_watched() && !has_heap_limit() => {
                 Ok(Failure::Sql { message: "string or blob too big".to_owned() })
             }
             Some(ErrorCode::OperationInterrupted) => Ok(Failure::TooManySteps { limit: self.work.limit() }),
             _ if is_local_fault(&error) || is_corruption(&error) => Err(error),
-            Some(code) if operation::is_first_run() && !is_of_sql(code) => Err(error),
+            Some(code) if work_unit::is_first_run() && !is_of_sql(code) => Err(error),
             _ => Ok(match bounded(error.into()) {
                 Error::Constraint { unique, message } => Failure::Constraint { unique, message },
                 // SQLite checks for an open transaction before it asks the authorizer.

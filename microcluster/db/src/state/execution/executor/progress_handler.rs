@@ -1,4 +1,4 @@
-//! The progress handler of a writing connection. It interrupts a stopped operation, and enforces the
+//! The progress handler of a writing connection. It interrupts a stopped work unit, and enforces the
 //! [step limits](crate::state::execution::replay::step_limits) on entries that have them.
 
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use super::{Executor, Stop};
 use crate::entry::VALUE_BYTES_MAX;
 use crate::state::execution::authorizer::Guard;
 use crate::state::execution::replay::step_limits::StepCounter;
-use crate::state::operation;
+use crate::state::work_unit;
 
 /// SQLite calls the progress handler after this many steps of a statement.
 const STEPS_PER_CHECK: u16 = 1_000;
@@ -46,7 +46,7 @@ pub(super) fn install(connection: &mut Connection, work: Arc<StepCounter>, guard
         if let Some(bytes) = work.recursion_value_bytes_max().filter(|_| guard.is_recursive()) {
             raw.limit_values(i32::try_from(bytes).unwrap_or(i32::MAX).min(VALUE_BYTES_MAX));
         }
-        !may_continue || operation::should_stop()
+        !may_continue || work_unit::should_stop()
     };
     connection.progress_handler(STEPS_PER_CHECK.into(), Some(must_end))
 }

@@ -9,7 +9,7 @@ use rusqlite::config::DbConfig;
 use super::Executor;
 use crate::sql::{CHILDREN, Pragma, Removal, Verb};
 use crate::state::execution::determinism::Hazard;
-use crate::state::operation;
+use crate::state::work_unit;
 
 /// Starts the argument of a pragma that all versions ignore. The name of a migration follows.
 const MARKER: &str = "check rebuilds of ";
@@ -45,7 +45,7 @@ impl Executor {
     pub(super) fn note_rebuild_marker(&self, sql: &str) {
         let value = Pragma::parse(sql).and_then(|pragma| pragma.value).unwrap_or_default();
         // The error would tell a restricted client about the rows of other tables.
-        if let Some(name) = value.strip_prefix(MARKER).filter(|_| operation::is_first_run() && !self.is_restricted()) {
+        if let Some(name) = value.strip_prefix(MARKER).filter(|_| work_unit::is_first_run() && !self.is_restricted()) {
             let migration = (!name.is_empty()).then(|| name.to_owned());
             self.request_state.borrow_mut().rebuilds.get_or_insert_default().migration = migration;
         }

@@ -1,7 +1,7 @@
 //! Collects the rows of a prepared statement, up to a limit.
 
 use crate::entry::Value;
-use crate::state::operation;
+use crate::state::work_unit;
 use crate::support::internal_handle::AsInternal;
 
 /// The memory of a row without its values, with the spare capacity of the list of rows.
@@ -57,7 +57,7 @@ pub(crate) fn query(
 pub(crate) fn fetch(cursor: &mut rusqlite::Rows<'_>, limits: Limits) -> rusqlite::Result<(usize, Vec<Vec<Value>>)> {
     let (mut rows, mut size) = (Vec::new(), 0);
     while let Some(row) = cursor.next()? {
-        let (added, values) = copy_row(row, limits.bytes - size, operation::reserve)?;
+        let (added, values) = copy_row(row, limits.bytes - size, work_unit::reserve)?;
         size += added;
         rows.push(values);
         if size > limits.bytes.min(limits.memory_bytes) || rows.len() >= limits.rows {
@@ -97,7 +97,7 @@ pub(crate) fn copy_row(
 
 /// Counts a row that the caller is about to copy against the memory budget.
 pub(crate) fn reserve_row(row: &rusqlite::Row<'_>) -> rusqlite::Result<()> {
-    operation::reserve(size_of_values(row, row.as_ref().column_count(), usize::MAX)? + ROW_BYTES)
+    work_unit::reserve(size_of_values(row, row.as_ref().column_count(), usize::MAX)? + ROW_BYTES)
 }
 
 /// Stops counting above `bytes_max`.

@@ -12,7 +12,7 @@ use crate::sql::{Script, Verb, begins_with, lacks_statement, names_last_write, p
 use crate::state::execution::authorizer::NO_LAST_WRITE;
 use crate::state::execution::replay::Rejection;
 use crate::state::execution::replay::Rules;
-use crate::state::operation::{self, interrupted};
+use crate::state::work_unit::{self, interrupted};
 
 /// The result of a statement that does nothing.
 const NOTHING: QueryResult = QueryResult::Changed { rows_affected: 0 };
@@ -83,13 +83,13 @@ impl Executor {
         scope: Scope,
         collected: &mut Collected,
     ) -> Result<(), Stop> {
-        if index > 0 && operation::should_stop() {
+        if index > 0 && work_unit::should_stop() {
             return Err(interrupted().into());
         }
         self.environment.begin_statement(index);
         self.begin_compiling();
         self.begin_restricted_statement()?;
-        operation::note_statement(&statement.sql);
+        work_unit::note_statement(&statement.sql);
         let (sql, version) = (self.keyed(&statement.sql, scope), self.version_before(&statement.sql)?);
         match prepare_one(&self.connection, &sql) {
             Err(error) if lacks_statement(&self.connection, &sql, &error) => {
@@ -182,7 +182,7 @@ impl Executor {
     /// Runs the next statement of a text; `false` after the last.
     fn run_next(&self, script: &mut Script, collected: &mut Collected) -> Result<bool, Stop> {
         // The progress handler never runs in a script of short statements.
-        if operation::should_stop() {
+        if work_unit::should_stop() {
             return Err(interrupted().into());
         }
         let index = collected.next();
@@ -211,7 +211,7 @@ impl Executor {
             collected.add(NOTHING);
             return Ok(true);
         }
-        operation::note_statement(script.sql());
+        work_unit::note_statement(script.sql());
         let changes_before = self.connection.total_changes();
         let ran = self.run_one(&mut prepared, &[], collected);
         self.note_hazard(script.sql());

@@ -12,7 +12,7 @@ use super::{Executor, Stop};
 use crate::entry::Scope;
 use crate::sql::{Verb, contains, identifier};
 use crate::state::execution::determinism::Hazard;
-use crate::state::operation;
+use crate::state::work_unit;
 
 const REJECTION: &str = "a foreign key cannot reference an fts5vocab table, because SQLite cannot enforce it; remove \
      the REFERENCES clause, or reference an ordinary table";
@@ -70,7 +70,7 @@ impl Executor {
         if !may_add_first || self.as_engine(children)?.is_empty() {
             return Ok(());
         }
-        if self.scope.get() == Scope::User && operation::is_first_run() {
+        if self.scope.get() == Scope::User && work_unit::is_first_run() {
             self.keep_hazard(Hazard::Random(REJECTION.to_owned()));
             return Err(Stop::refused(REJECTION));
         }

@@ -61,7 +61,7 @@ pub(crate) fn install(connection: &Connection, environment: &Arc<Environment>) -
 /// [`Rules::WorkLimits`]: crate::state::Rules::WorkLimits
 pub(crate) fn can_read_schema(path: &Path) -> Result<bool> {
     let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-    let other = crate::state::operation::vfs::open(path, flags, None)?;
+    let other = crate::state::work_unit::vfs::open(path, flags, None)?;
     install(&other, &Arc::default())?;
     match other.prepare("SELECT 1 FROM sqlite_schema") {
         Ok(_) => Ok(true),

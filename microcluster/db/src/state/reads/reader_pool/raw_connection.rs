@@ -6,7 +6,7 @@ use rusqlite::{Connection, StatementStatus};
 use super::Reader;
 use crate::entry::Error;
 use crate::state::execution::determinism::allow_list::FUNCTION_MODULES;
-use crate::state::operation::allocated_bytes;
+use crate::state::work_unit::allocated_bytes;
 
 impl Reader {
     /// As [`Reader::in_transaction`], for code that may define functions, collations or modules.

@@ -8,8 +8,8 @@ use rusqlite::Connection;
 use crate::entry::{Error, Statement, StatementResult, Value};
 use crate::sql::tokens;
 use crate::state::execution::authorizer::{BOOKKEEPING_PREFIX, SEQUENCES, is_cluster_table};
-use crate::state::operation::Operation;
 use crate::state::reads::local_queries::Limits;
+use crate::state::work_unit::WorkUnit;
 use crate::support::memory_budget::Charge;
 
 /// The size of the statements that a transaction remembers. Beyond it, or beyond the memory budget, the transaction
@@ -42,13 +42,13 @@ pub(super) struct Read {
 pub(super) struct ClusterNames(BTreeSet<String>);
 
 impl ReadSet {
-    pub fn remember(&mut self, statement: &Statement, limits: Limits, seen: Seen<'_>, operation: &Operation) {
+    pub fn remember(&mut self, statement: &Statement, limits: Limits, seen: Seen<'_>, work_unit: &WorkUnit) {
         if !may_read_tables(&statement.sql) || seen.is_err_and(|error| !tells_of_state(error)) {
             return;
         }
         self.names_cluster_table |= ClusterNames::default().are_in(&statement.sql);
         self.bytes = self.bytes.saturating_add(statement.size());
-        match self.is_complete().then(|| operation.charge(statement.size())).flatten() {
+        match self.is_complete().then(|| work_unit.charge(statement.size())).flatten() {
             Some(charge) => {
                 let limits = Limits { bytes: seen.map_or(limits.bytes, StatementResult::size), ..limits };
                 self.reads.push(Read { statement: statement.clone(), limits, hash: self.hash(seen), _charge: charge });

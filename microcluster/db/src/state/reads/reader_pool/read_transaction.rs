@@ -16,8 +16,8 @@ use parking_lot::{Mutex, MutexGuard};
 use super::read_set::{ClusterNames, Read, ReadSet, tells_of_state};
 use super::{Reader, Readers};
 use crate::entry::{Error, Permissions, Statement, StatementResult};
-use crate::state::operation::Operation;
 use crate::state::reads::local_queries::{Limits, select};
+use crate::state::work_unit::WorkUnit;
 use crate::support::client_key::ClientKey;
 use crate::support::memory_budget::Charge;
 use crate::support::worker::wait_for_other_threads;
@@ -55,11 +55,11 @@ impl Readers {
         &self,
         transaction: &Arc<ReadTransaction>,
         permissions: Option<&Arc<Permissions>>,
-        operation: &Operation,
+        work_unit: &WorkUnit,
         compile: impl FnOnce(&Reader) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        self.on_view(transaction, permissions, operation, |reader, reads| {
-            let compiled = self.run_on(reader, operation, compile);
+        self.on_view(transaction, permissions, work_unit, |reader, reads| {
+            let compiled = self.run_on(reader, work_unit, compile);
             if compiled.as_ref().is_err_and(tells_of_state) {
                 reads.schema = Some(reader.schema_version()?);
             }
@@ -71,16 +71,16 @@ impl Readers {
         &self,
         transaction: &Arc<ReadTransaction>,
         permissions: Option<&Arc<Permissions>>,
-        operation: &Operation,
+        work_unit: &WorkUnit,
         read: impl FnOnce(&Reader, &mut ReadSet) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let mut inner = transaction.lock(operation)?;
+        let mut inner = transaction.lock(work_unit)?;
         inner.reader_charge = None;
         let reader = match inner.reader.take() {
             Some(reader) => reader,
             None => {
-                let reader = self.latest_for(&mut inner, permissions, operation)?;
-                self.note_pinned(operation.client(), transaction);
+                let reader = self.latest_for(&mut inner, permissions, work_unit)?;
+                self.note_pinned(work_unit.client(), transaction);
                 reader
             }
         };
@@ -88,7 +88,7 @@ impl Readers {
         // Some errors roll the transaction back.
         if !reader.is_spent.get() && !reader.connection.is_autocommit() {
             let bytes = CONNECTION_BYTES + reader.cache_size.with_pages(&reader.connection);
-            inner.reader_charge = operation.charge(bytes);
+            inner.reader_charge = work_unit.charge(bytes);
             // Without the memory for it, the transaction loses its connection.
             if inner.reader_charge.is_some() { inner.reader = Some(reader) } else { self.end_view(reader) }
         }
@@ -100,14 +100,14 @@ impl Readers {
         &self,
         transaction: &Arc<ReadTransaction>,
         permissions: Option<&Arc<Permissions>>,
-        operation: &Operation,
+        work_unit: &WorkUnit,
         statement: &Statement,
         limits: Limits,
     ) -> Result<Option<StatementResult>, Error> {
-        self.on_view(transaction, permissions, operation, |reader, reads| {
-            let result = self.run_on(reader, operation, |reader| select(reader, permissions, statement, limits));
+        self.on_view(transaction, permissions, work_unit, |reader, reads| {
+            let result = self.run_on(reader, work_unit, |reader| select(reader, permissions, statement, limits));
             if let Some(seen) = result.as_ref().map(Option::as_ref).transpose() {
-                reads.remember(statement, limits, seen, operation);
+                reads.remember(statement, limits, seen, work_unit);
             }
             result
         })
@@ -121,12 +121,12 @@ impl Readers {
         &self,
         transaction: &ReadTransaction,
         permissions: Option<&Arc<Permissions>>,
-        operation: &Operation,
+        work_unit: &WorkUnit,
     ) -> Result<(), Error> {
         self.unpin(transaction);
-        let mut inner = transaction.lock(operation)?;
+        let mut inner = transaction.lock(work_unit)?;
         if !inner.reads.is_empty() {
-            self.end_view(self.latest_for(&mut inner, permissions, operation)?);
+            self.end_view(self.latest_for(&mut inner, permissions, work_unit)?);
         }
         Ok(())
     }
@@ -166,13 +166,13 @@ impl Readers {
         &self,
         inner: &mut ReadState,
         permissions: Option<&Arc<Permissions>>,
-        operation: &Operation,
+        work_unit: &WorkUnit,
     ) -> Result<Reader, Error> {
-        let reader = self.take_for(operation)?;
+        let reader = self.take_for(work_unit)?;
         let index = reader.begin_view()?;
         if index != inner.index
             && !inner.reads.is_empty()
-            && !self.still_hold(inner, &reader, index, permissions, operation)?
+            && !self.still_hold(inner, &reader, index, permissions, work_unit)?
         {
             self.end_view(reader);
             return Err(Error::Conflict { attempts: 1 });
@@ -188,7 +188,7 @@ impl Readers {
         reader: &Reader,
         index: u64,
         permissions: Option<&Arc<Permissions>>,
-        operation: &Operation,
+        work_unit: &WorkUnit,
     ) -> Result<bool, Error> {
         if reads.schema.is_some() && reads.schema != Some(reader.schema_version()?) {
             return Ok(false);
@@ -202,7 +202,7 @@ impl Readers {
             return Ok(changed.is_some_and(|changed| !reads.may_have_used(&changed)));
         }
         for read in reads.iter().filter(|read| changed.as_ref().is_none_or(|names| names.are_in(&read.statement.sql))) {
-            match self.run_on(reader, operation, |reader| select(reader, permissions, &read.statement, read.limits)) {
+            match self.run_on(reader, work_unit, |reader| select(reader, permissions, &read.statement, read.limits)) {
                 Err(error) if !tells_of_state(&error) => return Err(error),
                 result if result.as_ref().map(Option::as_ref).transpose().is_some_and(|it| reads.matches(read, it)) => {
                 }
@@ -251,8 +251,8 @@ impl ReadTransaction {
     }
 
     /// Waits only for a read whose caller has given up, or for [`Readers::unpin`].
-    fn lock(&self, operation: &Operation) -> Result<MutexGuard<'_, ReadState>, Error> {
-        let limit = operation.timeout();
+    fn lock(&self, work_unit: &WorkUnit) -> Result<MutexGuard<'_, ReadState>, Error> {
+        let limit = work_unit.timeout();
         self.0.try_lock_for(limit).ok_or(Error::TooLong { what: "the read", limit })
     }
 }

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::{Group, GroupTransaction, Ran};
 use crate::entry::{Error, Seed};
-use crate::state::operation::{Operation, Stopped};
+use crate::state::work_unit::{Stopped, WorkUnit};
 use crate::support::tasks;
 use crate::write::Caller;
 use crate::write::durations::DELAY_MAX;
@@ -30,7 +30,7 @@ const BYTES_MAX: usize = 64 << 10;
 pub(in crate::write::transaction) struct Interactive {
     commands: Commands,
     caller: Caller,
-    pub operation: Arc<Operation>,
+    pub work_unit: Arc<WorkUnit>,
     /// Its time and its random seed.
     environment: (i64, Seed),
     /// The calls that it has completed on trial, and the [`Run::digest`] after them.
@@ -96,15 +96,15 @@ impl Group {
     }
 
     fn start_successor(&self) -> Option<(Interactive, Run)> {
-        let (Work::Interactive(Some(commands)), caller, operation) = self.start_next()? else { return None };
-        let run = self.begin_job(&caller, &operation, None).map_err(|error| self.finish_current(Ran::failed(error)));
+        let (Work::Interactive(Some(commands)), caller, work_unit) = self.start_next()? else { return None };
+        let run = self.begin_job(&caller, &work_unit, None).map_err(|error| self.finish_current(Ran::failed(error)));
         Some(Interactive::start(commands, caller, run.ok()?))
     }
 
     /// Replays a suspended transaction on the committed state. Blocks.
     pub(super) fn resume(self: &Arc<Self>, mut current: Interactive) -> Option<(GroupTransaction, Interactive, Run)> {
         // Without the lock, it must not take the state file from the writer thread.
-        current.operation.stopped().is_none().then_some(())?;
+        current.work_unit.stopped().is_none().then_some(())?;
         let expected = self.state.lock().index;
         let resumed = self.open().unwrap_or_else(|| Err(lock_lost())).and_then(|open| {
             // Any other index means that another member has written meanwhile.
@@ -119,7 +119,7 @@ impl Group {
                 if let Some(Command::Run(call)) = current.pending.take() {
                     call.fail(error);
                 }
-                current.operation.stop(Stopped::LockLost);
+                current.work_unit.stop(Stopped::LockLost);
                 None
             }
         }
@@ -128,12 +128,12 @@ impl Group {
 
 impl Interactive {
     pub(super) fn start(mut commands: Commands, caller: Caller, run: Run) -> (Interactive, Run) {
-        commands.start(&run.operation);
-        let (operation, environment) = (Arc::clone(&run.operation), run.environment);
+        commands.start(&run.work_unit);
+        let (work_unit, environment) = (Arc::clone(&run.work_unit), run.environment);
         let (history, digest) = (Vec::new(), Some(0));
         run.digest.set(digest);
         (
-            Interactive { commands, caller, operation, environment, history, digest, is_on_trial: true, pending: None },
+            Interactive { commands, caller, work_unit, environment, history, digest, is_on_trial: true, pending: None },
             run,
         )
     }
@@ -151,7 +151,7 @@ impl Interactive {
             }
             Some(Pause::Suspended)
         };
-        while self.operation.stopped().is_none() {
+        while self.work_unit.stopped().is_none() {
             let command = match self.pending.take() {
                 Some(command) => Some(command),
                 None => tokio::select! {
@@ -159,7 +159,7 @@ impl Interactive {
                     command = self.commands.next() => command,
                     Some(()) = OptionFuture::from(flush_at.map(sleep_until)) => return suspend(Flush::Delay),
                     reason = group.contention.idle(&self.caller.timeouts), if !has_predecessors => {
-                        self.operation.stop(reason);
+                        self.work_unit.stop(reason);
                         None
                     }
                 },
@@ -211,7 +211,7 @@ impl Interactive {
 
     /// Failed writes run again too, so that each write gets the same stream of random values.
     fn replay(&mut self, group: &Group) -> Result<Run, Error> {
-        let run = group.begin_job(&self.caller, &self.operation, Some(self.environment))?;
+        let run = group.begin_job(&self.caller, &self.work_unit, Some(self.environment))?;
         run.digest.set(Some(0));
         self.history.iter_mut().for_each(|call| _ = call.run(&run));
         run.check()?;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{Group, Ran};
 use crate::entry::{AccessChanged, Body, Error, Premises, Seed};
-use crate::state::operation::Operation;
+use crate::state::work_unit::WorkUnit;
 use crate::write::Caller;
 use crate::write::forwarder::Recorded;
 use crate::write::transaction::Returned;
@@ -15,11 +15,11 @@ impl Group {
     pub(super) fn begin_job(
         &self,
         caller: &Caller,
-        operation: &Arc<Operation>,
+        work_unit: &Arc<WorkUnit>,
         replayed: Option<(i64, Seed)>,
     ) -> Result<Run, Error> {
         let (shared, permissions) = (&self.transactions.shared, caller.permissions.clone());
-        let run = Run::start(&self.session, shared, operation, caller.scope, permissions, Access::Locked, replayed)?;
+        let run = Run::start(&self.session, shared, work_unit, caller.scope, permissions, Access::Locked, replayed)?;
         if replayed.is_none() {
             self.check_premises(&run)?;
         }

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::entry::Error;
-use crate::state::operation::Operation;
+use crate::state::work_unit::WorkUnit;
 use crate::write::transaction::run::Run;
 
 /// The group's end of a transaction.
 pub(in crate::write::transaction) struct Commands {
     /// Unbounded, because a caller waits for each result before it sends the next command.
     pub(super) receiver: mpsc::UnboundedReceiver<Command>,
-    pub(super) started: Option<oneshot::Sender<Arc<Operation>>>,
+    pub(super) started: Option<oneshot::Sender<Arc<WorkUnit>>>,
 }
 
 pub(in crate::write::transaction) enum Command {
@@ -49,8 +49,8 @@ struct ClosureCall<T, F> {
 
 impl Commands {
     /// Lets `begin()` return. If its caller has given up, the commands end.
-    pub fn start(&mut self, operation: &Arc<Operation>) {
-        drop(self.started.take().map(|started| started.send(Arc::clone(operation))));
+    pub fn start(&mut self, work_unit: &Arc<WorkUnit>) {
+        drop(self.started.take().map(|started| started.send(Arc::clone(work_unit))));
     }
 
     /// `None` once the transaction is dropped.

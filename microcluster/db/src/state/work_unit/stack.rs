@@ -33,7 +33,7 @@ thread_local! {
     static ON_STACK: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Runs `work` on a large stack. A statement that is nested too deeply stops the current operation.
+/// Runs `work` on a large stack. A statement that is nested too deeply stops the current work unit.
 pub(super) fn with_depth_limit<T>(work: impl FnOnce() -> T) -> T {
     on_stack(&LIMITED, STACK_BYTES.0, || {
         let allowed = (ON_STACK.get().min(STACK_BYTES.0) / ALLOCATING_SHARE).max(FALLBACK_BYTES);

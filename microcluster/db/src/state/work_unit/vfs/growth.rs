@@ -8,7 +8,7 @@ use std::path::Path;
 use rusqlite::ffi;
 
 use super::{InnerFile, call};
-use crate::state::operation::account;
+use crate::state::work_unit::account;
 use crate::support::memory_budget::Charge;
 
 /// The limits are checked after this many written bytes, for the next ones.

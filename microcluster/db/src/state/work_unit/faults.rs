@@ -1,4 +1,4 @@
-//! Injects one fault into the operations of a member, at the n-th opportunity.
+//! Injects one fault into the work units of a member, at the n-th opportunity.
 
 use std::collections::BTreeMap;
 use std::ffi::c_int;
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::account::with_account;
 use super::allocator::GRACE;
-use super::{Operation, Stopped};
+use super::{Stopped, WorkUnit};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
@@ -85,12 +85,12 @@ pub(super) fn fails_file_access(error: c_int) -> Option<c_int> {
 }
 
 /// Stops a first run if this is the opportunity for it, and returns whether it did.
-pub(super) fn stop_now(operation: &Operation) -> bool {
-    let Some(account) = operation.account.as_ref().filter(|_| operation.timeout.is_some()) else { return false };
+pub(super) fn stop_now(work_unit: &WorkUnit) -> bool {
+    let Some(account) = work_unit.account.as_ref().filter(|_| work_unit.timeout.is_some()) else { return false };
     let stop = match &account.quotas.faults {
         faults if faults.hits(Fault::Deadline) => (Stopped::Deadline, Instant::now() - GRACE * 2),
         faults if faults.hits(Fault::Cancellation) => (Stopped::Cancelled, Instant::now()),
         _ => return false,
     };
-    operation.stopped.set(stop).is_ok()
+    work_unit.stopped.set(stop).is_ok()
 }

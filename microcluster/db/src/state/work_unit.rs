@@ -1,19 +1,19 @@
 //! A running read, write or transaction, and the one place that decides whether its result counts.
 //!
-//! SQLite's callbacks find the operation of their thread. The progress handler interrupts a running statement. The
+//! SQLite's callbacks find the work unit of their thread. The progress handler interrupts a running statement. The
 //! `allocator` stops the compiler, which calls no handler for most of its work, and enforces the memory budget. The
 //! `vfs` enforces the limits on disk space. Both also report real failures, because SQLite and rusqlite ignore some.
 //!
 //! After a failed allocation, SQLite and rusqlite may skip a statement, return an empty value or panic. So
-//! `Operation::run` discards whatever a stopped operation returns, and the caller closes the connection. Committed
+//! `WorkUnit::run` discards whatever a stopped work unit returns, and the caller closes the connection. Committed
 //! entries run as an `attempt` instead: they count against the budgets without being limited by them, and a fault makes
 //! the member repeat the entry.
 //!
-//! The first MiB of an operation is not charged to the memory budget, so small requests take no lock and succeed while
+//! The first MiB of a work unit is not charged to the memory budget, so small requests take no lock and succeed while
 //! the budget is exhausted. The number of threads bounds that memory.
 //!
 //! Through views and subqueries, a short statement can expand without bound while it is compiled. The allocator
-//! therefore also stops an operation that uses 2 MiB of stack or 512 MiB of syntax trees. Committed entries are applied
+//! therefore also stops a work unit that uses 2 MiB of stack or 512 MiB of syntax trees. Committed entries are applied
 //! on a 1 GiB stack without these limits.
 
 mod account;
@@ -51,15 +51,15 @@ const STATEMENT_BYTES_MAX: usize = 400;
 pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
 thread_local! {
-    /// The operation of the innermost [`Operation::run`] on this thread, or null.
-    static CURRENT: Cell<*const Operation> = const { Cell::new(std::ptr::null()) };
+    /// The work unit of the innermost [`WorkUnit::run`] on this thread, or null.
+    static CURRENT: Cell<*const WorkUnit> = const { Cell::new(std::ptr::null()) };
     /// Set inside an [`attempt`], with its first fault.
     static ATTEMPT: Cell<Option<Option<Stopped>>> = const { Cell::new(None) };
 }
 
 /// A running read, write or transaction.
 #[derive(Debug)]
-pub struct Operation {
+pub struct WorkUnit {
     started: Instant,
     /// The microseconds since then that do not count.
     paused_us: AtomicU64,
@@ -76,37 +76,37 @@ pub struct Operation {
     account: Option<Account>,
 }
 
-/// Cancels an operation when it is dropped, so that the operation does not outlive its caller.
-pub(crate) struct CancelOnDrop(Option<Arc<Operation>>);
+/// Cancels a work unit when it is dropped, so that the work unit does not outlive its caller.
+pub(crate) struct CancelOnDrop(Option<Arc<WorkUnit>>);
 
 /// Restores a thread-local value when it is dropped.
 struct Restore<T: Copy + 'static>(&'static std::thread::LocalKey<Cell<T>>, T);
 
-impl Operation {
-    /// Starts an operation that may take `timeout`.
-    pub fn new(timeout: Duration) -> Operation {
-        Operation { timeout: Some(timeout), ..Operation::unlimited() }
+impl WorkUnit {
+    /// Starts a work unit that may take `timeout`.
+    pub fn new(timeout: Duration) -> WorkUnit {
+        WorkUnit { timeout: Some(timeout), ..WorkUnit::unlimited() }
     }
 
-    /// Starts an operation that only [`Operation::stop`] interrupts.
-    pub fn unlimited() -> Operation {
+    /// Starts a work unit that only [`WorkUnit::stop`] interrupts.
+    pub fn unlimited() -> WorkUnit {
         let (stopped, has_fault, statement, is_deleting, paused_us) = Default::default();
         let started = Instant::now();
-        Operation { started, paused_us, timeout: None, stopped, has_fault, statement, is_deleting, account: None }
+        WorkUnit { started, paused_us, timeout: None, stopped, has_fault, statement, is_deleting, account: None }
     }
 
-    /// Counts the operation's memory and files against the share of `client`.
+    /// Counts the work unit's memory and files against the share of `client`.
     #[must_use]
-    pub fn charged_to(self, quotas: &Arc<Quotas>, client: Option<ClientKey>) -> Operation {
-        Operation { account: Some(Account::new(Arc::clone(quotas), client)), ..self }
+    pub fn charged_to(self, quotas: &Arc<Quotas>, client: Option<ClientKey>) -> WorkUnit {
+        WorkUnit { account: Some(Account::new(Arc::clone(quotas), client)), ..self }
     }
 
-    /// Runs `work`, in which SQLite obeys this operation.
+    /// Runs `work`, in which SQLite obeys this work unit.
     ///
     /// # Errors
-    /// If the operation was stopped, whatever `work` has returned, and also if it has panicked: after a rejected
+    /// If the work unit was stopped, whatever `work` has returned, and also if it has panicked: after a rejected
     /// allocation, SQLite and rusqlite may skip a statement, return an empty value, or panic. The caller must then
-    /// close the connection, unless [`Operation::is_only_late`].
+    /// close the connection, unless [`WorkUnit::is_only_late`].
     pub fn run<T>(&self, work: impl FnOnce() -> T) -> Result<T, Stopped> {
         if let Some(reason) = self.stopped() {
             return Err(reason);
@@ -121,7 +121,7 @@ impl Operation {
         }
     }
 
-    /// Makes this the operation of the thread, for `work` that consists of [attempts](attempt).
+    /// Makes this the work unit of the thread, for `work` that consists of [attempts](attempt).
     pub fn enter<T>(&self, work: impl FnOnce() -> T) -> T {
         let _restore = (Restore::set(&CURRENT, self), Restore::set(&ATTEMPT, None));
         let _counting = account::count(self.account.as_ref());
@@ -133,12 +133,12 @@ impl Operation {
         self.stopped.get_or_init(|| (reason, Instant::now()));
     }
 
-    /// Why the operation was stopped. Does not look at the clock, so work that finished is not reported as late.
+    /// Why the work unit was stopped. Does not look at the clock, so work that finished is not reported as late.
     pub fn stopped(&self) -> Option<Stopped> {
         self.stopped.get().map(|(reason, _)| *reason)
     }
 
-    /// Like [`Operation::stopped`], but first stops the operation if its deadline has passed.
+    /// Like [`WorkUnit::stopped`], but first stops the work unit if its deadline has passed.
     pub fn check(&self) -> Option<Stopped> {
         #[cfg(test)]
         faults::stop_now(self);
@@ -148,7 +148,7 @@ impl Operation {
         self.stopped()
     }
 
-    /// Whether the progress handler alone has stopped the operation, at its deadline. SQLite recovers from that fully.
+    /// Whether the progress handler alone has stopped the work unit, at its deadline. SQLite recovers from that fully.
     pub fn is_only_late(&self) -> bool {
         self.stopped() == Some(Stopped::Deadline) && !self.has_fault.load(Ordering::Relaxed)
     }
@@ -161,7 +161,7 @@ impl Operation {
         self.start().elapsed()
     }
 
-    /// Gives back the `time` for which the operation has waited for others.
+    /// Gives back the `time` for which the work unit has waited for others.
     pub fn discount(&self, time: Duration) {
         self.paused_us.fetch_add(time.as_micros() as u64, Ordering::Relaxed);
     }
@@ -186,8 +186,8 @@ impl Operation {
 }
 
 impl CancelOnDrop {
-    pub fn new(operation: &Arc<Operation>) -> CancelOnDrop {
-        CancelOnDrop(Some(Arc::clone(operation)))
+    pub fn new(work_unit: &Arc<WorkUnit>) -> CancelOnDrop {
+        CancelOnDrop(Some(Arc::clone(work_unit)))
     }
 
     pub fn disarm(&mut self) {
@@ -197,8 +197,8 @@ impl CancelOnDrop {
 
 impl Drop for CancelOnDrop {
     fn drop(&mut self) {
-        if let Some(operation) = &self.0 {
-            operation.stop(Stopped::Abandoned);
+        if let Some(work_unit) = &self.0 {
+            work_unit.stop(Stopped::Abandoned);
         }
     }
 }
@@ -215,7 +215,7 @@ impl<T: Copy> Drop for Restore<T> {
     }
 }
 
-/// Like [`Operation::run`], for work that has to be repeated until it succeeds, such as applying committed entries. A
+/// Like [`WorkUnit::run`], for work that has to be repeated until it succeeds, such as applying committed entries. A
 /// failed allocation or file access fails only this attempt, with SQLite's error for it.
 pub(crate) fn attempt<T, E: From<rusqlite::Error>>(work: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
     let _restore = Restore::set(&ATTEMPT, Some(None));
@@ -228,7 +228,7 @@ pub(crate) fn attempt<T, E: From<rusqlite::Error>>(work: impl FnOnce() -> Result
 
 /// Whether the work on this thread is a first run, which may still be rejected.
 pub(crate) fn is_first_run() -> bool {
-    ATTEMPT.get().is_none() && with_current(|operation| operation.timeout.is_some()).unwrap_or(false)
+    ATTEMPT.get().is_none() && with_current(|work_unit| work_unit.timeout.is_some()).unwrap_or(false)
 }
 
 /// Whether a failed allocation or file access stops the work on this thread.
@@ -238,13 +238,13 @@ pub(crate) fn is_watched() -> bool {
 
 /// Whether the work on this thread has to stop.
 pub(crate) fn should_stop() -> bool {
-    with_current(Operation::check);
+    with_current(WorkUnit::check);
     is_stopped()
 }
 
 /// Whether the work on this thread was stopped.
 pub(crate) fn is_stopped() -> bool {
-    ATTEMPT.get().flatten().is_some() || with_current(Operation::stopped).flatten().is_some()
+    ATTEMPT.get().flatten().is_some() || with_current(WorkUnit::stopped).flatten().is_some()
 }
 
 /// Fails if the work on this thread was stopped.
@@ -252,40 +252,40 @@ pub(crate) fn check_running() -> rusqlite::Result<()> {
     if is_stopped() { Err(interrupted()) } else { Ok(()) }
 }
 
-/// The error of a statement whose operation was stopped.
+/// The error of a statement whose work unit was stopped.
 pub(crate) fn interrupted() -> rusqlite::Error {
     Stopped::Cancelled.into_sqlite()
 }
 
-/// Whether the operation of this thread has time for a function call that cannot be interrupted. If not, it is stopped.
+/// Whether the work unit of this thread has time for a function call that cannot be interrupted. If not, it is stopped.
 pub(crate) fn has_time_for(call: Duration) -> bool {
-    let has_time = |operation: &Operation| {
-        if operation.timeout.is_some_and(|timeout| operation.elapsed().saturating_add(call) > timeout) {
-            operation.stop(Stopped::Deadline);
+    let has_time = |work_unit: &WorkUnit| {
+        if work_unit.timeout.is_some_and(|timeout| work_unit.elapsed().saturating_add(call) > timeout) {
+            work_unit.stop(Stopped::Deadline);
         }
-        operation.stopped().is_none()
+        work_unit.stopped().is_none()
     };
     with_current(has_time).unwrap_or(true)
 }
 
-/// Records the statement that the operation of this thread runs next.
+/// Records the statement that the work unit of this thread runs next.
 pub(crate) fn note_statement(sql: &str) {
-    with_current(|operation| operation.note_statement(sql));
+    with_current(|work_unit| work_unit.note_statement(sql));
 }
 
 /// Stops the work on this thread, because an allocation or a file access has failed or was rejected.
 pub(crate) fn note_fault(reason: Stopped) {
     match ATTEMPT.get() {
         Some(first) => ATTEMPT.set(Some(first.or(Some(reason)))),
-        None => drop(with_current(|operation| {
-            operation.has_fault.store(true, Ordering::Relaxed);
-            operation.stop(reason);
+        None => drop(with_current(|work_unit| {
+            work_unit.has_fault.store(true, Ordering::Relaxed);
+            work_unit.stop(reason);
         })),
     }
 }
 
-fn with_current<T>(look: impl FnOnce(&Operation) -> T) -> Option<T> {
-    // SAFETY: the pointer is set only while `Operation::enter` borrows the operation on this thread.
+fn with_current<T>(look: impl FnOnce(&WorkUnit) -> T) -> Option<T> {
+    // SAFETY: the pointer is set only while `WorkUnit::enter` borrows the work unit on this thread.
     #[allow(unsafe_code)]
     unsafe { CURRENT.get().as_ref() }.map(look)
 }

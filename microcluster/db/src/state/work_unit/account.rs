@@ -1,4 +1,4 @@
-//! Charges an operation's memory and files to its client, and keeps it out of the disk's reserve.
+//! Charges a work unit's memory and files to its client, and keeps it out of the disk's reserve.
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -8,13 +8,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 
 use super::allocator::allocated_bytes;
-use super::{Operation, Stopped, check_running, is_first_run, note_fault, with_current};
+use super::{Stopped, WorkUnit, check_running, is_first_run, note_fault, with_current};
 use crate::state::budgets::Budgets;
 use crate::state::disk::free_space::{DiskSpace, HEADROOM_BYTES, free_bytes};
 use crate::support::client_key::ClientKey;
 use crate::support::memory_budget::{Charge, MemoryBudget};
 
-/// An operation may use this much memory without a charge. Few operations run at the same time, because each needs a
+/// A work unit may use this much memory without a charge. Few work units run at the same time, because each needs a
 /// thread. Most need less, so they take no lock and succeed while the budget is exhausted.
 const FREE_BYTES: i64 = 1 << 20;
 /// A charge grows in steps of this size.
@@ -24,7 +24,7 @@ thread_local! {
     static METER: Cell<Meter> = const { Cell::new(Meter::OFF) };
 }
 
-/// What the operations of one member share.
+/// What the work units of one member share.
 #[derive(Debug)]
 pub struct Quotas {
     pub memory: MemoryBudget,
@@ -35,7 +35,7 @@ pub struct Quotas {
     pub(crate) faults: super::faults::Faults,
 }
 
-/// What one operation uses.
+/// What one work unit uses.
 #[derive(Debug)]
 pub(super) struct Account {
     pub quotas: Arc<Quotas>,
@@ -46,7 +46,7 @@ pub(super) struct Account {
 
 #[derive(Debug, Default)]
 struct HeldMemory {
-    /// What the operation keeps between two runs, such as the pages and the statements of a transaction.
+    /// What the work unit keeps between two runs, such as the pages and the statements of a transaction.
     bytes: i64,
     charge: Option<Charge>,
 }
@@ -54,9 +54,9 @@ struct HeldMemory {
 /// The memory of the current run, in terms of [`allocated_bytes`].
 #[derive(Clone, Copy)]
 struct Meter {
-    /// The value at which the operation holds nothing.
+    /// The value at which the work unit holds nothing.
     zero: i64,
-    /// The value up to which the operation's charge suffices.
+    /// The value up to which the work unit's charge suffices.
     ceiling: i64,
     /// The sum of [`reserve`], by which the other two were lowered.
     reserved: i64,
@@ -96,15 +96,15 @@ impl HeldMemory {
     }
 }
 
-impl Operation {
-    /// Counts memory that the operation keeps until it is over. Its next allocation fails if that exceeds the budget.
+impl WorkUnit {
+    /// Counts memory that the work unit keeps until it is over. Its next allocation fails if that exceeds the budget.
     pub fn keep(&self, bytes: usize) {
         if let Some(account) = &self.account {
             account.memory.lock().bytes += bytes as i64;
         }
     }
 
-    /// Whether the operation could use another `bytes` at the moment.
+    /// Whether the work unit could use another `bytes` at the moment.
     pub fn has_memory_for(&self, bytes: usize) -> bool {
         self.account.as_ref().is_none_or(|account| account.quotas.memory.fits(account.client, bytes))
     }
@@ -118,7 +118,7 @@ impl Operation {
         self.account.as_ref()?.client
     }
 
-    /// Charges `bytes` to the operation's client, for memory that outlives the operation. `None` if they do not fit.
+    /// Charges `bytes` to the work unit's client, for memory that outlives the work unit. `None` if they do not fit.
     pub fn charge(&self, bytes: usize) -> Option<Charge> {
         let account = self.account.as_ref()?;
         let mut charge = account.quotas.memory.charge(account.client);
@@ -148,7 +148,7 @@ impl Drop for Counting<'_> {
     }
 }
 
-/// Whether [`allocated_bytes`] may grow by `bytes`. If not, the operation of this thread is stopped.
+/// Whether [`allocated_bytes`] may grow by `bytes`. If not, the work unit of this thread is stopped.
 #[inline]
 pub(super) fn may_allocate(bytes: i64) -> bool {
     let total = allocated_bytes() + bytes;
@@ -182,7 +182,7 @@ pub(crate) fn reserve(bytes: usize) -> rusqlite::Result<()> {
     check_running()
 }
 
-/// Whether a temporary file with this `charge` may grow to `size`. If not, the operation of this thread is stopped.
+/// Whether a temporary file with this `charge` may grow to `size`. If not, the work unit of this thread is stopped.
 pub(crate) fn may_grow_temp_file(charge: &mut Option<Charge>, size: u64) -> bool {
     let may_grow = |account: &Account| {
         let charge = charge.get_or_insert_with(|| account.quotas.temp_files.charge(account.client));
@@ -208,7 +208,7 @@ pub(crate) fn guarded_dir() -> Option<PathBuf> {
 
 /// Whether a first run may add `bytes` to the disk of `dir`. Only a deletion may use the headroom and the reserve.
 pub(crate) fn may_use_disk(dir: &Path, bytes: u64) -> bool {
-    match with_current(|operation| operation.is_deleting.load(Ordering::Relaxed)).unwrap_or(false) {
+    match with_current(|work_unit| work_unit.is_deleting.load(Ordering::Relaxed)).unwrap_or(false) {
         true => leaves(dir, bytes, DiskSpace::Reserve),
         false => leaves(dir, bytes.saturating_add(HEADROOM_BYTES), DiskSpace::Enough),
     }
@@ -231,16 +231,16 @@ fn leaves(dir: &Path, bytes: u64, least: DiskSpace) -> bool {
     false
 }
 
-/// Notes that the changes of this thread's operation do not fit into SQLite's page cache.
+/// Notes that the changes of this thread's work unit do not fit into SQLite's page cache.
 pub(super) fn note_spill() {
     with_account(|account| account.has_spilled.store(true, Ordering::Relaxed));
 }
 
-/// Whether this thread's operation has made changes that are too large for SQLite's page cache.
+/// Whether this thread's work unit has made changes that are too large for SQLite's page cache.
 pub(crate) fn has_spilled() -> bool {
     with_account(|account| account.has_spilled.load(Ordering::Relaxed)).unwrap_or(false)
 }
 
 pub(super) fn with_account<T>(look: impl FnOnce(&Account) -> T) -> Option<T> {
-    with_current(|operation| operation.account.as_ref().map(look)).flatten()
+    with_current(|work_unit| work_unit.account.as_ref().map(look)).flatten()
 }

@@ -1,4 +1,4 @@
-//! A SQLite VFS over the default one. It reports each failed file access to the operation of its thread, lets `growth`
+//! A SQLite VFS over the default one. It reports each failed file access to the work unit of its thread, lets `growth`
 //! limit the size of files, verifies the pages of a member's state, and keeps every connection from changing that state
 //! after a failed sync. It also starts the write-back of a member's files early.
 

@@ -1,15 +1,15 @@
-//! The reasons for which an operation stops, and the errors that its caller gets.
+//! The reasons for which a work unit stops, and the errors that its caller gets.
 
 use std::ffi::c_int;
 use std::time::Duration;
 
 use rusqlite::ffi;
 
-use super::Operation;
+use super::WorkUnit;
 use crate::entry::{Error, Failure, REQUEST_BYTES_MAX, Shortage};
 use crate::support::memory_budget::OverBudget;
 
-/// Why an operation has to stop.
+/// Why a work unit has to stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stopped {
     Deadline,
@@ -62,7 +62,7 @@ impl Stopped {
     }
 }
 
-impl Operation {
+impl WorkUnit {
     /// The error of `what`, such as "the read", after it was stopped for `reason`.
     pub fn error(&self, what: &'static str, reason: Stopped) -> Error {
         match reason {
@@ -132,5 +132,5 @@ pub(crate) fn explain(error: rusqlite::Error) -> Error {
         Some((ffi::SQLITE_IOERR | ffi::SQLITE_CANTOPEN, code)) => Stopped::Io(code),
         _ => return error.into(),
     };
-    Operation::unlimited().failure(reason).into()
+    WorkUnit::unlimited().failure(reason).into()
 }

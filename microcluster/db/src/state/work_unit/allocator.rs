@@ -21,11 +21,11 @@ use super::{Restore, Stopped, account, note_fault, with_current};
 
 /// Allocations up to this size count as nodes of a syntax tree. Database pages and large values do not.
 const NODE_BYTES_MAX: c_int = 512;
-/// How many bytes of such nodes an operation may add.
+/// How many bytes of such nodes a work unit may add.
 const TREE_BYTES_MAX: isize = 512 << 20;
 /// The clock is read after this many bytes of allocations.
 const BYTES_PER_CHECK: usize = 256 << 10;
-/// How long a stopped operation may still allocate nodes. A running statement is interrupted sooner, and more gently,
+/// How long a stopped work unit may still allocate nodes. A running statement is interrupted sooner, and more gently,
 /// by the progress handler.
 pub(super) const GRACE: Duration = Duration::from_millis(50);
 
@@ -179,9 +179,9 @@ fn may_compile(bytes: c_int) -> bool {
     }
     // Only nodes are rejected. rusqlite panics if it cannot get the text of a column.
     if limits.unchecked_bytes >= BYTES_PER_CHECK && bytes <= NODE_BYTES_MAX {
-        let overdue = with_current(|operation| {
-            operation.check();
-            operation.stopped.get().filter(|(_, since)| since.elapsed() > GRACE).map(|(reason, _)| *reason)
+        let overdue = with_current(|work_unit| {
+            work_unit.check();
+            work_unit.stopped.get().filter(|(_, since)| since.elapsed() > GRACE).map(|(reason, _)| *reason)
         });
         if let Some(reason) = overdue.flatten() {
             LIMITS.set(Limits { unchecked_bytes: BYTES_PER_CHECK, ..LIMITS.get() });
