@@ -67,7 +67,7 @@ pub(crate) use mounted_service::{ServiceUri, for_service, without_path};
 #[cfg(test)]
 pub(crate) use openapi::tests as openapi_rules;
 pub use openapi::{Describe, IntoOperation};
-pub(crate) use openapi::{Operation, Success, Types};
+pub(crate) use openapi::{OpenApiOperation, Success, Types};
 pub(crate) use origin_policy::{ForeignOrigins, HostError, OriginPolicy};
 pub(crate) use rbac::Users;
 pub(crate) use reader_pause::ReaderPause;

@@ -6,7 +6,7 @@
 //! 2. `local`: this member's identity, replica and connections.
 //! 3. `observation`: which peers respond and are trusted.
 //! 4. `hooks`: hook calls across the cluster.
-//! 5. `operations`: joins, removals, roles, upgrades, certificates and users.
+//! 5. `procedures`: joins, removals, roles, upgrades, certificates and users.
 //! 6. `node` creates all components, and `metrics` reads them.
 //!
 //! The exports below are for the rest of the crate. The layers name each other by their full paths.
@@ -16,7 +16,7 @@ mod local;
 mod metrics;
 mod node;
 mod observation;
-mod operations;
+mod procedures;
 mod tables;
 
 pub(crate) use hooks::calls::{Confirmation, HookError, HookRejection, NodeHooks};
@@ -30,30 +30,30 @@ pub(crate) use observation::fan_out;
 pub use observation::liveness::RoleStatus;
 pub(crate) use observation::liveness::{RoleChanges, correct_clock_skew};
 pub(crate) use observation::trust::{Membership, discover_peers, refresh_trust_store, removal_found, was_removed};
-pub(crate) use operations::certificates::{
+pub(crate) use procedures::certificates::{
     InstallError, RenewalError, install_certificates, rotate_member_certificate,
 };
-pub(crate) use operations::events::run_event_log;
-pub(crate) use operations::fleet::{MarkError, RegisterError, TicketError, track_registrations};
-pub(crate) use operations::join::{AdmitError, ConfirmError, JoinerState};
-pub(crate) use operations::leader_preference::{LeaderError, make_leader};
-pub(crate) use operations::member_config::{ConfigError, publish_failure_domain};
-pub(crate) use operations::membership::{
+pub(crate) use procedures::events::run_event_log;
+pub(crate) use procedures::fleet::{MarkError, RegisterError, TicketError, track_registrations};
+pub(crate) use procedures::join::{AdmitError, ConfirmError, JoinerState};
+pub(crate) use procedures::leader_preference::{LeaderError, make_leader};
+pub(crate) use procedures::member_config::{ConfigError, publish_failure_domain};
+pub(crate) use procedures::membership::{
     Candidacy, DUPLICATE, Move, MoveError, Moved, QUEUE_TIMEOUT, Removal, RemoveError, StopIntent, Votes,
     already_running, announce_address, reconcile_membership,
 };
-pub(crate) use operations::recovery_counters::{jump_ahead, record_recovery_counters};
-pub use operations::recovery_members::{MembersError, RaftMember};
-pub(crate) use operations::settings::SettingsError;
-pub(crate) use operations::upgrade::{
+pub(crate) use procedures::recovery_counters::{jump_ahead, record_recovery_counters};
+pub use procedures::recovery_members::{MembersError, RaftMember};
+pub(crate) use procedures::settings::SettingsError;
+pub(crate) use procedures::upgrade::{
     LeaveOutError, Standing, TooOld, WaitsForUpgrade, coordinate_upgrades, maintain_feeds, serves_since,
 };
-pub use operations::users::User;
-pub(crate) use operations::users::{
+pub use procedures::users::User;
+pub(crate) use procedures::users::{
     Credential, FirstAdminCredential, GrantError, GrantTable, ModuleTables, Revoked, SESSION_LIFETIME, TOKEN_PREFIX,
     UserError, includes, refresh_users,
 };
-pub(crate) use operations::vacuum::vacuum_when_due;
-pub(crate) use operations::{certificates, fleet, join, member_config, rebuild, recovery_members};
+pub(crate) use procedures::vacuum::vacuum_when_due;
+pub(crate) use procedures::{certificates, fleet, join, member_config, rebuild, recovery_members};
 pub(crate) use tables::versions::Versions;
 pub(crate) use tables::{departures, members, migrations, request_records, schema, settings, skipped_writes, tokens};

@@ -1,7 +1,7 @@
 //! Cluster events: a history of changes to members, leadership, certificates and the schema.
 //!
 //! Triggers on the system tables (`tables/schema.rs`) write most events, in the transaction that makes the change.
-//! `cluster/operations/events.rs` writes those that do not correspond to a row change.
+//! `cluster/procedures/events.rs` writes those that do not correspond to a row change.
 
 use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};

@@ -12,6 +12,6 @@ mod schemas;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub(crate) use super::route::operation::{Operation, Parameter, Success};
+pub(crate) use super::route::openapi_operation::{OpenApiOperation, Parameter, Success};
 pub(super) use document::document;
 pub use operation::{Describe, IntoOperation, Types};

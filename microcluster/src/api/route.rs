@@ -1,6 +1,6 @@
 //! The route type: path, method, listeners, access rules and handler.
 
-pub(super) mod operation;
+pub(super) mod openapi_operation;
 mod policy;
 
 use std::any::type_name;
@@ -29,7 +29,7 @@ use crate::error::Error;
 use crate::fair_share::ClientKey;
 use crate::runtimes::WatchedHandler;
 use crate::state::State;
-use operation::Operation;
+use openapi_operation::OpenApiOperation;
 pub(crate) use policy::{BODY_MAX, BodyRules, Capacity, Confirmation, OnDisconnect, Placement, Visibility};
 
 /// The kind of a listener.
@@ -286,7 +286,7 @@ pub(crate) struct Route {
     /// How errors are rendered; `None` for the Core API's format.
     pub errors: Option<ErrorForm>,
     /// The description for clients.
-    pub operation: Option<Arc<Operation>>,
+    pub openapi: Option<Arc<OpenApiOperation>>,
 }
 
 /// All listeners of the Core API.
@@ -311,8 +311,8 @@ impl Route {
     }
 
     /// Changes the route's OpenAPI operation, if it has one.
-    pub(super) fn describe(mut self, change: impl FnOnce(&mut Operation)) -> Route {
-        if let Some(operation) = &mut self.operation {
+    pub(super) fn describe(mut self, change: impl FnOnce(&mut OpenApiOperation)) -> Route {
+        if let Some(operation) = &mut self.openapi {
             change(Arc::make_mut(operation));
         }
         self

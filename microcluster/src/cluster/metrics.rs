@@ -6,7 +6,7 @@ use microcluster_client::{DiskStatus, Timestamp};
 use microcluster_db::internal::LockMetrics;
 
 use crate::cluster::node::Node;
-use crate::cluster::operations::certificates::Validity;
+use crate::cluster::procedures::certificates::Validity;
 use crate::cluster::tables::{members, tokens};
 use crate::db::{self, AsInternal, Consistency, Database, DiskSpace, Status};
 use crate::metrics::{Metrics, number};

@@ -16,8 +16,8 @@ use tower::{Service, ServiceExt};
 use super::access::Access;
 use super::layers::Layers;
 use crate::api::{
-    self, BODY_MAX, BodyRules, Capacity, Confirmation, ErrorForm, ListenerKind, OnDisconnect, Operation, Owner, Phase,
-    Placement, Route, Tracking, Visibility, WhileStopping, erase,
+    self, BODY_MAX, BodyRules, Capacity, Confirmation, ErrorForm, ListenerKind, OnDisconnect, OpenApiOperation, Owner,
+    Phase, Placement, Route, Tracking, Visibility, WhileStopping, erase,
 };
 use crate::error::Error;
 use crate::state::State;
@@ -60,7 +60,7 @@ pub struct Action {
     traced: bool,
     timeout: Option<Duration>,
     errors: Option<ErrorForm>,
-    operation: Option<Arc<Operation>>,
+    openapi: Option<Arc<OpenApiOperation>>,
 }
 
 /// A handler, or an [`Action`] with options.
@@ -288,8 +288,8 @@ impl Action {
     }
 
     /// Adds what the description of the API says.
-    pub(super) fn described(self, operation: Operation) -> Action {
-        Action { operation: Some(Arc::new(operation)), ..self }
+    pub(super) fn described(self, operation: OpenApiOperation) -> Action {
+        Action { openapi: Some(Arc::new(operation)), ..self }
     }
 
     pub(super) fn of(takes_raw_body: bool, takes_once: bool, handler: api::Handler) -> Action {
@@ -311,7 +311,7 @@ impl Action {
             traced: true,
             timeout: None,
             errors: None,
-            operation: None,
+            openapi: None,
         }
     }
 
@@ -365,7 +365,7 @@ impl Action {
             watched: None,
             handler: self.gates.around(api::with_tracking(&self.tracking, self.handler.clone()), false),
             errors: self.errors.clone(),
-            operation: self.operation.clone(),
+            openapi: self.openapi.clone(),
         }
     }
 }

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use super::action::{Action, action};
 use super::extract::Query;
 use super::response::Response;
-use crate::api::{Operation, ServerSent, Success, begins_after, stream_events};
+use crate::api::{OpenApiOperation, ServerSent, Success, begins_after, stream_events};
 use crate::changes::FeedChange;
 use crate::error::Error;
 use crate::state::State;
@@ -37,12 +37,12 @@ struct Begin {
 /// ```
 pub fn feed(name: impl Into<String>) -> Action {
     let name = name.into();
-    let operation = Operation {
+    let operation = OpenApiOperation {
         id: format!("{name}_follow"),
         summary: format!("Stream the changes of the feed {name}"),
         query: vec![Begin::json_schema],
         success: Success::Events(|generator| generator.subschema_for::<Change>()),
-        ..Operation::default()
+        ..OpenApiOperation::default()
     };
     let follow = action(move |state: State, headers: HeaderMap, Query(begin): Query<Begin>| {
         let name = name.clone();

@@ -50,7 +50,7 @@ const DATABASE_MODULES: &[&[&str]] = &[
 const API_SERVER_MODULES: &[&[&str]] = &[&["wire"], &["kind"], &["auth"], &["store"], &["verb"], &["server"]];
 
 /// The layers of `cluster`, lowest first.
-const CLUSTER_LAYERS: &[&str] = &["tables", "local", "observation", "hooks", "operations", "node", "metrics"];
+const CLUSTER_LAYERS: &[&str] = &["tables", "local", "observation", "hooks", "procedures", "node", "metrics"];
 
 /// The only imports that close a cycle between siblings, as (directory, user, used). Do not add one.
 const BACK_IMPORTS: &[(&str, &str, &str)] = &[

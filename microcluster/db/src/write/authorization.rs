@@ -20,10 +20,10 @@ pub struct Authorization {
     enclosing: Vec<Arc<Authorization>>,
     request: Option<Weak<dyn Revocable>>,
     denial: OnceLock<Denial>,
-    /// The request is an operation of the cluster as a whole, including its hooks.
-    is_operation: bool,
-    /// An operation of the cluster has made its first write. It finishes, even if it revokes its own caller.
-    is_operation_started: AtomicBool,
+    /// The request is a procedure of the cluster as a whole, including its hooks.
+    is_procedure: bool,
+    /// A procedure of the cluster has made its first write. It finishes, even if it revokes its own caller.
+    is_procedure_started: AtomicBool,
     /// The requirements have held on a state with all writes that were acknowledged before the request.
     is_settled: AtomicBool,
     /// The request is a stream, which the owners of its requirements revoke when those change.
@@ -73,10 +73,10 @@ pub enum Denial {
 }
 
 impl Authorization {
-    /// For a request that a listener has received. Of a cluster operation, nothing is checked after its first write.
-    pub fn new(request: Weak<dyn Revocable>, requirements: Vec<Requirement>, is_operation: bool) -> Arc<Authorization> {
+    /// For a request that a listener has received. Of a cluster procedure, nothing is checked after its first write.
+    pub fn new(request: Weak<dyn Revocable>, requirements: Vec<Requirement>, is_procedure: bool) -> Arc<Authorization> {
         let (request, requirements) = (Some(request), Mutex::new(requirements));
-        Arc::new(Authorization { request, requirements, is_operation, ..Authorization::default() })
+        Arc::new(Authorization { request, requirements, is_procedure, ..Authorization::default() })
     }
 
     /// For work that is a part of all `enclosing` requests. Its own requirements do not affect them.
@@ -190,8 +190,8 @@ impl Authorization {
         self.for_each(scope, &mut |one| match error {
             None | Some(Error::ResultLost | Error::ResultMismatch { .. }) => {
                 one.settle();
-                if one.is_operation || scope == Scope::Core {
-                    one.is_operation_started.store(true, Ordering::Relaxed);
+                if one.is_procedure || scope == Scope::Core {
+                    one.is_procedure_started.store(true, Ordering::Relaxed);
                 }
             }
             Some(Error::OutcomeUnknown { .. }) => {}
@@ -200,7 +200,7 @@ impl Authorization {
     }
 
     fn exempts(&self, scope: Scope) -> bool {
-        (self.is_operation || scope == Scope::Core) && self.is_operation_started.load(Ordering::Relaxed)
+        (self.is_procedure || scope == Scope::Core) && self.is_procedure_started.load(Ordering::Relaxed)
     }
 }
 

@@ -161,7 +161,7 @@ impl<'a> Proxied<'a> {
     async fn admit(&self) -> Result<(Vec<Share>, bool), Failure> {
         let shares = self.node.peers.proxy.shares(self.context.state.budgets().memory.limit());
         if self.is_core() {
-            let pool = if self.context.is_for_leader { &shares.operations } else { &shares.core_streams };
+            let pool = if self.context.is_for_leader { &shares.core_for_leader } else { &shares.core_streams };
             return Ok((self.take(pool, 1).await?, false));
         }
         // 0.1.14 shares one window among uploads, and reserves no connections for Raft, so all senders divide their

@@ -139,7 +139,7 @@ pub(super) async fn status(state: &State, node: &Node) -> Result<DaemonReport> {
     report.failed_hooks = node.known_members.failures.lock().clone();
     report.blocked_hook = node.hooks.runner.blocked();
     if members > 0 {
-        report.operations = node.system_db.read(Consistency::Local, Roster::read).await?.operations();
+        report.operations = node.system_db.read(Consistency::Local, Roster::read).await?.membership_changes();
     }
     report.not_reached_by = node.liveness.not_reached_by();
     report.has_unknown_leader = node.liveness.has_unknown_leader(state.settings().heartbeat_interval);

@@ -11,7 +11,7 @@ use http::{Extensions, HeaderMap, Method, Response, StatusCode, Uri, Version};
 use schemars::{JsonSchema, SchemaGenerator};
 
 use super::operation::{Describe, Types};
-use crate::api::route::operation::Success;
+use crate::api::route::openapi_operation::Success;
 
 pub(super) const BINARY: &str = "application/octet-stream";
 const TEXT: &str = "text/plain";

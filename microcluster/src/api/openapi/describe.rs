@@ -8,11 +8,11 @@ use serde_json::{Map, Value, json};
 use super::axum_types::BINARY;
 use super::schemas::Schemas;
 use crate::api::rbac::Users;
-use crate::api::route::operation::{Operation, Success, Type};
+use crate::api::route::openapi_operation::{OpenApiOperation, Success, Type};
 use crate::api::route::{Access, ListenerKind, Phase, Route, Tracking};
 
 /// Builds the OpenAPI object of an operation.
-pub(super) fn describe(route: &Route, operation: &Operation, id: &str, schemas: &mut Schemas) -> Value {
+pub(super) fn describe(route: &Route, operation: &OpenApiOperation, id: &str, schemas: &mut Schemas) -> Value {
     let mut parameters = parameters(route, operation, schemas);
     let description = format!("{} {} {}", operation.details, over(route), callers(route));
     let responses = responses(route, operation, !parameters.is_empty(), schemas);
@@ -45,7 +45,7 @@ pub(super) fn describe(route: &Route, operation: &Operation, id: &str, schemas: 
     described
 }
 
-fn request_content(route: &Route, operation: &Operation, schemas: &mut Schemas) -> Option<Value> {
+fn request_content(route: &Route, operation: &OpenApiOperation, schemas: &mut Schemas) -> Option<Value> {
     if let Some(body) = operation.body {
         return Some(json!({ "application/json": { "schema": schemas.request(body) } }));
     }
@@ -59,7 +59,12 @@ fn binary() -> Value {
 }
 
 /// A response for every status.
-fn responses(route: &Route, operation: &Operation, has_parameters: bool, schemas: &mut Schemas) -> Map<String, Value> {
+fn responses(
+    route: &Route,
+    operation: &OpenApiOperation,
+    has_parameters: bool,
+    schemas: &mut Schemas,
+) -> Map<String, Value> {
     let error = |description: &str| match route.errors {
         Some(_) => json!({ "description": description }),
         None => {
@@ -93,7 +98,7 @@ pub(super) fn method_name(route: &Route) -> String {
 }
 
 /// The parameters in the path and in the query, except `target`.
-fn parameters(route: &Route, operation: &Operation, schemas: &mut Schemas) -> Vec<Value> {
+fn parameters(route: &Route, operation: &OpenApiOperation, schemas: &mut Schemas) -> Vec<Value> {
     let in_path = route.path.split(['{', '}']).skip(1).step_by(2).map(|name| {
         let schema = match name {
             "name" if route.is_core() => json!({ "$ref": "#/components/schemas/Name" }),
@@ -135,7 +140,7 @@ fn fields_as_parameters(query: Type, schemas: &mut Schemas) -> Vec<Value> {
     parameters
 }
 
-fn success(operation: &Operation, schemas: &mut Schemas) -> Value {
+fn success(operation: &OpenApiOperation, schemas: &mut Schemas) -> Value {
     let (description, media_type, content) = match operation.success {
         Success::Any => return json!({ "description": "Done." }),
         Success::Enveloped(metadata) => {
@@ -194,7 +199,7 @@ fn outcome_headers() -> Value {
 }
 
 /// The errors that follow from the route, and the operation's own.
-fn errors(route: &Route, operation: &Operation, has_parameters: bool) -> BTreeMap<u16, Vec<String>> {
+fn errors(route: &Route, operation: &OpenApiOperation, has_parameters: bool) -> BTreeMap<u16, Vec<String>> {
     let mut errors: BTreeMap<u16, Vec<String>> = BTreeMap::new();
     let mut add = |code, reason: &str| errors.entry(code).or_default().push(reason.to_owned());
     if operation.body.is_some() {

@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use super::describe::{describe, method_name};
 use super::schemas::{Schemas, unused, warn_of_numbered};
 use crate::api::route::Route;
-use crate::api::route::operation::Operation;
+use crate::api::route::openapi_operation::OpenApiOperation;
 
 /// The version of the Core API, which is in its paths.
 const API_VERSION: &str = "1.0";
@@ -30,7 +30,7 @@ pub(in crate::api) fn document(core: &[Route], chapters: &[(&str, &str)], applic
         // The description refers to these types by their names.
         schemas.response(SchemaGenerator::subschema_for::<(Name, Fingerprint)>);
         for route in routes {
-            let Some(operation) = &route.operation else { continue };
+            let Some(operation) = &route.openapi else { continue };
             let id = unused(&id_of(route, operation), |id| ids.contains(id));
             // OpenAPI has no syntax for a wildcard that matches the rest of a path.
             let path = route.path.replace("{*", "{");
@@ -41,8 +41,7 @@ pub(in crate::api) fn document(core: &[Route], chapters: &[(&str, &str)], applic
         all_schemas.extend(envelopes());
     }
     warn_of_numbered(&all_schemas);
-    let servers: BTreeSet<&str> =
-        application.iter().filter_map(|route| Some(&*route.operation.as_ref()?.tag)).collect();
+    let servers: BTreeSet<&str> = application.iter().filter_map(|route| Some(&*route.openapi.as_ref()?.tag)).collect();
     let tags = chapters.iter().copied();
     let tags = tags.chain(servers.into_iter().map(|server| (server, "Operations of the application.")));
     let tags: Vec<Value> = tags.map(|(name, about)| json!({ "name": name, "description": about })).collect();
@@ -81,7 +80,7 @@ fn envelopes() -> [(String, Value); 2] {
     ]
 }
 
-fn id_of(route: &Route, operation: &Operation) -> String {
+fn id_of(route: &Route, operation: &OpenApiOperation) -> String {
     if !operation.id.is_empty() {
         return operation.id.clone();
     }

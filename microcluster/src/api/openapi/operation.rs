@@ -7,7 +7,7 @@ use schemars::{JsonSchema, SchemaGenerator, json_schema};
 use crate::api::caller::{Caller, ClientAddress, ClientCertificates, Notification};
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::{Body, BothBodies, Flags, PathName};
-use crate::api::route::operation::{Operation, Success};
+use crate::api::route::openapi_operation::{OpenApiOperation, Success};
 use crate::api::route::{Handler, erase, takes_raw_body};
 use crate::api::tracking::{Once, takes_once};
 use crate::state::State;
@@ -31,14 +31,14 @@ pub trait Describe {
 
 /// The description collected from a handler's types.
 #[derive(Debug, Default)]
-pub struct Types(pub(crate) Operation);
+pub struct Types(pub(crate) OpenApiOperation);
 
 /// A handler with its description.
 pub struct Described {
     pub(crate) takes_raw_body: bool,
     pub(crate) takes_once: bool,
     pub(crate) handler: Handler,
-    pub(crate) operation: Operation,
+    pub(crate) operation: OpenApiOperation,
 }
 
 /// A handler whose types [can be described](Describe).
@@ -73,7 +73,7 @@ macro_rules! handlers {
                 $($part::describe_request(&mut types);)*
                 Fut::Output::describe_response(&mut types);
                 let Types(types) = types;
-                let operation = Operation { id: name::<F>(), summary, ..types };
+                let operation = OpenApiOperation { id: name::<F>(), summary, ..types };
                 let (takes_raw_body, takes_once) = (takes_raw_body(&self), takes_once(&self));
                 Described { takes_raw_body, takes_once, handler: erase(self), operation }
             }

@@ -10,7 +10,7 @@ use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value};
 
 use super::portable::make_portable;
-use crate::api::route::operation::Type;
+use crate::api::route::openapi_operation::Type;
 
 /// The temporary prefixes of references between schemas, until the schemas have their final names.
 const REQUESTS: &str = "/new/requests";

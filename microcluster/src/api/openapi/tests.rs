@@ -26,7 +26,7 @@ fn every_route_for_clients_is_described_and_nothing_else() {
         let is_for_clients = !route.path.starts_with("/core/internal") || route.path == "/core/internal/sql";
         let id = document["paths"][&*route.path][method_name(&route)]["operationId"].as_str();
         assert_eq!(id.is_some(), is_for_clients, "{}", route.path);
-        assert_eq!(id, route.operation.as_ref().map(|operation| &*operation.id), "a handler's name is used once");
+        assert_eq!(id, route.openapi.as_ref().map(|operation| &*operation.id), "a handler's name is used once");
     }
 }
 

@@ -28,7 +28,7 @@ pub(crate) struct Description {
 
 impl Description {
     pub fn new(routes: &[Route]) -> Description {
-        let described = routes.iter().filter(|route| route.operation.is_some());
+        let described = routes.iter().filter(|route| route.openapi.is_some());
         Description { routes: described.cloned().collect(), document: OnceLock::new() }
     }
 

@@ -23,7 +23,7 @@ pub(crate) async fn routes_list(Extension(context): Extension<RequestContext>) -
         // Any other caller of this route is a member, or uses the control socket.
         _ => true,
     };
-    let documented = table().into_iter().filter(|route| route.operation.is_some());
+    let documented = table().into_iter().filter(|route| route.openapi.is_some());
     let routes = documented.filter(is_permitted).filter_map(|route| Some(format!("{} {}", route.method?, route.path)));
     Ok(ApiResponse(routes.collect()))
 }

@@ -19,7 +19,7 @@ macro_rules! methods {
         /// Like [`Route::new`], for a route that appears in the OpenAPI description.
         pub(super) fn $name<M>(path: &'static str, summary: &str, handler: impl IntoOperation<M>) -> Route {
             let described = handler.into_operation(summary.to_owned());
-            Route { operation: Some(Arc::new(described.operation)), ..usual(Method::$method, path, described.handler) }
+            Route { openapi: Some(Arc::new(described.operation)), ..usual(Method::$method, path, described.handler) }
         }
     )*};
 }
@@ -59,7 +59,7 @@ fn usual(method: Method, path: &'static str, handler: Handler) -> Route {
         handler,
         watched: None,
         errors: None,
-        operation: None,
+        openapi: None,
     }
 }
 

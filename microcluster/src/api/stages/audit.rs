@@ -76,7 +76,7 @@ pub(super) fn audit(Exchange { route, context, request, .. }: &Exchange<'_>) -> 
     let log = context.state.audit()?.clone();
     let caller = context.caller();
     // The documented routes below that prefix run SQL for clients, which may have a member's certificate.
-    let is_internal = route.path.starts_with(BETWEEN_MEMBERS) && route.operation.is_none();
+    let is_internal = route.path.starts_with(BETWEEN_MEMBERS) && route.openapi.is_none();
     let is_between_members = is_internal && matches!(caller, Caller::Member(_));
     if is_between_members || request.headers().contains_key(PASSED_ON) {
         return None;
@@ -141,7 +141,7 @@ impl Drop for Audited {
 /// The query with its `?`, reduced to the parameters that a core route declares. A client may have put a token into any
 /// other, and an application may have secrets in its own.
 fn known_query(route: &Route, query: &str) -> String {
-    let Some(operation) = route.operation.as_ref().filter(|_| route.is_core()) else { return String::new() };
+    let Some(operation) = route.openapi.as_ref().filter(|_| route.is_core()) else { return String::new() };
     let is_known = |name: &str| name == "target" || operation.parameters.iter().any(|parameter| parameter.name == name);
     let known = QueryString(query).select(is_known).join("&");
     if known.is_empty() { known } else { format!("?{known}") }

@@ -61,7 +61,7 @@ pub(crate) struct Destination {
 #[derive(Debug)]
 pub(crate) struct ProxyShares {
     /// Core requests for the leader, such as joins.
-    pub operations: FairShare,
+    pub core_for_leader: FairShare,
     /// Core requests for a target.
     pub core_streams: FairShare,
     pub streams: FairShare,
@@ -95,7 +95,7 @@ impl ProxyPool {
             let files = getrlimit(Resource::Nofile).current.and_then(|files| usize::try_from(files).ok());
             let connections = (files.unwrap_or(usize::MAX) / 8).min(memory_budget / (128 << 10)).min(8192);
             ProxyShares {
-                operations: FairShare::new(STREAMS_MIN),
+                core_for_leader: FairShare::new(STREAMS_MIN),
                 core_streams: FairShare::new(STREAMS_MIN),
                 streams: FairShare::new((memory_budget / 4 / FURTHER.window as usize).max(STREAMS_MIN)),
                 dedicated: FairShare::new(connections),

@@ -57,13 +57,13 @@ impl Roster {
     }
 
     /// The joins, rebuilds and removals in progress. Each string completes "The member is …".
-    pub fn operations(&self) -> BTreeMap<Name, String> {
-        let operation = |row: &MemberRow| match row.role {
+    pub fn membership_changes(&self) -> BTreeMap<Name, String> {
+        let change = |row: &MemberRow| match row.role {
             role if role == RowRole::Leaving || self.is_reserved(row) => Some("being removed"),
             RowRole::Rebuilding => Some("being rebuilt"),
             role => (role == RowRole::Pending || self.unfinished.contains(&row.id)).then_some("joining"),
         };
-        self.rows.iter().filter_map(|row| Some((row.identity.name.clone(), operation(row)?.to_owned()))).collect()
+        self.rows.iter().filter_map(|row| Some((row.identity.name.clone(), change(row)?.to_owned()))).collect()
     }
 
     /// The members other than `row` that remain whatever the outcome of the joins and removals in progress.

@@ -1,5 +1,5 @@
 //! Confirms a request's access at the points where its own reads and writes do not: before the handler, before a
-//! cluster operation, and for responses and streams whose data comes from memory.
+//! cluster procedure, and for responses and streams whose data comes from memory.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -1,0 +1,36 @@
+//! Fleet provisioning: machines that register with a ticket, and the labels and voter eligibility that
+//! operators set.
+
+pub mod filter;
+mod labels_and_voting;
+pub mod registrations;
+mod tickets;
+
+use std::sync::Arc;
+
+pub(crate) use self::labels_and_voting::MarkError;
+use self::registrations::Polls;
+pub(crate) use self::registrations::{RegisterError, track_registrations};
+pub(crate) use self::tickets::TicketError;
+use crate::cluster::local::LocalMember;
+use crate::cluster::procedures::join::tokens::JoinTokens;
+use crate::db::Database;
+use crate::tls::TicketKey;
+
+/// Manages tickets, the machines that register with them, and the labels of members.
+pub(crate) struct Fleet {
+    local: Arc<LocalMember>,
+    system_db: Database,
+    tokens: Arc<JoinTokens>,
+    /// The machines that wait for their approval, while this member leads.
+    heard: Polls,
+    /// The certificate that machines with a ticket see on the cluster address.
+    pub ticket_key: TicketKey,
+}
+
+impl Fleet {
+    pub fn new(local: Arc<LocalMember>, tokens: Arc<JoinTokens>) -> Fleet {
+        let system_db = local.system_db.clone();
+        Fleet { local, system_db, tokens, heard: Polls::default(), ticket_key: TicketKey::default() }
+    }
+}
