@@ -112,7 +112,7 @@ mod yaml;
 pub mod yaml;
 
 use microcluster_db::internal::support::{
-    aligned_timers, backoff, bulk_io, mistakes, state_files, supervisor, tasks, test_breakpoints,
+    aligned_timers, bulk_io, mistakes, state_files, supervisor, tasks, test_breakpoints, tick_backoff,
 };
 
 // L1

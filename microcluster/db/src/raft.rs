@@ -33,10 +33,10 @@ pub(crate) mod network;
 mod openraft_facade;
 mod options;
 mod read_index;
+mod reconfiguration_lock;
 mod role;
 mod speed;
 mod status;
-mod turn;
 pub(crate) mod version_floor;
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 #![allow(missing_docs)]
 
 pub mod aligned_timers;
-pub mod backoff;
 pub mod blocking_names;
 pub mod bulk_io;
 pub mod client_key;
@@ -26,4 +25,5 @@ pub mod state_files;
 pub mod supervisor;
 pub mod tasks;
 pub mod test_breakpoints;
+pub mod tick_backoff;
 pub(crate) mod worker;

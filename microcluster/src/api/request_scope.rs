@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use super::auth::revocation::Revocation;
 use super::context::RequestContext;
-use super::slots::Admitted;
+use super::slots::RequestSlot;
 use crate::db::{Authorization, Requester};
 use crate::fair_share::ClientKey;
 use crate::memory_budget::{Bound, RequestMemory};
@@ -30,7 +30,7 @@ pub(crate) struct RequestScope {
 #[derive(Clone, Default)]
 pub(super) struct Grant {
     /// Streams and WebSockets do not keep it.
-    pub slot: Option<Arc<Mutex<Admitted>>>,
+    pub slot: Option<Arc<Mutex<RequestSlot>>>,
     pub revocation: Option<Revocation>,
 }
 

@@ -25,26 +25,26 @@ pub(crate) enum Admission {
 }
 
 /// What a running request holds. Dropping it frees the slots.
-pub(crate) enum Admitted {
+pub(crate) enum RequestSlot {
     Unlimited,
     Share(Share),
     Token(#[expect(dead_code, reason = "held until the request ends")] OwnedSemaphorePermit),
 }
 
-impl Admitted {
+impl RequestSlot {
     /// The client in whose queue the request's slow reads wait.
     pub fn client(&self) -> Option<ClientKey> {
         match self {
-            Admitted::Share(share) => Some(share.client),
-            Admitted::Unlimited | Admitted::Token(_) => None,
+            RequestSlot::Share(share) => Some(share.client),
+            RequestSlot::Unlimited | RequestSlot::Token(_) => None,
         }
     }
 
     /// Counts the slot against another client. `false` if that client could not have taken it.
     pub(super) fn transfer(&mut self, client: ClientKey) -> bool {
         match self {
-            Admitted::Share(share) => share.transfer(client),
-            Admitted::Unlimited | Admitted::Token(_) => true,
+            RequestSlot::Share(share) => share.transfer(client),
+            RequestSlot::Unlimited | RequestSlot::Token(_) => true,
         }
     }
 }

@@ -34,8 +34,8 @@ pub(super) async fn respond(mut exchange: Exchange<'_>) -> Response {
     let stages = async {
         let authenticated = authenticate(&mut exchange).await;
         audited = audit(&exchange);
-        let mut turn = admit(&mut exchange).await?;
-        let access = authorize(&mut exchange, authenticated, &mut turn).await?;
+        let mut permit = admit(&mut exchange).await?;
+        let access = authorize(&mut exchange, authenticated, &mut permit).await?;
         let (mut call, held) = limit(&mut exchange, &access).await?;
         let listed = list_forwarded_client(&exchange, &call);
         let work = Box::pin(async move {

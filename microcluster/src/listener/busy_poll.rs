@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 use tokio::task;
 use tokio::time::{self, Instant};
 
-use crate::backoff::Backoff;
+use crate::tick_backoff::TickBackoff;
 
 /// How long one poll takes. Within this time a client on the same machine wakes up and sends its next request.
 const WINDOW: Duration = Duration::from_micros(100);
@@ -41,7 +41,7 @@ struct RequestCounts {
     /// The value of `begun` at the last response.
     known: AtomicU64,
     /// Decides how often to poll.
-    backoff: Mutex<Backoff>,
+    backoff: Mutex<TickBackoff>,
     /// Starts a poll.
     responded: Notify,
 }

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::support::backoff::Backoff;
 use crate::support::precise_timer::PreciseTimer;
+use crate::support::tick_backoff::TickBackoff;
 
 /// The wait continues while requests arrive at least this often on average.
 const GAP: Duration = Duration::from_micros(150);
@@ -29,14 +29,20 @@ pub(crate) struct GroupCommit {
     sent: Instant,
     /// When it completed.
     done: Instant,
-    backoff: Backoff,
+    backoff: TickBackoff,
     timer: PreciseTimer,
 }
 
 impl GroupCommit {
     pub fn new() -> GroupCommit {
         let now = Instant::now();
-        GroupCommit { expected: 0, sent: now, done: now, backoff: Backoff::default(), timer: PreciseTimer::default() }
+        GroupCommit {
+            expected: 0,
+            sent: now,
+            done: now,
+            backoff: TickBackoff::default(),
+            timer: PreciseTimer::default(),
+        }
     }
 
     /// The waiting requests were sent at this time.

@@ -87,7 +87,7 @@ impl Consensus {
             return Ok(leader);
         }
         // Lets a short transaction commit first, and keeps new ones from starting.
-        let _turn = timeout(self.timeouts.write_lock(), self.turn.lock()).await;
+        let _reconfiguration = timeout(self.timeouts.write_lock(), self.reconfiguration.lock()).await;
         // Until the end, even if this future is dropped before.
         let _unresponsive = Paused::begin(&self.raft, &self.leadership.transferring);
         let mut changes = self.status_watch.clone();

@@ -126,12 +126,12 @@ impl Consensus {
     /// Retries a change until openraft is ready for it. It makes one at a time, and joiners come at any time.
     async fn when_free<T, F: Future<Output = Changed<T>>>(&self, change: impl Fn() -> F) -> Changed<T> {
         loop {
-            let mut turn = self.turn.lock().await;
+            let mut handover = self.reconfiguration.lock().await;
             // Stays set if this future is dropped.
-            let was_pending = std::mem::replace(&mut turn.has_pending_entry, true);
+            let was_pending = std::mem::replace(&mut handover.has_pending_entry, true);
             let changed = change().await;
-            turn.has_pending_entry = was_pending;
-            drop(turn);
+            handover.has_pending_entry = was_pending;
+            drop(handover);
             match changed {
                 Err(RaftError::APIError(error)) if is_too_early(&error) => tokio::time::sleep(CHANGE_PAUSE).await,
                 changed => return changed,

@@ -23,9 +23,9 @@ use super::network::{
     Backlog, NetworkFactory, OpenCall, OpenCalls, PeerConnector, Peers, RecoveryGeneration, Reply, SnapshotTransfers,
 };
 use super::read_index::{Quorum, ReadIndex};
+use super::reconfiguration_lock::ReconfigurationLock;
 use super::speed::CommitDelay;
 use super::status::{self, Status};
-use super::turn::Turn;
 use super::{AppendRequest, Raft, SYNC_MAX, log_compaction};
 use crate::entry::{Command, Error, LogId, NodeId, Peer, Snapshot, TypeConfig, Vote};
 use crate::log::LogStore;
@@ -55,7 +55,7 @@ pub(crate) struct Consensus {
     pub status_watch: watch::Receiver<Status>,
     /// Held while a member has the write lock. Membership changes and leadership transfers queue for it, because
     /// they would roll that member's transaction back.
-    pub turn: Turn,
+    pub reconfiguration: ReconfigurationLock,
     pub timings: Timings,
     pub timeouts: Arc<Timeouts>,
     pub(super) raft: Raft,
@@ -184,7 +184,7 @@ impl Consensus {
             read_index,
             group_apply: GroupApply::default(),
             status_watch,
-            turn: Turn::default(),
+            reconfiguration: ReconfigurationLock::default(),
             commit_delay: CommitDelay::default(),
             raft,
             backlog: Backlog::new(timings.heartbeat),

@@ -92,7 +92,7 @@ impl Sequencer {
                 self.queue.charge(&usage);
                 Ok(LockReply::Done)
             }
-            LockCall::Renew { lease } => self.queue.renew(lease, self.consensus.turn.is_wanted()),
+            LockCall::Renew { lease } => self.queue.renew(lease, self.consensus.reconfiguration.is_wanted()),
             LockCall::Release { lease } => {
                 self.queue.take_lease(lease).map(|_| LockReply::Done).ok_or(SubmitError::Conflict)
             }

@@ -71,11 +71,11 @@ pub(crate) const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// }
 /// ```
 #[derive(Clone)]
-pub struct Revocation(Arc<Admitted>);
+pub struct Revocation(Arc<GrantedAccess>);
 
 /// What a request was admitted with. `writes` and `over` are created on first use, because many requests never need
 /// them.
-struct Admitted {
+struct GrantedAccess {
     state: State,
     tasks: Tasks,
     credential: Option<Arc<Credential>>,
@@ -106,14 +106,14 @@ impl Revocation {
     /// A task polls the condition until the request, its response and all clones of this value are dropped, so the
     /// condition must not hold a clone.
     pub fn revoke_when(&self, condition: impl Future<Output = ()> + Send + 'static) {
-        let (admitted, over, tasks) = (Arc::downgrade(&self.0), self.0.over().clone(), self.0.tasks.clone());
+        let (granted, over, tasks) = (Arc::downgrade(&self.0), self.0.over().clone(), self.0.tasks.clone());
         self.0.tasks.spawn("revocation", async move {
             tokio::select! {
                 biased;
                 () = over.cancelled() => {}
                 () = tasks.stopping() => {}
-                () = condition => if let Some(admitted) = admitted.upgrade() {
-                    admitted.revoke(End::Forbidden);
+                () = condition => if let Some(granted) = granted.upgrade() {
+                    granted.revoke(End::Forbidden);
                 },
             }
         });
@@ -179,10 +179,10 @@ impl Revocation {
         }
         let (state, tasks) = (context.state.clone(), context.tasks.clone());
         let (guarded, is_uninterrupted) = (GuardedWork::of(context), route.on_disconnect == OnDisconnect::Complete);
-        Revocation(Arc::new_cyclic(|admitted: &Weak<Admitted>| {
-            let authorization = Authorization::new(admitted.clone(), requirements, is_uninterrupted);
+        Revocation(Arc::new_cyclic(|granted: &Weak<GrantedAccess>| {
+            let authorization = Authorization::new(granted.clone(), requirements, is_uninterrupted);
             let (writes, sql, end, over) = Default::default();
-            Admitted {
+            GrantedAccess {
                 state,
                 tasks,
                 credential,
@@ -274,21 +274,21 @@ impl Revocation {
 
     /// Waits for the revocation, and returns its cause.
     pub(crate) async fn ended(&self) -> End {
-        let admitted = &*self.0;
-        let credential = OptionFuture::from(admitted.credential.as_ref().map(|credential| credential.ended()));
+        let granted = &*self.0;
+        let credential = OptionFuture::from(granted.credential.as_ref().map(|credential| credential.ended()));
         let end = tokio::select! {
             biased;
-            () = admitted.over().cancelled() => End::Forbidden,
+            () = granted.over().cancelled() => End::Forbidden,
             Some(()) = credential => End::Revoked,
-            Some(()) = OptionFuture::from(admitted.expires_at.map(tokio::time::sleep_until)) => End::Revoked,
-            Some(()) = admitted.member_removed() => End::Removed,
-            Some(never) = admitted.yield_to_revocations() => match never {},
+            Some(()) = OptionFuture::from(granted.expires_at.map(tokio::time::sleep_until)) => End::Revoked,
+            Some(()) = granted.member_removed() => End::Removed,
+            Some(never) = granted.yield_to_revocations() => match never {},
         };
-        admitted.revoke(end)
+        granted.revoke(end)
     }
 }
 
-impl Admitted {
+impl GrantedAccess {
     fn writes(&self) -> &Arc<RevocableWrites> {
         self.writes.get_or_init(Arc::default)
     }
@@ -347,7 +347,7 @@ impl Admitted {
     }
 }
 
-impl Drop for Admitted {
+impl Drop for GrantedAccess {
     fn drop(&mut self) {
         if let Some(over) = self.over.get() {
             over.cancel();
@@ -369,7 +369,7 @@ impl fmt::Debug for Revocation {
     }
 }
 
-impl Revocable for Admitted {
+impl Revocable for GrantedAccess {
     fn deny(&self, denial: Denial) {
         self.revoke(denial.into());
     }

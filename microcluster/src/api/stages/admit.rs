@@ -10,18 +10,20 @@ use crate::error::Error;
 use crate::state::LifecycleError;
 
 /// One of the few concurrent requests of an unauthenticated connection. Empty on other connections.
-pub(super) struct Turn(pub Option<OwnedSemaphorePermit>);
+pub(super) struct ConnectionPermit(pub Option<OwnedSemaphorePermit>);
 
-pub(super) async fn admit(Exchange { route, context, request, .. }: &mut Exchange<'_>) -> Result<Turn, Error> {
+pub(super) async fn admit(
+    Exchange { route, context, request, .. }: &mut Exchange<'_>,
+) -> Result<ConnectionPermit, Error> {
     if let Some(origins) = &context.origins {
         origins.check(request)?;
     }
     let is_reserved = is_reserved(route, &context.state, &context.connection);
-    let turn = Turn(if is_reserved { None } else { on_connection(context).await? });
+    let permit = ConnectionPermit(if is_reserved { None } else { on_connection(context).await? });
     let is_stopped = route.stop == WhileStopping::Rejected && context.state.stopping().is_cancelled();
     // A stopping leader still serves forwarded requests, because there is no other leader yet.
     if is_stopped && !(route.placement.is_leader() && is_forwarded(request)) {
         return Err(LifecycleError::ShuttingDown.into());
     }
-    Ok(turn)
+    Ok(permit)
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use microcluster_client::Fingerprint;
 use microcluster_client::internal::CallScope;
 
-use super::admit::Turn;
+use super::admit::ConnectionPermit;
 use super::authenticate::Authenticated;
 use super::exchange::Exchange;
 use crate::api::auth::access_checks::{check, is_on_socket, repeat_check};
@@ -39,7 +39,7 @@ impl Authorized {
 pub(super) async fn authorize(
     exchange: &mut Exchange<'_>,
     Authenticated { failure, recheck, mut acceptance }: Authenticated,
-    turn: &mut Turn,
+    permit: &mut ConnectionPermit,
 ) -> Result<Authorized, Error> {
     if let Err(error) = apply_rule(exchange, failure).await {
         // A browser sends its preflight without credentials.
@@ -48,8 +48,8 @@ pub(super) async fn authorize(
     let Exchange { route, context, request, .. } = exchange;
     if context.accepted.is_some() && !is_forwarded(request) {
         acceptance = Some(context.connection.user.accept());
-        turn.0.take();
-        turn.0 = on_connection(context).await?;
+        permit.0.take();
+        permit.0 = on_connection(context).await?;
     }
     let forwarded_user = match (&context.user, &context.caller) {
         (None, Some(Caller::User(_))) => {

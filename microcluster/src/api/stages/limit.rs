@@ -18,7 +18,7 @@ use crate::api::limits::body_limits;
 use crate::api::limits::memory_metering::Metered;
 use crate::api::request_scope::{Grant, RequestScope};
 use crate::api::route::{Access, Capacity};
-use crate::api::slots::Admitted;
+use crate::api::slots::RequestSlot;
 use crate::db::Requester;
 use crate::error::Error;
 
@@ -31,11 +31,11 @@ pub(super) struct Allotment {
 pub(super) async fn limit(exchange: &mut Exchange<'_>, access: &Authorized) -> Result<(Call, Allotment), Error> {
     limit_body(exchange, access)?;
     let slot = match exchange.route.access {
-        Access::Token => Admitted::Token(Box::pin(token_slot(exchange)).await?),
+        Access::Token => RequestSlot::Token(Box::pin(token_slot(exchange)).await?),
         _ if exchange.route.capacity == Capacity::Shared => {
-            Admitted::Share(request_slot(exchange.context, client_key(exchange.context))?)
+            RequestSlot::Share(request_slot(exchange.context, client_key(exchange.context))?)
         }
-        _ => Admitted::Unlimited,
+        _ => RequestSlot::Unlimited,
     };
     let Exchange { route, context, request, .. } = exchange;
     let key = slot.client();

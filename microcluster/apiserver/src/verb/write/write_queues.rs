@@ -30,14 +30,14 @@ pub(crate) struct WriteQueues(Mutex<HashMap<Key, Queue>>);
 
 #[derive(Debug, Default)]
 struct Queue {
-    turn: Arc<AsyncMutex<Turns>>,
+    turn: Arc<AsyncMutex<Handover>>,
     /// How many writes wait or have the turn.
     length: usize,
 }
 
 /// What one holder of the turn passes on to the next.
 #[derive(Debug, Default)]
-struct Turns {
+struct Handover {
     count: u32,
     last_attempt: Duration,
 }
@@ -50,8 +50,8 @@ pub(super) struct Ticket<'a> {
 }
 
 enum TicketState {
-    Waiting(BoxFuture<'static, OwnedMutexGuard<Turns>>),
-    Holding(OwnedMutexGuard<Turns>),
+    Waiting(BoxFuture<'static, OwnedMutexGuard<Handover>>),
+    Holding(OwnedMutexGuard<Handover>),
 }
 
 impl WriteQueues {

@@ -38,7 +38,7 @@ const CLIENT_THREADS_MIN: usize = 4;
 const BUSY_CLIENTS: usize = 4;
 
 /// A place among the threads of one client, and one among those of all.
-type Turn = [OwnedSemaphorePermit; 2];
+type ReadPermits = [OwnedSemaphorePermit; 2];
 
 pub(crate) struct ReadScheduler {
     started: Instant,
@@ -97,11 +97,11 @@ impl ReadScheduler {
         read: impl FnOnce(&WorkUnit) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         let runtime = Handle::current();
-        let run = move |turn: Option<Turn>| async move {
+        let run = move |permits: Option<ReadPermits>| async move {
             let listing = start();
             let _cancel = CancelOnDrop::new(&listing.work_unit);
             let read = move || {
-                let (_turn, listing) = (turn, listing);
+                let (_permits, listing) = (permits, listing);
                 read(&listing.work_unit)
             };
             tasks::caught_on(&runtime, read).await.unwrap_or_else(|panic| resume_unwind(panic))
@@ -114,7 +114,7 @@ impl ReadScheduler {
         // A waiting caller would be given its turn even while it does not poll.
         let queued = own_tasks.run(async move {
             let busy = |_| Error::Busy { detail: "too many slow reads are waiting on this member" };
-            run(tokio::time::timeout(timeout, turn(queues)).await.map_err(busy)?).await
+            run(tokio::time::timeout(timeout, acquire_permits(queues)).await.map_err(busy)?).await
         });
         queued.await.unwrap_or(Err(Error::ShuttingDown))
     }
@@ -134,7 +134,7 @@ impl ReadScheduler {
 }
 
 /// A client has only a few reads in the shared queue, so clients take turns there. The semaphores are never closed.
-async fn turn([of_client, of_all]: [Arc<Semaphore>; 2]) -> Option<Turn> {
+async fn acquire_permits([of_client, of_all]: [Arc<Semaphore>; 2]) -> Option<ReadPermits> {
     Some([of_client.acquire_owned().await.ok()?, of_all.acquire_owned().await.ok()?])
 }
 

@@ -145,11 +145,11 @@ impl SequencerTask {
     /// Grants the lock to a member, and logs its transactions.
     async fn serve_member(&mut self, term: u64, member: Member) -> Option<()> {
         let Sequencer { consensus, queue, shared, .. } = self.sequencer.clone();
-        let mut turn = self.wait(Awaiting::Raft, consensus.turn.lock()).await?;
-        if turn.has_pending_entry {
+        let mut handover = self.wait(Awaiting::Raft, consensus.reconfiguration.lock()).await?;
+        if handover.has_pending_entry {
             self.settled_term = None;
             self.settle().await.filter(|settled| *settled == term)?;
-            turn.has_pending_entry = false;
+            handover.has_pending_entry = false;
         }
         // A flush and its retry can be waiting.
         let (id, (groups, mut committed)) = (rand::random(), mpsc::channel(2));

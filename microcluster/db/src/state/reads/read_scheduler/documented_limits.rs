@@ -7,9 +7,9 @@ use super::*;
 #[test]
 fn slow_reads_have_four_slots_per_core_and_a_client_gets_a_quarter() {
     let scheduler = ReadScheduler::default();
-    let take_all = |client: usize| -> Vec<Turn> {
+    let take_all = |client: usize| -> Vec<ReadPermits> {
         let queues = [scheduler.queue_of(ClientKey::of(client)), Arc::clone(&scheduler.threads)];
-        std::iter::from_fn(|| turn(queues.clone()).now_or_never().flatten()).collect()
+        std::iter::from_fn(|| acquire_permits(queues.clone()).now_or_never().flatten()).collect()
     };
     let held = [0, 1, 2, 3, 4].map(take_all);
     let quarter = (4 * std::thread::available_parallelism().unwrap().get()).max(16) / 4;

@@ -5,20 +5,20 @@ const PAUSE_MAX: u32 = 64;
 
 /// Decides at each occasion whether to try: always while tries are useful, after doubling pauses while they are not.
 #[derive(Debug)]
-pub struct Backoff {
+pub struct TickBackoff {
     /// Occasions to skip before the next try.
     pause: u32,
     /// Occasions to skip after the next useless try.
     next: u32,
 }
 
-impl Default for Backoff {
-    fn default() -> Backoff {
-        Backoff { pause: 0, next: 1 }
+impl Default for TickBackoff {
+    fn default() -> TickBackoff {
+        TickBackoff { pause: 0, next: 1 }
     }
 }
 
-impl Backoff {
+impl TickBackoff {
     /// Whether to attempt the work on this tick.
     pub fn is_time(&mut self) -> bool {
         let is_time = self.pause == 0;
@@ -29,7 +29,7 @@ impl Backoff {
     /// Records the result of an attempt.
     pub fn note(&mut self, was_useful: bool) {
         if was_useful {
-            *self = Backoff::default();
+            *self = TickBackoff::default();
         } else {
             self.pause = self.next;
             self.next = (self.next * 2).min(PAUSE_MAX);
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     /// Counts the tries in so many occasions, all with the same result.
-    fn tries(backoff: &mut Backoff, occasions: u32, was_useful: bool) -> u32 {
+    fn tries(backoff: &mut TickBackoff, occasions: u32, was_useful: bool) -> u32 {
         let mut tries = 0;
         for _ in 0..occasions {
             if backoff.is_time() {
@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn pauses_double_while_tries_are_useless() {
-        let mut backoff = Backoff::default();
+        let mut backoff = TickBackoff::default();
         assert_eq!(tries(&mut backoff, 100, true), 100);
         // After pauses of 1, 2, 4 … 32.
         assert_eq!(tries(&mut backoff, 70, false), 7);

@@ -6,7 +6,7 @@ use tokio::sync::{Mutex, MutexGuard};
 
 /// A mutex that knows whether a task is waiting for it.
 #[derive(Default)]
-pub(crate) struct Turn {
+pub(crate) struct ReconfigurationLock {
     mutex: Mutex<Handover>,
     /// Each waiting task holds a clone.
     waiting: Arc<()>,
@@ -19,7 +19,7 @@ pub(crate) struct Handover {
     pub has_pending_entry: bool,
 }
 
-impl Turn {
+impl ReconfigurationLock {
     pub async fn lock(&self) -> MutexGuard<'_, Handover> {
         let _waiting = Arc::clone(&self.waiting);
         self.mutex.lock().await
