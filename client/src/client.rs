@@ -25,7 +25,7 @@ mod users;
 mod backup;
 mod certificates;
 mod fleet;
-mod repair;
+mod reset_and_address;
 mod servers;
 mod upgrade;
 

@@ -25,7 +25,7 @@ mod operations;
 mod probe;
 mod progress;
 mod registrations;
-mod repair;
+mod reset_and_address;
 mod servers;
 mod settings;
 mod sql;
@@ -65,7 +65,7 @@ pub use operations::{OperationList, OperationRecord, OperationState, RunningRequ
 pub use probe::{DiskStatus, MemberProbe, ProbeResult};
 pub use progress::StepProgress;
 pub use registrations::{Approval, RegistrationRecord, RegistrationState};
-pub use repair::{AddressRequest, HostRequest, ResetRequest};
+pub use reset_and_address::{AddressRequest, HostRequest, ResetRequest};
 pub use servers::{CertificateKind, CertificateMismatch, ServerReport};
 pub use settings::{ClusterSettings, ClusterSettingsUpdate};
 pub use sql::{Consistency, SqlBatch, SqlDump, SqlRequest, SqlResult, SqlResultType, SqlResults, SqlStatement};

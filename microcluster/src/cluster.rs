@@ -1,4 +1,4 @@
-//! A member's view of its cluster and the operations on it: member rows, Raft membership and trust.
+//! A member's view of its cluster and the procedures on it: member rows, Raft membership and trust.
 //!
 //! Each layer uses only those before it. `doc/membership-design.md` describes the protocols.
 //!

@@ -9,7 +9,7 @@ mod archive;
 mod error;
 mod import;
 mod missing_files;
-mod offline_repair;
+mod reset_and_address;
 mod salvage;
 mod sole_member;
 mod staging;
@@ -35,8 +35,8 @@ use staging::Staging;
 pub use error::RecoverError;
 pub(crate) use import::{ImportError, take};
 pub(crate) use missing_files::{RegenerateError, regenerate_missing_files};
-pub use offline_repair::{Forgotten, Readdressed};
-pub(crate) use offline_repair::{readdress, reset};
+pub use reset_and_address::{Forgotten, Readdressed};
+pub(crate) use reset_and_address::{readdress, reset};
 pub(crate) use salvage::{inspect_database, salvage_database, way_out};
 pub(crate) use sole_member::skip_at_start;
 pub(crate) use staging::finish;
@@ -121,7 +121,7 @@ impl PreparedRecovery {
     /// Locks the state directory, copies its database, and applies the whole log to the copy. Blocks.
     pub(crate) fn new(path: &Path, skip: &[LogEntries]) -> Result<PreparedRecovery, RecoverError> {
         member_config(path)?;
-        offline_repair::check_owner(path)?;
+        reset_and_address::check_owner(path)?;
         Self::of(StateDir::open(path)?, skip)
     }
 

@@ -21,7 +21,7 @@ pub(super) mod metrics;
 pub(super) mod operations;
 pub(super) mod rebuild;
 pub(super) mod registrations;
-pub(super) mod repair;
+pub(super) mod reset_and_address;
 pub(super) mod sql;
 pub(super) mod sql_grants;
 pub(super) mod tickets;

@@ -24,12 +24,12 @@ pub(super) fn check_phase(route: &Route, context: &RequestContext) -> Result<(),
     let node = match route.phase {
         Phase::Always => None,
         Phase::Joining => Some(context.state.joined_node()),
-        Phase::Member | Phase::Repair | Phase::Current => Some(context.state.node()),
+        Phase::Member | Phase::CurrentOrFailedUpgrade | Phase::Current => Some(context.state.node()),
     };
     match node {
         Some(Err(LifecycleError::ShuttingDown)) if route.stop == WhileStopping::Allowed => {}
         Some(Ok(node)) if route.phase == Phase::Current => node.upgrades.check_serving()?,
-        Some(Ok(node)) if route.phase == Phase::Repair => match node.upgrades.check_serving() {
+        Some(Ok(node)) if route.phase == Phase::CurrentOrFailedUpgrade => match node.upgrades.check_serving() {
             Err(waits) if waits.error.is_none() || !node.system_db.internal().has_version(Level::FLOOR) => {
                 return Err(waits.into());
             }

@@ -141,7 +141,7 @@ pub(crate) enum Phase {
     /// Member, even while it waits for an upgrade of the cluster.
     Member,
     /// As [`Phase::Current`], and also while an upgrade fails, because the request can fix the cause.
-    Repair,
+    CurrentOrFailedUpgrade,
     /// Member whose database has the schema that the application needs.
     Current,
 }

@@ -5,7 +5,7 @@ mod selection;
 mod table;
 #[cfg(test)]
 mod tests;
-mod trigger_repair;
+mod trigger_plan;
 mod triggers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,7 +27,7 @@ use crate::error::Error;
 use crate::mistakes::warn_once;
 use schema_index::SchemaIndex;
 use selection::{Selection, SelectionError};
-use trigger_repair::{FeedError, check_tables, plan};
+use trigger_plan::{FeedError, check_tables, plan};
 
 /// The most bytes of a feed's name.
 const NAME_BYTES_MAX: usize = 40;
@@ -120,7 +120,7 @@ impl<S: Into<String>> From<Vec<S>> for Feed {
 /// ```
 #[must_use]
 pub fn feed_table(feed: &str) -> String {
-    trigger_repair::changes_table(feed)
+    trigger_plan::changes_table(feed)
 }
 
 /// A [`Change`] in a feed. One copy is shared by all subscribers.
@@ -351,7 +351,7 @@ impl Feeds {
         let feeds: Vec<_> = self.0.iter().map(|(name, feed)| (name.clone(), feed.tables.clone())).collect();
         move |connection| {
             let names: Vec<&str> = feeds.iter().map(|(name, _)| &**name).collect();
-            let ended = trigger_repair::end_others(connection, &names, schema)?;
+            let ended = trigger_plan::end_others(connection, &names, schema)?;
             let index = SchemaIndex::read(connection)?;
             let plans = feeds.iter().map(|(name, tables)| plan(&index, name, tables, schema));
             Ok(plans.chain([Ok(ended)]).filter_map(Result::transpose).collect())

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use microcluster_client::Timestamp;
 
-use super::offline_repair::hold_member;
+use super::reset_and_address::hold_member;
 use super::{PreparedRecovery, RecoverError, member_config};
 use crate::cluster::members;
 use crate::cluster::recovery_members::listed;

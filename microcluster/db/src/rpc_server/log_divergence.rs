@@ -28,7 +28,7 @@ const RESPONSE_DELAY: Duration = Duration::from_millis(50);
      database.damaged",
     .local.index, .local.leader_id.term, .leaders.index, .leaders.leader_id.term
 )]
-pub(crate) struct Divergence {
+pub(crate) struct LogDivergence {
     local: LogId,
     leaders: LogId,
 }
@@ -38,7 +38,7 @@ pub(crate) struct Divergence {
 enum Compared {
     /// The leader's log has all entries that are committed here.
     Same,
-    Different(Divergence),
+    Different(LogDivergence),
     /// This log id does not show it. A later message of the leader will.
     Unknown,
 }
@@ -48,7 +48,7 @@ impl Service {
     ///
     /// # Errors
     /// If the logs differ. Then Raft must not get the entries, and this member is rebuilt.
-    pub(super) async fn agree_on_entries(&self, request: &AppendRequest) -> Result<(), Divergence> {
+    pub(super) async fn agree_on_entries(&self, request: &AppendRequest) -> Result<(), LogDivergence> {
         self.agree(request.vote, |committed| telling(request, committed.index)).await
     }
 
@@ -56,12 +56,12 @@ impl Service {
     ///
     /// # Errors
     /// As [`Service::agree_on_entries`].
-    pub(super) async fn agree_on_snapshot(&self, vote: Vote, last: Option<LogId>) -> Result<(), Divergence> {
+    pub(super) async fn agree_on_snapshot(&self, vote: Vote, last: Option<LogId>) -> Result<(), LogDivergence> {
         self.agree(vote, |_| last).await
     }
 
     /// `leaders` gets the last committed log id here, and returns the log id of the leader to compare.
-    async fn agree(&self, vote: Vote, leaders: impl FnOnce(LogId) -> Option<LogId>) -> Result<(), Divergence> {
+    async fn agree(&self, vote: Vote, leaders: impl FnOnce(LogId) -> Option<LogId>) -> Result<(), LogDivergence> {
         if *self.consensus.leadership.agreed.borrow() == Some(vote) {
             return Ok(());
         }
@@ -82,7 +82,7 @@ impl Service {
                 if self.shared.condemnation.borrow().is_none() {
                     let last = committed.unwrap_or(differs.local);
                     let detail = format!("up to log entry {} of term {}", last.index, last.leader_id.term);
-                    if let Err(error) = condemnation::note_divergence(&self.dir, &detail) {
+                    if let Err(error) = condemnation::note_log_divergence(&self.dir, &detail) {
                         tracing::error!(%error, "cannot record that this member's log has diverged");
                     }
                     self.condemn(&differs.to_string());
@@ -109,9 +109,9 @@ fn compare(committed: LogId, leaders: LogId, local: Option<LogId>) -> Compared {
         Some(local) if local == leaders && leaders.index >= committed.index => Compared::Same,
         // Both logs agree up to here, but the later committed entries are still to be compared.
         Some(local) if local == leaders => Compared::Unknown,
-        Some(local) if is_committed => Compared::Different(Divergence { local, leaders }),
+        Some(local) if is_committed => Compared::Different(LogDivergence { local, leaders }),
         // Log ids grow within a log, so the leader's cannot come before the last committed one here.
-        None if is_committed && leaders > committed => Compared::Different(Divergence { local: committed, leaders }),
+        None if is_committed && leaders > committed => Compared::Different(LogDivergence { local: committed, leaders }),
         // Raft replaces uncommitted entries, and asks for missing ones.
         _ => Compared::Unknown,
     }
@@ -178,7 +178,7 @@ mod tests {
             // The log no longer has this entry.
             (Some((3, 2)), &[], (2, 20), (3, 2)),
         ] {
-            let differs = Divergence { local: id(local), leaders: id(leaders) };
+            let differs = LogDivergence { local: id(local), leaders: id(leaders) };
             assert_eq!(compared(previous, sent), Compared::Different(differs), "{previous:?}, {sent:?}");
         }
     }

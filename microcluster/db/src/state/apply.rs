@@ -19,7 +19,7 @@ use rusqlite::Connection;
 
 use super::divergence::Divergence;
 use super::error::ApplyError;
-use super::execution::determinism::repair_checks;
+use super::execution::determinism::add_clock_to_checks;
 use super::execution::executor::{Executor, RESET, RESET_TABLE};
 use super::execution::replay::Rules;
 use super::execution::written_tables::Written;
@@ -387,7 +387,7 @@ impl Applier {
             self.deferred_keys = DeferredKeys::of(self.executor.engine())?;
             // An upgrade of the cluster changes the schema, too.
             self.needs_reopening = !self.executor.set_rules(Rules::of(self.executor.engine())?)?;
-            if self.needs_reopening && repair_checks(self.executor.engine())? {
+            if self.needs_reopening && add_clock_to_checks(self.executor.engine())? {
                 self.executor.make_all_reload_schema()?;
             }
         }

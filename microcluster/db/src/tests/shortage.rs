@@ -44,7 +44,7 @@ async fn a_leader_that_cannot_apply_gives_way_and_catches_up() {
     let mut watch = short.watch(["t"]);
     on_file(&cluster, leader, BLOCK);
     other.execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
-    until_needs(&short, Some(Need::Repair)).await;
+    until_needs(&short, Some(Need::EndOfFault)).await;
     assert_ne!(cluster.leader().await, leader);
     other.execute("INSERT INTO t VALUES (2)", ()).await.unwrap();
     assert!(matches!(short.execute("INSERT INTO t VALUES (3)", ()).await, Err(Error::Busy { .. })));

@@ -1,7 +1,7 @@
-//! Control socket routes: bootstrap, join, shutdown and repair.
+//! Control socket routes: bootstrap, join, shutdown, reset and address change.
 
 use super::row::post;
-use crate::api::handlers::{control, repair};
+use crate::api::handlers::{control, reset_and_address};
 use crate::api::limits::body_limits::CONTROL_BODY_MAX;
 use crate::api::route::{Phase, Route};
 
@@ -59,7 +59,7 @@ pub(super) fn routes() -> Vec<Route> {
             .details("The daemon shuts down gracefully. It responds once it has passed its vote on or kept it.")
             .fails(409, "A quorum is required, and would not remain. The daemon keeps running.")
             .fails(504, "The daemon stops, but it is unknown whether a quorum remains."),
-        post("/core/control/reset", "Reset the daemon's cluster state", repair::daemon_reset)
+        post("/core/control/reset", "Reset the daemon's cluster state", reset_and_address::daemon_reset)
             .on_socket()
             .phase(Phase::Always)
             .body_max(CONTROL_BODY_MAX)
@@ -72,7 +72,7 @@ pub(super) fn routes() -> Vec<Route> {
                 "The daemon is a member of a working cluster and `force` is not set, or a join or rebuild is in \
                  progress.",
             ),
-        post("/core/control/address", "Change the member's cluster address", repair::address_set)
+        post("/core/control/address", "Change the member's cluster address", reset_and_address::address_set)
             .on_socket()
             .body_max(CONTROL_BODY_MAX)
             .details(

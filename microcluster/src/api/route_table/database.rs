@@ -139,7 +139,7 @@ pub(super) fn routes() -> Vec<Route> {
             .with_secrets()
             .on_socket()
             .bounded()
-            .phase(Phase::Repair)
+            .phase(Phase::CurrentOrFailedUpgrade)
             .details("Equivalent to `GET /core/internal/sql`, for clients of the Go daemon.")
             .flag("schema", "`1` or `true`: dump only the schema.")
             .returns(Success::of::<SqlDump>())
@@ -148,7 +148,7 @@ pub(super) fn routes() -> Vec<Route> {
             .keyed_sql()
             .on_socket()
             .bounded()
-            .phase(Phase::Repair)
+            .phase(Phase::CurrentOrFailedUpgrade)
             .body_max(SQL_BODY_MAX)
             .untraced()
             .details(
@@ -162,7 +162,7 @@ pub(super) fn routes() -> Vec<Route> {
             .with_secrets()
             .bounded()
             .sql_users()
-            .phase(Phase::Repair)
+            .phase(Phase::CurrentOrFailedUpgrade)
             .details(
                 "Returns statements that recreate the database in a new `sqlite3` file or in another cluster. A user \
                  who is not an admin gets only the tables that they may read.",
@@ -186,7 +186,7 @@ pub(super) fn routes() -> Vec<Route> {
             .target()
             .bounded()
             .sql_users()
-            .phase(Phase::Repair)
+            .phase(Phase::CurrentOrFailedUpgrade)
             .body_max(SQL_BODY_MAX)
             .typed_body()
             .attached()
@@ -211,7 +211,7 @@ pub(super) fn routes() -> Vec<Route> {
             .bounded()
             .sql_users()
             .target()
-            .phase(Phase::Repair)
+            .phase(Phase::CurrentOrFailedUpgrade)
             .body_max(SQL_BODY_MAX)
             .attached()
             .untraced(),

@@ -3,7 +3,7 @@
 use http::Method;
 
 use crate::api::handlers::{
-    certificates, cluster, database, internal, operations, rebuild, registrations, repair, users,
+    certificates, cluster, database, internal, operations, rebuild, registrations, reset_and_address, users,
 };
 use crate::api::limits::body_limits::CONTROL_BODY_MAX;
 use crate::api::route::{Access, Phase, Route, TLS};
@@ -16,7 +16,7 @@ pub(super) fn routes() -> Vec<Route> {
         with_token(Route::new(Method::POST, "/core/internal/cluster/{name}/confirm", cluster::joiner_confirm)).on(TLS),
         with_token(Route::new(Method::POST, "/core/internal/cluster/{name}/drop", cluster::joiner_drop)).on(TLS),
         Route::new(Method::POST, "/core/internal/cluster/{name}/rebuild", rebuild::member_readmit).on(TLS),
-        Route::new(Method::PUT, "/core/internal/cluster/{name}/address", repair::member_moved)
+        Route::new(Method::PUT, "/core/internal/cluster/{name}/address", reset_and_address::member_moved)
             .on(TLS)
             .body_max(CONTROL_BODY_MAX),
         Route::new(Method::PUT, "/core/internal/cluster/{name}", cluster::member_reset).on(TLS),

@@ -9,7 +9,7 @@ use rusqlite::Connection;
 
 use super::schema_index::SchemaIndex;
 use super::table::TableError;
-use super::trigger_repair::{self, FeedError, check_tables, end_others};
+use super::trigger_plan::{self, FeedError, check_tables, end_others};
 use super::{Feed, Feeds};
 use crate::fuzz::cases;
 
@@ -31,7 +31,7 @@ const TABLES: [&str; 10] = [
 ];
 
 fn plan(db: &Connection, feed: &str, tables: &[String], schema: u64) -> Result<Option<String>, FeedError> {
-    trigger_repair::plan(&SchemaIndex::read(db).unwrap(), feed, tables, schema)
+    trigger_plan::plan(&SchemaIndex::read(db).unwrap(), feed, tables, schema)
 }
 
 fn followed(schema: &str) -> Connection {

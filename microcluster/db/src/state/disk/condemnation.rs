@@ -16,7 +16,7 @@ const MARKER: &str = state_files::CONDEMNED;
 const PARDONABLE: &str = state_files::CONDEMNED_FOR_DAMAGE;
 
 /// A file in the folder of a database that has applied entries which the leader lacks. It describes them.
-pub const DIVERGENCE_NOTE: &str = state_files::DIVERGED;
+pub const LOG_DIVERGENCE_NOTE: &str = state_files::DIVERGED;
 
 /// The ends of a member's log and of its state.
 pub(crate) struct Standing {
@@ -79,8 +79,8 @@ pub(crate) fn pardon(dir: &Path) -> io::Result<()> {
 }
 
 /// Leaves a note for the member that replaces this database. The caller syncs `dir`, by condemning the database.
-pub(crate) fn note_divergence(dir: &Path, detail: &str) -> io::Result<()> {
-    let path = dir.join(DIVERGENCE_NOTE);
+pub(crate) fn note_log_divergence(dir: &Path, detail: &str) -> io::Result<()> {
+    let path = dir.join(LOG_DIVERGENCE_NOTE);
     fs::write(&path, detail)?;
     files::sync(&path)
 }

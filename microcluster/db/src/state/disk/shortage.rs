@@ -35,7 +35,7 @@ pub enum Need {
     DiskSpace,
     Memory,
     /// The end of an I/O error, or of any other failure that leaves the state intact.
-    Repair,
+    EndOfFault,
 }
 
 /// Why this member applies no entries at the moment.
@@ -59,15 +59,15 @@ impl Need {
                 return Some(match error.sqlite_extended_error_code() {
                     Some(ffi::SQLITE_FULL | ffi::SQLITE_IOERR_SHMSIZE) => Need::DiskSpace,
                     Some(ffi::SQLITE_NOMEM | ffi::SQLITE_IOERR_NOMEM) => Need::Memory,
-                    _ => Need::Repair,
+                    _ => Need::EndOfFault,
                 });
             }
             let of_file = error.downcast_ref::<io::Error>();
             match of_file.map(io::Error::kind) {
                 Some(io::ErrorKind::StorageFull) => Some(Need::DiskSpace),
-                Some(io::ErrorKind::QuotaExceeded) => Some(Need::Repair),
+                Some(io::ErrorKind::QuotaExceeded) => Some(Need::EndOfFault),
                 Some(io::ErrorKind::OutOfMemory) => Some(Need::Memory),
-                _ => (of_file.is_some_and(is_transient) || error.is::<Panicked>()).then_some(Need::Repair),
+                _ => (of_file.is_some_and(is_transient) || error.is::<Panicked>()).then_some(Need::EndOfFault),
             }
         })
     }
@@ -78,7 +78,7 @@ impl Shortage {
     pub fn rejection(&self) -> Error {
         match self.need {
             Need::DiskSpace => Error::NoRoom { message: format!("this member cannot apply a committed write: {self}") },
-            Need::Memory | Need::Repair => {
+            Need::Memory | Need::EndOfFault => {
                 Error::Busy { detail: "this member cannot apply a committed write (`microctl status` says why)" }
             }
         }
@@ -94,7 +94,7 @@ impl fmt::Display for Shortage {
             }
             (Need::DiskSpace, None) => f.write_str("it needs more disk space; free some space, or enlarge the disk"),
             (Need::Memory, _) => f.write_str("it needs more memory; free some, or raise the daemon's memory limit"),
-            (Need::Repair, _) => write!(f, "{}; check its disk and its log", self.cause),
+            (Need::EndOfFault, _) => write!(f, "{}; check its disk and its log", self.cause),
         }
     }
 }
@@ -151,7 +151,7 @@ impl Retry<'_> {
 
     /// A corrupt member waits too. Raft would stop otherwise, and the others may need its vote to rebuild it.
     fn need_of(&self, error: &(dyn StdError + 'static)) -> Option<Need> {
-        Need::of(error).or((means_corruption(error) && self.corruption.is_known()).then_some(Need::Repair))
+        Need::of(error).or((means_corruption(error) && self.corruption.is_known()).then_some(Need::EndOfFault))
     }
 
     fn publish(&self, shortage: &Shortage) {

@@ -44,7 +44,7 @@ use super::replay::{Rules, date_functions};
 use crate::entry::{PATTERN_BYTES_MAX, Seed, VALUE_BYTES_MAX};
 use random::Random;
 
-pub(crate) use check_constraints::{repair_checks, with_clock_in_checks};
+pub(crate) use check_constraints::{add_clock_to_checks, with_clock_in_checks};
 pub use declarations::{Arities, Declaration, Declarations};
 pub(crate) use hazard_detection::Hazard;
 pub(in crate::state) use hazard_detection::{LARGE_ROWID, Suspects, check_rowids};

@@ -14,8 +14,8 @@ use super::{go_daemon, integrity, warnings};
 use crate::entry::{Statement, Value, is_corruption};
 use crate::sql::identifier;
 use crate::state::dump::{columns, rowid_name};
+use crate::state::execution::determinism::add_clock_to_checks;
 use crate::state::execution::determinism::allow_list::TABLE_MODULES;
-use crate::state::execution::determinism::repair_checks;
 use crate::state::execution::executor::rejected_key;
 use crate::state::execution::replay::Rules;
 use crate::state::state_file::set_journal_mode;
@@ -165,7 +165,7 @@ fn has_largest_rowid(connection: &Connection, table: &str) -> rusqlite::Result<b
 /// could be renamed otherwise.
 fn normalise_definitions(connection: &Connection) -> rusqlite::Result<()> {
     let transaction = connection.unchecked_transaction()?;
-    repair_checks(&transaction)?;
+    add_clock_to_checks(&transaction)?;
     // Renaming any column makes SQLite fix the quotes in the whole schema. With a writable schema, it skips the
     // definitions that it cannot resolve. Views and triggers may keep their double quotes.
     let others = "SELECT rowid, sql FROM sqlite_schema WHERE type IN ('view', 'trigger')";

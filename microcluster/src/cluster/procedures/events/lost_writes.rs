@@ -8,7 +8,7 @@ use std::time::Duration;
 use microcluster_client::{ClusterEvent, EventKind};
 
 use crate::cluster::procedures::events::Events;
-use crate::db::{self, Consistency, DIVERGENCE_NOTE};
+use crate::db::{self, Consistency, LOG_DIVERGENCE_NOTE};
 use crate::events::{self, TABLE};
 use crate::state_dir::{read_file, remove_file};
 use crate::supervisor::Task;
@@ -30,7 +30,7 @@ impl Events {
 
     /// Records the note of this member's previous database as an event, if there is one. Idempotent.
     pub(super) async fn record_divergence(&self, task: &Task) {
-        let path = self.local.dir.corrupt_database().join(DIVERGENCE_NOTE);
+        let path = self.local.dir.corrupt_database().join(LOG_DIVERGENCE_NOTE);
         let note = path.clone();
         let Ok(Ok(Some(detail))) = blocking("divergence note", move || read_file(&note)).await else { return };
         while task.note(self.add(EventKind::MemberDiverged, &detail).await).is_none() {

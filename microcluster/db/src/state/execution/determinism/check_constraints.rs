@@ -104,7 +104,7 @@ fn edits_in_call(name: &str, arguments: &[Token<'_>]) -> Vec<(usize, usize, &'st
 }
 
 /// Does the same for the tables that exist, in the transaction of the caller. Returns whether the schema has changed.
-pub(crate) fn repair_checks(connection: &Connection) -> Result<bool> {
+pub(crate) fn add_clock_to_checks(connection: &Connection) -> Result<bool> {
     let mut tables =
         connection.prepare("SELECT rowid, sql FROM sqlite_schema WHERE type = 'table' AND sql LIKE '%check%'")?;
     let definitions = tables.query_map((), |row| Ok((row.get(0)?, row.get(1)?)))?;

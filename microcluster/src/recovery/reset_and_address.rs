@@ -1,4 +1,4 @@
-//! Offline repairs to the state directory of a stopped daemon: reset and address change.
+//! Offline changes to the state directory of a stopped daemon: reset and address change.
 
 use std::net::TcpStream;
 use std::os::unix::fs::MetadataExt;

@@ -1,4 +1,4 @@
-//! Repair handlers: reset a daemon's cluster state, and change a member's address.
+//! Handlers that reset a daemon's cluster state, and change a member's address.
 
 use axum::Extension;
 use microcluster_client::{Empty, HostRequest, ResetRequest};
