@@ -138,8 +138,8 @@ impl Client {
         }
     }
 
-    /// A copy whose current member other requests do not change.
-    pub(super) fn with_own_turn(&self) -> Client {
+    /// A copy with its own cursor in the list of members, so that other requests do not change its current member.
+    pub(super) fn with_own_cursor(&self) -> Client {
         let own = |it: &Servers| Servers { all: it.all.clone(), current: it.current.load(Ordering::Relaxed).into() };
         Client { servers: self.servers.as_deref().map(own).map(Arc::new), ..self.clone() }
     }
@@ -151,7 +151,7 @@ impl Client {
     }
 
     /// Continues with the member that has responded to `copy`.
-    pub(super) fn adopt_turn(&self, copy: &Client) {
+    pub(super) fn adopt_cursor(&self, copy: &Client) {
         if let (Some(own), Some(copy)) = (&self.servers, &copy.servers) {
             own.current.store(copy.current.load(Ordering::Relaxed), Ordering::Relaxed);
         }

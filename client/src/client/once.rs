@@ -121,7 +121,7 @@ impl OnceRequest {
             let key = self.key.clone().or_else(random_key).ok_or_else(|| invalid("cannot generate a random key"))?;
             let header = HeaderValue::try_from(&key).map_err(|_| invalid("the key has control characters"))?;
             let client =
-                self.client.with_own_turn().header(KEY, header).header(REQUIRE_KEY, HeaderValue::from_static("1"));
+                self.client.with_own_cursor().header(KEY, header).header(REQUIRE_KEY, HeaderValue::from_static("1"));
             let (started_at, mut backoff, mut may_have_run) = (Instant::now(), BACKOFF, false);
             let deadline = self.deadline_on(path);
             let left = || deadline.saturating_sub(started_at.elapsed());
@@ -129,7 +129,7 @@ impl OnceRequest {
                 let attempt = client.within_timeout(attempt(&client, method.clone(), path, body.clone()));
                 let error = match timeout(left(), attempt).await {
                     Ok(Ok(response)) => {
-                        self.client.adopt_turn(&client);
+                        self.client.adopt_cursor(&client);
                         return Ok(response);
                     }
                     Ok(Err(error)) => error,
