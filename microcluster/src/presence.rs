@@ -74,6 +74,7 @@ where
     })
 }
 
+/// # Presence
 impl State {
     /// Returns one of the application's presence groups.
     #[must_use]

@@ -132,6 +132,7 @@ impl Health {
     }
 }
 
+/// # Health checks
 impl State {
     /// Returns the name of each `/readyz` check, with the reason if it fails. Use this to respond to load balancers in
     /// a custom format. The results are cached for up to a second.

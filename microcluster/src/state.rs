@@ -162,7 +162,10 @@ impl State {
         state.set_lifecycle(Lifecycle::Uninitialised);
         state
     }
+}
 
+/// # Identity
+impl State {
     /// The member's name; `None` before initialisation.
     #[must_use]
     pub fn name(&self) -> Option<Name> {
@@ -205,7 +208,10 @@ impl State {
     pub fn version(&self) -> &str {
         &self.settings().version
     }
+}
 
+/// # Cancellation
+impl State {
     /// Completes when work that uses this state should stop: on daemon shutdown, when a hook's timeout expires, or when
     /// a job has to move to another member.
     ///
@@ -232,7 +238,10 @@ impl State {
         }
         self.1.as_ref().map_or(&self.0.stopping, |call| &call.cancelled).child_token()
     }
+}
 
+/// # Database and change feeds
+impl State {
     /// The replicated database. To keep a handle beyond a request, hook or job, use [`State::lazy_database`].
     ///
     /// # Errors
@@ -283,7 +292,10 @@ impl State {
         }
         Ok(feed.follow(&node.app_db, after).await?)
     }
+}
 
+/// # Other members
+impl State {
     /// Returns a source of clients for the cluster members. Also works while this member is waiting for an upgrade.
     ///
     /// # Errors
@@ -300,7 +312,10 @@ impl State {
     pub async fn members(&self) -> Result<Vec<MemberReport>, Error> {
         Ok(self.node()?.liveness.members().await?)
     }
+}
 
+/// # Users
+impl State {
     /// Looks up the user with this bearer token on this member only. Returns `None` if the token is unknown, revoked or
     /// expired. A newly created token may not have replicated yet; [`State::find_user_of_token`] also checks with the
     /// cluster.
@@ -343,7 +358,10 @@ impl State {
         let user = issuers.verify(token, node.now()).await?;
         Ok(user.map(|user| Arc::new(Credential::issued(user, token, node.now()))))
     }
+}
 
+/// # Shared values
+impl State {
     /// Returns the value of this type that the application passed to [`crate::Builder::shared`].
     #[must_use]
     pub fn shared<T: Send + Sync + 'static>(&self) -> Option<Arc<T>> {
@@ -355,7 +373,10 @@ impl State {
     pub fn parts<T: Send + Sync + 'static>(&self) -> Vec<Arc<T>> {
         self.components().application_values.parts().into_iter().map(|(_, part)| part).collect()
     }
+}
 
+/// # Metrics, files and servers
+impl State {
     /// The metrics registry, which lives as long as the daemon.
     #[must_use]
     pub fn metrics(&self) -> &Metrics {
@@ -379,7 +400,10 @@ impl State {
         servers.extend(moved.into_iter().map(|(name, server)| (name, server.address)));
         servers
     }
+}
 
+/// # Certificates
+impl State {
     /// Returns the members that this one trusts, including itself, with their certificates, sorted by name. Empty
     /// before initialisation.
     ///
@@ -409,7 +433,10 @@ impl State {
     pub fn server_certificate_pem(&self) -> String {
         self.server_certificate().current().certificate.pem
     }
+}
 
+/// # Audit log
+impl State {
     /// Whether the daemon has an audit log: see [`Builder::audit_log`](crate::Builder::audit_log).
     #[must_use]
     pub fn has_audit_log(&self) -> bool {
@@ -424,7 +451,9 @@ impl State {
             log.write(line);
         }
     }
+}
 
+impl State {
     /// The path prefixes of the APIs.
     pub(crate) fn roots(&self) -> &BTreeSet<String> {
         &self.0.roots

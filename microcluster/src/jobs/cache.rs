@@ -41,6 +41,7 @@ where
     Job::new(name, JobKind::Cache(kind), work).watching(tables)
 }
 
+/// # Caches
 impl State {
     /// Returns the value of the [cache](crate::Builder::cache) of this type.
     ///

@@ -31,6 +31,7 @@ pub(crate) struct RunRequest {
     started_at: Instant,
 }
 
+/// # Waiting for member jobs
 impl State {
     /// Waits until every member has run a [member job](crate::Builder::member_job) that sees all writes that were
     /// acknowledged before the call. Returns the result of each member, including this one, sorted by name.

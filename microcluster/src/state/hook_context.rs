@@ -12,6 +12,7 @@ use crate::error::Error;
 /// Keeps the Core API on the control socket and the lazy databases open until it is dropped.
 pub(crate) struct OpenForHook(State);
 
+/// # Within hooks
 impl State {
     /// The member that has left. Set only in `post_remove` on the remaining members, with
     /// [`Builder::reconcile_hooks`](crate::Builder::reconcile_hooks), once all members run version 0.1.13 or later.

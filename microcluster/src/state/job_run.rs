@@ -32,6 +32,7 @@ pub(crate) struct JobRun {
     pub loaded: Mutex<Option<LoadedValue>>,
 }
 
+/// # Within jobs
 impl State {
     /// In a job, the outcome of its previous run on this member. Elsewhere, [`PreviousRun::Unknown`].
     ///

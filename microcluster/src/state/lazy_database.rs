@@ -91,6 +91,7 @@ impl DaemonSlot {
     }
 }
 
+/// # Long-lived database handles
 impl State {
     /// Returns a database handle that can be kept for the daemon's whole life. The handle from a job's state can write
     /// only while this member runs the jobs.

@@ -5,6 +5,7 @@ use crate::cluster::Node;
 use crate::db::Level;
 use crate::error::Error;
 
+/// # Versions
 impl State {
     /// Returns how many of the application's schema migrations the cluster has applied. This equals the number in this
     /// release, unless it [serves an older schema](crate::Builder::serves_schema_since) during an upgrade. The value

@@ -50,6 +50,7 @@ pub(crate) async fn to_target(state: &State, request: Request) -> Result<Outcome
     to_member(&node, &name, request).await.map(Outcome::Responded)
 }
 
+/// # Forwarding
 impl State {
     /// Forwards a handler's request to the same route of another member, and returns that member's response, whatever
     /// its status. Use it if the request itself determines the member; for a member that the client names, see

@@ -14,6 +14,7 @@ pub(crate) async fn metrics_show(state: State) -> Result<Response, Error> {
     Ok(([(CONTENT_TYPE, metrics::TEXT)], state.metrics_text().await?).into_response())
 }
 
+/// # Exporting metrics
 impl State {
     /// Returns the metrics of the daemon, the application and its modules in the Prometheus text format, as
     /// `/core/1.0/metrics` does. To serve them on a route of your own, [`metrics`](crate::metrics()) is simpler.

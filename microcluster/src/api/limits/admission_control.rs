@@ -19,6 +19,7 @@ use crate::state::State;
 
 const NO_SLOT: &str = "this member is handling too many concurrent requests; try again, or use another member";
 
+/// # Limits for each client
 impl State {
     /// Runs `work` as a request of `client`, for a handler that authenticates its callers itself.
     ///
