@@ -24,30 +24,51 @@ use crate::state::{CpuProfiler, LogLevels, Measurements, PendingRebuild, SharedV
 use crate::supervisor::Supervisor;
 
 pub(crate) struct Components {
+    /// Runs the background tasks, and knows which of them are failing.
     pub supervisor: Supervisor,
+    /// The Tokio runtimes, which keep Raft and the health checks apart from the application's handlers.
     pub runtimes: Runtimes,
 
+    /// The load balancers whose PROXY protocol headers are trusted.
     pub proxies: Arc<Proxies>,
+    /// The OpenID Connect issuers whose tokens are accepted.
     pub issuers: Option<Arc<Issuers>>,
+    /// The patterns of the tables that belong to modules.
     pub module_tables: ModuleTables,
+    /// The SQL sessions that stay open between a client's requests.
     pub sql_sessions: Arc<HeldSessions>,
+    /// The OpenAPI document, which is built when the first client asks for it.
     pub openapi: Description,
+    /// The application's routes that honour idempotency keys.
     pub keyed_routes: KeyedRoutes,
+    /// The application's mutating requests that are running on this member.
     pub running_handlers: RunningHandlers,
+    /// The tracked requests of this process whose records are still open.
     pub executions: Executions,
+    /// The clients of the forwarded requests that this member runs, so that it can signal their disconnects.
     pub forwarded_clients: ForwardedClients,
+    /// Tells a caller on the control socket which listener serves a route that the socket lacks.
     pub other_listeners: OtherListeners,
 
+    /// The jobs that this member runs for the cluster.
     pub job_progress: Arc<JobProgress>,
+    /// The member jobs, member tasks and caches, which run on every member.
     pub member_jobs: MemberJobs,
+    /// The latest heartbeats of the presence groups.
     pub heartbeats: Arc<RecentHeartbeats>,
 
+    /// The state of this member's scheduled backups.
     pub backups: Backups,
+    /// The shared state of the restores on this member.
     pub restores: Arc<Restores>,
+    /// Why this member waits to be rebuilt, and how often it has been rebuilt.
     pub pending_rebuild: PendingRebuild,
 
+    /// The health checks, with their last results.
     pub health: Arc<Health>,
+    /// The diagnosis behind the metric `microcluster_problems`.
     pub problem_metric: Arc<ProblemMetric>,
+    /// The functions with which the application and its modules add metrics.
     pub measurements: Measurements,
 
     pub optional: OptionalComponents,
