@@ -10,7 +10,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 
 use crate::key_headers::LOCK_GROUP;
 
-/// Further effects of a request count without an attempt to disprove them.
+/// The most effects of one request that are checked for having changed nothing. Any further effect always counts.
 const PROOFS_MAX: usize = 256;
 
 tokio::task_local! {
@@ -113,7 +113,8 @@ impl CallScope {
         }
     }
 
-    /// Whether the request has asked for a member's removal, which must not wait for it in turn.
+    /// Whether the request has asked for a member's removal. The removal must not wait for this request, because the
+    /// two would wait for each other.
     #[must_use]
     pub fn removes_member(&self) -> bool {
         self.removes_member.load(Ordering::Relaxed)

@@ -12,8 +12,8 @@ use crate::{Address, AddressError, Outcome, TlsError};
 /// so clients may compare it.
 pub const NOT_INITIALIZED: &str = "Database is not yet initialized";
 
-/// Ends the message of a 502 without the daemon's envelope. The released fields of [`Error::Status`] have no other
-/// place for that fact.
+/// The suffix of the message of a 502 that lacks the daemon's envelope, and so comes from a proxy. This fact is in the
+/// message because [`Error::Status`] is released, and cannot get another field.
 pub(crate) const FROM_PROXY: &str = "; a proxy may have lost the response, so the outcome of the request is unknown";
 
 /// The address of the daemon that a client talks to.

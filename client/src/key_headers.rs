@@ -6,11 +6,11 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 pub const KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// With this header, a mutating request fails instead of running on a route that would ignore its key.
 pub const REQUIRE_KEY: HeaderName = HeaderName::from_static("microcluster-require-key");
-/// Has the operation's ID, in a response that is its outcome. A repetition would not change it.
+/// The ID of the request's record. Only a final response has this header.
 pub const OPERATION: HeaderName = HeaderName::from_static("microcluster-operation");
 /// Marks the outcome of an earlier request with the same key.
 pub const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
-/// Has the [`Outcome`](crate::Outcome), in a response that a repetition would not change.
+/// The request's [`Outcome`](crate::Outcome). Only a final response, which a repetition would not change, has it.
 pub const OUTCOME: HeaderName = HeaderName::from_static("microcluster-outcome");
 /// Names the member that has run the request, in a response that is its outcome.
 pub const EXECUTED_BY: HeaderName = HeaderName::from_static("microcluster-executed-by");
@@ -21,8 +21,9 @@ pub const LOCK_GROUP: HeaderName = HeaderName::from_static("microcluster-lock-gr
 
 /// Names the recovery that a member's database stems from.
 pub const RECOVERY: HeaderName = HeaderName::from_static("microcluster-recovery");
-/// Daemons before 0.1.16 ignore [`REQUIRE_KEY`], but reject any request whose first [`RECOVERY`] header is invalid.
-/// Later ones skip this value. Unlike a query for the version, this also works behind a load balancer.
+/// A value for the [`RECOVERY`] header that makes daemons before 0.1.16 reject the request as invalid. They ignore
+/// [`REQUIRE_KEY`], and would otherwise run it without its key. Later daemons skip this value. Unlike a query for the
+/// version, this also works behind a load balancer.
 pub const NOT_FOR_OLD_DAEMONS: &str = "requires-key";
 /// Their response, with the status 400.
 pub(crate) const REJECTION_BY_OLD_DAEMON: &str = "the header microcluster-recovery is invalid";

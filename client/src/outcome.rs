@@ -63,11 +63,11 @@ impl Outcome {
         !matches!(self, Outcome::Finished | Outcome::Undone)
     }
 
-    /// Ends an error's message with its outcome, because the released fields of
-    /// [`Error::Status`](crate::Error::Status) have no other place for it. Programs may compare the message of a
-    /// handler's own error, so that stays unchanged unless its status invites a repetition.
+    /// Appends the outcome to an error's message, because [`Error::Status`](crate::Error::Status) is released, and
+    /// cannot get another field. The message of a handler's own error stays unchanged, because programs may compare it.
+    /// The exception is a status that invites a repetition.
     pub(crate) fn note(outcome: Option<Outcome>, status: StatusCode, message: &mut String) {
-        // The daemon's text may quote its caller, or relay the error of another request.
+        // Remove any note that is already there: the message may quote the caller, or relay another request's error.
         while let Some((length, _)) = Outcome::noted_in(message) {
             message.truncate(length);
         }
@@ -77,7 +77,7 @@ impl Outcome {
         }
     }
 
-    /// The length of a message without its [note](Outcome::note), and the outcome in that.
+    /// Finds the [note](Outcome::note) in a message. Returns the length of the text before it, and its outcome.
     pub(crate) fn noted_in(message: &str) -> Option<(usize, Outcome)> {
         let (text, value) = message.strip_suffix(NOTE_END)?.rsplit_once(NOTE_START)?;
         Some((text.len(), Outcome::ALL.into_iter().find(|known| known.as_str() == value)?))

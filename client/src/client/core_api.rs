@@ -279,8 +279,9 @@ impl Client {
         self.long_post("/core/1.0/database/verify", ()).await
     }
 
-    /// Takes one step to give all members the data of `source`, where the cluster does not repair itself.
-    /// Call it until the repair is complete. Each rebuilt member keeps its old database in `database.damaged`.
+    /// Takes one step to give all members the data of `source`. Use this if the cluster does not repair diverged
+    /// replicas by itself, and call it until the repair is complete. Each rebuilt member keeps its old database in
+    /// `database.damaged`.
     ///
     /// # Errors
     /// See [`Error`]; 409 if `source` is corrupt, may never vote or is outvoted by a majority, and 503 while a member

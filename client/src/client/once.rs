@@ -16,7 +16,7 @@ use crate::{Backoff, Error, Outcome};
 const DEADLINE_DEFAULT: Duration = Duration::from_secs(300);
 /// The routes that run SQL. They keep a key for only ten minutes.
 const SQL_PATHS: [&str; 2] = ["/core/internal/sql", "/core/control/sql"];
-/// Leaves the other half of that time to an attempt that is still on its way.
+/// The longest deadline on those routes. It is half of a key's lifetime, so that a delayed attempt still finds its key.
 const SQL_DEADLINE_MAX: Duration = Duration::from_secs(300);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 /// A 429 that asks for a longer pause is returned to the caller.
@@ -136,7 +136,8 @@ impl OnceRequest {
                     Err(_) => Error::Timeout { server: client.server().clone(), after: deadline },
                 };
                 may_have_run |= error.outcome_unknown();
-                // An attempt without time for its response would turn a definite error into an unknown outcome.
+                // Stop if the next attempt would have too little time for its response, because its timeout would turn
+                // a definite error into an unknown outcome.
                 match pause(&error, &mut backoff).filter(|pause| *pause * 2 < left()) {
                     Some(pause) => tokio::time::sleep(pause).await,
                     None if may_have_run => return Err(unknown(&error, &key)),
@@ -179,7 +180,8 @@ fn pause(error: &Error, backoff: &mut Backoff) -> Option<Duration> {
     }
 }
 
-/// A rejection of the last attempt says nothing about an earlier one, which may even be on its way still.
+/// The error for a request that an earlier attempt may have run. A rejection of the last attempt proves nothing,
+/// because the earlier one may still be on its way.
 fn unknown(last: &Error, key: &str) -> Error {
     let message = format!("the request may have run; repeat it with the key {key} for its outcome. Last error: {last}");
     Error::Status { code: 504, message, retry_after: None }

@@ -12,7 +12,8 @@ use crate::cluster::Credential;
 
 /// As many credentials as a connection has concurrent requests by default.
 const CONNECTION_CREDENTIALS_MAX: usize = 256;
-/// How long the application's acceptance outlasts its request. Without a request, the daemon cannot ask again.
+/// How long a connection stays authenticated after the last request whose credentials the application has accepted. The
+/// daemon cannot ask the application again without a request.
 const ACCEPTANCE_GRACE: Duration = Duration::from_secs(60);
 
 /// Clones share one state.

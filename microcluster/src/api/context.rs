@@ -65,7 +65,7 @@ pub(crate) struct RequestContext {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BodySizeLimit {
     pub bytes: usize,
-    /// Whether an application has chosen it, or can do so.
+    /// Whether an application has chosen this limit, or can do so.
     pub is_adjustable: bool,
 }
 

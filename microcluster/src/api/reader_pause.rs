@@ -9,7 +9,8 @@ use super::auth::revocation::Revocation;
 /// The longest pause in a stream that has no deadline.
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
 
-/// A response extension for a watch whose handler has authenticated the client: when the watch ends by itself.
+/// The time at which a watch ends by itself. A handler that has authenticated its client adds this to the response's
+/// extensions.
 #[derive(Clone, Copy, Debug)]
 #[cfg_attr(not(feature = "internal"), allow(dead_code, unreachable_pub))]
 pub struct WatchDeadline(pub Instant);

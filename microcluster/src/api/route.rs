@@ -192,7 +192,7 @@ pub(crate) struct AccessCheck {
 #[derive(Debug)]
 pub(crate) struct AcceptedClient {
     pub key: ClientKey,
-    /// Unlike the key, this has no collisions, so it can own idempotency keys.
+    /// Identifies the client as the owner of idempotency keys. `key` cannot do that, because it may have collisions.
     pub name: Vec<u8>,
 }
 
@@ -272,7 +272,7 @@ pub(crate) struct Route {
     pub confirmation: Confirmation,
     pub capacity: Capacity,
     pub body: BodyRules,
-    /// A repetition does no harm, so an effect changes no status.
+    /// A repetition does no harm, so a 408, 429 or 503 is not turned into a 504 after an effect.
     pub is_idempotent: bool,
     pub tracking: Tracking,
     /// How long the handler may take.

@@ -25,8 +25,8 @@ pub(crate) use self::routes::KeyedRoutes;
 pub(crate) use self::running::RunningHandlers;
 use super::route::{Handler, Tracking};
 
-/// Makes a handler honour keys. The application's layers surround the result, so they can reject a replay, and a
-/// request that they reject leaves no record.
+/// Wraps a handler so that it honours idempotency keys. The application's layers run outside this wrapper, so they can
+/// reject a replay, and a request that they reject leaves no record.
 pub(crate) fn with_tracking(tracking: &Tracking, handler: Handler) -> Handler {
     match tracking {
         Tracking::None | Tracking::Sql => handler,

@@ -306,7 +306,7 @@ impl Feeds {
         Err(db::Error::Conflict { attempts: ATTEMPTS_MAX as u32 })
     }
 
-    /// Covers the schemas that [`Feeds::check`] cannot build.
+    /// Warns of selected columns that do not exist. This covers the schemas that [`Feeds::check`] cannot build.
     async fn warn_of_invalid_columns(&self, database: &Database) -> Result<(), db::Error> {
         let feeds: Vec<_> = self.0.iter().map(|(name, feed)| (name.clone(), feed.selection.clone())).collect();
         let check = move |connection: &Connection| {

@@ -92,7 +92,7 @@ impl LocalMember {
             (_, Ok(Ok(()))) => (true, None),
             (false, _) => (false, None),
             (true, _) => {
-                // A write that fails and is repeated looks like a slow one.
+                // Report an unwritable log first, because a log write that keeps failing also looks like lag.
                 let fact = Fact::UnwritableLog;
                 let cause = self.replica_condition().detail(fact).map(|detail| Impairment { fact, detail }.predicate());
                 let lag = cause.or_else(|| self.system_db.internal().lag().map(|lag| lag.to_string()));

@@ -218,7 +218,8 @@ impl CoreShared {
         // The cluster is complete, but the caller was not told yet, so the hook can still reject it.
         self.run_hook(Some(&node), Event::PostBootstrap { config: request.config.clone() }).await?;
         self.restore_into(&node, restore).await?;
-        // The backup's settings suit its clients, so an operator overrides them, but the application does not.
+        // Keep the backup's CA settings, because its clients depend on them. Only an operator's request overrides them,
+        // not the application's default.
         if let Some(names) = ca_names.filter(|_| restores_users && request.has_built_in_ca) {
             node.certificates.bootstrap_ca(names).await.map_err(|e| InitError::BuiltInCa(e.into()))?;
         }
@@ -274,7 +275,7 @@ impl CoreShared {
         self.stop_pre_init().await;
         self.watch_membership(node).await;
         node.wake_reconciler();
-        // Only a member can start a rebuild, so report again an earlier condemnation.
+        // Report a condemnation from before this point again, because only a member can start a rebuild.
         let condemnation = node.system_db.internal().condemnation().borrow().clone();
         if let Some(reason) = condemnation {
             self.control.send(super::TaskMessage::Rebuild(reason)).await.ok();

@@ -330,7 +330,7 @@ impl Action {
         };
         let visibility = match (self.traced, self.tracking.is_tracked()) {
             (false, _) => Visibility::Hidden,
-            // A tracked request is listed once it has its record, so that its repetitions are not.
+            // A tracked request lists itself later, once it has its record, so that its repetitions are not listed.
             (true, true) => Visibility::Logged,
             (true, false) => Visibility::Listed,
         };

@@ -14,7 +14,8 @@ pub(super) async fn read(db: &Database, job: &str) -> Result<Option<Timestamp>, 
     Ok(text.and_then(|text| text.parse().ok()))
 }
 
-/// Also clears the job's failure. Not fenced: a run that has finished during a takeover must not be repeated.
+/// Stores a success, and clears the job's failure. The write is not fenced, so that a run that has finished during a
+/// takeover is not repeated.
 pub(super) async fn store(db: &Database, job: &str, started_at: Timestamp) -> Result<(), Error> {
     let success = Statement::new(settings::PUT).bind(row_name(job)).bind(started_at.to_string());
     let recovery = Statement::new("UPDATE core_cluster_jobs SET failing_since = NULL, error = NULL WHERE name = ?1");

@@ -172,7 +172,7 @@ impl MemberJob {
             let error = ended.as_ref().map(|ended| ended.error.as_deref());
             let has_succeeded = error == Some(None);
             match error {
-                // The upgrade brings the cache's table, so nobody has to act.
+                // The cache's table does not exist before the upgrade, so this is no failure that needs an operator.
                 Some(Some(error)) if is_upgrading && !follows_members && self.check_tables(node).await.is_err() => {
                     tracing::debug!(error, "a cache waits for the upgrade");
                 }
@@ -235,8 +235,8 @@ impl MemberJob {
         Some(outcome)
     }
 
-    /// Has `status` report the current run once it has kept the machine stale for the hook timeout. A periodic run
-    /// keeps nothing stale until a change waits for it.
+    /// Makes `status` report the current run once a change has waited for it for longer than the hook timeout. For a
+    /// periodic run, that time starts with the first change during the run.
     async fn watch_run(
         &self,
         state: &State,

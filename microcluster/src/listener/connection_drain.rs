@@ -99,7 +99,7 @@ impl ConnectionActivity {
         self.0.is_close_delimited.load(Ordering::Relaxed)
     }
 
-    /// Whether a response allows that the client has read nothing since this time.
+    /// Whether any running response permits its client to have read nothing since this time.
     pub fn may_pause(&self, since: Instant) -> bool {
         self.0.pauses.lock().iter().any(|pause| pause.may_continue(since))
     }
@@ -198,7 +198,8 @@ impl Request {
         let pause =
             if is_stream || is_upgrade { response.extensions().get::<Arc<ReaderPause>>().cloned() } else { None };
         let pause = pause.inspect(|pause| counts.pauses.lock().push(Arc::clone(pause)));
-        // That of a WebSocket lasts as long as the connection.
+        // A WebSocket keeps its permission to pause as long as the connection lasts, so its response does not remove
+        // it.
         let pause = pause.filter(|_| !is_upgrade);
         response.map(|body| Body::new(Counted { body, rest: Bytes::new(), request: self, pause }))
     }

@@ -50,8 +50,8 @@ impl<S: Socket> Movable<S> {
         Movable { socket: Some(socket), origin: Some(Handle::current().id()), running, resets_on_close: false }
     }
 
-    /// The socket, for a write. An ordinary close would complete a close-delimited response, so every close before the
-    /// shutdown becomes a reset, also that of a killed process.
+    /// Returns the socket for a write. During a close-delimited response, it first sets the socket to reset on close,
+    /// because an ordinary close would make a cut response look complete. This also covers a killed process.
     fn writer(mut self: Pin<&mut Self>) -> io::Result<Pin<&mut S>> {
         if self.running.is_close_delimited() && !std::mem::replace(&mut self.resets_on_close, true) {
             set_socket_linger(&*self.as_mut().socket()?, Some(Duration::ZERO))?;

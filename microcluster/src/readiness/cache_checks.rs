@@ -7,8 +7,9 @@ use crate::state::State;
 
 /// Returns the check of each cache, and a failure for the check `member`.
 ///
-/// A cache may need a migration that waits for the other members. A rolling update reaches those only if this member
-/// passes every check but `member` and `started`, so `member` fails in place of the cache's own check meanwhile.
+/// A cache may need a migration that waits for the upgrade of the other members. A rolling update continues to them
+/// only if this member passes all checks except `member` and `started`. So during an upgrade, `member` fails in place
+/// of the cache's own check.
 pub(super) fn cache_checks(state: &State) -> (Vec<CheckOutcome>, Option<String>) {
     let awaits_upgrade =
         state.node().is_ok_and(|node| node.upgrades.check_serving().is_err() || node.upgrades.coming().is_some());

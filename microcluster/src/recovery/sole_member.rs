@@ -17,7 +17,7 @@ pub(crate) fn skip_at_start(dir: &StateDir, entries: &[LogEntries]) -> Result<()
     };
     match may_stop_at(&dir.database(), entries) {
         Ok(true) => {}
-        // The start deals with corruption, and a forgotten option must not keep it from that.
+        // Ignore corruption here. The normal start handles it, and a forgotten `--skip-entry` must not prevent that.
         Err(error) if !error.means_corruption() => return Err(error.into()),
         _ => return unused(),
     }
@@ -39,6 +39,6 @@ pub(crate) fn skip_at_start(dir: &StateDir, entries: &[LogEntries]) -> Result<()
     for write in prepared.commit_blocking(members)?.skipped_writes {
         tracing::warn!("{write}");
     }
-    // It is for other members, and none has a copy of the data.
+    // The archive is only for other members, and this cluster has none with a copy of the data.
     Ok(remove_file(&dir.recovery_archive())?)
 }

@@ -23,7 +23,8 @@ pub(crate) async fn record_start(state: &State) {
     state.metrics().gauge("microcluster_started_after_crash", help).set(f64::from(has_crashed));
 }
 
-/// From here on an exit is no crash, even if a service manager times out, and a new daemon waits for this one.
+/// Marks the daemon as stopping. A later exit then counts as no crash, even if a service manager kills the process, and
+/// a new daemon waits for this one to exit.
 pub(crate) async fn record_stop(state: &State) {
     // A hung disk must not prevent the stop.
     tokio::time::timeout(MARK_TIMEOUT, mark_running(state, false)).await.ok();
@@ -39,7 +40,7 @@ async fn mark_running(state: &State, is_running: bool) -> bool {
     })
 }
 
-/// Counts each incident when it is over. Gauges show those that last.
+/// Counts each incident when it is over. Gauges show the incidents that are still in progress.
 pub(crate) async fn count_incidents(state: State) {
     let help = "Past periods in which this member had a full disk, could not apply a write, or had no quorum for 5 s";
     let counters = ["disk_full", "apply_blocked", "no_quorum"]

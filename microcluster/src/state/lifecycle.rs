@@ -83,7 +83,8 @@ impl State {
                 match now {
                     Lifecycle::Member(node) => {
                         node.upgrades.wait_until_usable().await;
-                        // The application would fail to start, and the daemon would exit before its rebuild.
+                        // Wait while a diverged member rejects reads. Otherwise the application would fail to start,
+                        // and the daemon would exit before its rebuild.
                         node.wait_while_withdrawn().await;
                     }
                     Lifecycle::Uninitialised | Lifecycle::ShuttingDown => {}

@@ -23,7 +23,7 @@ pub(crate) struct DivergedRebuild {
     pub index: u64,
     /// Identifies the code that the member ran.
     pub binary: String,
-    /// Its rows differed. Otherwise only its integrity check failed.
+    /// Whether the replica's rows differed. If false, only its integrity check failed.
     pub has_diverged: bool,
     pub reason: String,
     pub tables: BTreeSet<String>,
@@ -33,7 +33,7 @@ impl DivergedRebuild {
     /// Whether the `earlier` rebuild has not removed the cause of this one.
     pub fn repeats(&self, earlier: &DivergedRebuild) -> bool {
         let is_same_fault = self.has_diverged && earlier.has_diverged || self.reason == earlier.reason;
-        // With the same ID, a crash has kept that rebuild from starting.
+        // A note with the same ID is no repetition: a crash has kept that rebuild from starting.
         earlier.node_id != self.node_id && earlier.binary == self.binary && is_same_fault
     }
 }

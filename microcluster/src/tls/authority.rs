@@ -103,8 +103,8 @@ impl Authority {
     }
 }
 
-/// Returns a P-256 key to the encoding in which a daemon has generated it, and so to its CA. A daemon generates no
-/// other kind of key, so those stay as they are.
+/// Converts a P-256 key back to the encoding in which a daemon generates it, because the built-in CA is derived from
+/// that encoding. Other keys stay unchanged, because a daemon generates only P-256 keys.
 pub(crate) fn with_generated_encoding(pair: KeyPair) -> KeyPair {
     /// The version and the length that precede the private scalar, in SEC 1 and inside PKCS #8.
     const BEFORE_SCALAR: &[u8] = b"\x02\x01\x01\x04\x20";

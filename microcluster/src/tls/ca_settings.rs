@@ -9,7 +9,7 @@ use super::server::is_reserved_server_name;
 /// Keeps a certificate with the longest names far below the 64 KiB that TLS clients accept.
 const ADDED_NAMES_MAX: usize = 100;
 
-/// With the default of all but `is_enabled`, members present the same certificates as 0.1.16.
+/// The settings of the built-in CA. If only `is_enabled` is changed, members present the same certificates as 0.1.16.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct CaSettings {

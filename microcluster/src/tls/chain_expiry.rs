@@ -25,8 +25,8 @@ pub(crate) fn limiting_ca(certificate: &Certificate, authority: &str) -> Option<
     let end = |it: &X509Certificate<'_>| it.validity().not_after.timestamp();
     let (mut current, mut first) = (leaf, leaf);
     for _ in 0..candidates.len() {
-        // Clients can use any certificate of a CA, such as a root in place of its cross-signed version. None needs one
-        // that had expired before the leaf was issued.
+        // If a CA has several certificates, such as a root and its cross-signed version, take the one that expires
+        // last, because clients can use any of them. Ignore those that had expired before the leaf was issued.
         let issuers = candidates.iter().filter(|it| it.subject() == current.issuer());
         let issuer = issuers.filter(|it| end(it) > certificate.valid_from.unix_seconds()).max_by_key(|it| end(it));
         let Some(issuer) = issuer.filter(|_| current.subject() != current.issuer()) else { break };

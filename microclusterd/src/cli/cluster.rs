@@ -206,8 +206,8 @@ fn local_listing(members: &[RaftMember]) -> Listing {
     Listing::new(["ID", "NAME", "ADDRESS", "ROLE"]).with_rows(members.iter().map(row))
 }
 
-/// The optional columns are there only if they say something, so that scripts find the others. CSV has no header, and
-/// never gets the column for domains.
+/// Lists the members. An optional column appears only if it has content, so that scripts find the usual columns in
+/// place. CSV never gets the column for domains, because it has no header.
 fn listing(members: &[MemberReport], leader: Option<&Name>, shows_labels: bool, format: Format) -> Listing {
     let shows_domains = format != Format::Csv && members.iter().any(|report| report.failure_domain.is_some());
     let shows_votes = members.iter().any(|report| report.never_votes);

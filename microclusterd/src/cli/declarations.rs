@@ -15,7 +15,7 @@ pub(super) fn warnings(survey: &Survey) -> Vec<String> {
     let members = || survey.members.iter().map(|report| &report.member);
     let is_down = |name: &Name| members().any(|it| it.name == *name && it.status == MemberStatus::Unreachable);
     for name in members().map(|member| &member.name) {
-        // Leaving members out ends a difference only if all on one side of it are down.
+        // Leaving members out ends a difference only if all members that lack the name, or all that have it, are down.
         let is_in_the_way = |side: &[Name]| side.contains(name) && side.iter().all(is_down);
         if differences.iter().any(|it| is_in_the_way(&it.missing_on) || is_in_the_way(&it.declared_on)) {
             warnings.push(format!(

@@ -52,7 +52,8 @@ fn separate(command: Command, flag: &Arg) -> Command {
     }
     let local = |argument: Arg| if argument.get_id() == flag.get_id() { argument.global(false) } else { argument };
     command.mut_args(local).mut_subcommands(|subcommand| {
-        // Below an argument of another type, the flag's value would reach that argument again.
+        // Stop at a subcommand whose own argument has this ID and another type, because the value of a flag below it
+        // would reach that argument.
         let is_hidden = subcommand.get_arguments().any(|it| it.get_id() == flag.get_id() && !has_same_type(it, flag));
         if is_hidden { subcommand } else { separate(with_flag(subcommand, flag), flag) }
     })

@@ -40,7 +40,8 @@ impl Args for Target {
 }
 
 impl FromArgMatches for Target {
-    /// The value may come from an application's flag. Its default names no member, and nor does a type such as a path.
+    /// The value may come from an application's global flag. That flag's default is ignored, and so is a value of
+    /// another type, such as a path.
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let invalid =
             |error| clap::Error::raw(ErrorKind::InvalidValue, format!("invalid value for --target: {error}\n"));
@@ -67,7 +68,8 @@ impl Target {
         self.target.is_some()
     }
 
-    /// Whether the member was named for this command. An application's global flag may apply to none.
+    /// Whether the command's own flag has named the member. An application's global flag may be meant for other
+    /// commands.
     pub(super) fn is_named_for_command(&self) -> bool {
         self.is_own
     }

@@ -1,4 +1,4 @@
-//! Handlers, cluster operations, Hrana requests and SQL writes whose client disconnects.
+//! Handlers, cluster procedures, Hrana requests and SQL writes whose client disconnects.
 
 use cluster_tests::DEADLINE;
 use microcluster::db::Consistency;

@@ -76,7 +76,7 @@ fn retry(claim: Arc<NamespaceClaim>, error: &kube::Error, _: Arc<Client>) -> Act
 /// the quota, until the namespace is deleted.
 async fn fulfil(client: &Client, claim: &NamespaceClaim, status: &ClaimStatus) -> kube::Result<()> {
     let namespaces: Api<Namespace> = Api::all(client.clone());
-    // In this order, so that a quota that was deleted with its namespace is not created again.
+    // Read the quota before the namespace, so that a quota that was deleted with its namespace is not created again.
     let stored_quota = quota::stored(client, claim).await?;
     let existing = namespaces.get_opt(&claim.resource_name).await?;
     let made = status.namespace_uid.clone();

@@ -32,7 +32,8 @@ pub(super) async fn fault(client: &Client, claim: &NamespaceClaim) -> kube::Resu
     // The claim's namespace may not exist yet.
     match Api::namespaced(client.clone(), "default").create(&dry_run, &ResourceQuota { metadata, ..quota }).await {
         Err(kube::Error::Api(status)) if [400, 422].contains(&status.code) => Ok(Some(status.message.clone())),
-        // Validation comes first, so these limits are valid. The 403 is from a quota of that other namespace.
+        // The server validates before it rejects for these reasons, so the limits are valid. A 403 comes from a quota
+        // of the namespace `default`, in which the dry run takes place.
         Err(kube::Error::Api(status)) if status.is_already_exists() || status.code == 403 => Ok(None),
         created => created.map(|_| None),
     }

@@ -38,7 +38,7 @@ fn belongs(pod: &Pod, set: &ReplicaSet) -> bool {
 async fn adjust(client: &Client, set: &ReplicaSet, pods: Vec<&Pod>) -> kube::Result<()> {
     let api = Api::<Pod>::namespaced(client.clone(), &set.namespace().unwrap_or_default());
     let (mut alive, dead): (Vec<&Pod>, Vec<&Pod>) = pods.into_iter().partition(|pod| pod.is_alive());
-    // Ready pods stay, then running ones, and of these the oldest.
+    // Prefer to keep ready pods, then running ones. Among equal pods, keep the oldest.
     alive.sort_by_key(|pod| (!pod.is_ready(), pod.phase() != "Running", pod.creation_timestamp()));
     let wanted = usize::try_from(set.spec.replicas).unwrap_or_default();
     for pod in dead.iter().chain(alive.iter().skip(wanted)).take(STEP_MAX) {

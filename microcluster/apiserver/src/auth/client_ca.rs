@@ -90,7 +90,8 @@ impl ClientCaFile {
     }
 }
 
-/// The verifier ignores the key usage of a root, so this CA's own restriction to servers would not apply.
+/// Whether this is a cluster's built-in CA, which is only for servers. The verifier would not enforce that restriction,
+/// because it ignores the key usage of a root.
 fn is_built_in_ca(certificate: &[u8]) -> bool {
     x509_parser::parse_x509_certificate(certificate)
         .is_ok_and(|(_, parsed)| parsed.subject().iter_common_name().any(|name| name.as_str() == Ok(BUILT_IN_CA_NAME)))

@@ -16,7 +16,7 @@ pub(crate) fn plugin_warnings(resource: &str, old: Option<&Value>, new: &Value) 
         "namespaces" => ["enforce", "audit", "warn"]
             .into_iter()
             .map(|mode| format!("pod-security.kubernetes.io/{mode}"))
-            // That level restricts nothing in Kubernetes either.
+            // The level `privileged` needs no warning, because it restricts nothing in Kubernetes either.
             .filter(|label| changed("labels", label).is_some_and(|level| level != "privileged"))
             .map(|label| format!("this server ignores the label {label}; check pods with a ValidatingAdmissionPolicy"))
             .collect(),

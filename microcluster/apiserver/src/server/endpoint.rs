@@ -61,7 +61,7 @@ pub(crate) async fn endpoint_show(state: State, Shared(auth_filter): Shared<Auth
 /// What clients need to verify the server: the cluster certificate with the built-in CA, and the CA or the certificate
 /// of `certificates set apiserver`. `None` before initialisation.
 pub(crate) async fn root_certificates(state: &State) -> Option<String> {
-    // The daemon reports a CA that it cannot derive.
+    // The error needs no log line here, because the daemon itself reports a CA that it cannot derive.
     let cluster = state.cluster_certificate_with_ca().ok()?;
     let stem = state.state_dir().join("certificates").join(SERVER);
     let own = Certificate::with_ca(&stem).await.map(|own| format!("{}\n{}", cluster.trim_end(), own.trust));

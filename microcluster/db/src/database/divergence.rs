@@ -17,7 +17,8 @@ use crate::support::tasks::join_all;
 
 /// How often a diverged member asks the voters whether they can serve.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// How long it waits for a voter that may have better rows, so that a restart of that voter does not expose wrong rows.
+/// How long a diverged member waits before it serves, if a voter that may have better rows stops responding. This keeps
+/// a restart of that voter from exposing wrong rows.
 const OUTAGE_MAX: Duration = Duration::from_secs(10);
 
 /// Whether this member's rows are known to be wrong.
@@ -63,7 +64,7 @@ struct VoterReport {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mark {
     Unmarked,
-    /// The write of this log entry has failed on the voter itself, and it has repeated all earlier ones.
+    /// The voter could not repeat the write of this log entry, but has repeated all earlier ones.
     FailedWrite(u64),
     /// The mark is from a comparison, from the source of a snapshot, or from 0.1.16.
     Other,
@@ -104,7 +105,8 @@ impl SubstituteSearch {
         self.found.map(|(substitute, _)| substitute)
     }
 
-    /// The latest mark of the other voters, if failed writes have marked them all.
+    /// The highest log index at which another voter has failed to repeat a write. `None` unless each of them has such
+    /// an index.
     fn latest_mark(&self, reports: &Reports) -> Option<u64> {
         let indices = reports.keys().map(|id| match self.marks.get(id)? {
             Mark::FailedWrite(index) => Some(*index),

@@ -59,7 +59,7 @@ pub struct SchemaUpdate {
     /// The journal that records this migration, and the migration's index there.
     entry: Option<(Arc<dyn Journal>, usize)>,
     child_rows: ChildRows,
-    /// How many numbers it takes: several if it squashes others, and 0 for the placeholders of those.
+    /// How many migration numbers this entry takes: usually 1, several for a squash, and 0 for a squash's placeholders.
     span: u64,
     accepted_changes: Vec<String>,
 }

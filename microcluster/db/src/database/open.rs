@@ -267,7 +267,8 @@ fn open_files(
         let (vote, (purged, last), applied) = (log.vote(), log.ends(), state_machine.applied_at_start());
         Standing { vote, purged, last, applied, snapshot }.check().map_err(corrupt)?;
     }
-    // The corruption is in the state alone. The vote in the log may be needed until the other members remove this one.
+    // Open a condemned database too. Only its state is corrupt, and the other members may need its vote until they have
+    // removed it.
     if let Some(reason) = condemnation::condemned(&dir, node_id).map_err(folder)? {
         state_machine.shared().condemnation.send_replace(Some(reason));
     }

@@ -82,7 +82,7 @@ impl Internal<Database> {
         self.0.reach(consistency).await
     }
 
-    /// Checks the access of the current request after it has taken data of this replica from memory, as a read does.
+    /// Checks the current request's access, as a read does. Call this after serving the replica's data from memory.
     pub async fn check_read_access(&self) -> Result<(), Error> {
         let Some(check) = self.0.check_read() else { return Ok(()) };
         check.await

@@ -137,7 +137,8 @@ impl Digests {
 
     /// See [`Verification::digest`].
     fn majority(&self) -> Option<&String> {
-        // A member that could not be compared may be right, but a corrupt or diverged one says nothing about others.
+        // A member that could not be compared still counts, because it may be right. A corrupt or diverged member does
+        // not count, because its rows are known to be wrong.
         let is_counted = |(id, _, digest): &&(NodeId, Peer, Result<Digest, String>)| {
             !matches!(digest, Ok(Digest::Damaged(_))) && !self.diverged.contains(id)
         };
@@ -156,7 +157,8 @@ impl Digests {
         for other in others.filter_map(|(other, _)| self.table_sums.get(&other)) {
             tables.extend(own.keys().chain(other.keys()).filter(|table| own.get(*table) != other.get(*table)).cloned());
         }
-        // The stored outcomes of writes differ whenever their rows do.
+        // The tables with the outcomes of writes differ whenever other rows do, so list them only if no other table
+        // differs.
         if !tables.iter().all(|table| table.starts_with(BOOKKEEPING_PREFIX)) {
             tables.retain(|table| !table.starts_with(BOOKKEEPING_PREFIX));
         }
@@ -337,8 +339,8 @@ impl Internal<Database> {
         Ok(digests.comparison(None))
     }
 
-    /// As [`Database::verify`], but the rows of one member count as correct, and indexes are not compared. If that
-    /// member has diverged, a voter that has not takes its place.
+    /// Like [`Database::verify`], but the rows of the member `right` count as correct, and indexes are not compared. If
+    /// `right` has diverged, the rows of a voter that has not diverged count as correct instead.
     pub async fn verify_against(&self, right: NodeId) -> Result<Verification, Error> {
         let digests = self.digests().await?;
         let substitute =

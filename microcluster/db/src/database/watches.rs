@@ -37,7 +37,7 @@ impl Database {
     }
 
     /// Like [`Database::watch_rows`], but a write that changes no row also notifies the watch. A task that sends such a
-    /// write after each notification therefore never rests; the log then names the watch.
+    /// write after each notification therefore wakes itself in an endless loop. The log warns of such a watch.
     #[track_caller]
     pub fn watch<T: AsRef<str>>(&self, tables: impl IntoIterator<Item = T>) -> Watch {
         let reviews = &self.inner.shared.readers.reviews;

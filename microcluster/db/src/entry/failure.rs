@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::error::Error;
 use super::shortage::{Shortage, rejection};
 
-/// What the statement of a fence complains about if its condition is false.
+/// The text in the error of a fence's statement if the fence's condition is false.
 pub(crate) const CLOSED_FENCE: &str = "microcluster: closed fence";
 
 /// An error in the replicated state. The same on every member, including its message.

@@ -15,7 +15,7 @@ pub(crate) enum Claimant {
     /// The write is served in the order of its arrival.
     #[default]
     Unknown,
-    /// The cluster's own operations, which go first.
+    /// The cluster's own procedures, which go first.
     Cluster,
     /// The cluster's periodic writes, which start no transaction's timeouts.
     Periodic,

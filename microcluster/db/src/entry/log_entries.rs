@@ -44,7 +44,7 @@ impl LogEntries {
             && self.indexes.contains(other.indexes.end())
     }
 
-    /// Whether a log can have one of them after the entry `applied` and up to `last`.
+    /// Whether any of these entries can be in a log after the entry `applied`, and up to the entry `last`.
     pub(crate) fn may_be_between(&self, applied: LogId, last: LogId) -> bool {
         (applied.leader_id.term..=last.leader_id.term).contains(&self.term)
             && (applied.index + 1).max(*self.indexes.start()) <= last.index.min(*self.indexes.end())

@@ -109,11 +109,11 @@ pub(crate) enum Body {
     Client(Box<ClientWrite>),
     /// Any other SQL, with the key of its random values.
     Seeded(Box<Seeded>),
-    /// SQL that is followed by a statement of the daemon. Within a [`Seeded`], and around a [`ClientWrite`].
+    /// SQL that is followed by a statement of the daemon. It nests inside a [`Seeded`], and outside a [`ClientWrite`].
     WithEpilogue(Box<WithEpilogue>),
 }
 
-/// Members send it from `Level::TRACKED_REQUESTS` on.
+/// A request with a final statement of the daemon. Members send it only from `Level::TRACKED_REQUESTS` on.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct WithEpilogue {
     pub body: Body,

@@ -80,7 +80,7 @@ impl Consensus {
             log_lag(speed.lag, &mut logged);
             let condition = self.condition();
             let is_stuck = !condition.may(Duty::KeepLeadership);
-            // A member that could be a successor itself leaves only for a faster one.
+            // A leader that is unfit to lead accepts any fit successor. Otherwise the successor must be faster.
             let accepts_any = is_stuck && !condition.may(Duty::Lead);
             let faster = self.fit_voters(&status, |other| accepts_any || speed.is_slower_than(other));
             let has_faster_peer = faster.iter().any(|id| Some(*id) != status.leader);

@@ -87,8 +87,8 @@ pub(crate) struct Applier {
     divergence: Option<Divergence>,
     pub on_divergence: OnDivergence,
     pub skipping: Skipping,
-    /// SQL with an unknown name contradicts its first run even if its entry does not say that it has succeeded. Only a
-    /// log of 0.1.6 or earlier has SQL that failed so in its first run.
+    /// Whether an unknown name in SQL always counts as a divergence, even if the entry does not say that its first run
+    /// has succeeded. Only logs of 0.1.6 or earlier have SQL whose first run failed because of an unknown name.
     pub requires_all_names: bool,
     pub access_index: AccessIndex,
 }
@@ -455,7 +455,8 @@ impl RequestPosition {
 
     /// Moves on to the next request of the entry.
     fn pass(&mut self, request: &Request, outcome: Outcome) -> CompletedWrite {
-        // Other members apply what follows a divergence, so a conflict would make those transactions run twice.
+        // A divergence does not fail the rest of the group. The other members apply those transactions, so reporting a
+        // conflict would make them run twice.
         let has_failed = !outcome.is_applied() && outcome != Outcome::Failed(Failure::Diverged);
         self.follows_failure |= self.is_in_group() && has_failed;
         (request.id, self.log_id.index, outcome)

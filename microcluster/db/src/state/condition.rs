@@ -25,7 +25,8 @@ pub enum Fact {
     CorruptLog,
     /// The rows are wrong, and a voter with correct rows can serve and supply the rebuild.
     Diverged,
-    /// Failed writes have marked all voters, and one with a later mark can serve. No rebuild is due.
+    /// All voters have diverged by failed writes. Another one has failed later in the log, and can serve. No rebuild is
+    /// due.
     DivergedEarlier,
     /// The rows are wrong, but no better voter can serve. No rebuild is due.
     DivergedWithoutSubstitute,

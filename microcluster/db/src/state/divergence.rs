@@ -31,7 +31,7 @@ pub struct Divergence {
 pub(crate) enum Substitute {
     /// It is not known to have diverged.
     Correct,
-    /// Failed writes have marked all voters, and it has repeated more of the log than this member.
+    /// All voters have diverged by failed writes, and the substitute has repeated more of the log than this member.
     LaterMark,
 }
 

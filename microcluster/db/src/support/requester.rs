@@ -28,7 +28,7 @@ pub struct Requester {
 #[derive(Debug, Default)]
 pub struct RevocableWrites {
     is_revoked: AtomicBool,
-    /// The writes in progress are cancelled, for a revocation that has happened or waits for the write lock.
+    /// The writes in progress are cancelled, because a revocation has happened or is waiting for the write lock.
     is_cancelled: AtomicBool,
     has_stopped_work: AtomicBool,
     /// Identifies the writes on every member. Set by the first one.
@@ -62,7 +62,8 @@ impl Requester {
         Requester::current(|requester| requester.key)
     }
 
-    /// Notes that a database call of the current task has failed. After a cancellation, that is taken as the cause.
+    /// Notes that a database call of the current task has failed. If the task's writes were cancelled, the cancellation
+    /// counts as the cause.
     pub(crate) fn note_failure() {
         Requester::current(|requester| {
             let writes = requester.writes.as_ref()?;

@@ -28,7 +28,8 @@ fn large_file(dir: &Path) -> PathBuf {
     path
 }
 
-/// Returns the size of the file, also after its removal. Such a descriptor cannot read, so it is no reader.
+/// Returns a function that reads the size of the file, even after its removal. Its descriptor cannot read, so the
+/// removal does not count it as a reader.
 fn size_of_file(path: &Path) -> impl Fn() -> u64 + use<> {
     let file = fs::File::options().read(true).custom_flags(libc::O_PATH).open(path).unwrap();
     move || file.metadata().unwrap().len()

@@ -73,7 +73,8 @@ pub enum Denial {
 }
 
 impl Authorization {
-    /// For a request that a listener has received. Of a cluster procedure, nothing is checked after its first write.
+    /// For a request that a listener has received. If it is a cluster procedure, such as a removal, its access is not
+    /// checked again after its first write.
     pub fn new(request: Weak<dyn Revocable>, requirements: Vec<Requirement>, is_procedure: bool) -> Arc<Authorization> {
         let (request, requirements) = (Some(request), Mutex::new(requirements));
         Arc::new(Authorization { request, requirements, is_procedure, ..Authorization::default() })

@@ -15,7 +15,8 @@ use crate::state::Replica;
 use crate::support::requester::Requester;
 use crate::support::tasks;
 
-/// A larger write counts as an effect, so that no request retains much SQL.
+/// The largest write that is examined for having changed nothing. A larger one always counts as an effect, so that no
+/// request retains much SQL.
 const EXAMINED_BYTES_MAX: usize = 16 << 10;
 const PROOF_TIMEOUT: Duration = Duration::from_secs(2);
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(2);
@@ -33,13 +34,15 @@ pub(super) fn settle(effect: Effect, outcome: Result<bool, &Error>) {
     }
 }
 
-/// The SQL of a request's plain write, if it could turn out to change nothing. An idempotency key is always stored.
+/// The SQL of a request's plain write, if it could turn out to change nothing. A write with an idempotency key always
+/// has an effect, because the key is stored.
 pub(super) fn to_examine(body: &Body) -> Option<Body> {
     let has_key = matches!(body, Body::Client(write) if write.key.is_some());
     (CallScope::current().is_some() && !has_key && body.size() <= EXAMINED_BYTES_MAX).then(|| body.sql().clone())
 }
 
-/// Settles a plain write that was applied at `index`. Its results do not count what triggers have changed.
+/// Settles the effect of a plain write that was applied at `index`. Empty results alone do not prove that it has
+/// changed nothing, because they do not count the changes of triggers.
 pub(super) fn settle_applied(effect: Effect, sql: Body, index: u64, results: &[QueryResult], replica: &Arc<Replica>) {
     CallScope::note_commit();
     let is_empty = |result: &QueryResult| match result {

@@ -17,7 +17,7 @@ use crate::api::route::Peer;
 
 /// A longer chain is not forwarded, because it could exceed the receiver's limit for headers.
 pub(super) const CHAIN_BYTES_MAX: usize = 16 << 10;
-/// Starts the third value. Its sender also understands `chunk_framing`.
+/// The prefix of the third value. A member that sends it also understands `chunk_framing`.
 const CHAIN: &str = "chain";
 const VERSIONS: [(Version, &str); 3] = [(Version::HTTP_10, "1.0"), (Version::HTTP_11, "1.1"), (Version::HTTP_2, "2")];
 

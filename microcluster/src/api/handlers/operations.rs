@@ -21,7 +21,7 @@ use crate::tasks::join_all;
 
 const LISTED_DEFAULT: u64 = 100;
 const LISTED_MAX: u64 = 10_000;
-/// Other writes can come between two such deletions.
+/// How many records one write deletes. The limit lets other writes run in between.
 const DELETED_PER_WRITE: usize = 500;
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -46,7 +46,7 @@ pub async fn operations_delete(state: State, flags: Flags) -> Result<ApiResponse
         flags.text("owner").ok_or_else(|| Error::bad_request("name the caller with the query parameter owner"))?;
     let age = i64::try_from(flags.number("older_than_seconds")?.unwrap_or_default()).unwrap_or(i64::MAX);
     let (node, name) = (state.node()?, owner.clone());
-    // Without an age, the clock of the member that ended a record must not matter.
+    // Without an age, delete all finished records, even those that were ended by a member whose clock is ahead.
     let ended_until = if age == 0 { i64::MAX } else { node.now().unix_seconds().saturating_sub(age) };
     let finished = node.system_db.read(Consistency::Linearizable, move |db| usage::finished(db, &name, ended_until));
     let ids = finished.await?.ok_or_else(|| {

@@ -81,8 +81,8 @@ pub(crate) fn request_slot(context: &RequestContext, client: ClientKey) -> Resul
     context.state.request_slots().take(client).ok_or_else(|| Error::throttled(NO_SLOT))
 }
 
-/// Whether the request may use the control runtime. On routes that need authentication, users are excluded so that they
-/// cannot keep it busy.
+/// Whether the request may use the control runtime. On an open route, every client may. On other routes only members
+/// and the control socket may, so that users cannot keep that runtime busy.
 pub(crate) fn is_reserved(route: &Route, state: &State, connection: &Connection) -> bool {
     route.capacity == Capacity::Reserved
         && (route.access == Access::Open

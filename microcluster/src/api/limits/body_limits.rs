@@ -25,7 +25,7 @@ pub(crate) const CERTIFICATE_BODY_MAX: usize = 256 << 10;
 /// Enough for the largest write, because JSON writes a quote or a line end in two bytes.
 pub(crate) const SQL_BODY_MAX: usize = 2 * crate::db::REQUEST_BYTES_MAX + BODY_MAX;
 const _: () = assert!(SQL_BODY_MAX < DRAIN_BYTES_MAX);
-/// No larger part of the memory budget fits into one client's share as a collected body.
+/// The divisor of the memory budget that gives the largest body which, once collected, fits into one client's share.
 const COLLECTED_PART: usize = 6;
 
 impl Default for BodySizeLimit {
@@ -47,7 +47,8 @@ pub(crate) fn bound(route: &Route, request: &mut Request) -> Expiry {
     }
     let body = limited(std::mem::take(request.body_mut()), route.body.bytes_max);
     let context = route.body.may_be_collected.then(|| RequestContext::of(request.extensions()).ok()).flatten();
-    // The daemon cannot see how a mounted service reads its body, and guesses that only for unknown clients.
+    // A mounted service may read its body slowly on purpose, and the daemon cannot see that. So the default timeout
+    // applies only to its unauthenticated clients.
     let may_set_pace = route.method.is_none() && route.body.timeout.is_none();
     let context = context.filter(|context| !(may_set_pace && context.is_authenticated()));
     let pace = context.map(|context| (context.body_timeout, Arc::default()));

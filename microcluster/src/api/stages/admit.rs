@@ -9,7 +9,7 @@ use crate::api::route::WhileStopping;
 use crate::error::Error;
 use crate::state::LifecycleError;
 
-/// One of the few concurrent requests of an unauthenticated connection. Empty on other connections.
+/// A permit for one of the few concurrent requests of an unauthenticated connection. Empty on other connections.
 pub(super) struct ConnectionPermit(pub Option<OwnedSemaphorePermit>);
 
 pub(super) async fn admit(

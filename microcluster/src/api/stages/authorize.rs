@@ -85,7 +85,8 @@ async fn apply_rule(exchange: &mut Exchange<'_>, failure: Option<Error>) -> Resu
     let accepted = route.check.as_ref().map(|_| Arc::default());
     let head = Head { accepted: accepted.as_ref(), ..Head::of(request, &context.connection) };
     let checked = check(route, context, head).await;
-    // The application's check may have let the client through to a handler that rejects it.
+    // Report a failed authentication in place of the check's error. Also report it if an application's check has
+    // passed, because that check may leave the rejection to its handler.
     failure.filter(|_| checked.is_err() || route.check.is_some()).map_or(checked, Err)?;
     let accepted = accepted.as_ref().and_then(|client| client.get());
     context.accepted = accepted.map(|client| client.key);

@@ -17,7 +17,8 @@ use crate::mistakes::warn_once;
 #[derive(PartialEq, Eq)]
 pub(super) enum Identified {
     MayRun,
-    /// Any member can respond from the record, also if the one that has run the request is down or removed.
+    /// The key has a record. Any member can respond from it, even if the member that ran the request is down or
+    /// removed.
     Repetition,
 }
 
@@ -55,7 +56,8 @@ pub(super) async fn identify(call: &mut Call) -> Result<Identified, Error> {
     })
 }
 
-/// A handler passes its caller's locks on. A tracked one does so once it has added its own.
+/// Lets the handler's peer calls share its caller's locks. A tracked request does this later, after it has added its
+/// own lock.
 fn inherit_locks(Call { route, request, .. }: &mut Call) -> Result<(), Error> {
     let context = RequestContext::of(request.extensions())?.clone();
     let locks = HeldLocks::of_caller(&context, request.headers_mut());

@@ -1,4 +1,5 @@
-//! Settles the outcome: the status must not invite a repetition of an effect, and an endless stream gets its end.
+//! Finishes the response. It replaces a status that would invite the client to repeat an effect, and arranges for an
+//! endless stream to be closed.
 
 use std::sync::Arc;
 

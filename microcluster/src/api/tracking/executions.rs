@@ -28,7 +28,7 @@ const COMPARISON_PAUSE: Duration = Duration::from_millis(50);
 /// process that is not listed has therefore never started, and never will.
 pub(crate) struct Executions {
     process: i64,
-    /// `None` while the request's own task is responsible.
+    /// How each run has ended, if that is not stored yet. `None` while the request's own task is responsible.
     runs: Mutex<HashMap<i64, Option<Ending>>>,
     changed: Notify,
 }
@@ -91,7 +91,8 @@ impl Execution<'_> {
         self.unrecorded = Some(Ending::Interrupted("its handler timed out or panicked"));
     }
 
-    /// Stores the outcome. If that fails, it is stored later, and the client can already have it.
+    /// Stores the outcome. If that fails, a background task stores it later, and the client gets its response
+    /// meanwhile.
     pub async fn finish(mut self, state: &State, ending: Ending) -> Result<(), Abandoned> {
         let close = request_records::close(self.run, self.unrecorded.insert(ending));
         let Ok(node) = state.node() else { return Ok(()) };
@@ -123,7 +124,8 @@ impl Drop for Execution<'_> {
 /// Closes this member's records whose handlers are over, including those from before a restart.
 pub(crate) async fn close_records(state: State, node: Arc<Node>, task: Arc<Task>) {
     let (executions, mut changes) = (&state.components().executions, node.system_db.watch([request_records::TABLE]));
-    // The threads of a handler that a shutdown drops can continue until the process exits, so it keeps its lock.
+    // Close no records during a shutdown. A dropped handler's threads can run until the process exits, so its lock must
+    // stay held.
     while !state.stopping().is_cancelled() {
         if node.system_db.internal().has_version(Level::TRACKED_REQUESTS) {
             task.note(executions.close_due(&node).await);

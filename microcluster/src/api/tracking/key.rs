@@ -26,7 +26,7 @@ pub(in crate::api) struct RequestKey {
     pub key: Option<String>,
     /// `None` if the request gets no record.
     pub(super) owner: Option<String>,
-    /// The request has not been placed, because its key has a record. So it must not start on this member.
+    /// The key has a record, so the request has skipped the stage `place`. It must therefore not start on this member.
     pub is_repetition: bool,
     /// The request is a call of a fan-out, so its caller expects this very member to run it.
     pub is_for_each_member: bool,

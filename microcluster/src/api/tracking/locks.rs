@@ -14,7 +14,8 @@ use crate::cluster::request_records::LockClaim;
 
 #[derive(Debug, Default)]
 pub(in crate::api) struct HeldLocks {
-    /// The group of the newest lock. Without names, the caller runs 0.1.16, and may hold any lock.
+    /// The group of the newest lock. A caller that sends no lock names runs 0.1.16, and may hold any lock in this
+    /// group.
     group: Option<i64>,
     /// Percent-encoded.
     named: Vec<(String, i64)>,
@@ -45,8 +46,8 @@ impl HeldLocks {
         !self.named.is_empty()
     }
 
-    /// Adds a lock, which the request shares if its caller holds it. Until `all_read_names`, nested locks have one
-    /// group, so that a member with 0.1.16 shares each of them.
+    /// Adds a lock. The request shares it if its caller already holds it. Unless `all_read_names`, nested locks get the
+    /// same group, because a member with 0.1.16 reads only one group and must share all of them.
     pub(super) fn claim(&mut self, lock: &str, all_read_names: bool) -> LockClaim {
         let (name, encoded) = (lock.to_owned(), path_segment(lock));
         let shared = match self.has_names() {

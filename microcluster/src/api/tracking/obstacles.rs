@@ -9,7 +9,7 @@ use crate::cluster::request_records::{KeyRecord, Obstacle};
 use crate::error::{Error, Result};
 
 impl RecordedRequest {
-    /// The earlier record of the same request. Any other obstacle is an error.
+    /// Returns the earlier record if the obstacle is a record of the same request. Any other obstacle is an error.
     pub(super) async fn earlier(&self, obstacle: Obstacle) -> Result<KeyRecord> {
         Err(match obstacle {
             Obstacle::Known(known) => return self.check_repetition(&known).map(|()| known),

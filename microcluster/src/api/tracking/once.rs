@@ -59,7 +59,7 @@ struct KeyedWrite(Option<Arc<PendingRecord>>);
 
 struct PendingRecord {
     request: RecordedRequest,
-    /// Set once the key has a record. With it, whether a restore has undone the write.
+    /// Set once the key has a record. The second value says whether a restore has undone the write.
     outcome: OnceLock<(Provenance, Option<Certainty>)>,
 }
 
@@ -164,12 +164,12 @@ pub(super) async fn run(handler: Handler, mut request: Request, state: State) ->
         (Some((provenance, Some(certainty))), _) => {
             provenance.mark(replay::undone(provenance.id, *certainty).into_response())
         }
-        // A step after the commit has lost the caller's access. A 400 or a 401 would hide the commit.
+        // The transaction is committed, but the caller has lost its access since. A 400 or a 401 would hide the commit.
         (Some(_), status) if !status.is_success() && is_stopped(status) => {
             unknown_outcome::instead_of(response, key.route.errors.is_some()).await
         }
         (Some((provenance, None)), status) if is_final(status) => provenance.mark(response),
-        // If a step after the transaction has failed for now, the client should repeat the request.
+        // Keep a temporary error unmarked, so that the client repeats the request.
         (_, status) if matches!(status.as_u16(), 408 | 429 | 502..=504) => response,
         // No client repeats this error, so it has to say that the transaction is committed.
         (Some((provenance, None)), _) => {
@@ -195,7 +195,7 @@ fn record(tx: &Transaction<'_>, new: &NewRecord, closure: &Closure) -> Result<Re
     let savepoint = tx.savepoint()?;
     let result = match closure(tx) {
         Ok(json) => savepoint.commit().map(|()| Ok(json))?,
-        // Without a record, a delayed attempt could succeed after the client has seen this rejection.
+        // Record a final error too. Otherwise a delayed attempt could succeed after the client has seen the error.
         Err(error) if is_final(error.status()) && savepoint.rollback().is_ok() => Err(error),
         Err(error) => return Err(error),
     };

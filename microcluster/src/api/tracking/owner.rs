@@ -15,7 +15,7 @@ pub(in crate::api) struct AcceptedName(pub Fingerprint);
 
 pub(in crate::api) async fn of(context: &RequestContext, accepted: Option<AcceptedName>) -> Result<String, Error> {
     Ok(match (context.caller(), accepted) {
-        // A job, or a user of the control socket, may repeat its request from another member.
+        // All members share one owner, because a job or an operator may repeat a request from another member.
         (Caller::Socket | Caller::Member(_), _) => "members".to_owned(),
         // The read confirms the credential, so it cannot return the ID of a later user with this name.
         (Caller::User(user), _) => format!("user {}", context.state.node()?.users.key_owner(&user).await?),

@@ -103,8 +103,8 @@ impl Provenance {
         Provenance { id: record.id, member: record.member.clone(), is_replayed: true }
     }
 
-    /// Tells the client that this response is final. It keeps an outcome that it states already, as an error of this
-    /// module does, or a response that the handler has relayed from another member.
+    /// Tells the client that this response is final. If the response already states an outcome, that one stays. This
+    /// applies to the errors of this module, and to a response that the handler has relayed from another member.
     pub fn mark(&self, mut response: Response) -> Response {
         let headers = response.headers_mut();
         headers.insert(OPERATION, self.id.into());
@@ -127,8 +127,8 @@ pub(super) fn interrupted(id: u64, member: &str, cause: &str) -> Error {
     Error::internal(message).with_outcome(Outcome::Interrupted)
 }
 
-/// Neither status is 410, which clients know as a success without its body. A write that may be present gets the status
-/// of an interrupted request.
+/// The error for a write that a restore has undone: 409 if that is certain, and otherwise 500, as for an interrupted
+/// request. Neither is 410, because clients read that as a success whose body was not stored.
 pub(super) fn undone(id: u64, certainty: Certainty) -> Error {
     match certainty {
         Certainty::Certain => Error::conflict(format!(

@@ -60,7 +60,8 @@ pub(super) async fn run(handler: Handler, mut request: Request, state: State) ->
 }
 
 impl RecordedRequest {
-    /// After an error the handler never starts, so `executions` deletes a record that was committed nevertheless.
+    /// Inserts the record, which claims the key and the lock. After an error the handler never starts. If the record
+    /// was committed despite the error, `executions` deletes it.
     async fn claim(&self, execution: &Execution<'_>) -> Result<Result<u64, Box<Obstacle>>> {
         let record = NewRecord { process: execution.process(), run: execution.run, ..self.record.clone() };
         let claim = move |tx: &db::Transaction<'_>| match record.admit(tx)? {
@@ -86,11 +87,12 @@ impl RecordedRequest {
     async fn execute(&self, id: u64, mut execution: Execution<'_>, handler: Handler, mut request: Request) -> Response {
         let (state, route) = (&self.context.state, &self.key.route);
         let member = state.name().map(|name| name.to_string()).unwrap_or_default();
-        // A handler that passes its request on would wait for its own record.
+        // Remove these headers, because a handler that passes its request on would otherwise wait for its own record.
         for name in [KEY, REQUIRE_KEY, RECOVERY, LOCK_GROUP] {
             request.headers_mut().remove(name);
         }
-        // The state takes the fence to other tasks, and the scope to handles that are older than the request.
+        // The fence is applied twice: the state carries it to other tasks, and the scope covers database handles that
+        // are older than the request.
         let fence = request_records::fence(id);
         let fenced = state.fenced(fence.clone());
         if let Some(context) = request.extensions_mut().get_mut::<RequestContext>() {
@@ -121,7 +123,7 @@ impl RecordedRequest {
         Provenance { id, member, is_replayed: false }.mark(response)
     }
 
-    /// The stored status must not invite a repetition.
+    /// Turns a status that invites a repetition into a 504 if the request may have had an effect, before it is stored.
     async fn settled(&self, response: Response) -> Response {
         let status = response.status();
         match &self.context.calls {

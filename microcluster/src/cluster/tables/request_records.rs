@@ -1,8 +1,8 @@
 //! `core_cluster_operations`: the records of tracked requests, and of writes with an idempotency key.
 //!
 //! [`RecordState`] says how the columns encode a record's state. In any state, a record is *open* until it has
-//! `expires_at`: its handler may be alive, also after an admin has abandoned it, and so the record must stay as that
-//! handler's fence.
+//! `expires_at`, which means that its handler may still be running. An abandoned record therefore stays, because it is
+//! what rejects the handler's later writes.
 //!
 //! `run` identifies an execution, and `process` the start of the daemon that has it. Both are 0 in the record of a
 //! `Once` write. Records with the same `lock_group` share their lock. Times are in seconds.
@@ -180,7 +180,7 @@ impl NewRecord {
             ("head", head.into()),
             ("body", body.into()),
         ];
-        // Each log entry has this text, and an older cluster lacks a column, so it names only those with a value.
+        // Name only the columns that have a value. That keeps the log entry short, and an older cluster lacks a column.
         let (names, parameters): (Vec<_>, Vec<_>) =
             columns.into_iter().filter(|(_, value)| !matches!(value, Value::Null)).unzip();
         let sql = format!("INSERT INTO {TABLE} ({}) VALUES ({})", names.join(","), vec!["?"; names.len()].join(","));

@@ -62,7 +62,8 @@ async fn prepare_rebuild(state: &State, node: &Node, has_compared: &mut bool) ->
     let database = node.system_db.internal();
     let planned = planned_rebuild(state, node).await?;
     ask_for_turn(state, node).await?;
-    // A failed write does not say which tables differ. The comparison may outlast the turn, so that is asked for again.
+    // A failed write does not say which tables differ, so compare the replicas first. The turn may expire during the
+    // comparison, so the member then asks for it again.
     let lacks_tables = planned.as_ref().is_some_and(|planned| planned.has_diverged && planned.tables.is_empty());
     if lacks_tables && !*has_compared && !database.corruption().is_known() {
         divergence_check::verify(node, &node.upgrades).await.map_err(|error| error.to_string())?;

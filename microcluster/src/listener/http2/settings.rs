@@ -7,8 +7,8 @@ use microcluster_client::internal::WINDOW_MAX;
 
 use crate::listener::limits::{HEAD_BYTES_MAX, Limits};
 
-/// The most bytes that `h2` reads before the listener collects its streams and frames. Its limits on uncollected ones
-/// close the whole connection, and this keeps every client below them.
+/// The most bytes that `h2` reads before the listener collects the new streams and frames. `h2` closes the whole
+/// connection if too many are uncollected, and this limit keeps every client below that point.
 pub(super) const ROUND_BYTES: usize = 16 << 10;
 /// What all request bodies of an unauthenticated connection share.
 const ANONYMOUS_WINDOW: u32 = 1 << 20;
@@ -17,7 +17,7 @@ pub(super) const FRAME_HEAD_BYTES: usize = 9;
 const FRAME_OVERHEAD_BYTES: usize = 256;
 const _: () = assert!(ROUND_BYTES / FRAME_HEAD_BYTES * FRAME_OVERHEAD_BYTES < ANONYMOUS_WINDOW as usize / 2);
 
-/// On an admitted connection only the streams have windows, so none waits for another.
+/// On an admitted connection, the connection's window is so large that no stream waits for another.
 pub(super) fn connection_window(is_admitted: bool) -> u32 {
     if is_admitted { WINDOW_MAX } else { ANONYMOUS_WINDOW }
 }

@@ -55,7 +55,8 @@ impl Arguments {
         let is_only_switch = update == CaUpdate::default() && !self.dry_run;
         update.is_enabled = self.switch.map(|switch| switch == Switch::Enable);
         let current = cluster_trust(client).await?;
-        // Members of 0.1.16 have the switch alone. It affects clients like the other flags only once those were used.
+        // Use the older route for a plain enable or disable, because members with 0.1.16 have only that one. Warnings
+        // about clients are needed only if the mode or the added names have been changed.
         if is_only_switch && current.ca_mode == CaMode::Partial && current.added_names.is_empty() {
             return advise(&state(&match update.is_enabled {
                 Some(is_enabled) => client.set_built_in_ca(is_enabled).await?,

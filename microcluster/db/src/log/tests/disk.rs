@@ -141,7 +141,8 @@ impl Disk {
         self.lock().inject(operation, name)
     }
 
-    /// Makes nothing durable. With `waits`, it fails as a sync does, and no later sync reports that.
+    /// Simulates a write-back, which makes nothing durable. With `waits`, it can fail as a sync does, and no later sync
+    /// reports that failure.
     pub(crate) fn start_write_back(&self, name: &str, waits: bool) -> io::Result<()> {
         let state = &mut *self.lock();
         let started = state.inject(if waits { FileOperation::Sync } else { FileOperation::WriteBack }, name);

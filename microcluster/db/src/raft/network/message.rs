@@ -100,8 +100,8 @@ pub(crate) enum Call {
     Divergence,
     /// Send the checksums of the tables that belong to your digest at this index.
     TableSums(u64),
-    /// Like [`Call::Divergence`], but reply [`Reply::FailedWrite`] if one has marked you. Needs
-    /// [`Level::ORDERED_MARKS`](crate::Level::ORDERED_MARKS).
+    /// Like [`Call::Divergence`], but a member that has diverged by a failed write replies [`Reply::FailedWrite`].
+    /// Needs [`Level::ORDERED_MARKS`](crate::Level::ORDERED_MARKS).
     DivergenceMark,
 }
 

@@ -220,7 +220,8 @@ impl Network {
         previous.map_or(0, |previous| previous.index) < self.shared.log.due_for_purge()
     }
 
-    /// Has the start of the log purged, after which openraft sends a snapshot. Returns the error that makes it wait.
+    /// Requests a purge of the start of the log, after which openraft sends the joiner a snapshot. Returns an error
+    /// that makes openraft wait until then.
     pub(super) fn require_snapshot(&self) -> RpcError {
         self.shared.joiner_waits.notify_one();
         RPCError::Unreachable(Unreachable::from_string("a new member starts from a snapshot"))

@@ -7,15 +7,16 @@ use crate::entry::{Body, Error, Execution, Failure, LogEntries, Request};
 use crate::state::divergence::Divergence;
 use crate::state::execution::determinism::{lacks_read_name, unknown_name};
 
-/// What an [`Applier`] does with such a request, unless an operator has allowed it to [skip](super::Skipping) that.
+/// What an [`Applier`] does if a request fails that has succeeded in its first run. It does not apply to the entries
+/// that an operator has allowed it to [skip](super::Skipping).
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum OnDivergence {
     /// Fails before the request, because nothing would repair the result.
     Stop,
     /// Records the divergence and continues, so that the member keeps its vote until it is rebuilt.
     ///
-    /// The only member of a cluster stops instead at the entries up to `inherited_until`, which an earlier process has
-    /// logged. The binary of that process can still apply them.
+    /// The exception is the only member of a cluster. It stops at an entry up to `inherited_until`, because an earlier
+    /// process has logged that entry, and that process's binary can still apply it.
     Record { inherited_until: u64 },
 }
 
@@ -36,11 +37,12 @@ impl Applier {
         self.reopen()
     }
 
-    /// Whether the first run of a request has passed the point at which it has just failed.
+    /// Whether the request has just failed at a point that its first run has passed.
     pub(super) fn contradicts_first_run(&self, request: &Request, place: RequestPosition, failure: &Failure) -> bool {
         // A transaction's fence, and the checks after its last statement, run only when it is applied.
         let is_new_check = place.is_in_group() && (self.executor.has_run_all_statements() || failure.is_closed_fence());
-        // Isolated SQL sees other counters on its new connection, so all members may fail alike, but not for a name.
+        // Isolated SQL sees other counters on its new connection, so it may fail on all members alike. Only a missing
+        // name then shows a divergence.
         let lacks_name = matches!(failure, Failure::Sql { message } if unknown_name(message).is_some());
         let contradicts = |execution: Execution| match execution.has_succeeded {
             true => (lacks_name || !execution.is_isolated) && !is_new_check,

@@ -7,11 +7,11 @@ use sha2::{Digest, Sha256};
 use crate::entry::{CLUSTER_DIGITS, LogEntries};
 use crate::sql::tokens;
 
-/// Writes with further statements or causes are only counted.
+/// The most distinct statements and causes that are listed. Further skipped writes are only counted.
 const LISTED_MAX: usize = 50;
 const STATEMENT_CHARS_MAX: usize = 500;
-/// The tables and queries for what sets a cluster apart, the most lasting first. A cluster has an ID only after its
-/// first backup.
+/// The queries for a value that identifies a cluster, each with its table. The most stable value comes first. The
+/// others are needed because a cluster has an ID only after its first backup.
 const IDENTITIES: [(&str, &str); 3] = [
     ("core_cluster_settings", "SELECT value FROM core_cluster_settings WHERE name = 'backup_id'"),
     ("core_certificates", "SELECT certificate FROM core_certificates WHERE name = 'cluster'"),

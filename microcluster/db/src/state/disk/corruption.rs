@@ -43,7 +43,7 @@ struct KnownCorruption {
     reports: u64,
     /// The next check may end the verdict.
     is_in_doubt: bool,
-    /// A statement has raised the verdict, and only a restart repeats it.
+    /// A failed statement has raised the verdict, so no check can end it before the member restarts.
     has_failed_statement: bool,
     faults: BTreeMap<Fault, String>,
     failed_reads: BTreeMap<Place, ReadFailure>,
@@ -175,7 +175,8 @@ impl Corruption {
         self.save();
     }
 
-    /// Reports the result of a comparison, which may only repeat what this member has said, or is about to retract.
+    /// Reports that a comparison has found this replica corrupt. The verdict stays in doubt, because the comparison may
+    /// only repeat an earlier report of this member, which may be outdated.
     pub(crate) fn report_comparison(&self, reason: String) {
         self.known.send_modify(|known| {
             if !known.is_corrupt() {
@@ -188,7 +189,8 @@ impl Corruption {
 
     /// Reports a read that does not match its checksum, which is `sum` for a page of the database file.
     pub(super) fn report_mismatch(&self, reason: String, place: Place, sum: Option<u32>, is_state: impl Fn() -> bool) {
-        // Under the lock, because the verdict of a replaced file must not pass to its successor.
+        // Check under the lock that the file is still the state, so that a new file never inherits the old one's
+        // verdict.
         let is_urgent = self.known.send_if_modified(|known| {
             if !is_state() {
                 return false;
@@ -211,8 +213,8 @@ impl Corruption {
         self.save();
     }
 
-    /// Ends the verdict if a check that began after `reports` reports has passed. `has_sound_indexes` is `None` if the
-    /// check has failed.
+    /// Ends the verdict if a check has passed, and no corruption was reported since it began. `reports` is the number
+    /// of reports at its start. `has_sound_indexes` is `None` if the check has failed.
     pub(crate) fn conclude_check(&self, reports: u64, has_sound_indexes: Option<bool>) {
         self.known.send_modify(|known| {
             let is_unchallenged = known.reports == reports && !known.has_failed_statement;

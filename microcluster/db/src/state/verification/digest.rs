@@ -63,8 +63,8 @@ pub(crate) fn start(index: u64, path: PathBuf, shared: &Arc<Replica>) {
     }
 }
 
-/// The verdict of a comparison is stored, and removes a divergence from before its index. So no power loss may undo the
-/// compared entries: another binary could apply them differently.
+/// Syncs the compared entries, because the comparison's verdict is stored, and clears any earlier divergence. If a
+/// power loss undid these entries, another binary could apply them differently under that verdict.
 fn make_durable(path: &Path, shared: &Replica) -> io::Result<()> {
     match state_file::sync(path, &shared.disk) {
         // The file that has replaced it was synced first.

@@ -55,7 +55,7 @@ pub(crate) fn check_replica(shared: &Arc<Replica>, meter: &Meter) -> Result<Find
         }
         let has_sound_indexes = checked.as_ref().ok().map(|findings| findings.mismatches.is_empty());
         shared.corruption.conclude_check(reports, has_sound_indexes);
-        // Earlier versions have only this flag to find the corruption again.
+        // Clear the flag while there is a verdict. After a downgrade, only this flag makes the member check again.
         let is_checked = shared.corruption.verdict().map_or(has_sound_indexes, |_| Some(false));
         is_checked.map_or(Ok(()), |is_checked| checksums.set_checked(is_checked))?;
     }

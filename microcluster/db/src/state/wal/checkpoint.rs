@@ -29,7 +29,7 @@ use crate::support::worker::{Serve, Worker};
 /// A checkpoint begins after a random number of new pages of 4 KiB. All members write the same pages, so with a fixed
 /// number they would checkpoint together, and every quorum would include a busy disk.
 const PAGES_PER_CHECKPOINT: Range<i32> = 3_000..6_000;
-/// If a read keeps more pages than this from being copied, the writer thread does not try either.
+/// If a read keeps more pages than this from being copied, the writer thread is not asked to copy the rest.
 const PAGES_PINNED_MAX: i32 = 500;
 /// The writer thread's connection waits this long for a lock.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -95,7 +95,7 @@ impl Checkpointer {
     /// Called by the writer thread after each transaction, with its connection. Fails only if the file is corrupt.
     pub fn after_commit(&self, connection: &Connection, path: &Path) -> Result<(), WriterError> {
         let progress = &*self.progress;
-        // With fewer pages than that, this commit has already reset the WAL.
+        // If the WAL has fewer pages than were copied, this commit has already reset it, and nothing is left to do.
         if (1..=self.pages()).contains(&progress.handed_over_at.swap(0, Ordering::AcqRel)) {
             match checkpoint(connection, path) {
                 Err(error) if means_corruption(&error) => return Err(error),
@@ -219,7 +219,7 @@ impl Thread {
             }
             let left = progress.pages.load(Ordering::Relaxed) - copied;
             if !is_pinned && (left <= 0 || left > (copied - copied_before) / 2) {
-                // Even if no page is left, because an open transaction may add some.
+                // Hand over even if no page is left, because an open transaction may add some.
                 progress.handed_over_at.store(copied, Ordering::Release);
                 return Ok(());
             }

@@ -233,7 +233,8 @@ unsafe fn read_unverified(file: *mut ffi::sqlite3_file, bytes: *mut c_void, coun
             _ if member.is_some_and(|member| super::faults::is_bad_sector(&member.path, offset)) => {
                 ffi::SQLITE_IOERR_READ
             }
-            // SQLite takes `EIO` for corruption. It may pass, so it counts as corruption only while it lasts.
+            // SQLite reports `EIO` as corruption. Return a read error instead, because `EIO` may be temporary, and
+            // counts as corruption only while it lasts.
             ffi::SQLITE_IOERR_CORRUPTFS if member.is_some() => ffi::SQLITE_IOERR_READ,
             code => code,
         })

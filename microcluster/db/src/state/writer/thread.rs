@@ -253,7 +253,7 @@ impl WriterThread {
         Ok(())
     }
 
-    /// Stores a divergence with this `reason`, or without one removes a divergence up to `index`.
+    /// With a `reason`, stores a divergence at `index`. Without one, removes a divergence at or before `index`.
     fn set_divergence(&mut self, index: u64, reason: Option<String>) -> Result<(), WriterError> {
         let known = self.applier.divergence().cloned();
         let divergence = match reason {
@@ -345,7 +345,7 @@ impl WriterThread {
         copy.set_divergence(self.applier.divergence())?;
         finish(copy)?;
         files::sync(file)?;
-        // Corruption may have been found during the copy, and the new file would end its verdict.
+        // Keep the old file if corruption was found during the copy, because replacing it would clear the verdict.
         if let Some(reason) = self.shared.corruption.verdict() {
             return Err(WriterError::Io(std::io::Error::other(reason)));
         }

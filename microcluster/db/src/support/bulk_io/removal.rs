@@ -23,7 +23,7 @@ use crate::support::worker;
 const STEP_BYTES: u64 = 2 << 20;
 /// With less free disk space, files are freed at once.
 const FREE_BYTES_MIN: u64 = 1 << 30;
-/// So are further files while this many are waiting, since each takes a descriptor.
+/// While this many files are waiting, further ones are freed at once, because each waiting file holds a descriptor.
 const WAITING_MAX: usize = 32;
 /// How long a file waits for its readers. After that, the last of them frees it.
 const READERS_TIMEOUT: Duration = Duration::from_secs(60);

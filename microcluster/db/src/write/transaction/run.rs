@@ -34,7 +34,7 @@ pub(super) struct Write {
     /// It changes a setting of the connection, which no rollback undoes.
     pub is_directive: bool,
     pub changes_schema: bool,
-    /// It could only change rows, and neither it nor its triggers have done so.
+    /// The write has changed nothing: it could only change rows, and neither it nor its triggers have changed any.
     pub is_void: bool,
     pub result_bytes: usize,
     stream: u64,

@@ -37,7 +37,7 @@ pub(in crate::api) async fn while_valid(
         OnDisconnect::Continue | OnDisconnect::Complete => Ok(run.await),
     };
     let response = response.and_then(|response| match (revocation.0.end.get(), response.status()) {
-        // A rejection would hide that the request has run.
+        // Keep a response with an outcome, because replacing it with a rejection would hide that the request has run.
         (_, StatusCode::BAD_REQUEST) if response.headers().contains_key(OUTCOME) => Ok(response),
         // The handler reports a truncated body or a cancelled write. The client has to learn the cause.
         (Some(end), StatusCode::BAD_REQUEST | StatusCode::SERVICE_UNAVAILABLE) => Err(*end),
@@ -52,7 +52,8 @@ pub(in crate::api) async fn while_valid(
 }
 
 impl Revocation {
-    /// The cause, if the loss of the access has stopped a handler that returned `status`, or one of its writes.
+    /// Why the handler, which has returned `status`, or one of its writes was stopped. `None` unless the cause is the
+    /// loss of the caller's access.
     pub(in crate::api) fn interruption(&self, status: StatusCode) -> Option<&'static str> {
         // A member that the handler forwarded the request to has rejected the credential.
         let is_rejected = status == StatusCode::UNAUTHORIZED && self.has_ended();

@@ -176,7 +176,8 @@ async fn with_member_id(node: &Node, mut request: Request) -> Result<Request, Er
 }
 
 /// Whether the request forces the removal of the other member of a two-member cluster. If that member leads and is
-/// unresponsive, this one handles the request. The other cannot have completed the removal alone.
+/// unresponsive, this member handles the request itself. That is safe, because the leader cannot have completed the
+/// removal alone.
 fn is_for_survivor(node: &Node, request: &Request) -> bool {
     removed_by(request.method(), request.uri()).is_some()
         && QueryString::of(request.uri()).flag("force")

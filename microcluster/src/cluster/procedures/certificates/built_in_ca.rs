@@ -20,7 +20,8 @@ impl Certificates {
         self.describe(self.cluster_row(Consistency::Local).await?)
     }
 
-    /// Enables or disables the built-in CA on all members, like [`Certificates::set`]. This works next to 0.1.16.
+    /// Enables or disables the built-in CA on all members, like [`Certificates::set`]. Members with 0.1.16 support
+    /// this.
     pub async fn set_ca_enabled(&self, is_enabled: bool) -> Result<(), RenewError> {
         if is_enabled && !self.committed_cluster().await?.has_built_in_ca() {
             return Err(CaSettingsError::NoBuiltInCa.into());
@@ -48,8 +49,9 @@ impl Certificates {
         self.store_ca(move |settings, _| settings.for_bootstrap(&names)).await.map(drop)
     }
 
-    /// Installs a cluster certificate that an operator has supplied. If it is a generated one, its CA stays the same,
-    /// although the CA depends on the key's encoding.
+    /// Installs a cluster certificate that an operator has supplied. If a daemon has generated that certificate, its
+    /// key gets its original encoding back, because the built-in CA is derived from that encoding and must stay the
+    /// same.
     pub async fn set_cluster(&self, mut shared: SharedPair) -> Result<(), InstallError> {
         if shared.pair.certificate.has_built_in_ca() {
             let row = self.cluster_row(Consistency::Linearizable).await?;

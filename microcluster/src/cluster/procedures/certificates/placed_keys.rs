@@ -1,4 +1,4 @@
-//! Recognises a key that an operator has placed where a cluster-wide one belongs, before the latter overwrites it.
+//! Keeps a copy of a key that an operator has placed in the state directory, before a cluster-wide key overwrites it.
 
 use std::fs;
 

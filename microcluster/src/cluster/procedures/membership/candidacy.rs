@@ -29,12 +29,13 @@ const CONCURRENT_REQUESTS_MAX: usize = 8;
 #[serde(default)]
 pub(crate) struct Candidacy {
     is_stopping: bool,
-    /// It is not unready, and no rebuild is about to take its vote.
+    /// The member has not reported itself unready, and no rebuild is about to take its vote.
     is_fit: bool,
     keeps_vote: bool,
     /// It lacks the resources for writes, or has not applied the requested entry.
     is_unready: bool,
-    /// Why it is unfit, as the rest of a sentence that starts with its name. 0.1.16 sends it only if it is unready.
+    /// Why the member is unfit, as the rest of a sentence that starts with its name. A member with 0.1.16 sends this
+    /// only while it is unready.
     obstacle: Option<String>,
     /// The requested peers that it cannot connect to.
     unreachable: Vec<NodeId>,

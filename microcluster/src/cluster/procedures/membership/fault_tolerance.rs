@@ -83,8 +83,8 @@ impl Assessment {
         self.names(&layout.voters.iter().copied().filter(|id| layout.depends_on(*id)).collect())
     }
 
-    /// Whether the quorum outlasts the stop that the member `id` has announced. An unfit member need not wait for the
-    /// rebuilds of others, because its restart may be the remedy.
+    /// Whether the cluster keeps its quorum after the stop that the member `id` has announced, even during the rebuilds
+    /// that are due. If that member is unfit itself, the rebuilds are ignored, because its restart may be the remedy.
     pub(super) fn permits_stop(&self, id: NodeId) -> bool {
         let voters = &self.layout.voters;
         if self.is_unfit(id) {
@@ -104,8 +104,8 @@ impl Assessment {
         self.layout.members.get(&id).is_some_and(|member| member.health >= Health::AwaitsRebuild)
     }
 
-    /// Why a restart could cost a quorum that the complete cluster would keep; empty if it cannot. The members that an
-    /// upgrade has `left_out` are not expected back.
+    /// Why a restart could cost the quorum now. Empty if it cannot, or if even the complete cluster would lose its
+    /// quorum. The members that an upgrade has `left_out` are not expected back.
     pub fn restart_risks(&self, left_out: &BTreeSet<NodeId>) -> Vec<String> {
         let Layout { voters, counts, .. } = &self.layout;
         let is_expected = |row: &&MemberRow| {

@@ -17,7 +17,7 @@ use crate::db::NodeId;
 
 pub(super) type Voters = BTreeSet<NodeId>;
 
-/// As [`Layout::leader`]: any voter may lose its vote. Raft IDs start at 1.
+/// A value for [`Layout::leader`] that names no member, so that any voter may lose its vote. Raft IDs start at 1.
 pub(super) const ANY_LEADER: NodeId = 0;
 
 /// Everything that the placement depends on.
@@ -185,7 +185,7 @@ impl Layout {
         swaps.min().map(|(.., swap)| swap.voters)
     }
 
-    /// Whether the leader has no domain, and another leader would move its vote to a domain that lacks one.
+    /// Whether a failure domain lacks a voter only because the leader, which has no domain, keeps its own vote.
     pub fn is_blocked_by_leader(&self) -> bool {
         let adds_domain = |next: Voters| self.cost(&next).domains < self.cost(&self.voters).domains;
         self.voters.len() > 1

@@ -58,7 +58,7 @@ pub async fn verify(local: &LocalMember, upgrades: &Upgrades) -> Result<Comparis
         tracing::warn!(findings, "SQLite's integrity check has findings that ordinary SQL can cause");
     }
     let database = local.system_db.internal();
-    // A member of 0.1.15 can only be rebuilt immediately.
+    // A member with 0.1.15 cannot wait for its turn, so condemn the wrong members immediately.
     if !database.has_version(Level::OUTCOME_CHECKS) {
         database.condemn(&comparison.verification).await;
         return Ok(comparison);
@@ -122,15 +122,15 @@ pub(super) async fn adopt(local: &LocalMember, comparison: &StoredComparison) ->
     }
 }
 
-/// The log index of the last comparison that has decided whose rows are correct. An earlier backup may have other rows,
-/// or be followed by a write that no member could repeat.
+/// The log index of the last comparison that has decided whose rows are correct. A backup from before that index may
+/// have wrong rows, or be followed by a write that no member could repeat.
 pub async fn repaired_at(database: &Database) -> Result<u64, db::Error> {
     let rows = database.read(Consistency::Local, settings::all).await?.unwrap_or_default();
     Ok(rows.get(REPAIRED_AT).and_then(|index| index.parse().ok()).unwrap_or(0))
 }
 
 async fn note_repair(local: &LocalMember, index: u64) -> Result<(), db::Error> {
-    // Each write to the settings makes the members adopt the comparison again.
+    // Write only a higher index, because each write to the settings makes the members adopt the comparison again.
     if repaired_at(&local.system_db).await? < index {
         local.system_db.execute(settings::PUT, (REPAIRED_AT, index.to_string())).await?;
     }

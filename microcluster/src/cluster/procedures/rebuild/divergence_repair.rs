@@ -84,7 +84,7 @@ pub async fn repair(
         let reason = "it has not finished joining".to_owned();
         return Err(RepairError::NotCompared { name: source.to_string(), reason });
     }
-    // A member that knows of its divergence and is still here has not been repaired automatically.
+    // The operator may choose a source that knows of its divergence, because the automatic repair has not rebuilt it.
     let has_diverged = comparison.replicas.get(&source_id).is_some_and(|replica| replica.has_diverged);
     let before = divergence_check::stored(local).await?;
     let is_chosen = has_diverged || before.repair.is_some_and(|repair| repair.source == source_id);

@@ -107,8 +107,8 @@ fn skip_declarations(tx: &Transaction<'_>, id: NodeId) -> Result<(), db::Error> 
 }
 
 impl VersionView {
-    /// Whether the member's declarations differ from another's, and no change of the level is waiting for it. Such a
-    /// change removes the lists of the absent members itself.
+    /// Whether the member delays an upgrade only by its declarations, which differ from another member's. If a change
+    /// of the level waits for it too, that change removes the lists of the absent members itself.
     fn only_declarations_wait_for(&self, row: &MemberRow) -> bool {
         let level = row.level();
         (level.is_behind(&self.cluster) || !level.delays(&highest(&self.rows), &self.cluster))
@@ -197,7 +197,8 @@ impl Upgrades {
         Ok(!self.count_returned(view).await?)
     }
 
-    /// After a full cluster shutdown all stored heartbeats are old, so this leader's own must have failed too.
+    /// Whether this leader's own heartbeats have failed to reach the member, and it still does not respond. The stored
+    /// heartbeats are not enough, because all of them are old after a shutdown of the whole cluster.
     async fn is_unresponsive(&self, row: &MemberRow) -> bool {
         self.liveness.unreachable().contains(&row.id) && !self.local.responds(row).await
     }

@@ -57,7 +57,8 @@ impl Upgrades {
         *last = check;
     }
 
-    /// Adds this release's edited texts to the record. A release that only edits causes no upgrade that would.
+    /// Adds this release's edited migration texts to the record. An upgrade records them too, but a release that only
+    /// edits migrations causes no upgrade.
     pub(super) async fn record_later_texts(&self) -> Result<(), db::Error> {
         let MigrationCheck { level, record, mismatch, .. } = self.last_check.lock().clone();
         if mismatch.is_some() || level.internal < Level::MIGRATION_RUNS || self.awaits_import() {

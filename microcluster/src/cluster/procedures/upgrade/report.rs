@@ -77,7 +77,8 @@ fn member(
     member.version = status.map(|status| status.version.clone());
     (member.answers, member.serves) = (status.is_some(), status.is_some_and(|status| status.ready));
     (member.votes, member.leads) = (view.voters.contains(&row.id), leads);
-    // Declarations do not show which release is newer, so only a member that is down can count as behind in them.
+    // Declarations do not show which release is newer. So a difference in them counts only against a member that is
+    // down.
     let is_skipped = !member.answers && view.skipped_declarations.contains(&row.id);
     let mut responsive = view.rows.iter().filter(|other| statuses.contains_key(&other.id)).peekable();
     let stands_out = responsive.peek().is_some() && responsive.all(|other| declarations::differ(row, other));

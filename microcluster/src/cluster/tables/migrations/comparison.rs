@@ -81,7 +81,8 @@ impl Pair<'_> {
         let (mut moves, mut has_unnamed_function) = (Vec::new(), false);
         for number in 1..=self.version {
             let (texts, listed) = (self.texts(number), self.listed(number).map_or("", |listed| &listed.checksum));
-            // While the migration that has run keeps its place, any text may be appended.
+            // A text counts as moved only if its number now has another one. Otherwise a release may append the same
+            // text again.
             let is_displaced = texts.run_instead_of(listed).next().is_some();
             let displaced = texts.single().filter(|checksum| is_displaced && *checksum != listed);
             let displaced = displaced.filter(|checksum| *checksum != FUNCTION || self.can_trace_function(number));
@@ -98,8 +99,9 @@ impl Pair<'_> {
         })
     }
 
-    /// Whether a new unnamed function may be the one that has run at `number`. They all look alike, so within a squash
-    /// only one case is suspect: a new squash that counts too many migrations, and is followed by its own last one.
+    /// Whether a new unnamed function may be the one that has run at `number`. Usually it may, because all unnamed
+    /// functions have the same checksum. Within a squash, only one case is suspect: a new squash counts too many
+    /// migrations, and the function that follows it is its own last migration.
     fn can_trace_function(&self, number: u64) -> bool {
         let Some(squash) = self.listed(number).filter(|listed| listed.is_squash()) else { return true };
         number == squash.number()
@@ -113,8 +115,9 @@ impl Pair<'_> {
         Some(Conflict::PartlySquashed { owner: self.owner(), first, last, version: self.version })
     }
 
-    /// A list in which several migrations were merged into one is too short for its cluster, until it has grown again.
-    /// Then every text from the merged one on is new, because any other would have moved.
+    /// Detects a list in which several migrations were merged into one without a squash. Such a list is too short for
+    /// its cluster at first. Once it has grown again, the sign is that every text from the merged one on is new,
+    /// because a known text would be detected as moved.
     fn shortened(&self) -> Option<Conflict> {
         let last = self.listed(self.version).filter(|last| !last.is_squash())?;
         let previous = self.listed(self.version - 1)?;
@@ -146,7 +149,7 @@ impl Pair<'_> {
         let (listed, texts) = (self.listed(number)?, self.texts(number));
         let mut earlier: Vec<&str> = texts.run_instead_of(&listed.checksum).collect();
         if listed.is_squash() {
-            // A squash stands for what has run, unless releases have disagreed about that.
+            // A squash needs no acceptance for the texts that it replaces, unless releases have disagreed about them.
             if texts.single().all(|checksum| texts.run_instead_of(checksum).next().is_none()) {
                 earlier.clear();
             }

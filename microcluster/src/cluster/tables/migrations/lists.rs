@@ -86,7 +86,8 @@ impl ListedMigration {
         Some(self.change_id(earlier)).filter(|id| !self.migration.internal().accepted_changes().contains(id))
     }
 
-    /// The checksums that this script had before comments were added: a header, or all that it has.
+    /// The checksums that this script may have had before comments were added: without the lines of its header comment,
+    /// and without any comments.
     pub fn checksums_with_fewer_comments(&self) -> Vec<String> {
         let Some(text) = self.migration.internal().text() else { return Vec::new() };
         let (mut bare, mut end) = (String::new(), 0);

@@ -55,8 +55,8 @@ impl MigrationRecord {
         added.insertion(level)
     }
 
-    /// Adds the later texts that `cluster` has seen in place of the same migrations. A backup lacks those after it.
-    /// Of squashed migrations, it adds all texts, because only the cluster's record still says what they were.
+    /// Adds the edited texts that `cluster` has recorded for the same migrations, because a backup lacks the edits that
+    /// were made after it. For squashed migrations it adds all texts, because only the cluster's record still has them.
     pub fn learn_from(&mut self, cluster: &MigrationRecord, lists: &MigrationLists) {
         for ((module, number), texts) in &mut self.numbers {
             let known = cluster.at(module, *number);
@@ -128,8 +128,8 @@ impl Texts {
         self.single().filter(|checksum| self.has_run(checksum))
     }
 
-    /// Those of them that are not the migration with this checksum. A function that has run without a name may be given
-    /// one later.
+    /// The checksums that have run, except those of the migration with this `checksum`. A named function counts as the
+    /// same migration as an unnamed one that has run, because an application may add the name later.
     pub fn run_instead_of(&self, checksum: &str) -> impl Iterator<Item = &str> {
         let is_same = move |run: &str| {
             let are_functions = run.starts_with(FUNCTION) && checksum.starts_with(FUNCTION);

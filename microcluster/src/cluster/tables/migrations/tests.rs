@@ -6,8 +6,8 @@ use super::{Comparison, MigrationLists, MigrationRecord};
 use crate::cluster::tables::schema::INTERNAL;
 use crate::db::{Internal, Level, ModuleSchemas, SchemaUpdate};
 
-/// Each letter is a script, each digit a named function, and `?` a function without a name. A script after underscores
-/// squashes their numbers and its own.
+/// Each letter is a script, each digit a named function, and `?` a function without a name. A script that follows
+/// underscores is a squash, which takes one number for each underscore and one for itself.
 fn lists(list: &str, accepted: &str) -> MigrationLists {
     let migrations = list.split_inclusive(|name| name != '_').map(|part| {
         let migration = match part.chars().next_back().unwrap() {

@@ -54,7 +54,7 @@ impl MissingDeclarations {
             return Ok(None);
         }
         let statement = words(sql);
-        // Dropping what uses a name is the way to stop needing it.
+        // A `DROP` must be allowed, because it is how an application removes the objects that use a name.
         let uses_schema = !begins_with(sql, &["DROP"]);
         for (name, members) in &self.0 {
             let is_needed = suspects.functions.contains(name)

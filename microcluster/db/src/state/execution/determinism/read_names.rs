@@ -1,5 +1,5 @@
-//! The names for reads on a transaction's connection. Its queries may use them, but its writes must run as they do on
-//! the applier's connection, which lacks them.
+//! The *names for reads*: the functions, collations and other names that are registered only for reads. A transaction's
+//! queries may use them. Its writes must not, because the applier's connection lacks them.
 //!
 //! SQLite's authorizer does not report every use of a name, so no check of a compiled statement is enough. The names
 //! are therefore removed for the duration of a write. That makes SQLite parse the schema again, so it is done only if
@@ -84,7 +84,7 @@ impl ReadNames {
         if may_use_any_table && (!dependents.is_empty() || words.iter().any(is_name)) {
             reach = reach.max(Reach::Removable);
         }
-        // Dropping a table is the way to stop needing its tokenizer.
+        // A `DROP` must be allowed, because it is how an application removes a table that needs such a tokenizer.
         Ok(if verb.is_some_and(|verb| verb.is("drop")) { reach.min(Reach::Removable) } else { reach })
     }
 

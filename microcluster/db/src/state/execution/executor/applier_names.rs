@@ -5,7 +5,8 @@ use crate::entry::Failure;
 use crate::state::execution::determinism::{Reach, unknown_name};
 
 impl Executor {
-    /// Runs the write `sql` in its savepoint, at which full-text tables have written their pending changes.
+    /// Runs the write `sql` without the names for reads. The caller has opened the write's savepoint, so full-text
+    /// tables have no pending changes.
     pub(super) fn as_applier(&self, sql: &str, run: impl FnOnce() -> Result<(), Stop>) -> Result<(), Stop> {
         let Some(names) = &self.read_names else { return run() };
         let has_temporary = self.request_state.borrow().has_temporary;
@@ -23,8 +24,8 @@ impl Executor {
         ran
     }
 
-    /// Whether a write has run without the names for reads. SQLite then avoids the indexes that need them, and no
-    /// longer knows whether the transaction has changed the schema, so no other transaction may use the connection.
+    /// Whether a write has run without the names for reads. No other transaction may then use the connection: SQLite
+    /// avoids the indexes that need those names, and no longer knows whether the transaction has changed the schema.
     pub fn has_removed_names(&self) -> bool {
         self.has_removed_names.get()
     }

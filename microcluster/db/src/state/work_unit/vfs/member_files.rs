@@ -85,7 +85,8 @@ impl MemberFile {
     pub fn flush(&self, file: &impl Flushable, flush: Flush) -> c_int {
         let flushed = match self.role {
             Role::State if flush != Flush::Start => self.health.sync(&self.path, || flush.apply(file)).is_ok(),
-            // Whether a lost page of a restore is final depends on its phase, so its next sync has to report that.
+            // A restore does not wait for the write-back, which leaves any error to its next sync. Whether a lost page
+            // is final depends on the restore's phase.
             Role::State | Role::Restore => Flush::Start.apply(file).is_ok(),
             Role::Copy => flush.apply(file).map_err(|error| self.health.note_os_error(&self.path, error)).is_ok(),
         };

@@ -32,9 +32,10 @@ struct SharedDescriptor {
 pub(super) struct WriteBack {
     id: FileId,
     behind: WriteBehind,
-    /// Commits write to the write-ahead log, and must not wait for the device.
+    /// Only writes to a database file wait for their write-back. Commits write to the write-ahead log, and must not
+    /// wait for the device.
     is_database: bool,
-    /// That log is reused, and its frames are not aligned to pages.
+    /// Only the write-ahead log gets read-ahead, because it is reused, and its frames are not aligned to pages.
     is_wal: bool,
 }
 

@@ -17,8 +17,9 @@ pub(super) fn check(
 ) -> Result<(), Rejection> {
     let Some(own) = &joiner.declarations else { return Ok(()) };
     let mut lacking = lacking(members, own);
-    // A release can drop a function together with its last use. Its first member has stopped those writes already, and
-    // its migration runs only once the new machines have replaced the old ones.
+    // A newer release can drop a function together with its last use. Admit its joiner if a member already lacks the
+    // function, because writes that need it are then rejected anyway. The migration that drops the use cannot run
+    // before the new machines have replaced the old ones.
     let Level { external, modules, .. } = joiner.versions.level();
     if cluster.is_behind(&Level { external, modules, ..cluster.clone() }) {
         lacking.retain(|declaration| lists(members).all(|list| list.has(declaration)));
