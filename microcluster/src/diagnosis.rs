@@ -8,13 +8,17 @@
 //! | `member::problems` | that member |
 //! | `connectivity::of_quorum` | each member that has no leader |
 //! | `findings::of_cluster` | the leader |
+//!
+//! A rule only finds a problem. `problem` declares how each kind is ranked and worded, and which faults explain it.
 
 mod backups;
 mod connectivity;
+mod declaration;
 mod disks;
 mod divergence;
 mod evidence;
 mod expiry;
+mod explanations;
 mod findings;
 mod member;
 mod metric;
@@ -26,9 +30,10 @@ mod shortages;
 mod survey;
 
 pub use backups::backup_warnings;
+pub use declaration::{Outage, Writes};
 pub use disks::bytes;
 pub use divergence::repair_warnings;
-pub use findings::{exported, of, upgrade};
+pub use findings::{exported, of, upgrade, warnings};
 pub(crate) use metric::ProblemMetric;
 pub use problem::Problem;
 pub(crate) use survey::COLLECTION_TIMEOUT;

@@ -4,30 +4,38 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use microcluster_client::{DaemonReport, Member, MemberReport, MemberStatus, Name, Role, Timestamp, UpgradeStatus};
 
+use super::declaration::Severity;
 use super::problem::Problem;
 use super::survey::Survey;
-use super::{backups, connectivity, disks, divergence, evidence, expiry, member, probes, rebuilds, shortages};
+use super::{
+    backups, connectivity, disks, divergence, evidence, expiry, explanations, member, probes, rebuilds, shortages,
+};
 
 /// A cluster of so many members can survive the loss of one.
 const MEMBERS_SAFE: usize = 3;
 
 /// What is wrong now: an outage first, and causes before their consequences.
 pub fn of(survey: &Survey, now: Timestamp) -> Vec<Problem> {
+    with_severity(survey, now, Severity::Error)
+}
+
+/// What `status` mentions although it fails no check.
+pub fn warnings(survey: &Survey, now: Timestamp) -> Vec<Problem> {
+    with_severity(survey, now, Severity::Warning)
+}
+
+fn with_severity(survey: &Survey, now: Timestamp, severity: Severity) -> Vec<Problem> {
     let mut problems = connectivity::of_quorum(survey);
     problems.extend(survey.online().flat_map(|name| member::problems(survey, name, now)));
     problems.extend(of_cluster(survey, now));
     problems.extend(evidence::of_survey(survey));
-    let outages: Vec<Problem> = problems.iter().filter(|problem| problem.stops_writes()).cloned().collect();
-    problems.retain(|problem| match problem {
-        Problem::Task { .. } | Problem::Waits { .. } => outages.is_empty(),
-        Problem::DiskFull { .. } => !outages.iter().any(|outage| matches!(outage, Problem::TooManyFullDisks { .. })),
-        _ => true,
-    });
+    let explanations = explanations::of_cluster(&problems);
+    problems.retain(|problem| problem.severity() == severity && !problem.is_explained_by(&explanations));
     problems.sort_by_key(Problem::rank);
     problems
 }
 
-/// The problems of which the contacted member is the author.
+/// The problems of which the contacted member is the author, without the warnings.
 pub fn exported(survey: &Survey, now: Timestamp) -> Vec<Problem> {
     let contact = &survey.report.status.name;
     let is_leader = survey.leader() == Some(contact) && connectivity::has_quorum(survey);
@@ -39,6 +47,7 @@ pub fn exported(survey: &Survey, now: Timestamp) -> Vec<Problem> {
     let is_own =
         |problem: &Problem| matches!(problem, Problem::Incomplete { member, .. } if member == contact.as_str());
     problems.extend(evidence::of_survey(survey).into_iter().filter(|problem| is_leader || is_own(problem)));
+    problems.retain(|problem| problem.severity() == Severity::Error);
     problems
 }
 
@@ -55,14 +64,11 @@ fn of_cluster(survey: &Survey, now: Timestamp) -> Vec<Problem> {
     problems.extend(diverged.into_iter().map(|member| Problem::Diverged { member }));
     for member in members {
         let name = &member.member.name;
-        // A write that fails and is repeated looks like one that hangs.
-        let is_failing = survey.probes.get(name).is_some_and(|record| !record.storage_errors.is_empty());
         // The list keeps a stall until the leader's next heartbeat, for example after a full disk was cleared.
         let has_recovered = survey.probes.get(name).is_some_and(|record| record.write.error.is_none())
             && probes::lag(survey, name).is_none();
-        if member.disk_hangs && !has_recovered && !is_failing && !shortages::is_impaired(survey, name) {
-            problems.push(Problem::DiskHangs { member: name.to_string() });
-        }
+        let hangs = (member.disk_hangs && !has_recovered).then(|| Problem::DiskHangs { member: name.to_string() });
+        problems.extend(hangs.filter(|problem| !problem.is_explained_by(&explanations::of_member(survey, name))));
         problems.extend(connectivity::of_member(survey, member, upgrade.is_some()));
         problems.extend(member.clock_ahead_ms.map(|_| Problem::Clock { member: name.to_string() }));
     }
@@ -133,6 +139,22 @@ fn upgrade_in(members: &[MemberReport]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_warning_is_neither_a_problem_nor_exported_and_yields_to_its_cause() {
+        let (mut survey, now) = (Survey::example("c1", &["ONLINE"; 3]), Timestamp::now());
+        let task = survey.probe_mut("c1").tasks.entry("vacuum".to_owned()).or_default();
+        (task.has_warning, task.last_error) = (true, "busy".to_owned());
+        let warning = Problem::TaskWarning { member: "c1".into(), name: "vacuum".into(), reason: "busy".into() };
+        assert_eq!(warnings(&survey, now), [warning]);
+        assert_eq!([of(&survey, now), exported(&survey, now)].concat(), []);
+
+        survey.probe_mut("c1").storage_errors.push("vacuum its database".to_owned());
+        assert_eq!(warnings(&survey, now), [], "a fault of the member");
+        survey.probe_mut("c1").storage_errors.clear();
+        survey.report.status.quorum = false;
+        assert_eq!(warnings(&survey, now), [], "an outage");
+    }
 
     #[test]
     fn an_upgrade_also_waits_for_an_old_member_that_is_silent() {

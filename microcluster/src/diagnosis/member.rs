@@ -4,7 +4,7 @@ use microcluster_client::{DaemonReport, MemberProbe, Name, RunningStatement, Sta
 
 use super::problem::Problem;
 use super::survey::Survey;
-use super::{disks, divergence, evidence, expiry, probes, rebuilds, shortages};
+use super::{disks, divergence, evidence, expiry, explanations, probes, rebuilds, shortages};
 
 /// How many log entries a member may have to apply yet.
 const BACKLOG_MAX: u64 = 10_000;
@@ -12,11 +12,9 @@ const BACKLOG_MAX: u64 = 10_000;
 pub(super) fn problems(survey: &Survey, name: &Name, now: Timestamp) -> Vec<Problem> {
     let Some(record) = survey.probes.get(name) else { return Vec::new() };
     let member = || name.to_string();
-    let mut problems = Vec::from_iter(
-        rebuilds::of_member(name, record)
-            .or_else(|| shortages::of_member(name, record))
-            .or_else(|| disks::of_member(name, record.disk?)),
-    );
+    let mut problems = Vec::from_iter(rebuilds::of_member(name, record));
+    problems.extend(shortages::of_member(name, record));
+    problems.extend(record.disk.and_then(|disk| disks::of_member(name, disk)));
     problems.extend(record.disk.and_then(|disk| disks::of_inodes(name, disk)));
     problems.extend(divergence::of_member(survey, name, record));
     if survey.has_record(name) {
@@ -26,13 +24,7 @@ pub(super) fn problems(survey: &Survey, name: &Name, now: Timestamp) -> Vec<Prob
             problems.extend(evidence::of_record(name, record));
         }
     }
-    if !shortages::is_impaired(survey, name) {
-        problems.extend(symptoms(survey, name, record));
-    } else if record.shortage.is_none() {
-        // Such a write holds the lock of the whole cluster.
-        let writes = survey.slow_writes(name).into_iter().filter(|write| write.kind != StatementKind::Apply);
-        problems.extend(writes.map(slow_write));
-    }
+    problems.extend(symptoms(survey, name, record));
     problems.extend(record.large_wal.clone().map(|what| Problem::LargeWal { member: member(), what }));
     problems.extend(record.blocked_hook.clone().map(|what| Problem::BlockedHook { member: member(), what }));
     for (subject, reason) in &record.failed_hooks {
@@ -40,11 +32,13 @@ pub(super) fn problems(survey: &Survey, name: &Name, now: Timestamp) -> Vec<Prob
     }
     problems.extend(expiry::of_member(survey, name, record, now));
     if let Some(report) = survey.report_of(name) {
-        if report.status.quorum && report.upgrade.is_some() {
+        if report.upgrade.is_some() {
             problems.push(Problem::Waits { member: subject(survey, name) });
         }
         problems.extend(of_services(report));
     }
+    let explanations = explanations::of_member(survey, name);
+    problems.retain(|problem| !problem.is_explained_by(&explanations));
     problems
 }
 
@@ -54,26 +48,23 @@ fn symptoms(survey: &Survey, name: &Name, record: &MemberProbe) -> Vec<Problem> 
     let mut problems: Vec<Problem> = survey.slow_writes(name).into_iter().map(slow_write).collect();
     problems
         .extend(record.storage_errors.iter().cloned().map(|failure| Problem::Storage { member: member(), failure }));
-    let lag = probes::lag(survey, name);
-    if problems.is_empty() && !survey.member(name).is_some_and(|listed| listed.disk_hangs) {
-        problems.extend(lag.cloned().map(|lag| Problem::Lagging { member: member(), lag }));
-    }
+    problems.extend(probes::lag(survey, name).cloned().map(|lag| Problem::Lagging { member: member(), lag }));
     let Some(report @ DaemonReport { status, .. }) = survey.report_of(name) else { return problems };
-    if status.quorum
-        && !status.ready
-        && record.divergence.reason.is_none()
-        && report.upgrade.is_none()
-        && report.lag.is_none()
-    {
+    // Only the lag in the same report is the reason for its `ready`.
+    if !status.ready && report.lag.is_none() {
         problems.push(Problem::NotStarted { member: subject(survey, name) });
     }
     let entries = status.database.last_log_index.saturating_sub(status.database.applied_index);
-    if entries > BACKLOG_MAX && lag.is_none() {
+    if entries > BACKLOG_MAX {
         problems.push(Problem::Behind { member: subject(survey, name), entries });
     }
-    // Tasks fail as a consequence of a lost quorum.
-    for (task, failure) in record.tasks.iter().filter(|(_, task)| task.is_failing && status.quorum) {
-        problems.push(Problem::Task { member: member(), name: task.clone(), reason: failure.last_error.clone() });
+    for (name, task) in &record.tasks {
+        let (name, reason) = (name.clone(), task.last_error.clone());
+        if task.is_failing {
+            problems.push(Problem::Task { member: member(), name, reason });
+        } else if task.has_warning {
+            problems.push(Problem::TaskWarning { member: member(), name, reason });
+        }
     }
     problems
 }

@@ -1,361 +1,460 @@
-//! The problems that `status` reports, each with its remedy. `doc/troubleshooting.md` explains every message.
+//! The problems that `status` reports, each declared once. `declaration.rs` explains the properties, and
+//! `doc/troubleshooting.md` every message.
+//!
+//! `next_step` is empty where the message itself has the remedy or the reason to remove, or nothing can be done.
+
+use super::declaration::{Declaration, Explanation, Outage, Rank, Severity, Topic, Writes, declare_problems};
 
 /// The kind that says that other problems may be missing.
 pub(super) const INCOMPLETE: &str = "incomplete_diagnosis";
 
-/// Something that needs attention. Its message says what is wrong, and what to do.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Problem {
-    #[error("{}", no_quorum(unresponsive))]
-    NoQuorum { unresponsive: String },
-    #[error("Too few voters can write to their disks. Fix the storage on: {members}. The quorum then returns.")]
-    NoQuorumOfDisks { members: String },
-    #[error(
-        "Votes move when members shut down, so this member may not know the last voters. Before you consider a \
-         recovery, also start: {members}"
-    )]
-    PossibleVoters { members: String },
-    #[error(
-        "Too few voters have data: the database is missing or corrupt on {members}. Follow the disaster recovery \
-         guide: stop all daemons, and run on a member that has its data: microctl cluster edit"
-    )]
-    MajorityWithoutData { members: String },
-    #[error(
-        "The database of {member} is missing or corrupt: {reason}. No other member can rebuild it. Bootstrap a new \
-         cluster from a backup: microctl init NAME ADDRESS --bootstrap --restore FILE"
-    )]
-    Damaged { member: String, reason: String },
-    #[error(
-        "The database of {member} is missing or corrupt: {reason}. It is rebuilt once a majority of the voters runs \
-         with their data. If that cannot happen, follow the disaster recovery guide: run microctl cluster edit on a \
-         member that has its data, or bootstrap a new cluster from a backup."
-    )]
-    AwaitsRebuild { member: String, reason: String },
-    #[error("The database of {member} is missing or corrupt: {reason}. Its rebuild has to wait: {obstacle}")]
-    Corrupt { member: String, reason: String, obstacle: String },
-    #[error("{member} is being rebuilt. If this lasts, run there for the cause: microctl status")]
-    Rebuilding { member: String },
-    #[error("{member} cannot {failure}. Fix that; it keeps trying.")]
-    Storage { member: String, failure: String },
+declare_problems! {
+    NoQuorum { unresponsive: String } => {
+        label: "no_quorum", severity: Error, rank: Rank::Outage, writes: Stop(Voters), topic: Cluster, explained_by: [],
+        message: ("{}", match unresponsive.as_str() {
+            "" => "This member cannot reach a majority of the voters.",
+            _ => "Too few voters are reachable.",
+        }),
+        next_step: ("{}{unresponsive}", match unresponsive.as_str() {
+            "" => "Check the other members and the network.",
+            _ => "Start the daemons on: ",
+        }),
+    }
+    NoQuorumOfDisks { members: String } => {
+        label: "no_quorum", severity: Error, rank: Rank::Outage, writes: Stop(Disks), topic: Cluster, explained_by: [],
+        message: ("Too few voters can write to their disks."),
+        next_step: ("Fix the storage on: {members}. The quorum then returns."),
+    }
+    PossibleVoters { members: String } => {
+        label: "possible_voters", severity: Error, rank: Rank::Outage, writes: Continue, topic: Cluster,
+        explained_by: [],
+        message: ("Votes move when members shut down, so this member may not know the last voters."),
+        next_step: ("Before you consider a recovery, also start: {members}"),
+    }
+    MajorityWithoutData { members: String } => {
+        label: "majority_without_data", severity: Error, rank: Rank::Outage, writes: Stop(Voters), topic: Cluster,
+        explained_by: [],
+        message: ("Too few voters have data: the database is missing or corrupt on {members}."),
+        next_step: (
+            "Follow the disaster recovery guide: stop all daemons, and run on a member that has its data: microctl \
+             cluster edit"
+        ),
+    }
+    Damaged { member: String, reason: String } => {
+        label: "damaged", severity: Error, rank: Rank::Outage, writes: Stop(OnlyDatabase), topic: Cluster,
+        explained_by: [],
+        message: ("The database of {member} is missing or corrupt: {reason}. No other member can rebuild it."),
+        next_step: ("Bootstrap a new cluster from a backup: microctl init NAME ADDRESS --bootstrap --restore FILE"),
+    }
+    AwaitsRebuild { member: String, reason: String } => {
+        label: "awaits_rebuild", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster, explained_by: [],
+        message: ("The database of {member} is missing or corrupt: {reason}."),
+        next_step: (
+            "It is rebuilt once a majority of the voters runs with their data. If that cannot happen, follow the \
+             disaster recovery guide: run microctl cluster edit on a member that has its data, or bootstrap a new \
+             cluster from a backup."
+        ),
+    }
+    Corrupt { member: String, reason: String, obstacle: String } => {
+        label: "corrupt", severity: Error, rank: Rank::Replica, writes: Continue, topic: Cluster, explained_by: [],
+        message: ("The database of {member} is missing or corrupt: {reason}."),
+        next_step: ("Its rebuild has to wait: {obstacle}"),
+    }
+    Rebuilding { member: String } => {
+        label: "rebuilding", severity: Error, rank: Rank::Replica, writes: Continue, topic: Cluster, explained_by: [],
+        message: ("{member} is being rebuilt."),
+        next_step: ("If this lasts, run there for the cause: microctl status"),
+    }
+    Storage { member: String, failure: String } => {
+        label: "storage", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster,
+        explained_by: [Impairment],
+        message: ("{member} cannot {failure}."),
+        next_step: ("Fix that; it keeps trying."),
+    }
     /// The other members have a quorum.
-    #[error("This member cannot reach the leader. Other members still accept writes.")]
-    CutOff,
-    #[error(
-        "The cluster is running, but its leader joined while this member was down. Start a member that knows both. If \
-         none is left, rejoin: run on the leader: microctl cluster remove {member} --force, and here: microctl reset \
-         --force, and microctl init with a new token."
-    )]
-    UnknownLeader { member: String },
-    #[error("A test write failed on every reachable member: {reason}. Check the leader's log.")]
-    NoWrites { reason: String },
-    #[error("A test write through {members} failed: {reason}. Check the log there.")]
-    Unconfirmed { members: String, reason: String },
-    #[error(
-        "{from} cannot reach {to}, which is running. Check the network and firewalls between them. You do not need to \
-         remove a member."
-    )]
-    Link { from: String, to: String },
+    CutOff => {
+        label: "cut_off", severity: Error, rank: Rank::Outage, writes: Stop(Isolation), topic: Cluster,
+        explained_by: [],
+        message: ("This member cannot reach the leader. Other members still accept writes."),
+        next_step: (""),
+    }
+    UnknownLeader { member: String } => {
+        label: "unknown_leader", severity: Error, rank: Rank::Outage, writes: Stop(Isolation), topic: Cluster,
+        explained_by: [],
+        message: ("The cluster is running, but its leader joined while this member was down."),
+        next_step: (
+            "Start a member that knows both. If none is left, rejoin: run on the leader: microctl cluster remove \
+             {member} --force, and here: microctl reset --force, and microctl init with a new token."
+        ),
+    }
+    NoWrites { reason: String } => {
+        label: "no_writes", severity: Error, rank: Rank::Outage, writes: Stop(Other), topic: Cluster, explained_by: [],
+        message: ("A test write failed on every reachable member: {reason}."),
+        next_step: ("Check the leader's log."),
+    }
+    Unconfirmed { members: String, reason: String } => {
+        label: "unconfirmed", severity: Error, rank: Rank::Consequence, writes: Continue, topic: Cluster,
+        explained_by: [],
+        message: ("A test write through {members} failed: {reason}."),
+        next_step: ("Check the log there."),
+    }
+    Link { from: String, to: String } => {
+        label: "link", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster, explained_by: [],
+        message: ("{from} cannot reach {to}, which is running."),
+        next_step: ("Check the network and firewalls between them. You do not need to remove a member."),
+    }
     /// The leader has not said whether it reaches the member.
-    #[error("{member} is unreachable from this member. For advice, run on the leader: microctl status")]
-    UnresponsiveHere { member: String },
-    #[error("The members differ in {name}: {values}. Restart them with the same value.")]
-    Setting { name: String, values: String },
-    #[error(
-        "Acknowledged writes may be lost: members were rolled back to an older copy. The lost writes are in \
-         database.damaged on {member}."
-    )]
-    Diverged { member: String },
-    #[error("The data of {member} has diverged: {reason}. Its rebuild has to wait: {obstacle}")]
-    WrongRows { member: String, reason: String, obstacle: String },
-    #[error(
-        "The last comparison found different data on {members}. If microctl cluster verify does not repair that, \
-         decide whose data to keep, and run: microctl cluster repair --from NAME"
-    )]
-    ReplicasDiffer { members: String },
-    #[error("{member} cannot switch to its next certificate: {reason}. Fix or delete server_next.crt there.")]
-    Renewal { member: String, reason: String },
-    #[error("Too many disks are full. Free disk space on: {full}")]
-    TooManyFullDisks { full: String },
-    #[error(
-        "No voter that can apply the next write has taken over. Give the members below what they need, or move their \
-         state directories to larger machines. To abandon the write instead, run: microctl backup --local FILE, and \
-         bootstrap a new cluster from that file."
-    )]
-    NoneApplies,
-    #[error("{member} cannot apply a committed write: {reason}. It keeps trying.")]
-    Shortage { member: String, reason: String },
-    #[error("{member} cannot receive a snapshot: {reason}. Fix that; the transfer is retried.")]
-    Snapshot { member: String, reason: String },
-    #[error("{member} serves no requests until it has received the database. Wait for the transfer to finish.")]
-    Joining { member: String },
-    #[error("{member} accepts no writes while it is {operation}. If this lasts, check its log.")]
-    MembershipChange { member: String, operation: String },
-    #[error("The write-ahead log of {member} has grown to {what}")]
-    LargeWal { member: String, what: String },
-    #[error("All reachable members are waiting for the upgrade.")]
-    NoneServes,
-    #[error("A write is holding the write lock: {what}. To cancel it, run: microctl sql --cancel {id}")]
-    SlowWrite { what: String, id: String },
-    #[error("A member is applying a committed write: {what}. It cannot be cancelled; wait for it to finish.")]
-    SlowApply { what: String },
-    #[error("{member} serves no requests until the upgrade completes. Use another member.")]
-    Waits { member: String },
-    #[error("{member} is still starting. Its log shows what it is waiting for.")]
-    NotStarted { member: String },
-    #[error(
-        "{member} is unreachable. Start it, or if it is permanently lost, run: microctl cluster remove {member} --force"
-    )]
-    Unresponsive { member: String },
-    #[error(
-        "{member} is unreachable. If it has missed the quorum recovery, never start it without the recovery archive. \
-         If it is permanently lost, run: microctl cluster remove {member} --force"
-    )]
-    UnresponsiveAfterRecovery { member: String },
-    #[error("{member} is unreachable. Start it with the new version.")]
-    UnresponsiveInUpgrade { member: String },
-    #[error(
-        "{member} does not trust this member. If all members that it knows were replaced while it was down, it must \
-         rejoin: run microctl cluster remove {member} --force, reset it, and join it again. Otherwise check its log."
-    )]
-    NotTrusted { member: String },
-    #[error(
-        "Another daemon is using the address of {member}. Run there: microctl cluster readdress IP:PORT. If it is an \
-         old copy of {member}, run: microctl cluster remove {member} --force, and join it with an empty state directory."
-    )]
-    OtherDaemon { member: String },
-    #[error("The disk of {member} is full, so it cannot accept writes. Free some disk space.")]
-    DiskFull { member: String },
-    #[error("The disk of {member} is nearly full: {free} left. Free some disk space.")]
-    DiskNearlyFull { member: String, free: String },
-    #[error("The disk of {member} is running out of inodes: {free} left. Delete files there; df -i shows the count.")]
-    FewInodes { member: String, free: u64 },
-    #[error("The upgrade {waits}. For the next step, run: microctl cluster upgrade")]
-    Upgrade { waits: String },
-    #[error(
-        "The cluster has too few voters ({voters}) to tolerate a failure. Run: microctl cluster settings --voters 3"
-    )]
-    FewVoters { voters: usize },
-    #[error("{member} is {entries} log entries behind. Wait for it to catch up, and check its disk.")]
-    Behind { member: String, entries: u64 },
-    #[error("{member} {lag}. Its clients may have to wait. If this lasts, check the load on its disk and CPU.")]
-    Lagging { member: String, lag: String },
-    #[error("The health check {name} is failing on {member}: {reason}")]
-    Check { member: String, name: String, reason: String },
-    #[error("The job {name} is failing: {reason}")]
-    Job { name: String, reason: String },
-    #[error("The task \"{name}\" is failing on {member}: {reason}")]
-    Task { member: String, name: String, reason: String },
-    #[error("A late hook for the member {member} is failing: {reason}")]
-    Hook { member: String, reason: String },
-    #[error("A hook is blocking on {member}: {what}. End the program that it waits for, or restart the daemon.")]
-    BlockedHook { member: String, what: String },
+    UnresponsiveHere { member: String } => {
+        label: "unresponsive_here", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster,
+        explained_by: [],
+        message: ("{member} is unreachable from this member."),
+        next_step: ("For advice, run on the leader: microctl status"),
+    }
+    Setting { name: String, values: String } => {
+        label: "setting", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster, explained_by: [],
+        message: ("The members differ in {name}: {values}."),
+        next_step: ("Restart them with the same value."),
+    }
+    Diverged { member: String } => {
+        label: "diverged", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster, explained_by: [],
+        message: ("Acknowledged writes may be lost: members were rolled back to an older copy."),
+        next_step: ("The lost writes are in database.damaged on {member}."),
+    }
+    WrongRows { member: String, reason: String, obstacle: String } => {
+        label: "replicas_differ", severity: Error, rank: Rank::Replica, writes: Continue, topic: Cluster,
+        explained_by: [],
+        message: ("The data of {member} has diverged: {reason}."),
+        next_step: ("Its rebuild has to wait: {obstacle}"),
+    }
+    ReplicasDiffer { members: String } => {
+        label: "replicas_differ", severity: Error, rank: Rank::Replica, writes: Continue, topic: Cluster,
+        explained_by: [],
+        message: ("The last comparison found different data on {members}."),
+        next_step: (
+            "If microctl cluster verify does not repair that, decide whose data to keep, and run: microctl cluster \
+             repair --from NAME"
+        ),
+    }
+    Renewal { member: String, reason: String } => {
+        label: "renewal", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster, explained_by: [],
+        message: ("{member} cannot switch to its next certificate: {reason}."),
+        next_step: ("Fix or delete server_next.crt there."),
+    }
+    TooManyFullDisks { full: String } => {
+        label: "too_many_full_disks", severity: Error, rank: Rank::Outage, writes: Stop(DiskSpace), topic: Cluster,
+        explained_by: [],
+        message: ("Too many disks are full."),
+        next_step: ("Free disk space on: {full}"),
+    }
+    NoneApplies => {
+        label: "none_applies", severity: Error, rank: Rank::Outage, writes: Stop(Apply), topic: Cluster,
+        explained_by: [],
+        message: ("No voter that can apply the next write has taken over."),
+        next_step: (
+            "Give the members below what they need, or move their state directories to larger machines. To abandon the \
+             write instead, run: microctl backup --local FILE, and bootstrap a new cluster from that file."
+        ),
+    }
+    Shortage { member: String, reason: String } => {
+        label: "shortage", severity: Error, rank: Rank::Replica, writes: Continue, topic: Cluster,
+        explained_by: [Corruption],
+        message: ("{member} cannot apply a committed write: {reason}."),
+        next_step: ("It keeps trying."),
+    }
+    Snapshot { member: String, reason: String } => {
+        label: "snapshot", severity: Error, rank: Rank::Replica, writes: Continue, topic: Cluster, explained_by: [],
+        message: ("{member} cannot receive a snapshot: {reason}."),
+        next_step: ("Fix that; the transfer is retried."),
+    }
+    Joining { member: String } => {
+        label: "joining", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster, explained_by: [],
+        message: ("{member} serves no requests until it has received the database."),
+        next_step: ("Wait for the transfer to finish."),
+    }
+    MembershipChange { member: String, operation: String } => {
+        label: "membership_change", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster,
+        explained_by: [],
+        message: ("{member} accepts no writes while it is {operation}."),
+        next_step: ("If this lasts, check its log."),
+    }
+    LargeWal { member: String, what: String } => {
+        label: "large_wal", severity: Error, rank: Rank::Consequence, writes: Continue, topic: Cluster,
+        explained_by: [],
+        message: ("The write-ahead log of {member} has grown to {what}"),
+        next_step: (""),
+    }
+    NoneServes => {
+        label: "none_serves", severity: Error, rank: Rank::Outage, writes: Stop(Upgrade), topic: Cluster,
+        explained_by: [],
+        message: ("All reachable members are waiting for the upgrade."),
+        next_step: (""),
+    }
+    /// Such a write holds the lock of the whole cluster, so it is reported even on a full disk.
+    SlowWrite { what: String, id: String } => {
+        label: "slow_write", severity: Error, rank: Rank::SlowWrite, writes: Wait, topic: Cluster,
+        explained_by: [Shortage],
+        message: ("A write is holding the write lock: {what}."),
+        next_step: ("To cancel it, run: microctl sql --cancel {id}"),
+    }
+    SlowApply { what: String } => {
+        label: "slow_apply", severity: Error, rank: Rank::SlowWrite, writes: Wait, topic: Cluster,
+        explained_by: [Impairment],
+        message: ("A member is applying a committed write: {what}."),
+        next_step: ("It cannot be cancelled; wait for it to finish."),
+    }
+    Waits { member: String } => {
+        label: "waits", severity: Error, rank: Rank::Consequence, writes: Continue, topic: Cluster,
+        explained_by: [Outage, NoQuorum],
+        message: ("{member} serves no requests until the upgrade completes."),
+        next_step: ("Use another member."),
+    }
+    NotStarted { member: String } => {
+        label: "not_started", severity: Error, rank: Rank::Consequence, writes: Continue, topic: Cluster,
+        explained_by: [Impairment, NoQuorum, Divergence, Upgrade],
+        message: ("{member} is still starting."),
+        next_step: ("Its log shows what it is waiting for."),
+    }
+    Unresponsive { member: String } => {
+        label: "unresponsive", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster, explained_by: [],
+        message: ("{member} is unreachable."),
+        next_step: ("Start it, or if it is permanently lost, run: microctl cluster remove {member} --force"),
+    }
+    UnresponsiveAfterRecovery { member: String } => {
+        label: "unresponsive_after_recovery", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster,
+        explained_by: [],
+        message: ("{member} is unreachable."),
+        next_step: (
+            "If it has missed the quorum recovery, never start it without the recovery archive. If it is permanently \
+             lost, run: microctl cluster remove {member} --force"
+        ),
+    }
+    UnresponsiveInUpgrade { member: String } => {
+        label: "unresponsive_in_upgrade", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster,
+        explained_by: [],
+        message: ("{member} is unreachable."),
+        next_step: ("Start it with the new version."),
+    }
+    NotTrusted { member: String } => {
+        label: "not_trusted", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster, explained_by: [],
+        message: ("{member} does not trust this member."),
+        next_step: (
+            "If all members that it knows were replaced while it was down, it must rejoin: run microctl cluster remove \
+             {member} --force, reset it, and join it again. Otherwise check its log."
+        ),
+    }
+    OtherDaemon { member: String } => {
+        label: "other_daemon", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster, explained_by: [],
+        message: ("Another daemon is using the address of {member}."),
+        next_step: (
+            "Run there: microctl cluster readdress IP:PORT. If it is an old copy of {member}, run: microctl cluster \
+             remove {member} --force, and join it with an empty state directory."
+        ),
+    }
+    DiskFull { member: String } => {
+        label: "disk_full", severity: Error, rank: Rank::Replica, writes: Continue, topic: Cluster,
+        explained_by: [TooManyFullDisks, Corruption, Shortage],
+        message: ("The disk of {member} is full, so it cannot accept writes."),
+        next_step: ("Free some disk space."),
+    }
+    DiskNearlyFull { member: String, free: String } => {
+        label: "disk_nearly_full", severity: Error, rank: Rank::Notice, writes: Continue, topic: Cluster,
+        explained_by: [Corruption, Shortage],
+        message: ("The disk of {member} is nearly full: {free} left."),
+        next_step: ("Free some disk space."),
+    }
+    FewInodes { member: String, free: u64 } => {
+        label: "disk_nearly_full", severity: Error, rank: if *free > 0 { Rank::Notice } else { Rank::Cause },
+        writes: Continue, topic: Cluster, explained_by: [],
+        message: ("The disk of {member} is running out of inodes: {free} left."),
+        next_step: ("Delete files there; df -i shows the count."),
+    }
+    Upgrade { waits: String } => {
+        label: "upgrade", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster, explained_by: [],
+        message: ("The upgrade {waits}."),
+        next_step: ("For the next step, run: microctl cluster upgrade"),
+    }
+    FewVoters { voters: usize } => {
+        label: "few_voters", severity: Error, rank: Rank::Consequence, writes: Continue, topic: Cluster,
+        explained_by: [],
+        message: ("The cluster has too few voters ({voters}) to tolerate a failure."),
+        next_step: ("Run: microctl cluster settings --voters 3"),
+    }
+    Behind { member: String, entries: u64 } => {
+        label: "behind", severity: Error, rank: Rank::Consequence, writes: Continue, topic: Cluster,
+        explained_by: [Impairment, Lag],
+        message: ("{member} is {entries} log entries behind."),
+        next_step: ("Wait for it to catch up, and check its disk."),
+    }
+    Lagging { member: String, lag: String } => {
+        label: "lagging", severity: Error, rank: Rank::Consequence, writes: Continue, topic: Cluster,
+        explained_by: [Impairment, SlowWrite, StorageError, HungDisk],
+        message: ("{member} {lag}. Its clients may have to wait."),
+        next_step: ("If this lasts, check the load on its disk and CPU."),
+    }
+    Check { member: String, name: String, reason: String } => {
+        label: "check", severity: Error, rank: Rank::Consequence, writes: Continue, topic: Cluster, explained_by: [],
+        message: ("The health check {name} is failing on {member}: {reason}"),
+        next_step: (""),
+    }
+    Job { name: String, reason: String } => {
+        label: "job", severity: Error, rank: Rank::Consequence, writes: Continue, topic: Cluster, explained_by: [],
+        message: ("The job {name} is failing: {reason}"),
+        next_step: (""),
+    }
+    Task { member: String, name: String, reason: String } => {
+        label: "task", severity: Error, rank: Rank::Consequence, writes: Continue, topic: Cluster,
+        explained_by: [Outage, NoQuorum, Impairment],
+        message: ("The task \"{name}\" is failing on {member}: {reason}"),
+        next_step: (""),
+    }
+    /// A periodic task whose failures harm the cluster only in the long run.
+    TaskWarning { member: String, name: String, reason: String } => {
+        label: "task_warning", severity: Warning, rank: Rank::Consequence, writes: Continue, topic: Cluster,
+        explained_by: [Outage, NoQuorum, Impairment, StorageError, HungDisk, SlowWrite, Lag, Upgrade],
+        message: ("The task \"{name}\" keeps failing on {member}: {reason}"),
+        next_step: (""),
+    }
+    Hook { member: String, reason: String } => {
+        label: "hook", severity: Error, rank: Rank::Consequence, writes: Continue, topic: Cluster, explained_by: [],
+        message: ("A late hook for the member {member} is failing: {reason}"),
+        next_step: (""),
+    }
+    BlockedHook { member: String, what: String } => {
+        label: "blocked_hook", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster, explained_by: [],
+        message: ("A hook is blocking on {member}: {what}."),
+        next_step: ("End the program that it waits for, or restart the daemon."),
+    }
     /// `None`: it has expired.
-    #[error(
-        "The certificate {name} {}. To replace it, see: microctl certificates --help",
-        expiry_in_words(left.as_deref())
-    )]
-    Certificate { name: String, left: Option<String> },
-    #[error("The credentials of {users} expire soon or have expired. To issue new ones, see: microctl users --help")]
-    Access { users: String },
-    #[error("Backups on {member} are failing: {reason}")]
-    Backup { member: String, reason: String },
-    #[error("Backups to S3 are failing: {reason}")]
-    Bucket { reason: String },
-    #[error("A failover would change or stop the backups to S3: {reason}. Configure all members alike.")]
-    BucketMismatch { reason: String },
-    #[error("Backups have disappeared from S3: {reason}.")]
-    BucketLoss { reason: String },
-    #[error("Another writer has used the S3 prefix: {reason}.")]
-    ForeignWriter { reason: String },
-    #[error(
-        "The log in S3 has a gap: point-in-time recovery is not possible between {since} and {until}. Later times are \
-         not affected."
-    )]
-    Gap { since: String, until: String },
-    #[error("New sign-ins with the issuer {name} are failing on {member}: {reason}")]
-    Issuer { member: String, name: String, reason: String },
-    #[error("{member} is reachable, but its disk is unresponsive. Repair the disk and restart the daemon.")]
-    DiskHangs { member: String },
-    #[error(
-        "{by} cannot reach this member at {address}, although it can reach them. If this machine's address has \
-         changed, run: microctl cluster readdress IP:PORT. Otherwise check its firewall."
-    )]
-    NotReached { by: String, address: String },
-    #[error(
-        "{member} can reach this member but is unreachable at its own address. Check the address and firewall of \
-         {member}. You do not need to remove it."
-    )]
-    OneWay { member: String },
-    #[error("The server {name} is not listening on {member}: {reason}")]
-    ClosedServer { member: String, name: String, reason: String },
-    #[error("The clock of {member} is out of sync. Enable time synchronization (NTP) there.")]
-    Clock { member: String },
-    #[error("The certificate {name} cannot be used: {reason}. To replace it, see: microctl certificates --help")]
-    UnusableCertificate { name: String, reason: String },
-    #[error("{member} has not reported {what}: {reason}. Other problems may be hidden. Check its log.")]
-    Incomplete { member: String, what: String, reason: String },
-}
-
-/// The order in which `status` lists problems.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Rank {
-    Outage,
-    /// A member cannot keep its replica current.
-    Replica,
-    SlowWrite,
-    Cause,
-    /// A problem that one of the above can cause.
-    Consequence,
-    /// Nothing is failing now.
-    Notice,
+    Certificate { name: String, left: Option<String> } => {
+        label: "certificate", severity: Error, rank: if left.is_some() { Rank::Notice } else { Rank::Cause },
+        writes: Continue, topic: Cluster, explained_by: [],
+        message: ("The certificate {name} {}.", expiry_in_words(left.as_deref())),
+        next_step: ("To replace it, see: microctl certificates --help"),
+    }
+    Access { users: String } => {
+        label: "access", severity: Error, rank: Rank::Notice, writes: Continue, topic: Cluster, explained_by: [],
+        message: ("The credentials of {users} expire soon or have expired."),
+        next_step: ("To issue new ones, see: microctl users --help"),
+    }
+    Backup { member: String, reason: String } => {
+        label: "backup", severity: Error, rank: Rank::Consequence, writes: Continue, topic: Backups, explained_by: [],
+        message: ("Backups on {member} are failing: {reason}"),
+        next_step: (""),
+    }
+    Bucket { reason: String } => {
+        label: "bucket", severity: Error, rank: Rank::Cause, writes: Continue, topic: Backups, explained_by: [],
+        message: ("Backups to S3 are failing: {reason}"),
+        next_step: (""),
+    }
+    BucketMismatch { reason: String } => {
+        label: "bucket_mismatch", severity: Error, rank: Rank::Notice, writes: Continue, topic: Backups,
+        explained_by: [],
+        message: ("A failover would change or stop the backups to S3: {reason}."),
+        next_step: ("Configure all members alike."),
+    }
+    BucketLoss { reason: String } => {
+        label: "bucket_loss", severity: Error, rank: Rank::Cause, writes: Continue, topic: Backups, explained_by: [],
+        message: ("Backups have disappeared from S3: {reason}."),
+        next_step: (""),
+    }
+    ForeignWriter { reason: String } => {
+        label: "foreign_writer", severity: Error, rank: Rank::Cause, writes: Continue, topic: Backups, explained_by: [],
+        message: ("Another writer has used the S3 prefix: {reason}."),
+        next_step: (""),
+    }
+    Gap { since: String, until: String } => {
+        label: "gap", severity: Error, rank: Rank::Notice, writes: Continue, topic: Backups, explained_by: [],
+        message: (
+            "The log in S3 has a gap: point-in-time recovery is not possible between {since} and {until}. Later times \
+             are not affected."
+        ),
+        next_step: (""),
+    }
+    Issuer { member: String, name: String, reason: String } => {
+        label: "issuer", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster, explained_by: [],
+        message: ("New sign-ins with the issuer {name} are failing on {member}: {reason}"),
+        next_step: (""),
+    }
+    /// A write that fails and is repeated looks like one that hangs, so a storage error explains this.
+    DiskHangs { member: String } => {
+        label: "disk_hangs", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster,
+        explained_by: [Impairment, StorageError],
+        message: ("{member} is reachable, but its disk is unresponsive."),
+        next_step: ("Repair the disk and restart the daemon."),
+    }
+    NotReached { by: String, address: String } => {
+        label: "not_reached", severity: Error, rank: Rank::Outage, writes: Stop(Isolation), topic: Cluster,
+        explained_by: [],
+        message: ("{by} cannot reach this member at {address}, although it can reach them."),
+        next_step: (
+            "If this machine's address has changed, run: microctl cluster readdress IP:PORT. Otherwise check its \
+             firewall."
+        ),
+    }
+    OneWay { member: String } => {
+        label: "one_way", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster, explained_by: [],
+        message: ("{member} can reach this member but is unreachable at its own address."),
+        next_step: ("Check the address and firewall of {member}. You do not need to remove it."),
+    }
+    ClosedServer { member: String, name: String, reason: String } => {
+        label: "closed_server", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster, explained_by: [],
+        message: ("The server {name} is not listening on {member}: {reason}"),
+        next_step: (""),
+    }
+    Clock { member: String } => {
+        label: "clock", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster, explained_by: [],
+        message: ("The clock of {member} is out of sync."),
+        next_step: ("Enable time synchronization (NTP) there."),
+    }
+    UnusableCertificate { name: String, reason: String } => {
+        label: "unusable_certificate", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster,
+        explained_by: [],
+        message: ("The certificate {name} cannot be used: {reason}."),
+        next_step: ("To replace it, see: microctl certificates --help"),
+    }
+    Incomplete { member: String, what: String, reason: String } => {
+        label: INCOMPLETE, severity: Error, rank: Rank::Consequence, writes: Continue, topic: Cluster, explained_by: [],
+        message: ("{member} has not reported {what}: {reason}. Other problems may be hidden."),
+        next_step: ("Check its log."),
+    }
 }
 
 impl Problem {
     /// The label `kind` of the metric `microcluster_problems`. Alerts depend on these values.
     pub fn kind(&self) -> &'static str {
-        match self {
-            Problem::NoQuorum { .. } | Problem::NoQuorumOfDisks { .. } => "no_quorum",
-            Problem::PossibleVoters { .. } => "possible_voters",
-            Problem::MajorityWithoutData { .. } => "majority_without_data",
-            Problem::Damaged { .. } => "damaged",
-            Problem::AwaitsRebuild { .. } => "awaits_rebuild",
-            Problem::Corrupt { .. } => "corrupt",
-            Problem::Rebuilding { .. } => "rebuilding",
-            Problem::Storage { .. } => "storage",
-            Problem::CutOff => "cut_off",
-            Problem::UnknownLeader { .. } => "unknown_leader",
-            Problem::NoWrites { .. } => "no_writes",
-            Problem::Unconfirmed { .. } => "unconfirmed",
-            Problem::Link { .. } => "link",
-            Problem::UnresponsiveHere { .. } => "unresponsive_here",
-            Problem::Setting { .. } => "setting",
-            Problem::Diverged { .. } => "diverged",
-            Problem::WrongRows { .. } | Problem::ReplicasDiffer { .. } => "replicas_differ",
-            Problem::Renewal { .. } => "renewal",
-            Problem::TooManyFullDisks { .. } => "too_many_full_disks",
-            Problem::NoneApplies => "none_applies",
-            Problem::Shortage { .. } => "shortage",
-            Problem::Snapshot { .. } => "snapshot",
-            Problem::Joining { .. } => "joining",
-            Problem::MembershipChange { .. } => "membership_change",
-            Problem::LargeWal { .. } => "large_wal",
-            Problem::NoneServes => "none_serves",
-            Problem::SlowWrite { .. } => "slow_write",
-            Problem::SlowApply { .. } => "slow_apply",
-            Problem::Waits { .. } => "waits",
-            Problem::NotStarted { .. } => "not_started",
-            Problem::Unresponsive { .. } => "unresponsive",
-            Problem::UnresponsiveAfterRecovery { .. } => "unresponsive_after_recovery",
-            Problem::UnresponsiveInUpgrade { .. } => "unresponsive_in_upgrade",
-            Problem::NotTrusted { .. } => "not_trusted",
-            Problem::OtherDaemon { .. } => "other_daemon",
-            Problem::DiskFull { .. } => "disk_full",
-            Problem::DiskNearlyFull { .. } | Problem::FewInodes { .. } => "disk_nearly_full",
-            Problem::Upgrade { .. } => "upgrade",
-            Problem::FewVoters { .. } => "few_voters",
-            Problem::Behind { .. } => "behind",
-            Problem::Lagging { .. } => "lagging",
-            Problem::Check { .. } => "check",
-            Problem::Job { .. } => "job",
-            Problem::Task { .. } => "task",
-            Problem::Hook { .. } => "hook",
-            Problem::BlockedHook { .. } => "blocked_hook",
-            Problem::Certificate { .. } => "certificate",
-            Problem::Access { .. } => "access",
-            Problem::Backup { .. } => "backup",
-            Problem::Bucket { .. } => "bucket",
-            Problem::BucketMismatch { .. } => "bucket_mismatch",
-            Problem::BucketLoss { .. } => "bucket_loss",
-            Problem::ForeignWriter { .. } => "foreign_writer",
-            Problem::Gap { .. } => "gap",
-            Problem::Issuer { .. } => "issuer",
-            Problem::DiskHangs { .. } => "disk_hangs",
-            Problem::NotReached { .. } => "not_reached",
-            Problem::OneWay { .. } => "one_way",
-            Problem::ClosedServer { .. } => "closed_server",
-            Problem::Clock { .. } => "clock",
-            Problem::UnusableCertificate { .. } => "unusable_certificate",
-            Problem::Incomplete { .. } => INCOMPLETE,
-        }
+        self.declaration().label
+    }
+
+    /// What this problem does to writes.
+    pub fn writes(&self) -> Writes {
+        self.declaration().writes
+    }
+
+    /// Whether writes fail because of this problem.
+    pub fn stops_writes(&self) -> bool {
+        matches!(self.writes(), Writes::Stop(_))
+    }
+
+    /// Whether this problem belongs on the console's Backups page.
+    pub fn is_about_backups(&self) -> bool {
+        self.declaration().topic == Topic::Backups
+    }
+
+    pub(super) fn severity(&self) -> Severity {
+        self.declaration().severity
+    }
+
+    pub(super) fn rank(&self) -> Rank {
+        self.declaration().rank
+    }
+
+    pub(super) fn is_explained_by(&self, present: &[Explanation]) -> bool {
+        self.declaration().explained_by.iter().any(|explanation| present.contains(explanation))
     }
 
     pub(super) fn corrupt(member: String, reason: String, obstacle: Option<String>) -> Problem {
         let obstacle = obstacle.unwrap_or_else(|| "the leader has not agreed yet".to_owned());
         Problem::Corrupt { member, reason, obstacle }
-    }
-
-    pub(super) fn rank(&self) -> Rank {
-        match self {
-            _ if self.stops_writes() => Rank::Outage,
-            Problem::PossibleVoters { .. } => Rank::Outage,
-            Problem::Corrupt { .. }
-            | Problem::WrongRows { .. }
-            | Problem::ReplicasDiffer { .. }
-            | Problem::Rebuilding { .. }
-            | Problem::Shortage { .. }
-            | Problem::DiskFull { .. }
-            | Problem::Snapshot { .. } => Rank::Replica,
-            Problem::SlowWrite { .. } | Problem::SlowApply { .. } => Rank::SlowWrite,
-            Problem::Unconfirmed { .. }
-            | Problem::Lagging { .. }
-            | Problem::Behind { .. }
-            | Problem::Waits { .. }
-            | Problem::NotStarted { .. }
-            | Problem::FewVoters { .. }
-            | Problem::LargeWal { .. }
-            | Problem::Check { .. }
-            | Problem::Job { .. }
-            | Problem::Task { .. }
-            | Problem::Hook { .. }
-            | Problem::Backup { .. }
-            | Problem::Incomplete { .. } => Rank::Consequence,
-            Problem::DiskNearlyFull { .. }
-            | Problem::FewInodes { free: 1.., .. }
-            | Problem::Certificate { left: Some(_), .. }
-            | Problem::Access { .. }
-            | Problem::BucketMismatch { .. }
-            | Problem::Gap { .. } => Rank::Notice,
-            _ => Rank::Cause,
-        }
-    }
-
-    /// Whether this problem belongs on the console's Backups page.
-    pub fn is_about_backups(&self) -> bool {
-        use Problem::{Backup, Bucket, BucketLoss, BucketMismatch, ForeignWriter, Gap};
-        matches!(
-            self,
-            Backup { .. }
-                | Bucket { .. }
-                | BucketMismatch { .. }
-                | BucketLoss { .. }
-                | ForeignWriter { .. }
-                | Gap { .. }
-        )
-    }
-
-    /// Whether writes fail because of this problem.
-    pub fn stops_writes(&self) -> bool {
-        matches!(
-            self,
-            Problem::NoQuorum { .. }
-                | Problem::NoQuorumOfDisks { .. }
-                | Problem::MajorityWithoutData { .. }
-                | Problem::Damaged { .. }
-                | Problem::CutOff
-                | Problem::UnknownLeader { .. }
-                | Problem::NoWrites { .. }
-                | Problem::NotReached { .. }
-                | Problem::TooManyFullDisks { .. }
-                | Problem::NoneApplies
-                | Problem::NoneServes
-        )
-    }
-}
-
-fn no_quorum(unresponsive: &str) -> String {
-    match unresponsive {
-        "" => "This member cannot reach a majority of the voters. Check the other members and the network.".to_owned(),
-        _ => format!("Too few voters are reachable. Start the daemons on: {unresponsive}"),
     }
 }
 
@@ -419,6 +518,7 @@ mod tests {
             Problem::Check { member: text(), name: text(), reason: text() },
             Problem::Job { name: text(), reason: text() },
             Problem::Task { member: text(), name: text(), reason: text() },
+            Problem::TaskWarning { member: text(), name: text(), reason: text() },
             Problem::BlockedHook { member: text(), what: text() },
             Problem::Hook { member: text(), reason: text() },
             Problem::Certificate { name: text(), left: Some(text()) },
@@ -439,6 +539,23 @@ mod tests {
             Problem::UnusableCertificate { name: text(), reason: text() },
             Problem::Incomplete { member: text(), what: text(), reason: text() },
         ]
+    }
+
+    #[test]
+    fn the_examples_cover_every_kind() {
+        let examples: Vec<String> = all().iter().map(|problem| format!("{problem:?}")).collect();
+        for kind in Problem::KINDS {
+            assert!(examples.iter().any(|example| example.split(' ').next() == Some(kind)), "{kind}");
+        }
+    }
+
+    /// `status` takes its headline from the first problem, and an explanation must not hide the outage itself.
+    #[test]
+    fn an_outage_is_an_error_that_comes_first_and_is_never_hidden() {
+        for problem in all().into_iter().filter(Problem::stops_writes) {
+            let Declaration { severity, rank, explained_by, .. } = problem.declaration();
+            assert!(severity == Severity::Error && rank == Rank::Outage && explained_by.is_empty(), "{problem:?}");
+        }
     }
 
     #[test]

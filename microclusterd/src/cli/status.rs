@@ -54,6 +54,8 @@ impl Arguments {
                 let mut warnings = if is_outage { Vec::new() } else { mismatches::of_cluster(&survey.probes) };
                 warnings.extend(diagnosis::backup_warnings(&survey));
                 warnings.extend(diagnosis::repair_warnings(&survey));
+                let declared = diagnosis::warnings(&survey, now).into_iter().map(|warning| warning.to_string());
+                warnings.extend(declared.map(|warning| format!("Warning: {}", crate::escape::line(&warning))));
                 warnings.extend(changed_migrations::warnings(&survey.probes));
                 warnings.extend(if is_outage { Vec::new() } else { declarations::warnings(&survey) });
                 // All members have the same records.

@@ -1,6 +1,6 @@
 //! Says whether the cluster is healthy, needs attention or cannot accept writes.
 
-use microcluster::diagnosis::{Problem, Survey};
+use microcluster::diagnosis::{Outage, Problem, Survey, Writes};
 use microcluster_client::{MemberReport, Role};
 
 use crate::cli::quorum_advice::{LOCAL_READS, RECOVERY};
@@ -11,33 +11,31 @@ const PROBLEMS_MAX: usize = 7;
 /// The state of the cluster in one sentence.
 pub(in crate::cli) fn headline(problems: &[Problem]) -> &'static str {
     // The worst is the first.
-    match problems.first() {
-        None => "The cluster is healthy.",
-        Some(problem) if is_lost_quorum(problem) => "The cluster has no quorum and cannot accept writes:",
-        Some(Problem::Damaged { .. }) => "The cluster's only database is unusable:",
-        Some(Problem::NotReached { .. } | Problem::CutOff | Problem::UnknownLeader { .. }) => {
-            "This member has no quorum and cannot accept writes:"
-        }
-        Some(Problem::TooManyFullDisks { .. }) => "The cluster is out of disk space and cannot accept writes:",
-        Some(Problem::NoneApplies) => "The cluster cannot apply a committed write, and accepts no others:",
-        Some(Problem::NoWrites { .. }) => "The cluster is not accepting writes:",
-        Some(Problem::NoneServes) => "No member can serve requests until the upgrade completes:",
-        Some(Problem::SlowWrite { .. } | Problem::SlowApply { .. }) => "A slow write is delaying other writes:",
-        Some(_) => "The cluster is available but needs attention:",
+    let Some(worst) = problems.first() else { return "The cluster is healthy." };
+    match worst.writes() {
+        Writes::Stop(Outage::Voters | Outage::Disks) => "The cluster has no quorum and cannot accept writes:",
+        Writes::Stop(Outage::OnlyDatabase) => "The cluster's only database is unusable:",
+        Writes::Stop(Outage::Isolation) => "This member has no quorum and cannot accept writes:",
+        Writes::Stop(Outage::DiskSpace) => "The cluster is out of disk space and cannot accept writes:",
+        Writes::Stop(Outage::Apply) => "The cluster cannot apply a committed write, and accepts no others:",
+        Writes::Stop(Outage::Other) => "The cluster is not accepting writes:",
+        Writes::Stop(Outage::Upgrade) => "No member can serve requests until the upgrade completes:",
+        Writes::Wait => "A slow write is delaying other writes:",
+        Writes::Continue => "The cluster is available but needs attention:",
     }
 }
 
 fn is_lost_quorum(problem: &Problem) -> bool {
-    matches!(problem, Problem::NoQuorum { .. } | Problem::NoQuorumOfDisks { .. } | Problem::MajorityWithoutData { .. })
+    matches!(problem.writes(), Writes::Stop(Outage::Voters | Outage::Disks))
 }
 
 /// What works without a quorum. Recovery is no way out while the other members may have one.
 pub(super) fn ways_out(problems: &[Problem]) -> &'static [&'static str] {
-    match problems.first() {
-        Some(Problem::NoQuorum { .. } | Problem::MajorityWithoutData { .. }) => &[LOCAL_READS, RECOVERY],
-        Some(Problem::NoQuorumOfDisks { .. }) => &[LOCAL_READS],
-        Some(Problem::NotReached { .. } | Problem::CutOff | Problem::UnknownLeader { .. }) => &[LOCAL_READS],
-        _ => &[],
+    let Some(Writes::Stop(outage)) = problems.first().map(Problem::writes) else { return &[] };
+    match outage {
+        Outage::Voters => &[LOCAL_READS, RECOVERY],
+        Outage::Disks | Outage::Isolation => &[LOCAL_READS],
+        Outage::OnlyDatabase | Outage::DiskSpace | Outage::Apply | Outage::Upgrade | Outage::Other => &[],
     }
 }
 

@@ -101,6 +101,7 @@ fn the_incidents_cover_every_kind_in_the_handbook() {
     let (page, incidents) = (read("../doc/troubleshooting.md"), Incident::all("c1"));
     let documented: BTreeSet<_> = page.split("(**").skip(1).map(|rest| rest.split_once("**)").unwrap().0).collect();
     let covered = incidents.iter().flat_map(Incident::expected).map(|(kind, _)| kind).collect();
-    // Such a member has no record. The others see it as `rebuilding` or `majority_without_data`.
-    assert_eq!(Vec::from_iter(&documented - &covered), ["awaits_rebuild"]);
+    // A member that awaits its rebuild has no record, and the others see it as `rebuilding` or `majority_without_data`.
+    // A warning is neither found nor exported as a problem.
+    assert_eq!(Vec::from_iter(&documented - &covered), ["awaits_rebuild", "task_warning"]);
 }
