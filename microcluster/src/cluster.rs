@@ -34,7 +34,7 @@ pub(crate) use procedures::certificates::{
     InstallError, RenewalError, install_certificates, rotate_member_certificate,
 };
 pub(crate) use procedures::events::run_event_log;
-pub(crate) use procedures::fleet::{MarkError, RegisterError, TicketError, track_registrations};
+pub(crate) use procedures::fleet::{MarkError, RegisterError, TicketError, expire_registrations, track_registrations};
 pub(crate) use procedures::join::{AdmitError, ConfirmError, JoinerState};
 pub(crate) use procedures::leader_preference::{LeaderError, make_leader};
 pub(crate) use procedures::member_config::{ConfigError, publish_failure_domain};

@@ -4,6 +4,7 @@
 //! that was a quarter of a daemon's memory. It also keeps a heap for each thread, so without a release every thread
 //! could retain the size of the whole memory budget.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::time::{ClockId, Timespec, clock_gettime};
@@ -11,6 +12,7 @@ use rustix::time::{ClockId, Timespec, clock_gettime};
 use crate::aligned_timers;
 use crate::memory_budget::MemoryBudget;
 use crate::metrics::process::resident_bytes;
+use crate::supervisor::{Attempt, FirstRun, Period, Periodic, Schedule, Task};
 use crate::tasks::blocking;
 
 /// How often the CPU time of the process is measured.
@@ -23,19 +25,18 @@ const WORK_MIN: Duration = Duration::from_millis(100);
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Gives free memory back until it is dropped.
-pub(crate) async fn release_free_memory(budget: MemoryBudget) {
+pub(crate) async fn release_free_memory(budget: MemoryBudget, task: Arc<Task>) {
     if cfg!(all(target_os = "linux", target_env = "gnu")) {
         map_large_blocks();
-        tokio::join!(when_idle(), under_load(budget));
+        tokio::join!(when_idle(&task), under_load(budget));
     }
 }
 
 /// Gives free memory back whenever the process becomes idle after work.
-async fn when_idle() {
-    let pause = || aligned_timers::due(INTERVAL);
+async fn when_idle(task: &Task) {
     // The first pause may be shorter than an interval, so it measures nothing.
-    pause().await;
-    after_work(pause, processor_time, || async { drop(blocking("giving memory back", give_back).await) }).await;
+    aligned_timers::due(INTERVAL).await;
+    task.repeat(IdleRelease { measured: processor_time(), given_back: Duration::ZERO }).await;
 }
 
 /// Gives free memory back after large requests, if the process has much more than its requests hold.
@@ -50,20 +51,34 @@ async fn under_load(budget: MemoryBudget) {
     }
 }
 
-async fn after_work<P: Future, G: Future>(
-    pause: impl Fn() -> P,
-    processor_time: impl Fn() -> Duration,
-    give_back: impl Fn() -> G,
-) {
-    let (mut looked, mut given_back) = (processor_time(), Duration::ZERO);
-    loop {
-        pause().await;
-        let now = processor_time();
-        if now.saturating_sub(looked) <= IDLE_MAX && now.saturating_sub(given_back) >= WORK_MIN {
-            give_back().await;
-            given_back = processor_time();
+/// The CPU time of the process at the last measurement, and after the last release.
+struct IdleRelease {
+    measured: Duration,
+    given_back: Duration,
+}
+
+impl IdleRelease {
+    /// Records a measurement, and returns whether the process has become idle after work.
+    fn is_due(&mut self, now: Duration) -> bool {
+        let before = std::mem::replace(&mut self.measured, now);
+        now.saturating_sub(before) <= IDLE_MAX && now.saturating_sub(self.given_back) >= WORK_MIN
+    }
+}
+
+impl Periodic for IdleRelease {
+    const SCHEDULE: Schedule = Schedule { first_run: FirstRun::WhenDue, ..Schedule::HOUSEKEEPING };
+
+    fn period(&self) -> Period {
+        Period::Aligned(INTERVAL)
+    }
+
+    async fn run(&mut self) -> Attempt {
+        if !self.is_due(processor_time()) {
+            return Attempt::Skipped;
         }
-        looked = now;
+        let released = blocking("giving memory back", give_back).await;
+        self.given_back = processor_time();
+        released.into()
     }
 }
 
@@ -97,38 +112,27 @@ fn give_back() {
 
 #[cfg(test)]
 mod tests {
-    use std::cell::{Cell, RefCell};
-
     use super::*;
 
     /// The measurements after which memory is given back, for a process with these CPU times in milliseconds.
-    async fn given_back_at(times: &[u64]) -> Vec<usize> {
-        let (look, given) = (Cell::new(0), RefCell::new(Vec::new()));
-        let pause = || {
-            look.set(look.get() + 1);
-            let is_over = look.get() == times.len();
-            async move {
-                if is_over {
-                    std::future::pending::<()>().await;
-                }
+    fn given_back_at(times: &[u64]) -> Vec<usize> {
+        let time = |index: usize| Duration::from_millis(times[index]);
+        let (mut release, mut given) = (IdleRelease { measured: time(0), given_back: Duration::ZERO }, Vec::new());
+        for index in 1..times.len() {
+            if release.is_due(time(index)) {
+                release.given_back = time(index);
+                given.push(index);
             }
-        };
-        let time = || Duration::from_millis(times[look.get()]);
-        let give = || {
-            given.borrow_mut().push(look.get());
-            async {}
-        };
-        let done = tokio::time::timeout(Duration::from_millis(1), after_work(pause, time, give)).await;
-        assert!(done.is_err(), "the loop does not end");
-        given.into_inner()
+        }
+        given
     }
 
-    #[tokio::test]
-    async fn memory_is_given_back_once_work_is_over() {
-        assert_eq!(given_back_at(&[150, 152, 154, 156]).await, [1], "after the start");
-        assert_eq!(given_back_at(&[150, 152, 900, 1900, 1950, 1955]).await, [1, 4], "not during work");
-        assert_eq!(given_back_at(&[10, 12, 14]).await, [0_usize; 0], "not after too little work");
-        assert_eq!(given_back_at(&[150, 160, 210, 260, 262]).await, [1, 3], "after several small pieces of work");
+    #[test]
+    fn memory_is_given_back_once_work_is_over() {
+        assert_eq!(given_back_at(&[150, 152, 154, 156]), [1], "after the start");
+        assert_eq!(given_back_at(&[150, 152, 900, 1900, 1950, 1955]), [1, 4], "not during work");
+        assert_eq!(given_back_at(&[10, 12, 14]), [0_usize; 0], "not after too little work");
+        assert_eq!(given_back_at(&[150, 160, 210, 260, 262]), [1, 3], "after several small pieces of work");
     }
 
     #[cfg(all(target_os = "linux", target_env = "gnu"))]

@@ -19,9 +19,10 @@ use std::path::Path;
 
 use microcluster_client::{Name, Timestamp};
 
-#[cfg(feature = "oidc")]
 use crate::http_client::Web;
 use crate::metrics::{Metrics, number};
+#[cfg(feature = "oidc")]
+use crate::supervisor::Task;
 use crate::tasks::join_all;
 use issuers_file::IssuerSettings;
 #[cfg(feature = "oidc")]
@@ -88,8 +89,8 @@ impl Issuers {
     }
 
     /// Keeps the keys of all issuers current, with a copy in `dir`. Returns only if there are no issuers.
-    pub(crate) async fn refresh_keys(&self, dir: &Path) {
-        join_all(self.0.iter().map(|issuer| issuer.keys.refresh_periodically(dir))).await;
+    pub(crate) async fn refresh_keys(&self, dir: &Path, task: &Task) {
+        join_all(self.0.iter().map(|issuer| issuer.keys.refresh_periodically(dir, task))).await;
     }
 
     /// The issuers' names, each with a digest of its rules. Equal on members that admit the same users.

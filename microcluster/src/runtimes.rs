@@ -46,7 +46,7 @@ impl Runtimes {
         // The first task of the only worker. It returns immediately, so it needs no owner.
         raft.spawn(async { log_limit::install() });
         let control = threads.add("control", app.metrics().num_workers().min(CONTROL_WORKERS_MAX))?;
-        control.spawn(supervisor.restarting("blocked handlers", &app, |app, _| blocked_handlers::watch_handlers(app)));
+        control.spawn(supervisor.restarting("blocked handlers", &app, blocked_handlers::watch_handlers));
         let watchdog = Some(Watchdog::start(&raft, STUCK_MAX, supervisor));
         Ok((Runtimes { app, raft, control, watchdog }, threads))
     }

@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use microcluster_client::EventKind;
 use percent_encoding::percent_decode_str;
@@ -15,6 +16,7 @@ use super::import_watch::{note_import, watch_imported_file};
 use super::restore::{RestoreError, Takeover, Versioning, restore, restore_file};
 use crate::cluster::Node;
 use crate::state::{InitialRestore, State};
+use crate::supervisor::Task;
 
 /// The file that a new cluster starts with.
 #[derive(Clone, Debug)]
@@ -35,9 +37,9 @@ impl Import {
     }
 
     /// Warns of changes to the file until the daemon stops.
-    pub async fn watch(self, state: State) {
+    pub async fn watch(self, state: State, task: Arc<Task>) {
         if let Ok(file) = path_of(&self.file) {
-            watch_imported_file(state, file).await;
+            watch_imported_file(state, file, &task).await;
         }
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use crate::state::State;
 use crate::state_dir::{MODE_PUBLIC, write_file};
 use crate::state_files;
+use crate::supervisor::{Attempt, Period, Periodic, RetryPolicy, Schedule, Task};
 
 /// The file in the state directory with the stamp from the import or the join, which reveals changes across restarts.
 const RECORD: &str = state_files::IMPORTED_FILE;
@@ -15,30 +16,58 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Watches the file on every member: on one that has joined, a library would create it.
-pub(super) async fn watch_imported_file(state: State, file: PathBuf) {
-    while state.lazy_database().wait().await.is_ok() {
-        let changed = on_files(&state, &file, has_changed).await;
-        if changed == Some(true) {
+pub(super) async fn watch_imported_file(state: State, file: PathBuf, task: &Task) {
+    task.repeat(ImportWatch { state, file, is_unchanged: true }).await;
+}
+
+struct ImportWatch {
+    state: State,
+    file: PathBuf,
+    is_unchanged: bool,
+}
+
+impl Periodic for ImportWatch {
+    // `on_files` logs a failure.
+    const SCHEDULE: Schedule = Schedule {
+        policy: RetryPolicy { warn_after: Duration::MAX, ..RetryPolicy::WARNING },
+        ..Schedule::HOUSEKEEPING
+    };
+
+    fn period(&self) -> Period {
+        Period::After(if self.is_unchanged { CHECK_INTERVAL } else { WARNING_INTERVAL })
+    }
+
+    async fn run(&mut self) -> Attempt {
+        if self.state.lazy_database().wait().await.is_err() {
+            return Attempt::Finished;
+        }
+        let changed = on_files(&self.state, &self.file, has_changed).await;
+        self.is_unchanged = matches!(changed, Ok(false));
+        if matches!(changed, Ok(true)) {
             tracing::warn!(
-                file = %file.display(),
+                file = %self.file.display(),
                 "the imported file has changed, and the cluster lacks those writes; find the library or process that \
                  still opens it, copy the missing rows, and then move the file away"
             );
         }
-        tokio::time::sleep(if changed == Some(false) { CHECK_INTERVAL } else { WARNING_INTERVAL }).await;
+        changed.into()
     }
 }
 
 /// Records the state of a file that is about to be imported.
 pub(super) async fn note_import(state: &State, file: &Path) {
-    on_files(state, file, record).await;
+    on_files(state, file, record).await.ok();
 }
 
 /// Runs `work` on the file and its record. A failure costs only the warning, so it is logged.
-async fn on_files<T: Send + 'static>(state: &State, file: &Path, work: fn(&Path, &Path) -> io::Result<T>) -> Option<T> {
+async fn on_files<T: Send + 'static>(
+    state: &State,
+    file: &Path,
+    work: fn(&Path, &Path) -> io::Result<T>,
+) -> io::Result<T> {
     let paths = (file.to_owned(), state.state_dir().join(RECORD));
     let done = tokio::task::spawn_blocking(move || work(&paths.0, &paths.1)).await.unwrap_or_else(|e| Err(e.into()));
-    done.inspect_err(|error| tracing::warn!(file = %file.display(), %error, "cannot watch the imported file")).ok()
+    done.inspect_err(|error| tracing::warn!(file = %file.display(), %error, "cannot watch the imported file"))
 }
 
 fn record(file: &Path, record_path: &Path) -> io::Result<()> {

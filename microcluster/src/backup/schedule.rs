@@ -24,6 +24,7 @@ use crate::error::Chain;
 use crate::metrics::{Metrics, number};
 use crate::state::State;
 use crate::state_files;
+use crate::supervisor::{Attempt, Period, Periodic, Schedule, Task};
 
 /// The longest time between two scans of the directory.
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
@@ -137,10 +138,10 @@ fn late(interval: Duration, newest: Option<Timestamp>, up: Duration, now: Timest
 }
 
 /// Makes a backup whenever one is due, until the member stops.
-pub(crate) async fn run_backup_schedule(state: State, node: Arc<Node>) {
+pub(crate) async fn run_backup_schedule(state: State, node: Arc<Node>, task: Arc<Task>) {
     node.upgrades.wait_until_usable().await;
     tokio::select! {
-        () = make_all(&state, &node) => {}
+        () = make_all(&state, &node, &task) => {}
         () = release_space(&node) => {}
         () = ship(&state, &node) => {}
     }
@@ -154,20 +155,37 @@ async fn ship(state: &State, node: &Node) {
     }
 }
 
-async fn make_all(state: &State, node: &Node) {
-    let backups = &state.components().backups;
+async fn make_all(state: &State, node: &Node, task: &Task) {
     if let Err(e) = node.system_db.internal().forget_unreplaced() {
         tracing::debug!(error = %e, "cannot remove the files of an interrupted restore");
     }
-    loop {
-        if let Err(e) = node.system_db.internal().remove_old_restore_files().await {
-            tracing::debug!(error = %Chain(&e), "cannot scan for the files of old restores");
-        }
-        let pause = match &state.settings().backups {
-            Some(schedule) => make_due(state, node, schedule, backups).await,
-            None => PAUSE_MAX,
+    task.repeat(ScheduledBackups { state, node, pause: PAUSE_MAX }).await;
+}
+
+struct ScheduledBackups<'a> {
+    state: &'a State,
+    node: &'a Node,
+    pause: Duration,
+}
+
+impl Periodic for ScheduledBackups<'_> {
+    const SCHEDULE: Schedule = Schedule::HOUSEKEEPING;
+
+    fn period(&self) -> Period {
+        Period::After(self.pause)
+    }
+
+    /// A failed backup is a problem of its own kind, so only the cleanup after restores fails a run.
+    async fn run(&mut self) -> Attempt {
+        let (state, node) = (self.state, self.node);
+        let cleanup = match node.system_db.internal().remove_old_restore_files().await {
+            Ok(()) => Attempt::Succeeded,
+            Err(e) => Attempt::Failed(format!("cannot remove the files of old restores: {}", Chain(&e))),
         };
-        tokio::time::sleep(pause).await;
+        if let Some(schedule) = &state.settings().backups {
+            self.pause = make_due(state, node, schedule, &state.components().backups).await;
+        }
+        cleanup
     }
 }
 

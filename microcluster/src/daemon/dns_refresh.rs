@@ -10,7 +10,7 @@ use crate::cluster::Node;
 use crate::cluster::dns::{self, Advertised, HostError};
 use crate::config::MemberConfig;
 use crate::state::{InitError, OnRejection, State};
-use crate::supervisor::{RetryPolicy, Task};
+use crate::supervisor::{Attempt, FirstRun, Period, Periodic, RetryPolicy, Schedule, Task};
 use crate::tasks::blocking;
 
 /// How long a member that cannot listen waits for its DNS record to catch up, before the start fails.
@@ -52,12 +52,38 @@ pub(super) async fn resolve_at_start(state: &State, config: &mut MemberConfig) -
 /// Moves a running member whenever its name resolves to another address, until the tasks are stopped.
 pub(super) async fn follow_host(state: State, node: Arc<Node>, task: Arc<Task>) {
     let Some(name) = node.config.current().host else { return };
-    task.set_policy(RetryPolicy { warn_after: Duration::ZERO, ..RetryPolicy::DEFAULT });
-    loop {
-        let is_settled = node.system_db.status().has_quorum && node.announcer.check_recorded().await.is_ok();
-        tokio::time::timeout(if is_settled { INTERVAL } else { RETRY_INTERVAL }, task.retry_due()).await.ok();
-        task.note(move_if_changed(&state, &node, &name).await);
+    let is_settled = is_settled(&node).await;
+    task.repeat(NameLookup { state, node, name, is_settled }).await;
+}
+
+struct NameLookup {
+    state: State,
+    node: Arc<Node>,
+    name: HostAddress,
+    is_settled: bool,
+}
+
+impl Periodic for NameLookup {
+    const SCHEDULE: Schedule = Schedule {
+        first_run: FirstRun::WhenDue,
+        policy: RetryPolicy { warn_after: Duration::ZERO, ..RetryPolicy::DEFAULT },
+        ..Schedule::ESSENTIAL
+    };
+
+    fn period(&self) -> Period {
+        Period::After(if self.is_settled { INTERVAL } else { RETRY_INTERVAL })
     }
+
+    async fn run(&mut self) -> Attempt {
+        let attempt = move_if_changed(&self.state, &self.node, &self.name).await.into();
+        self.is_settled = is_settled(&self.node).await;
+        attempt
+    }
+}
+
+/// Whether the member has a quorum, and the cluster has its address.
+async fn is_settled(node: &Node) -> bool {
+    node.system_db.status().has_quorum && node.announcer.check_recorded().await.is_ok()
 }
 
 async fn move_if_changed(state: &State, node: &Node, name: &HostAddress) -> Result<(), InitError> {

@@ -18,9 +18,10 @@ use crate::changes::{Feeds, Histories};
 use crate::cluster::rebuild::divergence_check::{detect_divergence, follow_comparisons};
 use crate::cluster::{
     LocalMember, Node, NodeParts, Peers, Versions, announce_address, coordinate_upgrades, correct_clock_skew,
-    discover_peers, install_certificates, maintain_feeds, publish_failure_domain, reconcile_membership,
-    record_recovery_counters, refresh_trust_store, refresh_users, removal_found, rotate_member_certificate,
-    run_event_log, schema, send_heartbeats, serves_since, track_registrations, vacuum_when_due,
+    discover_peers, expire_registrations, install_certificates, maintain_feeds, publish_failure_domain,
+    reconcile_membership, record_recovery_counters, refresh_trust_store, refresh_users, removal_found,
+    rotate_member_certificate, run_event_log, schema, send_heartbeats, serves_since, track_registrations,
+    vacuum_when_due,
 };
 use crate::config::MemberConfig;
 use crate::db::{AsInternal, Internal};
@@ -172,12 +173,13 @@ impl CoreShared {
         supervisor.spawn(tasks, "cluster time", &node.liveness, correct_clock_skew);
         supervisor
             .spawn(tasks, "users", node, |node, task| refresh_users(node.users.clone(), node.liveness.clone(), task));
-        supervisor.spawn(tasks, "issuers", &self.state, |state, _| async move {
+        supervisor.spawn(tasks, "issuers", &self.state, |state, task| async move {
             if let Some(issuers) = &state.components().issuers {
-                issuers.refresh_keys(state.state_dir()).await;
+                issuers.refresh_keys(state.state_dir(), &task).await;
             }
         });
         supervisor.spawn(tasks, "registrations", &node.fleet, track_registrations);
+        supervisor.spawn(tasks, "registration expiry", &node.fleet, expire_registrations);
         supervisor.spawn(tasks, "certificates", &node.certificates, install_certificates);
         supervisor.spawn(tasks, "certificate renewal", node, |node, task| {
             rotate_member_certificate(node.certificates.clone(), node.upgrades.clone(), task)
@@ -207,7 +209,7 @@ impl CoreShared {
         }
         spawn_member_jobs(&self.state, node, tasks);
         let heartbeats = self.state.components().heartbeats.clone();
-        supervisor.spawn(tasks, "presence", &node.system_db, move |db, _| heartbeats.clone().track_uptime(db));
+        supervisor.spawn(tasks, "presence", &node.system_db, move |db, task| heartbeats.clone().track_uptime(db, task));
         supervisor.spawn(tasks, "operations", &context, |it, task| close_records(it.state, it.node, task));
         supervisor.spawn(tasks, "operation expiry", &context, |it, task| expire_records(it.state, it.node, task));
         supervisor.spawn(tasks, "feeds", &node.upgrades, maintain_feeds);
@@ -239,7 +241,7 @@ impl CoreShared {
             .spawn(tasks, "late hooks", &context, |it, task| it.hooks.deliver_missed_changes(it.state, it.node, task));
         supervisor.spawn(tasks, "newer members", &context, |it, _| watch_versions(it.hooks, it.state, it.node));
         // Backups start only now, because a bootstrap that is rolled back must not have claimed an S3 prefix.
-        supervisor.spawn(tasks, "backups", &context, |it, _| run_backup_schedule(it.state, it.node));
+        supervisor.spawn(tasks, "backups", &context, |it, task| run_backup_schedule(it.state, it.node, task));
         supervisor.spawn(tasks, "declarations", &context, |it, task| async move {
             let restores = it.state.components().restores.clone();
             if let Err(error) = restores.check_declarations(it.node).await {

@@ -9,17 +9,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use microcluster_client::{Address, Backoff, Name};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 
-use crate::aligned_timers;
 use crate::api::Api;
 use crate::cluster::Node;
-use crate::config::Settings;
+use crate::config::{MemberConfig, Settings};
 use crate::error::Chain;
 use crate::extension::Additional;
 use crate::listener::{self, Listener};
 use crate::state::{Lifecycle, ServerCertificateError, State};
-use crate::supervisor::{RetryPolicy, Task};
+use crate::supervisor::{Attempt, FirstRun, Period, Periodic, RetryPolicy, Schedule, Task};
 use crate::tasks::{Tasks, join_all};
 use crate::tls::{self, listener_names};
 
@@ -307,38 +306,63 @@ pub(super) fn check_plain_http(
 /// Until the daemon stops, makes the open servers present new certificates. While the daemon is uninitialised this also
 /// retries opening the pre-init servers.
 pub(super) async fn reload_certificates(servers: Arc<Servers>, task: Arc<Task>) {
-    if servers.described.is_empty() {
-        return;
+    if !servers.described.is_empty() {
+        task.repeat(CertificateReload { servers, task: &task }).await;
     }
-    task.set_policy(RETRY_POLICY);
-    loop {
-        aligned_timers::due(RELOAD_INTERVAL).await;
-        servers.reload_certificates().await;
-        if matches!(servers.state.lifecycle(), Lifecycle::Uninitialised) && !task.is_backing_off() {
-            if servers.open_each_pre_init().await.is_empty() { task.succeeded() } else { task.failed(NOT_LISTENING) }
+}
+
+struct CertificateReload<'a> {
+    servers: Arc<Servers>,
+    task: &'a Task,
+}
+
+impl Periodic for CertificateReload<'_> {
+    const SCHEDULE: Schedule =
+        Schedule { first_run: FirstRun::WhenDue, policy: RETRY_POLICY, ..Schedule::HOUSEKEEPING };
+
+    fn period(&self) -> Period {
+        Period::Aligned(RELOAD_INTERVAL)
+    }
+
+    async fn run(&mut self) -> Attempt {
+        self.servers.reload_certificates().await;
+        if !matches!(self.servers.state.lifecycle(), Lifecycle::Uninitialised) || self.task.is_backing_off() {
+            return Attempt::Skipped;
         }
+        let are_open = self.servers.open_each_pre_init().await.is_empty();
+        if are_open { Attempt::Succeeded } else { Attempt::Failed(NOT_LISTENING.to_owned()) }
     }
 }
 
 /// Keeps the servers of a member open at the addresses in its configuration, until the tasks are stopped.
 pub(super) async fn reconcile_servers(servers: Arc<Servers>, node: Arc<Node>, task: Arc<Task>) {
-    task.set_policy(RETRY_POLICY);
-    let mut config = node.config.watch();
-    loop {
-        let wanted = config.borrow_and_update().servers.clone();
+    task.repeat(Reconciliation { servers, config: node.config.watch(), node, are_open: false }).await;
+}
+
+struct Reconciliation {
+    servers: Arc<Servers>,
+    node: Arc<Node>,
+    config: watch::Receiver<MemberConfig>,
+    are_open: bool,
+}
+
+impl Periodic for Reconciliation {
+    const SCHEDULE: Schedule = Schedule { policy: RETRY_POLICY, ..Schedule::ESSENTIAL };
+
+    fn period(&self) -> Period {
+        if self.are_open { Period::Aligned(RELOAD_INTERVAL) } else { Period::Never }
+    }
+
+    async fn triggered(&mut self) -> bool {
+        self.config.changed().await.is_ok()
+    }
+
+    async fn run(&mut self) -> Attempt {
+        let wanted = self.config.borrow_and_update().servers.clone();
         let moved = wanted.iter().map(|(name, server)| (name.clone(), server.address)).collect();
-        let failed = servers.open_each(&moved).await;
-        let are_open = failed.is_empty();
-        if are_open {
-            task.succeeded()
-        } else {
-            task.failed(NOT_LISTENING)
-        }
-        node.config.servers_opened(wanted, failed);
-        tokio::select! {
-            changed = config.changed() => if changed.is_err() { return },
-            () = task.retry_due() => {}
-            () = aligned_timers::due(RELOAD_INTERVAL), if are_open => {}
-        }
+        let failed = self.servers.open_each(&moved).await;
+        self.are_open = failed.is_empty();
+        self.node.config.servers_opened(wanted, failed);
+        if self.are_open { Attempt::Succeeded } else { Attempt::Failed(NOT_LISTENING.to_owned()) }
     }
 }

@@ -369,13 +369,13 @@ impl CoreShared {
     fn begin_background_tasks(&self) {
         self.retry_own_removal();
         let (supervisor, tasks, state) = (self.state.supervisor(), &self.changes, &self.state);
-        supervisor.spawn(tasks, "client release", state, |state, _| release_clients_while_unready(state));
+        supervisor.spawn(tasks, "client release", state, release_clients_while_unready);
         supervisor.spawn(tasks, "unattended join", state, |state, _| registration::join_automatically(state));
         supervisor.spawn(tasks, "server certificates", &self.servers, reload_certificates);
         supervisor.spawn(tasks, "incidents", state, |state, _| incident_metrics::count_incidents(state));
-        supervisor.spawn(tasks, "memory", &state.budgets().memory, |budget, _| release_free_memory(budget));
+        supervisor.spawn(tasks, "memory", &state.budgets().memory, release_free_memory);
         if let Some(import) = self.application.import.clone() {
-            supervisor.spawn(tasks, "imported file", state, move |state, _| import.clone().watch(state));
+            supervisor.spawn(tasks, "imported file", state, move |state, task| import.clone().watch(state, task));
         }
     }
 }

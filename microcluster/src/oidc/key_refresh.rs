@@ -1,14 +1,14 @@
 //! Keeps one issuer's keys up to date. Requests use the cached keys, and wait for the issuer only if
 //! none matches.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use microcluster_client::{Fingerprint, Name};
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::discovery::{self, Discovery, DiscoveryError};
 use super::jwks::{ALGORITHMS, Keys};
@@ -17,6 +17,7 @@ use crate::error::Chain;
 use crate::http_client::Web;
 use crate::state_dir::{MODE_PUBLIC, write_file};
 use crate::state_files;
+use crate::supervisor::{Attempt, Period, Periodic, RetryPolicy, Schedule, Task};
 use crate::tasks::blocking;
 
 /// A key that the issuer has withdrawn is rejected after this time at the latest.
@@ -75,36 +76,16 @@ impl KeyRefresher {
     }
 
     /// Reads the keys again and again. Their copy in `dir` serves after a start while the issuer is down.
-    pub async fn refresh_periodically(&self, dir: &Path) {
+    pub async fn refresh_periodically(&self, dir: &Path, task: &Task) {
         // By the URL, because the operator may give the name to another issuer.
         let path = dir.join(format!(
             "{}{:.16}.json",
             state_files::ISSUER_PREFIX,
             Fingerprint::of_der(self.url.as_bytes()).to_string()
         ));
-        let mut stored = Bytes::from(tokio::fs::read(&path).await.unwrap_or_default());
+        let stored = Bytes::from(tokio::fs::read(&path).await.unwrap_or_default());
         self.known.send_modify(|known| known.keys = Arc::new(Keys::parse(&stored)));
-        loop {
-            let asked_at = Some(Instant::now());
-            let (keys, failure) = match self.read().await {
-                Ok((keys, document)) => {
-                    if document != stored && store(&path, document.clone()).await {
-                        stored = document;
-                    }
-                    (Arc::new(keys), None)
-                }
-                Err(error) => (self.keys(), Some(Chain(&error).to_string())),
-            };
-            let interval = if failure.is_some() { RETRY_INTERVAL } else { READ_INTERVAL };
-            match (self.failure(), &failure) {
-                (None, Some(error)) => tracing::warn!(issuer = %self.name, error, "cannot fetch the keys of an issuer"),
-                (Some(_), None) => tracing::info!(issuer = %self.name, "an issuer is responding again"),
-                _ => {}
-            }
-            self.known.send_replace(KnownKeys { keys, asked_at, failure });
-            sleep(PAUSE_MIN).await;
-            timeout(interval, self.wanted.notified()).await.ok();
-        }
+        task.repeat(KeyFetch { issuer: self, path, stored }).await;
     }
 
     fn keys(&self) -> Arc<Keys> {
@@ -127,4 +108,49 @@ async fn store(path: &Path, document: Bytes) -> bool {
         tracing::warn!(error = %Chain(error), "cannot cache the keys of an issuer on disk");
     }
     matches!(written, Ok(Ok(())))
+}
+
+struct KeyFetch<'a> {
+    issuer: &'a KeyRefresher,
+    /// The copy of the keys on disk, and its content.
+    path: PathBuf,
+    stored: Bytes,
+}
+
+impl Periodic for KeyFetch<'_> {
+    // All issuers share one task, and `status` reports the failure of each by its name.
+    const SCHEDULE: Schedule = Schedule {
+        pause: PAUSE_MIN,
+        policy: RetryPolicy::reported_elsewhere(RetryPolicy::DEFAULT.backoff),
+        ..Schedule::HOUSEKEEPING
+    };
+
+    fn period(&self) -> Period {
+        Period::After(if self.issuer.failure().is_some() { RETRY_INTERVAL } else { READ_INTERVAL })
+    }
+
+    async fn triggered(&mut self) -> bool {
+        self.issuer.wanted.notified().await;
+        true
+    }
+
+    async fn run(&mut self) -> Attempt {
+        let (issuer, asked_at) = (self.issuer, Some(Instant::now()));
+        let (keys, failure) = match issuer.read().await {
+            Ok((keys, document)) => {
+                if document != self.stored && store(&self.path, document.clone()).await {
+                    self.stored = document;
+                }
+                (Arc::new(keys), None)
+            }
+            Err(error) => (issuer.keys(), Some(Chain(&error).to_string())),
+        };
+        match (issuer.failure(), &failure) {
+            (None, Some(error)) => tracing::warn!(issuer = %issuer.name, error, "cannot fetch the keys of an issuer"),
+            (Some(_), None) => tracing::info!(issuer = %issuer.name, "an issuer is responding again"),
+            _ => {}
+        }
+        issuer.known.send_replace(KnownKeys { keys, asked_at, failure: failure.clone() });
+        failure.map_or(Attempt::Succeeded, |error| Attempt::Failed(format!("{}: {error}", issuer.name)))
+    }
 }

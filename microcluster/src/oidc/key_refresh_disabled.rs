@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use super::token_validation::{Token, TokenError};
+use crate::supervisor::Task;
 
 /// Has no values, so the member behaves like any other that was started without issuers.
 #[derive(Debug)]
@@ -17,7 +18,7 @@ impl KeyRefresher {
         match *self {}
     }
 
-    pub async fn refresh_periodically(&self, _: &Path) {
+    pub async fn refresh_periodically(&self, _: &Path, _: &Task) {
         match *self {}
     }
 }

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use super::NAMES_MAX;
-use crate::aligned_timers::due;
 use crate::db::{AsInternal, Database, Level, NodeId, Status};
+use crate::supervisor::{Attempt, Period, Periodic, Schedule, Task};
 
 /// The route at which members send each other a [`PresenceQuery`].
 pub(super) const ROUTE: &str = "/core/internal/presence";
@@ -76,18 +76,11 @@ impl RecentHeartbeats {
     }
 
     /// Measures how long this member has been able to accept heartbeats, until the database closes.
-    pub async fn track_uptime(self: Arc<Self>, db: Database) {
+    pub async fn track_uptime(self: Arc<Self>, db: Database, task: Arc<Task>) {
         if self.declared.is_empty() {
             self.queried.notified().await;
         }
-        let mut status = db.status_watch();
-        loop {
-            self.tick(&db);
-            tokio::select! {
-                changed = status.changed() => if changed.is_err() { return },
-                () = due(TICK) => {}
-            }
-        }
+        task.repeat(UptimeTicks { heartbeats: self, status: db.status_watch(), db }).await;
     }
 
     /// Responds to another member, or to this one.
@@ -155,6 +148,29 @@ impl Beat {
 
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+struct UptimeTicks {
+    heartbeats: Arc<RecentHeartbeats>,
+    db: Database,
+    status: watch::Receiver<Status>,
+}
+
+impl Periodic for UptimeTicks {
+    const SCHEDULE: Schedule = Schedule::HOUSEKEEPING;
+
+    fn period(&self) -> Period {
+        Period::Aligned(TICK)
+    }
+
+    async fn triggered(&mut self) -> bool {
+        self.status.changed().await.is_ok()
+    }
+
+    async fn run(&mut self) -> Attempt {
+        self.heartbeats.tick(&self.db);
+        Attempt::Succeeded
+    }
 }
 
 #[cfg(test)]

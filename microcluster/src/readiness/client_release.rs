@@ -1,14 +1,15 @@
 //! Makes the clients of an unready daemon reconnect. A load balancer routes only new connections by `/readyz`, so a
 //! client that keeps its connection would otherwise never reach a healthy member.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::AGE_MAX;
-use crate::aligned_timers;
 use crate::state::State;
+use crate::supervisor::{Attempt, Period, Periodic, Schedule, Task};
 
 /// How long the checks have to fail, so that an election disconnects no client.
 const GRACE: Duration = Duration::from_millis(1500);
@@ -53,24 +54,39 @@ impl ClientRelease {
 
 /// Runs the readiness checks while clients are connected. Releases the clients repeatedly for as long as a check fails,
 /// because the load balancer may notice later than this daemon, and send them back.
-pub(crate) async fn release_clients_while_unready(state: State) {
-    if state.settings().keeps_clients_while_unready {
-        return;
+pub(crate) async fn release_clients_while_unready(state: State, task: Arc<Task>) {
+    if !state.settings().keeps_clients_while_unready {
+        task.repeat(ReadinessWatch { state, has_clients: false, unready_since: None, is_logged: false }).await;
     }
-    let health = &state.components().health;
-    let release = &health.release;
-    let (mut unready_since, mut is_logged) = (None, false);
-    loop {
-        while !release.has_clients() {
-            unready_since = None;
-            aligned_timers::due(AGE_MAX).await;
+}
+
+struct ReadinessWatch {
+    state: State,
+    has_clients: bool,
+    unready_since: Option<Instant>,
+    is_logged: bool,
+}
+
+impl Periodic for ReadinessWatch {
+    const SCHEDULE: Schedule = Schedule::HOUSEKEEPING;
+
+    fn period(&self) -> Period {
+        if self.has_clients { Period::After(AGE_MAX) } else { Period::Aligned(AGE_MAX) }
+    }
+
+    async fn run(&mut self) -> Attempt {
+        let (state, release) = (&self.state, &self.state.components().health.release);
+        self.has_clients = release.has_clients();
+        if !self.has_clients {
+            self.unready_since = None;
+            return Attempt::Succeeded;
         }
         let checks = state.checks().await;
         let failed: Vec<String> = checks.into_iter().filter_map(|(name, failure)| failure.map(|_| name)).collect();
         if failed.is_empty() {
-            (unready_since, is_logged) = (None, false);
-        } else if unready_since.get_or_insert_with(Instant::now).elapsed() >= GRACE {
-            if !std::mem::replace(&mut is_logged, true) {
+            (self.unready_since, self.is_logged) = (None, false);
+        } else if self.unready_since.get_or_insert_with(Instant::now).elapsed() >= GRACE {
+            if !std::mem::replace(&mut self.is_logged, true) {
                 tracing::warn!(?failed, "asking clients to reconnect, because this daemon is not ready");
             }
             release.release_connections();
@@ -78,8 +94,8 @@ pub(crate) async fn release_clients_while_unready(state: State) {
                 sleep(STREAM_DELAY).await;
                 release.streams.send_replace(());
             }
-            unready_since = None;
+            self.unready_since = None;
         }
-        sleep(AGE_MAX).await;
+        Attempt::Succeeded
     }
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
-use crate::aligned_timers::due;
+use crate::supervisor::Task;
 
 /// How long one poll may take, and how often the threads are checked.
 const POLL_MAX: Duration = Duration::from_secs(1);
@@ -85,23 +85,24 @@ impl Drop for PollGuard<'_> {
 }
 
 /// Checks the threads until it is dropped. It must not run on `app`, which is the handlers' runtime.
-pub(crate) async fn watch_handlers(app: Handle) {
-    loop {
-        due(POLL_MAX).await;
-        let mut running = Vec::new();
-        THREADS.lock().retain(|slot| {
-            let Some(slot) = slot.upgrade() else { return false };
-            if let Some(poll) = &mut *slot.lock() {
-                poll.is_seen = true;
-                running.push(poll.clone());
-            }
-            true
-        });
-        if !running.is_empty() {
-            // Only one of Tokio's workers waits for I/O and timers. If that one is blocked, the others sleep until a
-            // new task wakes them.
-            app.spawn(async {});
+pub(crate) async fn watch_handlers(app: Handle, task: Arc<Task>) {
+    task.every(POLL_MAX, || check_threads(&app)).await;
+}
+
+fn check_threads(app: &Handle) {
+    let mut running = Vec::new();
+    THREADS.lock().retain(|slot| {
+        let Some(slot) = slot.upgrade() else { return false };
+        if let Some(poll) = &mut *slot.lock() {
+            poll.is_seen = true;
+            running.push(poll.clone());
         }
-        running.iter().for_each(RunningPoll::log_if_too_long);
+        true
+    });
+    if !running.is_empty() {
+        // Only one of Tokio's workers waits for I/O and timers. If that one is blocked, the others sleep until a
+        // new task wakes them.
+        app.spawn(async {});
     }
+    running.iter().for_each(RunningPoll::log_if_too_long);
 }

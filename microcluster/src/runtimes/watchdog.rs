@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
-use crate::aligned_timers::due;
 use crate::supervisor::Supervisor;
 
 /// How long the thread may be stuck.
@@ -37,14 +36,13 @@ impl Watchdog {
         let alive_at = Mutex::new(Instant::now());
         let watchdog = Arc::new(Watchdog { runtime: runtime.clone(), stuck_max, alive_at, stat: OnceLock::new() });
         // The runtime owns this task, and cancels it when it shuts down.
-        runtime.spawn(supervisor.restarting("watchdog", &watchdog, |shared, _| async move {
+        runtime.spawn(supervisor.restarting("watchdog", &watchdog, |shared, task| async move {
             if let Ok(thread) = fs::read_link("/proc/thread-self") {
                 shared.stat.get_or_init(|| Path::new("/proc").join(thread).join("stat"));
             }
-            loop {
-                *shared.alive_at.lock() = Instant::now();
-                due(INTERVAL).await;
-            }
+            let note_alive = || *shared.alive_at.lock() = Instant::now();
+            note_alive();
+            task.every(INTERVAL, note_alive).await;
         }));
         watchdog
     }

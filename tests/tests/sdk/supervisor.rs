@@ -10,7 +10,8 @@ use microcluster::changes::{Columns, History, Kept};
 use microcluster::testing::{Cluster, address_free, eventually};
 use microcluster::{App, BackupSchedule, Builder, Daemon, Handle, Issuers, State};
 use microcluster_apiserver::{ApiServer, HostCluster};
-use microcluster_db::internal::support::supervisor::{Supervisor, Task};
+use microcluster_db::internal::support::supervisor::{Attempt, FirstRun, Period, Periodic, Schedule, Supervisor, Task};
+use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::member_jobs::reports;
@@ -301,4 +302,80 @@ async fn a_task_that_keeps_panicking_backs_off_and_stays_a_problem() {
         assert!(second < 21 || supervisor.report()["a"].is_failing);
     }
     assert!((10..20).contains(&supervisor.report()["a"].restarts));
+}
+
+/// Records the second in which each run starts. Its period is ten minutes, and it fails while `fails` is set.
+struct Recorder<const IS_ESSENTIAL: bool> {
+    started_at: Instant,
+    runs: mpsc::UnboundedSender<u64>,
+    triggers: mpsc::UnboundedReceiver<()>,
+    fails: Arc<AtomicBool>,
+}
+
+impl<const IS_ESSENTIAL: bool> Periodic for Recorder<IS_ESSENTIAL> {
+    const SCHEDULE: Schedule = if IS_ESSENTIAL {
+        Schedule { pause: Duration::from_secs(5), delay: Duration::from_secs(20), ..Schedule::ESSENTIAL }
+    } else {
+        Schedule { first_run: FirstRun::WhenDue, ..Schedule::HOUSEKEEPING }
+    };
+
+    fn period(&self) -> Period {
+        Period::After(Duration::from_secs(600))
+    }
+
+    async fn triggered(&mut self) -> bool {
+        self.triggers.recv().await.is_some()
+    }
+
+    async fn run(&mut self) -> Attempt {
+        self.runs.send(self.started_at.elapsed().as_secs()).unwrap();
+        if self.fails.load(Ordering::SeqCst) { Attempt::Failed("busy".to_owned()) } else { Attempt::Succeeded }
+    }
+}
+
+/// Starts a `Recorder` as the task `a`, and returns its runs and its trigger.
+fn record<const IS_ESSENTIAL: bool>(
+    supervisor: &Supervisor,
+    fails: &Arc<AtomicBool>,
+) -> (mpsc::UnboundedReceiver<u64>, mpsc::UnboundedSender<()>) {
+    let _registered = supervisor.restarting("a", &(), |(), _| async {});
+    let (task, (runs, recorded), (trigger, triggers)) =
+        (supervisor.tasks().remove(0), mpsc::unbounded_channel(), mpsc::unbounded_channel());
+    let recorder = Recorder::<IS_ESSENTIAL> { started_at: Instant::now(), runs, triggers, fails: fails.clone() };
+    tokio::spawn(async move { task.repeat(recorder).await });
+    (recorded, trigger)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_periodic_task_runs_after_its_period_a_trigger_or_a_failure() {
+    let (supervisor, fails) = (Supervisor::default(), Arc::default());
+    let (mut runs, trigger) = record::<true>(&supervisor, &fails);
+    assert_eq!(runs.recv().await, Some(0));
+    assert_eq!(runs.recv().await, Some(625), "the pause, the period and the delay");
+    fails.store(true, Ordering::SeqCst);
+    trigger.send(()).unwrap();
+    assert_eq!(runs.recv().await, Some(650), "a trigger skips the period");
+    assert_eq!([runs.recv().await, runs.recv().await], [Some(675), Some(700)], "so does a failure");
+    let status = &supervisor.report()["a"];
+    assert!(status.is_failing && !status.has_warning);
+    drop(trigger);
+    assert_eq!(runs.recv().await, None, "a closed trigger stops the task");
+}
+
+#[tokio::test(start_paused = true)]
+async fn housekeeping_warns_only_of_repeated_failures_without_an_outage_between_them() {
+    let (supervisor, fails) = (Supervisor::default(), Arc::new(AtomicBool::new(true)));
+    let (mut runs, _trigger) = record::<false>(&supervisor, &fails);
+    let mut warns_after_run = async |second| {
+        assert_eq!(runs.recv().await, Some(second), "no early retry");
+        let status = &supervisor.report()["a"];
+        assert!(!status.is_failing && status.last_error == "busy");
+        status.has_warning
+    };
+    assert!(!warns_after_run(600).await);
+    supervisor.retry_all();
+    assert!(!warns_after_run(1200).await);
+    assert!(warns_after_run(1800).await);
+    fails.store(false, Ordering::SeqCst);
+    assert!(!warns_after_run(2400).await);
 }

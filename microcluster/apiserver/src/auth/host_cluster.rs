@@ -134,21 +134,22 @@ impl Host {
     }
 
     /// Reads this member's credentials and the host's authentication settings again, unless that has just happened.
-    /// After a failure, the former ones stay in use.
-    pub async fn refresh(&self) {
+    /// After a failure, the former ones stay in use. Returns `None` if it has read nothing.
+    pub async fn refresh(&self) -> Option<Result<(), String>> {
         let mut refreshed_at = self.refreshed_at.lock().await;
         if refreshed_at.is_some_and(|at| at.elapsed() < REFRESH_PAUSE) {
-            return;
+            return None;
         }
-        self.client.reload().await;
+        let reloaded = self.client.reload().await;
         let read = self.client.get(Purpose::Authentication, CONFIG_MAP).await;
         let mut known = self.authentication.write();
-        match read.and_then(|map| Authentication::update(known.as_ref().ok(), map.as_ref())) {
-            Ok(authentication) => *known = Ok(authentication),
-            Err(reason) if known.is_err() => *known = Err(reason),
-            Err(_) => {}
+        let updated = read.and_then(|map| Authentication::update(known.as_ref().ok(), map.as_ref()));
+        let failure = updated.as_ref().err().cloned();
+        if updated.is_ok() || known.is_err() {
+            *known = updated;
         }
         *refreshed_at = Some(Instant::now());
+        Some(failure.map_or(reloaded, Err))
     }
 
     /// Fails until this member can recognise the host's front proxy. An outage of the host changes nothing after that.

@@ -8,7 +8,9 @@ use futures_util::FutureExt as _;
 use microcluster::client::Backoff;
 use microcluster::{Error, Hooks, Module, Result, State};
 use microcluster_db::internal::support::errors::chain;
-use microcluster_db::internal::support::supervisor::{RetryPolicy, Task};
+use microcluster_db::internal::support::supervisor::{
+    Attempt, FirstRun, Period, Periodic, RetryPolicy, Schedule, Task,
+};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -66,7 +68,7 @@ impl Hooks for MemberTasks {
     async fn on_start(&self, state: &State) -> Result<()> {
         let (mut running, supervisor) = (self.running.lock(), state.task_supervisor());
         if let Some(host) = &self.host {
-            running.spawn(supervisor.restarting("host cluster", host, |host, _| follow_host(host)));
+            running.spawn(supervisor.restarting("host cluster", host, follow_host));
         }
         if let Some(file) = &self.client_ca {
             running.spawn(supervisor.restarting("client CAs", file, follow_client_ca));
@@ -87,27 +89,60 @@ impl Hooks for MemberTasks {
     }
 }
 
-async fn follow_host(host: Arc<Host>) {
+async fn follow_host(host: Arc<Host>, task: Arc<Task>) {
     tracing::warn!(
         host = host.connection().server(),
         "running as an aggregated API server; the host's admission policies, webhooks and quotas do not apply to its \
          objects"
     );
-    loop {
-        host.refresh().await;
-        sleep(RELOAD_INTERVAL).await;
+    task.repeat(HostRefresh(host)).await;
+}
+
+struct HostRefresh(Arc<Host>);
+
+impl Periodic for HostRefresh {
+    // The host's client logs its failures.
+    const SCHEDULE: Schedule = Schedule {
+        policy: RetryPolicy { warn_after: Duration::MAX, ..RetryPolicy::WARNING },
+        ..Schedule::HOUSEKEEPING
+    };
+
+    fn period(&self) -> Period {
+        Period::After(RELOAD_INTERVAL)
+    }
+
+    async fn run(&mut self) -> Attempt {
+        match self.0.refresh().await {
+            Some(Ok(())) => Attempt::Succeeded,
+            Some(Err(error)) => Attempt::Failed(error),
+            None => Attempt::Skipped,
+        }
     }
 }
 
 async fn follow_client_ca(file: Arc<ClientCaFile>, task: Arc<Task>) {
-    task.set_policy(RetryPolicy { warn_after: Duration::ZERO, ..RetryPolicy::DEFAULT });
-    loop {
-        sleep(RELOAD_INTERVAL).await;
-        let file = file.clone();
-        let problem = tokio::task::spawn_blocking(move || file.reload()).await.ok().and_then(|loaded| loaded.err());
-        match problem {
-            Some(error) => task.failed(&format!("keeping the API server's current client CAs: {error}")),
-            None => task.succeeded(),
+    task.repeat(ClientCaReload(file)).await;
+}
+
+struct ClientCaReload(Arc<ClientCaFile>);
+
+impl Periodic for ClientCaReload {
+    const SCHEDULE: Schedule = Schedule {
+        first_run: FirstRun::WhenDue,
+        retries_early: false,
+        policy: RetryPolicy { warn_after: Duration::ZERO, ..RetryPolicy::DEFAULT },
+        ..Schedule::ESSENTIAL
+    };
+
+    fn period(&self) -> Period {
+        Period::After(RELOAD_INTERVAL)
+    }
+
+    async fn run(&mut self) -> Attempt {
+        let file = self.0.clone();
+        match tokio::task::spawn_blocking(move || file.reload()).await.ok().and_then(|loaded| loaded.err()) {
+            Some(error) => Attempt::Failed(format!("keeping the API server's current client CAs: {error}")),
+            None => Attempt::Succeeded,
         }
     }
 }

@@ -6,11 +6,14 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::watch;
+
+use crate::entry::LogId;
 use crate::log::LogStore;
 use crate::state::disk::corruption::{Fault, SAVE};
 use crate::state::verification::scrub;
 use crate::state::{CHECKPOINT, Replica, Writer};
-use crate::support::aligned_timers::due;
+use crate::support::supervisor::{Attempt, FirstRun, Period, Periodic, Schedule, Task};
 use crate::support::tasks;
 
 /// How often the files are checked while entries are applied, or while something is wrong.
@@ -18,42 +21,73 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Reports a lost file or an unreadable page as corruption, for as long as that lasts.
-pub(super) async fn watch_files(log: LogStore, shared: Arc<Replica>, writer: Arc<Writer>) {
-    let (mut applied, mut suspect) = (shared.applied.subscribe(), None);
-    let (mut was_unreadable, mut log_start) = (false, None);
-    loop {
-        tokio::time::sleep(INTERVAL).await;
-        // Whatever needs the files reports other errors.
-        if let Ok(unreadable) = unreadable_page(&shared).await {
-            // Twice, because a short fault is no reason for a rebuild.
-            let is_lasting = std::mem::replace(&mut was_unreadable, unreadable.is_some());
-            shared.corruption.set_fault(Fault::UnreadablePage, unreadable.filter(|_| is_lasting));
+pub(super) async fn watch_files(log: LogStore, shared: Arc<Replica>, writer: Arc<Writer>, task: Arc<Task>) {
+    let (applied, suspect, log_start) = (shared.applied.subscribe(), None, None);
+    task.repeat(FileWatch { log, shared, writer, applied, suspect, was_unreadable: false, log_start, is_calm: false })
+        .await;
+}
+
+struct FileWatch {
+    log: LogStore,
+    shared: Arc<Replica>,
+    writer: Arc<Writer>,
+    applied: watch::Receiver<u64>,
+    /// The file that the last check has missed.
+    suspect: Option<String>,
+    was_unreadable: bool,
+    /// The start of the log and the number of its segments when a corrupt log was last checked.
+    log_start: Option<(Option<LogId>, usize)>,
+    /// The last run has found nothing to check again soon.
+    is_calm: bool,
+}
+
+impl Periodic for FileWatch {
+    const SCHEDULE: Schedule =
+        Schedule { first_run: FirstRun::After(INTERVAL), delay: INTERVAL, ..Schedule::HOUSEKEEPING };
+
+    fn period(&self) -> Period {
+        if self.is_calm { Period::Aligned(IDLE_INTERVAL) } else { Period::Continuous }
+    }
+
+    async fn triggered(&mut self) -> bool {
+        tokio::select! {
+            changed = self.applied.changed() => changed.is_ok(),
+            () = self.shared.corruption.read_failed() => true,
         }
+    }
+
+    async fn run(&mut self) -> Attempt {
+        let (log, shared) = (&self.log, &self.shared);
+        self.is_calm = false;
+        let pages = unreadable_page(shared).await.map(|unreadable| {
+            // Twice, because a short fault is no reason for a rebuild.
+            let is_lasting = std::mem::replace(&mut self.was_unreadable, unreadable.is_some());
+            shared.corruption.set_fault(Fault::UnreadablePage, unreadable.filter(|_| is_lasting));
+        });
         // A compaction may have removed the corrupt segment.
         if shared.corruption.fault(Fault::CorruptLog).is_some() {
-            let (start, shared) = ((log.ends().0, log.stats().segments), Arc::clone(&shared));
-            if log_start.replace(start) != Some(start) {
+            let (start, shared) = ((log.ends().0, log.stats().segments), Arc::clone(shared));
+            if self.log_start.replace(start) != Some(start) {
                 drop(tasks::caught(move || scrub::check_log(&shared)).await);
             }
         }
-        let Ok(missing) = missing_file(&log, &shared).await else { continue };
+        let missing = match missing_file(log, shared).await {
+            Ok(missing) => missing,
+            Err(error) => return Attempt::Failed(format!("cannot check that the database's files exist: {error}")),
+        };
         // Twice, because a snapshot or a compaction may have removed the file during the check.
-        if missing.is_none() || missing == suspect {
+        if missing.is_none() || missing == self.suspect {
             shared.disk.set_lost_file(missing.clone());
             shared.corruption.set_fault(Fault::LostFile, missing.clone());
         }
-        suspect = missing;
+        self.suspect = missing;
         if shared.disk.is_failing(CHECKPOINT) {
             // The checkpoint thread reports the result.
-            drop(writer.sync().await);
-        } else if suspect.is_none() {
-            tokio::select! {
-                // The sender lives as long as `shared`.
-                _ = applied.changed() => {}
-                () = shared.corruption.read_failed() => {}
-                () = due(IDLE_INTERVAL) => {}
-            }
+            drop(self.writer.sync().await);
+        } else {
+            self.is_calm = self.suspect.is_none();
         }
+        pages.into()
     }
 }
 

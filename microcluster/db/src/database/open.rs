@@ -115,20 +115,21 @@ impl Database {
             cancelled.clone(),
         );
         let context = (folder.join(state_files::STATE), Arc::clone(&shared));
-        let watch_space = supervisor
-            .restarting("disk space", &context, |(dir, shared), _| async move { watch_space(&dir, &shared).await });
+        let watch_space = supervisor.restarting("disk space", &context, |(dir, shared), task| async move {
+            watch_space(&dir, &shared, &task).await
+        });
         tasks.spawn(cancelled.clone().run_until_cancelled_owned(watch_space));
         let files = (log.clone(), Arc::clone(&shared), Arc::clone(&writer));
         let watch_files = supervisor
-            .restarting("database files", &files, |(log, shared, writer), _| watch_files(log, shared, writer));
+            .restarting("database files", &files, |(log, shared, writer), task| watch_files(log, shared, writer, task));
         tasks.spawn(cancelled.clone().run_until_cancelled_owned(watch_files));
         let replica_check = ReplicaCheck::new(Arc::clone(&shared), cancelled.clone());
         // A restart would lose the request, and leave a suspect replica unchecked.
         own_tasks.spawn_critical("replica check", Arc::clone(&replica_check).check_on_request());
-        own_tasks.spawn_restarting("WAL size", &cancelled, &files, |(_, shared, writer)| async move {
+        own_tasks.spawn_restarting("WAL size", &cancelled, &files, |(_, shared, writer), _| async move {
             writer.shrink_idle_wal(&shared).await;
         });
-        own_tasks.spawn_restarting("log space", &cancelled, &files, |(log, _, writer)| async move {
+        own_tasks.spawn_restarting("log space", &cancelled, &files, |(log, _, writer), _| async move {
             loop {
                 log.needs_space().await;
                 writer.free_space().await;
@@ -143,11 +144,11 @@ impl Database {
             sequencer,
             shared: Arc::clone(&shared),
         });
-        own_tasks.spawn_restarting("divergence", &cancelled, &service, watch_substitutes);
+        own_tasks.spawn_restarting("divergence", &cancelled, &service, |service, _| watch_substitutes(service));
         let transactions =
             Transactions::start(Arc::clone(&shared), Arc::clone(&forwarder), own_tasks.clone(), cancelled.clone());
-        own_tasks.spawn_restarting("slow writes", &cancelled, &shared.activity, |activity| async move {
-            activity.watch().await;
+        own_tasks.spawn_restarting("slow writes", &cancelled, &shared.activity, |activity, task| async move {
+            activity.watch(&task).await;
         });
         let caller =
             Caller { scope: Scope::User, permissions: None, fence: None, timeouts: timings.writes, order: None };

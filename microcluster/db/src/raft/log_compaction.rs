@@ -12,6 +12,7 @@ use super::network::SnapshotTransfers;
 use crate::log::LogStore;
 use crate::raft::Raft;
 use crate::state::DiskSpace;
+use crate::support::supervisor::{Attempt, FirstRun, Period, Periodic, RetryPolicy, Schedule, Task};
 
 /// How large the log may grow.
 const LOG_BYTES_MAX: u64 = 32 << 20;
@@ -82,43 +83,75 @@ pub(crate) async fn run(
     log: LogStore,
     transfers: SnapshotTransfers,
     held: HeldEntries,
-    mut applied: watch::Receiver<u64>,
+    applied: watch::Receiver<u64>,
+    task: Arc<Task>,
 ) {
-    let (mut lagging, mut space) = (0, held.space.clone());
-    loop {
-        tokio::time::sleep(INTERVAL).await;
-        shorten(&raft, &log, &transfers, &held, &mut lagging).await;
-        if log.stats().bytes < held.limits().0 {
-            tokio::select! {
-                changed = applied.changed() => if changed.is_err() { return },
-                Ok(()) = space.changed() => {}
-            }
+    let space = held.space.clone();
+    task.repeat(Compaction { raft, log, transfers, held, applied, space, lagging: 0 }).await;
+}
+
+struct Compaction {
+    raft: Raft,
+    log: LogStore,
+    transfers: SnapshotTransfers,
+    held: HeldEntries,
+    applied: watch::Receiver<u64>,
+    space: watch::Receiver<DiskSpace>,
+    lagging: u64,
+}
+
+impl Periodic for Compaction {
+    const SCHEDULE: Schedule = Schedule {
+        first_run: FirstRun::After(INTERVAL),
+        delay: INTERVAL,
+        policy: RetryPolicy { warn_after: Duration::ZERO, ..RetryPolicy::WARNING },
+        ..Schedule::HOUSEKEEPING
+    };
+
+    fn period(&self) -> Period {
+        if self.log.stats().bytes < self.held.limits().0 { Period::Never } else { Period::Continuous }
+    }
+
+    async fn triggered(&mut self) -> bool {
+        tokio::select! {
+            changed = self.applied.changed() => changed.is_ok(),
+            Ok(()) = self.space.changed() => true,
         }
+    }
+
+    async fn run(&mut self) -> Attempt {
+        shorten(&self.raft, &self.log, &self.transfers, &self.held, &mut self.lagging).await
     }
 }
 
 /// Purges the first two entries when a joiner waits, so that it gets a snapshot. No member or backup needs them: they
 /// precede the cluster's first write.
-pub(crate) async fn purge_start_for_joiners(raft: Raft, log: LogStore, joiner_waits: Arc<Notify>) {
+pub(crate) async fn purge_start_for_joiners(raft: Raft, log: LogStore, joiner_waits: Arc<Notify>, task: Arc<Task>) {
     loop {
         joiner_waits.notified().await;
         if log.due_for_purge() == 0
             && let Err(error) = purge(&raft, &log, 1).await
         {
             // The joiner's replication asks again.
-            tracing::warn!(%error, "cannot prepare the Raft log for a new member");
+            task.warn(&format!("cannot prepare the Raft log for a new member: {error}"));
         }
     }
 }
 
 /// Drops the oldest entries if the log is too large. `lagging` is the sum of the log positions of the members that
 /// needed these entries at the last call.
-async fn shorten(raft: &Raft, log: &LogStore, transfers: &SnapshotTransfers, held: &HeldEntries, lagging: &mut u64) {
+async fn shorten(
+    raft: &Raft,
+    log: &LogStore,
+    transfers: &SnapshotTransfers,
+    held: &HeldEntries,
+    lagging: &mut u64,
+) -> Attempt {
     let stats = log.stats();
-    let (Some(first), Some(last)) = (stats.first_index, stats.last_index) else { return };
+    let (Some(first), Some(last)) = (stats.first_index, stats.last_index) else { return Attempt::Succeeded };
     let (bytes_max, bytes_kept) = held.limits();
     if stats.bytes < bytes_max {
-        return;
+        return Attempt::Succeeded;
     }
     let applied = raft.metrics().borrow_watched().last_applied.map_or(0, |log_id| log_id.index);
     let kept = (last - first + 1).saturating_mul(bytes_kept) / stats.bytes;
@@ -129,10 +162,11 @@ async fn shorten(raft: &Raft, log: &LogStore, transfers: &SnapshotTransfers, hel
         transfers.note_catching_up();
     }
     if purge_upto < first || transfers.is_recent() && stats.bytes < LOG_BYTES_WHILE_SENDING {
-        return;
+        return Attempt::Succeeded;
     }
-    if let Err(error) = purge(raft, log, purge_upto).await {
-        tracing::warn!(%error, bytes = stats.bytes, "cannot compact the Raft log");
+    match purge(raft, log, purge_upto).await {
+        Ok(()) => Attempt::Succeeded,
+        Err(error) => Attempt::Failed(format!("cannot compact the Raft log: {error}")),
     }
 }
 

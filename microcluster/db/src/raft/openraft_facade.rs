@@ -164,12 +164,12 @@ impl Consensus {
         let (read_index, confirm_reads) = ReadIndex::new(quorum.clone(), Arc::clone(&leadership), stop());
         let held = log_compaction::HeldEntries::new(shared.space.subscribe());
         let context = (raft.clone(), log.clone(), transfers.clone(), held.clone(), shared.applied.subscribe());
-        tasks.spawn_restarting("log compaction", cancelled, &context, |(raft, log, transfers, held, applied)| {
-            log_compaction::run(raft, log, transfers, held, applied)
+        tasks.spawn_restarting("log compaction", cancelled, &context, |(raft, log, transfers, held, applied), task| {
+            log_compaction::run(raft, log, transfers, held, applied, task)
         });
         let context = (raft.clone(), log.clone(), joiner_waits);
-        tasks.spawn_restarting("snapshots for joiners", cancelled, &context, |(raft, log, joiner_waits)| {
-            log_compaction::purge_start_for_joiners(raft, log, joiner_waits)
+        tasks.spawn_restarting("snapshots for joiners", cancelled, &context, |(raft, log, joiner_waits), task| {
+            log_compaction::purge_start_for_joiners(raft, log, joiner_waits, task)
         });
         let elections = Arc::new(Elections::new(quorum, Arc::clone(&leadership), &timings));
         let timer = Arc::clone(&elections);
@@ -198,12 +198,12 @@ impl Consensus {
             open_calls,
         });
         tasks.spawn_critical("read index", confirm_reads);
-        tasks.spawn_restarting("quorum check", cancelled, &consensus, |it| async move { it.check_quorum().await });
-        tasks.spawn_restarting("leader placement", cancelled, &consensus, |it| async move {
+        tasks.spawn_restarting("quorum check", cancelled, &consensus, |it, _| async move { it.check_quorum().await });
+        tasks.spawn_restarting("leader placement", cancelled, &consensus, |it, _| async move {
             it.probe_and_place().await;
         });
-        tasks.spawn_restarting("version floor", cancelled, &consensus, |it| async move {
-            it.yield_to_earlier_versions().await;
+        tasks.spawn_restarting("version floor", cancelled, &consensus, |it, task| async move {
+            it.yield_to_earlier_versions(&task).await;
         });
         Ok(consensus)
     }

@@ -21,6 +21,7 @@ use super::network::{AtAddress, Call, CallError, Peers, Reply};
 use super::read_index::{Quorum, is_majority};
 use crate::entry::{NodeId, Peer};
 use crate::state::{Level, Replica};
+use crate::support::supervisor::{Attempt, Period, Periodic, Schedule, Task};
 
 /// A member on a LAN that does not respond within this time counts as stopped.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -76,16 +77,8 @@ impl VersionFloor {
 impl Consensus {
     /// Gives up the leadership whenever an earlier version starts after this member's election. Returns once the
     /// replica has reached the floor.
-    pub(super) async fn yield_to_earlier_versions(&self) {
-        while !self.shared.has_version(Level::FLOOR) {
-            if self.status().is_leader() {
-                let earlier = self.elections.floor.survey().await.earlier;
-                if !earlier.is_empty() && !self.shared.has_version(Level::FLOOR) {
-                    self.yield_to(earlier).await;
-                }
-            }
-            sleep(SURVEY_INTERVAL).await;
-        }
+    pub(super) async fn yield_to_earlier_versions(&self, task: &Task) {
+        task.repeat(FloorSurvey(self)).await;
     }
 
     async fn yield_to(&self, earlier: BTreeMap<NodeId, String>) {
@@ -117,4 +110,28 @@ pub(crate) async fn check_leader(shared: &Replica, peers: &Peers, id: NodeId, le
         Err(error) => return Err(error),
     };
     Err(CallError::Unreachable { address: leader.address.clone(), reason, found: AtAddress::NoMember })
+}
+
+struct FloorSurvey<'a>(&'a Consensus);
+
+impl Periodic for FloorSurvey<'_> {
+    const SCHEDULE: Schedule = Schedule::HOUSEKEEPING;
+
+    fn period(&self) -> Period {
+        Period::After(SURVEY_INTERVAL)
+    }
+
+    async fn run(&mut self) -> Attempt {
+        let consensus = self.0;
+        if consensus.shared.has_version(Level::FLOOR) {
+            return Attempt::Finished;
+        }
+        if consensus.status().is_leader() {
+            let earlier = consensus.elections.floor.survey().await.earlier;
+            if !earlier.is_empty() && !consensus.shared.has_version(Level::FLOOR) {
+                consensus.yield_to(earlier).await;
+            }
+        }
+        Attempt::Succeeded
+    }
 }

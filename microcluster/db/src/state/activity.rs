@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::work_unit::{Stopped, WorkUnit};
 use crate::entry::Error;
 use crate::sql::tokens;
-use crate::support::aligned_timers;
+use crate::support::supervisor::Task;
 
 /// The log, `status` and a metric report a write that takes longer than this.
 pub const SLOW: Duration = Duration::from_secs(2);
@@ -155,11 +155,8 @@ impl Activity {
     }
 
     /// Logs slow writes until the future is dropped.
-    pub async fn watch(&self) {
-        loop {
-            aligned_timers::due(CHECK_INTERVAL).await;
-            self.check();
-        }
+    pub async fn watch(&self, task: &Task) {
+        task.every(CHECK_INTERVAL, || self.check()).await;
     }
 
     fn check(&self) {

@@ -11,13 +11,15 @@
 //! | the turn of a membership change or a leadership transfer | a task for each change |
 //! | a reader, its memory, and its hold on the write-ahead log | the thread that runs the query |
 
+use std::sync::Arc;
+
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::supervisor::Supervisor;
+use super::supervisor::{Supervisor, Task};
 use super::tasks::run_on;
 
 #[derive(Clone)]
@@ -57,9 +59,9 @@ impl OwnTasks {
         name: &str,
         stop: &CancellationToken,
         context: &C,
-        start: impl Fn(C) -> F + Send + 'static,
+        start: impl Fn(C, Arc<Task>) -> F + Send + 'static,
     ) {
-        let task = self.supervisor.restarting(name, context, move |context, _| start(context));
+        let task = self.supervisor.restarting(name, context, start);
         self.spawn(stop.clone().run_until_cancelled_owned(task));
     }
 

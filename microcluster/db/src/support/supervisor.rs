@@ -4,8 +4,11 @@
 //! state others rely on, such as a queue or a half-finished join, is [critical](Supervisor::critical): its panic stops
 //! Raft and the daemon.
 //!
+//! A [`Periodic`] task declares its period and triggers, and [`Task::repeat`] runs its loop and records each result.
+//!
 //! The supervisor only wraps futures. Their owners spawn, cancel and join them.
 
+mod periodic;
 mod task;
 
 use std::collections::BTreeMap;
@@ -18,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::tasks::Tasks;
 
+pub use periodic::{Attempt, FirstRun, Period, Periodic, Schedule};
 pub use task::{RetryPolicy, Task};
 
 /// Cheap to clone.

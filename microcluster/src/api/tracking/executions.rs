@@ -8,7 +8,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::aligned_timers::due;
 use crate::api::request_scope::RequestScope;
 use crate::cluster::Node;
 use crate::cluster::request_records::{self, Ending};
@@ -16,7 +15,7 @@ use crate::config::OperationLimits;
 use crate::db::{self, AsInternal, Consistency, Level, QueryResult, periodic};
 use crate::error::Chain;
 use crate::state::State;
-use crate::supervisor::Task;
+use crate::supervisor::{Attempt, FirstRun, Period, Periodic, Schedule, Task};
 
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 /// The shortest time between two comparisons of the records with the handlers.
@@ -146,9 +145,23 @@ pub(super) fn expiry_interval(limits: OperationLimits) -> Duration {
 
 /// Deletes expired records while this member leads.
 pub(crate) async fn expire_records(state: State, node: Arc<Node>, task: Arc<Task>) {
-    let database = &node.system_db;
-    loop {
-        due(expiry_interval(state.settings().operation_limits)).await;
+    task.repeat(RecordExpiry { state, node }).await;
+}
+
+struct RecordExpiry {
+    state: State,
+    node: Arc<Node>,
+}
+
+impl Periodic for RecordExpiry {
+    const SCHEDULE: Schedule = Schedule { first_run: FirstRun::WhenDue, retries_early: false, ..Schedule::ESSENTIAL };
+
+    fn period(&self) -> Period {
+        Period::Aligned(expiry_interval(self.state.settings().operation_limits))
+    }
+
+    async fn run(&mut self) -> Attempt {
+        let database = &self.node.system_db;
         let expire = async {
             while database.status().is_leader()
                 && database.internal().has_version(Level::TRACKED_REQUESTS)
@@ -156,6 +169,6 @@ pub(crate) async fn expire_records(state: State, node: Arc<Node>, task: Arc<Task
             {}
             Ok::<_, db::Error>(())
         };
-        task.note(periodic(expire).await);
+        periodic(expire).await.into()
     }
 }

@@ -8,7 +8,8 @@ use tokio::runtime::Handle;
 
 use super::calls::{HookCalls, HookError};
 use crate::db::{self, AsInternal, Level};
-use crate::supervisor::Task;
+use crate::error::chain;
+use crate::supervisor::{Attempt, FirstRun, Period, Periodic, Schedule, Task};
 use crate::tasks::Tasks;
 
 /// Why a heartbeat round failed.
@@ -30,25 +31,45 @@ pub(crate) async fn send_heartbeats(
     app: Handle,
     task: Arc<Task>,
 ) {
-    let is_hook_running = Arc::new(AtomicBool::new(false));
-    loop {
-        tokio::time::sleep(interval).await;
+    task.repeat(HeartbeatRounds { hooks, interval, tasks, app, is_hook_running: Arc::default() }).await;
+}
+
+struct HeartbeatRounds {
+    hooks: Arc<HookCalls>,
+    interval: Duration,
+    tasks: Tasks,
+    app: Handle,
+    is_hook_running: Arc<AtomicBool>,
+}
+
+impl Periodic for HeartbeatRounds {
+    const SCHEDULE: Schedule = Schedule { first_run: FirstRun::WhenDue, retries_early: false, ..Schedule::ESSENTIAL };
+
+    fn period(&self) -> Period {
+        Period::After(self.interval)
+    }
+
+    async fn run(&mut self) -> Attempt {
+        let hooks = &self.hooks;
         if !hooks.system_db.status().is_leader() || !hooks.system_db.internal().has_version(Level::FLOOR) {
             hooks.liveness.forget_heartbeats();
-            task.succeeded();
-            continue;
+            return Attempt::Succeeded;
         }
-        let Some(roles) = task.note(hooks.liveness.heartbeat(true).await) else { continue };
+        let roles = match hooks.liveness.heartbeat(true).await {
+            Ok(roles) => roles,
+            Err(error) => return Attempt::Failed(chain(&error)),
+        };
         // Rounds do not wait for a slow hook. While the hook runs, further rounds skip it.
-        if !is_hook_running.swap(true, Ordering::AcqRel) {
-            let (hooks, is_hook_running) = (hooks.clone(), is_hook_running.clone());
-            tasks.spawn_on(&app, "on_heartbeat", async move {
+        if !self.is_hook_running.swap(true, Ordering::AcqRel) {
+            let (hooks, is_hook_running) = (hooks.clone(), self.is_hook_running.clone());
+            self.tasks.spawn_on(&self.app, "on_heartbeat", async move {
                 if let Err(e) = hooks.runner.heartbeat(roles).await {
                     tracing::warn!(error = %e, "a hook failed");
                 }
                 is_hook_running.store(false, Ordering::Release);
             });
         }
+        Attempt::Succeeded
     }
 }
 

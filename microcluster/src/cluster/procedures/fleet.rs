@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 pub(crate) use self::labels_and_voting::MarkError;
 use self::registrations::Polls;
-pub(crate) use self::registrations::{RegisterError, track_registrations};
+pub(crate) use self::registrations::{RegisterError, expire_registrations, track_registrations};
 pub(crate) use self::tickets::TicketError;
 use crate::cluster::local::LocalMember;
 use crate::cluster::procedures::join::tokens::JoinTokens;

@@ -28,7 +28,7 @@ use crate::cluster::tables::schema;
 use crate::db::{self, AsInternal, Consistency, Database, Level, Transaction};
 use crate::error::Chain;
 use crate::join_token;
-use crate::supervisor::Task;
+use crate::supervisor::{Attempt, Period, Periodic, Schedule, Task};
 
 pub(crate) use credential_cache::Credential;
 use credential_cache::CredentialCache;
@@ -296,17 +296,32 @@ fn records((users, credentials): table::Rows, filter: impl Fn(&CredentialRow) ->
 
 /// Keeps the cached users in sync with the tables, and invalidates credentials when they expire.
 pub(crate) async fn refresh_users(users: Arc<Users>, liveness: Arc<Liveness>, task: Arc<Task>) {
-    let mut changes = users.system_db.watch(table::TABLES);
-    loop {
-        task.note(users.refresh().await);
-        tokio::time::sleep(PAUSE).await;
-        let next = users.cache.next_expiry().map(|at| at.since(users.local.now()).unwrap_or_default().min(SLEEP_MAX));
+    task.repeat(UserRefresh { changes: users.system_db.watch(table::TABLES), users, liveness }).await;
+}
+
+struct UserRefresh {
+    users: Arc<Users>,
+    liveness: Arc<Liveness>,
+    changes: db::Watch,
+}
+
+impl Periodic for UserRefresh {
+    const SCHEDULE: Schedule = Schedule { pause: PAUSE, ..Schedule::ESSENTIAL };
+
+    fn period(&self) -> Period {
+        let Some(expiry) = self.users.cache.next_expiry() else { return Period::Never };
+        Period::After(expiry.since(self.users.local.now()).unwrap_or_default().min(SLEEP_MAX))
+    }
+
+    async fn triggered(&mut self) -> bool {
         tokio::select! {
-            changed = changes.changed() => if changed.is_err() { return },
+            changed = self.changes.changed() => changed.is_ok(),
             // Credentials that had expired according to a wrong clock may be valid again.
-            () = liveness.time_changed.notified() => {}
-            () = tokio::time::sleep(next.unwrap_or_default()), if next.is_some() => {}
-            () = task.retry_due() => {}
+            () = self.liveness.time_changed.notified() => true,
         }
+    }
+
+    async fn run(&mut self) -> Attempt {
+        self.users.refresh().await.into()
     }
 }

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use microcluster_client::Backoff;
+use tokio::sync::watch;
 
-use crate::aligned_timers::due;
 use crate::db::{AsInternal, Database, DiskSpace, NodeId, StateSize};
 use crate::error::Chain;
-use crate::supervisor::{RetryPolicy, Task};
+use crate::supervisor::{Attempt, FirstRun, Period, Periodic, RetryPolicy, Schedule, Task};
 
 /// How often the size of the database is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -24,45 +24,67 @@ const VACUUM: &str = "vacuum its database";
 
 /// Vacuums the database when much of the file is unused, and it is this member's turn or its disk is nearly full.
 pub(crate) async fn vacuum_when_due(system_db: Database, id: NodeId, task: Arc<Task>) {
-    let (mut space, disk) = (system_db.internal().space(), system_db.internal().disk());
-    task.set_policy(RetryPolicy::reported_elsewhere(Backoff::new(URGENT_INTERVAL, CHECK_INTERVAL)));
-    loop {
-        let urgent = async {
-            if task.is_backing_off() {
-                task.retry_due().await;
-            }
-            tokio::time::sleep(URGENT_INTERVAL).await;
-            if !disk.is_failing(VACUUM) && space.wait_for(|space| *space < DiskSpace::Enough).await.is_err() {
-                std::future::pending().await
-            }
-        };
-        tokio::select! {
-            () = due(CHECK_INTERVAL) => {}
-            () = urgent => {}
+    task.repeat(Vacuum { space: system_db.internal().space(), system_db, id, task: &task }).await;
+}
+
+struct Vacuum<'a> {
+    system_db: Database,
+    id: NodeId,
+    space: watch::Receiver<DiskSpace>,
+    task: &'a Task,
+}
+
+impl Periodic for Vacuum<'_> {
+    const SCHEDULE: Schedule = Schedule {
+        first_run: FirstRun::WhenDue,
+        // A run logs its own failure. A busy member may fail for a whole turn, so only a second one is a warning.
+        policy: RetryPolicy {
+            backoff: Backoff::new(URGENT_INTERVAL, CHECK_INTERVAL),
+            warn_after: Duration::MAX,
+            report_after: TURN,
+            is_warning: true,
+        },
+        ..Schedule::HOUSEKEEPING
+    };
+
+    fn period(&self) -> Period {
+        Period::Aligned(CHECK_INTERVAL)
+    }
+
+    /// A nearly full disk and a storage error are urgent.
+    async fn triggered(&mut self) -> bool {
+        if self.task.is_backing_off() {
+            self.task.retry_due().await;
         }
-        let is_urgent = *space.borrow() < DiskSpace::Enough;
+        tokio::time::sleep(URGENT_INTERVAL).await;
+        let is_failing = self.system_db.internal().disk().is_failing(VACUUM);
+        is_failing || self.space.wait_for(|space| *space < DiskSpace::Enough).await.is_ok()
+    }
+
+    async fn run(&mut self) -> Attempt {
+        let (system_db, is_urgent) = (&self.system_db, *self.space.borrow() < DiskSpace::Enough);
+        let disk = system_db.internal().disk();
         let nodes: Vec<NodeId> = system_db.status().nodes.into_keys().collect();
         let now = system_db.now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        if !is_urgent && !disk.is_failing(VACUUM) && !is_turn(now, &nodes, id) {
-            continue;
+        if !is_urgent && !disk.is_failing(VACUUM) && !is_turn(now, &nodes, self.id) {
+            return Attempt::Skipped;
         }
-        let Ok(before) = system_db.internal().state_size().await else { continue };
+        let Ok(before) = system_db.internal().state_size().await else { return Attempt::Skipped };
         if !is_worth_it(before, is_urgent) {
             disk.note_success(VACUUM);
-            task.succeeded();
-            continue;
+            return Attempt::Succeeded;
         }
         let shrunk = system_db.internal().shrink().await;
-        task.note(shrunk.as_ref());
-        match shrunk {
+        match &shrunk {
             Err(e) if e.is_storage_error() => {
-                disk.note_failure(VACUUM, &e);
-                continue;
+                disk.note_failure(VACUUM, e);
+                return shrunk.into();
             }
-            Err(e) => tracing::warn!(error = %Chain(&e), "cannot reclaim the space of deleted rows now"),
+            Err(e) => tracing::warn!(error = %Chain(e), "cannot reclaim the space of deleted rows now"),
             Ok(()) => tracing::info!(bytes = before.bytes, unused = before.unused, "shrank the database file"),
         }
         disk.note_success(VACUUM);
+        shrunk.into()
     }
 }
 

@@ -70,16 +70,18 @@ impl Client {
     }
 
     /// Reads the credentials again, and keeps the current ones if that fails.
-    pub async fn reload(&self) {
+    pub async fn reload(&self) -> Result<(), String> {
         let (source, known) = (self.source.clone(), self.connection.read().clone());
         let loaded = tokio::task::spawn_blocking(move || source.connect(Some(known))).await;
         let loaded = loaded.unwrap_or_else(|error| Err(error.to_string()));
         let was_failing = self.is_source_failing.swap(loaded.is_err(), Ordering::Relaxed);
-        match loaded {
-            Ok(connection) => *self.connection.write() = connection,
-            Err(_) if was_failing => {}
-            Err(error) => tracing::warn!(error, "keeping the current credentials for the host cluster"),
+        if let Err(error) = &loaded
+            && !was_failing
+        {
+            tracing::warn!(error, "keeping the current credentials for the host cluster");
         }
+        *self.connection.write() = loaded?;
+        Ok(())
     }
 
     /// An object; `None` if it does not exist.

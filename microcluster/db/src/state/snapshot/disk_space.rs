@@ -4,12 +4,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::watch;
+
 use crate::state::disk::free_space::{DiskSpace, ENOUGH_BYTES, LAST_BYTES, RESERVE_BYTES, free_bytes};
 use crate::state::error::SnapshotError;
 use crate::state::replica::Replica;
 use crate::state::state_file;
-use crate::support::aligned_timers::due;
 use crate::support::bulk_io;
+use crate::support::supervisor::{Attempt, Period, Periodic, RetryPolicy, Schedule, Task};
 use crate::support::tasks::blocking;
 
 /// How often the disk is looked at while entries are applied.
@@ -42,28 +44,47 @@ fn check_space_leaving(dir: &Path, needed: u64, left: u64) -> Result<(), Snapsho
 }
 
 /// Keeps [`Replica::space`] up to date, and says when it changes.
-pub(crate) async fn watch_space(dir: &Path, shared: &Arc<Replica>) {
-    let (space, mut applied, mut reusable) = (&shared.space, shared.applied.subscribe(), 0);
-    loop {
-        let (before, free) = (*space.borrow(), free_bytes(dir));
-        shared.disk.note("measure its free disk space", &free);
-        if let Ok(free) = free {
-            if free < ENOUGH_BYTES {
-                reusable = reusable_bytes(shared).await.unwrap_or(reusable);
-            }
-            let now = DiskSpace::of(free, reusable, before);
-            if now != before {
-                say(dir, now, free);
-                space.send_replace(now);
-            }
+pub(crate) async fn watch_space(dir: &Path, shared: &Arc<Replica>, task: &Task) {
+    task.repeat(SpaceWatch { dir, shared, applied: shared.applied.subscribe(), reusable: 0 }).await;
+}
+
+struct SpaceWatch<'a> {
+    dir: &'a Path,
+    shared: &'a Arc<Replica>,
+    applied: watch::Receiver<u64>,
+    reusable: u64,
+}
+
+impl Periodic for SpaceWatch<'_> {
+    // A failure is a storage error.
+    const SCHEDULE: Schedule = Schedule {
+        pause: INTERVAL,
+        policy: RetryPolicy::reported_elsewhere(RetryPolicy::DEFAULT.backoff),
+        ..Schedule::HOUSEKEEPING
+    };
+
+    fn period(&self) -> Period {
+        let has_enough = *self.shared.space.borrow() == DiskSpace::Enough;
+        if has_enough { Period::Aligned(IDLE_INTERVAL) } else { Period::Continuous }
+    }
+
+    async fn triggered(&mut self) -> bool {
+        self.applied.changed().await.is_ok()
+    }
+
+    async fn run(&mut self) -> Attempt {
+        let (before, measured) = (*self.shared.space.borrow(), free_bytes(self.dir));
+        self.shared.disk.note("measure its free disk space", &measured);
+        let Ok(free) = measured else { return measured.into() };
+        if free < ENOUGH_BYTES {
+            self.reusable = reusable_bytes(self.shared).await.unwrap_or(self.reusable);
         }
-        tokio::time::sleep(INTERVAL).await;
-        if *space.borrow() == DiskSpace::Enough {
-            tokio::select! {
-                changed = applied.changed() => if changed.is_err() { return },
-                () = due(IDLE_INTERVAL) => {}
-            }
+        let now = DiskSpace::of(free, self.reusable, before);
+        if now != before {
+            say(self.dir, now, free);
+            self.shared.space.send_replace(now);
         }
+        Attempt::Succeeded
     }
 }
 

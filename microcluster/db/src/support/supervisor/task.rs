@@ -27,8 +27,10 @@ pub struct RetryPolicy {
     pub backoff: Backoff,
     /// How long attempts may keep failing before the log has a warning.
     pub warn_after: Duration,
-    /// How long they may keep failing before `status` reports a problem.
+    /// How long they may keep failing before `status` reports them.
     pub report_after: Duration,
+    /// Whether that report is only a warning, which fails no check.
+    pub is_warning: bool,
 }
 
 impl RetryPolicy {
@@ -37,16 +39,21 @@ impl RetryPolicy {
         backoff: Backoff::new(Duration::from_millis(250), Duration::from_secs(2)),
         warn_after: Duration::from_secs(10),
         report_after: Duration::from_secs(30),
+        is_warning: false,
     };
+
+    /// Also tolerates the errors that the restore or the migration of a large database causes.
+    pub const WARNING: RetryPolicy =
+        RetryPolicy { report_after: Duration::from_secs(300), is_warning: true, ..RetryPolicy::DEFAULT };
 
     /// Reports the first error.
     pub const fn strict(backoff: Backoff) -> RetryPolicy {
-        RetryPolicy { backoff, warn_after: Duration::ZERO, report_after: Duration::ZERO }
+        RetryPolicy { backoff, warn_after: Duration::ZERO, report_after: Duration::ZERO, is_warning: false }
     }
 
     /// For a task whose failures reach the log and `status` in another way.
     pub const fn reported_elsewhere(backoff: Backoff) -> RetryPolicy {
-        RetryPolicy { backoff, warn_after: Duration::MAX, report_after: Duration::MAX }
+        RetryPolicy { backoff, warn_after: Duration::MAX, report_after: Duration::MAX, is_warning: false }
     }
 }
 
@@ -75,6 +82,8 @@ struct Failures {
     backoff: Backoff,
     retry_at: Option<Instant>,
     is_logged: bool,
+    /// An outage explains the failures so far, so the tolerated time starts with the next one.
+    are_excused: bool,
 }
 
 /// The restart after the last panic.
@@ -117,8 +126,12 @@ impl Task {
         let (mut record, now) = (self.record.lock(), Instant::now());
         let is_new = record.set_error(error);
         let RetryPolicy { backoff, warn_after, .. } = record.policy.clone();
-        let first = Failures { first_at: now, last_at: now, backoff, retry_at: None, is_logged: false };
+        let first =
+            Failures { first_at: now, last_at: now, backoff, retry_at: None, is_logged: false, are_excused: false };
         let failures = record.failures.get_or_insert(first);
+        if std::mem::take(&mut failures.are_excused) {
+            failures.first_at = now;
+        }
         (failures.last_at, failures.retry_at) = (now, Some(now + failures.backoff.next_delay()));
         let warns = now - failures.first_at >= warn_after && (!failures.is_logged || is_new && warn_after.is_zero());
         failures.is_logged |= warns;
@@ -212,6 +225,8 @@ impl Task {
         if let Some(failures) = failures {
             (failures.first_at, failures.last_at, failures.retry_at) = (now, now, Some(now));
             failures.backoff = policy.backoff.clone();
+            // The next attempt of such a task may be a day away, and one failure then must not be enough.
+            failures.are_excused = policy.is_warning;
             self.rescheduled.notify_one();
         }
     }
@@ -229,8 +244,10 @@ impl Task {
             return Some(status);
         }
         let mut status = status.clone()?;
-        status.is_failing = restart.as_ref().is_some_and(|restart| Instant::now() < restart.recovered_at)
-            || failures.as_ref().is_some_and(|failures| failures.last_at - failures.first_at >= policy.report_after);
+        let keeps_failing = failures.as_ref().is_some_and(|it| it.last_at - it.first_at >= policy.report_after);
+        status.has_warning = keeps_failing && policy.is_warning;
+        status.is_failing = keeps_failing && !policy.is_warning
+            || restart.as_ref().is_some_and(|restart| Instant::now() < restart.recovered_at);
         Some(status)
     }
 

@@ -8,12 +8,13 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::aligned_timers::due;
+use tokio::sync::watch;
+
 use crate::cluster::observation::fan_out;
 use crate::cluster::observation::liveness::Liveness;
 use crate::cluster::tables::members::{self, MemberRow};
 use crate::db::{self, AsInternal, ClockOffset, Consistency, NodeId, ResponseTimeout};
-use crate::supervisor::Task;
+use crate::supervisor::{Attempt, Period, Periodic, Schedule, Task};
 
 /// Clocks may differ by this many milliseconds.
 const DIFFERENCE_MAX: i64 = 3_000;
@@ -129,15 +130,28 @@ impl Liveness {
 
 /// Keeps this member's estimate of cluster time correct.
 pub(crate) async fn correct_clock_skew(liveness: Arc<Liveness>, task: Arc<Task>) {
-    let mut status = liveness.system_db.status_watch();
-    loop {
-        task.note(liveness.sync_time().await);
-        tokio::select! {
-            () = task.retry_due() => {}
-            () = due(INTERVAL) => {}
-            // Compare again when the voters become known or the leader changes, because the leader timestamps entries.
-            changed = status.changed() => if changed.is_err() { return },
-        }
+    task.repeat(TimeSync { status: liveness.system_db.status_watch(), liveness }).await;
+}
+
+struct TimeSync {
+    liveness: Arc<Liveness>,
+    status: watch::Receiver<db::Status>,
+}
+
+impl Periodic for TimeSync {
+    const SCHEDULE: Schedule = Schedule::ESSENTIAL;
+
+    fn period(&self) -> Period {
+        Period::Aligned(INTERVAL)
+    }
+
+    /// Compares again when the voters become known or the leader changes, because the leader timestamps entries.
+    async fn triggered(&mut self) -> bool {
+        self.status.changed().await.is_ok()
+    }
+
+    async fn run(&mut self) -> Attempt {
+        self.liveness.sync_time().await.into()
     }
 }
 

@@ -7,12 +7,13 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use http::Method;
 use microcluster_client::{Address, Client, Error, Fingerprint, Member, MemberLocal, Role};
+use tokio::sync::watch;
 
 use crate::cluster::observation::peer_rotation::PeerRotation;
 use crate::cluster::observation::trust::TrustRefresher;
 use crate::db;
 use crate::db::AsInternal;
-use crate::supervisor::Task;
+use crate::supervisor::{Attempt, Period, Periodic, Schedule, Task};
 use crate::tasks::blocking;
 use crate::trust_store::{TrustSet, TrustedAs, TrustedMember};
 
@@ -37,36 +38,75 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 /// only the leader sends the log. So when a client shows an unknown certificate, this member asks some members that it
 /// knows for the list.
 pub(crate) async fn refresh_trust_store(refresher: Arc<TrustRefresher>, task: Arc<Task>) {
-    let (mut changes, mut trusted) =
-        (refresher.system_db.watch(["core_cluster_members"]), refresher.local.trust.watch());
+    let (changes, mut trusted) = (refresher.system_db.watch(["core_cluster_members"]), refresher.local.trust.watch());
     // The members that are trusted at the start may not be on disk yet.
     trusted.mark_changed();
-    let mut rotation = PeerRotation::random();
-    loop {
-        let is_behind = !refresher.catch_up_with_table().await;
-        task.note(refresher.refresh().await);
-        // Requests can change the trusted members too.
-        if trusted.has_changed().unwrap_or(false) || refresher.system_db.internal().disk().is_failing(STORE) {
-            trusted.mark_unchanged();
-            store(&refresher).await;
+    let rotation = PeerRotation::random();
+    task.repeat(TrustRefresh { refresher, changes, trusted, rotation, trigger: None, is_behind: false }).await;
+}
+
+struct TrustRefresh {
+    refresher: Arc<TrustRefresher>,
+    changes: db::Watch,
+    trusted: watch::Receiver<Arc<TrustSet>>,
+    rotation: PeerRotation,
+    /// The trigger that the next run has to handle first.
+    trigger: Option<Trigger>,
+    is_behind: bool,
+}
+
+enum Trigger {
+    TrustChanged,
+    UnknownCertificate,
+}
+
+impl TrustRefresh {
+    fn is_store_failing(&self) -> bool {
+        self.refresher.system_db.internal().disk().is_failing(STORE)
+    }
+}
+
+impl Periodic for TrustRefresh {
+    const SCHEDULE: Schedule = Schedule { pause: PAUSE, ..Schedule::ESSENTIAL };
+
+    fn period(&self) -> Period {
+        if self.is_behind {
+            Period::After(CATCH_UP_PAUSE)
+        } else if self.is_store_failing() {
+            Period::After(STORE_RETRY_PAUSE)
+        } else {
+            Period::Never
         }
-        tokio::time::sleep(PAUSE).await;
-        tokio::select! {
-            () = tokio::time::sleep(CATCH_UP_PAUSE), if is_behind => {}
-            () = task.retry_due() => {}
-            changed = changes.changed() => if changed.is_err() { return },
-            changed = trusted.changed() => {
-                if changed.is_err() {
-                    return;
-                }
-                store(&refresher).await;
-            }
-            () = tokio::time::sleep(STORE_RETRY_PAUSE), if refresher.system_db.internal().disk().is_failing(STORE) => {}
-            () = refresher.unauthenticated.notified() => {
-                refresher.fetch_members(&rotation.advance(&refresher.local)).await;
+    }
+
+    async fn triggered(&mut self) -> bool {
+        let is_open;
+        (self.trigger, is_open) = tokio::select! {
+            changed = self.changes.changed() => (None, changed.is_ok()),
+            changed = self.trusted.changed() => (Some(Trigger::TrustChanged), changed.is_ok()),
+            () = self.refresher.unauthenticated.notified() => (Some(Trigger::UnknownCertificate), true),
+        };
+        is_open
+    }
+
+    async fn run(&mut self) -> Attempt {
+        let refresher = &self.refresher;
+        match self.trigger.take() {
+            Some(Trigger::TrustChanged) => store(refresher).await,
+            Some(Trigger::UnknownCertificate) => {
+                refresher.fetch_members(&self.rotation.advance(&refresher.local)).await;
                 tokio::time::sleep(ASK_INTERVAL).await;
             }
+            None => {}
         }
+        self.is_behind = !refresher.catch_up_with_table().await;
+        let refreshed = refresher.refresh().await;
+        // Requests can change the trusted members too.
+        if self.trusted.has_changed().unwrap_or(false) || self.is_store_failing() {
+            self.trusted.mark_unchanged();
+            store(refresher).await;
+        }
+        refreshed.into()
     }
 }
 

@@ -22,7 +22,7 @@ use crate::db::{self, AsInternal, Consistency, Level};
 use crate::error::Chain;
 use crate::state_dir::{FileError, SERVER_TRUSTED, StateDir, read_file, remove_file, sync_directory};
 use crate::state_files;
-use crate::supervisor::Task;
+use crate::supervisor::{Attempt, Period, Periodic, Schedule, Task};
 use crate::tasks::{TaskLost, blocking};
 use crate::tls::{Certificate, FormerPairs, Generate, KeyPair, KeyPairError, PairError, SharedPair, check, install};
 
@@ -75,17 +75,42 @@ pub(crate) async fn rotate_member_certificate(
     upgrades: Arc<Upgrades>,
     task: Arc<Task>,
 ) {
-    loop {
-        upgrades.wait_until_usable().await;
-        let pause = match certificates.renew_if_due().await {
+    task.repeat(RenewalCheck { certificates, upgrades, period: Period::Never }).await;
+}
+
+struct RenewalCheck {
+    certificates: Arc<Certificates>,
+    upgrades: Arc<Upgrades>,
+    /// `Never` while a failed run waits for its retry.
+    period: Period,
+}
+
+impl Periodic for RenewalCheck {
+    const SCHEDULE: Schedule = Schedule::ESSENTIAL;
+
+    fn period(&self) -> Period {
+        self.period
+    }
+
+    async fn triggered(&mut self) -> bool {
+        if self.period == Period::Never {
+            return std::future::pending().await;
+        }
+        self.certificates.next_due.notified().await;
+        true
+    }
+
+    async fn run(&mut self) -> Attempt {
+        self.upgrades.wait_until_usable().await;
+        let certificates = &self.certificates;
+        self.period = match certificates.renew_if_due().await {
             Ok(()) => {
                 *certificates.renewal_error.lock() = None;
-                INTERVAL
+                Period::After(INTERVAL)
             }
             Err(RenewalError::Database(error)) => {
-                task.failed(&error.to_string());
-                task.retry_due().await;
-                continue;
+                self.period = Period::Never;
+                return Attempt::Failed(error.to_string());
             }
             Err(error) => {
                 let error = Chain(&error).to_string();
@@ -93,12 +118,11 @@ pub(crate) async fn rotate_member_certificate(
                 if certificates.renewal_error.lock().replace(error.clone()).is_none() {
                     tracing::error!(%error, "cannot renew this member's certificate");
                 }
-                RECHECK_INTERVAL
+                Period::After(RECHECK_INTERVAL)
             }
         };
         // `status` reports the other errors as `renewal_error`.
-        task.succeeded();
-        tokio::time::timeout(pause, certificates.next_due.notified()).await.ok();
+        Attempt::Succeeded
     }
 }
 

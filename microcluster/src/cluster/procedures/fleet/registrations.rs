@@ -24,7 +24,7 @@ use crate::cluster::tables::tokens::{self, AddError};
 use crate::db::{self, Consistency, Transaction};
 use crate::error::Chain;
 use crate::join_token;
-use crate::supervisor::Task;
+use crate::supervisor::{Attempt, FirstRun, Period, Periodic, RetryPolicy, Schedule, Task};
 
 use polls::DuplicateKey;
 pub(crate) use polls::Polls;
@@ -340,22 +340,58 @@ fn approve(
     Ok((secret, name))
 }
 
-/// Keeps the ticket key up to date, and deletes the registrations of machines that have stopped polling.
+/// Keeps the ticket key up to date.
 pub(crate) async fn track_registrations(fleet: Arc<Fleet>, task: Arc<Task>) {
-    let mut changes = fleet.system_db.watch([tickets::TABLE]);
-    let mut cleaned_at = Instant::now();
-    loop {
-        task.note(fleet.refresh_ticket_key().await);
-        if fleet.system_db.status().is_leader() && cleaned_at.elapsed() >= CLEANUP_INTERVAL && fleet.is_enabled() {
-            cleaned_at = Instant::now();
-            if let Err(e) = fleet.delete_stale_registrations().await {
-                task.warn(&format!("cannot delete stale registrations: {}", Chain(&e)));
-            }
+    task.repeat(TicketKeyRefresh { changes: fleet.system_db.watch([tickets::TABLE]), fleet }).await;
+}
+
+struct TicketKeyRefresh {
+    fleet: Arc<Fleet>,
+    changes: db::Watch,
+}
+
+impl Periodic for TicketKeyRefresh {
+    const SCHEDULE: Schedule = Schedule::ESSENTIAL;
+
+    fn period(&self) -> Period {
+        Period::After(CLEANUP_INTERVAL)
+    }
+
+    async fn triggered(&mut self) -> bool {
+        self.changes.changed().await.is_ok()
+    }
+
+    async fn run(&mut self) -> Attempt {
+        self.fleet.refresh_ticket_key().await.into()
+    }
+}
+
+/// Deletes the registrations of machines that have stopped polling, while this member leads.
+pub(crate) async fn expire_registrations(fleet: Arc<Fleet>, task: Arc<Task>) {
+    task.repeat(RegistrationExpiry(fleet)).await;
+}
+
+struct RegistrationExpiry(Arc<Fleet>);
+
+impl Periodic for RegistrationExpiry {
+    const SCHEDULE: Schedule = Schedule {
+        first_run: FirstRun::WhenDue,
+        policy: RetryPolicy { warn_after: Duration::ZERO, ..RetryPolicy::WARNING },
+        ..Schedule::HOUSEKEEPING
+    };
+
+    fn period(&self) -> Period {
+        Period::After(CLEANUP_INTERVAL)
+    }
+
+    async fn run(&mut self) -> Attempt {
+        let fleet = &self.0;
+        if fleet.system_db.status().is_leader()
+            && fleet.is_enabled()
+            && let Err(e) = fleet.delete_stale_registrations().await
+        {
+            return Attempt::Failed(format!("cannot delete stale registrations: {}", Chain(&e)));
         }
-        tokio::select! {
-            () = task.retry_due() => {}
-            changed = changes.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(CLEANUP_INTERVAL) => {}
-        }
+        Attempt::Succeeded
     }
 }

@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use tokio::sync::watch;
+
 use crate::cluster::procedures::leader_preference;
 use crate::cluster::procedures::membership::MembershipChanges;
 use crate::cluster::procedures::membership::candidacy;
@@ -16,7 +18,7 @@ use crate::cluster::tables::members::{self, MemberRow, RowRole};
 use crate::cluster::tables::tokens::{self, TokenRow};
 use crate::db::{self, AsInternal, Consistency, NodeId};
 use crate::error::chain;
-use crate::supervisor::Task;
+use crate::supervisor::{Attempt, Period, Periodic, Schedule, Task};
 use crate::tasks::Tasks;
 
 /// The tables that determine the leader's actions, in addition to the Raft membership.
@@ -63,34 +65,51 @@ struct MembershipView<'a> {
 
 /// Reconciles the membership while this member leads, until the tasks are stopped.
 pub(crate) async fn reconcile_membership(membership: Arc<MembershipChanges>, tasks: Tasks, task: Arc<Task>) {
-    let mut changes = membership.system_db.watch(DECIDING_TABLES);
-    let mut raft = membership.system_db.status_watch();
-    let (mut pending_since, mut remarks, mut term) = (HashMap::new(), Remarks::default(), 0);
-    loop {
-        let checked = membership.settings.check(&mut remarks).await;
+    let (changes, raft) = (membership.system_db.watch(DECIDING_TABLES), membership.system_db.status_watch());
+    let (pending_since, remarks) = (HashMap::new(), Remarks::default());
+    task.repeat(Reconciliation { membership, tasks, changes, raft, pending_since, remarks, term: 0 }).await;
+}
+
+struct Reconciliation {
+    membership: Arc<MembershipChanges>,
+    tasks: Tasks,
+    changes: db::Watch,
+    raft: watch::Receiver<db::Status>,
+    pending_since: HashMap<NodeId, Instant>,
+    remarks: Remarks,
+    term: u64,
+}
+
+impl Periodic for Reconciliation {
+    const SCHEDULE: Schedule = Schedule { delay: PAUSE, ..Schedule::ESSENTIAL };
+
+    fn period(&self) -> Period {
+        Period::After(INTERVAL)
+    }
+
+    async fn triggered(&mut self) -> bool {
+        tokio::select! {
+            () = self.membership.local.reconcile_due.notified() => true,
+            changed = self.changes.changed() => changed.is_ok(),
+            changed = self.raft.changed() => changed.is_ok(),
+        }
+    }
+
+    async fn run(&mut self) -> Attempt {
+        let Reconciliation { membership, tasks, pending_since, remarks, term, .. } = self;
+        let checked = membership.settings.check(remarks).await;
         let preferred = leader_preference::update_preferred_leaders(&membership.local).await;
         let mut error = checked.err().map(|e| chain(&e)).or(preferred.err().map(|e| chain(&e)));
         let status = membership.system_db.status();
         // A joiner cannot ask for its confirmation during an outage.
-        if std::mem::replace(&mut term, status.term) != status.term || !status.has_quorum {
+        if std::mem::replace(term, status.term) != status.term || !status.has_quorum {
             pending_since.clear();
         }
         if status.is_leader() {
-            let reconciled = membership.reconcile(&mut pending_since, &tasks).await;
-            error = reconciled.and(membership.resume_removals(&tasks).await).err().map(|e| chain(&e)).or(error);
+            let reconciled = membership.reconcile(pending_since, tasks).await;
+            error = reconciled.and(membership.resume_removals(tasks).await).err().map(|e| chain(&e)).or(error);
         }
-        match error {
-            Some(error) => task.failed(&error),
-            None => task.succeeded(),
-        }
-        tokio::select! {
-            () = task.retry_due() => {}
-            () = tokio::time::sleep(INTERVAL) => {}
-            () = membership.local.reconcile_due.notified() => {}
-            changed = changes.changed() => if changed.is_err() { return },
-            changed = raft.changed() => if changed.is_err() { return },
-        }
-        tokio::time::sleep(PAUSE).await;
+        error.map_or(Attempt::Succeeded, Attempt::Failed)
     }
 }
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::Instant;
 
 use crate::cluster::local::LocalMember;
 use crate::cluster::procedures::events;
@@ -12,7 +12,7 @@ use crate::cluster::procedures::upgrade::Upgrades;
 use crate::cluster::tables::comparison::{Rows, StoredComparison};
 use crate::cluster::tables::settings;
 use crate::db::{self, AsInternal, Comparison, Consistency, Database, Divergence, Level, Verdict};
-use crate::supervisor::Task;
+use crate::supervisor::{Attempt, FirstRun, Period, Periodic, RetryPolicy, Schedule, Task};
 
 /// The maximum delay from startup to the first comparison, so that it also runs on a daemon that restarts daily.
 const VERIFY_FIRST: Duration = Duration::from_secs(600);
@@ -26,22 +26,62 @@ pub(crate) async fn detect_divergence(
     interval: Duration,
     task: Arc<Task>,
 ) {
-    let mut times = tokio::time::interval_at(Instant::now() + interval.min(VERIFY_FIRST), interval);
-    times.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        times.tick().await;
-        if !local.system_db.status().is_leader() {
-            continue;
+    let (since, wait) = (Instant::now(), interval.min(VERIFY_FIRST));
+    task.repeat(DivergenceCheck { local, upgrades, interval, since, wait, has_failed: false }).await;
+}
+
+struct DivergenceCheck {
+    local: Arc<LocalMember>,
+    upgrades: Arc<Upgrades>,
+    interval: Duration,
+    /// The next comparison is due `wait` after `since`, so the duration of one does not postpone the next.
+    since: Instant,
+    wait: Duration,
+    has_failed: bool,
+}
+
+impl Periodic for DivergenceCheck {
+    const SCHEDULE: Schedule = Schedule {
+        first_run: FirstRun::WhenDue,
+        policy: RetryPolicy { warn_after: Duration::ZERO, ..RetryPolicy::WARNING },
+        ..Schedule::HOUSEKEEPING
+    };
+
+    fn period(&self) -> Period {
+        Period::After(self.wait.saturating_sub(self.since.elapsed()))
+    }
+
+    /// A former leader clears its failure immediately, because the comparisons are no longer its job.
+    async fn triggered(&mut self) -> bool {
+        if !self.has_failed {
+            return std::future::pending().await;
         }
-        match db::periodic(verify(&local, &upgrades)).await.map(|found| found.verification) {
+        let mut status = self.local.system_db.status_watch();
+        status.wait_for(|status| !status.is_leader()).await.is_ok()
+    }
+
+    async fn run(&mut self) -> Attempt {
+        self.has_failed = false;
+        if self.since.elapsed() < self.wait {
+            return Attempt::Succeeded;
+        }
+        (self.since, self.wait) = (Instant::now(), self.interval);
+        if !self.local.system_db.status().is_leader() {
+            return Attempt::Succeeded;
+        }
+        match db::periodic(verify(&self.local, &self.upgrades)).await.map(|found| found.verification) {
             Ok(found) if found.members.iter().all(|(_, _, verdict)| *verdict == Verdict::Same) => {
                 tracing::info!(index = found.index, "all members hold the same data");
             }
             Ok(found) => {
                 tracing::warn!(index = found.index, members = ?found.members, "members differ or could not be compared")
             }
-            Err(e) => task.warn(&format!("cannot compare the members: {e}")),
+            Err(e) => {
+                self.has_failed = true;
+                return Attempt::Failed(format!("cannot compare the members: {e}"));
+            }
         }
+        Attempt::Succeeded
     }
 }
 
