@@ -37,6 +37,7 @@ pub mod preload;
 mod raw_http;
 mod retry;
 mod rolling;
+pub mod s3_server;
 mod seed;
 mod skip;
 mod status_invariant;

@@ -15,17 +15,15 @@
 mod client;
 mod clock_steps;
 mod ownership;
-pub mod server;
 
 use std::fs;
 use std::time::Duration;
 
+use cluster_tests::s3_server::{ACCESS_KEY, S3Server, SECRET_KEY};
 use cluster_tests::{Daemon, Finished, TestCluster, eventually, finished, microctl, microctl_command};
 use microcluster_client::{BucketStatus, Timestamp};
 use serde_json::Value;
 use tempfile::TempDir;
-
-use server::{ACCESS_KEY, S3Server, SECRET_KEY};
 
 const ADDRESS: &str = "s3://backups/production";
 const KEY: &str = "2f6b1c0e9d8a47f3b5c4e1d0a9f8b7c6";

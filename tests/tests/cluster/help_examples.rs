@@ -3,13 +3,13 @@
 
 use std::fs;
 
+use cluster_tests::s3_server::S3Server;
 use cluster_tests::{
     Daemon, TestCluster, address_free, eventually, finished, microctl_command, on_terminal, reserved_port, self_signed,
 };
 use microcluster_client::Timestamp;
 use tempfile::TempDir;
 
-use crate::cluster::bucket::server::S3Server;
 use crate::cluster::oidc::server::IssuerServer;
 
 /// The commands whose examples need a test of their own.

@@ -6,11 +6,10 @@ use std::fs;
 use std::time::Duration;
 
 use cluster_tests::machine::{Fault, Machine, Plan};
+use cluster_tests::s3_server::S3Server;
 use cluster_tests::{Daemon, Finished, Ledger, Seed, TestCluster, eventually, finished, microctl_command, until};
 use rand::RngExt;
 use tempfile::TempDir;
-
-use crate::cluster::bucket::server::S3Server;
 
 const BUCKET: &str = "s3://backups/production";
 /// How many cases of each activity run by default.

@@ -5,10 +5,9 @@ use std::fs;
 use std::path::Path;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use cluster_tests::s3_server::S3Server;
 use cluster_tests::{Daemon, TestCluster, address_free, finished, microctl, microctl_command};
 use serde::Deserialize;
-
-use crate::cluster::bucket::server::S3Server;
 
 #[derive(Deserialize)]
 struct Manifest {

@@ -1,10 +1,10 @@
 //! The ways past a log entry that a binary cannot apply. `microctl` lacks the application's function `f`.
 
+use cluster_tests::s3_server::S3Server;
 use cluster_tests::{Daemon, Finished, TestCluster, finished, microctl, microctl_command, microctl_with, status_says};
 
 use super::assert_has;
 use super::functions::{cluster, stop_with_unapplied_write, sum};
-use crate::cluster::bucket::server::S3Server;
 
 const BUCKET: &str = "s3://backups/production";
 const CHECK: [&str; 3] = ["backup", "check", BUCKET];

@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use cluster_tests::evolving::shop;
 use cluster_tests::machine::Machine;
+use cluster_tests::s3_server::S3Server;
 use cluster_tests::{DEADLINE, Daemon, Finished, binary, eventually, finished};
 use microcluster_client::{Client, Secret, ServerTrust};
 use rand::rngs::StdRng;
@@ -22,7 +23,6 @@ use super::load::{Load, TIMEOUT, Target, token_request};
 use super::plan::{Fault, Plan};
 use super::restores::Backup;
 use super::source::{INDEXED, Source, Warnings};
-use crate::cluster::bucket::server::S3Server;
 
 pub struct Site {
     /// Each step seeds it again, so that timing in one step does not change the choices of the next.

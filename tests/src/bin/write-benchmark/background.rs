@@ -1,25 +1,20 @@
 //! Latency at a fixed rate while a cluster copies or reads all of its data. Each kind of work runs once.
 
 use std::path::Path;
-use std::process::Stdio;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use cluster_tests::{Daemon, TestCluster};
-use tokio::process::Command;
 use tokio::time::sleep;
 
-use crate::fixed_rate::{LIGHT, measure, print_heading, print_row, sync_disk};
-use crate::process::move_to;
+use crate::fixed_rate::{AFTERMATH, LIGHT, measure, print_heading, print_row, sync_disk};
+use crate::process::{microctl_of, move_to, run_in};
 use crate::system::System;
-use crate::{Arguments, versions};
+use crate::{Arguments, versions, wait_for};
 
-/// The load continues for this long after the work, while its files are freed and its writes are checkpointed.
-const AFTERMATH: Duration = Duration::from_secs(2);
 /// Members take turns of this length to vacuum, in the order of their joins.
 const VACUUM_TURN_SECONDS: u64 = 600;
 /// A vacuum is due once a quarter of the database and 64 MiB are unused.
 const UNUSED_MEGABYTES_MIN: u32 = 70;
-const VACUUM_TIMEOUT: Duration = Duration::from_secs(1_800);
 
 pub async fn compare(arguments: &Arguments) {
     print_heading();
@@ -33,12 +28,7 @@ async fn run(system: &System, program: &Path, arguments: &Arguments) {
     let System::Microcluster { cluster, .. } = system else { unreachable!("only versions are compared") };
     let cgroup = arguments.cgroup.as_deref();
     let microctl = async |member: &Daemon, words: &[&str]| {
-        let mut command = Command::new(program.with_file_name("microctl"));
-        command.arg("--state-dir").arg(member.dir()).args(words).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let process = command.spawn().expect("cannot start microctl");
-        move_to(cgroup, process.id().unwrap());
-        let output = process.wait_with_output().await.unwrap();
-        assert!(output.status.success(), "microctl {}: {output:?}", words[0]);
+        run_in(cgroup, microctl_of(program, member).args(words)).await;
     };
     let unused = (arguments.megabytes * 3 / 10).max(UNUSED_MEGABYTES_MIN);
     fill(cluster, "kept", arguments.megabytes.saturating_sub(unused)).await;
@@ -68,9 +58,9 @@ async fn run(system: &System, program: &Path, arguments: &Arguments) {
     microctl(leader, &["cluster", "leader", cluster.members[turn as usize % 3].name().as_str()]).await;
     sync_disk();
     leader.sql("DROP TABLE dropped").await;
-    let member = wait_for(|| cluster.members.iter().position(has_copy)).await;
+    let member = wait_for("a vacuum", async || cluster.members.iter().position(has_copy)).await;
     let role = if member == cluster.leader().await { "leader" } else { "follower" };
-    let vacuum = wait_for(|| (!has_copy(&cluster.members[member])).then_some(()));
+    let vacuum = wait_for("the end of the vacuum", async || (!has_copy(&cluster.members[member])).then_some(()));
     report(&format!("vacuum of {role}"), system, vacuum).await;
 }
 
@@ -96,15 +86,4 @@ fn has_copy(member: &Daemon) -> bool {
     let prefix = format!("snapshot-{}-", member.process_id());
     let mut files = std::fs::read_dir(member.dir().join("database/state")).unwrap();
     files.any(|file| file.unwrap().file_name().to_string_lossy().starts_with(&prefix))
-}
-
-async fn wait_for<T>(found: impl Fn() -> Option<T>) -> T {
-    let started = Instant::now();
-    loop {
-        if let Some(found) = found() {
-            return found;
-        }
-        assert!(started.elapsed() < VACUUM_TIMEOUT, "no member has vacuumed its database");
-        sleep(Duration::from_millis(20)).await;
-    }
 }

@@ -1,12 +1,14 @@
 //! Three members of etcd on loopback, with mutual TLS on all connections, and a minimal gRPC client.
 
-use std::path::Path;
+mod administration;
+
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{Buf, BufMut, Bytes};
-use cluster_tests::{Authority, address_free, eventually};
+use cluster_tests::{Authority, address_free};
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http2::{SendRequest, handshake};
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -19,16 +21,21 @@ use tempfile::TempDir;
 
 use crate::connection::{Result, connect_tls};
 use crate::process::Process;
+use crate::wait_for;
 use crate::workload::ROWS;
 
+const KEY_FILES: [&str; 3] = ["cert", "key", "trusted-ca"];
 /// New keys ascend, as the row IDs of SQL inserts do.
 static NEXT_KEY: AtomicUsize = AtomicUsize::new(ROWS);
 
 pub struct Etcd {
     pub processes: Vec<Process>,
-    addresses: [Address; 3],
+    binary: PathBuf,
+    /// The addresses for clients and for peers. The fourth is that of a joiner.
+    addresses: [Address; 4],
+    peers: [Address; 4],
     tls: Arc<ClientConfig>,
-    _data: TempDir,
+    data: TempDir,
 }
 
 /// One connection.
@@ -36,41 +43,66 @@ pub struct EtcdClient(SendRequest<Full<Bytes>>);
 
 impl Etcd {
     pub async fn start(binary: &Path) -> Etcd {
-        let data = TempDir::new().unwrap();
-        let [peers, addresses] = [(); 2].map(|()| [(); 3].map(|()| address_free()));
-        let hosts: String = peers.iter().chain(&addresses).map(|address| format!(",{}", address.ip())).collect();
-        let keys = Authority::new().sign(&format!("127.0.0.1{hosts}"), -1, 1);
-        let files = [("cert", keys.cert.as_str()), ("key", keys.key.expose()), ("trusted-ca", keys.ca.as_str())];
-        files.iter().for_each(|(file, pem)| std::fs::write(data.path().join(file), pem).unwrap());
-        let help = Command::new(binary).arg("--help").output().expect("cannot start etcd");
-        let help = String::from_utf8([help.stdout, help.stderr].concat()).unwrap();
-        let cluster = [0, 1, 2].map(|member| format!("e{member}=https://{}", peers[member])).join(",");
-        let start = |member: usize| {
-            let (name, peer, client) = (format!("e{member}"), peers[member], addresses[member]);
-            let mut command = Command::new(binary);
-            command.args(["--name", &name, "--initial-cluster", &cluster, "--data-dir"]).arg(data.path().join(&name));
-            command.args(["listen", "initial-advertise"].map(|kind| format!("--{kind}-peer-urls=https://{peer}")));
-            command.args(["listen", "advertise"].map(|kind| format!("--{kind}-client-urls=https://{client}")));
-            for side in ["--", "--peer-"] {
-                command.arg(format!("{side}client-cert-auth"));
-                command.args(files.map(|(file, _)| format!("{side}{file}-file={}", data.path().join(file).display())));
-            }
-            // etcd recommends a separate port for HTTP, so that gRPC does not have to pass through its HTTP server.
-            if help.contains("--listen-client-http-urls") {
-                command.arg(format!("--listen-client-http-urls=https://{}", address_free()));
-            }
-            Process::spawn(command)
-        };
-        let processes = (0..3).map(start).collect();
-        let etcd = Etcd { processes, addresses, tls: Arc::new(tls_config(&keys).unwrap()), _data: data };
-        for member in 0..3 {
-            eventually("etcd accepts writes", async || etcd.connect(member).await?.put_next().await).await;
-        }
+        let etcd = Etcd::new(binary).launch().await;
         let mut client = etcd.connect(0).await.unwrap();
         for row in 0..ROWS {
             client.call("KV/Put", put_request(row)).await.unwrap();
         }
         etcd
+    }
+
+    /// A cluster that has addresses and keys, but no processes yet.
+    fn new(binary: &Path) -> Etcd {
+        let data = TempDir::new().unwrap();
+        let [peers, addresses] = [(); 2].map(|()| [(); 4].map(|()| address_free()));
+        let hosts: String = peers.iter().chain(&addresses).map(|address| format!(",{}", address.ip())).collect();
+        let keys = Authority::new().sign(&format!("127.0.0.1{hosts}"), -1, 1);
+        for (file, pem) in KEY_FILES.into_iter().zip([keys.cert.as_str(), keys.key.expose(), keys.ca.as_str()]) {
+            std::fs::write(data.path().join(file), pem).unwrap();
+        }
+        let tls = Arc::new(tls_config(&keys).unwrap());
+        Etcd { processes: Vec::new(), binary: binary.to_owned(), addresses, peers, tls, data }
+    }
+
+    async fn launch(mut self) -> Etcd {
+        self.processes = (0..3).map(|member| Process::spawn(self.command(member, 3))).collect();
+        for member in 0..3 {
+            wait_for("a write to etcd", async || self.connect(member).await.ok()?.put_next().await.ok()).await;
+        }
+        self
+    }
+
+    /// The command that runs a member of a cluster with `size` members.
+    fn command(&self, member: usize, size: usize) -> Command {
+        let mut command = Command::new(&self.binary);
+        command.args(self.identity(member, size)).arg(format!("--listen-peer-urls=https://{}", self.peers[member]));
+        let client = self.addresses[member];
+        command.args(["listen", "advertise"].map(|kind| format!("--{kind}-client-urls=https://{client}")));
+        for side in ["--", "--peer-"] {
+            command.arg(format!("{side}client-cert-auth"));
+            command.args(KEY_FILES.map(|file| format!("{side}{file}-file={}", self.data.path().join(file).display())));
+        }
+        let help = Command::new(&self.binary).arg("--help").output().expect("cannot start etcd");
+        // etcd recommends a separate port for HTTP, so that gRPC does not have to pass through its HTTP server.
+        if String::from_utf8([help.stdout, help.stderr].concat()).unwrap().contains("--listen-client-http-urls") {
+            command.arg(format!("--listen-client-http-urls=https://{}", address_free()));
+        }
+        command
+    }
+
+    /// The flags that a member shares with the restore of its data.
+    fn identity(&self, member: usize, size: usize) -> [String; 4] {
+        let cluster: Vec<String> = (0..size).map(|other| format!("e{other}=https://{}", self.peers[other])).collect();
+        [
+            format!("--name=e{member}"),
+            format!("--initial-cluster={}", cluster.join(",")),
+            format!("--initial-advertise-peer-urls=https://{}", self.peers[member]),
+            format!("--data-dir={}", self.data_dir(member).display()),
+        ]
+    }
+
+    fn data_dir(&self, member: usize) -> PathBuf {
+        self.data.path().join(format!("e{member}"))
     }
 
     pub async fn leader(&self) -> Result<usize> {
@@ -100,7 +132,13 @@ impl EtcdClient {
     }
 
     pub async fn put(&mut self, [key, value]: [String; 2]) -> Result<()> {
-        self.call("KV/Put", [bytes_field(1, key.as_bytes()), bytes_field(2, value.as_bytes())].concat()).await.map(drop)
+        self.call("KV/Put", pair_request(&key, &value)).await.map(drop)
+    }
+
+    /// Writes up to 128 pairs in one transaction.
+    pub async fn put_all(&mut self, pairs: &[[String; 2]]) -> Result<()> {
+        let put = |[key, value]: &[String; 2]| bytes_field(2, &bytes_field(2, &pair_request(key, value)));
+        self.call("KV/Txn", pairs.iter().map(put).collect::<Vec<_>>().concat()).await.map(drop)
     }
 
     /// Reads a key, and returns the revision of its last modification. A serializable read is local.
@@ -146,6 +184,10 @@ fn tls_config(keys: &KeyPair) -> Result<ClientConfig> {
         .with_client_auth_cert(chain, PrivateKeyDer::from_pem_slice(keys.key.expose().as_bytes())?)?;
     config.alpn_protocols = vec![b"h2".to_vec()];
     Ok(config)
+}
+
+fn pair_request(key: &str, value: &str) -> Vec<u8> {
+    [bytes_field(1, key.as_bytes()), bytes_field(2, value.as_bytes())].concat()
 }
 
 fn put_request(row: usize) -> Vec<u8> {

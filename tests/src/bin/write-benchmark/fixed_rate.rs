@@ -14,13 +14,15 @@ pub type Rate = (f64, usize);
 
 pub const LIGHT: Rate = (200.0, 100);
 const HEAVY: Rate = (1_000.0, 1_024);
+/// The load continues for this long after background work, while its files are freed and its writes are checkpointed.
+pub const AFTERMATH: Duration = Duration::from_secs(2);
 /// Enough that a request rarely waits for a connection.
 const CLIENTS: usize = 40;
 
 pub struct Round {
-    measured: Measured,
+    pub measured: Measured,
     /// Of the work, without the time after it.
-    seconds: f64,
+    pub seconds: f64,
     cpu_seconds: f64,
     device_mib: f64,
 }

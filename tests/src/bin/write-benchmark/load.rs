@@ -38,6 +38,7 @@ pub struct Measured {
     pub p50_ms: f64,
     pub p99_ms: f64,
     pub p999_ms: f64,
+    pub longest_ms: f64,
     pub failed: u64,
     /// The lowest rate per client of any member, relative to the mean of all clients.
     pub smallest_share: f64,
@@ -139,6 +140,7 @@ impl Measured {
             p50_ms: permille(500),
             p99_ms: permille(990),
             p999_ms: permille(999),
+            longest_ms: latencies.last().map_or(f64::NAN, |longest| longest.as_secs_f64() * 1e3),
             failed: clients.iter().map(|(.., failed)| failed).sum(),
             smallest_share: (0..members.min(clients.len())).map(share).fold(f64::INFINITY, f64::min),
         }

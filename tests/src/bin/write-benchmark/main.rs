@@ -18,6 +18,7 @@ mod overload;
 mod pgbench;
 mod postgres;
 mod process;
+mod recovery;
 mod slow_follower;
 mod sqlx;
 mod system;
@@ -25,7 +26,7 @@ mod throughput;
 mod workload;
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Parser;
 use cluster_tests::{Daemon, TestCluster, binary};
@@ -42,17 +43,20 @@ use workload::Workload;
 
 /// How many long transactions of each kind run next to the inserts.
 const LONG_TRANSACTIONS: usize = 20;
+/// The time limit of a step that reads or writes a whole database.
+const STEP_TIMEOUT: Duration = Duration::from_secs(1_800);
 
-/// Benchmark of inserts, reads, contended transactions, failover and overload
+/// Benchmark of inserts, reads, contended transactions, failover, overload and recovery
 #[derive(Parser)]
 struct Arguments {
     /// Directory with `microclusterd`, `microctl` and `kvd` of another version, to compare with
     #[arg(long)]
     baseline: Option<PathBuf>,
-    /// The `etcd` binary, for the benchmarks `peers`, `latency`, `failover` and `idle`
+    /// The `etcd` binary, for the benchmarks `peers`, `latency`, `failover`, `idle` and `recovery`
     #[arg(long)]
     etcd: Option<PathBuf>,
-    /// Directory with the example `microd` and `microctl` of Canonical's Go microcluster, for the same but `latency`
+    /// Directory with the example `microd` and `microctl` of Canonical's Go microcluster, for `peers`, `failover`
+    /// and `idle`
     #[arg(long)]
     go_daemon: Option<PathBuf>,
     /// Directory with PostgreSQL's programs, for the benchmark `pgbench`
@@ -64,6 +68,12 @@ struct Arguments {
     /// In the benchmark `background`, the size of the data in megabytes
     #[arg(long, default_value_t = 1_000)]
     megabytes: u32,
+    /// In the benchmark `recovery`, the number of documents of 1 kB
+    #[arg(long, default_value_t = 400_000, value_parser = clap::value_parser!(u32).range(1_000..))]
+    documents: u32,
+    /// In the benchmark `recovery`, run only these steps [default: all]
+    #[arg(long, value_enum, value_delimiter = ',')]
+    steps: Vec<recovery::Step>,
     /// In the benchmarks `latency` and `background`, a cgroup for the members, such as one that throttles the disk
     #[arg(long)]
     cgroup: Option<PathBuf>,
@@ -94,6 +104,7 @@ enum Part {
     Peers,
     Latency,
     Background,
+    Recovery,
     Sql,
     Tasks,
     Sqlx,
@@ -130,6 +141,9 @@ async fn main() {
     }
     if runs(Part::Background) {
         background::compare(&arguments).await;
+    }
+    if runs(Part::Recovery) {
+        recovery::compare(&arguments).await;
     }
     if runs(Part::Sql) {
         let systems = on_sockets(&arguments, "microclusterd", &["--hrana"]).await;
@@ -228,6 +242,18 @@ async fn long_transactions() {
         }
         let Measured { rate, failed, .. } = inserts.stop().await;
         println!("{what}: {committed} of {LONG_TRANSACTIONS} committed, next to {rate:.0} inserts/s ({failed} failed)");
+    }
+}
+
+/// Polls at short intervals, so that the wait can be timed.
+async fn wait_for<T>(what: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> T {
+    let started = Instant::now();
+    loop {
+        if let Some(found) = poll().await {
+            return found;
+        }
+        assert!(started.elapsed() < STEP_TIMEOUT, "waited in vain for {what}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 

@@ -1,10 +1,14 @@
-//! The processes of other systems, and the resources that any process uses.
+//! The processes of other systems, the commands that a benchmark runs, and the resources that any process uses.
 
 use std::fs::File;
 use std::io::{Read, Seek};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+
+use cluster_tests::Daemon;
+
+use crate::STEP_TIMEOUT;
 
 /// Is killed when dropped. Prints the end of its log if the benchmark has failed.
 pub struct Process {
@@ -42,6 +46,28 @@ impl Drop for Process {
             log.lines().skip(log.lines().count().saturating_sub(10)).for_each(|line| eprintln!("{line}"));
         }
     }
+}
+
+/// The `microctl` next to the daemon `program`, pointed at a member.
+pub fn microctl_of(program: &Path, member: &Daemon) -> tokio::process::Command {
+    let mut command = tokio::process::Command::new(program.with_file_name("microctl"));
+    command.arg("--state-dir").arg(member.dir());
+    command
+}
+
+/// Runs a command, which must succeed, and returns its output.
+pub async fn run(command: &mut tokio::process::Command) -> String {
+    run_in(None, command).await
+}
+
+pub async fn run_in(cgroup: Option<&Path>, command: &mut tokio::process::Command) -> String {
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
+    let process = command.spawn().unwrap_or_else(|error| panic!("cannot start {:?}: {error}", command.as_std()));
+    move_to(cgroup, process.id().unwrap());
+    let output =
+        tokio::time::timeout(STEP_TIMEOUT, process.wait_with_output()).await.expect("a command hangs").unwrap();
+    assert!(output.status.success(), "{:?}: {output:?}", command.as_std());
+    String::from_utf8(output.stdout).unwrap()
 }
 
 pub fn cpu_seconds(process: u32) -> f64 {

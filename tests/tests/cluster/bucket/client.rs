@@ -4,6 +4,7 @@ use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use cluster_tests::s3_server::{ACCESS_KEY, SECRET_KEY};
 use cluster_tests::{Daemon, Finished, TestCluster, eventually, finished, microctl, microctl_command};
 use microcluster::axum::http::{HeaderMap, StatusCode, Uri};
 use microcluster::axum::{Router, serve};
@@ -11,7 +12,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
-use super::server::{ACCESS_KEY, SECRET_KEY};
 use super::{ADDRESS, KEY, Site, begin, status};
 
 #[tokio::test]

@@ -20,7 +20,9 @@ use time::macros::format_description;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
+/// The only access key that the server accepts.
 pub const ACCESS_KEY: &str = "an-access-key";
+/// The secret key that goes with it.
 pub const SECRET_KEY: &str = "a-secret-key";
 /// Google Cloud Storage uses this namespace instead of Amazon's.
 const NAMESPACE: &str = r#"xmlns="http://doc.s3.amazonaws.com/2006-03-01""#;
@@ -29,12 +31,15 @@ const PAGE_OBJECTS: usize = 7;
 
 type Parameters = BTreeMap<String, String>;
 
+/// Serves until it is dropped.
 pub struct S3Server {
+    /// The endpoint, on loopback.
     pub url: String,
     store: Arc<Mutex<Store>>,
     _serving: JoinSet<()>,
 }
 
+/// The server's content, and its faults.
 #[derive(Default)]
 pub struct Store {
     /// The objects of the bucket `backups`, by key.
@@ -43,9 +48,11 @@ pub struct Store {
     pub uploads: BTreeMap<String, Vec<Bytes>>,
     /// The bucket is full after this many more writes.
     pub writes_left: Option<usize>,
+    /// Requests get no response while this is set.
     pub hangs: bool,
     /// How many requests have met `hangs`.
     pub held: usize,
+    /// The offset of the server's clock.
     pub clock_ahead: Duration,
     /// The statuses and codes with which the next reads of objects fail.
     pub read_errors: VecDeque<(u16, &'static str)>,
@@ -64,6 +71,7 @@ pub struct Store {
 }
 
 impl S3Server {
+    /// Starts a server with the empty bucket `backups`.
     pub async fn start() -> S3Server {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (url, store) = (format!("http://{}", listener.local_addr().unwrap()), Arc::default());
@@ -73,6 +81,7 @@ impl S3Server {
         S3Server { url, store, _serving: serving }
     }
 
+    /// Locks the content and the faults.
     pub fn store(&self) -> MutexGuard<'_, Store> {
         self.store.lock().unwrap()
     }
@@ -82,6 +91,7 @@ impl S3Server {
         self.store().objects.keys().filter(|key| key.contains(part)).cloned().collect()
     }
 
+    /// The variables that point a daemon or `microctl` at this server.
     pub fn environment(&self) -> [(&str, &str); 3] {
         [("AWS_ENDPOINT_URL_S3", &self.url), ("AWS_ACCESS_KEY_ID", ACCESS_KEY), ("AWS_SECRET_ACCESS_KEY", SECRET_KEY)]
     }
