@@ -111,7 +111,7 @@ async fn converse(service: &Service, stream: PeerStream, followed: &Mutex<Option
                     let number = frame.number;
                     let reply = receive_snapshot::receive(service, frame, &mut frames).await?;
                     put_reply(&mut buffer, &CompletedCall { number, reply, bytes: 0 })?;
-                } else if frame.kind == kind::RESTORE_FILE {
+                } else if matches!(frame.kind, kind::RESTORE_FILE | kind::RESTORE_FILE_SHA256) {
                     let number = frame.number;
                     let reply = restore::receive_file(service, frame, &mut frames).await?;
                     put_reply(&mut buffer, &CompletedCall { number, reply, bytes: 0 })?;

@@ -7,16 +7,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rand::random;
-use sha2::{Digest, Sha256};
 
 use super::Database;
 use crate::entry::{Body, Error, RestoreParameters};
 use crate::raft::ResponseTimeout;
 use crate::raft::is_majority;
+use crate::raft::network::file_checksum::{Checksum, Hasher};
 use crate::raft::network::message::{Call, RestoreFileStart};
 use crate::raft::network::restore_transfer::send_file;
 use crate::state::work_unit::{TIMEOUT_MAX, WorkUnit, without_depth_limit};
-use crate::state::{restore, state_file};
+use crate::state::{Level, restore, state_file};
 use crate::support::files::File;
 use crate::support::internal_handle::Internal;
 use crate::support::progress::Step;
@@ -155,14 +155,15 @@ impl Internal<Database> {
     ) -> Result<Restored, RestoreError> {
         let (path, dir, disk) = (file.path(), file.dir.clone(), Arc::clone(&self.inner.shared.disk));
         let step = self.steps().start("hashing a restore file", state_file::bytes(&path));
-        let measured = move || -> io::Result<(u64, [u8; 32])> {
-            let measured = measure(&path, &step)?;
+        let hasher = if self.has_version(Level::RESTORE_CRC) { Hasher::crc32c() } else { Hasher::sha256() };
+        let measured = move || -> io::Result<(u64, Checksum)> {
+            let measured = measure(&path, hasher, &step)?;
             disk.open_and_sync(&dir)?;
             Ok(measured)
         };
-        let (size, digest) = blocking("restore file", measured).await??;
+        let (size, checksum) = blocking("restore file", measured).await??;
         reached("restore prepared");
-        let start = RestoreFileStart { file: file.id, size, digest };
+        let start = RestoreFileStart { file: file.id, size, checksum };
         let without_file = self.send_to_all(&start, &file.path()).await?;
         reached("restore sent");
         restore_parameters.file = file.id;
@@ -200,15 +201,15 @@ impl Internal<Database> {
     }
 }
 
-/// The size and the SHA-256 of a file, which is on stable storage afterwards.
-fn measure(path: &Path, step: &Step) -> io::Result<(u64, [u8; 32])> {
+/// The size and the checksum of a file, which is on stable storage afterwards.
+fn measure(path: &Path, mut hasher: Hasher, step: &Step) -> io::Result<(u64, Checksum)> {
     let mut file = File::open(path)?;
-    let (mut chunk, mut size, mut digest) = (vec![0; 256 << 10], 0, Sha256::new());
+    let (mut chunk, mut size) = (vec![0; 256 << 10], 0);
     while let length @ 1.. = file.read(&mut chunk)? {
         size += length as u64;
         step.advance(length as u64);
-        digest.update(&chunk[..length]);
+        hasher.update(&chunk[..length]);
     }
     file.sync_all()?;
-    Ok((size, digest.finalize().into()))
+    Ok((size, hasher.finish()))
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::Service;
 use crate::entry::{Snapshot, SnapshotData};
 use crate::raft::network::connection::Frames;
+use crate::raft::network::file_checksum::Checksum;
 use crate::raft::network::message::{Frame, Reply, SnapshotStart};
 use crate::raft::network::progress::{note_failure, start_receiving};
 use crate::raft::network::receive_file::receive_file;
@@ -36,21 +37,13 @@ pub(crate) async fn receive(service: &Service, start: Frame, frames: &mut Frames
     if let Err(differs) = service.agree_on_snapshot(start.vote, start.meta.last_log_id).await {
         return Ok(Reply::Failed(differs.to_string()));
     }
-    let (dir, mut checksum) = (service.dir.join(state_files::STATE), 0);
-    let stored = receive_file(frames, &dir, start.size, &step, |chunk| {
-        service.consensus.note_leader(start.vote);
-        checksum = crc32c::crc32c_append(checksum, chunk);
-    });
-    let (incoming, received) = match stored.await? {
-        Ok(stored) => stored,
-        Err(error) => {
-            note_failure(&service.shared, &step, &error);
-            return Ok(Reply::Failed(error.to_string()));
-        }
+    let (dir, expected) = (service.dir.join(state_files::STATE), (start.size, Checksum::Crc32c(start.checksum)));
+    let received = receive_file(frames, &dir, expected, &step, || service.consensus.note_leader(start.vote)).await?;
+    let received = received.inspect_err(|error| note_failure(&service.shared, &step, error));
+    let incoming = match received.map_err(|error| error.to_string()).and_then(|file| file.intact("snapshot")) {
+        Ok(incoming) => incoming,
+        Err(reason) => return Ok(Reply::Failed(reason)),
     };
-    if received != start.size || checksum != start.checksum {
-        return Ok(Reply::Failed(format!("the received snapshot is corrupt: {received} of {} bytes", start.size)));
-    }
     let snapshot = Snapshot { meta: start.meta, snapshot: SnapshotData::Incoming(Arc::new(incoming)) };
     Ok(service.consensus.install_snapshot(start.vote, snapshot).await)
 }

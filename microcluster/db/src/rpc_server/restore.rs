@@ -3,7 +3,6 @@
 use std::io;
 use std::sync::Arc;
 
-use sha2::{Digest, Sha256};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, WriteHalf};
 
 use super::Service;
@@ -20,21 +19,18 @@ use crate::support::tasks::{self, blocking};
 
 /// Stores the file that `start` announces, where the log entry of the restore finds it.
 pub(crate) async fn receive_file(service: &Service, start: Frame, frames: &mut Frames) -> io::Result<Reply> {
-    let start: RestoreFileStart = start.decode().map_err(io::Error::other)?;
+    let start = RestoreFileStart::of(&start).map_err(io::Error::other)?;
     let dir = service.dir.join(state_files::STATE);
     if let Err(error) = check_space(&dir, start.size) {
         return Ok(Reply::Failed(error.to_string()));
     }
     tracing::info!(size = start.size, "receiving a restore file");
     let step = service.shared.steps.start("receiving a restore file", start.size);
-    let mut digest = Sha256::new();
-    let (incoming, received) = match receive(frames, &dir, start.size, &step, |chunk| digest.update(chunk)).await? {
-        Ok(stored) => stored,
-        Err(error) => return Ok(Reply::Failed(error.to_string())),
+    let received = receive(frames, &dir, (start.size, start.checksum), &step, || ()).await?;
+    let incoming = match received.map_err(|error| error.to_string()).and_then(|file| file.intact("file")) {
+        Ok(incoming) => incoming,
+        Err(reason) => return Ok(Reply::Failed(reason)),
     };
-    if received != start.size || *digest.finalize() != start.digest {
-        return Ok(Reply::Failed(format!("the received file is corrupt: {received} of {} bytes", start.size)));
-    }
     let (path, disk) = (restore::file_path(&dir, start.file), Arc::clone(&service.shared.disk));
     let stored = tasks::io(move || files::rename(incoming.path(), path).and_then(|()| disk.open_and_sync(&dir))).await;
     Ok(stored.map_or_else(|error| Reply::Failed(error.to_string()), |()| Reply::Stored))

@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio_util::codec::LengthDelimitedCodec;
 
+use super::file_checksum::Checksum;
 use crate::entry::{
     Claimant, CodecError, LockCall, LockReply, LogId, NodeId, RecoveryId, Retired, SnapshotMeta, Submission,
     SubmitError, Terms, TypeConfig, Vote, WriteResponse, codec,
@@ -155,13 +156,31 @@ pub(crate) struct SnapshotStart {
 }
 
 /// The start of a file for a restore, on its own connection. `size` bytes follow in frames of [`kind::CHUNK`].
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug)]
 pub(crate) struct RestoreFileStart {
     /// The name of the file in the log.
     pub file: u64,
     pub size: u64,
-    /// The SHA-256 of all bytes.
-    pub digest: [u8; 32],
+    /// The kind of the frame says which algorithm this has.
+    pub checksum: Checksum,
+}
+
+impl RestoreFileStart {
+    pub fn put(&self, buffer: &mut Vec<u8>) -> Result<(), MessageError> {
+        let RestoreFileStart { file, size, checksum } = *self;
+        match checksum {
+            Checksum::Crc32c(sum) => put_frame(buffer, kind::RESTORE_FILE, 1, &(file, size, sum)),
+            Checksum::Sha256(digest) => put_frame(buffer, kind::RESTORE_FILE_SHA256, 1, &(file, size, digest)),
+        }
+    }
+
+    pub fn of(frame: &Frame) -> Result<RestoreFileStart, MessageError> {
+        let (file, size, checksum) = match frame.kind {
+            kind::RESTORE_FILE => frame.decode().map(|(file, size, sum)| (file, size, Checksum::Crc32c(sum)))?,
+            _ => frame.decode().map(|(file, size, digest)| (file, size, Checksum::Sha256(digest)))?,
+        };
+        Ok(RestoreFileStart { file, size, checksum })
+    }
 }
 
 /// The start of a state that was asked for with [`kind::STATE`]. `size` bytes follow in frames of [`kind::CHUNK`].
@@ -286,7 +305,7 @@ pub(crate) mod kind {
     pub const CONFIRM: u8 = 12;
     pub const PRE_VOTE: u8 = 13;
     pub const CLOCK: u8 = 14;
-    pub const RESTORE_FILE: u8 = 15;
+    pub const RESTORE_FILE_SHA256: u8 = 15;
     /// Asks for a state at this log index or later.
     pub const STATE: u8 = 16;
     pub const WRITE: u8 = 18;
@@ -303,6 +322,8 @@ pub(crate) mod kind {
     pub const PROGRESS: u8 = 40;
     pub const SNAPSHOT_AHEAD: u8 = 41;
     pub const DISCARD_RESTORE: u8 = 42;
+    /// From [`Level::RESTORE_CRC`](crate::Level::RESTORE_CRC) on.
+    pub const RESTORE_FILE: u8 = 43;
     pub const FINDINGS: u8 = 50;
     pub const DAMAGED: u8 = 51;
     pub const DIVERGENCE: u8 = 52;

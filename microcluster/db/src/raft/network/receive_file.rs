@@ -4,6 +4,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use super::connection::{Frames, next_frame};
+use super::file_checksum::{Checksum, Hasher};
 use super::message::{MessageError, kind};
 use super::send_snapshot::{CHUNK_TIMEOUT, bounded};
 use crate::entry::IncomingSnapshot;
@@ -12,34 +13,56 @@ use crate::support::files::open_for_writing;
 use crate::support::progress::Step;
 use crate::support::tasks;
 
-/// Writes chunks of `size` bytes in total to a new file in `dir`, and syncs it. `note` sees each chunk. Returns the
-/// file and how many bytes came. The outer error is the connection's, and the inner one the disk's.
+/// A synced file, which may have been corrupted on its way.
+pub(crate) struct Received {
+    file: IncomingSnapshot,
+    found: (u64, Checksum),
+    expected: (u64, Checksum),
+}
+
+impl Received {
+    /// The file, if it has the announced size and checksum. The error calls it `name`.
+    pub fn intact(self, name: &str) -> Result<IncomingSnapshot, String> {
+        if self.found != self.expected {
+            return Err(format!("the received {name} is corrupt: {} of {} bytes", self.found.0, self.expected.0));
+        }
+        Ok(self.file)
+    }
+}
+
+/// Writes chunks of `size` bytes in total to a new file in `dir`, and syncs it. The outer error is the connection's,
+/// and the inner one the disk's.
 pub(crate) async fn receive_file(
     frames: &mut Frames,
     dir: &Path,
-    size: u64,
+    (size, checksum): (u64, Checksum),
     step: &Step,
-    mut note: impl FnMut(&[u8]),
-) -> io::Result<io::Result<(IncomingSnapshot, u64)>> {
+    on_chunk: impl Fn(),
+) -> io::Result<io::Result<Received>> {
     let dir = dir.to_owned();
     let create = move || IncomingSnapshot::create(&dir).and_then(|new| Ok((open_for_writing(new.path())?, new)));
     let (mut file, incoming) = match tasks::io(create).await {
         Ok((file, incoming)) => (BulkWriter::new(file), incoming),
         Err(error) => return Ok(Err(error)),
     };
-    let mut received = 0_u64;
+    let (mut received, mut hasher) = (0_u64, Hasher::like(checksum));
     while received < size {
         let frame = bounded(CHUNK_TIMEOUT, next_frame(frames)).await?;
         if frame.kind != kind::CHUNK {
             return Err(io::Error::other(MessageError::Kind(frame.kind)));
         }
         received += frame.body.len() as u64;
-        note(&frame.body);
+        on_chunk();
         step.advance(frame.body.len() as u64);
-        file = match tasks::io(move || file.write_all(&frame.body).map(|()| file)).await {
-            Ok(file) => file,
+        let store = move || {
+            hasher.update(&frame.body);
+            file.write_all(&frame.body).map(|()| (file, hasher))
+        };
+        (file, hasher) = match tasks::io(store).await {
+            Ok(stored) => stored,
             Err(error) => return Ok(Err(error)),
         };
     }
-    Ok(tasks::io(move || file.file()?.sync_all()).await.map(|()| (incoming, received)))
+    let received = Received { file: incoming, found: (received, hasher.finish()), expected: (size, checksum) };
+    Ok(tasks::io(move || file.file()?.sync_all()).await.map(|()| received))
 }

@@ -9,6 +9,7 @@ use tokio::io::AsyncWriteExt;
 
 use super::client::Peers;
 use super::connection::next_frame;
+use super::file_checksum::Checksum;
 use super::message::{self, Reply, RestoreFileStart, StateStart, kind};
 use super::progress::{note_failure, start_receiving, steps_of};
 use super::receive_file::receive_file;
@@ -31,7 +32,9 @@ pub(crate) async fn send_file(
     path: &Path,
 ) -> Result<(), SendError> {
     let (mut frames, mut writer) = peers.dedicated(target, address).await.map_err(SendError::Unreachable)?;
-    match transmit(kind::RESTORE_FILE, start, path, &mut frames, &mut writer).await.map_err(SendError::Broken)? {
+    let mut frame = Vec::new();
+    start.put(&mut frame).map_err(|error| SendError::Broken(io::Error::other(error)))?;
+    match transmit(&frame, path, &mut frames, &mut writer).await.map_err(SendError::Broken)? {
         Reply::Stored => Ok(()),
         reply => Err(SendError::unexpected(reply)),
     }
@@ -78,12 +81,8 @@ async fn fetch_from(
     }
     let start: StateStart = response.decode().map_err(io::Error::other)?;
     let step = start_receiving(shared, dir, start.size)?;
-    let mut checksum = 0;
-    let note = |chunk: &[u8]| checksum = crc32c::crc32c_append(checksum, chunk);
-    let stored = receive_file(&mut frames, dir, start.size, &step, note).await?;
-    let (incoming, received) = stored.inspect_err(|error| note_failure(shared, &step, error))?;
-    if received != start.size || checksum != start.checksum {
-        return Err(io::Error::other(format!("the received state is corrupt: {received} of {} bytes", start.size)));
-    }
+    let stored = receive_file(&mut frames, dir, (start.size, Checksum::Crc32c(start.checksum)), &step, || ()).await?;
+    let incoming =
+        stored.inspect_err(|error| note_failure(shared, &step, error))?.intact("state").map_err(io::Error::other)?;
     Ok((start.index, incoming))
 }

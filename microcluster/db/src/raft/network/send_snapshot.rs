@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use serde::Serialize;
 use tokio::io::{AsyncWriteExt, WriteHalf};
 use tokio::time::Instant;
 
@@ -122,8 +121,10 @@ pub(crate) async fn send(
     };
     let index = meta.last_log_id.map(|last| last.index);
     tracing::info!(peer = target, %address, size, index, "sending a snapshot");
-    let start = SnapshotStart { vote, meta, size, checksum };
-    let sent = transmit(kind::SNAPSHOT, &start, file.path(), &mut frames, &mut writer).await;
+    let mut start = Vec::new();
+    let encoded = message::put_frame(&mut start, kind::SNAPSHOT, 1, &SnapshotStart { vote, meta, size, checksum });
+    encoded.map_err(|error| SendError::Broken(io::Error::other(error)))?;
+    let sent = transmit(&start, file.path(), &mut frames, &mut writer).await;
     // On a full disk, removing the copy blocks until it is freed.
     drop(tasks::blocking("removal of a snapshot", move || drop(file)).await);
     match sent.map_err(SendError::Broken)? {
@@ -144,17 +145,15 @@ impl SendError {
     }
 }
 
-/// Sends a frame of this kind and a file behind it, and returns the reply.
+/// Sends the frame `start` and a file behind it, and returns the reply.
 pub(super) async fn transmit(
-    kind: u8,
-    start: &impl Serialize,
+    start: &[u8],
     file: &Path,
     frames: &mut Frames,
     writer: &mut WriteHalf<PeerStream>,
 ) -> io::Result<Reply> {
     let mut buffer = Vec::with_capacity(CHUNK_BYTES + 64);
-    message::put_frame(&mut buffer, kind, 1, start).map_err(io::Error::other)?;
-    writer.write_all(&buffer).await?;
+    writer.write_all(start).await?;
     let path = file.to_owned();
     let source = Arc::new(tasks::io(move || File::open(path)).await?);
     loop {

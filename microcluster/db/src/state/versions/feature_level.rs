@@ -117,6 +117,8 @@ impl Level {
     pub const DECLARED_ARITIES: u64 = 23;
     /// Members that failed writes have marked as diverged tell each other the log indices of these writes.
     pub const ORDERED_MARKS: u64 = 23;
+    /// The transfer of a restore file is checked with CRC-32C instead of SHA-256.
+    pub const RESTORE_CRC: u64 = 23;
 }
 
 #[allow(missing_docs)]
