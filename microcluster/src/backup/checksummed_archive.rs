@@ -7,9 +7,9 @@ use std::io::{self, BufReader, Read, Write};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use microcluster_client::BackupDescription;
-// Faster than `sha2` on a CPU without SHA instructions.
-use ring::digest::{Context, Digest, SHA256, digest};
+use ring::digest::{Digest, SHA256, digest};
 
+use super::hashing::{HashOn, hashed};
 use crate::tar_gz::{self, BUFFER_BYTES};
 pub(super) use crate::tar_gz::{ArchiveError, corrupt, unzipped};
 
@@ -20,22 +20,22 @@ const STATE: &str = "state.db";
 const SUMS: &str = "SHA256SUMS";
 
 /// Writes a backup of the SQLite file `state`, whose size is in the description.
-pub(super) fn write<W: Write>(to: W, description: &BackupDescription, state: impl Read) -> io::Result<W> {
+pub(super) fn write<W: Write>(to: W, description: &BackupDescription, state: impl Read, on: HashOn) -> io::Result<W> {
     let mut tar = tar::Builder::new(GzEncoder::new(to, Compression::fast()));
     let time = description.made_at.unix_seconds().try_into().unwrap_or(0);
     let mut put = |name: &str, bytes: u64, content: &mut dyn Read| {
-        let mut content = Hashing { inner: content, hash: Context::new(&SHA256) };
         let mut header = tar::Header::new_gnu();
         header.set_size(bytes);
         header.set_mode(0o600);
         header.set_mtime(time);
-        tar.append_data(&mut header, name, &mut content)?;
-        io::Result::Ok(format!("{}  {name}\n", hex(content.hash.finish())))
+        tar.append_data(&mut header, name, content)
     };
     let text = serde_json::to_vec_pretty(description)?;
-    let mut sums = put(DESCRIPTION, text.len() as u64, &mut text.as_slice())?;
+    put(DESCRIPTION, text.len() as u64, &mut text.as_slice())?;
     let mut state = BufReader::with_capacity(BUFFER_BYTES, state);
-    sums.push_str(&put(STATE, description.database_bytes, &mut state)?);
+    let (written, state_digest) = hashed(on, &mut state, |content| put(STATE, description.database_bytes, content));
+    written?;
+    let sums = sums(&text, state_digest);
     put(SUMS, sums.len() as u64, &mut sums.as_bytes())?;
     tar.into_inner()?.finish()
 }
@@ -51,32 +51,22 @@ pub(super) fn read<E: From<ArchiveError>>(
         let description: BackupDescription = tar_gz::parse(DESCRIPTION, &text, FORMAT)?;
         may_write(&description)?;
         let mut file = files.sized(STATE, description.database_bytes)?;
-        let mut content = Hashing { inner: &mut file, hash: Context::new(&SHA256) };
-        tar_gz::copy(&mut content, state)?;
-        let sums = format!("{}  {DESCRIPTION}\n{}  {STATE}\n", hex(digest(&SHA256, &text)), hex(content.hash.finish()));
-        if files.text(SUMS)? != sums.as_bytes() {
+        let (copied, state_digest) = hashed(HashOn::Helper, &mut file, |content| tar_gz::copy(content, state));
+        copied?;
+        if files.text(SUMS)? != sums(&text, state_digest).as_bytes() {
             return Err(corrupt(format!("a file does not match its checksum in {SUMS}")).into());
         }
         Ok(description)
     })
 }
 
+/// The content of `SHA256SUMS`.
+fn sums(description: &[u8], state_digest: Digest) -> String {
+    format!("{}  {DESCRIPTION}\n{}  {STATE}\n", hex(digest(&SHA256, description)), hex(state_digest))
+}
+
 fn hex(hash: Digest) -> String {
     hash.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-/// Computes the checksum of what is read through it.
-struct Hashing<'a> {
-    inner: &'a mut dyn Read,
-    hash: Context,
-}
-
-impl Read for Hashing<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let read = self.inner.read(buffer)?;
-        self.hash.update(&buffer[..read]);
-        Ok(read)
-    }
 }
 
 #[cfg(test)]
@@ -95,7 +85,7 @@ mod tests {
     }
 
     fn written(content: &[u8]) -> Vec<u8> {
-        write(Vec::new(), &description(content.len()), content).unwrap()
+        write(Vec::new(), &description(content.len()), content, HashOn::Helper).unwrap()
     }
 
     fn read_back(archive: &[u8]) -> Result<(BackupDescription, Vec<u8>), ArchiveError> {
@@ -106,6 +96,8 @@ mod tests {
     #[test]
     fn a_backup_is_read_as_it_was_written() {
         let content: Vec<u8> = (0..300_000_u32).flat_map(u32::to_le_bytes).collect();
+        let on_one_thread = write(Vec::new(), &description(content.len()), &content[..], HashOn::Caller).unwrap();
+        assert!(on_one_thread == written(&content), "the threads must not change the file");
         assert_eq!(read_back(&written(&content)).unwrap(), (description(content.len()), content));
     }
 

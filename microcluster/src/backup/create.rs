@@ -10,6 +10,7 @@ use tokio::sync::mpsc;
 
 use super::checksummed_archive::{self, FORMAT};
 use super::cluster_identity::ClusterIdentity;
+use super::hashing::HashOn;
 use super::storage_probe::storage_fault;
 use crate::cluster::Node;
 use crate::cluster::members::{self, MemberRow};
@@ -96,16 +97,19 @@ pub(super) fn describe_state(description: &mut BackupDescription, members: Vec<M
 
 impl CreatedBackup {
     /// Writes the backup. Blocks.
-    pub fn write<W: Write>(&self, to: W) -> io::Result<W> {
-        Ok(checksummed_archive::write(Counted(to, &self.step), &self.description, self.copy.reader()?)?.0)
+    pub fn write<W: Write>(&self, to: W, hash_on: HashOn) -> io::Result<W> {
+        Ok(checksummed_archive::write(Counted(to, &self.step), &self.description, self.copy.reader()?, hash_on)?.0)
     }
 
     /// Returns the backup as a stream, and the task that feeds it. An incomplete stream ends with an error.
-    pub fn chunks(self) -> (impl Stream<Item = io::Result<Bytes>>, impl Future<Output = io::Result<()>>) {
+    pub fn chunks(
+        self,
+        hash_on: HashOn,
+    ) -> (impl Stream<Item = io::Result<Bytes>>, impl Future<Output = io::Result<()>>) {
         let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
         let pipe = BufWriter::with_capacity(CHUNK_BYTES, Pipe(sender.clone()));
         let write = async move {
-            let written = blocking("backup", move || self.write(pipe).and_then(|mut pipe| pipe.flush())).await;
+            let written = blocking("backup", move || self.write(pipe, hash_on).and_then(|mut pipe| pipe.flush())).await;
             written.map_err(io::Error::other)??;
             // The reader may be gone.
             drop(sender.send(None).await);

@@ -214,7 +214,7 @@ pub(super) fn time_in_name(text: &str) -> Option<Timestamp> {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::backup::checksummed_archive;
+    use crate::backup::{HashOn, checksummed_archive};
 
     const NOW: &str = "2026-01-04T00:00:00Z";
 
@@ -234,7 +234,13 @@ pub(super) mod tests {
         );
         backup.owner.clone_from(&files.lineage.owner);
         let path = files.path(made_at);
-        checksummed_archive::write(fs::File::create(&path).unwrap(), &backup, database.reopen().unwrap()).unwrap();
+        checksummed_archive::write(
+            fs::File::create(&path).unwrap(),
+            &backup,
+            database.reopen().unwrap(),
+            HashOn::Caller,
+        )
+        .unwrap();
         path
     }
 

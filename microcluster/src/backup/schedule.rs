@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use microcluster_client::{BackupStatus, EventKind, Timestamp};
 use parking_lot::Mutex;
 
+use super::HashOn;
 use super::atomic_file::NewFile;
 use super::cluster_identity::{ClusterIdentity, first_term};
 use super::create::{CreateError, check_source, take};
@@ -315,7 +316,7 @@ async fn make(
         let path = files.path(made_at);
         let write = || -> io::Result<()> {
             let file = BufWriter::new(Watched(Bounded::new(NewFile::create(&path)?, beside), work));
-            let file = taken.write(file)?.into_inner().map_err(io::IntoInnerError::into_error)?;
+            let file = taken.write(file, HashOn::Caller)?.into_inner().map_err(io::IntoInnerError::into_error)?;
             file.0.into_inner().finish()
         };
         write().map_err(|source| MakeError::Write { path: path.clone(), source })?;

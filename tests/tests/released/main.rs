@@ -13,6 +13,7 @@ mod keyed_requests;
 mod manifest;
 mod modules;
 mod programs;
+mod restore;
 mod rolling_upgrade;
 mod state;
 mod transactions;

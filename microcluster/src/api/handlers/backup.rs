@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use crate::api::context::RequestContext;
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::Flags;
-use crate::backup::{self, Shipping};
+use crate::backup::{self, HashOn, Shipping};
 use crate::error::{Chain, Error, Result};
 use crate::state::State;
 
@@ -36,7 +36,7 @@ pub async fn backup_take(
     let time = taken.description.made_at.to_string().replace(':', "");
     let name = format!("attachment; filename=\"{}.{time}.tar.gz\"", taken.description.made_by);
     let made_at = taken.description.made_at.to_string();
-    let (chunks, written) = taken.chunks();
+    let (chunks, written) = taken.chunks(HashOn::Helper);
     context.tasks.spawn("backup", async move {
         match written.await {
             Ok(()) => {

@@ -16,6 +16,7 @@ use super::{BackupBucket, BucketError, no_backup};
 use crate::backup::checksummed_archive;
 use crate::backup::create::describe_state;
 use crate::backup::disk_space::Bounded;
+use crate::backup::hashing::HashOn;
 use crate::backup::offline_check::BackupError;
 use crate::backup::restore_source::{SourceError, unpack};
 use crate::cluster::{members, schema};
@@ -251,7 +252,7 @@ impl RestorePoint {
 
     fn write(&self, description: &BackupDescription, state: &Path, to: &Path) -> io::Result<()> {
         let file = BufWriter::new(Bounded::create(to, &self.folder)?);
-        checksummed_archive::write(file, description, File::open(state)?)?.flush()?;
+        checksummed_archive::write(file, description, File::open(state)?, HashOn::Helper)?.flush()?;
         fs::remove_file(state)
     }
 }

@@ -8,6 +8,7 @@ use super::ownership_check::Expectation;
 use super::retention::expired;
 use super::status::Work;
 use super::{RETRY_DELAY, ShipError, Shipper, sleep_unless_requested};
+use crate::backup::HashOn;
 use crate::backup::bucket::{Full, timestamp};
 use crate::backup::create::{CreateError, check_source, take};
 use crate::cluster::rebuild::divergence_check;
@@ -104,7 +105,7 @@ impl Shipper<'_> {
         let description = &taken.description;
         let (name, made_at, bytes) =
             (Full::name(self.run, description), description.made_at, description.database_bytes);
-        let (chunks, written) = taken.chunks();
+        let (chunks, written) = taken.chunks(HashOn::Caller);
         // An error of the writer is also the last item of the stream.
         let (uploaded, _) = tokio::join!(bucket.upload(&name, bytes, chunks), written);
         uploaded?;
