@@ -5,12 +5,14 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use microcluster_client::EventKind;
+use microcluster_client::{EventKind, RestoreOptions, RestoreReport};
 use percent_encoding::percent_decode_str;
 use rusqlite::backup::{Backup, StepResult};
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OpenFlags, ffi};
+use tokio::sync::oneshot;
 
+use super::early_unpack::Source;
 use super::file_version::FileVersion;
 use super::import_watch::{note_import, watch_imported_file};
 use super::restore::{RestoreError, Takeover, Versioning, restore, restore_file};
@@ -60,15 +62,30 @@ impl Import {
     }
 }
 
-/// Restores the upload of `init --restore`, and waits for its missing migrations.
-pub(crate) async fn restore_initial(state: &State, node: &Node, upload: InitialRestore) -> Result<(), RestoreError> {
-    let report = restore(state, node, upload.source, upload.options).await?;
-    node.upgrades.due_migrations().await?.map_err(|reason| RestoreError::Migration { reason })?;
-    node.users.refresh().await?;
-    node.events.record(EventKind::Restore, &node.now().to_string()).await;
-    // The bootstrap continues without its caller.
-    upload.report.send(report).ok();
-    Ok(())
+/// The upload of `init --restore`, from the start of the bootstrap until its database is ready.
+pub(crate) struct PendingRestore {
+    source: Source,
+    pub options: RestoreOptions,
+    report: oneshot::Sender<RestoreReport>,
+}
+
+impl PendingRestore {
+    /// Fails if the upload is a corrupt backup.
+    pub async fn receive(state: &State, upload: InitialRestore) -> Result<PendingRestore, RestoreError> {
+        let InitialRestore { source, options, report } = upload;
+        Ok(PendingRestore { source: Source::unpack_early(source, state.dir()).await?, options, report })
+    }
+
+    /// Restores the upload, and waits for its missing migrations.
+    pub async fn run(self, state: &State, node: &Node) -> Result<(), RestoreError> {
+        let report = restore(state, node, self.source, self.options).await?;
+        node.upgrades.due_migrations().await?.map_err(|reason| RestoreError::Migration { reason })?;
+        node.users.refresh().await?;
+        node.events.record(EventKind::Restore, &node.now().to_string()).await;
+        // The bootstrap continues without its caller.
+        self.report.send(report).ok();
+        Ok(())
+    }
 }
 
 /// The file that a path, a `sqlite:` URL of sqlx or a `file:` URI of SQLite names.

@@ -6,7 +6,7 @@ mod migration_record;
 mod request_records;
 mod schema_compatibility;
 
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -18,8 +18,9 @@ use tokio::sync::Mutex;
 
 use super::checksummed_archive::ArchiveError;
 use super::cluster_identity::ClusterIdentity;
+use super::early_unpack::Source;
 use super::file_version::FileVersion;
-use super::restore_source::{SourceError, unpack};
+use super::restore_source::SourceError;
 use super::schema_inference::SchemaError;
 use super::storage_probe::storage_fault;
 use crate::cluster::migrations::MigrationRecord;
@@ -145,7 +146,7 @@ impl Restores {
 pub(crate) async fn restore(
     state: &State,
     node: &Node,
-    source: impl Read + Send + 'static,
+    source: Source,
     options: RestoreOptions,
 ) -> Result<RestoreReport, RestoreError> {
     let RestoreOptions { with_users, schema_version: version, accepted_changes, .. } = options;
@@ -157,7 +158,7 @@ pub(crate) async fn restore(
         accepted_changes,
     };
     let fill = move |path: &Path| {
-        let backup = unpack(source, path)?;
+        let backup = source.write_to(path)?;
         version.map_or(Ok(()), |version| check_recorded_version(path, version))?;
         Ok(backup)
     };

@@ -1,7 +1,7 @@
 //! The inputs of a restore: a backup, an SQLite file or an SQL script, each optionally compressed. The first bytes
 //! identify the format.
 
-use std::io::{self, Cursor, Read};
+use std::io::{self, Cursor, Read, Write};
 use std::path::Path;
 
 use microcluster_client::BackupDescription;
@@ -71,10 +71,7 @@ pub(super) fn unpack_kind(source: SourceFormat<'_>, to: &Path) -> Result<Option<
     let file = || Bounded::create(to, &dir);
     match source {
         SourceFormat::Empty => Err(SourceError::Empty),
-        SourceFormat::Backup(unzipped) => {
-            let may_write = |description: &BackupDescription| Ok(check_space(&dir, description.database_bytes)?);
-            checksummed_archive::read::<SourceError>(unzipped, &mut file()?, may_write).map(Some)
-        }
+        SourceFormat::Backup(unzipped) => unpack_backup(unzipped, &mut file()?, &dir).map(Some),
         SourceFormat::Sqlite(mut source) => {
             io::copy(&mut source, &mut file()?)?;
             Ok(None)
@@ -86,6 +83,15 @@ pub(super) fn unpack_kind(source: SourceFormat<'_>, to: &Path) -> Result<Option<
     }
 }
 
+/// Writes the database of a backup to a file on the disk of `dir`, if it fits.
+pub(super) fn unpack_backup(
+    unzipped: impl Read,
+    file: &mut dyn Write,
+    dir: &Path,
+) -> Result<BackupDescription, SourceError> {
+    checksummed_archive::read(unzipped, file, |description| Ok(check_space(dir, description.database_bytes)?))
+}
+
 /// The first bytes of a source, and the whole source.
 fn begun<'a>(mut source: impl Read + 'a) -> io::Result<(Vec<u8>, Box<dyn Read + 'a>)> {
     let mut begin = Vec::new();
@@ -95,8 +101,6 @@ fn begun<'a>(mut source: impl Read + 'a) -> io::Result<(Vec<u8>, Box<dyn Read + 
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write;
-
     use flate2::Compression;
     use flate2::write::GzEncoder;
 

@@ -12,7 +12,7 @@ use super::CoreShared;
 use super::member_tasks::{MemberIdentity, versions};
 use super::server_certificate::ensure_server_carries;
 use super::servers::NotOpened;
-use crate::backup::restore_initial;
+use crate::backup::PendingRestore;
 use crate::cluster::Node;
 use crate::cluster::certificates::{self, CLUSTER, CertificateRow, cluster_pair};
 use crate::cluster::members::{self, NewMember, RowRole};
@@ -73,8 +73,9 @@ impl CoreShared {
         request: InitRequest,
         restore: Option<InitialRestore>,
     ) -> Result<(), InitError> {
-        let tcp = match self.listen_for(&request).await {
-            Ok(tcp) => tcp,
+        let checks = async { Ok((self.receive(restore).await?, self.listen_for(&request).await?)) };
+        let (restore, tcp) = match checks.await {
+            Ok(checked) => checked,
             Err(e) => {
                 self.become_uninitialised().await;
                 return Err(e);
@@ -97,6 +98,12 @@ impl CoreShared {
             return Err(e);
         }
         Ok(())
+    }
+
+    /// Runs before any hook, so that a corrupt backup has no effects.
+    async fn receive(&self, restore: Option<InitialRestore>) -> Result<Option<PendingRestore>, InitError> {
+        let Some(restore) = restore else { return Ok(None) };
+        PendingRestore::receive(&self.state, restore).await.map(Some).map_err(|e| InitError::Restore(e.into()))
     }
 
     /// Checks a request, and listens on its address.
@@ -162,7 +169,7 @@ impl CoreShared {
     async fn bootstrap(
         &self,
         request: &InitRequest,
-        mut restore: Option<InitialRestore>,
+        mut restore: Option<PendingRestore>,
         tcp: TcpListener,
         server: &KeyPair,
     ) -> Result<(), InitError> {
@@ -230,11 +237,11 @@ impl CoreShared {
         Ok(())
     }
 
-    async fn restore_into(&self, node: &Arc<Node>, restore: Option<InitialRestore>) -> Result<(), InitError> {
+    async fn restore_into(&self, node: &Arc<Node>, restore: Option<PendingRestore>) -> Result<(), InitError> {
         let Some(restore) = restore else { return Ok(()) };
         // The control socket shows the progress of this node.
         self.state.set_lifecycle(Lifecycle::Initialising(Some(node.clone())));
-        Box::pin(restore_initial(&self.state, node, restore)).await.map_err(|e| InitError::Restore(e.into()))?;
+        Box::pin(restore.run(&self.state, node)).await.map_err(|e| InitError::Restore(e.into()))?;
         self.reached("restored");
         Ok(())
     }

@@ -132,7 +132,7 @@ impl Arguments {
             }
         };
         if let Some(restored) = &restored {
-            restored.check().await?;
+            restored.check(client).await?;
         }
         let owner = self.owner.as_deref().map(read).transpose()?.unwrap_or_default();
         let config = self.config.into_iter().flat_map(|settings| settings.0).collect::<InitConfig>();

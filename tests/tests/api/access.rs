@@ -96,6 +96,7 @@ pub(super) const ROUTES: &[Row] = &[
     ("DELETE /core/1.0/users/nobody", "", [404, 404, 403, 403, 403, 503]),
     ("DELETE /core/1.0/users/nobody/credentials/nothing", "", [400, 400, 403, 403, 403, 503]),
     ("POST /core/control", "{}", [409, 404, 404, 404, 404, 400]),
+    ("GET /core/control/restore", "", [200, 404, 404, 404, 404, 200]),
     ("POST /core/control/restore", "", [400, 404, 404, 404, 404, 400]),
     ("PUT /core/control/shutdown", "", [405, 404, 404, 404, 404, 405]),
     ("POST /core/control/stop", "[", [400, 404, 404, 404, 404, 400]),

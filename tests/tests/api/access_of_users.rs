@@ -84,6 +84,7 @@ const USERS: &[(&str, [u16; 5])] = &[
     ("DELETE /core/1.0/users/nobody", [404, 403, 403, 403, 401]),
     ("DELETE /core/1.0/users/nobody/credentials/nothing", [400, 403, 403, 403, 401]),
     ("POST /core/control", [404, 404, 404, 404, 404]),
+    ("GET /core/control/restore", [404, 404, 404, 404, 404]),
     ("POST /core/control/restore", [404, 404, 404, 404, 404]),
     ("PUT /core/control/shutdown", [404, 404, 404, 404, 404]),
     ("POST /core/control/stop", [404, 404, 404, 404, 404]),

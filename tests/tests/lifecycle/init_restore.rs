@@ -1,7 +1,10 @@
 //! `init --bootstrap --restore` as one operation, and the state directory of the Go daemon that it often replaces.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::Cursor;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use cluster_tests::{Finished, address_free};
 use microcluster::db::Consistency;
@@ -51,6 +54,47 @@ async fn a_bootstrap_with_a_restore_succeeds_completely_or_not_at_all() {
         assert_eq!(names.unwrap(), expected);
         assert_eq!(member.client().daemon_report().await.unwrap().cluster_name.unwrap().as_str(), "new");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_corrupt_backup_fails_before_any_hook_and_leaves_no_file() {
+    struct Counted(Arc<AtomicUsize>);
+
+    impl Hooks for Counted {
+        async fn pre_init(&self, _: &State, _: bool, _: &InitConfig) -> Result<()> {
+            self.0.fetch_add(1, Ordering::SeqCst);
+            Ok(())
+        }
+    }
+
+    let calls = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&calls);
+    let mut cluster =
+        Cluster::start(1, move |builder| builder.schema([TABLE]).hooks(Counted(Arc::clone(&counter)))).await;
+    let (dir, source) = (tempfile::tempdir().unwrap(), cluster.member(0));
+    let file = dir.path().join("backup.tar.gz");
+    // More than the socket buffers, so that a rejection arrives during the upload.
+    source.state().database().unwrap().execute("INSERT INTO members VALUES (randomblob(3 << 20))", ()).await.unwrap();
+    microctl_at(source.dir(), &["backup", file.to_str().unwrap()]).await.done();
+    let (intact, member) = (fs::read(&file).unwrap(), &*cluster.add_uninitialised().await);
+    let address = member.address().to_string();
+    let init = async |content: &[u8]| {
+        fs::write(&file, content).unwrap();
+        microctl_at(member.dir(), &["init", "n1", &address, "--bootstrap", "--restore", file.to_str().unwrap()]).await
+    };
+    let files = || fs::read_dir(member.dir()).unwrap().map(|file| file.unwrap().file_name()).collect::<BTreeSet<_>>();
+    let (before, mut flipped) = (files(), intact.clone());
+    flipped[intact.len() / 2] ^= 1;
+    for corrupt in [&flipped[..], &intact[..intact.len() / 2], &intact[..intact.len() - 1]] {
+        let result = init(corrupt).await;
+        assert!(result.code == Some(1) && result.stderr.contains("corrupt or truncated"), "{result:?}");
+        assert!(is_uninitialised(member).await);
+        assert_eq!((calls.load(Ordering::SeqCst), files()), (1, before.clone()));
+    }
+    init(&intact).await.done();
+    let (database, sql) = (member.state().database().unwrap(), "SELECT length(name) FROM members");
+    let length: Option<i64> = database.query_row_as(Consistency::Linearizable, sql, ()).await.unwrap();
+    assert_eq!((length, calls.load(Ordering::SeqCst)), (Some(3 << 20), 2));
 }
 
 /// A joiner replays the restore from the log, and needs the state of another member in place of its file.

@@ -38,3 +38,24 @@ async fn each_version_restores_the_backup_of_the_other_on_all_members() {
     }
     cluster.all_same(3).await;
 }
+
+#[tokio::test]
+#[ignore = "builds a released commit once, which takes minutes: run it by hand before a release"]
+async fn a_corrupt_backup_starts_no_bootstrap_with_either_daemon_and_either_microctl() {
+    let old = |name| released_program(VERSION_0_1_16, "microclusterd", name);
+    let (cluster, dir) = (TestCluster::start(1).await, tempfile::tempdir().unwrap());
+    let backup = dir.path().join("backup.tar.gz");
+    microctl(cluster.any(), &["backup", backup.to_str().unwrap()]).await.done();
+    let content = std::fs::read(&backup).unwrap();
+    std::fs::write(&backup, &content[..content.len() - 1]).unwrap();
+    for (program, client) in [(old("microclusterd"), binary("microctl")), (binary("microclusterd"), old("microctl"))] {
+        let mut daemon = Daemon::new("n1");
+        daemon.run_program(program);
+        daemon.start_again().await;
+        let mut init = Command::new(client);
+        init.arg("--state-dir").arg(daemon.dir()).args(["init", "n1", &daemon.address().to_string(), "--bootstrap"]);
+        let error = finished(init.arg("--restore").arg(&backup)).await.failed();
+        // This is the error of `microctl`'s own check.
+        assert!(error.contains("backup.tar.gz is not a backup that can be restored: it is corrupt"), "{error}");
+    }
+}

@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use crate::api::context::RequestContext;
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::Flags;
-use crate::backup::{self, HashOn, Shipping};
+use crate::backup::{self, HashOn, Shipping, Source};
 use crate::error::{Chain, Error, Result};
 use crate::state::State;
 
@@ -94,7 +94,7 @@ pub async fn backup_restore(state: State, flags: Flags, request: Request) -> Res
         }
     };
     let upload = Upload { chunks, piece: Bytes::new() };
-    let restore = backup::restore(&state, &node, upload, options);
+    let restore = backup::restore(&state, &node, Source::Stream(Box::new(upload)), options);
     let ((), restored) = tokio::join!(send, restore);
     let restored = restored?;
     node.events.record(EventKind::Restore, &node.now().to_string()).await;

@@ -5,7 +5,7 @@ mod repeated_init;
 
 use microcluster_client::{BootstrapOptions, ControlRequest, Empty, ShutdownReport, ShutdownRequest};
 
-pub use self::initial_restore::daemon_restore;
+pub use self::initial_restore::{daemon_restore, daemon_restore_probe};
 use self::repeated_init::{in_progress, wait_until_free};
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, BothBodies};

@@ -1,6 +1,6 @@
 //! Control socket routes: bootstrap, join, shutdown, reset and address change.
 
-use super::row::post;
+use super::row::{get, post};
 use crate::api::handlers::{control, reset_and_address};
 use crate::api::limits::body_limits::CONTROL_BODY_MAX;
 use crate::api::route::{Phase, Route};
@@ -35,13 +35,21 @@ pub(super) fn routes() -> Vec<Route> {
                  was changed.",
             )
             .fails(504, "The join is still in progress, or its outcome is unknown."),
+        get("/core/control/restore", "Ask whether a bootstrap checks a backup first", control::daemon_restore_probe)
+            .on_socket()
+            .phase(Phase::Always)
+            .details(
+                "Succeeds if the daemon verifies the checksums of a backup before it runs any hook. Daemons before \
+                 0.1.17 return an error, so their clients should check the file before they send it.",
+            ),
         post("/core/control/restore", "Bootstrap a cluster from a file", control::daemon_restore)
             .on_socket()
             .phase(Phase::Always)
             .body_max(usize::MAX)
             .details(
                 "The body is the JSON of a bootstrap for `/core/control` on one line, followed by a backup, an SQLite \
-                 file or an SQL script. If the restore fails, the bootstrap is rolled back.",
+                 file or an SQL script. A corrupt backup is rejected before any hook runs. If the restore fails \
+                 later, the bootstrap is rolled back.",
             )
             .flag("users", "Also restore a backup's users and the cluster certificate that they trust.")
             .query("schema_version", "The number of migrations that an SQLite file or SQL script already has.")

@@ -89,6 +89,7 @@ const EXPECTED: &[(&str, &str, &str, Access, Phase, Done)] = &[
     ("/core/1.0/users/{name}", "DELETE", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/users/{name}/credentials/{fingerprint}", "DELETE", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/control", "POST", "u", Access::Socket, Phase::Always, Done::Here),
+    ("/core/control/restore", "GET", "u", Access::Socket, Phase::Always, Done::Here),
     ("/core/control/restore", "POST", "u", Access::Socket, Phase::Always, Done::Here),
     ("/core/control/shutdown", "POST", "u", Access::Socket, Phase::Always, Done::Here),
     ("/core/control/stop", "POST", "u", Access::Socket, Phase::Always, Done::Here),

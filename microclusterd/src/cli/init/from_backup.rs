@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::ValueEnum;
+use microcluster::axum::http::Method;
 use microcluster_client::{
-    Address, BackupDescription, BootstrapOptions, Client, ControlRequest, Name, RestoreOptions, RestoreReport,
+    Address, BackupDescription, BootstrapOptions, Client, ControlRequest, Empty, Name, RestoreOptions, RestoreReport,
     ServerTrust, TokenRequest,
 };
 use tokio::task::JoinSet;
@@ -41,8 +42,8 @@ pub(super) struct Restored {
 }
 
 impl Restored {
-    /// Reads a backup to its end before the new cluster begins.
-    pub(super) async fn check(&self) -> anyhow::Result<()> {
+    /// Makes sure that a corrupt backup fails before the new cluster begins, and before any hook runs.
+    pub(super) async fn check(&self, client: &Client) -> anyhow::Result<()> {
         let Some(backup) = described(&self.file.path).await? else {
             if self.keep.is_empty() {
                 return Ok(());
@@ -51,6 +52,10 @@ impl Restored {
         };
         if !self.keep.is_empty() && !self.beside {
             self.check_old_cluster(&backup).await?;
+        }
+        // The daemon unpacks a backup before anything else, so a second pass would only take time.
+        if client.query::<Empty>(Method::GET, "/core/control/restore", ()).await.is_ok() {
+            return Ok(());
         }
         checked(&self.file.path).await.map(drop)
     }

@@ -7,7 +7,7 @@ use axum::body::BodyDataStream;
 use axum::extract::Request;
 use bytes::Bytes;
 use futures_util::StreamExt;
-use microcluster_client::{ControlRequest, RestoreReport};
+use microcluster_client::{ControlRequest, Empty, RestoreReport};
 use tokio::sync::{mpsc, oneshot};
 
 use super::initialise;
@@ -49,6 +49,11 @@ pub async fn daemon_restore(
     let restore = InitialRestore { source: Box::new(Upload { chunks, piece }), options, report };
     initialise(state, request, parse_object(&line)?, Some(restore)).await?;
     reported.await.map(ApiResponse).map_err(|_| Error::internal("the bootstrap has not restored the file"))
+}
+
+/// GET `/core/control/restore`: daemons before 0.1.17 lack this route, and check a backup only after the first hooks.
+pub async fn daemon_restore_probe() -> ApiResponse<Empty> {
+    ApiResponse(Empty {})
 }
 
 /// Returns the first line, and the bytes that were read beyond it.

@@ -1,4 +1,4 @@
-//! The data of the benchmark: JSON documents of 1 kB, which gzip shrinks to less than half.
+//! The data of the benchmark: JSON documents of 1 kB, which gzip shrinks to about half.
 
 use futures_util::future::join_all;
 use rand::rngs::StdRng;
@@ -52,7 +52,8 @@ fn document(number: u32) -> [String; 2] {
     let (mut random, key) = (StdRng::seed_from_u64(number.into()), key(number));
     let mut item = || {
         let (sku, cents, state) = (random.random::<u128>(), random.random::<u16>(), STATES[random.random_range(0..4)]);
-        format!(r#"{{"sku":"{sku:032x}","cents":{cents},"currency":"EUR","state":"{state}"}}"#)
+        let lot = random.random::<u64>() >> 12;
+        format!(r#"{{"sku":"{sku:032x}","lot":"{lot:013x}","cents":{cents},"state":"{state}"}}"#)
     };
     let items: Vec<String> = (0..10).map(|_| item()).collect();
     let (customer, items) = (random.random::<u128>(), items.join(","));
