@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """Runs the same scenarios on two versions, and fails unless `differences.toml` lists exactly their differences.
 
-Each directory has `probe` and `microctl` of one version; `.ci/release behaviour` builds them. Needs curl with HTTP/2.
+Each directory has `probe` and `microctl` of one version; `.ci/release behaviour` builds them. Needs curl with HTTP/2,
+and user namespaces.
 """
 
 import argparse
@@ -19,13 +20,21 @@ from typing import Any
 HERE = Path(__file__).resolve().parent
 sys.path.insert(1, str(HERE.parent / "python"))
 
+from backup_scenarios import BACKUP_SCENARIOS
+from command_line_scenarios import COMMAND_LINE_SCENARIOS
 from lifecycle_scenarios import LIFECYCLE_SCENARIOS, plain_formation
 from observed_cluster import ObservedCluster
 from request_scenarios import QUICK_SCENARIOS, WAITING_SCENARIOS
+from transaction_scenarios import TRANSACTION_SCENARIOS
 
 ABSENT = "absent"
 # Each sequence has its own cluster, so that their waits overlap.
-SEQUENCES = (LIFECYCLE_SCENARIOS, (plain_formation, *QUICK_SCENARIOS), (plain_formation, *WAITING_SCENARIOS))
+SEQUENCES = (
+    LIFECYCLE_SCENARIOS,
+    (plain_formation, *QUICK_SCENARIOS, *COMMAND_LINE_SCENARIOS),
+    (plain_formation, *WAITING_SCENARIOS),
+    (plain_formation, *BACKUP_SCENARIOS, *TRANSACTION_SCENARIOS),
+)
 
 
 def main() -> int:

@@ -90,9 +90,10 @@ class ObservedCluster:
         if has_stable_output:
             self.record(f"microctl {name} output", done.stdout.decode())
 
-    def run(self, *command: str) -> subprocess.CompletedProcess[bytes]:
+    def run(self, *command: str, variables: dict[str, str] | None = None) -> subprocess.CompletedProcess[bytes]:
+        environment = self.environment | (variables or {})
         return subprocess.run(
-            command, cwd=self.root, env=self.environment, input=b"", capture_output=True, timeout=DEADLINE, check=False
+            command, cwd=self.root, env=environment, input=b"", capture_output=True, timeout=DEADLINE, check=False
         )
 
 

@@ -3,6 +3,9 @@
 //! Handlers record their effects in the table `effects`, and hooks and jobs in the file `STATE_DIR.journal`. The file
 //! `STATE_DIR.NAME` makes the hook or job of that name `fail`, `panic` or `hang`.
 
+mod command_line;
+mod transactions;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Write};
@@ -41,10 +44,17 @@ struct Arguments {
     state_dir: PathBuf,
     #[command(flatten)]
     options: microclusterd::daemon::Options,
+    #[command(flatten)]
+    own: command_line::OwnFlag,
 }
 
 fn main() -> ExitCode {
-    let Arguments { state_dir, options } = Arguments::parse();
+    transactions::define_functions().expect("no connection is open yet");
+    if let Ok(parser) = std::env::var("PROBE_TOOL") {
+        return command_line::tool(&parser);
+    }
+    let Arguments { state_dir, options, own } = Arguments::parse();
+    own.print();
     options.run(state_dir, application)
 }
 
@@ -83,6 +93,7 @@ fn endpoints() -> Resources {
         .endpoint(at("timed/{effect}/{form}/{status}").post(responded().timeout(TIMEOUT)))
         .endpoint(at("wait/{job}").post(job_wait))
         .endpoint(at("beat").post(agent_beat))
+        .endpoint(at("transaction").post(transactions::transaction_run))
         .mount("router", service(router()).proxy_target())
 }
 
