@@ -3,7 +3,8 @@
 //! clap copies the value of a global flag to every argument with the same ID, and panics if their types differ. A debug
 //! build also panics if two arguments have the same long or short name.
 
-use clap::{Arg, Command};
+use clap::builder::ValueParser;
+use clap::{Arg, ArgAction, Command, value_parser};
 
 use super::member_selection;
 
@@ -89,7 +90,13 @@ fn with_flag(command: Command, flag: &Arg) -> Command {
 }
 
 fn has_same_type(one: &Arg, other: &Arg) -> bool {
-    one.get_value_parser().type_id() == other.get_value_parser().type_id()
+    // clap derives the parser of a switch or a counter from its action, but only when it builds the command.
+    let value_type = |argument: &Arg| match argument.get_action() {
+        ArgAction::SetTrue | ArgAction::SetFalse => ValueParser::bool().type_id(),
+        ArgAction::Count => ValueParser::from(value_parser!(u8)).type_id(),
+        _ => argument.get_value_parser().type_id(),
+    };
+    value_type(one) == value_type(other)
 }
 
 fn has_same_long(one: &Arg, other: &Arg) -> bool {
@@ -112,7 +119,7 @@ fn shorts(argument: &Arg) -> impl Iterator<Item = char> {
 mod tests {
     use std::path::PathBuf;
 
-    use clap::{ArgAction, ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand, value_parser};
+    use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
     use microcluster_client::Name;
 
     use super::super::member_selection::Target;
@@ -185,6 +192,16 @@ mod tests {
         let force = Arg::new("force").long("force").short('f').action(ArgAction::SetTrue);
         assert!(parse(&force, "tool cluster list --force -f json").get_flag("force"));
         assert!(!parse(&force, "tool cluster list -f json").get_flag("force"));
+    }
+
+    #[test]
+    fn a_global_switch_shares_its_value_with_an_embedded_one() {
+        let force = Arg::new("force").long("force").action(ArgAction::SetTrue);
+        for line in ["tool cluster remove c9 --force", "tool --force cluster remove c9"] {
+            let matches = parse(&force, line);
+            let remove = matches.subcommand_matches("cluster").and_then(|it| it.subcommand_matches("remove"));
+            assert!(matches.get_flag("force") && remove.unwrap().get_flag("force"), "{line}");
+        }
     }
 
     /// The flag takes each ID, and each long name, of the embedded commands in turn.
