@@ -135,16 +135,16 @@ pub struct Options {
     #[arg(help_heading = LIMITS)]
     wal_limit: Option<u64>,
     /// Number of recorded operations that one caller may have; overrides the application's value [default: 100000]
-    #[arg(long, value_name = "COUNT", env = "MICROCLUSTERD_OPERATION_RECORDS", help_heading = LIMITS)]
-    operation_records: Option<u64>,
+    #[arg(long, value_name = "COUNT", env = "MICROCLUSTERD_OPERATION_RECORD_COUNT", help_heading = LIMITS)]
+    operation_record_count: Option<u64>,
     /// Total size of one caller's recorded operations; overrides the application's value [default: 64MiB]
-    #[arg(long, value_name = "SIZE", env = "MICROCLUSTERD_OPERATION_BYTES", value_parser = size::parse)]
+    #[arg(long, value_name = "SIZE", env = "MICROCLUSTERD_OPERATION_RECORD_BYTES", value_parser = size::parse)]
     #[arg(help_heading = LIMITS)]
-    operation_bytes: Option<u64>,
+    operation_record_bytes: Option<u64>,
     /// How long new operations stay recorded; overrides the application's value [default: 24h]
-    #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_OPERATION_RETENTION", value_parser = positive)]
+    #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_OPERATION_RECORD_RETENTION", value_parser = positive)]
     #[arg(help_heading = LIMITS)]
-    operation_retention: Option<Duration>,
+    operation_record_retention: Option<Duration>,
     /// Maximum time until an application route starts its response [default: no limit]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_REQUEST_TIMEOUT", value_parser = parse_duration)]
     #[arg(help_heading = LIMITS)]
@@ -237,16 +237,16 @@ impl Options {
             switch::warn_of_unknown();
             let (levels, lines) = (log.levels.clone(), log.lines.clone());
             let runtime = CountedRuntime::start(workers).context("cannot start the asynchronous runtime")?;
-            let Options { operation_records, operation_bytes, operation_retention, .. } = self;
+            let Options { operation_record_count, operation_record_bytes, operation_record_retention, .. } = self;
             let builder = self.builder(state_dir)?.log_levels(move |change| levels(change));
             let builder = builder.measure(move |_, metrics| {
                 measure_log(&lines, &metrics);
                 std::future::ready(Ok(()))
             });
             // After the application's values, so that an operator can help a caller that is at its limit.
-            let builder = operation_records.into_iter().fold(describe(builder), Builder::operation_records_max);
-            let builder = operation_bytes.into_iter().fold(builder, Builder::operation_bytes_max);
-            let builder = operation_retention.into_iter().fold(builder, Builder::operation_retention);
+            let builder = operation_record_count.into_iter().fold(describe(builder), Builder::operation_records_max);
+            let builder = operation_record_bytes.into_iter().fold(builder, Builder::operation_bytes_max);
+            let builder = operation_record_retention.into_iter().fold(builder, Builder::operation_retention);
             let ended = runtime.runtime.block_on(with_log(log.file.clone(), builder.run()));
             runtime.shut_down();
             ended

@@ -48,7 +48,7 @@ def upgrade(stack: contextlib.ExitStack, root: Path, binaries: Path, released: P
     assert [certificates(member) for member in members] == before
     print(f"converted key {converts_key}: the upgrade has changed no certificate")
 
-    first.microctl("certificates", "ca", "--mode", "full", "--add-names", "lb.example")
+    first.microctl("certificates", "ca", "--ca-mode", "full", "--add-names", "lb.example")
     assert first.microctl("certificates", "trust", "--ca") in before[0][1]
     check_full_mode(root, members, released)
 

@@ -114,8 +114,15 @@ async fn mistakes_that_cause_no_error_are_logged() {
 #[tokio::test]
 async fn a_write_outside_once_and_an_ignored_key_are_logged_once() {
     // The flag overrides the application's limit of one record.
-    let flags =
-        ["--misdeclared", "--operation-records", "9", "--operation-bytes", "1MiB", "--operation-retention", "1h"];
+    let flags = [
+        "--misdeclared",
+        "--operation-record-count",
+        "9",
+        "--operation-record-bytes",
+        "1MiB",
+        "--operation-record-retention",
+        "1h",
+    ];
     let cluster = TestCluster::of(vec![product("c1", &flags), product("c2", &flags)]).await;
     for (daemon, kind) in cluster.members.iter().zip(["after", "instead"]) {
         let send_twice = async |path: &str| {

@@ -15,7 +15,7 @@ Examples:
   microctl certificates ca --add-names lb.example,10.0.0.100 --dry-run
   microctl certificates ca --add-names lb.example
   microctl certificates ca --remove-names lb.example
-  microctl certificates ca enable --mode full --machine-names on")]
+  microctl certificates ca enable --ca-mode full --machine-names on")]
 pub struct Arguments {
     /// Omit it to keep the CA as enabled or disabled as it is
     #[arg(value_name = "CHANGE")]
@@ -31,8 +31,8 @@ pub struct Arguments {
     machine_names: Option<bool>,
     /// Where members present a certificate from the CA: `partial` at the names that the cluster certificate lacks,
     /// `full` at all names, so that the CA's certificate alone verifies every member
-    #[arg(long, value_parser = PossibleValuesParser::new(["partial", "full"]).map(|it| mode(&it)))]
-    mode: Option<CaMode>,
+    #[arg(long, value_name = "MODE", value_parser = PossibleValuesParser::new(["partial", "full"]).map(|it| mode(&it)))]
+    ca_mode: Option<CaMode>,
     /// Only show which clients the change would affect
     #[arg(long)]
     dry_run: bool,
@@ -51,7 +51,7 @@ fn mode(name: &str) -> CaMode {
 impl Arguments {
     pub(super) async fn run(self, client: &Client) -> anyhow::Result<()> {
         let mut update = CaUpdate::default().add_names(self.add_names).remove_names(self.remove_names);
-        (update.mode, update.has_machine_names) = (self.mode, self.machine_names);
+        (update.mode, update.has_machine_names) = (self.ca_mode, self.machine_names);
         let is_only_switch = update == CaUpdate::default() && !self.dry_run;
         update.is_enabled = self.switch.map(|switch| switch == Switch::Enable);
         let current = cluster_trust(client).await?;
@@ -91,7 +91,7 @@ pub(super) async fn print_trust(client: &Client, is_ca_alone: bool) -> anyhow::R
     if !is_full(&trust) {
         note(
             "Warning: this certificate alone does not verify all members. For that, give all present clients \
-             trust.pem, and run: microctl certificates ca enable --mode full",
+             trust.pem, and run: microctl certificates ca enable --ca-mode full",
         );
     }
     print(certificate)
@@ -103,7 +103,7 @@ pub(in crate::cli) async fn check_bootstrap(client: &Client) -> anyhow::Result<(
     if trust.ca_mode != CaMode::Full {
         bail!(
             "the new cluster is running, but this daemon has ignored --built-in-ca, which needs version 0.1.17; \
-             upgrade it, and run `microctl certificates ca enable --mode full --machine-names on`"
+             upgrade it, and run `microctl certificates ca enable --ca-mode full --machine-names on`"
         );
     }
     if !trust.is_ca_active {

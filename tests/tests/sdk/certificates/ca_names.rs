@@ -73,7 +73,7 @@ async fn a_change_without_its_effect_is_rejected_whole() {
     let many: Vec<_> = (0..=100).map(|number| format!("n{number}.example")).collect();
     for (arguments, reason) in [
         ("--add-names a.example", "is disabled"),
-        ("--mode full", "is disabled"),
+        ("--ca-mode full", "is disabled"),
         ("enable --add-names a.example,member.microcluster", "reserved"),
         ("enable --add-names *.member.microcluster", "reserved"),
         ("enable --add-names 0.0.0.0", "--machine-names"),

@@ -56,11 +56,11 @@ async fn an_existing_cluster_changes_its_mode_under_the_same_ca() {
     let member = add(&mut cluster, address).await;
     let (trust, certificate) = (file(member, "trust.pem"), file(member, "cluster.crt"));
     let ca = microctl(member, "certificates trust --ca").await;
-    assert!(ca.stderr.contains("--mode full"), "{ca:?}");
-    let changed = microctl(member, "certificates ca enable --mode full").await;
+    assert!(ca.stderr.contains("--ca-mode full"), "{ca:?}");
+    let changed = microctl(member, "certificates ca enable --ca-mode full").await;
     assert!(changed.stderr.contains(&address.ip().to_string()), "{changed:?}");
     assert!(verifies(address, &ca.done()).await && verifies(address, &trust).await);
-    microctl(member, "certificates ca --mode partial").await.done();
+    microctl(member, "certificates ca --ca-mode partial").await.done();
     assert!(verifies(address, &certificate).await && file(member, "trust.pem") == trust);
 }
 
@@ -71,7 +71,7 @@ async fn a_restore_with_users_keeps_the_backups_settings_unless_the_operator_ask
     let (member, backup) = (add(&mut cluster, first).await, dir.path().join("backup.tar.gz").display().to_string());
     let ca = microctl(member, "certificates trust --ca").await.done();
     assert!(verifies(first, &ca).await);
-    microctl(member, "certificates ca --mode partial --add-names lb.example").await.done();
+    microctl(member, "certificates ca --ca-mode partial --add-names lb.example").await.done();
     microctl(member, &format!("backup {backup}")).await.done();
     for (address, flags, mode, has_same_ca) in [
         (second, " --keep users --beside", CaMode::Partial, true),
