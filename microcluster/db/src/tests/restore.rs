@@ -138,7 +138,8 @@ async fn a_member_stores_a_file_only_if_it_matches_either_kind_of_checksum() {
             content[2 << 20] ^= 1;
             std::fs::write(source.path(), &content).unwrap();
             let sent = send_file(&db.inner.consensus.peers, 2, &address, &start, &source.path()).await;
-            let stored = std::fs::read(file_path(&cluster.db(2).state_dir(), file)).ok();
+            let stored =
+                std::fs::read(file_path(cluster.db(2).internal().restore_file().path().parent().unwrap(), file)).ok();
             match expected {
                 Some(reason) => assert!(sent.unwrap_err().to_string().contains(reason) && stored.is_none()),
                 None => assert!(sent.is_ok() && stored.as_ref() == Some(&content), "{sent:?}"),
