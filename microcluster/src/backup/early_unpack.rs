@@ -15,12 +15,10 @@ use rustix::fs::{AtFlags, CWD, Mode, OFlags};
 
 use super::checksummed_archive::{ArchiveError, unzipped};
 use super::disk_space::Bounded;
-use super::restore::RestoreError;
 use super::restore_source::{SourceError, SourceFormat, unpack, unpack_backup};
 use crate::bulk_io::BulkWriter;
 use crate::state_dir::{MODE_SECRET, StateDir};
 use crate::tar_gz::BUFFER_BYTES;
-use crate::tasks::blocking;
 
 /// The input of a restore.
 pub(crate) enum Source {
@@ -31,39 +29,37 @@ pub(crate) enum Source {
 }
 
 impl Source {
-    /// Unpacks a backup. Any other file has no checksum to verify, and remains a stream.
-    pub async fn unpack_early(stream: Box<dyn Read + Send + Sync>, dir: &StateDir) -> Result<Source, RestoreError> {
-        let (database, state) = (dir.database(), dir.path().to_owned());
-        // The former may be a mount point.
-        blocking("restore file", move || unpack_in(stream, if database.is_dir() { &database } else { &state })).await?
+    /// Unpacks a backup. Any other file has no checksum to verify, and remains a stream. Blocks.
+    pub(super) fn unpack_early(stream: Box<dyn Read + Send + Sync>, dir: &StateDir) -> Result<Source, SourceError> {
+        // The database's directory may be a mount point.
+        let database = dir.database();
+        unpack_in(stream, if database.is_dir() { &database } else { dir.path() })
     }
 
     /// Writes the source as an SQLite file. Returns the description of a backup. Blocks.
-    pub(super) fn write_to(self, path: &Path) -> Result<Option<BackupDescription>, RestoreError> {
+    pub(super) fn write_to(self, path: &Path) -> Result<Option<BackupDescription>, SourceError> {
         match self {
-            Source::Stream(stream) => Ok(unpack(stream, path)?),
+            Source::Stream(stream) => unpack(stream, path),
             Source::Unpacked(file, description) => {
-                give_name(file, path).map(|()| Some(*description)).map_err(RestoreError::Storage)
+                give_name(file, path).map_err(ArchiveError::Write)?;
+                Ok(Some(*description))
             }
         }
     }
 }
 
-fn unpack_in(mut stream: Box<dyn Read + Send + Sync>, dir: &Path) -> Result<Source, RestoreError> {
+fn unpack_in(mut stream: Box<dyn Read + Send + Sync>, dir: &Path) -> Result<Source, SourceError> {
     let mut start = Vec::new();
-    stream.by_ref().take(BUFFER_BYTES as u64).read_to_end(&mut start).map_err(SourceError::from)?;
+    stream.by_ref().take(BUFFER_BYTES as u64).read_to_end(&mut start)?;
     let is_backup = matches!(SourceFormat::of(start.as_slice()), Ok(SourceFormat::Backup(_)));
     let stream = Box::new(Cursor::new(start).chain(stream));
     if !is_backup {
         return Ok(Source::Stream(stream));
     }
-    let file = create_unnamed(dir).map_err(RestoreError::Storage)?;
-    let mut writer = Bounded::new(BulkWriter::new(file.try_clone().map_err(RestoreError::Storage)?), Some(dir.into()));
-    match unpack_backup(unzipped(stream), &mut writer, dir) {
-        Ok(description) => Ok(Source::Unpacked(file, Box::new(description))),
-        Err(SourceError::Archive(ArchiveError::Write(error))) => Err(RestoreError::Storage(error)),
-        Err(error) => Err(error.into()),
-    }
+    let file = create_unnamed(dir).map_err(ArchiveError::Write)?;
+    let mut writer = Bounded::new(BulkWriter::new(file.try_clone().map_err(ArchiveError::Write)?), Some(dir.into()));
+    let description = unpack_backup(unzipped(stream), &mut writer, dir)?;
+    Ok(Source::Unpacked(file, Box::new(description)))
 }
 
 fn create_unnamed(dir: &Path) -> io::Result<File> {

@@ -12,13 +12,16 @@ use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OpenFlags, ffi};
 use tokio::sync::oneshot;
 
+use super::checksummed_archive::ArchiveError;
 use super::early_unpack::Source;
 use super::file_version::FileVersion;
 use super::import_watch::{note_import, watch_imported_file};
 use super::restore::{RestoreError, Takeover, Versioning, restore, restore_file};
+use super::restore_source::SourceError;
 use crate::cluster::Node;
 use crate::state::{InitialRestore, State};
 use crate::supervisor::Task;
+use crate::tasks::blocking;
 
 /// The file that a new cluster starts with.
 #[derive(Clone, Debug)]
@@ -73,7 +76,12 @@ impl PendingRestore {
     /// Fails if the upload is a corrupt backup.
     pub async fn receive(state: &State, upload: InitialRestore) -> Result<PendingRestore, RestoreError> {
         let InitialRestore { source, options, report } = upload;
-        Ok(PendingRestore { source: Source::unpack_early(source, state.dir()).await?, options, report })
+        let dir = state.dir().clone();
+        match blocking("restore file", move || Source::unpack_early(source, &dir)).await? {
+            Ok(source) => Ok(PendingRestore { source, options, report }),
+            Err(SourceError::Archive(ArchiveError::Write(error))) => Err(RestoreError::Storage(error)),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Restores the upload, and waits for its missing migrations.
