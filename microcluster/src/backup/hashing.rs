@@ -17,7 +17,7 @@ const BUFFERS: usize = 4;
 pub(crate) enum HashOn {
     /// For work that nobody waits for, which should leave the other cores to requests.
     Caller,
-    /// A second thread, if the process has a second core. Without SHA instructions, this saves a third of the time.
+    /// A second thread, if the process has a second core. It helps most on a CPU without SHA instructions.
     Helper,
 }
 

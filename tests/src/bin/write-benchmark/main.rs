@@ -252,7 +252,7 @@ async fn wait_for<T>(what: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> T 
         if let Some(found) = poll().await {
             return found;
         }
-        assert!(started.elapsed() < STEP_TIMEOUT, "waited in vain for {what}");
+        assert!(started.elapsed() < STEP_TIMEOUT, "timed out waiting for {what}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
