@@ -12,12 +12,24 @@ use super::site::{Member, Site};
 
 /// The daemon takes its free disk space from this file.
 const FREE_BYTES: &str = "database/free-bytes";
+/// Enough for log entries, but not for the writes of clients or for a rebuild.
+const FREE_MIB_FOR_LOG: u64 = 40;
 
 impl Site {
     pub async fn inject(&mut self, fault: Fault) {
         let at = self.any();
         self.inject_at(at, fault);
         if self.members[at].disk_fault.is_some() && self.has_quorum() {
+            self.check_gate_after_disk_fault(at).await;
+        }
+    }
+
+    /// A small database is rebuilt within moments of its divergence. A nearly full disk makes that state last, as a
+    /// large database would.
+    pub async fn delay_rebuild(&mut self, at: usize) {
+        self.note("delayed rebuild", self.name(at));
+        self.fill_disk(at, FREE_MIB_FOR_LOG);
+        if self.has_quorum() {
             self.check_gate_after_disk_fault(at).await;
         }
     }
@@ -69,12 +81,8 @@ impl Site {
             Fault::Blackout => self.cut_power(0..self.members.len()),
             Fault::FullDisk => {
                 // Too little for the writes of clients, for log entries, or for anything.
-                let free_mib = *[40u64, 8, 0].choose(&mut self.random).unwrap();
-                // A rebuild may have moved the directory away.
-                drop(fs::write(member.daemon.dir().join(FREE_BYTES), (free_mib << 20).to_string()));
-                member.machine.set(Setting::DiskFull, (free_mib == 0).into());
-                member.disk_fault = Some(fault);
-                self.note("full disk", (name, free_mib));
+                let free_mib = *[FREE_MIB_FOR_LOG, 8, 0].choose(&mut self.random).unwrap();
+                self.fill_disk(at, free_mib);
             }
             Fault::ReadOnlyDisk => {
                 let plan = machine::Plan {
@@ -88,6 +96,15 @@ impl Site {
                 self.note("read-only disk", name);
             }
         }
+    }
+
+    fn fill_disk(&mut self, at: usize, free_mib: u64) {
+        let member = &mut self.members[at];
+        // A rebuild may have moved the directory away.
+        drop(fs::write(member.daemon.dir().join(FREE_BYTES), (free_mib << 20).to_string()));
+        member.machine.set(Setting::DiskFull, (free_mib == 0).into());
+        member.disk_fault = Some(Fault::FullDisk);
+        self.note("full disk", (self.name(at), free_mib));
     }
 
     fn cut_power(&mut self, machines: std::ops::Range<usize>) {

@@ -86,10 +86,13 @@ impl Site {
     async fn is_unfit(&self, at: usize) -> bool {
         let member = &self.members[at];
         let client = member.daemon.client().timeout(PATIENCE_WITH_FAULTS);
+        if member.may_diverge() && client.probe().await.is_ok_and(|it| it.divergence.reason.is_some()) {
+            return true;
+        }
         let (series, minimum) = match member.disk_fault {
             Some(Fault::ReadOnlyDisk) => ("microcluster_storage_errors ", 1.0),
             Some(_) => ("microcluster_disk_full ", 2.0),
-            None => return member.may_diverge() && client.probe().await.is_ok_and(|it| it.divergence.reason.is_some()),
+            None => return false,
         };
         let metrics = client.metrics().await.unwrap_or_default();
         metrics

@@ -34,6 +34,9 @@ impl Site {
                 continue;
             }
             self.install(at, &next).await;
+            if self.members[at].may_diverge() && self.impaired_members() == 0 && self.random.random_bool(0.5) {
+                self.delay_rebuild(at).await;
+            }
             match self.wait_at_gate(at).await {
                 Gate::Open => self.load.try_each_function(&self.target(at)).await,
                 Gate::Closed if self.random.random_bool(0.5) => return self.note("rollout stopped by the gate", ()),
