@@ -19,9 +19,9 @@ use std::path::Path;
 
 use microcluster_client::{Name, Timestamp};
 
+#[cfg(feature = "oidc")]
 use crate::http_client::Web;
 use crate::metrics::{Metrics, number};
-#[cfg(feature = "oidc")]
 use crate::supervisor::Task;
 use crate::tasks::join_all;
 use issuers_file::IssuerSettings;
