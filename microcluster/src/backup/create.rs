@@ -1,6 +1,7 @@
 //! Makes a backup on one member, while the cluster keeps serving.
 
 use std::io::{self, BufWriter, Write};
+use std::time::Instant;
 
 use bytes::Bytes;
 use futures_util::{Stream, stream};
@@ -28,6 +29,8 @@ const CHUNK_BYTES: usize = 64 << 10;
 #[derive(Debug)]
 pub(crate) struct CreatedBackup {
     pub description: BackupDescription,
+    /// The log entries per second that this member applied while it made the copy.
+    pub entry_rate: f64,
     copy: DatabaseCopy,
     step: Step,
 }
@@ -63,6 +66,7 @@ pub(crate) async fn take(state: &State, node: &Node, is_local: bool) -> Result<C
         None if !is_local => ClusterIdentity::establish(node).await.ok(),
         identity => identity,
     };
+    let started = Instant::now();
     let (copy, (rows, level)) = match node.system_db.internal().copy(|db| Ok((members::all(db)?, level(db)?))).await {
         Ok(copied) => copied,
         Err(error) => {
@@ -77,6 +81,8 @@ pub(crate) async fn take(state: &State, node: &Node, is_local: bool) -> Result<C
             return Err(CreateError::Copy { cause, is_disk_full });
         }
     };
+    let entries = node.system_db.status().applied_index.saturating_sub(copy.log.1);
+    let entry_rate = entries as f64 / started.elapsed().as_secs_f64();
     let cluster = node.cluster_certificate.current().fingerprint();
     let mut description = BackupDescription::new(FORMAT, node.now(), node.name.clone(), cluster);
     description.version = state.version().to_owned();
@@ -84,7 +90,8 @@ pub(crate) async fn take(state: &State, node: &Node, is_local: bool) -> Result<C
     description.owner = identity.map(|identity| identity.to_string());
     (description.log_term, description.log_index) = copy.log;
     describe_state(&mut description, rows, &level, copy.bytes);
-    Ok(CreatedBackup { description, copy, step: node.system_db.internal().steps().start("writing a backup", 0) })
+    let step = node.system_db.internal().steps().start("writing a backup", 0);
+    Ok(CreatedBackup { description, entry_rate, copy, step })
 }
 
 /// Puts the members, the level and the size of a database into the description of its backup.

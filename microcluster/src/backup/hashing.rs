@@ -11,6 +11,8 @@ use crate::tar_gz::BUFFER_BYTES;
 
 /// The number of buffers that circulate between the two threads, which bounds the memory.
 const BUFFERS: usize = 4;
+/// From this many log entries per second, a member counts as busy. Heartbeats alone stay well below it.
+const BUSY_ENTRY_RATE: f64 = 10.0;
 
 /// The thread that hashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,13 +23,28 @@ pub(crate) enum HashOn {
     Helper,
 }
 
+impl HashOn {
+    /// For a backup that a client waits for, on a member that applies this many log entries per second.
+    pub fn beside_writes(entry_rate: f64) -> HashOn {
+        HashOn::with_cores(cores(), entry_rate)
+    }
+
+    /// On two cores, a backup with two threads would raise the latency of writes, which matters more than its duration.
+    fn with_cores(cores: usize, entry_rate: f64) -> HashOn {
+        if cores > 2 || entry_rate < BUSY_ENTRY_RATE { HashOn::Helper } else { HashOn::Caller }
+    }
+}
+
+fn cores() -> usize {
+    thread::available_parallelism().map_or(1, usize::from)
+}
+
 /// Lets `consume` read from `source`, and returns its result with the digest of what it has read.
 pub(super) fn hashed<T>(on: HashOn, source: &mut dyn Read, consume: impl FnOnce(&mut dyn Read) -> T) -> (T, Digest) {
     let mut context = Context::new(&SHA256);
     let mut update = |bytes: &[u8]| context.update(bytes);
-    let has_second_core = || thread::available_parallelism().is_ok_and(|cores| cores.get() > 1);
     let result = match on {
-        HashOn::Helper if has_second_core() => overlapped(source, &mut update, consume),
+        HashOn::Helper if cores() > 1 => overlapped(source, &mut update, consume),
         HashOn::Helper | HashOn::Caller => Err(consume),
     };
     let result = result.unwrap_or_else(|consume| consume(&mut Tee { source, copy: update }));
@@ -129,6 +146,12 @@ mod tests {
                 assert_eq!(found.as_ref(), digest(&SHA256, &copy).as_ref(), "{size} bytes on {on:?}");
             }
         }
+    }
+
+    #[test]
+    fn a_backup_leaves_a_core_to_steady_writes() {
+        let chosen = [(2, 2.0), (2, 200.0), (3, 200.0)].map(|(cores, rate)| HashOn::with_cores(cores, rate));
+        assert_eq!(chosen, [HashOn::Helper, HashOn::Caller, HashOn::Helper]);
     }
 
     #[test]

@@ -36,7 +36,8 @@ pub async fn backup_take(
     let time = taken.description.made_at.to_string().replace(':', "");
     let name = format!("attachment; filename=\"{}.{time}.tar.gz\"", taken.description.made_by);
     let made_at = taken.description.made_at.to_string();
-    let (chunks, written) = taken.chunks(HashOn::Helper);
+    let hash_on = HashOn::beside_writes(taken.entry_rate);
+    let (chunks, written) = taken.chunks(hash_on);
     context.tasks.spawn("backup", async move {
         match written.await {
             Ok(()) => {
