@@ -10,16 +10,16 @@ use crate::wire::response::ApiResponse;
 /// A check and why it failed, if it did.
 type Outcome = (String, Option<String>);
 
-/// Responds to a check, or all that belong to the path. `/livez` tells that the daemon runs, the others that this
-/// member can take requests.
+/// Responds to `/ENDPOINT` with all of its checks, or to `/ENDPOINT/NAME` with one. `/livez` says whether the daemon
+/// needs a restart, and the other two whether this member can serve requests.
 pub(crate) async fn health(state: &State, caller: &Caller, path: &str, parameters: &Parameters) -> ApiResponse {
     let path = path.trim_matches('/');
     let (endpoint, name) = path.split_once('/').unwrap_or((path, ""));
     let mut outcomes = vec![("ping".to_owned(), None)];
-    if endpoint != "livez" {
+    if endpoint == "livez" {
+        outcomes.push(("raft".to_owned(), state.check_liveness().await.err().map(|error| error.message().to_owned())));
+    } else {
         outcomes.extend(path_listing::checks(state).await);
-    } else if let Err(error) = state.check_liveness().await {
-        outcomes.push(("raft".to_owned(), Some(error.message().to_owned())));
     }
     // Reasons can name members and paths, so they are not for all clients.
     if !matches!(caller, Caller::Socket | Caller::Member(_) | Caller::User(_)) {

@@ -25,6 +25,7 @@ pub(crate) async fn all(state: &State, kinds: &Catalog, application_paths: &[Str
         "/healthz",
         "/livez",
         "/livez/ping",
+        "/livez/raft",
         "/metrics",
         "/openapi/v2",
         "/openapi/v3",

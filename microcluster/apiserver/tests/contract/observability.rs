@@ -36,6 +36,7 @@ async fn each_check_has_a_path() {
         ("/readyz?verbose", 200),
         ("/readyz/quorum", 200),
         ("/healthz/member", 200),
+        ("/livez/raft", 200),
         ("/livez/quorum", 404),
         ("/readyz/none", 404),
     ] {
