@@ -30,7 +30,15 @@ pub(super) struct Comparison {
 impl Shipping {
     /// Polls the members that can become the leader, and records how they differ from this one.
     pub(super) async fn compare_members(&self, node: &Node) -> Comparison {
-        let rows = node.system_db.read(Consistency::Local, members::all).await.unwrap_or_default();
+        let rows = match node.system_db.read(Consistency::Local, members::all).await {
+            Ok(rows) => rows,
+            Err(error) => {
+                tracing::warn!(error = %Chain(&error), "cannot compare the backup settings of the members");
+                // Another member may keep more backups, so retention deletes none until a comparison succeeds.
+                self.known.send_modify(|known| known.is_retention_disputed = true);
+                return Comparison { has_one_key: false, is_settled: false };
+            }
+        };
         let others = || rows.iter().filter(|row| row.id != node.id && row.role.is_full() && !row.marks.never_votes);
         let report_of = async |row: &MemberRow| {
             let report = node.peers.client(row.identity.address).timeout(POLL_TIMEOUT).daemon_report().await.ok()?;
