@@ -489,7 +489,7 @@ fn hook_status(error: &HookError) -> StatusCode {
     match error {
         HookError::Failed { error, .. } => error.status(),
         HookError::Panicked { .. } | HookError::TooLong { .. } => StatusCode::INTERNAL_SERVER_ERROR,
-        HookError::NoTurn { .. } | HookError::Stopped { .. } => StatusCode::SERVICE_UNAVAILABLE,
+        HookError::Busy { .. } | HookError::Stopped { .. } => StatusCode::SERVICE_UNAVAILABLE,
         HookError::Unavailable { .. } => StatusCode::CONFLICT,
         HookError::Unknown { .. } => StatusCode::NOT_FOUND,
         HookError::Elsewhere { code, .. } => {

@@ -305,6 +305,17 @@ impl Route {
         self.users != Users::None && matches!(self.access, Access::Member | Access::Joiner)
     }
 
+    /// Whether a member's access needs no confirmation against the member table. Members change the cluster and
+    /// diagnose each other through these routes, also while their tables differ.
+    pub(super) fn is_between_members(&self) -> bool {
+        self.is_core() && !self.is_for_users() || self.confirmation == Confirmation::WithDataOfUsers
+    }
+
+    /// Whether a revocation can stop a request that has no user.
+    pub(super) fn is_revocable_without_user(&self, is_on_socket: bool) -> bool {
+        !self.is_core() || self.is_for_users() && !is_on_socket
+    }
+
     /// Sets the OpenAPI tag of the route's operation.
     pub fn tag(self, tag: &str) -> Route {
         self.describe(|operation| tag.clone_into(&mut operation.tag))

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use microcluster_client::{BackupStatus, EventKind, Timestamp};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use super::HashOn;
 use super::atomic_file::NewFile;
@@ -25,7 +26,7 @@ use crate::error::Chain;
 use crate::metrics::{Metrics, number};
 use crate::state::State;
 use crate::state_files;
-use crate::supervisor::{Attempt, Period, Periodic, Schedule, Task};
+use crate::supervisor::{Attempt, FirstRun, Period, Periodic, Schedule, Task};
 
 /// The longest time between two scans of the directory.
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
@@ -39,7 +40,7 @@ const RECORD: &str = state_files::LAST_BACKUP;
 /// The state of this member's scheduled backups.
 #[derive(Debug)]
 pub(crate) struct Backups {
-    turn: ScheduleLock,
+    lock: ScheduleLock,
     thread: DirectoryThread,
     begun: Instant,
     last: Mutex<LastTry>,
@@ -84,7 +85,7 @@ enum MakeError {
 impl Default for Backups {
     fn default() -> Backups {
         Backups {
-            turn: ScheduleLock::default(),
+            lock: ScheduleLock::default(),
             thread: DirectoryThread::default(),
             begun: Instant::now(),
             last: Mutex::default(),
@@ -107,7 +108,7 @@ impl Backups {
 
     /// A backup without progress does not keep the other members from making theirs.
     pub fn phase(&self) -> BackupPhase {
-        if self.thread.stall().is_some() { BackupPhase::Idle } else { self.turn.phase() }
+        if self.thread.stall().is_some() { BackupPhase::Idle } else { self.lock.phase() }
     }
 
     /// Waits briefly for a backup that the member's stop has cancelled.
@@ -143,7 +144,6 @@ pub(crate) async fn run_backup_schedule(state: State, node: Arc<Node>, task: Arc
     node.upgrades.wait_until_usable().await;
     tokio::select! {
         () = make_all(&state, &node, &task) => {}
-        () = release_space(&node) => {}
         () = ship(&state, &node) => {}
     }
 }
@@ -191,30 +191,55 @@ impl Periodic for ScheduledBackups<'_> {
 }
 
 /// Removes the tables that a restore has replaced as soon as writes need their disk space.
-async fn release_space(node: &Node) {
-    let (mut space, mut shortage) = (node.system_db.internal().space(), node.system_db.internal().shortage());
-    let needs_space = |shortage: &Option<Shortage>| shortage.as_ref().is_some_and(|it| it.need == Need::DiskSpace);
-    loop {
-        // The senders live as long as the database.
+pub(crate) async fn release_replaced_tables(node: Arc<Node>, task: Arc<Task>) {
+    let (space, shortage) = (node.system_db.internal().space(), node.system_db.internal().shortage());
+    node.upgrades.wait_until_usable().await;
+    task.repeat(ReplacedTables { node: &node, space, shortage }).await;
+}
+
+struct ReplacedTables<'a> {
+    node: &'a Node,
+    space: watch::Receiver<DiskSpace>,
+    shortage: watch::Receiver<Option<Shortage>>,
+}
+
+impl Periodic for ReplacedTables<'_> {
+    const SCHEDULE: Schedule = Schedule {
+        first_run: FirstRun::WhenDue,
+        pause: RETRY_PAUSE_MAX,
+        // The disk may have enough space again before the next trigger, and only a success ends the warning.
+        retries_early: true,
+        ..Schedule::HOUSEKEEPING
+    };
+
+    fn period(&self) -> Period {
+        Period::Never
+    }
+
+    async fn triggered(&mut self) -> bool {
+        let needs_space = |shortage: &Option<Shortage>| shortage.as_ref().is_some_and(|it| it.need == Need::DiskSpace);
         tokio::select! {
-            true = async { space.wait_for(|space| *space < DiskSpace::Enough).await.is_ok() } => {}
-            true = async { shortage.wait_for(needs_space).await.is_ok() } => {}
-            else => return std::future::pending().await,
+            is_open = async { self.space.wait_for(|space| *space < DiskSpace::Enough).await.is_ok() } => is_open,
+            is_open = async { self.shortage.wait_for(needs_space).await.is_ok() } => is_open,
         }
-        forget_replaced(node);
-        tokio::time::sleep(RETRY_PAUSE_MAX).await;
+    }
+
+    async fn run(&mut self) -> Attempt {
+        forget_replaced(self.node).into()
     }
 }
 
 /// Removes the tables that a restore has replaced, and returns whether there were any.
-fn forget_replaced(node: &Node) -> bool {
-    let forgotten = node.system_db.internal().forget_replaced();
-    match &forgotten {
-        Ok(true) => tracing::warn!("disk space is low: deleted the tables that the last restore replaced"),
-        Ok(false) => {}
-        Err(e) => tracing::warn!(error = %e, "cannot delete the tables that the last restore replaced"),
-    }
-    forgotten.unwrap_or(false)
+fn forget_replaced(node: &Node) -> io::Result<bool> {
+    node.system_db
+        .internal()
+        .forget_replaced()
+        .inspect(|&were_any| {
+            if were_any {
+                tracing::warn!("disk space is low: deleted the tables that the last restore replaced");
+            }
+        })
+        .inspect_err(|e| tracing::warn!(error = %e, "cannot delete the tables that the last restore replaced"))
 }
 
 /// Makes a backup if one is due, and returns how long to wait.
@@ -240,7 +265,7 @@ async fn make_due(state: &State, node: &Node, schedule: &BackupSchedule, backups
         return left.min(PAUSE_MAX);
     }
     let made = {
-        let _turn = backups.turn.take(node).await;
+        let _guard = backups.lock.take(node).await;
         make(state, node, files, schedule.kept).await
     };
     match made {
@@ -302,7 +327,9 @@ async fn make(
         ensure_space(&folder, &database, bytes, kept, now)
     };
     let beside = match thread.run("making space in", &dir, has_space.clone()).await? {
-        Err(MakeError::Space(_)) if forget_replaced(node) => thread.run("making space in", &dir, has_space).await??,
+        Err(MakeError::Space(_)) if matches!(forget_replaced(node), Ok(true)) => {
+            thread.run("making space in", &dir, has_space).await??
+        }
         beside => beside?,
     };
     let taken = take(state, node, false).await.map_err(|error| match error {

@@ -42,7 +42,7 @@ enum Next {
     GiveWay,
 }
 
-/// It is this member's turn until this is dropped.
+/// This member holds the lock until this is dropped.
 pub(super) struct BackupLockGuard<'a>(&'a ScheduleLock);
 
 impl ScheduleLock {

@@ -121,7 +121,7 @@ impl Builder {
     /// line) or the reason for a failure.
     pub fn cpu_profiler(mut self, sample: impl Fn(Duration) -> Result<String, String> + Send + Sync + 'static) -> Self {
         self.application.optional.cpu_profiler =
-            Some(Arc::new(CpuProfiler { sample: Box::new(sample), turn: Arc::default() }));
+            Some(Arc::new(CpuProfiler { sample: Box::new(sample), lock: Arc::default() }));
         self
     }
 

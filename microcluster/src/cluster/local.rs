@@ -50,7 +50,7 @@ pub(crate) struct LocalMember {
 }
 
 impl LocalMember {
-    /// Stops here in a test that has a breakpoint after this step.
+    /// A breakpoint for tests, which can pause or kill the daemon after this step. It does nothing otherwise.
     pub(crate) fn reached(&self, step: &str) {
         test_breakpoints::reached(step, self.dir.path());
     }

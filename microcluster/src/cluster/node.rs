@@ -19,8 +19,8 @@ use crate::cluster::procedures::join::admission::Joins;
 use crate::cluster::procedures::join::tokens::JoinTokens;
 use crate::cluster::procedures::member_config::CurrentConfig;
 use crate::cluster::procedures::membership::{Announcer, MembershipChanges};
+use crate::cluster::procedures::rebuild::permits::RebuildPermits;
 use crate::cluster::procedures::rebuild::source_check::SourceCheck;
-use crate::cluster::procedures::rebuild::turns::RebuildTurns;
 use crate::cluster::procedures::settings::SettingsStore;
 use crate::cluster::procedures::upgrade::{UpgradeParts, Upgrades};
 use crate::cluster::procedures::users::Users;
@@ -41,7 +41,7 @@ pub(crate) struct Node {
     pub liveness: Arc<Liveness>,
     pub health_probe: HealthProbe,
     pub source_check: Arc<SourceCheck>,
-    pub rebuild_turns: RebuildTurns,
+    pub rebuild_permits: RebuildPermits,
     pub hooks: Arc<HookCalls>,
     pub known_members: KnownMembers,
     pub events: Arc<Events>,
@@ -112,7 +112,7 @@ impl Node {
             Joins::new(local.clone(), membership.clone(), trust_refresher.clone(), certificates.clone(), hooks.clone());
         let source_check = Arc::new(SourceCheck::new(local.clone(), upgrades.clone()));
         Node {
-            rebuild_turns: RebuildTurns::new(local.clone(), source_check.clone()),
+            rebuild_permits: RebuildPermits::new(local.clone(), source_check.clone()),
             source_check,
             health_probe: HealthProbe::new(local.clone(), parts.app_db.clone(), upgrades.clone()),
             graceful_stop: GracefulStop::new(membership.clone(), upgrades.clone()),

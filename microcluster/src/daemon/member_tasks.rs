@@ -7,13 +7,13 @@ use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc};
 
 use super::dns_refresh::follow_host;
-use super::rebuild::rebuild_in_turn;
+use super::rebuild::rebuild_when_permitted;
 use super::second_cluster_guard::WatchingResolver;
 use super::servers::reconcile_servers;
 use super::upgrade_hook::watch_versions;
 use super::{CoreShared, TaskMessage};
 use crate::api::{Api, ListenerKind, close_records, expire_records};
-use crate::backup::run_backup_schedule;
+use crate::backup::{release_replaced_tables, run_backup_schedule};
 use crate::changes::{Feeds, Histories};
 use crate::cluster::rebuild::divergence_check::{detect_divergence, follow_comparisons};
 use crate::cluster::{
@@ -242,6 +242,7 @@ impl CoreShared {
         supervisor.spawn(tasks, "newer members", &context, |it, _| watch_versions(it.hooks, it.state, it.node));
         // Backups start only now, because a bootstrap that is rolled back must not have claimed an S3 prefix.
         supervisor.spawn(tasks, "backups", &context, |it, task| run_backup_schedule(it.state, it.node, task));
+        supervisor.spawn(tasks, "replaced tables", node, release_replaced_tables);
         supervisor.spawn(tasks, "declarations", &context, |it, task| async move {
             let restores = it.state.components().restores.clone();
             if let Err(error) = restores.check_declarations(it.node).await {
@@ -254,7 +255,8 @@ impl CoreShared {
             it.node.system_db.internal().review_sql(has_migrations, &task).await;
         });
         supervisor.spawn(tasks, "comparison results", &node.local, follow_comparisons);
-        supervisor.spawn(tasks, "rebuild turn", &context, |it, _| rebuild_in_turn(it.state, it.node, it.control));
+        supervisor
+            .spawn(tasks, "rebuild turn", &context, |it, _| rebuild_when_permitted(it.state, it.node, it.control));
         supervisor.spawn(tasks, "index mismatches", &node.source_check, |check, task| check.compare_mismatches(task));
         supervisor.spawn(tasks, "DNS name", &context, |it, task| follow_host(it.state, it.node, task));
         supervisor.spawn(tasks, "removal detection", &context, |it, _| async move {

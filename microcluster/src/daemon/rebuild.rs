@@ -6,7 +6,7 @@
 //! it has a join record it is a joiner.
 
 mod limit;
-mod turn;
+mod permit;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,8 +16,8 @@ use http::Method;
 use microcluster_client::{Address, Backoff, Empty, Error, Fingerprint, Name};
 use serde::de::DeserializeOwned;
 
-pub(super) use self::turn::rebuild_in_turn;
-use self::turn::{space_for_rebuild, turn_request};
+pub(super) use self::permit::rebuild_when_permitted;
+use self::permit::{permit_request, space_for_rebuild};
 use super::hedged_calls::HedgedCalls;
 use super::{Core, CoreShared};
 use crate::cluster::join::{JoinRecord, SentDeclarations};
@@ -209,9 +209,9 @@ impl CorruptMember {
     }
 
     /// Whether a leader with a sound database lets this member be rebuilt now. Asks each member once.
-    pub async fn has_turn(&self, state: &State) -> bool {
+    pub async fn has_permit(&self, state: &State) -> bool {
         let Ok(free_bytes) = space_for_rebuild(state).await else { return false };
-        let request = RebuildRequest { free_bytes: Some(free_bytes), ..turn_request(self.id) };
+        let request = RebuildRequest { free_bytes: Some(free_bytes), ..permit_request(self.id) };
         for address in &self.others {
             match self.ask_one(*address, request.clone()).await.1 {
                 Ok(Empty {}) => return true,

@@ -354,7 +354,7 @@ impl CoreShared {
             }
             has_waited = true;
         };
-        if !member.has_turn(&self.state).await {
+        if !member.has_permit(&self.state).await {
             return Err(InitError::Open(db::OpenError::State { dir, message }));
         }
         // Write a marker, because the page may be readable at the next start, when this id is no longer valid.

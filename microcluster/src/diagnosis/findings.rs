@@ -61,7 +61,7 @@ fn of_cluster(survey: &Survey, now: Timestamp) -> Vec<Problem> {
     problems.extend(joiners.flat_map(|(_, record)| shortages::failed_snapshots(record)));
     let divergences = survey.reports().flat_map(|report| &report.divergences);
     let diverged: BTreeSet<_> = divergences.filter_map(|event| event.member.clone()).collect();
-    problems.extend(diverged.into_iter().map(|member| Problem::Diverged { member }));
+    problems.extend(diverged.into_iter().map(|member| Problem::LogDiverged { member }));
     for member in members {
         let name = &member.member.name;
         // The list keeps a stall until the leader's next heartbeat, for example after a full disk was cleared.

@@ -33,7 +33,7 @@ pub(super) fn of_writes(survey: &Survey, is_upgrading: bool) -> Vec<Problem> {
         // The member list is newer than the report, so it may have another joiner.
         let joining = || (member.role == Role::Pending).then(|| "joining".to_owned());
         match survey.report.operations.get(&member.name).cloned().or_else(joining) {
-            Some(operation) => changing.push(Problem::MembershipChange { member: member.name.to_string(), operation }),
+            Some(procedure) => changing.push(Problem::MembershipChange { member: member.name.to_string(), procedure }),
             None => failed.entry(reason).or_default().push(&member.name),
         }
     }

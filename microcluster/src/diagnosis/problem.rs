@@ -1,6 +1,10 @@
 //! The problems that `status` reports, each declared once. `declaration.rs` explains the properties, and
 //! `doc/troubleshooting.md` every message.
 //!
+//! `explained_by` names the faults that replace a problem. Whether a kind is detected at all is decided where it is
+//! created, in `findings.rs`, `member.rs` and `probes.rs`. `microctl status` also prints warnings that are
+//! plain text and not problems, such as about the members' different settings (`cli/status.rs`).
+//!
 //! `next_step` is empty where the message itself has the remedy or the reason to remove, or nothing can be done.
 
 use super::declaration::{Declaration, Explanation, Outage, Rank, Severity, Topic, Writes, declare_problems};
@@ -115,7 +119,7 @@ declare_problems! {
         message: ("The members differ in {name}: {values}."),
         next_step: ("Restart them with the same value."),
     }
-    Diverged { member: String } => {
+    LogDiverged { member: String } => {
         label: "diverged", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster, explained_by: [],
         message: ("Acknowledged writes may be lost: members were rolled back to an older copy."),
         next_step: ("The lost writes are in database.damaged on {member}."),
@@ -171,10 +175,10 @@ declare_problems! {
         message: ("{member} serves no requests until it has received the database."),
         next_step: ("Wait for the transfer to finish."),
     }
-    MembershipChange { member: String, operation: String } => {
+    MembershipChange { member: String, procedure: String } => {
         label: "membership_change", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster,
         explained_by: [],
-        message: ("{member} accepts no writes while it is {operation}."),
+        message: ("{member} accepts no writes while it is {procedure}."),
         next_step: ("If this lasts, check its log."),
     }
     LargeWal { member: String, what: String } => {
@@ -487,7 +491,7 @@ mod tests {
             Problem::Link { from: text(), to: text() },
             Problem::UnresponsiveHere { member: text() },
             Problem::Setting { name: text(), values: text() },
-            Problem::Diverged { member: text() },
+            Problem::LogDiverged { member: text() },
             Problem::WrongRows { member: text(), reason: text(), obstacle: text() },
             Problem::ReplicasDiffer { members: text() },
             Problem::Renewal { member: text(), reason: text() },
@@ -496,7 +500,7 @@ mod tests {
             Problem::Shortage { member: text(), reason: text() },
             Problem::Snapshot { member: text(), reason: text() },
             Problem::Joining { member: text() },
-            Problem::MembershipChange { member: text(), operation: text() },
+            Problem::MembershipChange { member: text(), procedure: text() },
             Problem::LargeWal { member: text(), what: text() },
             Problem::NoneServes,
             Problem::SlowWrite { what: text(), id: text() },

@@ -57,7 +57,7 @@ impl HookThread {
 }
 
 fn spawn_thread(runtime: Handle) -> io::Result<mpsc::Sender<BoxFuture<'static, ()>>> {
-    // The channel holds at most one job, because each has the turn.
+    // The channel holds at most one job, because each holds the runner's lock.
     let (sender, jobs) = mpsc::channel::<BoxFuture<'static, ()>>();
     let thread = std::thread::Builder::new().name("hooks".to_owned()).stack_size(STACK_BYTES);
     thread.spawn(move || jobs.into_iter().for_each(|job| runtime.block_on(job)))?;

@@ -22,7 +22,7 @@ impl Runner {
     /// Runs this member's own `post_remove` if it is due. It must succeed before a bootstrap or a join, whose work it
     /// could otherwise undo.
     pub async fn finish_own_removal(&self, state: &State) -> Result<(), InitError> {
-        let _turn = self.own_removal_turn().lock().await;
+        let _guard = self.own_removal_lock().lock().await;
         let dir = state.dir().clone();
         let Some(force) = blocking("pending post_remove", move || dir.pending_post_remove()).await?? else {
             return Ok(());

@@ -71,7 +71,7 @@ impl Runner {
         join: JoinId,
     ) -> Result<(), HookError> {
         match self.deliver(state, node, join, matches!(hook, Hook::OnNewMember(_))).await {
-            Err(DeliveryError::Hook(e)) if !matches!(e, HookError::NoTurn { .. }) => return Err(e),
+            Err(DeliveryError::Hook(e)) if !matches!(e, HookError::Busy { .. }) => return Err(e),
             Err(e) => tracing::warn!(hook = hook.name(), error = %Chain(&e), "a hook is postponed"),
             Ok(()) => {}
         }
@@ -115,7 +115,7 @@ impl Runner {
         announces: bool,
     ) -> Result<(), DeliveryError> {
         let (known, deadline) = (&node.known_members, Instant::now() + self.timeout());
-        let _turn = timeout_at(deadline, known.turn.lock()).await.map_err(|_| DeliveryError::Busy)?;
+        let _guard = timeout_at(deadline, known.updates.lock()).await.map_err(|_| DeliveryError::Busy)?;
         let Some(mut record) = known.record() else { return Ok(()) };
         let rows = timeout_at(deadline, node.system_db.read(Consistency::Linearizable, read_members)).await;
         let (rows, abandoned) =

@@ -34,7 +34,7 @@ struct HookQueue {
     hooks: ApplicationHooks,
     timeout: Duration,
     /// Held by a hook until it returns or is dropped, which is after its timeout if it blocks.
-    turn: Arc<tokio::sync::Mutex<()>>,
+    lock: Arc<tokio::sync::Mutex<()>>,
     /// The hook that started last.
     latest: Mutex<Option<Arc<Stopwatch>>>,
     thread: HookThread,
@@ -47,7 +47,7 @@ impl Runner {
         Runner(Arc::new(HookQueue {
             hooks,
             timeout,
-            turn: Arc::default(),
+            lock: Arc::default(),
             latest: Mutex::default(),
             own_removal: tokio::sync::Mutex::default(),
             thread: HookThread::default(),
@@ -90,7 +90,7 @@ impl Runner {
         self.0.run(state, Some(node), event, deadline.saturating_duration_since(Instant::now()), self.0.timeout).await
     }
 
-    pub(super) fn own_removal_turn(&self) -> &tokio::sync::Mutex<()> {
+    pub(super) fn own_removal_lock(&self) -> &tokio::sync::Mutex<()> {
         &self.0.own_removal
     }
 
@@ -124,10 +124,10 @@ impl HookQueue {
             Event::OnStop => CancellationToken::new(),
             _ => state.stopping().child_token(),
         };
-        let turn = cancelled.run_until_cancelled(tokio::time::timeout(patience, self.turn.clone().lock_owned())).await;
-        let turn = turn.filter(|_| !cancelled.is_cancelled()).ok_or(HookError::Stopped { hook })?.map_err(|_| {
+        let guard = cancelled.run_until_cancelled(tokio::time::timeout(patience, self.lock.clone().lock_owned())).await;
+        let guard = guard.filter(|_| !cancelled.is_cancelled()).ok_or(HookError::Stopped { hook })?.map_err(|_| {
             let running = self.latest.lock().as_ref().map_or("another hook", |latest| latest.hook);
-            HookError::NoTurn { hook, running, waited: patience }
+            HookError::Busy { hook, running, waited: patience }
         })?;
         if self.hooks.is_empty() {
             return Ok(());
@@ -144,7 +144,7 @@ impl HookQueue {
         let mut abandoned = RevokeOnDrop(Some(writes.clone()));
         let hooks = self.call(state, event, writes);
         let mut call = stopwatch.clone().measure(Box::pin(async move {
-            let _held = (turn, warning);
+            let _held = (guard, warning);
             hooks.await
         }));
         if !stopwatch.is_inline {
@@ -389,6 +389,6 @@ mod tests {
         let (runner, _) = runner(HookBehaviour::Hangs);
         let short = runner.run_within(&state, None, Event::OnStop, Duration::from_millis(50));
         let (_, waited) = tokio::join!(runner.run(&state, None, Event::OnStart), short);
-        assert!(matches!(waited, Err(HookError::NoTurn { running: "on_start", .. })), "{waited:?}");
+        assert!(matches!(waited, Err(HookError::Busy { running: "on_start", .. })), "{waited:?}");
     }
 }

@@ -12,5 +12,5 @@ type Sample = dyn Fn(Duration) -> Result<String, String> + Send + Sync;
 pub(crate) struct CpuProfiler {
     pub sample: Box<Sample>,
     /// Locked while a profile is running.
-    pub turn: Arc<Mutex<()>>,
+    pub lock: Arc<Mutex<()>>,
 }

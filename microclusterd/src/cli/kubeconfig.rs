@@ -25,7 +25,7 @@ const TOKEN_TIME: Duration = Duration::from_secs(30 * 24 * 3600);
 /// How many valid credentials the cluster allows a user.
 const CREDENTIALS_MAX: usize = 32;
 
-/// The hosts that the server's certificate is not valid for, by remedy.
+/// The hosts that the API server's certificate does not name, grouped by the advice that the warning gives for them.
 type UnverifiableHosts = BTreeMap<&'static str, BTreeSet<String>>;
 
 /// The `kubeconfig` command, for applications with a Kubernetes API server.
@@ -63,13 +63,14 @@ impl Arguments {
         let (mut servers, mut unverifiable) = (Vec::new(), UnverifiableHosts::new());
         for member in client.cluster_members().await? {
             if member.name.as_str() == status.name {
-                let cluster = cluster(&client, member.address, self.server.clone(), has_ca, &mut unverifiable).await?;
+                let cluster =
+                    cluster_entry(&client, member.address, self.server.clone(), has_ca, &mut unverifiable).await?;
                 servers.insert(0, (member.name, cluster));
                 continue;
             }
             let other = client.on_member(member.name.clone()).timeout(MEMBER_TIMEOUT);
             // Members that do not respond get no context.
-            let cluster = cluster(&other, member.address, None, has_ca, &mut unverifiable).await;
+            let cluster = cluster_entry(&other, member.address, None, has_ca, &mut unverifiable).await;
             servers.extend(cluster.map(|cluster| (member.name, cluster)));
         }
         for (remedy, hosts) in unverifiable {
@@ -81,7 +82,7 @@ impl Arguments {
         let (user, credential) = match &self.issuer {
             Some(name) => {
                 let issuer = chosen_issuer(&client, name.as_ref()).await?;
-                (issuer.name.clone(), plug_in(&issuer))
+                (issuer.name.clone(), oidc_credential(&issuer))
             }
             None => (self.user.clone(), json!({"token": new_token(&client, &self.user).await?.expose()})),
         };
@@ -103,7 +104,8 @@ async fn new_token(client: &Client, name: &Name) -> anyhow::Result<Secret> {
     Ok(client.add_user(&request).await?)
 }
 
-/// Frees a place for a new token. Certificates and tokens with another lifetime are not from this command, and stay.
+/// Revokes the oldest token that this command has issued, so that a user at the limit can get a new one. The command
+/// recognises its own tokens by their lifetime.
 async fn revoke_oldest_token(client: &Client, user: &UserRecord) -> anyhow::Result<()> {
     let is_ours = |credential: &&CredentialRecord| {
         credential.kind == CredentialKind::Token
@@ -122,8 +124,8 @@ async fn revoke_oldest_token(client: &Client, user: &UserRecord) -> anyhow::Resu
     Ok(())
 }
 
-/// Has kubectl get its token from kubelogin.
-fn plug_in(issuer: &Issuer) -> Value {
+/// A credential that makes kubectl run its plugin `oidc-login` (kubelogin) for a token.
+fn oidc_credential(issuer: &Issuer) -> Value {
     let (url, client) = (format!("--oidc-issuer-url={}", issuer.url), format!("--oidc-client-id={}", issuer.client_id));
     let scopes = issuer.scopes.iter().map(|scope| format!("--oidc-extra-scope={scope}"));
     let arguments = ["oidc-login".to_owned(), "get-token".to_owned(), url, client];
@@ -146,8 +148,9 @@ fn without_scheme(server: &str) -> Result<String, &'static str> {
     }
 }
 
-/// How clients reach and verify the API server of a member. `server` overrides its address.
-async fn cluster(
+/// An entry of the kubeconfig's `clusters`: how clients reach and verify the API server of one member.
+/// `server` overrides its address.
+async fn cluster_entry(
     client: &Client,
     member: Address,
     server: Option<String>,
@@ -176,10 +179,10 @@ async fn cluster(
     Ok(cluster)
 }
 
-/// Where clients reach a server that `listens` on the machine of a member with this cluster address.
+/// The address at which clients reach a server that `listens` on the machine whose cluster address is `member`.
 pub(super) fn reachable_address(listens: Address, member: Address) -> std::net::SocketAddr {
     let listens = listens.socket_addr();
-    // Every address of the machine: the other members reach it at this one.
+    // Clients cannot connect to a wildcard such as 0.0.0.0, so use the IP at which the other members reach the machine.
     let ip = if listens.ip().is_unspecified() { member.socket_addr().ip() } else { listens.ip() };
     std::net::SocketAddr::new(ip, listens.port())
 }

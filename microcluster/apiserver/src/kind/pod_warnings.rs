@@ -7,7 +7,8 @@ use serde_json::Value;
 use crate::wire::field_error::ERRORS_MAX;
 use crate::wire::object::{items, text};
 
-/// The warnings for an object of a built-in kind.
+/// The warnings for an object of a built-in kind, such as `pods` or `deployments.apps`. A kind without a pod template
+/// has none, because a missing field reads as null. The API server returns them in `Warning` headers.
 pub(crate) fn pod_warnings(resource: &str, object: &Value) -> Vec<String> {
     let path = match resource {
         "pods" => "spec",
@@ -24,7 +25,7 @@ pub(crate) fn pod_warnings(resource: &str, object: &Value) -> Vec<String> {
     for list in ["initContainers", "containers"] {
         for (index, container) in items(&spec[list]).iter().enumerate() {
             for (at, name) in repeated_names(&container["env"]) {
-                // A variable can build on its previous value.
+                // A repetition such as `PATH=$(PATH):/opt` extends the earlier value on purpose.
                 if !text(&container["env"][at], "/value").contains(&format!("$({name})")) {
                     let warning =
                         format!("hides previous definition of {name:?}, which may be dropped when using apply");

@@ -359,13 +359,13 @@ impl Internal<Database> {
         let index = verification.index;
         let corrupt = verification.members.iter().filter(|(_, _, verdict)| matches!(verdict, Verdict::Damaged(_)));
         let is_minority = corrupt.count() * 2 <= verification.members.len();
-        let takes_turns = self.has_version(Level::INTEGRITY_CHECKS);
+        let uses_permits = self.has_version(Level::INTEGRITY_CHECKS);
         let mut calls = Vec::new();
         for (id, peer, verdict) in &verification.members {
             let is_wrong = verification.internal().wrong().any(|(wrong, ..)| wrong == id);
             calls.push(async move {
                 let reason = match verdict {
-                    Verdict::Damaged(reason) if takes_turns => {
+                    Verdict::Damaged(reason) if uses_permits => {
                         return self.report_corruption(*id, peer, reason.clone()).await;
                     }
                     // Up to 0.1.13, a corrupt member does not ask to be rebuilt.
@@ -383,7 +383,7 @@ impl Internal<Database> {
         join_all(calls).await;
     }
 
-    /// Tells a member that its replica is corrupt. It then asks the leader for its turn to be rebuilt.
+    /// Tells a member that its replica is corrupt. It then asks the leader for a permit to be rebuilt.
     pub async fn report_corruption(&self, id: NodeId, peer: &Peer, reason: String) {
         if id == self.inner.service.node_id {
             return self.inner.shared.corruption.report_comparison(reason);

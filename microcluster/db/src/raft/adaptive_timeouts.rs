@@ -57,7 +57,7 @@ impl Timeouts {
     }
 
     /// The delay between the elections of one voter and the next, after the leader's process has exited.
-    pub fn election_turn(&self) -> Duration {
+    pub fn election_slot(&self) -> Duration {
         self.timings.heartbeat * 3 / 2 + self.round_trip() * 2
     }
 

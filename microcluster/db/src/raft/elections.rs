@@ -135,7 +135,7 @@ impl Elections {
         }
     }
 
-    /// Starts an election in this member's turn after the connection of the leader of `vote` has ended, unless a leader
+    /// Starts an election in this member's slot after the connection of the leader of `vote` has ended, unless a leader
     /// sends a message before.
     pub async fn succeed(&self, vote: Vote) {
         let leader = Some(vote.leader_id.node_id);
@@ -146,14 +146,14 @@ impl Elections {
         };
         let position = position(&voters, leader, &self.leadership.preferred.lock(), self.node_id);
         let Some((position, last)) = position.zip(self.leadership.contact.last()).filter(|_| follows) else { return };
-        let first_turn = last + self.timeouts.leader_lease() + self.margin;
+        let first_slot = last + self.timeouts.leader_lease() + self.margin;
         // Connectivity does not count here: a member that has just restarted looks poorly connected for a second.
-        let turn = first_turn + self.timeouts.election_turn() * position + self.delay_if(self.avoids_leadership());
+        let slot = first_slot + self.timeouts.election_slot() * position + self.delay_if(self.avoids_leadership());
         tokio::select! {
             biased;
             // Another member is a candidate.
             _ = metrics.wait_until(|now| now.vote != vote) => return,
-            () = sleep_until(turn) => {}
+            () = sleep_until(slot) => {}
         }
         if self.leadership.contact.last() == Some(last) {
             tracing::info!(?leader, "the leader's connection closed and its lease has expired");

@@ -10,10 +10,10 @@
 mod connection;
 mod file_error;
 mod go_daemon;
-mod index_repair;
 mod integrity;
 mod kept_cluster_tables;
 mod prepare;
+mod reindex;
 mod sql_file;
 #[cfg(test)]
 mod tests;

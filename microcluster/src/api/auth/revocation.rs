@@ -26,7 +26,7 @@ use crate::api::connection_user::Acceptance;
 use crate::api::context::RequestContext;
 use crate::api::rare_headers;
 use crate::api::request_scope::{GuardedWork, RequestScope};
-use crate::api::route::{Access, Confirmation, OnDisconnect, Route};
+use crate::api::route::{Access, OnDisconnect, Route};
 use crate::api::streams::websocket_close::End;
 use crate::cluster::Credential;
 use crate::db::{AsInternal, Authorization, Denial, Requirement, Revocable, RevocableWrites};
@@ -170,9 +170,7 @@ impl Revocation {
                 }
                 _ => {}
             }
-            let is_internal =
-                route.is_core() && !route.is_for_users() || route.confirmation == Confirmation::WithDataOfUsers;
-            if is_member && !is_internal {
+            if is_member && !route.is_between_members() {
                 requirements.push(Requirement { is_initial, ..node.users.members.of(certificate) });
                 requirements.extend(sender.map(|sender| node.users.members.of(sender)));
             }

@@ -67,9 +67,9 @@ pub async fn profile_run(state: State, flags: Flags) -> Result<Response> {
     let missing = "this daemon has no CPU profiler; build it with the feature `profiler` of microclusterd";
     let profiler = state.components().optional.cpu_profiler.clone().ok_or_else(|| Error::not_found(missing))?;
     let busy = |_| Error::conflict("another CPU profile is running; retry when it has finished");
-    let turn = profiler.turn.clone().try_lock_owned().map_err(busy)?;
+    let guard = profiler.lock.clone().try_lock_owned().map_err(busy)?;
     let stacks = blocking("CPU profile", move || {
-        let _turn = turn;
+        let _guard = guard;
         (profiler.sample)(Duration::from_secs(seconds))
     });
     let stacks = stacks.await.map_err(|lost| Error::internal(lost.to_string()))?;

@@ -123,7 +123,7 @@ pub(super) async fn status(state: &State, node: &Node) -> Result<DaemonReport> {
         validities.iter().filter_map(|it| Some((it.expiry.name.clone(), it.limited_by.clone()?))).collect();
     report.certificates_valid_from =
         validities.into_iter().map(|validity| (validity.expiry.name, validity.valid_from)).collect();
-    report.divergences = node.events.divergences().await?;
+    report.divergences = node.events.log_divergences().await?;
     report.is_recovered = node.peers.recovery().is_some_and(|recovery| recovery != Default::default());
     report.sqlite = Some(rusqlite::version().to_owned());
     report.upgrade = node.upgrades.check_serving().err().map(UpgradeStatus::from);

@@ -21,14 +21,14 @@ pub async fn member_readmit(state: State, PathName(name): PathName, request: Req
     };
     let Body(request) = Body::<RebuildRequest>::from_request(request, &state).await?;
     if request.returns_turn {
-        node.rebuild_turns.take_back(request.member_id).await;
+        node.rebuild_permits.take_back(request.member_id).await;
         return Ok(EMPTY.into_response());
     }
     if request.asks_for_turn {
-        node.rebuild_turns.grant(&request).await?;
+        node.rebuild_permits.grant(&request).await?;
         return Ok(EMPTY.into_response());
     }
     // The readmission cannot be undone, and this leader may share the member's fault.
-    node.rebuild_turns.check_source(request.free_bytes).await?;
+    node.rebuild_permits.check_source(request.free_bytes).await?;
     Ok(ApiResponse(node.joins.readmit(name, request).await?).into_response())
 }

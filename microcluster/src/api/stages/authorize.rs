@@ -73,7 +73,7 @@ pub(super) async fn authorize(
     }
     Ok(Authorized {
         revocation,
-        is_revocable: !route.is_core() || context.user.is_some() || (route.is_for_users() && !is_on_socket(context)),
+        is_revocable: context.user.is_some() || route.is_revocable_without_user(is_on_socket(context)),
         cancels_on_disconnect: route.on_disconnect == OnDisconnect::Cancel
             && CancelOnDisconnect::is_requested(request.headers()),
         is_mutating,

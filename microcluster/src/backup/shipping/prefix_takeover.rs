@@ -36,7 +36,7 @@ pub(super) enum Fit {
     /// The run cannot be continued: there is none, the log is compacted, or the key has changed.
     Unknown,
     /// The run has entries that this log never had.
-    Diverged,
+    LogDiverged,
 }
 
 impl Shipping {
@@ -140,7 +140,7 @@ impl Shipping {
     async fn fit(&self, node: &Node, run: Run, full: &Full, last: Option<Part>) -> Result<Fit, ShipError> {
         let applied = *node.system_db.applied_index_watch().borrow();
         if last.as_ref().map_or(0, |part| part.last).max(full.index) > applied {
-            return Ok(Fit::Diverged);
+            return Ok(Fit::LogDiverged);
         }
         // The digest of a segment depends on the key.
         let has_same_key = self.bucket.has_same_key(&full.object).await?;
@@ -149,7 +149,7 @@ impl Shipping {
             return Ok(Fit::Unknown);
         };
         if Part::digest_of(&entry.last_digest, self.bucket.key_id()) != last.digest {
-            return Ok(Fit::Diverged);
+            return Ok(Fit::LogDiverged);
         }
         Ok(match node.system_db.internal().log_chunk(last.last, applied, 0).await? {
             None => Fit::Unknown,
@@ -181,7 +181,7 @@ impl Shipping {
             Some(BucketOwner { incarnation: None, .. }) => first_term(node) == 0 || is_proven,
             Some(owner) => owner.is(identity) && ledger.knows_writer(owner.writer.as_ref()),
         };
-        match is_own_history && survey.fit != Fit::Diverged {
+        match is_own_history && survey.fit != Fit::LogDiverged {
             true => Ok(()),
             false => Err(ShipError::OtherIncarnation { address }),
         }

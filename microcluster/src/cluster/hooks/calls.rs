@@ -54,7 +54,7 @@ pub(crate) enum HookError {
     #[error("the hook {hook} timed out after {limit:?}")]
     TooLong { hook: &'static str, limit: Duration },
     #[error("the hook {hook} did not start, because {running} was still running after {waited:?}")]
-    NoTurn { hook: &'static str, running: &'static str, waited: Duration },
+    Busy { hook: &'static str, running: &'static str, waited: Duration },
     #[error("the hook {hook} was cancelled because the daemon is stopping")]
     Stopped { hook: &'static str },
     #[error("the hook {hook} cannot run while the member {reason}")]
@@ -170,7 +170,7 @@ impl HookCalls {
 
     /// Runs `post_remove` on all remaining members at the same time.
     pub async fn post_remove(&self, Departed { force, join }: Departed) -> Result<(), HookError> {
-        let _turn = self.departures.lock().await;
+        let _guard = self.departures.lock().await;
         let hook = Hook::PostRemove(RemovalHook { force });
         let rows = self.system_db.read(Consistency::Local, members::all).await.map_err(|e| {
             tracing::warn!(error = %e, "cannot list the members for post_remove");

@@ -74,7 +74,7 @@ pub(crate) enum DueHook {
 pub(crate) struct KnownMembers {
     local: Arc<LocalMember>,
     /// Held while the record is compared and changed, which includes the hook in between.
-    pub turn: tokio::sync::Mutex<()>,
+    pub updates: tokio::sync::Mutex<()>,
     record: Mutex<Option<KnownMembersFile>>,
     /// Why the last attempt for a member failed.
     pub failures: Mutex<BTreeMap<Name, String>>,
@@ -165,7 +165,7 @@ impl KnownMembers {
     pub fn new(local: Arc<LocalMember>) -> KnownMembers {
         KnownMembers {
             local,
-            turn: tokio::sync::Mutex::default(),
+            updates: tokio::sync::Mutex::default(),
             record: Mutex::default(),
             failures: Mutex::default(),
         }
@@ -182,7 +182,7 @@ impl KnownMembers {
         if self.record.lock().is_some() || !self.local.system_db.internal().has_version(Level::JOIN_IDS) {
             return Ok(());
         }
-        let _turn = self.turn.lock().await;
+        let _guard = self.updates.lock().await;
         let (rows, abandoned) = self.local.system_db.read(Consistency::Local, read_members).await?;
         let Some(own) = rows.iter().find(|row| row.id == self.local.id) else { return Ok(()) };
         let file = self.local.dir.known_members();
@@ -204,7 +204,7 @@ impl KnownMembers {
         Ok(())
     }
 
-    /// Replaces the record. The caller holds `turn`.
+    /// Replaces the record. The caller holds `updates`.
     pub async fn store(&self, record: &KnownMembersFile) -> Result<(), RecordError> {
         // A hook can outlast the reset of its member.
         if self.local.system_db.status().state == db::RaftState::Shutdown {

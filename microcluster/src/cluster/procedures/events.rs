@@ -155,7 +155,7 @@ pub(crate) fn replicas_differ(member: Option<&Name>, detail: &str) -> db::Statem
 pub(crate) async fn run_event_log(events: Arc<Events>, task: Arc<Task>) {
     let kept = async {
         events.wait_until_enabled().await?;
-        let written = async { tokio::join!(events.record_leadership(), events.record_divergence(&task)).0 };
+        let written = async { tokio::join!(events.record_leadership(), events.record_log_divergence(&task)).0 };
         tokio::select! {
             ended = events.history.run(&events.system_db) => ended,
             ended = written => ended,

@@ -1,5 +1,9 @@
-//! Membership changes: which members exist, their addresses and their roles. Only the leader makes
-//! these changes.
+//! Membership changes: which members exist, their addresses and their roles. Only the leader makes these changes. The
+//! other members supply what it needs for them, such as their intent to stop.
+//!
+//! A join has two requests. The leader first *admits* the joiner as a learner, and *confirms* it as a member once it
+//! has caught up. The *reconciler* is the leader's background task that completes or undoes interrupted changes, and
+//! moves votes.
 
 mod address_change;
 mod announce;
@@ -52,7 +56,7 @@ impl StopIntent {
     }
 }
 
-/// Adds, moves and removes members and assigns their roles, on the leader.
+/// Adds, moves and removes members and assigns their roles, on the leader. Every member has one, because any may lead.
 pub(crate) struct MembershipChanges {
     local: Arc<LocalMember>,
     /// Its writes wait up to [`QUEUE_TIMEOUT`] for the write lock.
@@ -61,12 +65,14 @@ pub(crate) struct MembershipChanges {
     trust_refresher: Arc<TrustRefresher>,
     settings: Arc<SettingsStore>,
     hooks: Arc<HookCalls>,
-    /// Held during a change. Only the leader makes changes, so a lock in the process is enough.
-    pub turn: tokio::sync::Mutex<()>,
+    /// The *membership lock*, which is held during a change. It orders only the changes of this process. After a
+    /// failover, a former leader may still be in a change, which `roster_as_leader` detects.
+    pub changes: tokio::sync::Mutex<()>,
     /// Joiners that are catching up. The reconciler does not touch them.
     pub confirming: Mutex<HashSet<NodeId>>,
-    /// Joiners that have asked for confirmation since the reconciler last ran. Their timeout restarts.
-    pub waiting: Mutex<HashSet<NodeId>>,
+    /// Joiners that have asked for confirmation since the reconciler last ran. They are alive, so the reconciler
+    /// restarts their `pending_timeout`.
+    pub recently_confirming: Mutex<HashSet<NodeId>>,
     removals: RunningRemovals,
     /// The announced addresses that this leader has checked, and is waiting to record.
     queued_moves: Mutex<HashSet<(NodeId, Address)>>,
@@ -98,9 +104,9 @@ impl MembershipChanges {
             trust_refresher,
             settings,
             hooks,
-            turn: tokio::sync::Mutex::new(()),
+            changes: tokio::sync::Mutex::new(()),
             confirming: Mutex::default(),
-            waiting: Mutex::default(),
+            recently_confirming: Mutex::default(),
             removals: RunningRemovals::default(),
             queued_moves: Mutex::default(),
             vote_offered_at: Mutex::default(),
@@ -136,7 +142,7 @@ impl MembershipChanges {
     }
 
     /// Assigns a role to a joiner that has caught up. The row changes last, so that a retry still finds a joiner's row
-    /// until every step is done.
+    /// until all other work is done.
     pub async fn make_member(&self, row: &MemberRow) -> Result<(), db::Error> {
         self.system_db.linearize().await?;
         let (roster, mut layout) = self.layout().await?;
@@ -144,7 +150,8 @@ impl MembershipChanges {
         let mut voters = layout.voters.clone();
         if !voters.contains(&row.id) && layout.steps().iter().any(|step| step.contains(&row.id)) {
             let steps = self.confirmed_steps(&roster.rows, &mut layout).await;
-            // Take the steps up to the one that gives the joiner a vote. The reconciler takes the rest.
+            // Each step is a set of voters. Take those up to the one that gives the joiner a vote, and leave the rest
+            // to the reconciler.
             let count = steps.iter().position(|step| step.contains(&row.id)).map_or(0, |index| index + 1);
             for step in steps.into_iter().take(count) {
                 self.ensure_voters(step.clone()).await?;
@@ -158,13 +165,14 @@ impl MembershipChanges {
             self.local.reached("voter");
         }
         let (id, from) = (row.id, row.role);
-        // A joiner spends its token itself, after `post_join`. The token of a member that is rebuilt is spent here.
+        // A join token is valid until it is spent. A new member spends its own after `post_join`, so that it can repeat
+        // a join that fails there. A rebuild runs no hooks, so its token is spent here.
         let (token_id, spends_token) = (row.token_id, from == RowRole::Rebuilding);
         let changed = self.system_db.local_transaction(move |tx| {
             if !members::change_role(tx, id, from, role)? {
                 return Err(db::Error::Busy { detail: "the row of the joining member has changed" });
             }
-            // A voter is a member even if its token was revoked.
+            // Revoking the token cancels a join, unless the joiner votes already: the quorum may then depend on it.
             let has_token = tokens::all_in(tx)?.iter().any(|token| Some(token.id) == token_id);
             if !has_token && role != RowRole::Voter && !spends_token {
                 return Err(db::Error::Busy { detail: "the token of the joining member was revoked" });
@@ -180,7 +188,8 @@ impl MembershipChanges {
 
     /// Deletes the row of a joiner and removes it from Raft, unless it votes already; returns whether it did. The
     /// caller holds the membership lock.
-    pub async fn drop_pending(&self, id: NodeId) -> Result<bool, db::Error> {
+    pub async fn drop_joiner(&self, id: NodeId) -> Result<bool, db::Error> {
+        // Only the leader knows the current voters.
         self.roster_as_leader().await?;
         if self.system_db.status().voters.contains(&id) {
             return Ok(false);

@@ -12,17 +12,17 @@ use crate::supervisor::{Attempt, FirstRun, Period, Periodic, RetryPolicy, Schedu
 
 /// How often the size of the database is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// The length of each member's turn. Members take turns so that they do not all copy their databases concurrently.
-const TURN: Duration = Duration::from_secs(600);
+/// The length of each member's time slot. With slots, the members do not all copy their databases concurrently.
+const SLOT: Duration = Duration::from_secs(600);
 /// A vacuum is due when at least this many bytes, and at least a quarter of the database, are unused.
 const UNUSED_BYTES_MIN: u64 = 64 << 20;
-/// The check interval and the threshold on a nearly full disk, where a member also does not wait for its turn.
+/// The check interval and the threshold on a nearly full disk, where a member also does not wait for its slot.
 const URGENT_INTERVAL: Duration = Duration::from_secs(2);
 const URGENT_BYTES_MIN: u64 = 8 << 20;
 /// The name of a vacuum in `status`.
 const VACUUM: &str = "vacuum its database";
 
-/// Vacuums the database when much of the file is unused, and it is this member's turn or its disk is nearly full.
+/// Vacuums the database when much of the file is unused, and it is this member's slot or its disk is nearly full.
 pub(crate) async fn vacuum_when_due(system_db: Database, id: NodeId, task: Arc<Task>) {
     task.repeat(Vacuum { space: system_db.internal().space(), system_db, id, task: &task }).await;
 }
@@ -37,11 +37,11 @@ struct Vacuum<'a> {
 impl Periodic for Vacuum<'_> {
     const SCHEDULE: Schedule = Schedule {
         first_run: FirstRun::WhenDue,
-        // A run logs its own failure. A busy member may fail for a whole turn, so only a second one is a warning.
+        // A run logs its own failure. A busy member may fail for a whole slot, so only a second one is a warning.
         policy: RetryPolicy {
             backoff: Backoff::new(URGENT_INTERVAL, CHECK_INTERVAL),
             warn_after: Duration::MAX,
-            report_after: TURN,
+            report_after: SLOT,
             is_warning: true,
         },
         ..Schedule::HOUSEKEEPING
@@ -66,10 +66,13 @@ impl Periodic for Vacuum<'_> {
         let disk = system_db.internal().disk();
         let nodes: Vec<NodeId> = system_db.status().nodes.into_keys().collect();
         let now = system_db.now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        if !is_urgent && !disk.is_failing(VACUUM) && !is_turn(now, &nodes, self.id) {
+        if !is_urgent && !disk.is_failing(VACUUM) && !is_slot_of(now, &nodes, self.id) {
             return Attempt::Skipped;
         }
-        let Ok(before) = system_db.internal().state_size().await else { return Attempt::Skipped };
+        let before = match system_db.internal().state_size().await {
+            Ok(size) => size,
+            Err(e) => return Attempt::Failed(format!("cannot read the size of the database: {}", Chain(&e))),
+        };
         if !is_worth_it(before, is_urgent) {
             disk.note_success(VACUUM);
             return Attempt::Succeeded;
@@ -92,10 +95,10 @@ fn is_worth_it(size: StateSize, is_urgent: bool) -> bool {
     size.unused >= if is_urgent { URGENT_BYTES_MIN } else { UNUSED_BYTES_MIN } && size.unused >= size.bytes / 4
 }
 
-/// Whether it is the turn of the member `id`. `now` is the time since the Unix epoch.
-fn is_turn(now: Duration, nodes: &[NodeId], id: NodeId) -> bool {
-    let turn = now.as_secs() / TURN.as_secs() % (nodes.len().max(1) as u64);
-    nodes.get(turn as usize).is_none_or(|node| *node == id)
+/// Whether it is the slot of the member `id`. `now` is the time since the Unix epoch.
+fn is_slot_of(now: Duration, nodes: &[NodeId], id: NodeId) -> bool {
+    let slot = now.as_secs() / SLOT.as_secs() % (nodes.len().max(1) as u64);
+    nodes.get(slot as usize).is_none_or(|node| *node == id)
 }
 
 #[cfg(test)]
@@ -103,10 +106,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_take_turns() {
-        let turns = |id| (0..6).filter(|turn| is_turn(TURN * *turn, &[1, 4, 7], id)).collect::<Vec<_>>();
-        assert_eq!([turns(1), turns(4), turns(7)], [vec![0, 3], vec![1, 4], vec![2, 5]]);
-        assert!(is_turn(TURN, &[], 1) && is_turn(TURN, &[1], 1));
+    fn each_member_has_its_own_slots() {
+        let slots = |id| (0..6).filter(|slot| is_slot_of(SLOT * *slot, &[1, 4, 7], id)).collect::<Vec<_>>();
+        assert_eq!([slots(1), slots(4), slots(7)], [vec![0, 3], vec![1, 4], vec![2, 5]]);
+        assert!(is_slot_of(SLOT, &[], 1) && is_slot_of(SLOT, &[1], 1));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 
 use crate::cluster::Node;
 use crate::cluster::rebuild::divergence_check;
-use crate::cluster::rebuild::turns::Obstacle;
+use crate::cluster::rebuild::permits::Obstacle;
 use crate::db::{self, AsInternal};
 use crate::state::State;
 use crate::state_dir::DivergedRebuild;

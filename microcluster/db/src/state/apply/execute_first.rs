@@ -235,7 +235,7 @@ impl Applier {
             ran = self.run_under(work_unit, |applier| {
                 applier.savepoints.begin_transaction();
                 applier.executor.engine_execute("BEGIN IMMEDIATE", [])?;
-                applier.repair_indexes(error)?;
+                applier.reindex(error)?;
                 applier.load_declarations()?;
                 applier.run_request(request, place, true).map(|_| Ran::Last)
             });

@@ -34,7 +34,7 @@ impl Applier {
             Err(error) => error,
         };
         self.reopen()?;
-        self.repair_indexes(&error)?;
+        self.reindex(&error)?;
         match catch_panic(|| self.run_alone(request, place)) {
             Ok(outcome) => Ok(outcome),
             Err(error) if work_unit::is_stopped() => Err(error),
@@ -111,7 +111,7 @@ impl Applier {
 
     /// SQLite accepts an index whose condition changes its value later, for example with a new column. Such an index is
     /// wrong on every member. `REINDEX` also repairs an index that a disk has corrupted.
-    pub(super) fn repair_indexes(&mut self, error: &ApplyError) -> Result<(), ApplyError> {
+    pub(super) fn reindex(&mut self, error: &ApplyError) -> Result<(), ApplyError> {
         if error.is_index_corrupt() {
             tracing::warn!(error = %chain(error), "an index does not match its table; rebuilding all indexes");
             match self.executor.engine_execute("REINDEX", []) {

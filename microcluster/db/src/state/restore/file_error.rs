@@ -28,7 +28,7 @@ pub enum ApplicationFileError {
     #[error("cannot read its database")]
     Sqlite(#[from] rusqlite::Error),
     #[error("cannot repair its indexes")]
-    Repair(#[from] std::io::Error),
+    Reindex(#[from] std::io::Error),
 }
 
 /// The size limit of the rows that a restore takes from the cluster's own tables, because they go through the log.

@@ -7,7 +7,7 @@ use rusqlite::Connection;
 
 use super::connection::{self, RestoredTable, TableKind, outcome};
 use super::file_error::ApplicationFileError;
-use super::index_repair;
+use super::reindex;
 use crate::state::integrity::{Findings, Mismatch};
 
 /// Fails if the file is corrupt, and returns warnings otherwise. For a cluster's file, intact tables are enough: its
@@ -21,7 +21,7 @@ pub(super) fn check(
     if let Some(reason) = findings.suspicion().filter(|_| is_from_cluster) {
         drop(connection);
         warnings.push(format!("{reason}, so the affected indexes were rebuilt"));
-        warnings.extend(index_repair::repair(path)?);
+        warnings.extend(reindex::reindex_file(path)?);
         (connection, findings) = open_and_check(path)?;
         findings.mismatches.retain(|mismatch| !matches!(mismatch, Mismatch::Duplicates(_)));
     }

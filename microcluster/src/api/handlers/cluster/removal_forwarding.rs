@@ -1,5 +1,10 @@
-//! Takes a removal to the leader. Unlike other requests, it names its member by ID, follows the changes of leader that
-//! it causes, and may remove the member that forwards it.
+//! Forwards the removal of a member (`DELETE /core/1.0/cluster/NAME`) to the leader. It differs from other forwarded
+//! requests in three ways:
+//!
+//! - A leader that is being removed first transfers leadership, and responds with 421. The request is then sent again,
+//!   to the new leader.
+//! - Another machine may join under the same name between two attempts, so the request gets the member's ID.
+//! - It may remove the member that forwards it, which then gets no response, and has to ask the others.
 
 use std::time::Duration;
 
@@ -23,12 +28,13 @@ use crate::db::{Attempt, LeaderCall, Status};
 use crate::error::Error;
 use crate::state::State;
 
-/// How often a removal is sent again after a leader has given it back, and the pause before each time.
+/// How often a removal is sent again after a 421 or a 503, and the pause before each time.
 const REMOVAL_RETRIES_MAX: u32 = 30;
 const REMOVAL_PAUSE: Duration = Duration::from_millis(100);
 /// The path prefix that a member's name follows.
 const MEMBER_PATH: &str = "/core/1.0/cluster/";
-/// How long this member tries to catch up before it looks up the ID. Without a quorum it uses its replica.
+/// How long this member waits for the latest entries before it looks up the ID. After that, as without a quorum, it
+/// uses what its replica has.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(900);
 /// How often a member asks whether its own removal has completed, and the pause in between.
 const OWN_REMOVAL_CHECKS: u32 = 5;
@@ -41,8 +47,8 @@ pub(crate) struct MaybeBegun;
 /// A removal on its way to the leader.
 struct ForwardedRemoval<'a> {
     forwarded: Forwarded<'a>,
-    /// How often it may be repeated after a leader has given it back.
-    retries: u32,
+    /// How often it may still be repeated after a 421 or a 503.
+    retries_left: u32,
     /// Since when the leader has been unable to handle it.
     unavailable_since: Option<Instant>,
 }
@@ -67,7 +73,7 @@ pub(crate) async fn follow_leader(node: &Node, mut request: Request) -> Result<O
     to_any_leader(node, request).await
 }
 
-/// Forwards the request to the first leader that responds.
+/// Forwards the request across changes of leader. If it removes this member and gets no response, asks the others.
 async fn to_any_leader(node: &Node, request: Request) -> Result<Outcome, Error> {
     let removes_this = removed_by(request.method(), request.uri()).is_some_and(|name| name == node.name);
     let maybe_begun = request.extensions().get::<MaybeBegun>().is_some();
@@ -82,18 +88,18 @@ async fn to_any_leader(node: &Node, request: Request) -> Result<Outcome, Error> 
 async fn call_any_leader(node: &Node, request: Request) -> Result<Outcome, Error> {
     let deadline = Instant::now() + LEADER_WAIT;
     let Some(status) = leader_forwarding::wait_for_leader(node, deadline).await else {
-        return if is_for_survivor(node, &request) { Ok(Outcome::Here(request)) } else { Err(no_leader()) };
+        return if is_forced_in_pair(node, &request) { Ok(Outcome::Here(request)) } else { Err(no_leader()) };
     };
     if status.is_leader() {
         return Ok(Outcome::Here(request));
     }
-    let is_for_survivor = is_for_survivor(node, &request);
+    let is_forced_in_pair = is_forced_in_pair(node, &request);
     let mut forwarded = Forwarded::new(node, request)?;
-    let local_request = is_for_survivor.then(|| Request::from_parts(forwarded.request.head.clone(), Body::empty()));
+    let local_request = is_forced_in_pair.then(|| Request::from_parts(forwarded.request.head.clone(), Body::empty()));
     // A removal waits for other removals, and each of them can change the leader.
     forwarded.request.timeout = forwarded.request.timeout.saturating_add(QUEUE_TIMEOUT);
     forwarded.retries = REMOVAL_RETRIES_MAX;
-    let removal = ForwardedRemoval { forwarded, retries: REMOVAL_RETRIES_MAX, unavailable_since: None };
+    let removal = ForwardedRemoval { forwarded, retries_left: REMOVAL_RETRIES_MAX, unavailable_since: None };
     let outcome = leader_forwarding::call(node, removal, deadline).await;
     match (outcome, local_request) {
         (Err(error), Some(mut request)) => {
@@ -129,23 +135,23 @@ impl LeaderCall for ForwardedRemoval<'_> {
 }
 
 impl ForwardedRemoval<'_> {
-    /// Repeats a removal that a leader has given back, or cannot handle at the moment.
+    /// Repeats a removal if the member no longer leads (421), or cannot handle it at the moment (503).
     async fn after_response(&mut self, response: Response) -> Tried {
-        let is_given_back = response.status() == StatusCode::MISDIRECTED_REQUEST;
-        let is_early =
+        let is_misdirected = response.status() == StatusCode::MISDIRECTED_REQUEST;
+        let is_unavailable =
             response.status() == StatusCode::SERVICE_UNAVAILABLE && response.headers().contains_key(RETRY_AFTER);
-        let maybe_begun = is_given_back || self.forwarded.request.head.extensions.get::<MaybeBegun>().is_some();
-        self.unavailable_since = is_early.then(|| self.unavailable_since.unwrap_or_else(Instant::now));
+        let maybe_begun = is_misdirected || self.forwarded.request.head.extensions.get::<MaybeBegun>().is_some();
+        self.unavailable_since = is_unavailable.then(|| self.unavailable_since.unwrap_or_else(Instant::now));
         let elapsed = self.unavailable_since.unwrap_or(self.forwarded.begun).elapsed() + REMOVAL_PAUSE * 2;
-        let retries =
-            self.retries > 0 && elapsed < if is_given_back { self.forwarded.request.timeout } else { LEADER_WAIT };
-        if !is_given_back && !is_early || !retries && !maybe_begun {
+        let may_retry = self.retries_left > 0
+            && elapsed < if is_misdirected { self.forwarded.request.timeout } else { LEADER_WAIT };
+        if !is_misdirected && !is_unavailable || !may_retry && !maybe_begun {
             return Attempt::Responded(Ok(Outcome::Responded(response)));
         }
-        if !retries {
+        if !may_retry {
             return Attempt::Responded(Err(unknown()));
         }
-        self.retries -= 1;
+        self.retries_left -= 1;
         tokio::time::sleep(REMOVAL_PAUSE).await;
         match maybe_begun {
             true => Attempt::MaybeDone { error: unknown(), deadline: Instant::now() + LEADER_WAIT },
@@ -175,16 +181,16 @@ async fn with_member_id(node: &Node, mut request: Request) -> Result<Request, Er
     Ok(request)
 }
 
-/// Whether the request forces the removal of the other member of a two-member cluster. If that member leads and is
-/// unresponsive, this member handles the request itself. That is safe, because the leader cannot have completed the
-/// removal alone.
-fn is_for_survivor(node: &Node, request: &Request) -> bool {
+/// Whether the request is a forced removal in a cluster of two. The other member may be the dead leader, so this member
+/// handles the request itself if forwarding fails. `check_partner` then decides whether it may continue alone.
+fn is_forced_in_pair(node: &Node, request: &Request) -> bool {
     removed_by(request.method(), request.uri()).is_some()
         && QueryString::of(request.uri()).flag("force")
         && node.system_db.status().nodes.len() == 2
 }
 
-/// Whether the other members confirm that this one was removed. It cannot follow the leader once it has left Raft.
+/// Whether the other members confirm that this one was removed. It has to ask them, because a removed member no
+/// longer receives the log.
 async fn has_left(node: &Node) -> bool {
     let (trusted, cluster) = (node.trust.current(), node.cluster_certificate.current().fingerprint());
     let others: Vec<_> = trusted.members().filter(|it| it.name != node.name).map(|it| it.address).collect();

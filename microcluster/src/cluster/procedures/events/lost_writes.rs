@@ -19,7 +19,7 @@ const REPORTED_FOR: Duration = Duration::from_secs(24 * 3600);
 
 impl Events {
     /// The recent divergences of all members, from the local replica.
-    pub async fn divergences(&self) -> Result<Vec<ClusterEvent>, db::Error> {
+    pub async fn log_divergences(&self) -> Result<Vec<ClusterEvent>, db::Error> {
         if !self.is_enabled() {
             return Ok(Vec::new());
         }
@@ -29,7 +29,7 @@ impl Events {
     }
 
     /// Records the note of this member's previous database as an event, if there is one. Idempotent.
-    pub(super) async fn record_divergence(&self, task: &Task) {
+    pub(super) async fn record_log_divergence(&self, task: &Task) {
         let path = self.local.dir.corrupt_database().join(LOG_DIVERGENCE_NOTE);
         let note = path.clone();
         let Ok(Ok(Some(detail))) = blocking("divergence note", move || read_file(&note)).await else { return };

@@ -198,7 +198,7 @@ impl Joins {
         }
         let database = |source| AdmitError::Database { name: name.clone(), source };
         // A new row conflicts with no other change, so it need not wait behind joins and removals. Replacing one does.
-        let membership = if replaces { Some(self.membership.turn.lock().await) } else { None };
+        let membership = if replaces { Some(self.membership.changes.lock().await) } else { None };
         let status = self.system_db.status_watch();
         let (local, now, join) = (self.local.versions.clone(), self.local.now(), members::new_join());
         let admitted = self.system_db.local_transaction(move |tx| {
@@ -289,13 +289,13 @@ impl Joins {
         if as_learner {
             return Ok(());
         }
-        let (mut _turn, mut notified) = (None, None);
+        let (mut _queue, mut notified) = (None, None);
         if row.role == RowRole::Pending && !votes() {
             let _place = self.queue_places.try_acquire().map_err(|_| in_progress())?;
-            _turn = Some(self.queue.lock().await);
+            _queue = Some(self.queue.lock().await);
             notified = Some(self.run_new_member_hooks(&row).await?);
         }
-        let _membership = self.membership.turn.lock().await;
+        let _membership = self.membership.changes.lock().await;
         let roster = self.membership.roster_as_leader().await.map_err(database)?;
         // The row may have been deleted or the token revoked meanwhile.
         let Some(row) = self.joining_row(&name, id, &secret).await? else { return Ok(()) };
@@ -335,8 +335,8 @@ impl Joins {
             return Err(database(db::Error::ShuttingDown));
         }
         tracing::warn!(member = %name, error = %hook, "dropping a joining member because a hook failed");
-        let _membership = self.membership.turn.lock().await;
-        if self.membership.drop_pending(joiner.id).await.map_err(database)? {
+        let _membership = self.membership.changes.lock().await;
+        if self.membership.drop_joiner(joiner.id).await.map_err(database)? {
             return Err(ConfirmError::Hook { name, hook });
         }
         Ok(rows)
@@ -351,8 +351,8 @@ impl Joins {
             Err(ConfirmError::Gone { .. }) => return Ok(()),
             Err(e) => return Err(e),
         };
-        let membership = self.membership.turn.lock().await;
-        if self.membership.drop_pending(row.id).await.map_err(database)? {
+        let membership = self.membership.changes.lock().await;
+        if self.membership.drop_joiner(row.id).await.map_err(database)? {
             return Ok(());
         }
         drop(membership);
@@ -362,7 +362,7 @@ impl Joins {
     /// Removes a member that has not spent its token, so its join is not finished.
     async fn withdraw(&self, name: Name, id: NodeId, secret: Secret) -> Result<(), ConfirmError> {
         let database = |source| ConfirmError::Database { name: name.clone(), source };
-        let membership = self.membership.turn.lock().await;
+        let membership = self.membership.changes.lock().await;
         self.membership.roster_as_leader().await.map_err(&database)?;
         let (leader_id, joiner) = (self.local.id, name.clone());
         let marked = self.system_db.local_transaction(move |tx| {
@@ -483,7 +483,7 @@ impl<'a> Confirming<'a> {
 
 impl Drop for Confirming<'_> {
     fn drop(&mut self) {
-        self.membership.waiting.lock().insert(self.id);
+        self.membership.recently_confirming.lock().insert(self.id);
         self.membership.confirming.lock().remove(&self.id);
     }
 }

@@ -141,7 +141,7 @@ impl MembershipChanges {
     /// Changes the address of a member in Raft, then in its row. Idempotent. Raft comes first, because the member then
     /// has contact with its leader, and any leader can do the rest.
     pub(super) async fn move_member(&self, id: NodeId, address: Address) -> Result<(), db::Error> {
-        let _membership = self.turn.lock().await;
+        let _membership = self.changes.lock().await;
         let rows = self.local.member_rows().await?;
         let Some(row) = rows.iter().find(|row| row.id == id) else { return Ok(()) };
         if self.is_recorded(row, address) {

@@ -128,14 +128,14 @@ impl MembershipChanges {
         let now = Instant::now();
         // The timeout of a joiner restarts while it catches up or waits for its turn.
         pending_since.extend(self.confirming.lock().iter().map(|id| (*id, now)));
-        pending_since.extend(self.waiting.lock().drain().map(|id| (id, now)));
+        pending_since.extend(self.recently_confirming.lock().drain().map(|id| (id, now)));
         let overdue = overdue(&rows, pending_since, now, self.pending_timeout);
         let (_, layout) = self.layout().await?;
         if self.actions(&rows, &token_rows, &overdue, &layout).is_empty() {
             return Ok(());
         }
         // Decide again under the lock, with a linearizable read.
-        let _membership = self.turn.lock().await;
+        let _membership = self.changes.lock().await;
         let (rows, token_rows) = self.system_db.read(Consistency::Linearizable, read).await?;
         let (_, mut layout) = self.layout().await?;
         let mut actions = self.actions(&rows, &token_rows, &overdue, &layout);
@@ -212,7 +212,7 @@ impl MembershipChanges {
                 Some(row) => self.make_member(row).await,
                 None => Ok(()),
             },
-            Action::DropPending(id) => self.drop_pending(id).await.map(|_| ()),
+            Action::DropPending(id) => self.drop_joiner(id).await.map(|_| ()),
             Action::DropOrphan(id) => self.leave_raft(id).await,
             Action::RestoreNode(id) => match row(id) {
                 Some(row) => self.system_db.internal().add_node(id, row.peer()).await,

@@ -245,7 +245,7 @@ impl Attempt<'_> {
     /// Makes every check that can reject the removal, and reserves it. Returns `None` if nothing is left to do.
     async fn reserve(&mut self) -> Result<Option<(MemberRow, Reservation)>, RemoveError> {
         let (membership, join, name) = (self.membership, self.join, self.name);
-        let _membership = membership.turn.lock().await;
+        let _membership = membership.changes.lock().await;
         let roster = self.roster().await?;
         let Some((row, reservation)) = roster.find(join).zip(self.request.or(roster.reserved.get(&join).copied()))
         else {
@@ -280,7 +280,7 @@ impl Attempt<'_> {
     /// `was_full` is whether the member had joined when `pre_remove` was due.
     async fn commit(&mut self, was_full: bool, reservation: Reservation) -> Result<Commit, RemoveError> {
         let (membership, join) = (self.membership, self.join);
-        let _membership = membership.turn.lock().await;
+        let _membership = membership.changes.lock().await;
         let roster = self.roster().await?;
         let Some(row) = roster.find(join) else { return Ok(Commit::Done(None)) };
         if row.role != RowRole::Leaving {

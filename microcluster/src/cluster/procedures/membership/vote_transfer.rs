@@ -120,7 +120,7 @@ impl MembershipChanges {
     /// Takes the steps of the placement while a voter is stopping, up to one that would replace this leader.
     pub async fn replace_stopping_voters(&self) -> Result<Votes, db::Error> {
         let busy = || db::Error::Busy { detail: "another membership change is in progress" };
-        let _membership = timeout(self.extended(TRANSFER_TIMEOUT), self.turn.lock()).await.map_err(|_| busy())?;
+        let _membership = timeout(self.extended(TRANSFER_TIMEOUT), self.changes.lock()).await.map_err(|_| busy())?;
         self.roster_as_leader().await?;
         if self.system_db.status().is_joint {
             return Err(busy());

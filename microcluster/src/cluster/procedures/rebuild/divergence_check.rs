@@ -1,5 +1,5 @@
 //! Compares all replicas, and stores the result. A member that finds itself wrong there records its divergence, and
-//! then asks for its rebuild (`daemon/rebuild/turn.rs`).
+//! then asks for its rebuild (`daemon/rebuild/permit.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,7 +98,7 @@ pub async fn verify(local: &LocalMember, upgrades: &Upgrades) -> Result<Comparis
         tracing::warn!(findings, "SQLite's integrity check has findings that ordinary SQL can cause");
     }
     let database = local.system_db.internal();
-    // A member with 0.1.15 cannot wait for its turn, so condemn the wrong members immediately.
+    // A member with 0.1.15 cannot wait for its permit, so condemn the wrong members immediately.
     if !database.has_version(Level::OUTCOME_CHECKS) {
         database.condemn(&comparison.verification).await;
         return Ok(comparison);

@@ -96,13 +96,13 @@ pub async fn repair(
         return Err(RepairError::NeverVotes { name: source });
     }
     divergence_check::report_corruption(local, &comparison).await;
-    let takes_turns = database.has_version(Level::OUTCOME_CHECKS);
-    if takes_turns {
+    let uses_permits = database.has_version(Level::OUTCOME_CHECKS);
+    if uses_permits {
         order_rebuilds(local, &before, &comparison, source_id).await?;
     }
     if needs_transfer {
         // Keeps the reconciler from taking the vote back. The next leader drops the extra voter.
-        let _membership = membership.turn.lock().await;
+        let _membership = membership.changes.lock().await;
         let successor = BTreeSet::from([source_id]);
         membership.ensure_voters(&local.system_db.status().voters | &successor).await?;
         database.transfer_leadership_to(&successor).await?;
@@ -115,7 +115,7 @@ pub async fn repair(
         });
     };
     // A member of 0.1.15 asks for its rebuild only if it is corrupt, and one of 0.1.13 never does.
-    if !takes_turns && (*verdict == Verdict::Different || !database.has_version(Level::INTEGRITY_CHECKS)) {
+    if !uses_permits && (*verdict == Verdict::Different || !database.has_version(Level::INTEGRITY_CHECKS)) {
         database.condemn_member(*id, peer, format!("an operator is repairing the cluster from {source}")).await;
     }
     Ok(RepairProgress::pending(format!("rebuilding {}", peer.name)))

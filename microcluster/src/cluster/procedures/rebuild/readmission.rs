@@ -27,7 +27,7 @@ pub(crate) struct RebuildRequest {
     /// Only asks whether the rebuild can start. Needs [`Level::INTEGRITY_CHECKS`].
     #[serde(default)]
     pub asks_for_turn: bool,
-    /// With `asks_for_turn`, gives the turn back instead. Needs [`Level::REBUILD_CHECKS`].
+    /// With `asks_for_turn`, gives the permit back instead. Needs [`Level::REBUILD_CHECKS`].
     #[serde(default)]
     pub returns_turn: bool,
     /// The disk space for the new database, from a member that still votes. 0.1.14 neither sends nor reads it.
@@ -77,7 +77,7 @@ impl Joins {
     /// Gives a member with corrupt files a new id. Idempotent: retries get the same id until the member uses it.
     pub async fn readmit(&self, name: Name, request: RebuildRequest) -> Result<Readmission, ReadmitError> {
         let database = |source| ReadmitError::Database { name: name.clone(), source };
-        let _membership = self.membership.turn.lock().await;
+        let _membership = self.membership.changes.lock().await;
         // A former leader may not know this member yet.
         self.system_db.linearize().await.map_err(&database)?;
         let (leader_id, joiner) = (self.local.id, name.clone());

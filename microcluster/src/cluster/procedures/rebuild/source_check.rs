@@ -49,7 +49,7 @@ impl SourceCheck {
 
     /// Compares the replicas whenever a background check finds new mismatches.
     pub async fn compare_mismatches(self: Arc<Self>, task: Arc<Task>) {
-        task.set_policy(RetryPolicy::reported_elsewhere(BACKOFF));
+        task.set_policy(RetryPolicy { backoff: BACKOFF, ..RetryPolicy::WARNING });
         let (system_db, mut known) = (&self.local.system_db, Findings::default());
         loop {
             known = system_db.internal().replica_check().other_mismatches(&known).await;

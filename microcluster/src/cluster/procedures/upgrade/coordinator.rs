@@ -371,8 +371,8 @@ impl Upgrades {
             if !self.local.responds(row).await {
                 let member = &row.identity.name;
                 tracing::warn!(%member, "dropping an unresponsive joiner that delays an upgrade");
-                let _membership = self.membership.turn.lock().await;
-                is_any_dropped |= self.membership.drop_pending(row.id).await?;
+                let _membership = self.membership.changes.lock().await;
+                is_any_dropped |= self.membership.drop_joiner(row.id).await?;
             }
         }
         Ok(is_any_dropped)

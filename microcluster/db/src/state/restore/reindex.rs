@@ -22,8 +22,8 @@ const SCRATCH: &str = "microcluster_scratch";
 /// How many duplicate keys of an index a warning names.
 const KEYS_MAX: usize = 10;
 
-/// Repairs the file, which no connection may have open. Returns warnings.
-pub(super) fn repair(path: &Path) -> Result<Vec<String>, ApplicationFileError> {
+/// Rebuilds the indexes of the file, which no connection may have open. Returns warnings.
+pub(super) fn reindex_file(path: &Path) -> Result<Vec<String>, ApplicationFileError> {
     // The list may be corrupt too, and hand out pages of a table.
     files::open_for_writing(path)?.write_all_at(&[0; 8], FREE_LIST_OFFSET)?;
     let connection = connection::open(path)?;

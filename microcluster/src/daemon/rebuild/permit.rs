@@ -10,20 +10,24 @@ use tokio::sync::mpsc;
 use super::limit::{planned_rebuild, record_rebuild};
 use crate::cluster::Node;
 use crate::cluster::rebuild::divergence_check;
+use crate::cluster::rebuild::permits::Obstacle;
 use crate::cluster::rebuild::readmission::RebuildRequest;
-use crate::cluster::rebuild::turns::Obstacle;
 use crate::daemon::TaskMessage;
 use crate::db::{AsInternal, Level, NodeId, ResponseTimeout};
 use crate::state::State;
 use crate::tasks::blocking;
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
-/// Timeout of a request for a turn. The leader first checks its whole database. If that takes longer, the check
+/// Timeout of a request for a permit. The leader first checks its whole database. If that takes longer, the check
 /// continues, and a later request uses its result.
 const ASK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Waits until the replica is corrupt or has diverged, and its turn has come, and then starts the rebuild.
-pub(in crate::daemon) async fn rebuild_in_turn(state: State, node: Arc<Node>, control: mpsc::Sender<TaskMessage>) {
+/// Waits until the replica is corrupt or has diverged, then for the leader's permit, and then starts the rebuild.
+pub(in crate::daemon) async fn rebuild_when_permitted(
+    state: State,
+    node: Arc<Node>,
+    control: mpsc::Sender<TaskMessage>,
+) {
     let database = node.system_db.internal();
     let mut divergence = database.divergence().subscribe();
     loop {
@@ -35,24 +39,25 @@ pub(in crate::daemon) async fn rebuild_in_turn(state: State, node: Arc<Node>, co
         loop {
             // Wait first, so that a comparison that has found the corruption through this member can finish.
             backoff.wait().await;
-            let turn = prepare_rebuild(&state, &node, &mut has_compared).await;
-            let may_start = turn == Ok(true);
+            let permit = prepare_rebuild(&state, &node, &mut has_compared).await;
+            let may_start = permit == Ok(true);
             // A snapshot or a restore may have replaced the file, or an operator may have accepted its rows.
             let diverged = || Some(database.divergence().current()?.reason);
             let Some(reason) = database.corruption().reason().or_else(diverged) else { break };
-            state.set_rebuild_obstacle(turn.err());
+            state.set_rebuild_obstacle(permit.err());
             if may_start {
                 control.send(TaskMessage::Rebuild(reason)).await.ok();
                 return;
             }
         }
         state.set_rebuild_obstacle(None);
-        // Return the turn even after an error, because the leader may have granted it and only the response was lost.
+        // Return the permit even after an error, because the leader may have granted it and only the response was lost.
         if database.has_version(Level::REBUILD_CHECKS)
             && !node.system_db.status().is_leader()
-            && let Err(error) = ask_leader(&node, RebuildRequest { returns_turn: true, ..turn_request(node.id) }).await
+            && let Err(error) =
+                ask_leader(&node, RebuildRequest { returns_turn: true, ..permit_request(node.id) }).await
         {
-            tracing::debug!(error, "cannot return the turn for a rebuild; it expires instead");
+            tracing::debug!(error, "cannot return the permit for a rebuild; it expires instead");
         }
     }
 }
@@ -61,8 +66,8 @@ pub(in crate::daemon) async fn rebuild_in_turn(state: State, node: Arc<Node>, co
 async fn prepare_rebuild(state: &State, node: &Node, has_compared: &mut bool) -> Result<bool, String> {
     let database = node.system_db.internal();
     let planned = planned_rebuild(state, node).await?;
-    ask_for_turn(state, node).await?;
-    // A failed write does not say which tables differ, so compare the replicas first. The turn may expire during the
+    ask_for_permit(state, node).await?;
+    // A failed write does not say which tables differ, so compare the replicas first. The permit may expire during the
     // comparison, so the member then asks for it again.
     let lacks_tables = planned.as_ref().is_some_and(|planned| planned.has_diverged && planned.tables.is_empty());
     if lacks_tables && !*has_compared && !database.corruption().is_known() {
@@ -88,11 +93,11 @@ pub(super) async fn space_for_rebuild(state: &State) -> Result<u64, String> {
     measured.map_err(|lost| lost.to_string())?.map_err(|error| Obstacle::Disk(error).to_string())
 }
 
-pub(super) fn turn_request(member_id: NodeId) -> RebuildRequest {
+pub(super) fn permit_request(member_id: NodeId) -> RebuildRequest {
     RebuildRequest { member_id, asks_for_turn: true, ..RebuildRequest::default() }
 }
 
-async fn ask_for_turn(state: &State, node: &Node) -> Result<(), String> {
+async fn ask_for_permit(state: &State, node: &Node) -> Result<(), String> {
     let (database, (id, address)) = (node.system_db.internal(), leader(node)?);
     let has_diverged = !database.corruption().is_known();
     // This member has offered its leadership to any sound voter.
@@ -109,14 +114,14 @@ async fn ask_for_turn(state: &State, node: &Node) -> Result<(), String> {
     {
         return Err(Obstacle::NoSpace(missing).to_string());
     }
-    // A 0.1.13 leader would mistake a request for a turn for the rebuild request itself.
+    // A 0.1.13 leader would mistake a request for a permit for the rebuild request itself.
     if !database.has_version(Level::INTEGRITY_CHECKS) {
         let is_fit = database.lag_of(id, &address, ResponseTimeout::DIAGNOSIS).await.is_some_and(|(is_fit, _)| is_fit);
         // Before a conversion, even a sound leader reports that it is unfit.
         let is_converting = !database.has_version(Level::FLOOR);
         return if is_fit || is_converting { Ok(()) } else { Err(Obstacle::NoSource.to_string()) };
     }
-    ask_leader(node, RebuildRequest { free_bytes: Some(free_bytes), has_diverged, ..turn_request(node.id) }).await
+    ask_leader(node, RebuildRequest { free_bytes: Some(free_bytes), has_diverged, ..permit_request(node.id) }).await
 }
 
 async fn ask_leader(node: &Node, request: RebuildRequest) -> Result<(), String> {

@@ -20,8 +20,8 @@ use crate::error::{Chain, Error};
 use crate::state_dir::FileError;
 use crate::tasks::join_all;
 
-/// How long a member may take from its turn to its readmission.
-const TURN_LIFETIME: Duration = Duration::from_secs(60);
+/// How long a member may take from its permit to its readmission.
+const PERMIT_LIFETIME: Duration = Duration::from_secs(60);
 
 /// Why a rebuild cannot start yet. `status` shows these messages.
 #[derive(Debug, thiserror::Error)]
@@ -67,15 +67,15 @@ pub(crate) enum Obstacle {
     Database(#[source] db::Error),
 }
 
-pub(crate) struct RebuildTurns {
+pub(crate) struct RebuildPermits {
     local: Arc<LocalMember>,
     source: Arc<SourceCheck>,
     granted: Mutex<Option<(NodeId, Instant)>>,
 }
 
-impl RebuildTurns {
-    pub fn new(local: Arc<LocalMember>, source: Arc<SourceCheck>) -> RebuildTurns {
-        RebuildTurns { local, source, granted: Mutex::default() }
+impl RebuildPermits {
+    pub fn new(local: Arc<LocalMember>, source: Arc<SourceCheck>) -> RebuildPermits {
+        RebuildPermits { local, source, granted: Mutex::default() }
     }
 
     /// Succeeds if the rebuild of a running member can start now.
@@ -83,7 +83,7 @@ impl RebuildTurns {
         let RebuildRequest { member_id: id, free_bytes, has_diverged, .. } = *request;
         self.check_condition()?;
         let mut granted = self.granted.lock().await;
-        // A holder that asks again has not used its turn, and may no longer qualify.
+        // A holder that asks again has not used its permit, and may no longer qualify.
         granted.take_if(|(holder, _)| *holder == id);
         self.local.system_db.linearize().await?;
         divergence_check::adopt(&self.local, &divergence_check::stored(&self.local).await?).await?;
@@ -91,7 +91,7 @@ impl RebuildTurns {
         if has_diverged && self.local.system_db.internal().divergence().is_known() {
             return Err(Obstacle::DivergedSource);
         }
-        let holder = granted.filter(|(_, at)| at.elapsed() < TURN_LIFETIME).map(|(holder, _)| holder);
+        let holder = granted.filter(|(_, at)| at.elapsed() < PERMIT_LIFETIME).map(|(holder, _)| holder);
         let mut others = self.local.member_rows().await?.into_iter().filter(|row| row.id != id);
         if let Some(row) = others.find(|row| row.role == RowRole::Rebuilding || Some(row.id) == holder) {
             return Err(Obstacle::Busy(row.identity.name));
@@ -102,7 +102,7 @@ impl RebuildTurns {
         Ok(())
     }
 
-    /// Lets the next member have the turn.
+    /// Lets the next member have the permit.
     pub async fn take_back(&self, id: NodeId) {
         self.granted.lock().await.take_if(|(holder, _)| *holder == id);
     }
