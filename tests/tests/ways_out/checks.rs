@@ -110,7 +110,7 @@ impl Site {
             is_done.then_some(()).ok_or(format!("{jobs} jobs and the files {files:?} have {ping}"))
         })
         .await;
-        if !self.was_recovered {
+        if !self.may_have_gap {
             self.check_status(at).await;
         }
     }

@@ -29,6 +29,7 @@ impl Site {
                 self.log("status", (self.name(at), &text));
             }
             status = text;
+            self.may_have_gap |= self.members.iter().any(|member| has_led_without_log(&member.daemon.log()));
             if self.follow_status(at, &status).await {
                 pause = PAUSE_MIN;
             } else if self.is_healthy(&status) && self.knows_all_members(at).await {
@@ -180,11 +181,11 @@ impl Site {
         self.forget_backups();
     }
 
-    /// The gap that a recovery leaves in S3 is reported for an hour, and has no remedy.
+    /// A gap in S3 is reported for an hour, and has no remedy. It is accepted only if it was unavoidable.
     fn is_healthy(&self, status: &str) -> bool {
         let mut problems = status.lines().filter(|line| line.starts_with("- ")).peekable();
         let has_only_gap = problems.peek().is_some() && problems.all(|line| line.contains("S3 has a gap"));
-        (status.starts_with("The cluster is healthy.") || self.was_recovered && has_only_gap)
+        (status.starts_with("The cluster is healthy.") || self.may_have_gap && has_only_gap)
             && (self.members.len() < 3 || status.contains("Any 1 member can fail."))
     }
 
@@ -210,4 +211,13 @@ impl Site {
 /// The word that follows a phrase, without punctuation.
 pub fn word_after<'a>(text: &'a str, phrase: &str) -> Option<&'a str> {
     Some(text.split_once(phrase)?.1.split_whitespace().next()?.trim_matches(['.', ',', ';', '`', ')']))
+}
+
+/// Whether a member found the gap as leader, and had received a snapshot that was ahead of the upload. Its Raft log
+/// then starts after the entries that S3 lacks.
+fn has_led_without_log(log: &str) -> bool {
+    // Times start with 19 characters for the whole seconds, which sort like the times.
+    let gap = log.lines().rfind(|line| line.contains("the log in the bucket has a gap"));
+    let Some(since) = gap.and_then(|line| line.split_once("since=")?.1.get(..19)) else { return false };
+    log.lines().any(|line| line.contains("receiving a snapshot") && line.get(..19) >= Some(since))
 }

@@ -55,7 +55,7 @@ impl Site {
         }
         self.load.ledger().recovered(&kept);
         self.forget_backups();
-        self.was_recovered = true;
+        (self.was_recovered, self.may_have_gap) = (true, true);
         self.members.iter_mut().for_each(Member::start);
         true
     }

@@ -51,6 +51,8 @@ pub struct Site {
     pub generation: u32,
     pub was_restored: bool,
     pub was_recovered: bool,
+    /// Whether a recovery or a failover has left an unavoidable gap in S3.
+    pub may_have_gap: bool,
     /// The feed's last number and the ledger's last key at a check, unless subscribers may have to resynchronise.
     pub feed_position: Option<(i64, i64)>,
     pub tally: Tally,
@@ -102,6 +104,7 @@ impl Site {
             generation: 0,
             was_restored: false,
             was_recovered: false,
+            may_have_gap: false,
             feed_position: None,
             tally: Tally::new(),
             credentials: None,
