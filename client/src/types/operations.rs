@@ -70,14 +70,15 @@ pub enum OperationState {
     /// It has no response, and may have done any part of its work.
     Interrupted,
     /// Its write was committed, and then undone by a restore.
-    Undone,
+    Undone = 4,
     /// Its write was committed, but a restore has replaced the tables with ones that may lack it.
     #[serde(rename = "possibly-undone")]
-    PossiblyUndone,
+    PossiblyUndone = 5,
     /// A state from a later version.
     #[default]
     #[serde(other)]
-    Unknown,
+    // Serde needs this variant last, and it keeps the number that it had in 0.1.16.
+    Unknown = 3,
 }
 
 /// The response of `GET /core/1.0/operations`.

@@ -5,6 +5,7 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
 use http::request::Parts;
@@ -32,6 +33,10 @@ pub(super) fn parse<T: DeserializeOwned>(parts: &Parts) -> Result<T, Error> {
 /// The types of a request's `Query` extractors. `List` shares this, so that the order of the extractors is irrelevant.
 #[derive(Clone, Debug, Default)]
 pub(super) struct QueryTypes(Arc<Mutex<Vec<HasField>>>);
+
+// So that `List` is unwind safe. No application code runs while the list is being changed.
+impl UnwindSafe for QueryTypes {}
+impl RefUnwindSafe for QueryTypes {}
 
 type HasField = fn(&[(String, String)], &str) -> bool;
 
