@@ -34,7 +34,7 @@ impl Shipping {
             Ok(rows) => rows,
             Err(error) => {
                 tracing::warn!(error = %Chain(&error), "cannot compare the backup settings of the members");
-                // Another member may keep more backups, so retention deletes none until a comparison succeeds.
+                // Another member may keep more backups, so retention deletes none until all have been compared.
                 self.known.send_modify(|known| known.is_retention_disputed = true);
                 return Comparison { has_one_key: false, is_settled: false };
             }

@@ -71,7 +71,10 @@ impl Periodic for Vacuum<'_> {
         }
         let before = match system_db.internal().state_size().await {
             Ok(size) => size,
-            Err(e) => return Attempt::Failed(format!("cannot read the size of the database: {}", Chain(&e))),
+            Err(e) => {
+                tracing::warn!(error = %Chain(&e), "cannot read the size of the database");
+                return Attempt::Failed(format!("cannot read the size of the database: {}", Chain(&e)));
+            }
         };
         if !is_worth_it(before, is_urgent) {
             disk.note_success(VACUUM);
