@@ -46,12 +46,16 @@ use crate::tasks::panic_message;
 /// would change. For other effects, use [`Action::tracked`](crate::Action::tracked) instead.
 #[doc(alias("idempotency", "exactly_once"))]
 #[must_use]
-// For `takes_once`.
-#[repr(align(512))]
 pub struct Once {
     database: Database,
     request: KeyedWrite,
+    /// In an array, because a packed struct cannot contain a type that has `repr(align)` itself or in a plain field.
+    marker: [Marker; 0],
 }
+
+/// Gives [`Once`] the alignment by which [`takes_once`] finds it.
+#[repr(align(512))]
+struct Marker;
 
 /// In the request's extensions. `None` without a key.
 #[derive(Clone)]
@@ -95,7 +99,7 @@ impl Once {
     }
 
     fn run(self, closure: Closure) -> BoxFuture<'static, Result<Vec<u8>>> {
-        let (Once { database, request }, behavior) = (self, TransactionBehavior::Immediate);
+        let (Once { database, request, .. }, behavior) = (self, TransactionBehavior::Immediate);
         Box::pin(async move {
             let Some(pending) = request.0 else {
                 return database.transaction_with_behavior(behavior, closure).await;
@@ -242,7 +246,8 @@ impl FromRequestParts<State> for Once {
 
     async fn from_request_parts(parts: &mut Parts, state: &State) -> Result<Once> {
         let misplaced = || Error::internal("`Once` must be an argument of an endpoint's handler, and appear only once");
-        Ok(Once { request: parts.extensions.remove().ok_or_else(misplaced)?, database: state.database()? })
+        let request = parts.extensions.remove().ok_or_else(misplaced)?;
+        Ok(Once { request, database: state.database()?, marker: [] })
     }
 }
 
@@ -274,5 +279,12 @@ mod tests {
         assert!(takes_once(&async |_: (State, Once), _: String| ()));
         assert!(!takes_once(&async |_: OnceADay, _: State, _: Request| ()));
         assert!(!takes_once(&async || ()));
+    }
+
+    #[test]
+    fn the_extractor_fits_in_a_packed_struct() {
+        #[repr(C, packed)]
+        struct Packed(Once);
+        assert_eq!(size_of::<Packed>(), size_of::<Once>());
     }
 }
