@@ -189,6 +189,8 @@ def measure(cluster: CountedCluster, workload: Workload, token: str) -> dict[str
     line = f"{'GET' if workload.to_handler else 'POST'} {workload.path}{query}"
     message = request(line, workload.body, token if workload.with_token else "")
     clients = [connect(target, workload.with_token) for _ in range(workload.clients)]
+    # The empty handler waits for no timer. If the clock ran while TCP delays a request, a heartbeat could be counted.
+    step_us = 0 if workload.to_handler else 250
 
     def run_rounds(count: int) -> None:
         for _ in range(count):
@@ -198,7 +200,7 @@ def measure(cluster: CountedCluster, workload: Workload, token: str) -> dict[str
                 clients[0] = connect(target, over_tls=True)
             send(cluster, target, clients, message)
             for client in clients:
-                if not (response := cluster.receive(client, 250)).startswith(b"HTTP/1.1 200"):
+                if not (response := cluster.receive(client, step_us)).startswith(b"HTTP/1.1 200"):
                     raise RuntimeError(f"a request failed: {response[-300:]!r}")
             cluster.settle()
             (cluster.pass_time if workload.interval_us > 1000 else cluster.advance)(workload.interval_us)
