@@ -50,7 +50,7 @@ pub struct Once {
     database: Database,
     request: KeyedWrite,
     /// In an array, because a packed struct cannot contain a type that has `repr(align)` itself or in a plain field.
-    marker: [Marker; 0],
+    _marker: [Marker; 0],
 }
 
 /// Gives [`Once`] the alignment by which [`takes_once`] finds it.
@@ -247,7 +247,7 @@ impl FromRequestParts<State> for Once {
     async fn from_request_parts(parts: &mut Parts, state: &State) -> Result<Once> {
         let misplaced = || Error::internal("`Once` must be an argument of an endpoint's handler, and appear only once");
         let request = parts.extensions.remove().ok_or_else(misplaced)?;
-        Ok(Once { request, database: state.database()?, marker: [] })
+        Ok(Once { request, database: state.database()?, _marker: [] })
     }
 }
 
