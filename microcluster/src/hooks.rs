@@ -182,7 +182,8 @@ pub trait Hooks: Send + Sync + 'static {
 
     /// Runs when another member has schema migrations, API extensions or an SQLite version that this daemon lacks, and
     /// then once a minute until that is no longer so. Use it to start the installation of the new release. It also runs
-    /// on a member that the cluster was upgraded without, where the database is not available. An error is only logged.
+    /// on a member that the cluster was upgraded without, where the database is not available. An error is logged,
+    /// and `status` warns if the hook keeps failing for five minutes.
     ///
     /// This runs the program in `SCHEMA_UPDATE`, as the Go daemon does:
     ///

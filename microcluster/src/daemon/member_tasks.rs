@@ -239,7 +239,8 @@ impl CoreShared {
         });
         supervisor
             .spawn(tasks, "late hooks", &context, |it, task| it.hooks.deliver_missed_changes(it.state, it.node, task));
-        supervisor.spawn(tasks, "newer members", &context, |it, _| watch_versions(it.hooks, it.state, it.node));
+        supervisor
+            .spawn(tasks, "newer members", &context, |it, task| watch_versions(it.hooks, it.state, it.node, task));
         // Backups start only now, because a bootstrap that is rolled back must not have claimed an S3 prefix.
         supervisor.spawn(tasks, "backups", &context, |it, task| run_backup_schedule(it.state, it.node, task));
         supervisor.spawn(tasks, "replaced tables", node, release_replaced_tables);

@@ -31,7 +31,7 @@ impl CoreShared {
         let calls = self
             .state
             .supervisor()
-            .restarting("upgrade needed", &context, |(hooks, state), _| while_left_behind(hooks, state));
+            .restarting("upgrade needed", &context, |(hooks, state), task| while_left_behind(hooks, state, task));
         self.changes.spawn("upgrade needed", calls);
     }
 }

@@ -4,48 +4,90 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cluster::{Node, members};
-use crate::db::{self, Consistency};
+use crate::db::{self, Consistency, Watch};
 use crate::error::Chain;
 use crate::hooks::{Event, Runner};
 use crate::state::State;
+use crate::supervisor::{Attempt, Period, Periodic, Schedule, Task};
 
 /// The pause between two runs of the hook.
 const INTERVAL: Duration = Duration::from_secs(60);
 
 /// Watches the versions of the other members until this one stops.
-pub(super) async fn watch_versions(hooks: Runner, state: State, node: Arc<Node>) {
+pub(super) async fn watch_versions(hooks: Runner, state: State, node: Arc<Node>, task: Arc<Task>) {
     state.has_started().await;
-    while falls_behind(&node).await.is_ok() {
-        run_hook(&hooks, &state).await;
-    }
+    let changes = node.system_db.watch(["core_cluster_members"]);
+    task.repeat(VersionCheck { hook: UpgradeHook { hooks, state }, node, changes, is_behind: false }).await;
 }
 
 /// Repeats the hook until the daemon stops, on a member that an upgrade has skipped.
-pub(super) async fn while_left_behind(hooks: Runner, state: State) {
-    while !state.stopping().is_cancelled() {
-        run_hook(&hooks, &state).await;
-    }
+pub(super) async fn while_left_behind(hooks: Runner, state: State, task: Arc<Task>) {
+    task.repeat(UpgradeHook { hooks, state }).await;
 }
 
-/// Waits until another member has recorded a version that this one lacks.
-async fn falls_behind(node: &Node) -> Result<(), db::Error> {
-    let (mut changes, own) = (node.system_db.watch(["core_cluster_members"]), node.versions.level());
-    loop {
-        // A failed read is retried when the next heartbeat changes the table.
-        let rows = node.system_db.read(Consistency::Local, members::all).await.unwrap_or_default();
-        if rows.iter().any(|row| row.id != node.id && row.role.is_full() && own.is_behind(&row.versions.level())) {
-            return Ok(());
+struct UpgradeHook {
+    hooks: Runner,
+    state: State,
+}
+
+impl Periodic for UpgradeHook {
+    const SCHEDULE: Schedule = Schedule::HOUSEKEEPING;
+
+    fn period(&self) -> Period {
+        Period::After(INTERVAL)
+    }
+
+    /// Nothing makes the hook run early.
+    async fn triggered(&mut self) -> bool {
+        self.state.stopping().cancelled().await;
+        false
+    }
+
+    async fn run(&mut self) -> Attempt {
+        if self.state.stopping().is_cancelled() {
+            return Attempt::Finished;
         }
-        changes.changed().await?;
+        match self.hooks.run(&self.state, None, Event::OnUpgradeNeeded).await {
+            Ok(()) => Attempt::Succeeded,
+            Err(_) if self.state.stopping().is_cancelled() => Attempt::Finished,
+            Err(error) => {
+                tracing::warn!(error = %Chain(&error), "a hook failed and will be retried");
+                Attempt::Failed(Chain(&error).to_string())
+            }
+        }
     }
 }
 
-/// Runs the hook, and waits until it is due again.
-async fn run_hook(hooks: &Runner, state: &State) {
-    if let Err(e) = hooks.run(state, None, Event::OnUpgradeNeeded).await
-        && !state.stopping().is_cancelled()
-    {
-        tracing::warn!(error = %Chain(&e), "a hook failed and will be retried");
+/// Compares the members' versions after each change of their table, and follows the hook's schedule while this member
+/// is behind.
+struct VersionCheck {
+    hook: UpgradeHook,
+    node: Arc<Node>,
+    changes: Watch,
+    is_behind: bool,
+}
+
+impl Periodic for VersionCheck {
+    const SCHEDULE: Schedule = UpgradeHook::SCHEDULE;
+
+    fn period(&self) -> Period {
+        if self.is_behind { self.hook.period() } else { Period::Never }
     }
-    tokio::time::timeout(INTERVAL, state.stopping().cancelled()).await.ok();
+
+    async fn triggered(&mut self) -> bool {
+        if self.is_behind { self.hook.triggered().await } else { self.changes.changed().await.is_ok() }
+    }
+
+    async fn run(&mut self) -> Attempt {
+        let compared = is_behind(&self.node).await;
+        // A failed read is retried when the next heartbeat changes the table.
+        self.is_behind = matches!(compared, Ok(true));
+        if self.is_behind { self.hook.run().await } else { compared.into() }
+    }
+}
+
+/// Whether another member has recorded a version that this one lacks.
+async fn is_behind(node: &Node) -> Result<bool, db::Error> {
+    let (rows, own) = (node.system_db.read(Consistency::Local, members::all).await?, node.versions.level());
+    Ok(rows.iter().any(|row| row.id != node.id && row.role.is_full() && own.is_behind(&row.versions.level())))
 }

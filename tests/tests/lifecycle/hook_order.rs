@@ -224,9 +224,16 @@ async fn the_other_members_learn_of_a_configuration_and_of_a_new_release() {
     assert_eq!(client.daemon_config().await.unwrap().failure_domain, 7);
 
     journal.record_periodic_hooks();
+    journal.fail("n1 on_upgrade_needed");
     is_released.store(true, Ordering::SeqCst);
     cluster.member_mut(1).stop().await;
     cluster.member_mut(1).start().await;
     journal.wait_for("n1 on_upgrade_needed").await;
     assert_eq!(journal.lines("n2 on_upgrade_needed"), [""; 0]);
+    let client = cluster.member(0).client();
+    let task = eventually("the failure is reported", async || {
+        client.daemon_report().await.unwrap().tasks.remove("newer members").ok_or("no error yet")
+    })
+    .await;
+    assert!(task.last_error.contains("on purpose") && !task.is_failing, "{task:?}");
 }
