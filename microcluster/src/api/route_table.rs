@@ -57,7 +57,7 @@ pub(super) const CHAPTERS: &[Chapter] = &[
     },
     Chapter {
         name: "control",
-        about: "Bootstrap, join, shutdown and repair of a daemon. Available only on its control socket.",
+        about: "Bootstrap, join, shutdown and reset of a daemon. Available only on its control socket.",
         routes: control::routes,
     },
     Chapter {

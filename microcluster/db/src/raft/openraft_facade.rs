@@ -357,7 +357,7 @@ impl Consensus {
         self.elections.campaign().await;
     }
 
-    /// Starts an election in this member's turn, because the connection from the leader with `vote` has closed.
+    /// Starts an election in this member's slot, because the connection from the leader with `vote` has closed.
     pub async fn succeed(&self, vote: Vote) {
         self.elections.succeed(vote).await;
     }

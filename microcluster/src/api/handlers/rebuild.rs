@@ -20,11 +20,11 @@ pub async fn member_readmit(state: State, PathName(name): PathName, request: Req
         Outcome::Responded(response) => return Ok(response),
     };
     let Body(request) = Body::<RebuildRequest>::from_request(request, &state).await?;
-    if request.returns_turn {
+    if request.returns_permit {
         node.rebuild_permits.take_back(request.member_id).await;
         return Ok(EMPTY.into_response());
     }
-    if request.asks_for_turn {
+    if request.asks_for_permit {
         node.rebuild_permits.grant(&request).await?;
         return Ok(EMPTY.into_response());
     }

@@ -55,7 +55,7 @@ pub(in crate::daemon) async fn rebuild_when_permitted(
         if database.has_version(Level::REBUILD_CHECKS)
             && !node.system_db.status().is_leader()
             && let Err(error) =
-                ask_leader(&node, RebuildRequest { returns_turn: true, ..permit_request(node.id) }).await
+                ask_leader(&node, RebuildRequest { returns_permit: true, ..permit_request(node.id) }).await
         {
             tracing::debug!(error, "cannot return the permit for a rebuild; it expires instead");
         }
@@ -94,7 +94,7 @@ pub(super) async fn space_for_rebuild(state: &State) -> Result<u64, String> {
 }
 
 pub(super) fn permit_request(member_id: NodeId) -> RebuildRequest {
-    RebuildRequest { member_id, asks_for_turn: true, ..RebuildRequest::default() }
+    RebuildRequest { member_id, asks_for_permit: true, ..RebuildRequest::default() }
 }
 
 async fn ask_for_permit(state: &State, node: &Node) -> Result<(), String> {

@@ -227,7 +227,7 @@ impl Applier {
         if let Ok(Err(error)) = &ran
             && error.is_index_corrupt()
         {
-            // Each member repairs its indexes when it applies the request, and then runs it again.
+            // Each member rebuilds its indexes when it applies the request, and then runs it again.
             self.reopen()?;
             if !is_first {
                 return Ok((Ran::NotFirst, false));

@@ -110,7 +110,7 @@ impl Applier {
     }
 
     /// SQLite accepts an index whose condition changes its value later, for example with a new column. Such an index is
-    /// wrong on every member. `REINDEX` also repairs an index that a disk has corrupted.
+    /// wrong on every member. `REINDEX` also corrects an index that a disk has corrupted.
     pub(super) fn reindex(&mut self, error: &ApplyError) -> Result<(), ApplyError> {
         if error.is_index_corrupt() {
             tracing::warn!(error = %chain(error), "an index does not match its table; rebuilding all indexes");

@@ -11,7 +11,7 @@ use super::reindex;
 use crate::state::integrity::{Findings, Mismatch};
 
 /// Fails if the file is corrupt, and returns warnings otherwise. For a cluster's file, intact tables are enough: its
-/// indexes are repaired. No connection may have the file open.
+/// indexes are rebuilt. No connection may have the file open.
 pub(super) fn check(
     path: &Path,
     tables: &[RestoredTable],

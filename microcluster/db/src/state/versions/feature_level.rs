@@ -85,7 +85,7 @@ impl Level {
     /// One rule places the votes, also for a member that stops.
     pub const VOTE_PLACEMENT: u64 = 21;
 
-    /// The leader checks the disk space for a rebuild, and takes back a turn that is no longer needed.
+    /// The leader checks the disk space for a rebuild, and takes back a permit that is no longer needed.
     pub const REBUILD_CHECKS: u64 = 21;
     /// The leader receives all heartbeats of presence groups.
     pub const LEADER_PRESENCE: u64 = 21;

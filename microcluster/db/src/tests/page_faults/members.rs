@@ -49,7 +49,7 @@ fn a_lone_member_fails_only_what_meets_the_damage_until_it_is_salvaged() {
         assert!(error.contains("microctl cluster salvage"), "{error}");
         cluster.start(1).await;
         cluster.db(1).internal().replica_check().run().await.unwrap_err();
-        cluster.db(1).internal().mark_for_rebuild("its turn has come".to_owned()).await;
+        cluster.db(1).internal().mark_for_rebuild("it has a permit".to_owned()).await;
         cluster.kill(1).await;
         let report = salvage::inspect(cluster.dir(1)).unwrap();
         assert_eq!((report.changed_tables, report.malformed_tables), (vec!["t".to_owned()], vec![]));

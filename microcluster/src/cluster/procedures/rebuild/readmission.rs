@@ -25,11 +25,11 @@ pub(crate) struct RebuildRequest {
     #[serde(default)]
     pub reason: Option<String>,
     /// Only asks whether the rebuild can start. Needs [`Level::INTEGRITY_CHECKS`].
-    #[serde(default)]
-    pub asks_for_turn: bool,
-    /// With `asks_for_turn`, gives the permit back instead. Needs [`Level::REBUILD_CHECKS`].
-    #[serde(default)]
-    pub returns_turn: bool,
+    #[serde(default, rename = "asks_for_turn")]
+    pub asks_for_permit: bool,
+    /// With `asks_for_permit`, gives the permit back instead. Needs [`Level::REBUILD_CHECKS`].
+    #[serde(default, rename = "returns_turn")]
+    pub returns_permit: bool,
     /// The disk space for the new database, from a member that still votes. 0.1.14 neither sends nor reads it.
     #[serde(default)]
     pub free_bytes: Option<u64>,
