@@ -9,7 +9,8 @@ use crate::api::auth::member_authentication::find_caller;
 use crate::api::auth::user_authentication::{Authentication, look_up, to_look_up, user_of, user_of_cluster, verify};
 use crate::api::connection_user::Acceptance;
 use crate::api::forwarding::origin;
-use crate::api::route::{AccessCheck, Head};
+use crate::api::lifecycle_checks::wait_for_start;
+use crate::api::route::{AccessCheck, Head, Phase};
 use crate::cluster::Credential;
 use crate::error::Error;
 
@@ -21,10 +22,18 @@ pub(super) struct Authenticated {
     /// Repeats the application's own authentication.
     pub recheck: Option<AccessCheck>,
     pub acceptance: Option<Acceptance>,
+    /// Whether this member was still starting, and so could not recognise the client's certificate.
+    pub is_premature: bool,
 }
 
 pub(super) async fn authenticate(exchange: &mut Exchange<'_>) -> Authenticated {
     let mut authenticated = Authenticated::default();
+    let Exchange { route, context, .. } = exchange;
+    // A starting member trusts no peer yet, so it would ignore the caller that a forwarded request names.
+    if route.phase != Phase::Always && context.connection.certificate.is_some() && context.state.is_starting() {
+        Box::pin(wait_for_start(&context.state)).await;
+        authenticated.is_premature = context.state.is_starting();
+    }
     match find_user(exchange).await {
         Ok(user) => exchange.context.user = user,
         Err(error) => authenticated.failure = Some(error),
@@ -41,7 +50,8 @@ pub(super) async fn authenticate(exchange: &mut Exchange<'_>) -> Authenticated {
         match Box::pin(authenticator.sign_in(context, Head::of(request, &connection))).await {
             Ok(None) => {}
             Ok(recheck) => {
-                authenticated = Authenticated { failure: None, recheck, acceptance: Some(connection.user.accept()) };
+                let acceptance = Some(connection.user.accept());
+                authenticated = Authenticated { failure: None, recheck, acceptance, ..authenticated };
             }
             Err(error) => authenticated.failure = Some(error),
         }

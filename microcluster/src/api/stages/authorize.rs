@@ -19,6 +19,7 @@ use crate::api::rare_headers;
 use crate::api::route::{Access, Head, OnDisconnect, Visibility};
 use crate::api::tracking::owner::AcceptedName;
 use crate::error::Error;
+use crate::state::LifecycleError;
 
 /// The access that a request was granted.
 pub(super) struct Authorized {
@@ -38,9 +39,12 @@ impl Authorized {
 
 pub(super) async fn authorize(
     exchange: &mut Exchange<'_>,
-    Authenticated { failure, recheck, mut acceptance }: Authenticated,
+    Authenticated { failure, recheck, mut acceptance, is_premature }: Authenticated,
     permit: &mut ConnectionPermit,
 ) -> Result<Authorized, Error> {
+    if is_premature {
+        return Err(LifecycleError::Starting.into());
+    }
     if let Err(error) = apply_rule(exchange, failure).await {
         // A browser sends its preflight without credentials.
         exchange.route = exchange.route.preflight.as_ref().filter(|_| is_preflight(exchange.request)).ok_or(error)?;
