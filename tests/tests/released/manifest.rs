@@ -161,6 +161,14 @@ async fn state_of_0_1_16_opens_completely() {
     }
 }
 
+/// This state has the cluster level 23.
+#[tokio::test]
+async fn state_of_0_1_17_opens_completely() {
+    if !ran_in_own_network("manifest::state_of_0_1_17_opens_completely") {
+        open_state("ea7dd92").await;
+    }
+}
+
 /// The state has three members, and may have one member of each of the examples `kv`, `inventory`, `minik8s` and
 /// `hypercloud`. All were killed with SIGKILL.
 async fn open_state(commit: &str) {

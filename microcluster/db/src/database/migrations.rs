@@ -440,16 +440,15 @@ mod tests {
         let cluster = crate::harness::Cluster::new(1).await;
         let db = cluster.db(1);
         assert!(
-            db.internal().has_version(Level::DECLARED_ARITIES)
-                && !db.internal().has_version(Level::DECLARED_ARITIES + 1)
+            db.internal().has_version(Level::RISING_NUMBERS) && !db.internal().has_version(Level::RISING_NUMBERS + 1)
         );
         let from = db.read(Consistency::Local, level).await.unwrap();
-        let to = Level { internal: Level::DECLARED_ARITIES + 1, ..from.clone() };
+        let to = Level { internal: Level::RISING_NUMBERS + 1, ..from.clone() };
         let modules = &ModuleSchemas::new();
         let upgrade =
             Upgrade { from, to, internal: &[], external: &[], modules, unless: "false", first: "", finally: "" };
         assert!(db.internal().upgrade(upgrade).await.unwrap());
-        assert!(db.internal().has_version(Level::DECLARED_ARITIES + 1));
+        assert!(db.internal().has_version(Level::RISING_NUMBERS + 1));
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -30,6 +30,7 @@ pub(crate) const INTERNAL: &[&str] = &[
     MIGRATION_CHECKSUMS,
     DECLARATIONS,
     DECLARED_ARITIES,
+    RISING_NUMBERS,
 ];
 
 /// `id` is the Raft node id. AUTOINCREMENT never reuses an id, because a member that lost its log must not vote again
@@ -440,6 +441,11 @@ ALTER TABLE core_cluster_operations ADD COLUMN canonical_digest BLOB;
 ALTER TABLE core_cluster_operations ADD COLUMN undone TEXT;
 ";
 
+/// [`Level::RISING_NUMBERS`](crate::db::Level::RISING_NUMBERS), and the other features of 0.1.18.
+const RISING_NUMBERS: &str = "
+-- Restores, replays and keyed writes follow new rules.
+";
+
 /// The error message for a call that needs an upgrade first.
 pub(crate) const UPGRADING: &str =
     "this is available once all members have this version; `microctl cluster list` shows those that need the upgrade";
@@ -490,6 +496,7 @@ mod tests {
             (MIGRATION_CHECKSUMS, Level::MIGRATION_CHECKSUMS),
             (DECLARATIONS, Level::DECLARATIONS),
             (DECLARED_ARITIES, Level::DECLARED_ARITIES),
+            (RISING_NUMBERS, Level::RISING_NUMBERS),
         ] {
             assert_eq!(version_of(update), level, "{update}");
         }

@@ -119,6 +119,13 @@ impl Level {
     pub const ORDERED_MARKS: u64 = 23;
     /// The transfer of a restore file is checked with CRC-32C instead of SHA-256.
     pub const RESTORE_CRC: u64 = 23;
+
+    /// A restore keeps numbers that must not repeat above those of both the backup and the cluster.
+    pub const RISING_NUMBERS: u64 = 24;
+    /// A member waits before an entry that it cannot apply, if the entry was in its log at its start.
+    pub const WAITING_REPLAY: u64 = 24;
+    /// A repetition of a keyed write renews its key.
+    pub const RENEWED_KEYS: u64 = 24;
 }
 
 #[allow(missing_docs)]
