@@ -131,7 +131,8 @@ impl KeyPair {
         params.not_after = now + time::Duration::days(VALIDITY_DAYS);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        let key = rcgen::KeyPair::generate()?;
+        // rcgen's default curve differs between its versions.
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         identify_key(&mut params, &key);
         let certificate = params.self_signed(&key)?;
         KeyPair::parse(&certificate.pem(), &Secret::new(key.serialize_pem()))
