@@ -257,7 +257,8 @@ impl Builder {
 
     /// Makes [`Builder::start`] and [`Builder::start_ready`] notify systemd as [`Builder::run`] does, for a unit with
     /// `Type=notify`. The daemon sends `READY=1` once it is running, even without a quorum, and then feeds the watchdog
-    /// if the unit has `WatchdogSec=`. Omit this if the application notifies systemd itself.
+    /// if the unit has `WatchdogSec=`. It sends `STOPPING=1` when it shuts down, so the process must then exit. Omit
+    /// this if the application notifies systemd itself, or outlives its daemon.
     pub fn notify_systemd(mut self) -> Self {
         self.application.notifies_systemd = true;
         self

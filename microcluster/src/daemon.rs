@@ -256,8 +256,10 @@ impl Core {
             let panic = supervisor.fatal_panic().await;
             Fatal::new(format!("{panic}; start the daemon again, and report this as a bug"))
         };
-        let (state, asked_to_stop) = (self.shared.state.clone(), CancellationToken::new());
-        let mut delay = Box::pin(shutdown_delay::run(state, asked_to_stop.clone()));
+        let state = self.shared.state.clone();
+        let asked_to_stop = CancellationToken::new();
+        let notifies_systemd = self.shared.application.notifies_systemd;
+        let mut delay = Box::pin(shutdown_delay::run(state, asked_to_stop.clone(), notifies_systemd));
         let ended = loop {
             tokio::select! {
                 biased;
@@ -307,7 +309,9 @@ impl Core {
         if let Err(fatal) = &ended {
             tracing::error!(error = %Chain(fatal), "stopping the daemon because of a fatal error");
         }
-        systemd::stopping();
+        if notifies_systemd {
+            systemd::stopping();
+        }
         self.stop().await;
         tracing::info!("stopped");
         // A task drops its channels while it unwinds, so the consequence of a panic can arrive before the panic.

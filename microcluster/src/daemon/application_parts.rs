@@ -27,5 +27,7 @@ pub(super) struct ApplicationParts {
     pub import: Option<Import>,
     /// A bootstrap restores its file before `post_bootstrap` instead of after it.
     pub restores_first: bool,
+    /// Whether the daemon reports to systemd for the whole process.
+    pub notifies_systemd: bool,
     pub write_timeouts: crate::db::WriteTimeouts,
 }

@@ -15,7 +15,7 @@ use crate::state::{State, incident_metrics};
 const INTERVAL: Duration = Duration::from_millis(100);
 
 /// Completes when the daemon was `asked` to stop, and may do so.
-pub(super) async fn run(state: State, asked: CancellationToken) {
+pub(super) async fn run(state: State, asked: CancellationToken, notifies_systemd: bool) {
     asked.cancelled().await;
     incident_metrics::record_stop(&state).await;
     let (delay, drain_timeout) = (state.settings().shutdown_delay, state.settings().drain_timeout);
@@ -25,7 +25,9 @@ pub(super) async fn run(state: State, asked: CancellationToken) {
         return;
     }
     tracing::info!(?delay, "draining: /readyz fails, and requests are still served");
-    systemd::stopping();
+    if notifies_systemd {
+        systemd::stopping();
+    }
     node.membership.announce_stop(StopIntent::new(state.settings().keeps_vote));
     health.is_draining.store(true, Ordering::Relaxed);
     // Until the load balancer has noticed, a client that reconnects could come back.

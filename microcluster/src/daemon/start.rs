@@ -161,6 +161,7 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
             module_schemas,
             import: application.import,
             restores_first: application.restores_first,
+            notifies_systemd: application.notifies_systemd,
             write_timeouts: application.write_timeouts,
         },
         control: control.clone(),

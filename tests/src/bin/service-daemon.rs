@@ -20,17 +20,22 @@ struct ServiceDaemon {
     /// Keep a main loop of its own, and ignore the other options
     #[arg(long)]
     embedded: bool,
+    /// With --embedded, do not ask the daemon to notify systemd
+    #[arg(long)]
+    no_notifications: bool,
     #[command(flatten)]
     options: Options,
 }
 
 fn main() -> ExitCode {
-    let ServiceDaemon { state_dir, embedded, options } = parse();
+    let ServiceDaemon { state_dir, embedded, no_notifications, options } = parse();
     if !embedded {
         return options.run(state_dir, application);
     }
     let serve = async {
-        let daemon = application(Daemon::builder(state_dir)).notify_systemd().start_ready().await.ok()?;
+        let builder = application(Daemon::builder(state_dir)).shutdown_delay(Duration::from_millis(100));
+        let builder = if no_notifications { builder } else { builder.notify_systemd() };
+        let daemon = builder.start_ready().await.ok()?;
         daemon.wait().await.ok()
     };
     let served = tokio::runtime::Runtime::new().ok().and_then(|runtime| runtime.block_on(serve));

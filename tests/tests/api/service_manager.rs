@@ -67,6 +67,30 @@ async fn an_embedded_daemon_notifies_before_its_database_is_usable() {
 }
 
 #[tokio::test]
+async fn an_embedded_daemon_reports_its_stop_only_if_it_was_asked_to_notify() {
+    for is_asked in [true, false] {
+        let mut daemon = service_daemon();
+        let notifications = Notifications::of(&mut daemon);
+        daemon.arguments(["--embedded", "--no-notifications"].into_iter().take(if is_asked { 1 } else { 2 }));
+        daemon.start_again().await;
+        daemon.bootstrap().await;
+        let stop = async {
+            microctl(&daemon, &["shutdown"]).await.done();
+        };
+        if is_asked {
+            tokio::join!(stop, notifications.wait_for("STOPPING=1"));
+            continue;
+        }
+        stop.await;
+        assert!(daemon.ended().await.success());
+        let socket = notifications.0.into_std().unwrap();
+        let mut buffer = [0; 64];
+        let received = socket.recv(&mut buffer).map(|length| String::from_utf8_lossy(&buffer[..length]));
+        assert_eq!(received.unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
+    }
+}
+
+#[tokio::test]
 async fn the_exit_waits_for_the_blocking_work_of_the_application_and_says_so() {
     let mut daemon = service_daemon();
     daemon.start_again().await;
