@@ -49,27 +49,28 @@ const BACKUPS: &str = "Backups";
 pub struct Options {
     /// How often the leader checks the other members; does not affect how quickly a new leader is elected
     #[arg(long, value_name = "DURATION", default_value = "10s", env = "MICROCLUSTERD_HEARTBEAT")]
-    #[arg(value_parser = heartbeat, help_heading = CLUSTER)]
+    #[arg(value_parser = heartbeat, help_heading = CLUSTER, hide_short_help = true)]
     heartbeat: Duration,
     /// Number of voters in a new cluster; must be odd [default: 3]
     ///
     /// For an existing cluster, use `microctl cluster settings`.
     #[arg(long, value_name = "COUNT", env = "MICROCLUSTERD_VOTERS", value_parser = voters, help_heading = CLUSTER)]
+    #[arg(hide_short_help = true)]
     voters: Option<usize>,
     /// Number of stand-bys (non-voting members that can replace a failed voter) in a new cluster [default: 3]
     ///
     /// For an existing cluster, use `microctl cluster settings`.
-    #[arg(long, value_name = "COUNT", env = "MICROCLUSTERD_STAND_BYS", help_heading = CLUSTER)]
+    #[arg(long, value_name = "COUNT", env = "MICROCLUSTERD_STAND_BYS", help_heading = CLUSTER, hide_short_help = true)]
     stand_bys: Option<usize>,
     /// Keep this member's vote at every shutdown, instead of passing it to another member
-    #[arg(long, env = "MICROCLUSTERD_KEEP_VOTE", value_parser = SWITCH, help_heading = CLUSTER)]
+    #[arg(long, env = "MICROCLUSTERD_KEEP_VOTE", value_parser = SWITCH, help_heading = CLUSTER, hide_short_help = true)]
     keep_vote: bool,
     /// Drop the writes in these log entries that this binary cannot apply, so that the only member of a cluster starts
     ///
     /// Copy the value from the daemon's error; INDEX can be a range, FIRST-LAST. The writes may have been acknowledged,
     /// so first try the release that wrote them. The old database is kept. Can be repeated.
     #[arg(long, value_name = "CLUSTER:TERM:INDEX", env = "MICROCLUSTERD_SKIP_ENTRY", value_delimiter = ',')]
-    #[arg(help_heading = CLUSTER)]
+    #[arg(help_heading = CLUSTER, hide_short_help = true)]
     skip_entry: Vec<LogEntries>,
     /// Address to listen on, as IP:PORT, if it differs from the address that the other members connect to
     ///
@@ -82,23 +83,26 @@ pub struct Options {
     socket_group: Option<String>,
     /// Address to listen on until the daemon bootstraps or joins a cluster, as IP:PORT
     #[arg(long, value_name = "ADDRESS", env = "MICROCLUSTERD_PRE_INIT_LISTEN", help_heading = LISTENERS)]
+    #[arg(hide_short_help = true)]
     pre_init_listen: Option<Address>,
     /// Register with the ticket in this file (from `microctl tickets add`), wait for approval, and join
     ///
     /// All machines that boot from one image can share the file. It is ignored once the daemon is a member.
     #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_REGISTER", requires = "register_port", help_heading = SETUP)]
+    #[arg(hide_short_help = true)]
     register: Option<PathBuf>,
     /// Port of this machine's cluster address, for --register
     #[arg(long, value_name = "PORT", env = "MICROCLUSTERD_REGISTER_PORT")]
-    #[arg(value_parser = clap::value_parser!(u16).range(1..), help_heading = SETUP)]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..), help_heading = SETUP, hide_short_help = true)]
     register_port: Option<u16>,
     /// Bootstrap a cluster from this YAML file (name, address, owner); use it on one machine only
     ///
     /// It is ignored if the daemon is or was a member.
-    #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_BOOTSTRAP", help_heading = SETUP)]
+    #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_BOOTSTRAP", help_heading = SETUP, hide_short_help = true)]
     bootstrap: Option<PathBuf>,
     /// Allow servers without TLS to listen on non-loopback addresses
     #[arg(long, env = "MICROCLUSTERD_ALLOW_PLAIN_HTTP", value_parser = SWITCH, help_heading = LISTENERS)]
+    #[arg(hide_short_help = true)]
     allow_plain_http: bool,
     /// Address for /livez and /readyz health checks over plain HTTP, as IP:PORT
     #[arg(long, value_name = "ADDRESS", env = "MICROCLUSTERD_HEALTH_LISTEN", help_heading = LISTENERS)]
@@ -106,7 +110,7 @@ pub struct Options {
     /// Keep serving for this long after SIGTERM or `microctl shutdown`, while /readyz fails, so that a load balancer
     /// can move the clients first [default: no delay]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_SHUTDOWN_DELAY", value_parser = parse_duration)]
-    #[arg(help_heading = LISTENERS)]
+    #[arg(help_heading = LISTENERS, hide_short_help = true)]
     shutdown_delay: Option<Duration>,
     /// Write an audit log to this file: one JSON line for each change, download of secrets and rejected request
     ///
@@ -115,55 +119,56 @@ pub struct Options {
     audit_log: Option<PathBuf>,
     /// Accept the PROXY protocol from these IP addresses or CIDR ranges, so that the audit log shows the clients
     #[arg(long, value_name = "IP,…", env = "MICROCLUSTERD_PROXY_PROTOCOL_FROM", value_delimiter = ',')]
-    #[arg(help_heading = LISTENERS)]
+    #[arg(help_heading = LISTENERS, hide_short_help = true)]
     proxy_protocol_from: Vec<String>,
     /// Maximum number of concurrent requests; further requests are rejected with 429 [default: 4096]
-    #[arg(long, value_name = "COUNT", env = "MICROCLUSTERD_REQUESTS", help_heading = LIMITS)]
+    #[arg(long, value_name = "COUNT", env = "MICROCLUSTERD_REQUESTS", help_heading = LIMITS, hide_short_help = true)]
     requests: Option<usize>,
     /// Memory that all requests together may use [default: half of the available memory, at most 1GiB]
     ///
     /// The available memory is the lowest of the machine's, the cgroup's limit and the resource limits.
     #[arg(long, value_name = "SIZE", env = "MICROCLUSTERD_MEMORY_BUDGET", value_parser = size::parse)]
-    #[arg(help_heading = LIMITS)]
+    #[arg(help_heading = LIMITS, hide_short_help = true)]
     memory_budget: Option<u64>,
     /// Total size of the temporary files for sorts and index builds, of which one client can use 7/16 [default: 16GiB]
     #[arg(long, value_name = "SIZE", env = "MICROCLUSTERD_TEMP_FILE_LIMIT", value_parser = size::parse)]
-    #[arg(help_heading = LIMITS)]
+    #[arg(help_heading = LIMITS, hide_short_help = true)]
     temp_file_limit: Option<u64>,
     /// Size of the write-ahead log from which the reads that keep it from shrinking are stopped [default: 128MiB]
     #[arg(long, value_name = "SIZE", env = "MICROCLUSTERD_WAL_LIMIT", value_parser = size::parse)]
-    #[arg(help_heading = LIMITS)]
+    #[arg(help_heading = LIMITS, hide_short_help = true)]
     wal_limit: Option<u64>,
     /// Number of recorded operations that one caller may have; overrides the application's value [default: 100000]
     #[arg(long, value_name = "COUNT", env = "MICROCLUSTERD_OPERATION_RECORD_COUNT", help_heading = LIMITS)]
+    #[arg(hide_short_help = true)]
     operation_record_count: Option<u64>,
     /// Total size of one caller's recorded operations; overrides the application's value [default: 64MiB]
     #[arg(long, value_name = "SIZE", env = "MICROCLUSTERD_OPERATION_RECORD_BYTES", value_parser = size::parse)]
-    #[arg(help_heading = LIMITS)]
+    #[arg(help_heading = LIMITS, hide_short_help = true)]
     operation_record_bytes: Option<u64>,
     /// How long new operations stay recorded; overrides the application's value [default: 24h]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_OPERATION_RECORD_RETENTION", value_parser = positive)]
-    #[arg(help_heading = LIMITS)]
+    #[arg(help_heading = LIMITS, hide_short_help = true)]
     operation_record_retention: Option<Duration>,
     /// Maximum time until an application route starts its response [default: no limit]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_REQUEST_TIMEOUT", value_parser = parse_duration)]
-    #[arg(help_heading = LIMITS)]
+    #[arg(help_heading = LIMITS, hide_short_help = true)]
     request_timeout: Option<Duration>,
     /// Maximum time that a write or transaction may run; all other writes wait meanwhile [default: 5s]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_WRITE_TIMEOUT", value_parser = positive)]
-    #[arg(help_heading = LIMITS)]
+    #[arg(help_heading = LIMITS, hide_short_help = true)]
     write_timeout: Option<Duration>,
     /// Maximum time that a write or transaction waits for the write lock [default: 30s]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_WRITE_QUEUE_TIMEOUT", value_parser = positive)]
-    #[arg(help_heading = LIMITS)]
+    #[arg(help_heading = LIMITS, hide_short_help = true)]
     write_queue_timeout: Option<Duration>,
     /// Maximum time that an open transaction may be idle between two statements [default: 1s once another write waits]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_TRANSACTION_IDLE_TIMEOUT", value_parser = positive)]
-    #[arg(help_heading = LIMITS)]
+    #[arg(help_heading = LIMITS, hide_short_help = true)]
     transaction_idle_timeout: Option<Duration>,
     /// Maximum time that the schema migrations of an upgrade may run [default: 10m]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_MIGRATION_TIMEOUT", value_parser = positive)]
-    #[arg(help_heading = LIMITS)]
+    #[arg(help_heading = LIMITS, hide_short_help = true)]
     migration_timeout: Option<Duration>,
     /// Interval between scheduled backups [default: 24h with --backup-dir or --backup-to, otherwise none]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_BACKUP_EVERY", value_parser = parse_duration)]
@@ -172,6 +177,7 @@ pub struct Options {
     /// Number of scheduled backups to retain
     #[arg(long, value_name = "COUNT", default_value_t = 7, env = "MICROCLUSTERD_BACKUP_KEEP")]
     #[arg(value_parser = RangedU64ValueParser::<usize>::new().range(1..), help_heading = BACKUPS)]
+    #[arg(hide_short_help = true)]
     backup_keep: usize,
     /// Directory for scheduled backups [default: `backups` in the state directory]
     #[arg(long, value_name = "DIR", env = "MICROCLUSTERD_BACKUP_DIR", help_heading = BACKUPS)]
@@ -185,14 +191,14 @@ pub struct Options {
     /// Encrypt the backups in S3 with the key in this file; create one with `openssl rand -hex 32`
     #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_BACKUP_KEY", requires = "backup_to")]
     // The variable may contain the key itself by mistake.
-    #[arg(hide_env_values = true, help_heading = BACKUPS)]
+    #[arg(hide_env_values = true, help_heading = BACKUPS, hide_short_help = true)]
     backup_key: Option<PathBuf>,
     /// Interval between Raft log uploads to S3, which sets the data loss (RPO) if all members are lost [default: 5s]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_BACKUP_LOG_EVERY", requires = "backup_to")]
-    #[arg(value_parser = log_interval, help_heading = BACKUPS)]
+    #[arg(value_parser = log_interval, help_heading = BACKUPS, hide_short_help = true)]
     backup_log_every: Option<Duration>,
     /// YAML file that lists the trusted OpenID Connect issuers for SSO; use the same file on all members
-    #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_ISSUERS", help_heading = SECURITY)]
+    #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_ISSUERS", help_heading = SECURITY, hide_short_help = true)]
     issuers: Option<PathBuf>,
     #[command(flatten)]
     log: Log,

@@ -33,13 +33,14 @@ pub(super) struct Log {
     #[arg(help_heading = LOGGING)]
     log_format: LogFormat,
     /// Log to this file instead of standard error; SIGHUP reopens it after log rotation
-    #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_LOG_FILE", help_heading = LOGGING)]
+    #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_LOG_FILE", help_heading = LOGGING, hide_short_help = true)]
     log_file: Option<PathBuf>,
     /// Log at info level, which includes state changes
     #[arg(short, long, env = "MICROCLUSTERD_VERBOSE", value_parser = SWITCH, help_heading = LOGGING)]
     verbose: bool,
     /// Log at debug level
     #[arg(short, long, env = "MICROCLUSTERD_DEBUG", value_parser = SWITCH, help_heading = LOGGING)]
+    #[arg(hide_short_help = true)]
     debug: bool,
 }
 

@@ -58,6 +58,15 @@ mod tests {
     use crate::cli::Microctl;
 
     #[test]
+    fn the_short_help_of_init_has_only_the_core_flags() {
+        let mut init = Microctl::command().find_subcommand("init").unwrap().clone();
+        let shown = init.get_arguments().filter(|flag| !flag.is_hide_short_help_set()).filter_map(clap::Arg::get_long);
+        let core = "bootstrap token token-file cluster-name built-in-ca restore failure-domain config";
+        assert_eq!(shown.collect::<Vec<_>>().join(" "), core);
+        assert!(init.render_long_help().to_string().contains("--accept-change"));
+    }
+
+    #[test]
     fn every_command_is_under_a_heading() {
         let program = Microctl::command();
         let shown = program.get_subcommands().filter(|command| !command.is_hide_set()).map(Command::get_name);

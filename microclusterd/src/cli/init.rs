@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use clap::Args;
+use clap::{Arg, Args};
 use microcluster_client::{
     BootstrapOptions, CertificateName, Client, ClusterName, ClusterSettingsUpdate, ControlRequest, Error, HostAddress,
     InitConfig, MemberStatus, Name, Secret,
@@ -37,6 +37,7 @@ Examples:
   microctl init c3 10.0.0.3:9000 --token-file c3.token
 
 The exit code is 3 if the daemon is already this member, so that scripts can treat that case as success.")]
+#[command(mut_args(without_restore_details))]
 pub struct Arguments {
     /// Name of this member in the cluster
     name: Name,
@@ -58,11 +59,11 @@ pub struct Arguments {
     built_in_ca: bool,
     /// Additional names for the built-in CA, or else for the cluster certificate: the DNS names (or wildcards such as
     /// `*.db.example`) and IP addresses that browsers, curl and other clients connect to
-    #[arg(long, value_name = "NAME,IP…", value_delimiter = ',', conflicts_with = "token")]
+    #[arg(long, value_name = "NAME,IP…", value_delimiter = ',', conflicts_with = "token", hide_short_help = true)]
     cert_names: Vec<CertificateName>,
     /// PEM file with the first admin's certificate, whose holder can then connect with `microctl remote add NAME
     /// ADDRESS --owner FILE --key FILE`
-    #[arg(long, value_name = "FILE", conflicts_with = "token")]
+    #[arg(long, value_name = "FILE", conflicts_with = "token", hide_short_help = true)]
     owner: Option<PathBuf>,
     /// Restore the application's tables into the new cluster from a backup, an SQLite file, an SQL script or
     /// s3://BUCKET/PREFIX
@@ -72,16 +73,16 @@ pub struct Arguments {
     moment: Box<RestorePoint>,
     /// With --restore: number of the application's migrations that an SQLite file or SQL script already has [default:
     /// inferred from the file]
-    #[arg(long, value_name = "N", requires = "restore", conflicts_with = "keep")]
+    #[arg(long, value_name = "N", requires = "restore", conflicts_with = "keep", hide_short_help = true)]
     schema_version: Option<u32>,
     #[command(flatten)]
     accepted: Box<AcceptedChanges>,
     /// With --restore: `users` also restores the users and the cluster certificate that they trust; `members` prints a
     /// new join token for each other member in the backup
-    #[arg(long, value_name = "WHAT", value_delimiter = ',', requires = "restore")]
+    #[arg(long, value_name = "WHAT", value_delimiter = ',', requires = "restore", hide_short_help = true)]
     keep: Vec<Kept>,
     /// Allow --keep while the source cluster is still running; both clusters then have the same users
-    #[arg(long, requires = "keep")]
+    #[arg(long, requires = "keep", hide_short_help = true)]
     beside: bool,
     /// Failure domain of this member; members in the same domain are expected to fail together
     #[arg(long, value_name = "NUMBER")]
@@ -90,6 +91,12 @@ pub struct Arguments {
     /// is part of the value
     #[arg(long, value_name = "K=V", value_parser = settings)]
     config: Vec<ConfigArgument>,
+}
+
+/// Hides the flags that `restore` shares from the short help of `init` alone.
+fn without_restore_details(flag: Arg) -> Arg {
+    let is_detail = ["at", "backup_key", "skip_entry", "accept_change"].contains(&flag.get_id().as_str());
+    if is_detail { flag.hide_short_help(true) } else { flag }
 }
 
 /// The settings of one `--config`.
