@@ -6,7 +6,7 @@
 //! This complete daemon has a replicated table, and adds the resource `/1.0/notes` to the Core API:
 //!
 //! ```no_run
-//! use microcluster::{Daemon, Endpoint, Json, Resources, Response, Result, RunError, Server, State, db::Consistency};
+//! use microcluster::{Daemon, Endpoint, Json, Resources, Response, Result, Server, State, db::Consistency};
 //!
 //! async fn note_add(state: State, Json(text): Json<String>) -> Result<Response> {
 //!     state.database()?.execute("INSERT INTO notes (text) VALUES (?1)", [text]).await?;
@@ -20,15 +20,14 @@
 //! }
 //!
 //! #[tokio::main]
-//! async fn main() -> Result<(), RunError> {
+//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //!     microcluster::log_to_stderr();
-//!     let state_dir = std::env::args().nth(1).unwrap_or("m1".into());
+//!     let state_dir = std::env::args().nth(1).filter(|word| !word.starts_with('-')).ok_or("usage: notes STATE_DIR")?;
 //!     let notes = Resources::at("1.0").endpoint(Endpoint::new("notes").get(notes_list).post(note_add));
-//!     Daemon::builder(state_dir)
+//!     let daemon = Daemon::builder(state_dir)
 //!         .schema(["CREATE TABLE notes (id INTEGER PRIMARY KEY, text TEXT NOT NULL)"])
-//!         .server("notes", Server::core_api().serve_unix().resources(notes))
-//!         .run()
-//!         .await
+//!         .server("notes", Server::core_api().serve_unix().resources(notes));
+//!     Ok(daemon.run().await?)
 //! }
 //! ```
 //!

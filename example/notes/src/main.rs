@@ -5,6 +5,7 @@ use anyhow::Context;
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     microcluster::log_to_stderr();
-    let state_dir = std::env::args_os().nth(1).context("usage: notesd STATE_DIR")?;
+    let state_dir = std::env::args_os().nth(1).filter(|word| !word.as_encoded_bytes().starts_with(b"-"));
+    let state_dir = state_dir.context("usage: notesd STATE_DIR")?;
     Ok(notes::daemon(state_dir.into()).run().await?)
 }
