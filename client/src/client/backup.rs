@@ -55,23 +55,11 @@ impl Client {
         self.restore_at(if users { "/core/1.0/restore?users=1" } else { "/core/1.0/restore" }, file).await
     }
 
-    /// Like [`Client::restore`], for an SQLite database or an SQL script that has the first `schema_version` migrations
-    /// of the application. The cluster applies the rest. Daemons before 0.1.5 ignore the version, and report none.
+    /// Like [`Client::restore`], with all options. If they name the schema version of an SQLite database or an SQL
+    /// script, the cluster applies the later migrations. Daemons before 0.1.5 ignore the version, and report none.
     ///
     /// # Errors
-    /// Same as [`Client::restore`]; also 400 if the file does not have this version, or a migration fails.
-    pub async fn restore_at_version(
-        &self,
-        file: impl AsyncRead + Send + 'static,
-        schema_version: u64,
-    ) -> Result<RestoreReport, Error> {
-        self.restore_at(&format!("/core/1.0/restore?schema_version={schema_version}"), file).await
-    }
-
-    /// Like [`Client::restore`], with all options.
-    ///
-    /// # Errors
-    /// Same as [`Client::restore_at_version`].
+    /// Same as [`Client::restore`]; also 400 if the file does not have the named version, or a migration fails.
     pub async fn restore_with(
         &self,
         file: impl AsyncRead + Send + 'static,
@@ -80,28 +68,26 @@ impl Client {
         self.restore_at(&format!("/core/1.0/restore?{}", options.query()), file).await
     }
 
-    /// Bootstraps a cluster and restores `file` into it, as one operation on the control socket. `users` and
-    /// `schema_version` are as for [`Client::restore`] and [`Client::restore_at_version`].
+    /// [`Client::restore_with`], with only a schema version.
     ///
     /// # Errors
-    /// As [`Client::bootstrap`] and [`Client::restore`]; 404 from a daemon before 0.1.14. After an error response, a
-    /// daemon that was uninitialised still is, and a member is unchanged.
-    pub async fn bootstrap_and_restore(
+    /// Same as [`Client::restore_with`].
+    #[deprecated(since = "0.1.18", note = "use `restore_with`, and set `RestoreOptions::schema_version`")]
+    #[doc(hidden)]
+    pub async fn restore_at_version(
         &self,
-        request: &ControlRequest,
-        options: &BootstrapOptions,
         file: impl AsyncRead + Send + 'static,
-        users: bool,
-        schema_version: Option<u64>,
+        schema_version: u64,
     ) -> Result<RestoreReport, Error> {
-        let restore = RestoreOptions { with_users: users, schema_version, ..RestoreOptions::default() };
-        self.bootstrap_and_restore_with(request, options, file, &restore).await
+        let options = RestoreOptions { schema_version: Some(schema_version), ..RestoreOptions::default() };
+        self.restore_with(file, &options).await
     }
 
-    /// Like [`Client::bootstrap_and_restore`], with all options of a restore.
+    /// Bootstraps a cluster and restores `file` into it, as one operation on the control socket.
     ///
     /// # Errors
-    /// Same as [`Client::bootstrap_and_restore`].
+    /// As [`Client::bootstrap`] and [`Client::restore_with`]; 404 from a daemon before 0.1.14. After an error response,
+    /// a daemon that was uninitialised still is, and a member is unchanged.
     pub async fn bootstrap_and_restore_with(
         &self,
         request: &ControlRequest,
@@ -113,6 +99,24 @@ impl Client {
         let line = serde_json::to_string(&Bootstrap { request, options });
         let line = line.map_err(|e| Error::Request { path: path.clone(), source: e.into() })? + "\n";
         self.upload(&path, Upload { first: Some(line.into()), file: Box::pin(file) }).await
+    }
+
+    /// [`Client::bootstrap_and_restore_with`], with two of the options of a restore.
+    ///
+    /// # Errors
+    /// Same as [`Client::bootstrap_and_restore_with`].
+    #[deprecated(since = "0.1.18", note = "use `bootstrap_and_restore_with`")]
+    #[doc(hidden)]
+    pub async fn bootstrap_and_restore(
+        &self,
+        request: &ControlRequest,
+        options: &BootstrapOptions,
+        file: impl AsyncRead + Send + 'static,
+        users: bool,
+        schema_version: Option<u64>,
+    ) -> Result<RestoreReport, Error> {
+        let restore = RestoreOptions { with_users: users, schema_version, ..RestoreOptions::default() };
+        self.bootstrap_and_restore_with(request, options, file, &restore).await
     }
 
     /// Atomically undoes the last restore. The member that handled that restore keeps the replaced

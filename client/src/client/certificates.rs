@@ -46,15 +46,6 @@ impl Client {
         self.query(Method::GET, "/core/1.0/trust", ()).await
     }
 
-    /// Enables or disables the built-in CA, from which members issue themselves certificates for the names that the
-    /// cluster certificate lacks.
-    ///
-    /// # Errors
-    /// See [`Error`]; 409 when enabling it next to an operator's certificate, 503 until all members have 0.1.16.
-    pub async fn set_built_in_ca(&self, is_enabled: bool) -> Result<ClusterTrust, Error> {
-        self.query(Method::PUT, "/core/1.0/trust", ClusterTrustUpdate { is_ca_enabled: is_enabled }).await
-    }
-
     /// Changes the names that the built-in CA certifies, or its other settings. The CA stays the same, so clients keep
     /// their `trust.pem`.
     ///
@@ -62,6 +53,16 @@ impl Client {
     /// See [`Error`]; 409 if the CA is inactive or a name to remove was not added, 503 until all members have 0.1.17.
     pub async fn change_built_in_ca(&self, update: &CaUpdate) -> Result<ClusterTrust, Error> {
         self.query(Method::PATCH, "/core/1.0/trust", update).await
+    }
+
+    /// Enables or disables the built-in CA, from which members issue themselves certificates for the names that the
+    /// cluster certificate lacks. Unlike [`Client::change_built_in_ca`], this changes no other setting, and also works
+    /// while a member runs 0.1.16.
+    ///
+    /// # Errors
+    /// See [`Error`]; 409 when enabling it next to an operator's certificate, 503 until all members have 0.1.16.
+    pub async fn set_built_in_ca(&self, is_enabled: bool) -> Result<ClusterTrust, Error> {
+        self.query(Method::PUT, "/core/1.0/trust", ClusterTrustUpdate { is_ca_enabled: is_enabled }).await
     }
 
     /// Rotates the cluster certificate. The new one lists the members' current addresses. Clients that

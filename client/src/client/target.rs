@@ -36,6 +36,7 @@ impl Client {
     /// Has the daemon forward this client's requests to the member `name`, if their route allows that. Otherwise the
     /// daemon runs them itself.
     #[deprecated(since = "0.1.15", note = "can run a request on the wrong member; use `on_member`")]
+    #[doc(hidden)]
     #[must_use]
     pub fn target(&self, name: Name) -> Self {
         Client { target: Some(name), ..self.clone() }

@@ -258,6 +258,7 @@ impl Database {
         since = "0.1.9",
         note = "use `watch_rows` for changes of tables, or `applied_index_watch`, its new name"
     )]
+    #[doc(hidden)]
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.applied_index_watch()
     }

@@ -213,6 +213,7 @@ mod tests {
     }
 
     #[test]
+    #[expect(deprecated, reason = "unnamed functions keep working")]
     fn a_function_hides_the_versions_after_it() {
         let versions = Versions::of(&[SCHEMA[0].into(), SchemaUpdate::function(|_| Ok(())), SCHEMA[2].into()]);
         assert_eq!(versions.infer(&at(1), 3), Ok(Found { version: 3, lowest: 1 }));

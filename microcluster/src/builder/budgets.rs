@@ -42,24 +42,24 @@ impl Builder {
     }
 
     /// Sets how many records of [tracked requests](crate::Action::tracked) and [keyed writes](crate::Once) the cluster
-    /// keeps for one caller, and their total size in bytes. Default: 100,000 and 64 MiB. Further requests get 429 until
-    /// records expire. Startup fails below one record or 128 KiB.
-    pub fn operation_limits(mut self, records: u64, bytes: u64) -> Self {
-        let limits = &mut self.application.settings.operation_limits;
-        (limits.records, limits.bytes) = (records, bytes);
-        self
-    }
-
-    /// Sets only the first of the [`operation_limits`](Builder::operation_limits).
+    /// keeps for one caller. Default: 100,000. Further requests get 429 until records expire. Startup fails at 0.
     pub fn operation_records_max(mut self, records: u64) -> Self {
         self.application.settings.operation_limits.records = records;
         self
     }
 
-    /// Sets only the second of the [`operation_limits`](Builder::operation_limits).
+    /// Sets the total size in bytes of one caller's [records](Builder::operation_records_max). Default: 64 MiB. Startup
+    /// fails below 128 KiB.
     pub fn operation_bytes_max(mut self, bytes: u64) -> Self {
         self.application.settings.operation_limits.bytes = bytes;
         self
+    }
+
+    /// Sets both [`Builder::operation_records_max`] and [`Builder::operation_bytes_max`].
+    #[deprecated(since = "0.1.18", note = "use `operation_records_max` and `operation_bytes_max`")]
+    #[doc(hidden)]
+    pub fn operation_limits(self, records: u64, bytes: u64) -> Self {
+        self.operation_records_max(records).operation_bytes_max(bytes)
     }
 
     /// Sets how long such a record stays after its request has ended. A later repetition runs again. Default: one day.

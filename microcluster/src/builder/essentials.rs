@@ -11,7 +11,7 @@ use crate::hooks::Hooks;
 /// # Essentials
 impl Builder {
     /// Sets the application's schema migrations, oldest first. Each is one or more SQL statements, or a
-    /// [function](SchemaUpdate::function).
+    /// [function](SchemaUpdate::named_function).
     ///
     /// The list is append-only: never change a released entry. The cluster applies a new migration once, when all
     /// members have it. Until then, upgraded members wait (`Database is waiting for an upgrade`) while the others serve

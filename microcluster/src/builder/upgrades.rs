@@ -40,11 +40,15 @@ impl Builder {
     ///
     /// The members still compare their replicas before the cluster changes its version, and those that differ are
     /// rebuilt.
-    pub fn serves_sqlite_since_version(self, major: u8, minor: u8, patch: u8) -> Self {
-        self.serves_sqlite_since(u64::from(major) * 1_000_000 + u64::from(minor) * 1_000 + u64::from(patch))
+    pub fn serves_sqlite_since_version(mut self, major: u8, minor: u8, patch: u8) -> Self {
+        let number = u64::from(major) * 1_000_000 + u64::from(minor) * 1_000 + u64::from(patch);
+        self.application.settings.serves_since.sqlite = Some(number);
+        self
     }
 
     /// Like [`Builder::serves_sqlite_since_version`], with SQLite's version number: 3_054_001 means 3.54.1.
+    #[deprecated(since = "0.1.18", note = "use `serves_sqlite_since_version`")]
+    #[doc(hidden)]
     pub fn serves_sqlite_since(mut self, number: u64) -> Self {
         self.application.settings.serves_since.sqlite = Some(number);
         self

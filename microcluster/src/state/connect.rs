@@ -165,6 +165,7 @@ impl Connect {
     /// With `concurrent`, the same as [`Connect::fan_out`]. Otherwise it calls one member after the other, and
     /// continues after a failure.
     #[deprecated(since = "0.1.15", note = "use `fan_out`, or `fan_out_in_order`, which stops at the first failure")]
+    #[doc(hidden)]
     pub async fn query_all<T, F, R>(
         &self,
         concurrent: bool,

@@ -40,6 +40,7 @@ struct SteppableDaemon {
     options: Options,
 }
 
+#[expect(deprecated, reason = "the flag has a version number")]
 fn main() -> ExitCode {
     let SteppableDaemon {
         state_dir,

@@ -101,7 +101,7 @@ async fn a_leader_that_dies_leaves_the_deletion_of_the_data_to_the_next_one() {
     let index = cluster.leader().await;
     let (leader, gone) = (&cluster.members[index], (index + 1) % 4);
     let client = leader.client();
-    let removal = client.remove_cluster_member_and_data(cluster.members[gone].name(), false);
+    let removal = client.remove_cluster_member_with_warnings(cluster.members[gone].name(), false, true);
     until_held(&[leader], "marked", removal).await.expect("the leader has marked the row");
     cluster.members[index].kill();
     let (gone, other) = (&cluster.members[gone], &cluster.members[(index + 2) % 4]);

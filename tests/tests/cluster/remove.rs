@@ -55,6 +55,7 @@ async fn removed_leaders_and_followers_can_retry_join() {
 }
 
 #[tokio::test]
+#[expect(deprecated, reason = "the former method keeps working")]
 async fn a_removal_with_its_data_deletes_the_data() {
     let cluster = TestCluster::start(2).await;
     let [one, gone] = &cluster.members[..] else { panic!("two members") };

@@ -511,6 +511,7 @@ async fn a_failed_update_changes_nothing_and_can_be_replaced() {
 /// Functions and SQL texts can alternate in a schema, at the bootstrap and in an upgrade. All
 /// updates are applied together.
 #[tokio::test(flavor = "multi_thread")]
+#[expect(deprecated, reason = "unnamed functions keep working")]
 async fn an_update_can_be_a_function() {
     let number = || {
         SchemaUpdate::function(|tx| {

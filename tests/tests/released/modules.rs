@@ -10,6 +10,7 @@ use microcluster::{Daemon, Module, SchemaUpdate};
 
 /// The released cluster has no column for modules yet: the upgrade first adds that, then the tables of the module.
 #[tokio::test]
+#[expect(deprecated, reason = "unnamed functions keep working")]
 async fn a_cluster_of_4ca4af6_gets_a_module() {
     let unpacked = tempfile::tempdir().unwrap();
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("released/4ca4af6/state.tar.gz");

@@ -181,6 +181,7 @@ async fn a_wrong_setting_fails_the_first_start() {
 }
 
 #[tokio::test]
+#[expect(deprecated, reason = "the former method keeps working")]
 async fn a_restore_applies_the_migrations_after_the_files_version() {
     let describe = |builder: Builder| builder.schema(SCHEMA).schema_version_of_file(FileVersion::user_version());
     let cluster = Cluster::start(2, describe).await;

@@ -42,7 +42,7 @@ const UPDATE_END: &str = "\n;\n";
 ///
 /// let updates = [
 ///     SchemaUpdate::sql("CREATE TABLE nodes (address TEXT NOT NULL); CREATE TABLE ports (port INTEGER)"),
-///     SchemaUpdate::function(|tx| {
+///     SchemaUpdate::named_function("fill ports", |tx| {
 ///         for address in tx.query("SELECT address FROM nodes", (), |row| row.get::<_, String>(0))? {
 ///             let port = address.rsplit(':').next().and_then(|port| port.parse::<u16>().ok());
 ///             tx.execute("INSERT INTO ports (port) VALUES (?1)", [port])?;
@@ -88,17 +88,21 @@ impl SchemaUpdate {
     /// Creates a migration from a function, for changes that SQL alone cannot express. The function runs in a
     /// transaction on the leader, possibly more than once, and its writes are replicated to all members. The [migration
     /// timeout](crate::WriteTimeouts::migration) applies. A panic fails the upgrade like an error.
-    pub fn function(update: impl Fn(&Transaction<'_>) -> Result<(), Error> + Send + Sync + 'static) -> Self {
-        SchemaUpdate { update: Update::Function(Arc::new(update)), ..Self::sql("") }
-    }
-
-    /// Like [`SchemaUpdate::function`], with a name that never changes. The cluster records it in place of a checksum,
-    /// and can then tell this function from others if it moves in the list.
+    ///
+    /// The name must never change. The cluster records it in place of a checksum, and can then tell this function from
+    /// others if it moves in the list.
     pub fn named_function(
         name: impl Into<String>,
         update: impl Fn(&Transaction<'_>) -> Result<(), Error> + Send + Sync + 'static,
     ) -> Self {
-        SchemaUpdate { name: Some(name.into()), ..Self::function(update) }
+        SchemaUpdate { update: Update::Function(Arc::new(update)), name: Some(name.into()), ..Self::sql("") }
+    }
+
+    /// Like [`SchemaUpdate::named_function`], but the cluster cannot tell this function from other unnamed ones.
+    #[deprecated(since = "0.1.18", note = "use `named_function`; an applied function can get a name")]
+    #[doc(hidden)]
+    pub fn function(update: impl Fn(&Transaction<'_>) -> Result<(), Error> + Send + Sync + 'static) -> Self {
+        SchemaUpdate { name: None, ..Self::named_function("", update) }
     }
 
     /// Sets what happens to child rows if this migration drops a table in order to rebuild it. By default, the upgrade

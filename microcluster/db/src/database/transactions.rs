@@ -100,6 +100,7 @@ impl Database {
         since = "0.1.9",
         note = "can return stale reads; use `try_transaction`, or `local_transaction` to keep this behaviour"
     )]
+    #[doc(hidden)]
     pub async fn transaction<T, F>(&self, body: F) -> Result<T, Error>
     where
         T: Send + 'static,

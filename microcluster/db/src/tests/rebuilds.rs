@@ -32,6 +32,7 @@ async fn migrate(db: &Database, added: impl IntoIterator<Item = SchemaUpdate>) -
 }
 
 #[test]
+#[expect(deprecated, reason = "unnamed functions keep working")]
 fn a_rebuild_fails_keeps_the_rows_or_cascades() {
     virtual_time::run(async || {
         let cluster = Cluster::new(2).await;

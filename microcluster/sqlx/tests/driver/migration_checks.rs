@@ -36,6 +36,7 @@ async fn release(cluster: &Cluster, schema: Vec<SchemaUpdate>, sql: &'static str
 }
 
 #[tokio::test]
+#[expect(deprecated, reason = "unnamed functions keep working")]
 async fn the_start_fails_and_names_the_migration() {
     let cluster = installed(schema(&[A, C])).await;
     let then = |more: SchemaUpdate| [schema(&[A, C]), vec![more]].concat();

@@ -90,8 +90,9 @@ impl Restored {
     ) -> anyhow::Result<RestoreReport> {
         let arguments = &self.arguments;
         // An empty request finds out whether the daemon has the route, because a pipe can be sent only once.
+        let empty = ControlRequest::default();
         let probed =
-            client.bootstrap_and_restore(&ControlRequest::default(), options, tokio::io::empty(), false, None).await;
+            client.bootstrap_and_restore_with(&empty, options, tokio::io::empty(), &RestoreOptions::default()).await;
         if probed.err().and_then(|error| error.code()) != Some(404) {
             return send(client, &self.file.path, &self.options, Some((request, options))).await;
         }

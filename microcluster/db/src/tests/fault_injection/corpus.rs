@@ -141,7 +141,7 @@ requests! {
     };
 
     function_migration, UNDO_MIGRATION, |db| {
-        migrate(&db, SchemaUpdate::function(|tx| tx.execute_batch("CREATE TABLE added AS SELECT * FROM child"))).await
+        migrate(&db, SchemaUpdate::named_function("copy", |tx| tx.execute_batch("CREATE TABLE added AS SELECT * FROM child"))).await
     };
 
     dump, "", |db| {

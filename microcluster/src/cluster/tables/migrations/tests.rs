@@ -8,6 +8,7 @@ use crate::db::{Internal, Level, ModuleSchemas, SchemaUpdate};
 
 /// Each letter is a script, each digit a named function, and `?` a function without a name. A script that follows
 /// underscores is a squash, which takes one number for each underscore and one for itself.
+#[expect(deprecated, reason = "unnamed functions keep working")]
 fn lists(list: &str, accepted: &str) -> MigrationLists {
     let migrations = list.split_inclusive(|name| name != '_').map(|part| {
         let migration = match part.chars().next_back().unwrap() {
