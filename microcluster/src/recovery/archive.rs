@@ -155,8 +155,7 @@ pub(super) fn read(path: &Path, state: &Path) -> Result<Meta, ReadError> {
 
 /// The free space on the disk of a folder.
 fn free_bytes(folder: &Path) -> Result<u64, FileError> {
-    let disk = rustix::fs::statvfs(folder).map_err(|e| failed("check the disk space of", folder)(e.into()))?;
-    Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
+    microcluster_db::internal::free_bytes(folder).map_err(failed("check the disk space of", folder))
 }
 
 /// Whether the disk of a folder is so full that an archive may have been copied only in part.

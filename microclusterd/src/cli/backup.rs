@@ -291,8 +291,7 @@ fn is_on_disk_of(file: &Path, folder: &Path) -> bool {
 
 /// Fails before the disk has too little free space for the database.
 fn check_free(file: &Path, database: &Path) -> anyhow::Result<()> {
-    let disk = rustix::fs::statvfs(database).context("cannot check free disk space")?;
-    if disk.f_bavail.saturating_mul(disk.f_frsize) < FREE_BYTES_MIN {
+    if microcluster_db::internal::free_bytes(database).context("cannot check free disk space")? < FREE_BYTES_MIN {
         bail!("{} would leave too little disk space for the database: write it to another disk", file.display());
     }
     Ok(())

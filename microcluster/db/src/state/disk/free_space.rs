@@ -3,6 +3,8 @@
 use std::io;
 use std::path::Path;
 
+use rustix::fs::StatVfs;
+
 /// A snapshot leaves this many bytes of the disk free, because the logs grow while it is copied. With less, the member
 /// takes no writes of clients.
 pub(crate) const RESERVE_BYTES: u64 = 64 << 20;
@@ -18,6 +20,8 @@ const LOGS_BYTES: u64 = 32 << 20;
 const LOGS_ENOUGH_BYTES: u64 = 40 << 20;
 /// With less, the member takes no log entries at all: Raft would hang at the first one without space.
 pub(crate) const LAST_BYTES: u64 = 16 << 20;
+/// The free space of a file system that reports no size, such as tmpfs with `size=0`. Sums with it do not overflow.
+const UNLIMITED_BYTES: u64 = 1 << 50;
 const _: () = {
     assert!(LAST_BYTES < LOGS_BYTES && LOGS_BYTES < RESERVE_BYTES);
     assert!(LOGS_BYTES < LOGS_ENOUGH_BYTES && RESERVE_BYTES < ENOUGH_BYTES);
@@ -64,8 +68,12 @@ pub fn free_bytes(dir: &Path) -> io::Result<u64> {
     if let Some(free) = simulated(dir) {
         return Ok(free);
     }
-    let disk = rustix::fs::statvfs(dir)?;
-    Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
+    Ok(available(&rustix::fs::statvfs(dir)?))
+}
+
+fn available(disk: &StatVfs) -> u64 {
+    let has_size = disk.f_blocks > 0 || disk.f_bavail > 0;
+    if has_size { disk.f_bavail.saturating_mul(disk.f_frsize) } else { UNLIMITED_BYTES }
 }
 
 /// Tests set the free bytes in the file `free-bytes` next to the folder of the state.
@@ -84,6 +92,16 @@ mod tests {
         let of = |mib: u64, before| DiskSpace::of(mib << 20, 0, before);
         assert_eq!([of(15, Enough), of(16, None), of(63, Enough)], [None, Reserve, Reserve]);
         assert_eq!([of(64, Enough), of(79, Reserve), of(80, Reserve)], [Enough, Reserve, Enough]);
+    }
+
+    #[test]
+    fn a_file_system_without_a_size_is_not_full() {
+        let mut disk = rustix::fs::statvfs("/").unwrap();
+        disk.f_blocks = 1000;
+        disk.f_bavail = 0;
+        assert_eq!(available(&disk), 0);
+        disk.f_blocks = 0;
+        assert_eq!(DiskSpace::of(available(&disk), 0, DiskSpace::None), DiskSpace::Enough);
     }
 
     #[test]
