@@ -80,7 +80,7 @@ impl From<SessionError> for Error {
     }
 }
 
-/// The outcomes in the log have SQLite's message but not its code, so the message has to tell.
+/// The outcomes in the log have SQLite's message but not its code, so the code is inferred from the message.
 fn code(error: &Error) -> Option<i32> {
     let by_message = |message: &str, known: &[(&str, i32)], other: i32| {
         known.iter().find(|(start, _)| message.starts_with(start)).map_or(other, |(_, code)| *code)
