@@ -1,5 +1,7 @@
 //! Which writes wake each form of table watch.
 
+mod search;
+
 use futures_util::FutureExt;
 use microcluster::db::{Consistency, Database, Watch};
 use microcluster::testing::{Cluster, Member};
@@ -64,6 +66,41 @@ async fn only_a_changed_row_wakes_a_watch_of_rows() {
     let mut watch = database.watch_rows(["t"]);
     database.execute("ALTER TABLE t ADD COLUMN note", ()).await.unwrap();
     timeout(DEADLINE, watch.changed()).await.expect("a schema change notifies").unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cached_statement_reports_its_tables_after_a_failed_run_and_a_new_trigger() {
+    let schema = "
+        CREATE TABLE marks (a); CREATE TABLE t (a CHECK (a > 0)); CREATE TABLE first (a); CREATE TABLE second (a);
+        CREATE TABLE counted (id INTEGER PRIMARY KEY AUTOINCREMENT, a NOT NULL);
+        CREATE VIRTUAL TABLE texts USING fts5(body);
+        CREATE TRIGGER indexing AFTER INSERT ON t BEGIN INSERT INTO texts VALUES (new.a); END";
+    let cluster = Cluster::start(1, move |builder| builder.schema([schema])).await;
+    let member = cluster.member(0);
+    let database = member.state().database().unwrap();
+    let insert = "INSERT INTO t VALUES (?1)";
+    let notifies = async |table: &str, sql: &str| {
+        let mut watch = settled(member).await.watch_rows([table]);
+        database.execute(sql, [100]).await.unwrap();
+        timeout(DEADLINE, watch.changed()).await.unwrap_or_else(|_| panic!("{table} is not notified")).unwrap();
+    };
+    let copy_to = async |table: &str| {
+        let trigger = format!("CREATE TRIGGER to_{table} AFTER INSERT ON t BEGIN INSERT INTO {table} VALUES (1); END");
+        database.execute_batch(&format!("{trigger}; SELECT 1")).await.unwrap();
+    };
+    database.execute(insert, [0]).await.unwrap_err();
+    notifies("t", insert).await;
+
+    copy_to("first").await;
+    database.execute(insert, [0]).await.unwrap_err();
+    notifies("first", insert).await;
+
+    // Both texts are the same statement in the cache.
+    copy_to("second").await;
+    notifies("second", &format!("{insert} ")).await;
+    notifies("second", insert).await;
+
+    notifies("sqlite_sequence", "INSERT OR IGNORE INTO counted VALUES (?1, NULL)").await;
 }
 
 /// Returns once the member's watches know of all earlier writes.

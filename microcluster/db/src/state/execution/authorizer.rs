@@ -187,6 +187,12 @@ impl Guard {
         self.0.lock().touched.clone()
     }
 
+    /// Whether a statement compiled since [`Guard::take_touched`] writes a table or changes the schema.
+    pub fn has_touched(&self) -> bool {
+        let touched = &self.0.lock().touched;
+        touched.schema || !touched.writes.is_empty()
+    }
+
     /// What may differ between members in the statements compiled since the last call. `None` if there were none.
     pub fn take_suspects(&self) -> Option<Box<Suspects>> {
         self.0.lock().suspects.take()

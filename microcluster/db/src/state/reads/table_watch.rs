@@ -32,8 +32,6 @@ struct Times {
     schema: u64,
     /// The last write to any table.
     any: u64,
-    /// The last write that may have changed a row of any table.
-    any_change: u64,
     /// The last write to anything but the cluster's own tables.
     application: u64,
     /// The last entry that was noted.
@@ -56,9 +54,6 @@ impl TableClock {
         }
         if is_general || written.tables.iter().any(|table| !is_cluster_table(table)) {
             times.application = index;
-        }
-        if written.everything || written.schema || !written.changed.is_empty() {
-            times.any_change = index;
         }
         times.noted = index;
         let wake = |waiting: &Vec<Arc<Notify>>| waiting.iter().for_each(|one| one.notify_one());
@@ -136,7 +131,8 @@ impl TableClock {
 impl Times {
     fn last_change(&self, tables: &[String], follows_schema: bool) -> u64 {
         let schema = if follows_schema { self.schema } else { 0 };
-        latest(&self.changed, self.any_change, tables).max(self.everything).max(schema)
+        // Even an insert that is ignored can raise an AUTOINCREMENT counter.
+        latest(&self.changed, self.any, tables).max(self.everything).max(schema)
     }
 }
 

@@ -12,6 +12,7 @@ use crate::sql::{Script, Verb, begins_with, lacks_statement, names_last_write, p
 use crate::state::execution::authorizer::NO_LAST_WRITE;
 use crate::state::execution::replay::Rejection;
 use crate::state::execution::replay::Rules;
+use crate::state::execution::written_tables::Remembered;
 use crate::state::work_unit::{self, interrupted};
 
 /// The result of a statement that does nothing.
@@ -91,23 +92,42 @@ impl Executor {
         self.begin_restricted_statement()?;
         work_unit::note_statement(&statement.sql);
         let (sql, version) = (self.keyed(&statement.sql, scope), self.version_before(&statement.sql)?);
-        match prepare_one(&self.connection, &sql) {
+        let remembered = self.notes.recall(&sql);
+        match self.prepare_with_tables(&sql, &remembered) {
             Err(error) if lacks_statement(&self.connection, &sql, &error) => {
                 run_nothing(&statement.parameters, collected)?;
             }
             prepared => {
                 let changes_before = self.connection.total_changes();
-                if self.run_prepared(prepared?, statement, collected)? {
-                    let is_empty = self.is_empty_write(&statement.sql, changes_before);
-                    match self.end_without_change(version)? {
-                        Some(touched) => self.notes.note_once(touched, is_empty),
-                        None => self.notes.note(&statement.sql, self.end_compiling(), is_empty),
+                match self.run_prepared(prepared?, statement, collected) {
+                    Ok(false) => {}
+                    Ok(true) => {
+                        let is_empty = self.is_empty_write(&statement.sql, changes_before);
+                        match self.end_without_change(version)? {
+                            Some(touched) => self.notes.note_once(touched, is_empty),
+                            None => self.notes.note(remembered, self.end_compiling(), is_empty),
+                        }
+                    }
+                    Err(stop) => {
+                        // The statement stays in the cache, and SQLite will not report these tables again.
+                        self.notes.remember(remembered, &self.guard.touched());
+                        return Err(stop);
                     }
                 }
             }
         }
         self.rowids_after.borrow_mut().push(self.last_insert_rowid());
         Ok(())
+    }
+
+    /// Takes a write from the cache only if its tables are remembered. Otherwise SQLite compiles it, and reports them.
+    fn prepare_with_tables(&self, sql: &str, remembered: &Remembered) -> rusqlite::Result<CachedStatement<'_>> {
+        let prepared = prepare_one(&self.connection, sql)?;
+        if remembered.has_tables() || prepared.readonly() || self.guard.has_touched() {
+            return Ok(prepared);
+        }
+        prepared.discard();
+        prepare_one(&self.connection, sql)
     }
 
     /// Runs a compiled statement, and returns whether it writes.

@@ -86,6 +86,7 @@ impl Executor {
         self.set_writable_schema(false)?;
         written?;
         self.schema_changed.set(true);
+        self.notes.note_schema_change();
         self.make_all_reload_schema()?;
         for VirtualTable { name, definition } in &tables {
             let sql = format!("SELECT * FROM \"{}\" LIMIT 0", name.replace('"', "\"\""));
