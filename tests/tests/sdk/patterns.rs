@@ -4,6 +4,7 @@ mod cache;
 mod divided_work;
 mod outbox;
 mod retention;
+mod scale;
 mod work_queue;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -154,7 +155,9 @@ async fn the_cache_never_allows_a_denied_host_through_a_crash_and_a_pause() {
     write(cluster.member(0), "REPLACE INTO denied VALUES ('first')").await;
     let clients: Vec<_> = cluster.members().map(Member::client).collect();
     for client in &clients {
-        assert!(is_denied(client, "first/confirmed").await && !is_denied(client, "other").await);
+        assert!(is_denied(client, "first/confirmed").await && !is_denied(client, "other/confirmed").await);
+        becomes_denied(client, "first").await;
+        assert!(!is_denied(client, "other").await);
     }
     let faults = under_faults(&mut cluster, async |member, round| {
         write(member, &format!("REPLACE INTO denied VALUES ('h{round}')")).await;
@@ -170,7 +173,8 @@ async fn the_cache_never_allows_a_denied_host_through_a_crash_and_a_pause() {
         _ = futures_util::future::select_all(readers.map(Box::pin)) => panic!("a member has allowed a denied host"),
     }
     for client in &clients {
-        assert!(is_denied(client, "h2/confirmed").await && is_denied(client, "h2").await);
+        assert!(is_denied(client, "h2/confirmed").await);
+        becomes_denied(client, "h2").await;
     }
     appends_nothing(cluster.member(0)).await;
 }
@@ -295,4 +299,8 @@ async fn finish(client: &Client, task: &Task, is_done: bool) -> Result<(), Clien
 
 async fn is_denied(client: &Client, path: &str) -> bool {
     eventually(path, async || client.query::<bool>(Method::GET, &format!("/1.0/denied/{path}"), ()).await).await
+}
+
+async fn becomes_denied(client: &Client, host: &str) {
+    eventually("the cache has the host", async || is_denied(client, host).await.then_some(()).ok_or(host)).await;
 }

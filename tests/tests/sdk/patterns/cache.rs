@@ -3,6 +3,8 @@ use std::collections::HashSet;
 use microcluster::db::Consistency;
 use microcluster::{Builder, Cached, Endpoint, Json, Path, Resources, Result, Server, State};
 
+const LOOKUP: &str = "SELECT 1 FROM denied WHERE host = ?1";
+
 struct DenyList(HashSet<String>);
 
 async fn load(state: State) -> Result<DenyList> {
@@ -15,9 +17,10 @@ async fn denial_show(Cached(denied): Cached<DenyList>, Path(host): Path<String>)
     Json(denied.0.contains(&host))
 }
 
-/// Includes every acknowledged write, for the cost of a linearizable read.
+/// Includes every acknowledged write, for one lookup. A linearizable `State::cached` would reload the whole list.
 async fn denial_confirm(state: State, Path(host): Path<String>) -> Result<Json<bool>> {
-    Ok(Json(state.cached::<DenyList>(Consistency::Linearizable).await?.0.contains(&host)))
+    let found: Option<i64> = state.database()?.query_row_as(Consistency::Linearizable, LOOKUP, [host]).await?;
+    Ok(Json(found.is_some()))
 }
 
 pub fn application(builder: Builder) -> Builder {

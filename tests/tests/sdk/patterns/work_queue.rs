@@ -1,14 +1,16 @@
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use microcluster::db::{Consistency, Database};
-use microcluster::{Builder, Disconnect, Endpoint, Error, Json, Once, Path, Resources, Result, Server, State};
+use microcluster::{Builder, Disconnect, Endpoint, Error, Json, Once, Path, Resources, Result, Server, Shared, State};
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep_until, timeout};
 
 const SCHEMA: &str = "
     CREATE TABLE tasks (
         id INTEGER PRIMARY KEY AUTOINCREMENT, payload TEXT NOT NULL,
-        attempts INTEGER NOT NULL DEFAULT 0, due_at REAL NOT NULL DEFAULT 0) STRICT;
+        attempts INTEGER NOT NULL DEFAULT 0, due_at REAL NOT NULL DEFAULT (unixepoch('subsec'))) STRICT;
     CREATE INDEX tasks_by_due ON tasks (due_at) WHERE attempts < 5";
 const CLAIM: &str = "
     UPDATE tasks SET attempts = attempts + 1, due_at = unixepoch('subsec') + ?1
@@ -24,15 +26,25 @@ pub struct Task {
     pub payload: String,
 }
 
+/// The turn to watch the table, so that a new task wakes one idle worker per member.
+#[derive(Default)]
+struct Turn(Mutex<()>);
+
 async fn task_add(once: Once, Json(payload): Json<String>) -> Result<Json<Option<i64>>> {
     let sql = "INSERT INTO tasks (payload) VALUES (?1) RETURNING id";
     Ok(Json(once.transaction(move |tx| Ok(tx.execute_row_as(sql, [&payload])?)).await?))
 }
 
 /// A long poll. Returns a task with a lease of `seconds`, or `null`.
-async fn task_claim(state: State, client: Disconnect, Json(seconds): Json<u16>) -> Result<Json<Option<Task>>> {
-    let (database, deadline) = (state.database()?, Instant::now() + POLL_TIME);
-    let mut tasks = database.watch_rows(["tasks"]);
+async fn task_claim(
+    state: State,
+    client: Disconnect,
+    Shared(turn): Shared<Turn>,
+    Json(seconds): Json<u16>,
+) -> Result<Json<Option<Task>>> {
+    let database = state.database()?;
+    let deadline = Instant::now() + POLL_TIME;
+    let mut watching = None;
     loop {
         // Read first, because even a claim that finds nothing is a synced write.
         let wait = time_until_due(&database).await?;
@@ -42,10 +54,16 @@ async fn task_claim(state: State, client: Disconnect, Json(seconds): Json<u16>) 
         {
             return Ok(Json(Some(task)));
         }
-        tokio::select! {
-            changed = tasks.changed() => drop(changed?),
+        let next_try = async {
+            let Some((_, tasks)) = &mut watching else {
+                watching = Some((turn.0.lock().await, database.watch_rows(["tasks"])));
+                return Ok(());
+            };
             // A lease that expires changes no row.
-            () = sleep(wait.max(Duration::from_millis(100))) => {}
+            timeout(wait.max(Duration::from_millis(100)), tasks.changed()).await.map_or(Ok(()), |it| it.map(drop))
+        };
+        tokio::select! {
+            waited = next_try => waited?,
             () = sleep_until(deadline) => return Ok(Json(None)),
             () = client.disconnected() => return Ok(Json(None)),
             () = state.cancelled() => return Ok(Json(None)),
@@ -77,5 +95,6 @@ pub fn application(builder: Builder) -> Builder {
         .endpoint(Endpoint::new("tasks").post(task_add))
         .endpoint(Endpoint::new("claims").post(task_claim))
         .endpoint(Endpoint::new("claims/{id}/{attempts}").put(task_finish));
-    builder.schema([SCHEMA]).server("queue", Server::core_api().serve_unix().resources(resources))
+    let server = Server::core_api().serve_unix().resources(resources);
+    builder.schema([SCHEMA]).shared(Arc::new(Turn::default())).server("queue", server)
 }
