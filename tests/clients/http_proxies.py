@@ -1,5 +1,7 @@
 """Tests doc/nginx.conf and doc/haproxy-http.cfg: no request is repeated, and a cut stream looks incomplete.
 
+A client's disconnect also reaches the member.
+
 Usage: http_proxies.py DIRECTORY_OF_THE_PROGRAMS
 """
 
@@ -67,6 +69,10 @@ class Failing(http.server.BaseHTTPRequestHandler):
         self.server.executions += 1
         if self.path == "/504":
             self.send_error(504)
+        if self.path == "/poll":
+            with contextlib.suppress(OSError):
+                self.rfile.read(1)
+            self.server.disconnected.set()
 
     do_PUT = do_PATCH = do_DELETE = do_POST
 
@@ -87,6 +93,16 @@ def nothing_is_repeated(program, member, stack):
             server.executions = 0
             seen = proxy.send(method, f"/{status}").status, server.executions
             assert seen == (status, 1), f"{program}, {method}: the status and the executions are {seen}"
+    a_disconnect_is_passed_on(program, proxy, server)
+
+
+def a_disconnect_is_passed_on(program, proxy, server):
+    server.executions, server.disconnected = 0, threading.Event()
+    connection = http.client.HTTPSConnection("127.0.0.1", proxy.port, context=proxy.trust, timeout=DEADLINE)
+    connection.request("POST", "/poll")
+    wait_for(f"{program} forwards the poll", lambda: server.executions)
+    connection.close()
+    assert server.disconnected.wait(DEADLINE), f"{program} hides the disconnect of a client"
 
 
 def main(programs):

@@ -108,6 +108,40 @@ async fn a_handler_learns_of_its_clients_disconnect_also_when_it_was_forwarded()
     }
 }
 
+#[tokio::test]
+async fn a_short_body_that_the_handler_ignores_hides_no_disconnect() {
+    let (report, mut reports) = mpsc::unbounded_channel();
+    let poll = move |disconnect: Disconnect| {
+        let report = report.clone();
+        async move {
+            report.send("waiting").unwrap();
+            disconnect.disconnected().await;
+            report.send("disconnected").unwrap();
+        }
+    };
+    let resources = Resources::at("1.0").endpoint(Endpoint::new("poll").post(poll));
+    let server = Server::core_api().serve_unix().resources(resources);
+    let cluster = Cluster::start(1, move |builder| builder.server("app", server.clone())).await;
+    let long = "x".repeat(60_000);
+    // The second part follows once the handler waits.
+    let bodies = [
+        ("transfer-encoding: chunked\r\n\r\n2\r\n{}\r\n0\r\n\r\n", ""),
+        ("transfer-encoding: chunked\r\n\r\n1\r\n{\r\n", "1\r\n}\r\n0\r\n\r\n"),
+        ("content-length: 2\r\n\r\n{", "}"),
+        ("content-length: 60000\r\n\r\n", &long),
+        ("content-length: 60001\r\n\r\n", &long),
+    ];
+    for (first, second) in bodies {
+        let mut connection = UnixStream::connect(cluster.member(0).dir().join("control.socket")).await.unwrap();
+        connection.write_all(format!("POST /1.0/poll HTTP/1.1\r\nhost: x\r\n{first}").as_bytes()).await.unwrap();
+        assert_eq!(timeout(DEADLINE, reports.recv()).await, Ok(Some("waiting")), "{first}");
+        connection.write_all(second.as_bytes()).await.unwrap();
+        assert!(reports.is_empty(), "{first}");
+        drop(connection);
+        assert_eq!(timeout(DEADLINE, reports.recv()).await, Ok(Some("disconnected")), "{first}");
+    }
+}
+
 async fn send(member: &Member, request: &str, headers: &str, body: &str) -> UnixStream {
     let mut connection = UnixStream::connect(member.dir().join("control.socket")).await.unwrap();
     let request = format!("{request} HTTP/1.1\r\nhost: x\r\n{headers}content-length: {}\r\n\r\n{body}", body.len());

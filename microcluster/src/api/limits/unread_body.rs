@@ -3,9 +3,13 @@
 //! Many HTTP/1.1 clients send the whole request before they read the response. The daemon therefore reads and discards
 //! the rest of a body, which keeps the connection usable. If that would cost too much, it responds immediately, and the
 //! listener closes the connection in stages.
+//!
+//! hyper notices an HTTP/1 client's disconnect only after the body. A short body is therefore discarded as soon as its
+//! handler drops it, without waiting for the response.
 
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody};
@@ -15,7 +19,7 @@ use http::header::{CONNECTION, EXPECT};
 use http::{HeaderValue, StatusCode, Version};
 use http_body_util::BodyExt;
 use hyper::body::{Frame, SizeHint};
-use tokio::sync::oneshot;
+use parking_lot::Mutex;
 
 use crate::api::context::RequestContext;
 
@@ -29,8 +33,8 @@ const SHORT_BODY_BYTES: u64 = 64 << 10;
 
 /// Follows the body of one request.
 pub(crate) struct Unread {
-    /// Returns the body of an authorized request.
-    lent: Option<oneshot::Receiver<Body>>,
+    /// Set for an authorized request.
+    lent: Option<Arc<Returned>>,
     may_drain: bool,
     bytes_max: usize,
     version: Version,
@@ -39,7 +43,18 @@ pub(crate) struct Unread {
 /// A body that returns to its owner if it is dropped before it is fully read.
 struct Lent {
     body: Body,
-    owner: Option<oneshot::Sender<Body>>,
+    owner: Option<Arc<Returned>>,
+}
+
+/// Receives a [`Lent`] body. Unlike a channel, it does not wake the connection after a body that was fully read.
+#[derive(Default)]
+pub(crate) struct Returned(Mutex<Rest>);
+
+#[derive(Default)]
+struct Rest {
+    body: Option<Body>,
+    discarded_bytes: u64,
+    waiting: Option<Waker>,
 }
 
 impl Unread {
@@ -51,11 +66,17 @@ impl Unread {
     /// Wraps the body, so that whatever a handler or the proxy leaves unread can be recovered.
     pub fn lend(&mut self, request: &mut Request, body_max: usize) {
         if self.may_drain {
-            let (owner, lent) = oneshot::channel();
-            *request.body_mut() = Body::new(Lent { body: std::mem::take(request.body_mut()), owner: Some(owner) });
+            let lent = Arc::<Returned>::default();
+            let owner = Some(Arc::clone(&lent));
+            *request.body_mut() = Body::new(Lent { body: std::mem::take(request.body_mut()), owner });
             self.lent = Some(lent);
             self.bytes_max = self.bytes_max.max(body_max);
         }
+    }
+
+    /// Where the body returns to, if it would hide its client's disconnect.
+    pub fn hiding_disconnect(&self) -> Option<&Returned> {
+        self.lent.as_deref().filter(|_| self.version < Version::HTTP_2)
     }
 
     /// Gives the body no more time.
@@ -83,11 +104,33 @@ impl Unread {
             return None;
         }
         let mut rest = std::mem::take(request.body_mut());
-        if let Some(lent) = &mut self.lent {
+        if let Some(lent) = &self.lent {
             drop(rest);
-            rest = lent.try_recv().ok()?;
+            rest = lent.0.lock().body.take()?;
         }
         (!rest.is_end_stream()).then_some(rest)
+    }
+}
+
+impl Returned {
+    /// Discards a short body once its handler has dropped it. Ready only if the client has disconnected in the middle of
+    /// that body.
+    pub fn poll_discard(&self, context: &mut Context<'_>) -> Poll<()> {
+        let rest = &mut *self.0.lock();
+        let Some(body) = &mut rest.body else {
+            rest.waiting.get_or_insert_with(|| context.waker().clone()).clone_from(context.waker());
+            return Poll::Pending;
+        };
+        while rest.discarded_bytes.saturating_add(body.size_hint().lower()) <= SHORT_BODY_BYTES {
+            match std::task::ready!(Pin::new(&mut *body).poll_frame(context)) {
+                Some(Ok(frame)) => rest.discarded_bytes += frame.data_ref().map_or(0, Bytes::len) as u64,
+                end => {
+                    rest.body = None;
+                    return if end.is_some() { Poll::Ready(()) } else { Poll::Pending };
+                }
+            }
+        }
+        Poll::Pending
     }
 }
 
@@ -148,9 +191,10 @@ impl HttpBody for Lent {
 
 impl Drop for Lent {
     fn drop(&mut self) {
-        if let Some(owner) = self.owner.take() {
-            // The owner is gone if the client hung up.
-            drop(owner.send(std::mem::take(&mut self.body)));
+        if let Some(owner) = self.owner.take().filter(|_| !self.body.is_end_stream()) {
+            let mut rest = owner.0.lock();
+            rest.body = Some(std::mem::take(&mut self.body));
+            rest.waiting.take().into_iter().for_each(Waker::wake);
         }
     }
 }

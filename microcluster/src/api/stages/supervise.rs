@@ -2,6 +2,7 @@
 //! after a disconnect, a revocation or a shutdown.
 
 use std::any::Any;
+use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
@@ -31,10 +32,18 @@ pub(super) fn supervise(
 ) -> impl Future<Output = Response> {
     // The exchange itself cannot be shared between threads.
     let (route, tasks, disconnect) = (exchange.route, &exchange.context.tasks, exchange.context.disconnect.as_ref());
+    let unread = exchange.unread.hiding_disconnect();
     async move {
         let signal = SignalOnDrop(disconnect);
         let on_disconnect = CancelOnDisconnect(access.cancels_on_disconnect.then_some(&access.revocation));
-        let scoped = pin!(in_scope(route, tasks, access.enforced(), held, work));
+        let mut scoped = pin!(in_scope(route, tasks, access.enforced(), held, work));
+        let scoped = pin!(poll_fn(|context| {
+            let response = scoped.as_mut().poll(context);
+            if response.is_pending() && unread.is_some_and(|body| body.poll_discard(context).is_ready()) {
+                disconnect.inspect(|disconnect| disconnect.signal());
+            }
+            response
+        }));
         let response = match access.enforced() {
             Some(revocation) => while_valid(revocation, route.on_disconnect, scoped).await,
             None => scoped.await,
