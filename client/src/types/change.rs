@@ -72,6 +72,10 @@ impl Change {
     /// `T` can be the type that the database's `query_as` reads: a `bool` is decoded from 0 or 1, a `Vec<u8>` from a
     /// blob, and other sequences, maps and structs from JSON in the column.
     ///
+    /// A row has the result of `json_set` or another JSON function as that JSON, not as a string. A `String` gets its
+    /// text, as it does from any number. Only a JSON string or `null`, which `->` and `json_quote` can produce, is
+    /// indistinguishable from plain text or NULL: store such a result as `(…) || ''`.
+    ///
     /// # Errors
     /// Fails if the row does not match `T`.
     pub fn row<T: DeserializeOwned>(&self) -> Result<Option<T>, serde_json::Error> {

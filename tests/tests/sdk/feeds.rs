@@ -245,3 +245,28 @@ async fn subscribers_decode_the_named_columns_as_queries_do() {
         assert!(error.contains(mistake), "{error}");
     }
 }
+
+#[tokio::test]
+async fn a_change_has_the_text_that_a_json_function_has_written() {
+    let schema = "CREATE TABLE documents (id INTEGER PRIMARY KEY, body TEXT, note TEXT) STRICT";
+    let feed = || Feed::of(["documents"]).columns("documents", ["id", "body"]);
+    let cluster = Cluster::start(1, move |builder| builder.schema([schema]).feed("documents", feed())).await;
+    let state = cluster.member(0).state();
+    let mut changes = state.feed("documents").await.unwrap();
+    let values = [
+        (r#"'{"a": 1}'"#, r#""{\"a\": 1}""#),
+        (r#"json_set('{"z": 1.50, "a": "é"}', '$.b', 2)"#, r#"{"z":1.50,"a":"é","b":2}"#),
+        ("json_array(1, 'a')", r#"[1,"a"]"#),
+        ("json('true')", "true"),
+        ("'[1e999]' -> 0", "1e999"),
+        ("json_quote('a') || ''", r#""\"a\"""#),
+        ("NULL", "null"),
+    ];
+    for (value, sent) in values {
+        let sql = format!("REPLACE INTO documents (id, body) VALUES (1, {value}) RETURNING id, body");
+        let stored: Option<(i64, Option<String>)> = state.database().unwrap().execute_row_as(&sql, ()).await.unwrap();
+        let change = changes.next().await.unwrap();
+        assert_eq!(change.row.as_ref().unwrap().get(), format!(r#"{{"id":1,"body":{sent}}}"#));
+        assert_eq!(change.row().unwrap(), stored, "{value}");
+    }
+}

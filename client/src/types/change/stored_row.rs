@@ -1,11 +1,13 @@
 //! Decodes a change's row with the conversions of the database's `query_as`. The row has the values as SQLite stores
-//! them: a `bool` as 0 or 1, a list as a string with JSON, and a blob as `x'00ff'`.
+//! them: a `bool` as 0 or 1, a list as a string with JSON, and a blob as `x'00ff'`. Text that one of SQLite's JSON
+//! functions has just produced is embedded as it is, without quotes.
 
 use std::fmt;
 
 use serde::de::value::{MapDeserializer, SeqDeserializer};
 use serde::de::{DeserializeOwned, Deserializer, Error as _, IntoDeserializer, MapAccess, Visitor};
 use serde::forward_to_deserialize_any;
+use serde_json::value::RawValue;
 use serde_json::{Error, Value};
 
 pub(super) fn decode<T: DeserializeOwned>(row: &str) -> Result<T, Error> {
@@ -55,18 +57,27 @@ impl<'de> Deserializer<'de> for Row {
     }
 }
 
-struct Column(Value);
+struct Column(Box<RawValue>);
 
 impl Column {
+    fn value(&self) -> Result<Value, Error> {
+        serde_json::from_str(self.0.get())
+    }
+
     fn blob(&self) -> Option<Vec<u8>> {
-        let digits = self.0.as_str()?.strip_prefix("x'")?.strip_suffix('\'')?;
+        let digits = self.0.get().strip_prefix("\"x'")?.strip_suffix("'\"")?;
         (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok()).collect()
     }
 
     /// The value of a column that stores JSON.
-    fn json(self) -> Result<Value, Error> {
-        let Value::String(text) = &self.0 else { return Ok(self.0) };
+    fn json(&self) -> Result<Value, Error> {
+        let value = self.value()?;
+        let Value::String(text) = &value else { return Ok(value) };
         serde_json::from_str(text).map_err(|e| Error::custom(format_args!("a column has invalid JSON: {e}")))
+    }
+
+    fn is_null(&self) -> bool {
+        self.0.get() == "null"
     }
 }
 
@@ -82,20 +93,33 @@ impl<'de> Deserializer<'de> for Column {
     type Error = Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        self.0.deserialize_any(visitor)
+        self.value()?.deserialize_any(visitor)
+    }
+
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        let is_embedded = !self.is_null() && !self.0.get().starts_with('"');
+        if is_embedded { visitor.visit_str(self.0.get()) } else { self.deserialize_any(visitor) }
+    }
+
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.deserialize_str(visitor)
+    }
+
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_unit()
     }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        match self.0.as_u64() {
-            Some(number @ (0 | 1)) => visitor.visit_bool(number == 1),
+        match self.0.get() {
+            number @ ("0" | "1") => visitor.visit_bool(number == "1"),
             _ => self.deserialize_any(visitor),
         }
     }
 
     fn deserialize_f64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        match self.0.as_str() {
-            Some("Inf") => visitor.visit_f64(f64::INFINITY),
-            Some("-Inf") => visitor.visit_f64(f64::NEG_INFINITY),
+        match self.0.get() {
+            r#""Inf""# => visitor.visit_f64(f64::INFINITY),
+            r#""-Inf""# => visitor.visit_f64(f64::NEG_INFINITY),
             _ => self.deserialize_any(visitor),
         }
     }
@@ -116,7 +140,7 @@ impl<'de> Deserializer<'de> for Column {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        if self.0.is_null() { visitor.visit_none() } else { visitor.visit_some(self) }
+        if self.is_null() { visitor.visit_none() } else { visitor.visit_some(self) }
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Error> {
@@ -129,7 +153,7 @@ impl<'de> Deserializer<'de> for Column {
         variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        self.0.deserialize_enum(name, variants, visitor)
+        self.value()?.deserialize_enum(name, variants, visitor)
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -166,6 +190,6 @@ impl<'de> Deserializer<'de> for Column {
     }
 
     forward_to_deserialize_any! {
-        i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 char str string unit unit_struct identifier ignored_any
+        i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 char unit unit_struct identifier
     }
 }
