@@ -43,7 +43,7 @@ impl Named {
     ///
     /// The values are stored so that [`from_row`](crate::from_row) reads them back: `None` as NULL, a `bool` as 0 or 1,
     /// an enum as its variant's name, a `Vec<u8>` as a blob, and other sequences, maps and structs as JSON. A field
-    /// that serde skips supplies no value.
+    /// that serde skips supplies no value. A few types [are exceptions](#types-that-do-not-return-as-they-were-stored).
     ///
     /// ```
     /// # mod microcluster { pub use microcluster_db as db; }
@@ -59,6 +59,21 @@ impl Named {
     ///     database.execute("INSERT INTO hosts (name, labels) VALUES (:name, :labels)", Named::of(host)?).await
     /// }
     /// ```
+    ///
+    /// # Types that do not return as they were stored
+    /// A column does not say whether its text is JSON, so only a field's type can. These types give no such hint, or
+    /// lose a distinction in the column:
+    ///
+    /// | type | is read back as |
+    /// |---|---|
+    /// | `serde_json::Value` | a string for an object or an array, and a number for a `bool` |
+    /// | an untagged enum | the first variant that accepts a string or number, which may be another one |
+    /// | an internally or adjacently tagged enum | an error |
+    /// | a `bool`, sequence, map or struct inside a `#[serde(flatten)]` field | an error |
+    /// | `Some(None)`, `Some(())`, a NaN | NULL, which only an `Option` accepts |
+    ///
+    /// Store the first three in a `String` with `serde_json::to_string`, and move the fields of a flattened struct into
+    /// its parent. A `[u8; N]` returns unchanged, but is stored as JSON, so it equals no blob: use a `Vec<u8>` for that.
     ///
     /// # Errors
     /// If `row` is no struct or map, if an integer exceeds SQLite's range, or if a field is an enum variant with data.
@@ -198,6 +213,44 @@ mod tests {
         let host = Host { cores: 1, status: Status::Since(7), ..host };
         assert!(Named::of(&host).unwrap_err().to_string().contains("Status::Since has data"));
         assert!(Named::of(&[1, 2]).unwrap_err().to_string().contains("a struct or a map"));
+    }
+
+    #[test]
+    fn the_documented_exceptions_do_not_return_as_they_were_stored() {
+        use serde::Deserialize;
+        use serde_json::json;
+
+        #[derive(Debug, PartialEq, Serialize, Deserialize)]
+        struct Cell<T> {
+            value: T,
+        }
+        #[derive(Debug, PartialEq, Serialize, Deserialize)]
+        #[serde(untagged)]
+        enum Untagged {
+            One(String),
+            Many(Vec<u16>),
+        }
+        #[derive(Debug, Serialize, Deserialize)]
+        #[serde(tag = "type")]
+        enum Tagged {
+            Email { to: String },
+        }
+        #[derive(Debug, Serialize, Deserialize)]
+        struct Flattened {
+            #[serde(flatten)]
+            cell: Cell<bool>,
+        }
+        fn read_back<T: Serialize + serde::de::DeserializeOwned>(row: T) -> Option<T> {
+            let values = Named::of(&row).unwrap().into_values("SELECT :value").unwrap();
+            crate::entry::deserialize::from_values(&["value".to_owned()], &values).ok()
+        }
+        assert_eq!(read_back(Cell { value: json!([1]) }).unwrap().value, json!("[1]"));
+        assert_eq!(read_back(Cell { value: json!(true) }).unwrap().value, json!(1));
+        assert_eq!(read_back(Cell { value: Untagged::Many(vec![1]) }).unwrap().value, Untagged::One("[1]".into()));
+        assert!(read_back(Cell { value: Tagged::Email { to: String::new() } }).is_none());
+        assert!(read_back(Flattened { cell: Cell { value: true } }).is_none());
+        assert_eq!(read_back(Cell { value: Some(None::<i64>) }).unwrap().value, None);
+        assert_eq!(read_back(Cell { value: [1_u8, 2] }).unwrap().value, [1, 2]);
     }
 
     #[test]
