@@ -4,6 +4,7 @@ mod accessed_tables;
 mod binding;
 pub(crate) mod chunk;
 pub(crate) mod codec;
+mod counter;
 mod deserialize;
 mod error;
 mod execution_header;
@@ -35,6 +36,7 @@ mod value;
 pub(crate) use accessed_tables::AccessedTables;
 pub(crate) use binding::{Borrowed, RawText};
 pub(crate) use codec::{CodecError, LOG_ID_BYTES, payload_bytes};
+pub use counter::Counter;
 pub use deserialize::from_row;
 pub(crate) use deserialize::{from_values, require_returning};
 pub use error::Error;
@@ -66,7 +68,7 @@ pub(crate) use request::{
     Batch, Body, ClientWrite, DecodeError, IdempotencyKey, NO_SPACE, Outcome, Request, RequestId, Scope, Seeded,
     is_mark, is_restore, now_ms,
 };
-pub use restore_parameters::{Counter, RestoreParameters};
+pub use restore_parameters::RestoreParameters;
 pub(crate) use seed::{RandomKey, Seed};
 pub use shortage::Shortage;
 pub use size_limits::REQUEST_BYTES_MAX;

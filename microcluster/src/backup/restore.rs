@@ -3,6 +3,7 @@
 mod credentials;
 mod declarations;
 mod migration_record;
+mod numbers;
 mod request_records;
 mod schema_compatibility;
 
@@ -24,6 +25,7 @@ use super::restore_source::SourceError;
 use super::schema_inference::SchemaError;
 use super::storage_probe::storage_fault;
 use crate::cluster::migrations::MigrationRecord;
+use crate::cluster::pending_jumps::PendingJump;
 use crate::cluster::{Node, schema, skipped_writes};
 use crate::db::AsInternal;
 use crate::db::{
@@ -36,6 +38,7 @@ use crate::state::State;
 use crate::state_files;
 use crate::tasks::{TaskLost, blocking};
 use credentials::{Access, Replaced, Rows, replace_rows};
+use numbers::{Clients, Numbers};
 use request_records::{Origin, RecordTransfer, id_ranges};
 use schema_compatibility::{check_recorded_version, level_of_tables, schema_versions};
 
@@ -267,14 +270,16 @@ async fn replace_tables(
         let with_users = takeover == Takeover::Users;
         let has_level = db.internal().has_version(Level::RESTORED_RECORDS);
         let (mut records, mut successes) = (has_level.then(|| RecordTransfer::new(origin, with_users)), Vec::new());
+        let mut pending = Vec::new();
         let (mut prepared, access) = prepare(&path, with_users, &mut |file| {
+            pending = PendingJump::all(file)?;
             if is_bootstrap {
                 successes = last_successes(file)?;
             }
             records.as_mut().map_or(Ok(()), |records| records.copy(file))
         })?;
         prepared.rows.extend(successes);
-        Ok((backup, migrations, records, (prepared, access)))
+        Ok((backup, migrations, records, pending, (prepared, access)))
     };
     // The task owns the file, so that it is removed only after the work if the caller is cancelled.
     let db = node.system_db.clone();
@@ -291,7 +296,7 @@ async fn replace_tables(
         (file, corrupt.map_or(prepared, |corrupt| Ok(Err(corrupt.into()))))
     };
     let (file, prepared) = blocking("restore file", prepare_file).await?;
-    let (backup, migrations, records, (prepared, mut access)) = prepared??;
+    let (backup, migrations, records, pending, (prepared, mut access)) = prepared??;
     let PreparedFile { level: file_level, rows: mut then, mut warnings } = prepared;
     let migrations = match file_level {
         Some(_) => migrations.map_err(ApplicationFileError::from)?,
@@ -328,10 +333,15 @@ async fn replace_tables(
     }
     then.push(record(backup.as_ref()));
     then.extend(backup.as_ref().and_then(|backup| skipped_writes::record(&backup.skipped_writes)));
-    let mut counters: Vec<Counter> = restores.counters.iter().cloned().chain(node.feeds.counters()).collect();
-    if takeover == Takeover::Users {
-        then.extend(skip_ahead(file.path(), counters.clone()).await?);
-    }
+    let clients = match takeover {
+        Takeover::Users => Clients::Inherited,
+        Takeover::Nothing | Takeover::Dropped if is_bootstrap => Clients::New,
+        Takeover::Nothing | Takeover::Dropped => Clients::Own,
+    };
+    let counters = restores.counters.iter().cloned().chain(node.feeds.counters()).collect();
+    let numbers = Numbers { counters, pending, clients, is_upgrading };
+    let numbers::Plan { mut counters, statements } = numbers.plan(node, file.path()).await?;
+    then.extend(statements);
     counters.extend(replaced.guards);
 
     let dropped = file.path().with_file_name(DROPPED_CREDENTIALS);
@@ -407,20 +417,6 @@ async fn keep_credentials(
     };
     let (replaced, granted) = blocking("credentials", replace).await??;
     Ok((replaced, granted, current))
-}
-
-/// Statements that advance the counters far beyond the backup, because the clients of a lost cluster continue here and
-/// may know later numbers.
-async fn skip_ahead(file: PathBuf, counters: Vec<Counter>) -> Result<Vec<Statement>, RestoreError> {
-    let jumps = move || -> Result<_, ApplicationFileError> {
-        let tables = Connection::open(file)?;
-        Ok(counters
-            .iter()
-            .map(|counter| counter.internal().skip_ahead(&tables))
-            .collect::<Result<Vec<_>, _>>()?
-            .concat())
-    };
-    Ok(blocking("counters", jumps).await??)
 }
 
 fn bounded(mut list: Vec<String>) -> Vec<String> {

@@ -289,10 +289,12 @@ impl<T: Send + Sync + 'static> History<T> {
         Statement::new(sql).bind(least)
     }
 
-    /// Returns this history's sequence, for [`Builder::counter`](crate::Builder::counter).
+    /// Returns this history's sequence, for [`Builder::counter`](crate::Builder::counter). In a disaster
+    /// recovery it jumps to the Unix time in microseconds, so its numbers need 53 bits.
     pub fn counter(&self) -> Counter {
         let (table, number) = (identifier(&self.0.table), identifier(&self.0.number));
-        Counter::new(format!("SELECT max({number}) FROM {table}"), [self.jump_statement(0).sql])
+        let counter = Counter::new(format!("SELECT max({number}) FROM {table}"), [self.jump_statement(0).sql]);
+        counter.into_internal().following_time(true)
     }
 
     /// Returns how many changes this member has read from the table for all its subscribers combined.

@@ -8,6 +8,7 @@ pub mod departures;
 pub mod marks;
 pub mod members;
 pub mod migrations;
+pub mod pending_jumps;
 pub mod registrations;
 pub mod request_records;
 pub mod schema;

@@ -179,7 +179,7 @@ fn statements(
     let mut statements = vec![Statement::new(old)];
     let rows = schema.into_iter().map(|(kind, version)| Statement::new(row).bind(kind).bind(version.cast_signed()));
     statements.extend(rows);
-    for Counter { newest, table, jump } in counters {
+    for Counter { newest, table, jump, .. } in counters {
         let Some(given) = number(&present, &newest)?.flatten() else { continue };
         if number(&new, &newest)?.is_none() {
             match table {

@@ -1,19 +1,31 @@
 //! Records the application's counters in the database. Recovery from quorum loss runs without the
 //! application and must advance them, because the lost members may have issued higher numbers than this
-//! member's log shows.
+//! member's log shows. The same task runs the pending jumps that no migration has run.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use rusqlite::Connection;
+use serde::{Deserialize, Serialize};
 
 use crate::cluster::procedures::upgrade::Upgrades;
+use crate::cluster::tables::pending_jumps::{self, PendingJump};
 use crate::cluster::tables::schema;
-use crate::db::{self, AsInternal, Consistency, Counter, Database, Statement, Transaction};
+use crate::db::{self, AsInternal, Consistency, Counter, Database, Transaction};
 use crate::supervisor::Task;
 
 /// How far AUTOINCREMENT is advanced. Less than other counters, because applications display these numbers.
 const ROWS: i64 = 1_000_000;
+
+/// A row of `core_cluster_counters`.
+#[derive(Serialize, Deserialize)]
+struct Recorded {
+    #[serde(flatten)]
+    counter: Counter,
+    #[serde(default)]
+    follows_time: bool,
+}
 
 /// Records the counters once the cluster is upgraded, and again when this member becomes the leader.
 pub(crate) async fn record_recovery_counters(
@@ -22,33 +34,61 @@ pub(crate) async fn record_recovery_counters(
     counters: Vec<Counter>,
     task: Arc<Task>,
 ) {
-    // Serializing strings to JSON cannot fail.
-    let counters: BTreeSet<String> =
-        counters.iter().filter_map(|counter| serde_json::to_string(counter).ok()).collect();
     let mut status = system_db.status_watch();
+    let mut jumps = system_db.watch_rows([pending_jumps::TABLE]);
+    // A watch on no tables wakes only for schema changes.
+    let mut schema = system_db.watch([""; 0]);
     loop {
         upgrades.wait_until_upgraded().await;
         let is_leader = status.borrow_and_update().is_leader();
-        task.note(if is_leader { record(&system_db, &counters).await } else { Ok(()) });
+        let maintain = async {
+            record(&system_db, &counters).await?;
+            run_due_jumps(&system_db, &counters).await
+        };
+        let awaits_tables = task.note(if is_leader { maintain.await } else { Ok(false) }) == Some(true);
         tokio::select! {
             changed = status.changed() => if changed.is_err() { return },
+            changed = jumps.changed(), if is_leader => if changed.is_err() { return },
+            changed = schema.changed(), if awaits_tables => if changed.is_err() { return },
             () = task.retry_due() => {}
         }
     }
 }
 
-async fn record(system_db: &Database, counters: &BTreeSet<String>) -> Result<(), db::Error> {
+async fn record(system_db: &Database, counters: &[Counter]) -> Result<(), db::Error> {
+    let row =
+        |counter: &Counter| Recorded { counter: counter.clone(), follows_time: counter.internal().follows_time() };
+    // Serializing strings to JSON cannot fail.
+    let rows: BTreeSet<String> = counters.iter().filter_map(|it| serde_json::to_string(&row(it)).ok()).collect();
     let noted = system_db.query(Consistency::Local, SELECT, (), |row| row.get::<_, String>(0)).await?;
-    if noted.into_iter().collect::<BTreeSet<_>>() == *counters {
+    if noted.into_iter().collect::<BTreeSet<_>>() == rows {
         return Ok(());
     }
-    let counters = counters.clone();
     let note = move |tx: &Transaction<'_>| {
         tx.execute("DELETE FROM core_cluster_counters", ())?;
         let insert = "INSERT INTO core_cluster_counters VALUES (?1)";
-        counters.iter().try_for_each(|counter| tx.execute(insert, [counter.as_str()]).map(drop))
+        rows.iter().try_for_each(|counter| tx.execute(insert, [counter.as_str()]).map(drop))
     };
     system_db.local_transaction(note).await
+}
+
+/// Runs the pending jumps whose tables exist, such as those that the application creates outside its migrations.
+/// Removes the others if the application no longer has their counters. Returns whether any still waits.
+async fn run_due_jumps(system_db: &Database, counters: &[Counter]) -> Result<bool, db::Error> {
+    let pending = system_db.read(Consistency::Local, |db| {
+        Ok(PendingJump::all(db)?.into_iter().map(|jump| (jump.is_due(db), jump)).collect::<Vec<_>>())
+    });
+    let mut result = Ok(());
+    let mut is_any_waiting = false;
+    for (is_due, jump) in pending.await? {
+        if !is_due && counters.iter().any(|counter| jump.is_of(counter)) {
+            is_any_waiting = true;
+            continue;
+        }
+        let script = if is_due { jump.script() } else { pending_jumps::remove(&jump.counter) };
+        result = result.and(system_db.internal().script(script).await.map(drop));
+    }
+    result.map(|()| is_any_waiting)
 }
 
 const SELECT: &str = "SELECT counter FROM core_cluster_counters";
@@ -57,10 +97,9 @@ const SELECT: &str = "SELECT counter FROM core_cluster_counters";
 pub(crate) fn jump_ahead(db: &Connection) -> rusqlite::Result<()> {
     if schema::has_table(db, "core_cluster_counters")? {
         let noted = db.prepare(SELECT)?.query_map((), |row| row.get(0))?.collect::<rusqlite::Result<Vec<String>>>()?;
-        for counter in noted.iter().filter_map(|text| serde_json::from_str::<Counter>(text).ok()) {
-            for Statement { sql, parameters } in counter.internal().skip_ahead(db)? {
-                db.execute(&sql, rusqlite::params_from_iter(parameters))?;
-            }
+        let pending = PendingJump::all(db)?;
+        for recorded in noted.iter().filter_map(|text| serde_json::from_str::<Recorded>(text).ok()) {
+            jump(db, &recorded.counter.into_internal().following_time(recorded.follows_time), &pending)?;
         }
     }
     if schema::has_table(db, "sqlite_sequence")? {
@@ -68,6 +107,18 @@ pub(crate) fn jump_ahead(db: &Connection) -> rusqlite::Result<()> {
         db.execute(sql, [ROWS, i64::MAX - ROWS])?;
     }
     Ok(())
+}
+
+/// If the table is missing after a restore, the lost members may have created it, so the jump waits for it.
+fn jump(db: &Connection, counter: &Counter, pending: &[PendingJump]) -> rusqlite::Result<()> {
+    let stored = counter.internal().newest_in(db)?;
+    let waiting = pending_jumps::newest(pending, counter);
+    let Some(newest) = stored.max(waiting) else { return Ok(()) };
+    let least = counter.internal().far_above(newest, SystemTime::now()).to_string();
+    if waiting.is_some() {
+        return db.execute_batch(&pending_jumps::record(counter, &least));
+    }
+    counter.internal().jump_to(&least).iter().try_for_each(|sql| db.execute_batch(sql))
 }
 
 #[cfg(test)]
@@ -79,6 +130,8 @@ mod tests {
         let db = Connection::open_in_memory().unwrap();
         db.execute_batch(
             "CREATE TABLE core_cluster_counters (counter TEXT PRIMARY KEY);
+             CREATE TABLE core_cluster_pending_jumps (counter TEXT PRIMARY KEY, least INTEGER NOT NULL);
+             CREATE TABLE feed (number INTEGER PRIMARY KEY);
              CREATE TABLE history (number INTEGER PRIMARY KEY, at INTEGER);
              INSERT INTO history VALUES (7, 1);
              CREATE TABLE empty (number INTEGER PRIMARY KEY);
@@ -88,16 +141,25 @@ mod tests {
              INSERT INTO core_members VALUES (3);",
         )
         .unwrap();
-        for table in ["history", "empty", "missing"] {
+        for table in ["history", "empty", "feed", "missing", "awaited"] {
             let insert = format!("INSERT INTO {table} (number) VALUES (?1)");
             let counter = Counter::new(format!("SELECT max(number) FROM {table}"), [insert]);
-            let text = serde_json::to_string(&counter).unwrap();
-            db.execute("INSERT INTO core_cluster_counters VALUES (?1)", [text]).unwrap();
+            if table == "awaited" {
+                db.execute_batch(&pending_jumps::record(&counter, "6")).unwrap();
+            }
+            let text = match table {
+                "feed" => serde_json::to_string(&Recorded { counter, follows_time: true }),
+                // As 0.1.17 has recorded it.
+                _ => serde_json::to_string(&counter),
+            };
+            db.execute("INSERT INTO core_cluster_counters VALUES (?1)", [text.unwrap()]).unwrap();
         }
         jump_ahead(&db).unwrap();
         let number = |sql: &str| db.query_row(sql, [], |row| row.get::<_, i64>(0)).unwrap();
         assert_eq!(number("SELECT max(number) FROM history"), 1_000_000_007);
-        assert_eq!(number("SELECT count(*) FROM empty"), 0);
+        assert_eq!(number("SELECT number FROM empty"), 1_000_000_000);
+        assert!(number("SELECT number FROM feed") > 1 << 50);
+        assert_eq!(number("SELECT sum(least) FROM core_cluster_pending_jumps"), 1_000_000_005);
         assert_eq!(number("INSERT INTO orders (x) VALUES (3) RETURNING id"), 1_000_003);
         assert_eq!(number("INSERT INTO core_members DEFAULT VALUES RETURNING id"), 4);
         jump_ahead(&Connection::open_in_memory().unwrap()).unwrap();

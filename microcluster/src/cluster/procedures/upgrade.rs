@@ -21,6 +21,7 @@ mod declarations;
 mod feed_triggers;
 mod journals;
 mod migration_readiness;
+mod pending_jumps;
 mod report;
 mod sqlite_row_reconciliation;
 mod version_compatibility;

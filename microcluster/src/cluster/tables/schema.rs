@@ -442,8 +442,10 @@ ALTER TABLE core_cluster_operations ADD COLUMN undone TEXT;
 ";
 
 /// [`Level::RISING_NUMBERS`](crate::db::Level::RISING_NUMBERS), and the other features of 0.1.18.
+///
+/// A [pending jump](super::pending_jumps) has a counter as JSON, and the least number that it may issue.
 const RISING_NUMBERS: &str = "
--- Restores, replays and keyed writes follow new rules.
+CREATE TABLE core_cluster_pending_jumps (counter TEXT PRIMARY KEY, least INTEGER NOT NULL) WITHOUT ROWID;
 ";
 
 /// The error message for a call that needs an upgrade first.

@@ -251,7 +251,7 @@ impl Coordinator {
         upgrades.forget_absent_declarations(&view).await?;
         let unless = members::any_behind(&to, view.absent.keys().copied());
         let upgrade = Upgrade { unless: &unless, finally: &finally, ..upgrades.updates(from.clone(), to.clone()) };
-        match upgrades.upgrade_with_feeds(upgrade).await {
+        match upgrades.upgrade_with_jumps(upgrade).await {
             Ok(is_applied) => {
                 self.postponed = None;
                 upgrades.set_error(None);
