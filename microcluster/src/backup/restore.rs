@@ -6,6 +6,8 @@ mod migration_record;
 mod numbers;
 mod request_records;
 mod schema_compatibility;
+#[cfg(feature = "internal")]
+mod setup;
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -53,6 +53,8 @@ pub(crate) struct Kind {
     pub is_established: bool,
     /// Whether the definition is being deleted. Then the kind takes no new objects.
     pub is_deleting: bool,
+    /// Whether a restore has replaced the application's definition with this one.
+    pub is_from_backup: bool,
     /// The set of kinds that has this one; `None` for a kind with a definition.
     pub builtin: Option<Builtin>,
     /// What the tables of kinds and of types say, if it is a kind of Kubernetes.
@@ -142,6 +144,7 @@ impl Kind {
             has_free_names: definition["metadata"]["annotations"][FREE_NAMES] == "true",
             renamed: &[],
             defined_at: 0,
+            is_from_backup: false,
             conversions: Conversions::default(),
             webhook: ConversionWebhook::of(definition),
             actions: Vec::new(),

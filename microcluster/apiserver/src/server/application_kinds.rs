@@ -1,4 +1,5 @@
 //! Kinds registered by modules: validates them at startup, and installs their CRDs once all members have them.
+//! After a restore, the CRDs that were in force are installed again without asking the members.
 
 mod builder;
 mod install;
@@ -46,7 +47,7 @@ struct Own {
     definition: Value,
     /// Tells members whether they have the same definition.
     digest: String,
-    /// Whether the cluster has a definition of this name.
+    /// Whether the cluster has had a definition of this name.
     is_provided: AtomicBool,
 }
 
@@ -65,6 +66,9 @@ impl ApplicationKinds {
         let rules = kinds.iter().flat_map(|kinds| kinds.rules.clone()).chain([protection]).collect();
         let actions: Arc<[ObjectAction]> = kinds.iter().flat_map(|kinds| kinds.actions.clone()).collect();
         let mut additions: HashMap<String, Additions> = HashMap::new();
+        for name in definitions.keys() {
+            additions.entry(name.clone()).or_default().is_managed = true;
+        }
         for (resource, conversions) in kinds.iter().flat_map(|kinds| kinds.conversions.clone()) {
             additions.entry(resource).or_default().conversions = conversions;
         }
@@ -117,12 +121,16 @@ impl ApplicationKinds {
     /// members.
     pub async fn install(&self, service: &Service, state: &State) -> Result<BTreeMap<&str, Vec<String>>> {
         let mut waiting = BTreeMap::new();
+        let mut failure = None;
         for (name, own) in self.definitions.iter() {
-            let lacking = install::install(service, state, own, true).await?;
-            if !lacking.is_empty() {
-                waiting.insert(name.as_str(), lacking);
+            match install::install(service, state, own, true).await {
+                Ok(lacking) if lacking.is_empty() => {}
+                Ok(lacking) => drop(waiting.insert(name.as_str(), lacking)),
+                // The other kinds may be rejecting writes until they are installed.
+                Err(error) => failure = failure.or(Some(error)),
             }
         }
+        failure.map_or(Ok(()), Err)?;
         if waiting.is_empty() {
             let converted = self.additions.iter().filter(|(_, added)| !added.conversions.is_empty());
             for (resource, _) in converted {

@@ -345,9 +345,9 @@ impl From<ApiServer> for Module {
                 application_routes::check_paths(&paths)?;
                 application_kinds::check(kinds, api.builtin)
             })
-            .leader_task("apiserver.kinds", release)
-            .leader_task("apiserver.collector", collect)
-            .leader_task("apiserver.accounts", provide_accounts)
+            .leader_task("apiserver.kinds", |state| with_setup(state, release))
+            .leader_task("apiserver.collector", |state| with_setup(state, collect))
+            .leader_task("apiserver.accounts", |state| with_setup(state, provide_accounts))
             .leader_task("apiserver.roles", maintain_roles)
             .leader_task("apiserver.statuses", write_statuses)
             .job("apiserver.events", EVENTS_INTERVAL, garbage_collector::expire_events)
@@ -388,6 +388,11 @@ async fn serve(
 ) -> microcluster::axum::response::Response {
     request.extensions_mut().insert(address);
     auth_filter.serve(state, &caller, request).await
+}
+
+/// Runs a leader task that writes something only at its start, and therefore starts again after each restore.
+async fn with_setup<F: Future<Output = Result<()>>>(state: State, task: fn(State) -> F) -> Result<()> {
+    state.repeat_after_restores(|| task(state.clone())).await
 }
 
 /// Deletes what has lost its owners or its namespace.
@@ -453,12 +458,18 @@ async fn measure(state: State, into: Metrics) -> Result<()> {
 /// Adds the definitions of this release to the cluster, as soon as all members have them.
 async fn release(state: State) -> Result<()> {
     let Some(auth_filter) = state.shared::<AuthFilter>() else { return Ok(()) };
+    let store = objects::Store::new(state.database()?);
+    let failed = |failure: api_error::ApiError| Error::unavailable(failure.to_string());
     let mut descriptions = BTreeMap::new();
     loop {
-        let waiting = auth_filter.kinds(&state).install(&auth_filter.service, &state).await;
-        let waiting = waiting.map_err(|failure| Error::unavailable(failure.to_string()))?;
+        let is_recorded = store.records_definitions();
+        let waiting = auth_filter.kinds(&state).install(&auth_filter.service, &state).await.map_err(failed)?;
         if waiting.is_empty() {
-            return Ok(());
+            if is_recorded {
+                return Ok(());
+            }
+            store.wait_for_definition_records().await.map_err(failed)?;
+            continue;
         }
         if waiting != descriptions {
             tracing::info!(?waiting, "new CRDs will be installed once all members have them");

@@ -17,7 +17,7 @@ use crate::auth::admission_rules::Admission;
 use crate::auth::non_resource_action::NonResourceAction;
 use crate::auth::object_action::{Invocation, ObjectAction};
 use crate::auth::requester::Requester;
-use crate::kind::crd::{Builtin, Write};
+use crate::kind::crd::{Builtin, Kind, Write};
 use crate::kind::table_output;
 use crate::server::settings::Settings;
 use crate::store::kinds::pods::PODS;
@@ -142,6 +142,12 @@ pub(crate) async fn serve(service: &Service, state: &State, path: Path, parts: P
     response
 }
 
+fn reinstalling(resource: &str) -> ApiError {
+    ApiError::unavailable(format!(
+        "the CRD {resource} is being installed again after a restore; retry, and see `microctl status` if this persists"
+    ))
+}
+
 /// Whether the request follows the objects of a kind.
 fn is_watch(parts: &Parts, path: &Path) -> bool {
     match path {
@@ -214,7 +220,10 @@ impl Request<'_> {
         let kind = self.service.registry.find(&self.store, &path.group, &path.plural).await?;
         let served = kind.and_then(|kind| Served::new(kind, &path.version));
         let ResourcePath { namespace, name, subresource, .. } = path;
-        let Some(served) = served else { return Ok(self.no_kind(path)) };
+        let Some(served) = served else { return Box::pin(self.not_served(path)).await };
+        if served.kind.is_from_backup && !self.parts.method.is_safe() {
+            Box::pin(self.check_reinstalled(&served.kind)).await?;
+        }
         if path.is_watch && !self.parts.method.is_safe() {
             return Err(self.wrong_method());
         }
@@ -291,6 +300,31 @@ impl Request<'_> {
             }
             Some(_) => Ok(nothing(self.parts.uri.path())),
         }
+    }
+
+    /// The response for a kind or version that the stored definitions lack.
+    async fn not_served(&self, path: &ResourcePath) -> Result<ApiResponse> {
+        let resource = format!("{}.{}", path.plural, path.group);
+        if !self.service.registry.is_managed(&resource) {
+            return Ok(self.no_kind(path));
+        }
+        // Only a restore removes such a definition, and the leader may have installed it since the lookup.
+        let kind = self.service.registry.find(&self.store, &path.group, &path.plural).await?;
+        match kind.filter(|kind| Served::new(kind.clone(), &path.version).is_none()) {
+            Some(kind) if kind.is_from_backup => self.check_reinstalled(&kind).await?,
+            Some(_) => {}
+            None => return Err(reinstalling(&resource)),
+        }
+        Ok(self.no_kind(path))
+    }
+
+    /// Fails while a kind from a backup is being replaced by the application's own. A write would lose the fields that
+    /// it lacks.
+    async fn check_reinstalled(&self, kind: &Kind) -> Result<()> {
+        // In this order, because the leader first installs the definition, and then records that.
+        let is_replaced = self.store.awaits_reinstallation(&kind.resource).await?
+            || self.store.edition(&kind.resource).await?.is_none_or(|edition| edition.version != kind.defined_at);
+        if is_replaced { Err(reinstalling(&kind.resource)) } else { Ok(()) }
     }
 
     /// Says how the server can get a kind that it lacks.

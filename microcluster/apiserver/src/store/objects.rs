@@ -6,6 +6,7 @@ mod aggregation;
 mod certificates;
 mod computed;
 mod crds;
+mod definitions_in_force;
 mod event_view;
 mod list;
 mod owner_references;
@@ -36,6 +37,7 @@ use crate::wire::waiting_client::WaitingClient;
 
 pub(crate) use certificates::SignedCertificate;
 pub(crate) use computed::{Computed, Writer};
+pub(crate) use crds::Edition;
 pub(crate) use event_view::{EventView, ObjectView, TextKey, ViewKey};
 pub(crate) use list::{BYTES_MAX as PAGE_BYTES_MAX, Key, Page, Query};
 pub(crate) use owner_references::{Collectable, Dependent, Found, Left};
@@ -75,6 +77,9 @@ pub(crate) const NAMESPACES: &str = "namespaces";
 
 /// The newest change of a kind that the history has lost, or 0.
 const LOST: &str = "SELECT ifnull(max(version), 0) FROM apiserver_changes_lost WHERE resource IN (?1, '')";
+
+/// The version of the last jump. Each restore raises it.
+const LAST_JUMP: &str = "ifnull((SELECT version FROM apiserver_changes_lost WHERE resource = ''), 0)";
 
 /// The finalizer of a definition whose objects are still there.
 pub(crate) const CLEANUP: &str = "customresourcecleanup.apiextensions.k8s.io";
@@ -221,15 +226,6 @@ impl Store {
         let stored = self.database.query_row(consistency, sql, place.to_parameters(), stored).await?;
         offload::announce(stored.as_ref().map_or(0, |stored| stored.body.len())).await;
         Ok(stored)
-    }
-
-    /// The version of an object as this member has it.
-    pub async fn version_of(&self, place: Place<'_>) -> Result<Option<u64>> {
-        let consistency = self.reach(Freshness::Own).await?;
-        let sql = "SELECT version FROM apiserver_objects WHERE resource = ?1 AND namespace = ?2 AND name = ?3";
-        let key = place.to_parameters();
-        let version: Option<i64> = self.database.query_row(consistency, sql, key, |row| row.get(0)).await?;
-        Ok(version.map(|version| version as u64))
     }
 
     /// Adds an object, and returns its version. `None` if the name is taken, the condition does not hold, or the

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::kind::conversion::Conversions;
 use crate::kind::crd::{Builtin, DEFINITIONS, Kind};
-use crate::store::objects::{Computed, Freshness, Place, ReadPoint, Store, Stored};
+use crate::store::objects::{Computed, Edition, Freshness, Place, ReadPoint, Store, Stored};
 use crate::verb::kind_snapshot::Catalog;
 use crate::wire::api_error::Result;
 
@@ -26,16 +26,17 @@ pub(crate) struct Registry {
 /// A kind as it was read last.
 #[derive(Clone, Debug)]
 struct CachedKind {
-    /// The version of the definition.
-    version: u64,
+    edition: Edition,
     kind: Arc<Kind>,
-    /// When the definition had this version, if requests have asked.
+    /// When the definition had this edition, if requests have asked.
     at: Option<ReadPoint>,
 }
 
 /// What a definition cannot say about a kind of the application.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Additions {
+    /// Whether the application installs the definition.
+    pub is_managed: bool,
     pub conversions: Conversions,
     /// The names of the actions.
     pub actions: Vec<String>,
@@ -59,6 +60,11 @@ impl Registry {
         self.additions.get()?.get(resource)?.objects.clone()
     }
 
+    /// Whether the application installs the definition with this name.
+    pub fn is_managed(&self, resource: &str) -> bool {
+        self.additions.get().and_then(|all| all.get(resource)).is_some_and(|added| added.is_managed)
+    }
+
     /// The kind with this plural name, if clients can use it.
     pub async fn find(&self, store: &Store, group: &str, plural: &str) -> Result<Option<Arc<Kind>>> {
         if let Some(kind) = self.builtin.find(group, plural) {
@@ -75,19 +81,24 @@ impl Registry {
         if let Some(known) = self.kinds.lock().get(&resource).filter(|known| known.at.as_ref() == Some(&now)) {
             return Ok(Some(known.kind.clone()).filter(|kind| kind.is_established));
         }
-        let place = Place { resource: DEFINITIONS, namespace: "", name: &resource };
-        let Some(version) = store.version_of(place).await? else { return Ok(None) };
-        let kind = match self.known(&resource, version, Some(now)) {
+        let Some(edition) = store.edition(&resource).await? else { return Ok(None) };
+        let kind = match self.known(&resource, edition, Some(now)) {
             Some(kind) => Some(kind),
-            None => self.read(store, &resource).await?,
+            None => self.read(store, &resource, edition).await?,
         };
         Ok(kind.filter(|kind| kind.is_established))
     }
 
-    async fn read(&self, store: &Store, resource: &str) -> Result<Option<Arc<Kind>>> {
+    /// Reads a definition that has had the edition `seen` a moment ago.
+    async fn read(&self, store: &Store, resource: &str, seen: Edition) -> Result<Option<Arc<Kind>>> {
         let place = Place { resource: DEFINITIONS, namespace: "", name: resource };
+        let is_managed = self.is_managed(resource);
+        // On both sides of the read, which a restore can directly precede, or the leader's installation follow.
+        let before = if is_managed { store.spec_before_restore(resource).await? } else { None };
         let Some(stored) = store.read(Freshness::Own, place).await? else { return Ok(None) };
-        Ok(self.learn(&stored).await)
+        let before = if is_managed && before.is_none() { store.spec_before_restore(resource).await? } else { before };
+        let Some(kind) = parse(&stored, before).await else { return Ok(None) };
+        Ok(Some(self.learn(resource, kind, seen.with_version(stored.version))))
     }
 
     /// All kinds that clients can use.
@@ -107,14 +118,14 @@ impl Registry {
     }
 
     async fn read_all(&self, store: &Store) -> Result<Catalog> {
-        let stored: BTreeMap<String, u64> = store.definition_versions().await?.into_iter().collect();
+        let stored: BTreeMap<String, Edition> = store.editions().await?.into_iter().collect();
         self.kinds.lock().retain(|name, _| stored.contains_key(name));
         let mut kinds = self.builtin.kinds().to_vec();
         // A kind that is built in now may have had a definition in an earlier version.
-        for (name, version) in stored.iter().filter(|(name, _)| !self.builtin.has(name)) {
-            kinds.extend(match self.known(name, *version, None) {
+        for (name, edition) in stored.iter().filter(|(name, _)| !self.builtin.has(name)) {
+            kinds.extend(match self.known(name, *edition, None) {
                 Some(kind) => Some(kind),
-                None => self.read(store, name).await?,
+                None => self.read(store, name, *edition).await?,
             });
         }
         kinds.retain(|kind| kind.is_established);
@@ -126,29 +137,28 @@ impl Registry {
         self.builtin.find(group, plural).is_some() || self.kinds.lock().contains_key(&format!("{plural}.{group}"))
     }
 
-    /// The kind, if its definition still has this version. `at` is the moment from which the caller knows that.
-    fn known(&self, resource: &str, version: u64, at: Option<ReadPoint>) -> Option<Arc<Kind>> {
+    /// The kind, if its definition still has this edition. `at` is the moment from which the caller knows that.
+    fn known(&self, resource: &str, edition: Edition, at: Option<ReadPoint>) -> Option<Arc<Kind>> {
         let mut kinds = self.kinds.lock();
-        let known = kinds.get_mut(resource).filter(|known| known.version == version)?;
+        let known = kinds.get_mut(resource).filter(|known| known.edition == edition)?;
         known.at = at.or(known.at.take());
         Some(known.kind.clone())
     }
 
-    async fn learn(&self, definition: &Stored) -> Option<Arc<Kind>> {
-        let mut kind = parse(definition).await?;
-        if let Some(added) = self.additions.get().and_then(|all| all.get(&definition.name)) {
+    fn learn(&self, resource: &str, mut kind: Kind, edition: Edition) -> Arc<Kind> {
+        if let Some(added) = self.additions.get().and_then(|all| all.get(resource)) {
             (kind.conversions, kind.actions) = (added.conversions.clone(), added.actions.clone());
             kind.computed = added.objects.as_ref().map(|objects| objects.writes());
         }
         kind.webhook.take_if(|_| !kind.conversions.is_empty());
         let mut kinds = self.kinds.lock();
         // Concurrent requests share one kind, and with it the connections and the cache of its webhook.
-        if let Some(known) = kinds.get(&definition.name).filter(|known| known.version == definition.version) {
-            return Some(known.kind.clone());
+        if let Some(known) = kinds.get(resource).filter(|known| known.edition == edition) {
+            return known.kind.clone();
         }
         let kind = Arc::new(kind);
-        kinds.insert(definition.name.clone(), CachedKind { version: definition.version, kind: kind.clone(), at: None });
-        Some(kind)
+        kinds.insert(resource.to_owned(), CachedKind { edition, kind: kind.clone(), at: None });
+        kind
     }
 }
 
@@ -156,16 +166,17 @@ impl Registry {
 pub(crate) async fn read_kind(store: &Store, resource: &str) -> Result<Option<Arc<Kind>>> {
     let place = Place { resource: DEFINITIONS, namespace: "", name: resource };
     let Some(stored) = store.read(Freshness::Newest, place).await? else { return Ok(None) };
-    Ok(parse(&stored).await.map(Arc::new))
+    Ok(parse(&stored, None).await.map(Arc::new))
 }
 
 /// Reads a definition. A large one takes a while, so this happens on a thread that may block.
-async fn parse(definition: &Stored) -> Option<Kind> {
+async fn parse(definition: &Stored, spec_before_restore: Option<Value>) -> Option<Kind> {
     let (name, body, defined_at) = (definition.name.clone(), definition.body.clone(), definition.version);
     let parsed = tokio::task::spawn_blocking(move || {
         let definition: Value = serde_json::from_str(&body).map_err(|error| error.to_string())?;
         let kind = Kind::parse_stored(&definition).map_err(|errors| format!("{errors:?}"))?;
-        Ok::<_, String>(Kind { defined_at, ..kind })
+        let is_from_backup = spec_before_restore.is_some_and(|spec| spec != definition["spec"]);
+        Ok::<_, String>(Kind { defined_at, is_from_backup, ..kind })
     });
     let parsed = parsed.await.inspect_err(|error| tracing::error!(name, %error, "failed to read a CRD")).ok()?;
     parsed.inspect_err(|error| tracing::error!(name, error, "a stored CRD is invalid")).ok()

@@ -444,8 +444,11 @@ ALTER TABLE core_cluster_operations ADD COLUMN undone TEXT;
 /// [`Level::RISING_NUMBERS`](crate::db::Level::RISING_NUMBERS), and the other features of 0.1.18.
 ///
 /// A [pending jump](super::pending_jumps) has a counter as JSON, and the least number that it may issue.
+///
+/// A definition is the `spec` of one of the application's CRDs, which was in force after the restore with that number.
 const RISING_NUMBERS: &str = "
 CREATE TABLE core_cluster_pending_jumps (counter TEXT PRIMARY KEY, least INTEGER NOT NULL) WITHOUT ROWID;
+CREATE TABLE core_cluster_definitions (name TEXT PRIMARY KEY, restore INTEGER NOT NULL, spec TEXT NOT NULL);
 ";
 
 /// The error message for a call that needs an upgrade first.

@@ -124,6 +124,7 @@ fn kind(row: &'static Row) -> Option<Kind> {
         has_free_names: has(Trait::FreeNames),
         renamed: if shows_events { &EVENT_FIELDS } else { &[] },
         defined_at: 0,
+        is_from_backup: false,
         conversions,
         webhook: None,
         actions: Vec::new(),

@@ -131,6 +131,9 @@ impl ApiServer {
     ///
     /// Hooks run concurrently, while the server already responds to requests. A hook that fails is retried with
     /// backoff. Names must be unique, and consist of letters, digits, `-`, `_` and `.`.
+    ///
+    /// A restore does not run the hook again, because it may have started tasks. Write rows that must return after a
+    /// restore in a leader task that watches the table `core_cluster_restores`.
     pub fn post_start_hook<R>(
         mut self,
         name: impl Into<String>,

@@ -3,17 +3,18 @@
 use microcluster::db::Consistency;
 use microcluster::db::rusqlite::{self, Connection, Row};
 
-use super::{Freshness, Store, Stored, stored};
+use super::{Freshness, LAST_JUMP, Store, Stored, stored};
 use crate::wire::api_error::Result;
 
 /// The kinds in the list `?1`, which is JSON.
 const OF_KINDS: &str = "FROM apiserver_objects WHERE resource IN (SELECT value FROM json_each(?1))";
 
 impl Store {
-    /// The newest version and the number of the objects of some kinds. Each change alters one of the two.
-    pub async fn stamp(&self, resources: &[&str]) -> Result<(i64, i64)> {
+    /// The newest version and the number of the objects of some kinds, and the last jump. Each change alters one of the
+    /// first two, and a restore the third.
+    pub async fn stamp(&self, resources: &[&str]) -> Result<(i64, i64, i64)> {
         let consistency = self.reach(Freshness::Own).await?;
-        let sql = format!("SELECT ifnull(max(version), 0), count(*) {OF_KINDS}");
+        let sql = format!("SELECT ifnull(max(version), 0), count(*), {LAST_JUMP} {OF_KINDS}");
         let list = serde_json::json!(resources).to_string();
         Ok(self.database.query_row(consistency, &sql, (list,), |row| row.try_into()).await?.unwrap_or_default())
     }

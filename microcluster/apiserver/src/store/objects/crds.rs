@@ -1,9 +1,11 @@
 //! Reads selected parts of CRDs, because the full set can take hundreds of megabytes.
 
-use microcluster::db::rusqlite::Row;
+use std::sync::LazyLock;
+
+use microcluster::db::rusqlite::{self, Row};
 use serde_json::Value;
 
-use super::{Freshness, Store};
+use super::{Freshness, LAST_JUMP, Store};
 use crate::kind::crd::DEFINITIONS;
 use crate::wire::api_error::Result;
 
@@ -11,6 +13,31 @@ use crate::wire::api_error::Result;
 const OF_GROUP: &str = "resource = ?1 AND namespace = '' AND substr(name, instr(name, '.') + 1) = ?2";
 /// Reading more changes than this takes longer than reading the versions of all definitions.
 const CHANGES_MAX: i64 = 4_096;
+
+/// Reads each definition's [`Edition`] and name.
+static EDITIONS: LazyLock<String> = LazyLock::new(|| {
+    format!("SELECT version, {LAST_JUMP}, name FROM apiserver_objects WHERE resource = ?1 AND namespace = ''")
+});
+static EDITION: LazyLock<String> = LazyLock::new(|| format!("{} AND name = ?2", *EDITIONS));
+
+/// Identifies the content of a definition. Its version alone does not, because another cluster's backup can bring a
+/// different definition with the same version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Edition {
+    pub version: u64,
+    last_jump: i64,
+}
+
+impl Edition {
+    fn read(row: &Row<'_>) -> rusqlite::Result<Edition> {
+        Ok(Edition { version: row.get::<_, i64>(0)? as u64, last_jump: row.get(1)? })
+    }
+
+    /// The edition of a definition that was read after this one.
+    pub fn with_version(self, version: u64) -> Edition {
+        Edition { version, ..self }
+    }
+}
 
 impl Store {
     /// The newest version, and whether it is certain that no definition has changed after `version`.
@@ -25,12 +52,17 @@ impl Store {
         Ok(self.database.query_row(consistency, sql, parameters, read).await?.unwrap_or_default())
     }
 
-    /// The name and the version of each definition.
-    pub async fn definition_versions(&self) -> Result<Vec<(String, u64)>> {
+    /// The edition of a definition as this member has it.
+    pub async fn edition(&self, name: &str) -> Result<Option<Edition>> {
         let consistency = self.reach(Freshness::Own).await?;
-        let sql = "SELECT name, version FROM apiserver_objects WHERE resource = ?1 AND namespace = ''";
-        let read = |row: &Row<'_>| Ok((row.get(0)?, row.get::<_, i64>(1)? as u64));
-        Ok(self.database.query(consistency, sql, [DEFINITIONS], read).await?)
+        Ok(self.database.query_row(consistency, &EDITION, (DEFINITIONS, name), Edition::read).await?)
+    }
+
+    /// The name and the edition of each definition.
+    pub async fn editions(&self) -> Result<Vec<(String, Edition)>> {
+        let consistency = self.reach(Freshness::Own).await?;
+        let read = |row: &Row<'_>| Ok((row.get(2)?, Edition::read(row)?));
+        Ok(self.database.query(consistency, &EDITIONS, [DEFINITIONS], read).await?)
     }
 
     /// The names that the other definitions of a group have, and the newest version among these definitions.

@@ -40,7 +40,7 @@ const KINDS: [&str; 6] = [
 
 /// The configuration as this member has read it last, with the stamp of its objects.
 #[derive(Debug, Default)]
-pub(crate) struct Configurations(Mutex<((i64, i64), Arc<Configuration>)>);
+pub(crate) struct Configurations(Mutex<((i64, i64, i64), Arc<Configuration>)>);
 
 #[derive(Debug, Default)]
 pub(crate) struct Configuration {
@@ -65,7 +65,7 @@ impl Configurations {
             offload::announce(usize::MAX).await;
             // The objects can be newer than the stamp above.
             let newest = objects.iter().map(|(_, stored)| stored.version as i64).max().unwrap_or_default();
-            *known = ((newest, objects.len() as i64), Arc::new(Configuration::new(&objects)));
+            *known = ((newest, objects.len() as i64, stamp.2), Arc::new(Configuration::new(&objects)));
         }
         Ok(known.1.clone())
     }
