@@ -21,7 +21,7 @@ use crate::parameters::Parameters;
 use crate::person::{Named, Person};
 use crate::response::{ErrorResponse, Result, of_kube};
 
-pub(crate) use control::{control, new_user_role, role_ref, user};
+pub(crate) use control::{control, install_roles, new_user_role, role_ref, user};
 pub use decision::{ClaimRow, Rejection};
 pub(crate) use decision::{claim_approve, claim_reject, claims_list};
 pub(crate) use kind::definition;

@@ -77,6 +77,7 @@ pub fn product(builder: Builder, settings: Settings) -> Builder {
         .schema(schema())
         .module(api)
         .hooks(Zone)
+        .leader_task("roles", claims::install_roles)
         .leader_task("claims", claims::control)
         .job("trials", Duration::from_secs(60), trials::end_trials_now)
         .job("metering.collect", Duration::from_secs(60), metering::collect)

@@ -31,13 +31,25 @@ const RBAC: &str = "rbac.authorization.k8s.io";
 const ALL_VERBS: &[&str] = &["get", "list", "watch", "create", "update", "patch", "delete", "deletecollection"];
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
+/// Installs this release's roles on the leader, and again after each restore, which brings back those of its backup.
+pub(crate) async fn install_roles(state: State) -> Result<()> {
+    let client = state.kube();
+    let mut restores = state.database()?.watch_rows(["core_cluster_restores"]);
+    loop {
+        for role in [owner_role(), new_user_role()] {
+            provide(&Api::all(client.clone()), &role).await.map_err(of_kube)?;
+        }
+        upgrade_owner_role(&client).await.map_err(of_kube)?;
+        tokio::select! {
+            changed = restores.changed() => drop(changed?),
+            () = state.cancelled() => return Ok(()),
+        }
+    }
+}
+
 /// The task on the leader.
 pub(crate) async fn control(state: State) -> Result<()> {
     let client = state.kube();
-    for role in [owner_role(), new_user_role()] {
-        provide(&Api::all(client.clone()), &role).await.map_err(of_kube)?;
-    }
-    upgrade_owner_role(&client).await.map_err(of_kube)?;
     let claims: Api<NamespaceClaim> = Api::all(client.clone());
     Controller::new(claims, watcher::Config::default())
         .watches(Api::<Namespace>::all(client.clone()), watcher::Config::default(), claim_of)
