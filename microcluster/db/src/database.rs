@@ -176,7 +176,7 @@ impl Database {
     /// Any [`Error`]. Only after [`Error::OutcomeUnknown`] is it unknown whether the statement was committed.
     pub async fn execute(&self, sql: &str, parameters: impl Parameters) -> Result<u64, Error> {
         let statement = self.statement(sql, parameters)?;
-        match self.batch(vec![statement]).await?.pop() {
+        match self.internal().write(vec![statement], WriteForm::Statements.into()).await?.pop() {
             Some(QueryResult::Changed { rows_affected }) => Ok(rows_affected),
             Some(QueryResult::Rows { rows, .. }) => Ok(rows.len() as u64),
             None => Ok(0),
@@ -188,6 +188,7 @@ impl Database {
     /// # Errors
     /// Same as [`Database::execute`].
     pub async fn batch(&self, statements: Vec<Statement>) -> Result<Vec<QueryResult>, Error> {
+        self.note_reads_of_job(statements.iter().map(|statement| statement.sql.as_str()));
         self.internal().write(statements, WriteForm::Statements.into()).await
     }
 
@@ -217,7 +218,13 @@ impl Database {
             Scope::Core => reader.in_transaction(|connection| Ok(read(connection)?)),
             Scope::User => reader.lend(|connection| Ok(read(connection)?)),
         };
-        let read: ErasedRead = Box::new(move |readers, work_unit| readers.with_work_unit(work_unit, read));
+        let job = self.caller.job();
+        let read: ErasedRead = Box::new(move |readers, work_unit| {
+            readers.with_work_unit(work_unit, |reader| match &job {
+                Some(job) => readers.reviews.note_reads(reader, job, || read(reader)),
+                None => read(reader),
+            })
+        });
         self.read_erased("", self.inner.timings.read, read).await
     }
 

@@ -65,9 +65,11 @@ impl Database {
         if !parameters.is_empty()
             && let Some(parts) = parts(sql, &parameters)?
         {
+            self.note_reads_of_job([sql]);
             return self.internal().write(parts, WriteForm::Parts.into()).await;
         }
         if !verb.writes() {
+            self.note_reads_of_job([sql]);
             self.reach(consistency).await?;
             let values = parameters.clone();
             let read = if self.internal().is_restricted() {

@@ -7,6 +7,7 @@ use super::authorization::revoked;
 use super::fencing::Fence;
 use super::order::WriteOrder;
 use crate::entry::{Body, Claimant, Error, Permissions, Scope, Terms};
+use crate::state::WatchingJob;
 use crate::state::activity::tagged;
 use crate::support::client_key::ClientKey;
 use crate::support::requester::Requester;
@@ -30,6 +31,12 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
+    /// The member job or the cache whose own SQL this caller runs.
+    pub fn job(&self) -> Option<Arc<WatchingJob>> {
+        let is_own = self.scope == Scope::User && self.permissions.is_none();
+        is_own.then(WatchingJob::current).flatten()
+    }
+
     /// Waits until each earlier write of the session has committed, or never will.
     pub async fn settled(&self) {
         if let Some(order) = &self.order {

@@ -38,9 +38,9 @@ use tokio_util::sync::CancellationToken;
 use super::caller::Caller;
 use super::forwarder::Forwarder;
 use crate::entry::{Error, Scope};
-use crate::state::Replica;
 use crate::state::activity::ActivityKind;
 use crate::state::work_unit::{CancelOnDrop, Stopped, WorkUnit};
+use crate::state::{Replica, WatchingJob};
 use crate::support::client_key::ClientKey;
 use crate::support::own_tasks::OwnTasks;
 use crate::support::tasks::{Erased, unerase};
@@ -183,9 +183,11 @@ impl Transactions {
         start: Start,
         body: Body,
     ) -> BoxFuture<'a, Result<Returned, Error>> {
-        // The closure runs on other threads, but its log lines belong to the caller.
+        // The closure runs on other threads, but its log lines and its reads belong to the caller.
         let span = tracing::Span::current();
-        let body: Body = Arc::new(move |transaction| span.in_scope(|| body(transaction)));
+        let job = caller.job();
+        let body: Body =
+            Arc::new(move |transaction| span.in_scope(|| WatchingJob::sync_scope(&job, || body(transaction))));
         Box::pin(async move {
             if start != Start::Locked {
                 self.see_own_writes().await;

@@ -22,6 +22,7 @@ use super::rows::{Rows, required};
 use super::run::{self, Run, affected, lock_lost};
 use crate::entry::{Error, Parameters, Premises, Statement, from_row, require_returning};
 use crate::sql::Verb;
+use crate::state::WatchingJob;
 use crate::state::work_unit::{CancelOnDrop, Stopped, WorkUnit};
 use crate::support::requester::Requester;
 use crate::write::Caller;
@@ -63,6 +64,7 @@ pub struct AsyncTransaction {
     /// Set once a call was dropped before its result, so that its statement may still be running.
     unfinished: Mutex<Option<CancelOnDrop>>,
     open_writes: OpenWrites,
+    job: Option<Arc<WatchingJob>>,
 }
 
 /// Tells the request of writes that end in neither a commit nor a rollback. If it succeeds, it has probably lost them.
@@ -118,7 +120,8 @@ impl AsyncTransaction {
             biased;
             Ok(work_unit) = has_started => {
                 let (last_insert_rowid, unfinished, open_writes) = Default::default();
-                Ok(AsyncTransaction { commands, work_unit, queued, last_insert_rowid, unfinished, open_writes })
+                let job = caller.job();
+                Ok(AsyncTransaction { commands, work_unit, queued, last_insert_rowid, unfinished, open_writes, job })
             }
             outcome = queued.outcome() => Err(outcome.err().unwrap_or_else(lock_lost)),
         }
@@ -251,8 +254,13 @@ impl AsyncTransaction {
     async fn rows(&self, sql: &str, parameters: impl Parameters, rows_max: usize) -> Result<Rows, Error> {
         let it = Statement::with(sql, parameters)?;
         self.open_writes.note(sql);
+        let job = self.job.clone();
         self.call(it.size(), move |run| {
-            run.note_for_review(&it.sql).copy_rows(&it.sql, it.parameters.clone(), rows_max)
+            WatchingJob::sync_scope(&job, || run.note_for_review(&it.sql)).copy_rows(
+                &it.sql,
+                it.parameters.clone(),
+                rows_max,
+            )
         })
         .await
     }

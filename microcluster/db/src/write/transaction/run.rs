@@ -13,7 +13,7 @@ use crate::sql::{Script, TransactionControl, Verb, tokens};
 use crate::state::execution::determinism::Hazard;
 use crate::state::reads::local_queries::Limits;
 use crate::state::work_unit::{Stopped, WorkUnit, allocated_bytes};
-use crate::state::{Analysis, Effects, Executor, Queried, Replica, run_query};
+use crate::state::{Analysis, Effects, Executor, Queried, Replica, WatchingJob, run_query};
 use crate::write::forwarder::Recorded;
 
 /// The size limit of the rows of one query under the write lock.
@@ -188,7 +188,7 @@ impl Run {
     /// Queues a statement of the application for its review. A client's strings must stay out of the log.
     pub fn note_for_review(&self, sql: &str) -> &Run {
         if !self.is_restricted {
-            self.shared.readers.reviews.note_statement(self.scope, sql);
+            self.shared.readers.reviews.note_statement(self.scope, sql, WatchingJob::current());
         }
         self
     }

@@ -17,13 +17,14 @@ use crate::support::mistakes::warn_once;
 /// These bound the work and the memory for an application that generates its SQL.
 const SUBJECTS_MAX: usize = 1024;
 const SQL_BYTES_MAX: usize = 4096;
+const JOB_SQL_BYTES_MAX: usize = 64 << 10;
 
 const DANGLING_KEYS: &str =
     "SELECT child.name, key.\"table\" FROM sqlite_schema child, pragma_foreign_key_list(child.name) key
     WHERE child.type = 'table' AND lower(key.\"table\") NOT IN (SELECT lower(name) FROM sqlite_schema)";
 
 tokio::task_local! {
-    static JOB: Arc<WatchingJob>;
+    static JOB: Option<Arc<WatchingJob>>;
 }
 
 /// A job that runs after changes of its tables.
@@ -43,6 +44,8 @@ pub(crate) enum Subject {
     ForeignKeys,
     WatchedTable(String),
     Statement(String, Option<Arc<WatchingJob>>),
+    /// A table that a job has read on a raw connection.
+    ReadTable(String, Arc<WatchingJob>),
 }
 
 #[derive(Default)]
@@ -54,9 +57,19 @@ pub(crate) struct ReviewQueue {
 }
 
 impl WatchingJob {
-    /// Runs `work`, whose queries should read only the watched tables.
-    pub fn scope<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
-        JOB.scope(Arc::new(self), work)
+    /// Runs `work`, whose queries should read only the tables that `job` watches.
+    pub fn scope<F: Future>(job: Option<Arc<WatchingJob>>, work: F) -> impl Future<Output = F::Output> {
+        JOB.scope(job, work)
+    }
+
+    /// The same for work on another thread.
+    pub(crate) fn sync_scope<T>(job: &Option<Arc<WatchingJob>>, work: impl FnOnce() -> T) -> T {
+        if job.is_some() { JOB.sync_scope(job.clone(), work) } else { work() }
+    }
+
+    /// The job of the current task.
+    pub(crate) fn current() -> Option<Arc<WatchingJob>> {
+        JOB.try_with(Clone::clone).ok().flatten()
     }
 
     /// A job without tables relies on its interval.
@@ -66,13 +79,28 @@ impl WatchingJob {
 }
 
 impl ReviewQueue {
-    pub fn note_statement(&self, scope: Scope, sql: &str) {
-        if scope == Scope::User && sql.len() <= SQL_BYTES_MAX {
-            let job = JOB.try_with(Arc::clone).ok();
-            if (job.is_some() || sql.contains('"')) && self.is_new(sql, job.as_deref()) {
-                self.push(Subject::Statement(sql.to_owned(), job));
+    pub fn note_statement(&self, scope: Scope, sql: &str, job: Option<Arc<WatchingJob>>) {
+        let is_of_interest = || match job {
+            Some(_) => sql.len() <= JOB_SQL_BYTES_MAX,
+            None => sql.len() <= SQL_BYTES_MAX && sql.contains('"'),
+        };
+        if scope == Scope::User && is_of_interest() && self.is_new(sql, job.as_deref()) {
+            self.push(Subject::Statement(sql.to_owned(), job));
+        }
+    }
+
+    /// Runs `read`, which uses the raw connection of `reader`, and queues the tables that it reads for `job`.
+    pub fn note_reads<T>(&self, reader: &Reader, job: &Arc<WatchingJob>, read: impl FnOnce() -> T) -> T {
+        // SQLite names the tables only while it compiles.
+        reader.connection.flush_prepared_statement_cache();
+        reader.guard.take_touched();
+        let result = read();
+        for table in reader.guard.take_touched().reads {
+            if job.misses(&table) && self.is_new(&table, Some(job)) {
+                self.push(Subject::ReadTable(table, Arc::clone(job)));
             }
         }
+        result
     }
 
     pub fn note_watch(&self, scope: Scope, table: &str) {
@@ -107,6 +135,7 @@ impl Reader {
         match subject {
             Subject::ForeignKeys => self.review_foreign_keys()?,
             Subject::Statement(sql, job) => self.review_statement(sql, job.as_deref())?,
+            Subject::ReadTable(table, job) => self.review_read(table, job)?,
             Subject::WatchedTable(table) if self.has_table(table)? => {}
             Subject::WatchedTable(table) => warn_once(format!(
                 "the watched table {table:?} does not exist; check its name, or watch the tables behind a view"
@@ -141,14 +170,19 @@ impl Reader {
             warn_once(format!("SQLite reads a name in double quotes as a string if no column has it: {msg:.200}"));
         }
         let Some(job) = job.filter(|_| tables.writes.is_empty()) else { return Ok(()) };
-        for table in tables.reads.iter().filter(|table| job.misses(table) && !is_cluster_table(table)) {
-            if self.has_table(table)? {
-                warn_once(format!(
-                    "the {} {} reads {table:?} without watching it, so changes wait for its next run; add the table to \
-                     its list, unless that is intended",
-                    job.kind, job.name
-                ));
-            }
+        tables.reads.iter().try_for_each(|table| self.review_read(table, job))
+    }
+
+    fn review_read(&self, table: &str, job: &WatchingJob) -> rusqlite::Result<()> {
+        // A virtual table reads its shadow tables with statements of its own.
+        let sql = "SELECT 1 FROM pragma_table_list(?1) WHERE type = 'shadow'";
+        let is_shadow = || self.engine_query(|connection| connection.prepare(sql)?.exists([table]));
+        if job.misses(table) && !is_cluster_table(table) && self.has_table(table)? && !is_shadow()? {
+            warn_once(format!(
+                "the {} {} reads {table:?} without watching it, so changes wait for its next run; add the table to \
+                 its list, unless that is intended",
+                job.kind, job.name
+            ));
         }
         Ok(())
     }
