@@ -217,6 +217,8 @@ impl Builder {
 /// # Shutdown
 impl Builder {
     /// Sets how long in-flight requests may continue during a graceful shutdown. Default: 5 s.
+    ///
+    /// This is also the timeout of [`Hooks::on_stop`], except that the hook gets 5 s if the drain timeout is 0.
     pub fn drain_timeout(mut self, timeout: Duration) -> Self {
         self.application.settings.drain_timeout = timeout;
         self
@@ -272,13 +274,14 @@ impl Builder {
     /// [`Hooks::on_member_update`], which never runs otherwise.
     ///
     /// Enable it in new applications. The default is `false`, because a late call comes after the join or removal has
-    /// completed, which existing hooks may not expect.
+    /// completed, which existing hooks may not expect. If an application has hooks and does not call this method, the
+    /// daemon logs one warning when a member misses a call.
     ///
     /// Each member records whom its application has been notified of. The record starts as
     /// [`State::known_members`](crate::State::known_members) in `post_bootstrap`, `post_join` or `on_start`, without
     /// calls. A late call runs after `on_start`. If it fails, it is retried with backoff and shows in the status.
     pub fn reconcile_hooks(mut self, reconcile: bool) -> Self {
-        self.application.hooks.is_reconciling = reconcile;
+        self.application.hooks.reconciles = Some(reconcile);
         self
     }
 

@@ -116,14 +116,19 @@ pub trait Hooks: Send + Sync + 'static {
         async { Ok(()) }
     }
 
-    /// Runs just before the daemon stops. Its timeout is the [`drain timeout`](crate::Builder::drain_timeout). An error
-    /// is only logged.
+    /// Runs just before the daemon stops. Its timeout is the [`drain timeout`](crate::Builder::drain_timeout), or 5 s
+    /// if that is 0. An error is only logged.
+    ///
+    /// Member jobs are cancelled first, and the hook waits for them for up to a second. Caches have their last values.
     fn on_stop(&self, state: &State) -> impl Future<Output = Result<()>> + Send {
         async { Ok(()) }
     }
 
     /// Runs just before this member is removed from the cluster, after every check that could reject the removal. With
     /// `force`, a failure is only logged, and an unresponsive member is removed without running this hook.
+    ///
+    /// The hook waits up to a second for the running member jobs. No other run starts unless the removal fails, or this
+    /// member calls [`State::wait_for_job`] during the hook. Member tasks and caches keep running.
     fn pre_remove(&self, state: &State, force: bool) -> impl Future<Output = Result<()>> + Send {
         async { Ok(()) }
     }

@@ -20,6 +20,7 @@ mod scheduler;
 
 pub(crate) use cache::cache_job;
 pub(crate) use definition::{Job, JobKind, check};
+pub(crate) use execution::GRACE;
 pub(crate) use last_success::last_successes;
 pub(crate) use member_job::{MemberJobs, RunOutcome, spawn_member_jobs};
 pub(crate) use member_job_wait::{RunRequest, wait_for_local_run};

@@ -3,6 +3,7 @@
 
 mod blocked_handlers;
 mod log_limit;
+pub mod phase;
 mod watchdog;
 
 use std::io;

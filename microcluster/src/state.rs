@@ -3,6 +3,7 @@
 mod commands;
 mod connect;
 mod cpu_profiler;
+mod freshness;
 mod hook_context;
 pub(crate) mod incident_metrics;
 mod initial_certificate;
@@ -48,6 +49,7 @@ use crate::trust_store::TrustedMember;
 pub(crate) use commands::{Command, InitError, InitRequest, InitialRestore, NewIdentity, OnRejection, SetServerError};
 pub use connect::{Connect, MemberClient};
 pub(crate) use cpu_profiler::CpuProfiler;
+pub(crate) use freshness::{Freshness, RunFreshness};
 pub use job_run::PreviousRun;
 pub(crate) use job_run::{JobRun, LoadedValue};
 pub(crate) use lazy_database::DaemonSlot;
@@ -90,6 +92,22 @@ struct HookCall {
     /// The condition on the writes of a job.
     fence: Option<Fence>,
     job_run: Option<Arc<JobRun>>,
+    /// `None` for work that reads caches as a handler does.
+    freshness: Option<RunFreshness>,
+}
+
+impl HookCall {
+    fn new(cancelled: CancellationToken) -> HookCall {
+        HookCall {
+            node: None,
+            cancelled,
+            new_identity: None,
+            departure: None,
+            fence: None,
+            job_run: None,
+            freshness: None,
+        }
+    }
 }
 
 struct DaemonParts {
@@ -529,11 +547,10 @@ impl State {
         new_identity: Option<NewIdentity>,
         departure: Option<Departure>,
         cancelled: CancellationToken,
+        freshness: RunFreshness,
     ) -> State {
-        State(
-            self.0.clone(),
-            Some(Arc::new(HookCall { node, cancelled, new_identity, departure, fence: None, job_run: None })),
-        )
+        let call = HookCall { node, new_identity, departure, freshness: Some(freshness), ..HookCall::new(cancelled) };
+        State(self.0.clone(), Some(Arc::new(call)))
     }
 
     /// The state for a job, whose writes are rejected once the fence is closed.
@@ -543,9 +560,9 @@ impl State {
         cancelled: CancellationToken,
         fence: Option<Fence>,
         run: Arc<JobRun>,
+        freshness: Option<RunFreshness>,
     ) -> State {
-        let call =
-            HookCall { node: Some(node), cancelled, new_identity: None, departure: None, fence, job_run: Some(run) };
+        let call = HookCall { node: Some(node), fence, job_run: Some(run), freshness, ..HookCall::new(cancelled) };
         State(self.0.clone(), Some(Arc::new(call)))
     }
 

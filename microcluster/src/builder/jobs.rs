@@ -133,6 +133,8 @@ impl Builder {
     /// - **Failure.** A run fails if it returns an error, panics or times out, or if one of `tables` does not exist. It
     ///   is retried after the next change, or with a backoff of up to a minute. `microctl status` shows the error on
     ///   every member.
+    /// - **Removal and shutdown.** No run starts once [`pre_remove`](crate::Hooks::pre_remove) or `on_stop` is due, so
+    ///   the job does not undo these hooks. It runs again if the removal fails.
     /// - **Writes.** The daemon writes nothing to the Raft log for a run. The job's own writes are not fenced. If they
     ///   keep triggering the job, the daemon logs a warning and slows it to one run per second.
     ///
@@ -211,12 +213,13 @@ impl Builder {
     /// - **First load.** It starts when the member has caught up, and does not wait for `on_start`. Until it succeeds,
     ///   the check `cache.NAME` of `/readyz` fails, and handlers wait for up to 2 s and then get 503. While the member
     ///   waits for a rolling upgrade, the check `member` fails instead, so the upgrade continues.
-    /// - **Reloads.** Handlers get the previous value during a reload. Changes coalesce, and continuous ones slow the
-    ///   cache to one reload per second.
+    /// - **Reloads.** Handlers and tasks get the previous value during a reload; jobs, loads and hooks wait for it.
+    ///   Changes coalesce, and continuous ones slow the cache to one reload per second.
     /// - **Failure.** A load fails like a run of a [`Builder::member_job`], and is retried and reported in the same
     ///   way. Its timeout is [`Builder::hook_timeout`].
-    /// - **No stale values.** Handlers get 503 after a failed reload, on a member without a quorum until it has caught
-    ///   up again, and on a member whose replica is unusable. [`Builder::stale_cache`] serves the last value instead.
+    /// - **No stale values.** Handlers get 503 after a failed reload, on a member that has lost its quorum or was
+    ///   paused until it has caught up again, and on a member whose replica is unusable. [`Builder::stale_cache`]
+    ///   serves the last value instead.
     ///
     /// Startup fails if two caches have the same type, or if `tables` is empty. The name follows the rules of
     /// [`Builder::job`].

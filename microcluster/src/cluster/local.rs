@@ -13,7 +13,8 @@ use tokio::sync::Notify;
 use tokio::time::error::Elapsed;
 
 pub(crate) use self::peer_connections::Peers;
-use crate::cluster::tables::members::{self, MemberRow};
+use crate::cluster::tables::departures::Roster;
+use crate::cluster::tables::members::{self, MemberRow, RowRole};
 use crate::cluster::tables::versions::Versions;
 use crate::db::{self, AsInternal, Condition, Consistency, Database, Fact, Impairment, NodeId, Status};
 use crate::state_dir::StateDir;
@@ -68,6 +69,13 @@ impl LocalMember {
         let own_row = rows.iter().find(|row| row.id == self.id);
         let role = own_row.map_or(Role::Pending, |row| row.role(&voters));
         Ok((role, rows.len() as u64))
+    }
+
+    /// Whether the removal of this member is reserved, committed or complete.
+    pub async fn is_being_removed(&self, consistency: Consistency) -> Result<bool, db::Error> {
+        let roster = self.system_db.read(consistency, Roster::read).await?;
+        let own = roster.rows.iter().find(|row| row.id == self.id);
+        Ok(own.is_none_or(|row| row.role == RowRole::Leaving || roster.is_reserved(row)))
     }
 
     /// Whether the cluster has a quorum. A follower asks the leader, because it may follow a leader that has lost its

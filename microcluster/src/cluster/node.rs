@@ -26,6 +26,7 @@ use crate::cluster::procedures::upgrade::{UpgradeParts, Upgrades};
 use crate::cluster::procedures::users::Users;
 use crate::config::{MemberConfig, RoleFlags};
 use crate::db::{Condition, Database, Fact, Level, ModuleSchemas, SchemaUpdate};
+use crate::runtimes::phase::NodePhase;
 use crate::tasks::Tasks;
 use crate::tls::CertificateCell;
 
@@ -36,6 +37,8 @@ pub(crate) struct Node {
     pub app_db: Database,
     /// The tasks that serve the Raft connections from other members.
     pub transports: Tasks,
+    /// Says which kinds of the application's background work may run.
+    pub phase: NodePhase,
     pub config: Arc<CurrentConfig>,
     pub feeds: Arc<Feeds>,
     pub liveness: Arc<Liveness>,
@@ -121,6 +124,7 @@ impl Node {
             fleet: Arc::new(Fleet::new(local.clone(), tokens.clone())),
             users: Arc::new(Users::new(local.clone())),
             transports: Tasks::new("Raft transports"),
+            phase: NodePhase::default(),
             app_db: parts.app_db,
             feeds: parts.feeds,
             local,

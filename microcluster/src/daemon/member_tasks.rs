@@ -7,6 +7,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc};
 
 use super::dns_refresh::follow_host;
+use super::phases::advance_phases;
 use super::rebuild::rebuild_when_permitted;
 use super::second_cluster_guard::WatchingResolver;
 use super::servers::reconcile_servers;
@@ -27,7 +28,7 @@ use crate::config::MemberConfig;
 use crate::db::{AsInternal, Internal};
 use crate::db::{Database, Options, RaftState, Timings};
 use crate::hooks::Runner;
-use crate::jobs::{run_jobs, spawn_member_jobs};
+use crate::jobs::{GRACE, run_jobs, spawn_member_jobs};
 use crate::listener::Listener;
 use crate::runtimes::Runtimes;
 use crate::state::{InitError, State};
@@ -202,6 +203,7 @@ impl CoreShared {
             detect_divergence(node.local.clone(), node.upgrades.clone(), interval, task)
         });
         supervisor.spawn(tasks, "upgrades", &context, run_upgrades);
+        supervisor.spawn(tasks, "phases", &context, |it, task| advance_phases(it.state, it.node, task));
         if !self.application.jobs.is_empty() {
             // Critical, because nothing else would cancel the jobs when another member takes over.
             let runner = run_jobs(self.application.jobs.clone(), self.state.clone(), node.clone(), tasks.clone());
@@ -274,6 +276,8 @@ impl CoreShared {
 
     /// Stops the running parts of a member, if there are any.
     pub(super) async fn stop_member(&self, drain: Duration) {
+        // The jobs are cancelled by now, and drop themselves after their grace period.
+        self.has_ended_jobs(GRACE * 2).await;
         let running = self.running.lock().await.take();
         if let Some(running) = running {
             running.stop(drain, async {}).await;

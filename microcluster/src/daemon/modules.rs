@@ -57,7 +57,7 @@ impl Application {
             self.add_module(module).map_err(wrong)?;
             before = Some(name);
         }
-        self.hooks.append(hooks);
+        self.hooks.append_own(hooks);
         self.values.check_parts().map_err(|e| wrong(e.into()))?;
         Ok(self)
     }

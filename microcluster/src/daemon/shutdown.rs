@@ -7,11 +7,14 @@ use crate::cluster::StopIntent;
 use crate::db::AsInternal;
 use crate::error::Chain;
 use crate::hooks::Event;
+use crate::runtimes::phase::Phase;
 use crate::state::Lifecycle;
 use crate::tasks::blocking;
 
 /// How long a stop waits for a bootstrap or a join to reach a step at which it can be interrupted.
 const INIT_STOP_TIMEOUT: Duration = Duration::from_secs(3);
+/// The timeout of `on_stop` if the drain timeout is 0, which says only that requests are not drained.
+const ON_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The log does not mention the requests that finish within this time.
 const QUIET_DRAIN: Duration = Duration::from_millis(250);
 
@@ -25,6 +28,7 @@ impl Core {
         // Cancel the running hooks, which also releases the tasks that wait for them.
         shared.state.stopping().cancel();
         if let Ok(node) = shared.state.joined_node() {
+            node.phase.advance(Phase::Draining);
             node.membership.announce_stop(StopIntent::new(shared.state.settings().keeps_vote));
             node.system_db.internal().cancel_slow_writes();
         }
@@ -81,17 +85,18 @@ impl CoreShared {
         }
     }
 
-    /// Waits for the jobs that run on this member, which end by themselves when the daemon stops.
-    async fn has_ended_jobs(&self, limit: Duration) {
+    /// Waits for the jobs that run on this member, which end by themselves when its node drains.
+    pub(super) async fn has_ended_jobs(&self, limit: Duration) {
         let progress = &self.state.components().job_progress;
         let member_jobs = &self.state.components().member_jobs;
         tokio::time::timeout(limit, async { tokio::join!(progress.has_ended(), member_jobs.are_idle()) }).await.ok();
     }
 
-    async fn on_stop(&self, limit: Duration) {
+    async fn on_stop(&self, drain: Duration) {
         if !self.state.is_started() {
             return;
         }
+        let limit = if drain.is_zero() { ON_STOP_TIMEOUT } else { drain };
         if let Err(e) = self.application.hooks.run_within(&self.state, None, Event::OnStop, limit).await {
             tracing::error!(error = %Chain(&e), "a hook failed during shutdown");
         }

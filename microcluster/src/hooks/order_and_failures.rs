@@ -129,8 +129,10 @@ impl TryFrom<Hook> for Event {
 #[derive(Clone, Default)]
 pub(crate) struct ApplicationHooks {
     all: Vec<Arc<dyn ErasedHooks>>,
-    /// Missed calls of `on_new_member` and `post_remove` are delivered late.
-    pub is_reconciling: bool,
+    /// Whether missed calls of `on_new_member` and `post_remove` are delivered late, if the application has chosen.
+    pub reconciles: Option<bool>,
+    /// The application has hooks of its own, and has not made that choice.
+    pub lacks_choice: bool,
 }
 
 impl ApplicationHooks {
@@ -153,7 +155,13 @@ impl ApplicationHooks {
     /// Adds the hooks of a module after the present ones.
     pub fn append(&mut self, mut others: ApplicationHooks) {
         self.all.append(&mut others.all);
-        self.is_reconciling |= others.is_reconciling;
+    }
+
+    /// Adds the application's own hooks after those of its modules.
+    pub fn append_own(&mut self, own: ApplicationHooks) {
+        self.reconciles = own.reconciles;
+        self.lacks_choice = !own.is_empty() && own.reconciles.is_none();
+        self.append(own);
     }
 
     /// Runs the hooks of an event one after the other, and returns the first failure. The hooks after it run only if a

@@ -1,6 +1,7 @@
 //! Runs this member's hooks one at a time, with a timeout. A panic counts as an ordinary failure.
 
 use std::panic::AssertUnwindSafe;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ use crate::cluster::{HookError, Node, NodeHooks, RoleChanges};
 use crate::db::{Requester, RevocableWrites};
 use crate::error::{Chain, Error};
 use crate::runtimes::Runtimes;
-use crate::state::State;
+use crate::state::{Freshness, State};
 use crate::tasks::panic_message;
 
 /// How long a cancelled hook may take to return before it is dropped.
@@ -40,6 +41,7 @@ struct HookQueue {
     thread: HookThread,
     /// Held from the check whether this member's own `post_remove` is due until its result is stored.
     own_removal: tokio::sync::Mutex<()>,
+    has_logged_missed_call: AtomicBool,
 }
 
 impl Runner {
@@ -51,6 +53,7 @@ impl Runner {
             latest: Mutex::default(),
             own_removal: tokio::sync::Mutex::default(),
             thread: HookThread::default(),
+            has_logged_missed_call: AtomicBool::new(false),
         }))
     }
 
@@ -95,7 +98,7 @@ impl Runner {
     }
 
     pub fn is_reconciling(&self) -> bool {
-        self.0.hooks.is_reconciling
+        self.0.hooks.reconciles == Some(true)
     }
 
     pub(super) fn timeout(&self) -> Duration {
@@ -124,6 +127,8 @@ impl HookQueue {
             Event::OnStop => CancellationToken::new(),
             _ => state.stopping().child_token(),
         };
+        let member = state.node().ok().or_else(|| node.clone());
+        let mut hold = member.as_ref().filter(|_| matches!(event, Event::PreRemove { .. })).map(|it| it.phase.hold());
         let guard = cancelled.run_until_cancelled(tokio::time::timeout(patience, self.lock.clone().lock_owned())).await;
         let guard = guard.filter(|_| !cancelled.is_cancelled()).ok_or(HookError::Stopped { hook })?.map_err(|_| {
             let running = self.latest.lock().as_ref().map_or("another hook", |latest| latest.hook);
@@ -132,6 +137,12 @@ impl HookQueue {
         if self.hooks.is_empty() {
             return Ok(());
         }
+        if matches!(event, Event::PreRemove { .. } | Event::OnStop) {
+            state.components().member_jobs.finish_before(hook).await;
+        }
+        if let Some(hold) = &mut hold {
+            hold.enter_hook();
+        }
         let Runtimes { app, control, .. } = state.runtimes();
         let stopwatch = Arc::new(Stopwatch::new(&app, hook, timeout));
         *self.latest.lock() = Some(stopwatch.clone());
@@ -139,7 +150,8 @@ impl HookQueue {
         // A timeout of `on_start` stops the daemon, so blocking counts only if the application has asked for that.
         let may_block = matches!(event, Event::OnStart) && state.settings().on_start_timeout.is_none();
         let _open = node.clone().filter(|_| event.is_during_init()).map(|node| state.open_for_hook(node));
-        let state = state.for_hook(node, event.new_identity(), event.departure(), cancelled.clone());
+        let (freshness, _running) = freshness(state, node.as_ref(), &event).for_run();
+        let state = state.for_hook(node, event.new_identity(), event.departure(), cancelled.clone(), freshness);
         let writes = Arc::new(RevocableWrites::default());
         let mut abandoned = RevokeOnDrop(Some(writes.clone()));
         let hooks = self.call(state, event, writes);
@@ -195,6 +207,16 @@ impl HookQueue {
     }
 }
 
+/// What a hook that starts now requires of the caches.
+fn freshness(state: &State, node: Option<&Arc<Node>>, event: &Event) -> Freshness {
+    match (event, state.node().ok().as_ref().or(node)) {
+        // The caches no longer load.
+        (Event::OnStop, _) => Freshness::AnyValue,
+        (_, Some(node)) => Freshness::applied_on(node),
+        (_, None) => Freshness::LastLoad,
+    }
+}
+
 /// Rejects the writes of a hook that continues after its caller has given up on it.
 struct RevokeOnDrop(Option<Arc<RevocableWrites>>);
 
@@ -231,6 +253,7 @@ impl NodeHooks for ForNode {
                 }
                 // The application has not started yet. The hook is skipped, as on a member that is down.
                 tracing::warn!(hook = hook.name(), reason = %waits, "skipping a hook");
+                self.note_missed(&hook);
                 return Ok(());
             }
             let event = Event::try_from(hook).map_err(|hook| HookError::Unknown { hook: hook.name().into() })?;
@@ -257,6 +280,20 @@ impl NodeHooks for ForNode {
             };
             self.runner.run(&self.state, Some(node), Event::OnHeartbeat { roles }).await
         })
+    }
+
+    fn note_missed(&self, hook: &Hook) {
+        let queue = &self.runner.0;
+        if matches!(hook, Hook::OnNewMember(_) | Hook::PostRemove(_))
+            && queue.hooks.lacks_choice
+            && !queue.has_logged_missed_call.swap(true, Ordering::Relaxed)
+        {
+            tracing::warn!(
+                hook = hook.name(),
+                "a member has missed a hook, and will never run it; call Builder::reconcile_hooks(true) to run missed \
+                 hooks later, or pass false to silence this warning"
+            );
+        }
     }
 
     fn blocked(&self) -> Option<String> {

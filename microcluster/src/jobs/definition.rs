@@ -3,6 +3,7 @@
 use std::any::TypeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use futures_util::future::BoxFuture;
 use super::runner_election::ABSENCE_PREFIX;
 use crate::error::Result;
 use crate::runtimes::WatchedHandler;
+use crate::runtimes::phase::Phase;
 use crate::state::State;
 
 /// The most jobs of an application.
@@ -58,6 +60,22 @@ pub(crate) struct CacheKind {
     pub allows_stale: bool,
 }
 
+impl JobKind {
+    /// The phases in which a run may start. The job runner follows [`JobKind::Continuous`] for all its jobs.
+    pub fn phases(self) -> RangeInclusive<Phase> {
+        match self {
+            JobKind::Cache(CacheKind { allows_stale: true, .. }) => Phase::Isolated..=Phase::Held,
+            JobKind::Cache(_) => Phase::Readable..=Phase::Held,
+            JobKind::Member(_) => Phase::Running..=Phase::Running,
+            JobKind::Interval(_) | JobKind::Persistent(_) | JobKind::Continuous | JobKind::Absence => {
+                Phase::Running..=Phase::Held
+            }
+            // `pre_remove` may wait for a task.
+            JobKind::MemberTask => Phase::Running..=Phase::Held,
+        }
+    }
+}
+
 impl Job {
     pub fn new<F, R>(name: &str, kind: JobKind, work: F) -> Job
     where
@@ -96,6 +114,10 @@ impl Job {
 
     pub fn cache(&self) -> Option<CacheKind> {
         if let JobKind::Cache(kind) = self.kind { Some(kind) } else { None }
+    }
+
+    pub fn allows_stale(&self) -> bool {
+        self.cache().is_some_and(|cache| cache.allows_stale)
     }
 
     /// What messages call a job that runs on every member. `None` for the jobs of the job runner.

@@ -8,15 +8,15 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use tokio_util::sync::CancellationToken;
 
-use super::definition::Job;
+use super::definition::{Job, JobKind};
 use crate::cluster::Node;
-use crate::db::{Fence, Requester};
+use crate::db::{Fence, Requester, WatchingJob};
 use crate::error::Chain;
-use crate::state::{JobRun, LoadedValue, PreviousRun, State};
+use crate::state::{Freshness, JobRun, LoadedValue, PreviousRun, State};
 use crate::tasks::panic_message;
 
 /// How long a cancelled run may take to return before it is dropped. When the daemon stops, it has the drain timeout.
-pub(super) const GRACE: Duration = Duration::from_millis(500);
+pub(crate) const GRACE: Duration = Duration::from_millis(500);
 /// The most bytes of an error that are kept.
 const ERROR_BYTES_MAX: usize = 1_000;
 
@@ -44,17 +44,20 @@ pub(super) async fn run_once(
     fence: Option<Fence>,
     previous: PreviousRun,
 ) -> Ended {
-    let job_run = Arc::new(JobRun { previous, ..JobRun::default() });
-    let job_state = state.for_job(node.clone(), cancelled.clone(), fence, job_run.clone());
+    let limit = job.timeout(state.settings().hook_timeout);
+    // A task has no timeout, and reads caches as a handler does.
+    let (freshness, _running) = limit.map(|_| Freshness::applied_on(node).for_run()).unzip();
+    let watching = watching(job);
+    let job_run = Arc::new(JobRun { previous, watching: watching.clone(), ..JobRun::default() });
+    let job_state = state.for_job(node.clone(), cancelled.clone(), fence, job_run.clone(), freshness);
     // Unwind safe: the future is dropped after a panic. The application has to keep its shared values consistent.
     let requester = Requester::described_as(format!("job {}", job.name));
     let work = async {
         let mut work = (job.work)(job_state);
         std::future::poll_fn(|context| job.watched.poll(|| work.as_mut().poll(context))).await
     };
-    let run = AssertUnwindSafe(requester.scope(work)).catch_unwind();
+    let run = AssertUnwindSafe(requester.scope(WatchingJob::scope(watching, work))).catch_unwind();
     let mut run = std::pin::pin!(run);
-    let limit = job.timeout(state.settings().hook_timeout);
     let ended = tokio::select! {
         ended = &mut run => Some(ended),
         () = tokio::time::sleep(limit.unwrap_or_default()), if limit.is_some() => None,
@@ -86,6 +89,12 @@ pub(super) async fn run_once(
     let is_complete = error.is_none() && !may_have_skipped;
     let loaded = job_run.loaded.lock().take().filter(|_| is_complete);
     Ended { error: error.map(cut), message, is_cut_off, is_complete, loaded }
+}
+
+/// Describes a member job or a cache to the database, which warns of the unwatched tables that it reads.
+fn watching(job: &Job) -> Option<Arc<WatchingJob>> {
+    let kind = job.member_noun().filter(|_| job.kind != JobKind::MemberTask)?;
+    Some(Arc::new(WatchingJob { kind, name: job.name.clone(), tables: job.tables.clone() }))
 }
 
 /// Completes when a cancelled run has to return.

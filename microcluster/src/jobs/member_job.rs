@@ -4,9 +4,12 @@
 //! Caches use the same loop, and member tasks the same runs.
 
 mod member_task;
+mod throttle;
 
 use std::convert::Infallible;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -18,24 +21,22 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
+use self::throttle::Throttle;
+use super::cache::{Contact, Sources};
 use super::definition::{Job, JobKind};
 use super::execution::{Ended, run_once};
 use crate::aligned_timers::due;
 use crate::cluster::Node;
 use crate::cluster::members::{self, MemberRow};
-use crate::db::{Consistency, Watch, WatchingJob};
-use crate::state::{Lifecycle, LoadedValue, PreviousRun, State};
+use crate::db::{AsInternal, Consistency, Watch};
+use crate::runtimes::phase::Phase;
+use crate::state::{LoadedValue, PreviousRun, State};
 use crate::supervisor::{RetryPolicy, Task};
 use crate::tasks::Tasks;
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
-/// How long changes coalesce after a run, unless a caller waits for the next one.
-const COALESCING_TIME: Duration = Duration::from_millis(50);
-/// A job may be triggering itself if its tables keep changing during its runs. After this many, it is throttled.
-const RETRIGGERS_MAX: u32 = 20;
-const THROTTLED_COALESCING_TIME: Duration = Duration::from_secs(1);
-/// How long a starting member looks for a quorum before it loads the caches that allow stale values.
-const QUORUM_WAIT: Duration = Duration::from_secs(1);
+/// How long `pre_remove` and `on_stop` wait for the current runs of the member jobs.
+const OVERLAP_WAIT: Duration = Duration::from_secs(1);
 
 tokio::task_local! {
     /// The name of the member job that the current task runs.
@@ -44,24 +45,34 @@ tokio::task_local! {
 
 /// The member jobs, member tasks and caches of a daemon.
 #[derive(Default)]
-pub(crate) struct MemberJobs(pub(super) Vec<Arc<MemberJob>>);
+pub(crate) struct MemberJobs {
+    pub(super) all: Vec<Arc<MemberJob>>,
+    pub(super) contact: Contact,
+    pub(super) sources: Sources,
+}
 
 pub(super) struct MemberJob {
     pub job: Job,
-    pub phase: watch::Sender<RunProgress>,
+    pub progress: watch::Sender<RunProgress>,
     /// Notified by callers that need another run.
     requested: Notify,
+    /// Also notified if that run may start during `pre_remove`.
+    requested_in_pre_remove: Notify,
+    /// A cache that the job reads has a new value, although its tables have not changed.
+    has_recovered_source: AtomicBool,
 }
 
 #[derive(Default)]
 pub(super) struct RunProgress {
-    is_running: bool,
-    /// The last finished run, with the log index that it covers.
+    pub is_running: bool,
+    /// The last finished run, with the applied log index at its start.
     pub last_run: Option<(u64, RunOutcome)>,
+    /// The log index up to which the tables are known to be as that run has seen them.
+    pub covers: u64,
     /// The result of a cache's last successful run.
     pub value: Option<LoadedValue>,
-    /// A cache has had a run for all writes since the member last gained a quorum, and the quorum still holds.
-    pub has_caught_up: bool,
+    /// Another run was due, but the node is draining.
+    pub is_outdated: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -74,11 +85,19 @@ pub(crate) struct RunOutcome {
 
 /// Starts the member jobs. They stop with `node`, and start again with its successor after a rebuild or a move.
 pub(crate) fn spawn_member_jobs(state: &State, node: &Arc<Node>, tasks: &Tasks) {
-    for job in &state.components().member_jobs.0 {
-        let (name, context) = (format!("{} {}", job.noun(), job.job.name), (job.clone(), state.clone(), node.clone()));
+    let jobs = &state.components().member_jobs.all;
+    for job in jobs {
+        let name = format!("{} {}", job.job.member_noun().unwrap_or("job"), job.job.name);
+        let context = (job.clone(), state.clone(), node.clone());
         state.supervisor().spawn(tasks, &name, &context, |(job, state, node), task| async move {
             let span = tracing::info_span!("job", job = &*job.job.name, member = node.name.as_str());
             job.supervise(&state, &node, &task).instrument(span).await;
+        });
+    }
+    if jobs.iter().any(|job| job.job.cache().is_some() && !job.job.allows_stale()) {
+        let context = (state.clone(), node.clone());
+        state.supervisor().spawn(tasks, "catch-up for caches", &context, |(state, node), _| async move {
+            state.components().member_jobs.contact.track(&node).await;
         });
     }
 }
@@ -87,82 +106,137 @@ impl MemberJobs {
     /// Separates the member jobs from those of the job runner.
     pub fn split_off(jobs: Vec<Job>) -> (MemberJobs, Vec<Job>) {
         let (member_jobs, others): (Vec<_>, _) = jobs.into_iter().partition(|job| job.member_noun().is_some());
-        let new = |job| Arc::new(MemberJob { job, phase: watch::Sender::default(), requested: Notify::new() });
-        (MemberJobs(member_jobs.into_iter().map(new).collect()), others)
+        let all = member_jobs.into_iter().map(MemberJob::new).map(Arc::new).collect();
+        (MemberJobs { all, ..MemberJobs::default() }, others)
     }
 
     /// Waits for the current runs.
     pub async fn are_idle(&self) {
-        for job in &self.0 {
-            job.phase.subscribe().wait_for(|phase| !phase.is_running).await.ok();
+        for job in &self.all {
+            job.is_idle().await;
+        }
+    }
+
+    /// Waits briefly for the member jobs, which could undo the work of `hook`. The phase must prevent further runs.
+    pub async fn finish_before(&self, hook: &str) {
+        let deadline = Instant::now() + OVERLAP_WAIT;
+        for job in self.all.iter().filter(|job| matches!(job.job.kind, JobKind::Member(_))) {
+            if tokio::time::timeout_at(deadline, job.is_idle()).await.is_err() {
+                tracing::warn!(
+                    job = &*job.job.name,
+                    hook,
+                    "a member job is still running after {OVERLAP_WAIT:?}, so it overlaps the hook and may undo its work"
+                );
+            }
+        }
+    }
+
+    /// Makes the readers of a cache run again, because they may have got its stale value.
+    fn rerun_readers(&self, cache: &MemberJob) {
+        let readers = self.sources.readers_of(&cache.job.name);
+        for reader in self.all.iter().filter(|job| readers.contains(&job.job.name)) {
+            reader.has_recovered_source.store(true, Ordering::Relaxed);
+            reader.request_run();
         }
     }
 }
 
+impl RunProgress {
+    pub fn run_index(&self) -> Option<u64> {
+        self.last_run.as_ref().map(|(index, _)| *index)
+    }
+}
+
 impl MemberJob {
-    /// Waits for a run that covers `index`, and requests one if necessary. The replica must have applied that index.
-    pub async fn run_covering(&self, index: u64) -> RunOutcome {
-        let mut phases = self.phase.subscribe();
-        loop {
-            match &*phases.borrow_and_update() {
-                RunProgress { last_run: Some((covered, outcome)), .. } if *covered >= index => return outcome.clone(),
-                RunProgress { is_running: false, .. } => self.requested.notify_one(),
-                RunProgress { is_running: true, .. } => {}
-            }
-            // The sender lives as long as `self`.
-            phases.changed().await.ok();
+    fn new(job: Job) -> MemberJob {
+        MemberJob {
+            job,
+            progress: watch::Sender::default(),
+            requested: Notify::new(),
+            requested_in_pre_remove: Notify::new(),
+            has_recovered_source: AtomicBool::new(false),
         }
     }
 
+    /// Waits for a run that covers `index`, and requests one if necessary. The replica must have applied that index.
+    pub async fn run_covering(&self, index: u64, is_in_pre_remove: bool) -> RunOutcome {
+        let mut progress = self.progress.subscribe();
+        loop {
+            match &*progress.borrow_and_update() {
+                RunProgress { last_run: Some((covered, outcome)), .. } if *covered >= index => return outcome.clone(),
+                RunProgress { is_running: false, .. } => {
+                    if is_in_pre_remove {
+                        self.requested_in_pre_remove.notify_one();
+                    }
+                    self.request_run();
+                }
+                RunProgress { is_running: true, .. } => {}
+            }
+            // The sender lives as long as `self`.
+            progress.changed().await.ok();
+        }
+    }
+
+    /// Starts another run as soon as the phase permits it, even if the job is throttled.
+    pub fn request_run(&self) {
+        self.requested.notify_one();
+    }
+
+    async fn is_idle(&self) {
+        // The sender lives as long as `self`.
+        self.progress.subscribe().wait_for(|progress| !progress.is_running).await.ok();
+    }
+
     async fn supervise(&self, state: &State, node: &Arc<Node>, task: &Task) {
-        let _reset = ResetOnDrop(&self.phase);
+        let _reset = ResetOnDrop(&self.progress);
         task.set_policy(RetryPolicy::strict(BACKOFF));
         if self.job.kind == JobKind::MemberTask {
             return member_task::keep_running(self, state, node, task).await;
         }
-        self.wait_for_start(state, node).await;
-        tokio::select! {
-            () = self.repeat(state, node, task) => {}
-            never = self.track_quorum(node), if self.job.cache().is_some() && !self.allows_stale() => match never {},
-        }
+        self.repeat(state, node, task).await;
+        // `on_stop` and the readers of a stale cache still get the last value.
+        self.progress.send_modify(|progress| progress.is_outdated = true);
+        std::future::pending().await
     }
 
-    async fn wait_for_start(&self, state: &State, node: &Arc<Node>) {
-        // The hook `on_start` may use the caches, and does not run without a quorum.
-        if self.job.cache().is_none() {
-            state.has_started().await;
-        }
-        state.until(|now| is_member_as(now, node)).await;
-        let is_alone = async {
-            sleep(QUORUM_WAIT).await;
-            node.system_db.status_watch().wait_for(|status| !status.has_quorum).await.is_ok()
+    /// Waits until a run may start, and returns the phases in which it may. `None` if the node is draining.
+    async fn wait_for_phase(&self, node: &Node) -> Option<RangeInclusive<Phase>> {
+        let phases = self.job.kind.phases();
+        let last = tokio::select! {
+            biased;
+            may_start = node.phase.wait_for(phases.clone()) => may_start.then_some(*phases.end())?,
+            () = self.requested_in_pre_remove.notified() => Phase::PreRemove.max(*phases.end()),
         };
-        tokio::select! {
-            // A member that was down must not apply outdated rows to its machine.
-            () = node.upgrades.wait_until_usable() => {}
-            true = is_alone, if self.allows_stale() => {}
-        }
-    }
-
-    async fn wait_until_serving(&self, node: &Node) {
-        if self.allows_stale() {
+        // The restore of an older backup makes a running member wait for its migrations again.
+        if self.job.allows_stale() {
             node.upgrades.wait_until_serving_locally().await;
         } else if node.upgrades.check_serving().is_err() {
             node.upgrades.wait_until_serving().await;
         }
+        Some(*phases.start()..=last)
     }
 
+    /// Returns when a run is due while the node is draining.
     async fn repeat(&self, state: &State, node: &Arc<Node>, task: &Task) {
-        let (mut throttle, mut is_periodic) = (Throttle::default(), false);
-        let (interval, follows_members) = (self.job.interval(), self.job.cache().is_none());
-        loop {
-            self.wait_until_serving(node).await;
+        let jobs = &state.components().member_jobs;
+        let interval = self.job.interval();
+        let is_cache = self.job.cache().is_some();
+        let mut throttle = Throttle::of(&self.job);
+        let mut is_periodic = false;
+        let mut members = None;
+        while let Some(phases) = self.wait_for_phase(node).await {
+            if !is_cache && std::mem::replace(&mut members, member_rows(node).await) != members {
+                // `State::trusted_members` would follow the table with a delay.
+                node.trust_refresher.refresh().await.ok();
+            }
             // All subscriptions precede the run, so that it misses no change.
-            let members = if follows_members { member_rows(node).await } else { None };
-            state.until(|now| is_member_as(now, node)).await;
-            let (mut tables, mut trusted) = (self.watch_tables(node), node.trust.watch());
+            let mut tables = self.watch_tables(node);
+            let mut trusted = node.trust.watch();
+            let mut phase = node.phase.changes();
             let is_upgrading = node.upgrades.coming().is_some();
-            let Some(index) = self.begin_run(state, node) else { return };
+            let Some(index) = self.begin_run(node, &phases) else { continue };
+            let follows_failure =
+                self.has_recovered_source.swap(false, Ordering::Relaxed) || self.previous_run() == PreviousRun::Failed;
             let watch = self.watch_run(state, node, task, std::mem::take(&mut is_periodic), members.clone());
             let ended = tokio::select! {
                 biased;
@@ -173,16 +247,20 @@ impl MemberJob {
             let has_succeeded = error == Some(None);
             match error {
                 // The cache's table does not exist before the upgrade, so this is no failure that needs an operator.
-                Some(Some(error)) if is_upgrading && !follows_members && self.check_tables(node).await.is_err() => {
+                Some(Some(error)) if is_upgrading && is_cache && self.check_tables(node).await.is_err() => {
                     tracing::debug!(error, "a cache waits for the upgrade");
                 }
                 Some(Some(error)) => task.failed(error),
                 Some(None) => task.succeeded(),
                 None => {}
             }
-            let (mut is_retriggered, end_index) = (tables.changed().now_or_never().is_some(), node.app_db.seen_index());
+            let mut is_retriggered = tables.changed().now_or_never().is_some();
+            let end_index = node.app_db.seen_index();
             if self.end_run(index, ended).is_none() {
-                continue;
+                return;
+            }
+            if has_succeeded && follows_failure {
+                jobs.rerun_readers(self);
             }
             let changed = async {
                 if is_retriggered {
@@ -191,45 +269,54 @@ impl MemberJob {
                 tokio::select! {
                     // A write of the run may have returned before this replica has applied it.
                     changed = tables.changed() => is_retriggered = changed.is_ok_and(|index| index <= end_index),
-                    () = members_differ(node, members), if follows_members => {}
-                    // `State::trusted_members` follows the table with a delay.
-                    Ok(()) = trusted.changed(), if follows_members => {}
+                    () = rows_change_after(node, jobs.source_tables(self), index) => {}
+                    () = members_differ(node, members.clone()), if !is_cache => {}
+                    Ok(()) = trusted.changed(), if !is_cache => {}
+                    // After a failed removal, the job restores what `pre_remove` has removed.
+                    () = phase.changed(), if !is_cache => {}
                     () = node.upgrades.wait_until_upgraded(), if is_upgrading => {}
                 }
             };
+            let idle_since = Instant::now();
             tokio::select! {
                 _ = join(changed, sleep(throttle.coalescing_time())) => {}
                 () = self.requested.notified() => {}
                 () = task.retry_due() => {}
                 () = due(interval.unwrap_or_default()), if has_succeeded && interval.is_some() => is_periodic = true,
             }
-            throttle.note(is_retriggered, task);
+            throttle.note(is_retriggered, idle_since.elapsed(), task);
         }
     }
 
-    /// Returns the log index that the run covers, or `None` if the daemon stops.
-    fn begin_run(&self, state: &State, node: &Node) -> Option<u64> {
-        self.phase.send_modify(|phase| phase.is_running = true);
-        if state.stopping().is_cancelled() {
-            return None;
-        }
-        // This run serves the requests so far.
-        self.requested.notified().now_or_never();
-        Some(*node.app_db.applied_index_watch().borrow())
+    /// Returns the log index that the run covers, or `None` if the node has left these phases.
+    fn begin_run(&self, node: &Node, phases: &RangeInclusive<Phase>) -> Option<u64> {
+        // Checked under the lock, so that whoever changes the phase and then waits for the runs sees this one.
+        let has_begun = self.progress.send_if_modified(|progress| {
+            progress.is_running = phases.contains(&node.phase.get());
+            progress.is_running
+        });
+        has_begun.then(|| {
+            // This run serves the requests so far.
+            self.requested.notified().now_or_never();
+            self.requested_in_pre_remove.notified().now_or_never();
+            *node.app_db.applied_index_watch().borrow()
+        })
     }
 
     /// Publishes the result of a run. One that was cancelled has none.
     fn end_run(&self, index: u64, ended: Option<Ended>) -> Option<RunOutcome> {
         let Some(Ended { error, message, mut loaded, .. }) = ended else {
-            self.phase.send_modify(|phase| (phase.is_running, phase.last_run) = (false, None));
+            self.progress.send_modify(|progress| progress.is_running = false);
             return None;
         };
         let outcome = RunOutcome { error, message };
-        self.phase.send_modify(|phase| {
-            (phase.is_running, phase.last_run) = (false, Some((index, outcome.clone())));
+        self.progress.send_modify(|progress| {
+            progress.is_running = false;
+            progress.last_run = Some((index, outcome.clone()));
+            progress.covers = index;
             // The previous value may be large, so it is dropped outside the lock.
             if loaded.is_some() {
-                std::mem::swap(&mut phase.value, &mut loaded);
+                std::mem::swap(&mut progress.value, &mut loaded);
             }
         });
         Some(outcome)
@@ -264,23 +351,25 @@ impl MemberJob {
         if !is_upgrading && let Err(error) = self.check_tables(node).await {
             return Some(Ended { error: Some(error), ..Ended::default() });
         }
-        let watching = WatchingJob { kind: self.noun(), name: self.job.name.clone(), tables: self.job.tables.clone() };
-        watching.scope(CURRENT_JOB.scope(self.job.name.clone(), self.run_until_stop(state, node))).await
+        CURRENT_JOB.scope(self.job.name.clone(), self.run_until_stop(state, node)).await
+    }
+
+    fn previous_run(&self) -> PreviousRun {
+        match &self.progress.borrow().last_run {
+            Some((_, RunOutcome { error: None, .. })) => PreviousRun::Succeeded,
+            Some(_) => PreviousRun::Failed,
+            None => PreviousRun::Unknown,
+        }
     }
 
     /// Runs the job once. Returns `None` if the run was cancelled, because it may then have skipped its work.
     async fn run_until_stop(&self, state: &State, node: &Arc<Node>) -> Option<Ended> {
         let cancelled = CancellationToken::new();
         let _cancel = cancelled.clone().drop_guard();
-        let previous = match &self.phase.borrow().last_run {
-            Some((_, RunOutcome { error: None, .. })) => PreviousRun::Succeeded,
-            Some(_) => PreviousRun::Failed,
-            None => PreviousRun::Unknown,
-        };
-        let mut run = std::pin::pin!(run_once(&self.job, state, node, cancelled.clone(), None, previous));
+        let mut run = std::pin::pin!(run_once(&self.job, state, node, cancelled.clone(), None, self.previous_run()));
         tokio::select! {
             biased;
-            () = stops_serving(state, node) => {}
+            () = node.phase.draining() => {}
             ended = &mut run => return Some(ended),
         }
         cancelled.cancel();
@@ -293,14 +382,6 @@ impl MemberJob {
             Some(_) => node.app_db.watch_rows(&self.job.tables),
             None => node.app_db.watch(&self.job.tables),
         }
-    }
-
-    fn noun(&self) -> &'static str {
-        self.job.member_noun().unwrap_or("job")
-    }
-
-    fn allows_stale(&self) -> bool {
-        self.job.cache().is_some_and(|cache| cache.allows_stale)
     }
 
     async fn check_tables(&self, node: &Node) -> Result<(), String> {
@@ -318,13 +399,15 @@ impl MemberJob {
     }
 }
 
-/// Completes when the member shuts down, moves, leaves or is rebuilt.
-pub(super) async fn stops_serving(state: &State, node: &Arc<Node>) {
-    state.stopping().run_until_cancelled(state.until(|now| !is_member_as(now, node))).await;
-}
-
-fn is_member_as(lifecycle: &Lifecycle, node: &Arc<Node>) -> bool {
-    matches!(lifecycle, Lifecycle::Member(current) if Arc::ptr_eq(current, node))
+/// Completes when a row of these tables has changed after the log index `index`.
+async fn rows_change_after(node: &Node, tables: Vec<String>, index: u64) {
+    if tables.is_empty() {
+        return std::future::pending().await;
+    }
+    let mut changes = node.app_db.watch_rows(&tables);
+    if node.app_db.internal().last_row_change(&tables, index).await <= index {
+        changes.changed().await.ok();
+    }
 }
 
 /// The member table without its heartbeats; `None` if it is unreadable, which the task "trust store" reports.
@@ -337,31 +420,6 @@ async fn member_rows(node: &Node) -> Option<Vec<MemberRow>> {
 async fn members_differ(node: &Node, known: Option<Vec<MemberRow>>) {
     let mut changes = node.system_db.watch(["core_cluster_members"]);
     while member_rows(node).await == known && changes.changed().await.is_ok() {}
-}
-
-/// Slows a job whose tables keep changing while it runs.
-#[derive(Default)]
-struct Throttle {
-    retriggers: u32,
-    has_warned: bool,
-}
-
-impl Throttle {
-    fn note(&mut self, is_retriggered: bool, task: &Task) {
-        // One run without a change does not reset the count, because other writes can hide that of the job.
-        self.retriggers =
-            if is_retriggered { RETRIGGERS_MAX.min(self.retriggers + 1) } else { self.retriggers.saturating_sub(2) };
-        if self.retriggers == RETRIGGERS_MAX && !std::mem::replace(&mut self.has_warned, true) {
-            task.warn(
-                "the job's tables keep changing while it runs, so it is slowed to one run per second; if it triggers \
-                 itself, make it write only when a row differs, or to a table that it does not watch",
-            );
-        }
-    }
-
-    fn coalescing_time(&self) -> Duration {
-        if self.retriggers < RETRIGGERS_MAX { COALESCING_TIME } else { THROTTLED_COALESCING_TIME }
-    }
 }
 
 struct EndAttemptOnDrop<'a>(&'a Task);

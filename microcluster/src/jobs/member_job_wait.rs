@@ -8,11 +8,12 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::definition::JobKind;
-use super::member_job::{CURRENT_JOB, RunOutcome, stops_serving};
+use super::member_job::{CURRENT_JOB, MemberJob, RunOutcome};
 use crate::cluster::Node;
 use crate::cluster::members::{self, MemberRow, RowRole};
 use crate::db::{AsInternal, Consistency, Level, ResponseTimeout};
 use crate::error::{Error, Result};
+use crate::runtimes::phase::Phase;
 use crate::state::{State, machine_name};
 use crate::tasks::join_all;
 
@@ -29,6 +30,13 @@ pub(crate) struct RunRequest {
     /// When the wait started on this member.
     #[serde(skip, default = "Instant::now")]
     started_at: Instant,
+}
+
+/// The member that has called [`State::wait_for_job`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Caller {
+    ThisMember,
+    OtherMember,
 }
 
 /// # Waiting for member jobs
@@ -54,8 +62,11 @@ impl State {
     /// |---|---|
     /// | 404 | The member has no such job, for example because it runs an earlier release. |
     /// | 500 | The run failed. |
-    /// | 503 | There is no quorum, or the member is down, is being rebuilt, or is waiting for an upgrade. |
+    /// | 503 | There is no quorum, or the member is down, is being rebuilt or removed, or waits for an upgrade. |
     /// | 504 | The run did not finish within `timeout`. |
+    ///
+    /// A member that is being removed runs the job only for its own calls during
+    /// [`pre_remove`](crate::Hooks::pre_remove).
     ///
     /// An error does not undo the write, and the member catches up by itself. The list is never empty: if this daemon
     /// is not a member, or if a job waits for itself, it has one error.
@@ -68,27 +79,55 @@ impl State {
     }
 }
 
-/// Waits for the run on this member.
+/// Waits for the run on this member, on behalf of another one.
 pub(crate) async fn wait_for_local_run(state: &State, request: &RunRequest) -> Result<RunOutcome> {
-    let (node, jobs) = (state.node()?, &state.components().member_jobs);
-    let Some(job) = jobs.0.iter().find(|job| *job.job.name == request.job && job.job.kind != JobKind::MemberTask)
-    else {
+    wait_for_run(state, request, Caller::OtherMember).await
+}
+
+async fn wait_for_run(state: &State, request: &RunRequest, caller: Caller) -> Result<RunOutcome> {
+    let node = state.node()?;
+    let jobs = &state.components().member_jobs.all;
+    let Some(job) = jobs.iter().find(|job| *job.job.name == request.job && job.job.kind != JobKind::MemberTask) else {
         return Err(request.no_such_job(&node.name));
     };
     node.upgrades.check_serving()?;
     let run = async {
         let applied = node.app_db.applied_index_watch().wait_for(|applied| *applied >= request.index).await.map(drop);
         applied.map_err(|_| crate::db::Error::ShuttingDown)?;
-        Ok(job.run_covering(request.index).await)
+        run_in_phase(&node, job, request.index, caller).await
     };
+    let unavailable = || Error::unavailable("the member is joining, restarting or stopping");
+    if !state.is_member() {
+        return Err(unavailable());
+    }
     tokio::select! {
         biased;
-        () = stops_serving(state, &node) => Err(Error::unavailable("the member is joining, restarting or stopping")),
+        () = node.phase.draining() => Err(unavailable()),
         outcome = run => outcome,
         () = tokio::time::sleep_until(request.deadline()) => Err(match state.is_started() {
             true => request.timed_out(&node.name),
             false => Error::timeout("member jobs start after the hook on_start, which has not returned"),
         }),
+    }
+}
+
+/// Waits for a run that covers `index`, unless a removal holds the job.
+async fn run_in_phase(node: &Node, job: &MemberJob, index: u64, caller: Caller) -> Result<RunOutcome> {
+    loop {
+        let mut changes = node.phase.changes();
+        let phase = node.phase.get();
+        let is_in_pre_remove = phase == Phase::PreRemove && caller == Caller::ThisMember;
+        if phase <= *job.job.kind.phases().end() || is_in_pre_remove {
+            tokio::select! {
+                outcome = job.run_covering(index, is_in_pre_remove) => return Ok(outcome),
+                () = changes.changed() => continue,
+            }
+        }
+        if node.is_being_removed(Consistency::Local).await? {
+            return Err(Error::unavailable("the member is being removed, and has stopped its member jobs"));
+        }
+        // The removal has just failed.
+        changes.changed().await;
     }
 }
 
@@ -136,7 +175,7 @@ async fn full_members(node: &Node) -> Result<Vec<MemberRow>> {
 
 async fn wait_for_member(state: &State, node: &Node, member: &MemberRow, request: &RunRequest) -> Result<()> {
     let outcome = match member.id == node.id {
-        true => wait_for_local_run(state, request).await?,
+        true => wait_for_run(state, request, Caller::ThisMember).await?,
         false => wait_for_remote_run(node, member, request).await?,
     };
     let Some(cause) = outcome.error else { return Ok(()) };

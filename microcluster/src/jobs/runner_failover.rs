@@ -7,14 +7,14 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::definition::Job;
+use super::definition::{Job, JobKind};
 use super::execution::GRACE;
 use super::progress::{JobProgress, ask};
 use super::runner_election::{ElectionStep, RunnerLease, TABLE, step};
 use super::scheduler::Runs;
 use crate::cluster::Node;
 use crate::db;
-use crate::state::{Lifecycle, State};
+use crate::state::State;
 use crate::tasks::Tasks;
 
 /// How long other members wait for a new leader to become the job runner, and how often they check that some member
@@ -49,27 +49,18 @@ struct RunnerRole {
     confirmed: Instant,
 }
 
-/// Runs the jobs whenever this member is the job runner, until the tasks are stopped.
+/// Runs the jobs whenever this member is the job runner, until its node drains.
 pub(crate) async fn run_jobs(jobs: Vec<Job>, state: State, node: Arc<Node>, tasks: Tasks) {
-    let stopping = state.stopping().clone();
-    let is_ready = async {
-        state.has_settled().await;
-        state.has_started().await;
-    };
     tokio::select! {
         () = tasks.stopping() => return,
-        () = stopping.cancelled() => return,
-        () = is_ready => {}
-    }
-    if !matches!(state.lifecycle(), Lifecycle::Member(_)) {
-        return;
+        may_start = node.phase.wait_for(JobKind::Continuous.phases()) => if !may_start { return },
     }
     let progress = state.components().job_progress.clone();
-    let mut runner = JobRunner { jobs, state, node, progress, tasks: tasks.clone(), held: None };
+    let mut runner = JobRunner { jobs, state, node: node.clone(), progress, tasks: tasks.clone(), held: None };
     tokio::select! {
         // Everything ends with the tasks.
         () = tasks.stopping() => return,
-        () = stopping.cancelled() => {}
+        () = node.phase.draining() => {}
         () = runner.follow_role() => {}
     }
     runner.end().await;

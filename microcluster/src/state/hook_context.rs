@@ -49,8 +49,7 @@ impl State {
 
     /// The state of a tracked request's handler, whose database handles have this fence.
     pub(crate) fn fenced(&self, fence: Fence) -> State {
-        let (cancelled, fence) = (self.0.stopping.clone(), Some(fence));
-        let call = HookCall { node: None, cancelled, new_identity: None, departure: None, fence, job_run: None };
+        let call = HookCall { fence: Some(fence), ..HookCall::new(self.0.stopping.clone()) };
         State(self.0.clone(), Some(Arc::new(call)))
     }
 
@@ -63,8 +62,8 @@ impl State {
     /// The state with the node of a running hook of a bootstrap or a join, if there is one.
     pub(crate) fn during_init_hook(&self) -> Option<State> {
         let node = Some(self.0.initialising.lock().clone()?);
-        let (cancelled, fence) = (self.0.stopping.clone(), self.1.as_ref().and_then(|call| call.fence.clone()));
-        let call = HookCall { node, cancelled, new_identity: None, departure: None, fence, job_run: None };
+        let fence = self.1.as_ref().and_then(|call| call.fence.clone());
+        let call = HookCall { node, fence, ..HookCall::new(self.0.stopping.clone()) };
         Some(State(self.0.clone(), Some(Arc::new(call))))
     }
 }

@@ -7,6 +7,7 @@ use std::sync::atomic::AtomicBool;
 use parking_lot::Mutex;
 
 use super::State;
+use crate::db::WatchingJob;
 
 /// The outcome of a job's previous run, from [`State::previous_run`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,6 +30,8 @@ pub(crate) struct JobRun {
     pub previous: PreviousRun,
     /// The job has called [`State::cancelled`] or [`State::cancellation`], and so may return `Ok` before it is done.
     pub watches_cancellation: AtomicBool,
+    /// Set for a member job or a cache.
+    pub watching: Option<Arc<WatchingJob>>,
     pub loaded: Mutex<Option<LoadedValue>>,
 }
 
@@ -56,6 +59,11 @@ impl State {
         if let Some(run) = self.job_run() {
             *run.loaded.lock() = Some(value);
         }
+    }
+
+    /// The member job or the cache that this state belongs to.
+    pub(crate) fn watching_job(&self) -> Option<&Arc<WatchingJob>> {
+        self.job_run()?.watching.as_ref()
     }
 
     pub(super) fn job_run(&self) -> Option<&JobRun> {

@@ -7,6 +7,7 @@ use microcluster_client::{Address, Name};
 use super::State;
 use crate::cluster::{Node, WaitsForUpgrade};
 use crate::error::Error;
+use crate::runtimes::phase::Phase;
 
 /// The present state of the daemon.
 #[derive(Clone)]
@@ -62,8 +63,11 @@ impl State {
         matches!(*self.0.lifecycle.borrow(), Lifecycle::Member(_))
     }
 
+    /// A node that stops being the member never becomes it again, so its background work drains.
     pub(crate) fn set_lifecycle(&self, lifecycle: Lifecycle) {
-        self.0.lifecycle.send_replace(lifecycle);
+        if let Lifecycle::Member(former) = self.0.lifecycle.send_replace(lifecycle) {
+            former.phase.advance(Phase::Draining);
+        }
     }
 
     /// Waits until the daemon is in such a state.

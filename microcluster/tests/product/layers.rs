@@ -99,6 +99,7 @@ const SIBLINGS: &[(&str, &str)] = &[
     ("readiness", "state"),
     ("hooks", "cluster"),
     ("module", "backup"),
+    ("hooks", "jobs"),
     ("hooks", "state"),
     ("jobs", "cluster"),
     ("jobs", "state"),

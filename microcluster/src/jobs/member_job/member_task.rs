@@ -6,20 +6,17 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::{MemberJob, is_member_as};
+use super::MemberJob;
 use crate::cluster::Node;
 use crate::jobs::retry_backoff::recovery_time;
 use crate::state::State;
 use crate::supervisor::Task;
 
-/// Returns when the work has succeeded, or the daemon stops.
+/// Returns when the work has succeeded, or the node is draining.
 pub(super) async fn keep_running(job: &MemberJob, state: &State, node: &Arc<Node>, task: &Task) {
-    job.wait_for_start(state, node).await;
     let mut last_run = Duration::ZERO;
-    loop {
-        job.wait_until_serving(node).await;
-        state.until(|now| is_member_as(now, node)).await;
-        let Some(index) = job.begin_run(state, node) else { return };
+    while let Some(phases) = job.wait_for_phase(node).await {
+        let Some(index) = job.begin_run(node, &phases) else { continue };
         let started_at = Instant::now();
         let ended = tokio::select! {
             ended = job.run_until_stop(state, node) => ended,
