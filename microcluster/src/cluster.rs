@@ -23,7 +23,7 @@ pub(crate) use hooks::calls::{Confirmation, HookError, HookRejection, NodeHooks}
 pub(crate) use hooks::heartbeat::{HeartbeatError, send_heartbeats};
 pub(crate) use hooks::known_members;
 pub use hooks::known_members::Departure;
-pub(crate) use local::{LocalMember, Peers, dns, proxy_pool};
+pub(crate) use local::{LocalMember, Peers, dns, phase, proxy_pool};
 pub(crate) use metrics::{measure, measure_certificate};
 pub(crate) use node::{Node, NodeParts};
 pub(crate) use observation::fan_out;

@@ -3,7 +3,6 @@
 
 mod blocked_handlers;
 mod log_limit;
-pub mod phase;
 mod watchdog;
 
 use std::io;

@@ -3,6 +3,7 @@
 pub mod dns;
 mod peer_addresses;
 mod peer_connections;
+pub mod phase;
 pub mod proxy_pool;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};

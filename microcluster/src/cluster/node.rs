@@ -8,6 +8,7 @@ use crate::changes::Feeds;
 use crate::cluster::hooks::calls::{HookCalls, NodeHooks};
 use crate::cluster::hooks::known_members::KnownMembers;
 use crate::cluster::local::LocalMember;
+use crate::cluster::local::phase::NodePhase;
 use crate::cluster::observation::liveness::Liveness;
 use crate::cluster::observation::trust::TrustRefresher;
 use crate::cluster::procedures::certificates::Certificates;
@@ -26,7 +27,6 @@ use crate::cluster::procedures::upgrade::{UpgradeParts, Upgrades};
 use crate::cluster::procedures::users::Users;
 use crate::config::{MemberConfig, RoleFlags};
 use crate::db::{Condition, Database, Fact, Level, ModuleSchemas, SchemaUpdate};
-use crate::runtimes::phase::NodePhase;
 use crate::tasks::Tasks;
 use crate::tls::CertificateCell;
 

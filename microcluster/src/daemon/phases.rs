@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cluster::Node;
+use crate::cluster::phase::{Phase, PhaseChanges};
 use crate::db::{Consistency, Watch};
-use crate::runtimes::phase::{Phase, PhaseChanges};
 use crate::state::{Lifecycle, State};
 use crate::supervisor::{Attempt, Period, Periodic, Schedule, Task};
 

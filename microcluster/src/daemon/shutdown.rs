@@ -4,10 +4,10 @@ use std::time::{Duration, Instant};
 
 use super::{Core, CoreShared};
 use crate::cluster::StopIntent;
+use crate::cluster::phase::Phase;
 use crate::db::AsInternal;
 use crate::error::Chain;
 use crate::hooks::Event;
-use crate::runtimes::phase::Phase;
 use crate::state::Lifecycle;
 use crate::tasks::blocking;
 

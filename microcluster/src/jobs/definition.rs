@@ -10,9 +10,9 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 
 use super::runner_election::ABSENCE_PREFIX;
+use crate::cluster::phase::Phase;
 use crate::error::Result;
 use crate::runtimes::WatchedHandler;
-use crate::runtimes::phase::Phase;
 use crate::state::State;
 
 /// The most jobs of an application.

@@ -11,9 +11,9 @@ use super::definition::JobKind;
 use super::member_job::{CURRENT_JOB, MemberJob, RunOutcome};
 use crate::cluster::Node;
 use crate::cluster::members::{self, MemberRow, RowRole};
+use crate::cluster::phase::Phase;
 use crate::db::{AsInternal, Consistency, Level, ResponseTimeout};
 use crate::error::{Error, Result};
-use crate::runtimes::phase::Phase;
 use crate::state::{State, machine_name};
 use crate::tasks::join_all;
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use microcluster_client::{Address, Name};
 
 use super::State;
+use crate::cluster::phase::Phase;
 use crate::cluster::{Node, WaitsForUpgrade};
 use crate::error::Error;
-use crate::runtimes::phase::Phase;
 
 /// The present state of the daemon.
 #[derive(Clone)]

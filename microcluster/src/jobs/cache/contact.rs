@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use crate::aligned_timers::due;
 use crate::cluster::Node;
-use crate::runtimes::phase::Phase;
+use crate::cluster::phase::Phase;
 
 /// How often the member notes that it is running.
 const TICK: Duration = Duration::from_millis(500);

@@ -6,11 +6,11 @@ use futures_util::future::join;
 use tokio::time::sleep;
 
 use crate::cluster::Node;
+use crate::cluster::phase::Phase;
 use crate::db::{AsInternal, Consistency, Duty};
 use crate::error::{Error, Result};
 use crate::jobs::member_job::{MemberJob, MemberJobs};
 use crate::mistakes::warn_once;
-use crate::runtimes::phase::Phase;
 use crate::state::{Freshness, LoadedValue, State};
 
 /// How long a handler or a task waits for the first load, or for an election.
