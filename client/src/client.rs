@@ -158,7 +158,10 @@ impl Client {
     async fn content(&self, response: RawResponse) -> Result<Bytes, Error> {
         let (head, body) = response.into_parts();
         let body = self.read(body).await?;
-        if head.status.is_success() { Ok(body) } else { Err(rejection(head.status, &head.headers, &body)) }
+        if head.status.is_success() {
+            return Ok(body);
+        }
+        Err(status_error(head.status, &head.headers, &body, self.headers.contains_key(crate::key_headers::KEY)))
     }
 
     fn send<'a>(&'a self, method: Method, path: &str, body: Bytes) -> Call<'a, RawResponse> {
@@ -237,8 +240,13 @@ fn has_empty_metadata(body: &[u8]) -> bool {
     serde_json::from_slice::<Success<serde_json::Map<_, _>>>(body).is_ok_and(|success| success.metadata.is_empty())
 }
 
-/// Converts an error response. If the body has no message, the error names the HTTP status.
+/// Converts the error response to a GET, which has no idempotency key.
 fn rejection(status: http::StatusCode, headers: &HeaderMap, body: &[u8]) -> Error {
+    status_error(status, headers, body, false)
+}
+
+/// Converts an error response. If the body has no message, the error names the HTTP status.
+fn status_error(status: http::StatusCode, headers: &HeaderMap, body: &[u8], is_keyed: bool) -> Error {
     #[derive(Deserialize)]
     struct Failure {
         error: String,
@@ -254,7 +262,7 @@ fn rejection(status: http::StatusCode, headers: &HeaderMap, body: &[u8]) -> Erro
     if status == http::StatusCode::BAD_GATEWAY && !has_envelope {
         message.push_str(crate::error::FROM_PROXY);
     }
-    Outcome::note(Outcome::of(status, headers), status, &mut message);
+    Outcome::note(crate::outcome::outcome_of_error(status, headers, body), status, is_keyed, &mut message);
     let retry_after =
         headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok()).map(Duration::from_secs);
     Error::Status { code: status.as_u16(), message, retry_after }
@@ -268,7 +276,7 @@ mod tests {
     fn error(status: u16, header: Option<(http::HeaderName, &str)>, message: &str) -> Error {
         let headers: HeaderMap = header.into_iter().map(|(name, value)| (name, value.parse().unwrap())).collect();
         let body = serde_json::json!({ "error": message, "error_code": status }).to_string();
-        rejection(status.try_into().unwrap(), &headers, body.as_bytes())
+        status_error(status.try_into().unwrap(), &headers, body.as_bytes(), true)
     }
 
     #[test]
@@ -281,12 +289,52 @@ mod tests {
             (504, (OUTCOME, "finished"), Outcome::Finished, true),
             (429, (OUTCOME, "finished"), Outcome::Finished, false),
             (409, (OUTCOME, "from-a-later-version"), Outcome::Unknown, true),
-            (500, (OPERATION, "7"), Outcome::Unknown, true),
+            (429, (OPERATION, "7"), Outcome::Finished, false),
         ] {
             let error = error(status, Some(header), "no");
             assert_eq!((error.code(), error.outcome()), (Some(status), Some(outcome)));
             assert_eq!((error.is_final(), error.outcome_unknown()), (true, is_unknown), "{error}");
         }
+    }
+
+    #[test]
+    fn only_the_two_errors_of_0_1_16_itself_leave_the_outcome_unknown() {
+        let interrupted = "operation 7 was interrupted on c1, because its member has restarted";
+        let lost = "operation 7 has finished with the status 200, but its response was a stream or too large";
+        for (status, message, outcome) in [
+            (500, interrupted, Some(Outcome::Interrupted)),
+            (410, lost, Some(Outcome::FinishedWithoutBody)),
+            (500, "the disk has failed", None),
+            (410, "the offer has expired", None),
+            (409, interrupted, None),
+        ] {
+            let error = error(status, Some((OPERATION, "7")), message);
+            assert_eq!((error.outcome(), error.outcome_unknown()), (outcome, outcome.is_some()), "{error}");
+            assert_eq!(error.to_string() == message, outcome.is_none(), "{error}");
+        }
+        let headers = HeaderMap::from_iter([(OPERATION, 7.into())]);
+        let own_format = rejection(http::StatusCode::INTERNAL_SERVER_ERROR, &headers, interrupted.as_bytes());
+        assert_eq!(own_format.outcome(), Some(Outcome::Interrupted));
+    }
+
+    #[test]
+    fn a_handlers_message_gets_a_note_only_where_a_keyed_loop_would_repeat_it() {
+        let headers = HeaderMap::from_iter([(OUTCOME, Outcome::Finished.into())]);
+        for (status, is_keyed) in (400..600).flat_map(|status| [(status, false), (status, true)]) {
+            let body = br#"{"error": "busy", "error_code": 1}"#;
+            let error = status_error(status.try_into().unwrap(), &headers, body, is_keyed);
+            let is_noted = is_keyed && [408, 429, 502, 503, 504].contains(&status);
+            let expected = if is_noted { "busy (final outcome: finished)" } else { "busy" };
+            assert_eq!((error.to_string().as_str(), error.is_final()), (expected, is_noted), "{status}");
+        }
+    }
+
+    /// Released clients and daemons compare these texts.
+    #[test]
+    fn the_texts_that_other_versions_compare_never_change() {
+        assert_eq!(crate::NOT_INITIALIZED, "Database is not yet initialized");
+        assert_eq!(crate::key_headers::NOT_FOR_OLD_DAEMONS, "requires-key");
+        assert_eq!(crate::key_headers::REJECTION_BY_OLD_DAEMON, "the header microcluster-recovery is invalid");
     }
 
     #[test]

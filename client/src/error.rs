@@ -140,7 +140,8 @@ impl Error {
     }
 
     /// The recorded outcome that this error stands for. A handler's own error has [`Outcome::Finished`] here only
-    /// if its status would invite a repetition: 408, 429, 502, 503 or 504.
+    /// if the request has a key, and the status would invite a repetition: 408, 429, 502, 503 or 504. The message of
+    /// an error with an outcome ends with a note such as `(final outcome: finished)`.
     /// [`OnceRequest::response`](crate::OnceRequest::response) has the outcome of every response.
     #[must_use]
     pub fn outcome(&self) -> Option<Outcome> {

@@ -20,7 +20,8 @@ pub enum Outcome {
     Undone,
     /// The write was committed, but a restore has replaced the tables with ones that may lack it.
     PossiblyUndone,
-    /// A value from a later version, or an error of 0.1.16 that may stand for an interruption.
+    /// A value from a later version. [`Outcome::of`] also returns this for a 410 or 500 of 0.1.16, because only its
+    /// body tells an interruption from a handler's error.
     Unknown,
 }
 
@@ -65,13 +66,13 @@ impl Outcome {
 
     /// Appends the outcome to an error's message, because [`Error::Status`](crate::Error::Status) is released, and
     /// cannot get another field. The message of a handler's own error stays unchanged, because programs may compare it.
-    /// The exception is a status that invites a repetition.
-    pub(crate) fn note(outcome: Option<Outcome>, status: StatusCode, message: &mut String) {
+    /// The exception is a keyed request whose status invites a repetition, because a retry loop would never end.
+    pub(crate) fn note(outcome: Option<Outcome>, status: StatusCode, is_keyed: bool, message: &mut String) {
         // Remove any note that is already there: the message may quote the caller, or relay another request's error.
         while let Some((length, _)) = Outcome::noted_in(message) {
             message.truncate(length);
         }
-        let invites_repetition = matches!(status.as_u16(), 408 | 429 | 502..=504);
+        let invites_repetition = is_keyed && matches!(status.as_u16(), 408 | 429 | 502..=504);
         if let Some(outcome) = outcome.filter(|outcome| *outcome != Outcome::Finished || invites_repetition) {
             message.extend([NOTE_START, outcome.as_str(), NOTE_END]);
         }
@@ -81,6 +82,32 @@ impl Outcome {
     pub(crate) fn noted_in(message: &str) -> Option<(usize, Outcome)> {
         let (text, value) = message.strip_suffix(NOTE_END)?.rsplit_once(NOTE_START)?;
         Some((text.len(), Outcome::ALL.into_iter().find(|known| known.as_str() == value)?))
+    }
+}
+
+/// Like [`Outcome::of`], but also reads the errors with which 0.1.16 reports an outcome other than the handler's
+/// response. It searches the whole body, because an application may render errors in its own format.
+#[must_use]
+pub fn outcome_of_error(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> Option<Outcome> {
+    let outcome = Outcome::of(status, headers)?;
+    if outcome != Outcome::Unknown || headers.contains_key(OUTCOME) {
+        return Some(outcome);
+    }
+    let text = String::from_utf8_lossy(body);
+    Some(match status {
+        StatusCode::INTERNAL_SERVER_ERROR if text.contains(" was interrupted on ") => Outcome::Interrupted,
+        StatusCode::GONE if text.contains(" has finished with the status ") => Outcome::FinishedWithoutBody,
+        _ => Outcome::Finished,
+    })
+}
+
+/// Removes the notes of outcomes from a message that a daemon sends. They describe the requests that its handler has
+/// made, and not the one that gets this message.
+pub fn remove_outcome_notes(message: &mut String) {
+    if message.contains(NOTE_START) {
+        for outcome in Outcome::ALL {
+            *message = message.replace(&[NOTE_START, outcome.as_str(), NOTE_END].concat(), "");
+        }
     }
 }
 

@@ -25,7 +25,8 @@ pub(crate) use microcluster_db::internal::support::errors::{Chain, chain};
 pub use or_not_found::OrNotFound;
 pub(crate) use secret_path::printable_path;
 
-/// Separates the public message of a 500 from the causes that only the control socket shows.
+/// Separates the public message of a 500 from the causes that only the control socket shows. Other versions
+/// split messages at it, so it must not change.
 pub(crate) const CAUSE_SEPARATOR: &str = ". Cause: ";
 
 /// The error of a request or hook. The API sends its status and message to the caller.
@@ -58,7 +59,10 @@ impl Error {
     /// Creates an error with any HTTP status.
     #[must_use]
     pub fn new(status: StatusCode, message: impl Into<String>) -> Self {
-        Error { status, message: message.into(), retry_after_seconds: None, outcome: None, source: None }
+        let mut message = message.into();
+        // The message may relay the error of a peer call, with `?` or in the handler's own words.
+        microcluster_client::internal::remove_outcome_notes(&mut message);
+        Error { status, message, retry_after_seconds: None, outcome: None, source: None }
     }
 
     /// 400: the request is invalid.
@@ -223,6 +227,21 @@ impl Fatal {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_outcome_of_a_peer_call_is_never_relayed() {
+        let message = "the pool is busy (final outcome: finished)".to_owned();
+        let peer = microcluster_client::Error::Status { code: 429, message, retry_after: None };
+        assert_eq!(Error::internal(format!("c2: {peer}; try later")).message(), "c2: the pool is busy; try later");
+        assert_eq!(Error::from(peer).message(), "the pool is busy");
+    }
+
+    #[test]
+    fn the_cause_from_a_released_version_stays_private() {
+        let message = "the file cannot be written. Cause: /etc/secret".to_owned();
+        let relayed = Error::from(microcluster_client::Error::Status { code: 500, message, retry_after: None });
+        assert_eq!(relayed.message(), "the file cannot be written");
+    }
 
     #[test]
     fn the_message_omits_the_cause() {

@@ -163,7 +163,9 @@ async fn attempt(client: &Client, method: Method, path: &str, body: Bytes) -> Re
         }
         content => Ok(content?),
     };
-    Ok(OnceResponse { outcome: outcome.unwrap_or(Outcome::Finished), is_replayed, member, result })
+    // The error also knows the outcomes that 0.1.16 states only in its body.
+    let outcome = result.as_ref().map_or_else(Error::outcome, |_| outcome).unwrap_or(Outcome::Finished);
+    Ok(OnceResponse { outcome, is_replayed, member, result })
 }
 
 /// The time until the next attempt. `None` if that would fail in the same way.
