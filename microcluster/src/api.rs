@@ -92,5 +92,5 @@ pub(crate) use streams::stream_shutdown::ENDLESS;
 pub(crate) use streams::websocket_close::{ByteStream, End, OwnedStream, READ_BUFFER_BYTES, StreamOwner};
 pub use tracking::Once;
 pub(crate) use tracking::{
-    Executions, KeyedRoutes, RunningHandlers, close_records, expire_records, takes_once, with_tracking,
+    Executions, KeyedRoutes, OnceEvidence, RunningHandlers, close_records, expire_records, with_tracking,
 };

@@ -20,7 +20,7 @@ use axum::response::IntoResponse;
 
 pub(crate) use self::executions::{Executions, close_records, expire_records};
 pub use self::once::Once;
-pub(crate) use self::once::takes_once;
+pub(crate) use self::once::OnceEvidence;
 pub(crate) use self::routes::KeyedRoutes;
 pub(crate) use self::running::RunningHandlers;
 use super::route::{Handler, Tracking};

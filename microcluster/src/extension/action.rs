@@ -16,8 +16,8 @@ use tower::{Service, ServiceExt};
 use super::access::Access;
 use super::layers::Layers;
 use crate::api::{
-    self, BODY_MAX, BodyRules, Capacity, Confirmation, ErrorForm, ListenerKind, OnDisconnect, OpenApiOperation, Owner,
-    Phase, Placement, Route, Tracking, Visibility, WhileStopping, erase,
+    self, BODY_MAX, BodyRules, Capacity, Confirmation, ErrorForm, ListenerKind, OnDisconnect, OnceEvidence,
+    OpenApiOperation, Owner, Phase, Placement, Route, Tracking, Visibility, WhileStopping, erase,
 };
 use crate::error::Error;
 use crate::state::State;
@@ -49,7 +49,7 @@ pub struct Action {
     before_init: bool,
     is_idempotent: bool,
     tracking: Tracking,
-    takes_once: bool,
+    once: OnceEvidence,
     has_two_locks: bool,
     during_shutdown: bool,
     /// `None` for that of the resources.
@@ -91,7 +91,7 @@ where
     T: 'static,
 {
     fn into_action(self) -> Action {
-        Action::of(api::takes_raw_body(&self), api::takes_once(&self), erase(self))
+        Action::of(api::takes_raw_body(&self), OnceEvidence::of(&self), erase(self))
     }
 }
 
@@ -127,7 +127,7 @@ where
             response.into_response()
         }
     });
-    Action::of(false, false, handler)
+    Action::of(false, OnceEvidence::None, handler)
 }
 
 impl Action {
@@ -271,15 +271,24 @@ impl Action {
         Action { errors: Some(Arc::new(form)), ..self }
     }
 
+    /// A GET cannot use `Once`, so an alignment alone must not keep its daemon from starting.
+    pub(super) fn for_method(self, method: &Method) -> Action {
+        if method == Method::GET && self.once == OnceEvidence::Alignment && !self.tracking.is_tracked() {
+            return Action { tracking: Tracking::None, once: OnceEvidence::None, ..self };
+        }
+        self
+    }
+
     /// Why the action cannot honour idempotency keys. `method` is `None` for a mounted service.
     pub(super) fn tracking_mistake(&self, method: Option<&Method>) -> Option<&'static str> {
         let is_tracked = self.tracking.is_tracked();
+        let takes_once = self.once != OnceEvidence::None;
         let mistakes = [
             (method.is_none(), "a mounted service is cancelled when its client leaves; use an endpoint"),
             (method == Some(&Method::GET), "a GET changes nothing; use POST, PUT, PATCH or DELETE"),
             (self.before_init, "records need a cluster; remove allowed_before_init()"),
             (is_tracked && self.is_idempotent, "idempotent() contradicts tracked() and exclusive(); remove one"),
-            (is_tracked && self.takes_once, "`Once` and tracked() would both record the key; remove one"),
+            (is_tracked && takes_once, "`Once` and tracked() would both record the key; remove one"),
             (self.has_two_locks, "an action can have only one lock; remove one exclusive()"),
             (self.tracking.lock() == Some(""), "its lock has no name; give exclusive() one"),
         ];
@@ -292,15 +301,15 @@ impl Action {
         Action { openapi: Some(Arc::new(operation)), ..self }
     }
 
-    pub(super) fn of(takes_raw_body: bool, takes_once: bool, handler: api::Handler) -> Action {
+    pub(super) fn of(takes_raw_body: bool, once: OnceEvidence, handler: api::Handler) -> Action {
         Action {
             handler,
             access: None,
             placement: Placement::Here,
             before_init: false,
             is_idempotent: false,
-            tracking: if takes_once { Tracking::InTransaction } else { Tracking::None },
-            takes_once,
+            tracking: if once == OnceEvidence::None { Tracking::None } else { Tracking::InTransaction },
+            once,
             has_two_locks: false,
             during_shutdown: false,
             gates: Layers::default(),

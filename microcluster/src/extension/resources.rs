@@ -335,7 +335,8 @@ impl Endpoint {
                 path = self.paths.first(), %method, "an endpoint has two actions for a method; using the last"
             );
         }
-        self.actions.push((method, action.into_action()));
+        let action = action.into_action().for_method(&method);
+        self.actions.push((method, action));
         self
     }
 }

@@ -9,7 +9,7 @@ use crate::api::envelope::ApiResponse;
 use crate::api::extract::{Body, BothBodies, Flags, PathName};
 use crate::api::route::openapi_operation::{OpenApiOperation, Success};
 use crate::api::route::{Handler, erase, takes_raw_body};
-use crate::api::tracking::{Once, takes_once};
+use crate::api::tracking::{Once, OnceEvidence};
 use crate::state::State;
 
 /// A part of a request or of a response that the description of the API knows. An application's extractor for which
@@ -36,7 +36,7 @@ pub struct Types(pub(crate) OpenApiOperation);
 /// A handler with its description.
 pub struct Described {
     pub(crate) takes_raw_body: bool,
-    pub(crate) takes_once: bool,
+    pub(crate) once: OnceEvidence,
     pub(crate) handler: Handler,
     pub(crate) operation: OpenApiOperation,
 }
@@ -74,8 +74,9 @@ macro_rules! handlers {
                 Fut::Output::describe_response(&mut types);
                 let Types(types) = types;
                 let operation = OpenApiOperation { id: name::<F>(), summary, ..types };
-                let (takes_raw_body, takes_once) = (takes_raw_body(&self), takes_once(&self));
-                Described { takes_raw_body, takes_once, handler: erase(self), operation }
+                let takes_raw_body = takes_raw_body(&self);
+                let once = OnceEvidence::of(&self);
+                Described { takes_raw_body, once, handler: erase(self), operation }
             }
         }
     )*};

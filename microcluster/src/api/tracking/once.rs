@@ -1,5 +1,6 @@
 //! Short writes that take effect exactly once, because their record is a part of their transaction.
 
+use std::any::type_name;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::{Arc, OnceLock};
@@ -53,7 +54,7 @@ pub struct Once {
     _marker: [Marker; 0],
 }
 
-/// Gives [`Once`] the alignment by which [`takes_once`] finds it.
+/// Gives [`Once`] the alignment by which [`OnceEvidence::of`] finds it.
 #[repr(align(512))]
 struct Marker;
 
@@ -131,13 +132,31 @@ impl PendingRecord {
     }
 }
 
-/// Whether [`Once`] is among a handler's extractors, which `T` has as a tuple.
+/// What shows that [`Once`] is among a handler's extractors. Released applications rely on each of the two signs.
 ///
-/// The language guarantees that a type is aligned at least like each of its fields, and no other extractor needs the
-/// alignment of `Once`. So this also finds it inside a `Result` or an application's own extractor. A trait for such
-/// tuples would not, and its bound would break the callers that are generic over axum's `Handler`.
-pub(crate) fn takes_once<H: axum::handler::Handler<T, State>, T>(_handler: &H) -> bool {
-    align_of::<T>() >= align_of::<Once>()
+/// A trait for tuples of extractors would not find it inside other types, and its bound would break the callers that
+/// are generic over axum's `Handler`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OnceEvidence {
+    None,
+    /// A type is aligned at least like each of its fields, so this finds it in an application's own extractor. An
+    /// unrelated extractor can have that alignment too.
+    Alignment,
+    /// It is an extractor, or the type argument of one, which may keep it on the heap.
+    TypeName,
+}
+
+impl OnceEvidence {
+    /// `T` is the tuple of the handler's extractors.
+    pub fn of<H: axum::handler::Handler<T, State>, T>(_handler: &H) -> OnceEvidence {
+        if type_name::<T>().contains(type_name::<Once>()) {
+            OnceEvidence::TypeName
+        } else if align_of::<T>() >= align_of::<Once>() {
+            OnceEvidence::Alignment
+        } else {
+            OnceEvidence::None
+        }
+    }
 }
 
 pub(super) async fn run(handler: Handler, mut request: Request, state: State) -> Result<Response> {
@@ -274,11 +293,11 @@ mod tests {
 
     #[test]
     fn the_extractor_is_found_wherever_a_handler_has_it() {
-        assert!(takes_once(&async |_: Once| ()));
-        assert!(takes_once(&async |_: State, _: Result<Once>, _: Request| ()));
-        assert!(takes_once(&async |_: (State, Once), _: String| ()));
-        assert!(!takes_once(&async |_: OnceADay, _: State, _: Request| ()));
-        assert!(!takes_once(&async || ()));
+        assert_eq!(OnceEvidence::of(&async |_: Once| ()), OnceEvidence::TypeName);
+        assert_eq!(OnceEvidence::of(&async |_: State, _: Result<Once>, _: Request| ()), OnceEvidence::TypeName);
+        assert_eq!(OnceEvidence::of(&async |_: (State, Once), _: String| ()), OnceEvidence::TypeName);
+        assert_eq!(OnceEvidence::of(&async |_: OnceADay, _: State, _: Request| ()), OnceEvidence::None);
+        assert_eq!(OnceEvidence::of(&async || ()), OnceEvidence::None);
     }
 
     #[test]
