@@ -17,13 +17,14 @@ impl OperationLimits {
     pub fn check(&self) -> Result<(), String> {
         if self.records == 0 || self.bytes < Self::BYTES_MIN {
             return Err(format!(
-                "operation_limits (--operation-records, --operation-bytes) must allow at least one record and {} bytes",
+                "operation_limits (--operation-record-count, --operation-record-bytes) must allow at least one \
+                 record and {} bytes",
                 Self::BYTES_MIN
             ));
         }
         if !(1..=365 * 86_400).contains(&self.retention.as_secs()) {
             return Err(
-                "operation_retention (--operation-retention) must be between one second and 365 days".to_owned()
+                "operation_retention (--operation-record-retention) must be between one second and 365 days".to_owned()
             );
         }
         Ok(())
