@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::error::Error;
 use super::shortage::{Shortage, rejection};
 
-/// The text in the error of a fence's statement if the fence's condition is false.
+/// The text in the error of a fence's statement if the fence's condition is false. Members of different
+/// versions compare it, and it decides whether a replica has diverged, so it must not change.
 pub(crate) const CLOSED_FENCE: &str = "microcluster: closed fence";
 
 /// An error in the replicated state. The same on every member, including its message.
@@ -115,3 +116,44 @@ impl From<Shortage<'_>> for Failure {
      repeat the effect of that request, so use one only for another write"
 )]
 pub struct KeyReused;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A new wording would turn a retryable error into a final one while versions are mixed.
+    #[test]
+    fn the_texts_that_members_compare_never_change() {
+        let sent = |message: &str| Failure::Refused { message: message.to_owned() };
+        for (shortage, message) in [
+            (
+                Shortage::MemoryBudgetInUse,
+                "other requests are using this client's share of the member's --memory-budget",
+            ),
+            (
+                Shortage::TempFilesInUse,
+                "other requests are using this client's share of the member's --temp-file-limit",
+            ),
+            (Shortage::Io, "a member failed to read or write a database file, and has logged the cause"),
+            (Shortage::Shutdown, "the member that ran the write is shutting down"),
+        ] {
+            assert_eq!(Failure::from(shortage), sent(message));
+            assert!(matches!(Error::from(sent(message)), Error::Busy { .. }), "{message}");
+        }
+        let lasting = sent("insufficient resources: the reason");
+        assert_eq!(Failure::from(Shortage::Lasting("the reason")), lasting);
+        assert!(matches!(Error::from(lasting), Error::NoRoom { .. }));
+        assert_eq!(CLOSED_FENCE, "microcluster: closed fence");
+    }
+
+    /// The log, the stored outcomes and the calls between members rely on postcard's encoding, and on the order of the
+    /// variants.
+    #[test]
+    fn the_encoding_never_changes() {
+        let failure = Failure::Constraint { unique: true, message: "é".to_owned() };
+        let value = (failure, 300u64, -2i64, 1.5f64, Some([7u8; 2]), vec![None::<u8>], Duration::new(1, 2));
+        let bytes = b"\x00\x01\x02\xc3\xa9\xac\x02\x03\0\0\0\0\0\0\xf8\x3f\x01\x07\x07\x01\x00\x01\x02";
+        assert_eq!(postcard::to_stdvec(&value).ok().as_deref(), Some(&bytes[..]));
+        assert_eq!(postcard::from_bytes(bytes), Ok(value));
+    }
+}

@@ -1,6 +1,7 @@
 //! The rejection of a request for which a member lacks memory, disk space or the time before its shutdown.
 //!
 //! It is stored and sent as `Failure::Refused`, which every version can decode, and is recognised by its message.
+//! These messages are therefore a format between versions, and must not change, even if a flag gets another name.
 
 use super::error::Error;
 
