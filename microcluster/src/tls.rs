@@ -6,6 +6,7 @@ mod built_in_ca;
 mod ca_settings;
 mod chain_expiry;
 mod former_pairs;
+mod key_encoding;
 mod key_pair;
 mod key_pair_files;
 mod key_pair_validation;
@@ -14,11 +15,11 @@ mod server;
 mod sni;
 
 pub(crate) use acceptor::Acceptor;
-pub(crate) use authority::with_generated_encoding;
 pub(crate) use built_in_ca::BuiltInCa;
 pub(crate) use ca_settings::{CaSettings, CaSettingsError};
 pub(crate) use chain_expiry::limiting_ca;
 pub(crate) use former_pairs::FormerPairs;
+pub(crate) use key_encoding::with_generated_encoding;
 pub(crate) use key_pair::{
     CLUSTER_NAME, Certificate, CertificateError, DateError, Generate, KeyPair, KeyPairError, SharedPair,
 };

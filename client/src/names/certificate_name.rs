@@ -51,8 +51,9 @@ impl CertificateName {
 }
 
 impl From<IpAddr> for CertificateName {
+    /// An IPv4-mapped address such as `::ffff:10.0.0.1` becomes IPv4, because clients do not match the mapped form.
     fn from(ip: IpAddr) -> Self {
-        CertificateName(SubjectName::Ip(ip))
+        CertificateName(SubjectName::Ip(ip.to_canonical()))
     }
 }
 
@@ -107,6 +108,7 @@ mod tests {
             ("localhost", "localhost"),
             ("10.0.0.1", "10.0.0.1"),
             ("FD00::1", "fd00::1"),
+            ("::ffff:10.0.0.1", "10.0.0.1"),
         ] {
             assert_eq!(text.parse::<CertificateName>().unwrap().to_string(), written);
         }

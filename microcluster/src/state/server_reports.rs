@@ -26,7 +26,7 @@ impl State {
     #[doc(hidden)]
     pub fn cluster_certificate_with_ca(&self) -> Result<String> {
         let ca = self.node()?.certificates.ca.clone();
-        Ok(ca.trust(ca.cluster.current(), "", ca.settings().mode).map_err(certificates::InstallError::BuiltInCa)?)
+        Ok(ca.trust(ca.cluster.current(), "", &ca.settings()).map_err(certificates::InstallError::BuiltInCa)?)
     }
 
     /// See [`ServerReport::issued_names`].

@@ -5,13 +5,14 @@
 //! signatures are deterministic (RFC 6979), so all members compute the same certificate.
 //!
 //! Clients keep that certificate for years: no release may change the derivation, the subject or the key identifier.
+//! None of them may rest on a default of rcgen, because an application resolves its own version of that crate.
 
-use microcluster_client::{BUILT_IN_CA_NAME, CertificateName, Fingerprint, Secret, Timestamp};
+use microcluster_client::{BUILT_IN_CA_NAME, CertificateName, Fingerprint, Timestamp};
 use p256::ecdsa::signature::Signer;
 use p256::ecdsa::{Signature, SigningKey};
 use rcgen::{
-    BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    KeyUsagePurpose, PublicKeyData, SignatureAlgorithm, SubjectPublicKeyInfo,
+    BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, DnValue, ExtendedKeyUsagePurpose,
+    IsCa, KeyIdMethod, KeyUsagePurpose, PublicKeyData, SignatureAlgorithm, SubjectPublicKeyInfo,
 };
 use ring::{digest, hmac};
 use rustls::pki_types::PrivateKeyDer;
@@ -103,27 +104,6 @@ impl Authority {
     }
 }
 
-/// Converts a P-256 key back to the encoding in which a daemon generates it, because the built-in CA is derived from
-/// that encoding. Other keys stay unchanged, because a daemon generates only P-256 keys.
-pub(crate) fn with_generated_encoding(pair: KeyPair) -> KeyPair {
-    /// The version and the length that precede the private scalar, in SEC 1 and inside PKCS #8.
-    const BEFORE_SCALAR: &[u8] = b"\x02\x01\x01\x04\x20";
-    /// PKCS #8 with `id-ecPublicKey` and `prime256v1`, up to the content of its `ECPrivateKey`.
-    const HEADER: &[u8] = b"\x30\x81\x87\x02\x01\x00\x30\x13\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\
-                            \x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07\x04\x6d\x30\x6b";
-    const BEFORE_POINT: &[u8] = b"\xa1\x44\x03\x42\x00";
-    let encode = || {
-        let key = PrivateKeyDer::from_pem_slice(pair.key_pem().expose().as_bytes()).ok()?;
-        let mut windows = key.secret_der().windows(BEFORE_SCALAR.len() + 32);
-        let scalar = windows.find_map(|window| window.strip_prefix(BEFORE_SCALAR))?;
-        let point = SigningKey::from_slice(scalar).ok()?.verifying_key().to_sec1_point(false);
-        let der = [HEADER, BEFORE_SCALAR, scalar, BEFORE_POINT, point.as_bytes()].concat();
-        // This fails unless the result is the key of the certificate.
-        KeyPair::parse(&pair.certificate.pem, &Secret::new(rcgen::KeyPair::try_from(der).ok()?.serialize_pem())).ok()
-    };
-    encode().unwrap_or(pair)
-}
-
 /// A certificate that is only for servers.
 fn parameters(
     cluster: &KeyPair,
@@ -139,6 +119,7 @@ fn parameters(
     params.not_after = date(lifetime.until_s)?;
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     params.use_authority_key_identifier_extension = true;
+    params.key_identifier_method = KeyIdMethod::Sha256;
     // rcgen would derive it from the key, and Firefox rejects two certificates with the same issuer and number.
     let mut content = names.iter().fold(cluster.fingerprint().to_string(), |text, name| format!("{text} {name}"));
     if lifetime != Lifetime::of(&cluster.certificate) {
@@ -151,9 +132,9 @@ fn parameters(
 /// Differs between clusters, so that one file can hold the CAs of several.
 fn subject(cluster: Fingerprint, common_name: &str) -> DistinguishedName {
     let mut subject = DistinguishedName::new();
-    subject.push(DnType::OrganizationName, ORGANIZATION);
-    subject.push(DnType::OrganizationalUnitName, format!("{:.16}", cluster.to_string()));
-    subject.push(DnType::CommonName, common_name);
+    subject.push(DnType::OrganizationName, DnValue::Utf8String(ORGANIZATION.into()));
+    subject.push(DnType::OrganizationalUnitName, DnValue::Utf8String(format!("{:.16}", cluster.to_string())));
+    subject.push(DnType::CommonName, DnValue::Utf8String(common_name.into()));
     subject
 }
 
@@ -180,5 +161,25 @@ impl rcgen::SigningKey for DerivedKey {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
         let signature: Signature = self.secret.try_sign(message).map_err(|_| rcgen::Error::RemoteKeyError)?;
         Ok(signature.to_der().as_bytes().to_vec())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use microcluster_client::Secret;
+
+    use super::*;
+
+    /// Each directory has a throwaway cluster key on that curve, and the `trust.pem` that 0.1.17 has computed from it.
+    #[test]
+    fn every_byte_of_the_ca_is_as_released() {
+        for curve in ["p256", "p384"] {
+            let dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released-ca").join(curve);
+            let read = |name| std::fs::read_to_string(dir.join(name)).unwrap();
+            let trust = read("trust.pem");
+            let (cluster, ca) = trust.split_at(trust.rfind("-----BEGIN").unwrap());
+            let cluster = KeyPair::parse(cluster, &Secret::new(read("cluster.key"))).unwrap();
+            assert_eq!(Authority::derive(cluster).unwrap().pem(), ca, "{curve}");
+        }
     }
 }

@@ -63,11 +63,12 @@ impl BuiltInCa {
     /// The certificates that the clients of `cluster` need, as PEM. `authority` is an operator's CA, or empty.
     ///
     /// They include the built-in CA while it is disabled, so that no client needs another file when it is enabled.
-    pub fn trust(&self, cluster: KeyPair, authority: &str, mode: CaMode) -> Result<String, KeyPairError> {
+    pub fn trust(&self, cluster: KeyPair, authority: &str, settings: &CaSettings) -> Result<String, KeyPairError> {
         let own = cluster.certificate.pem.clone();
-        // Some clients read only the first certificate.
+        // Some clients read only the first certificate, so that one must verify what the members present.
+        let is_full = settings.is_enabled && settings.mode == CaMode::Full;
         Ok(match self.certificate(cluster)? {
-            Some(ca) if mode == CaMode::Full => format!("{ca}{}\n", own.trim_end()),
+            Some(ca) if is_full => format!("{ca}{}\n", own.trim_end()),
             Some(ca) => format!("{}\n{ca}", own.trim_end()),
             None if authority.is_empty() => own,
             None => authority.to_owned(),

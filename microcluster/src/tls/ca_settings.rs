@@ -77,7 +77,7 @@ impl CaSettings {
             return Err(CaSettingsError::Contradiction(name.clone()));
         }
         for name in &update.remove_names {
-            if cluster.has_built_in_ca() && cluster.all_names().contains(name) {
+            if cluster.has_built_in_ca() && cluster.all_names().contains(name) && cluster.covers(name) {
                 return Err(CaSettingsError::InClusterCertificate(name.clone()));
             }
             if !self.added_names.contains(name) {

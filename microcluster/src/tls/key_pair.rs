@@ -131,7 +131,9 @@ impl KeyPair {
         params.not_after = now + time::Duration::days(VALIDITY_DAYS);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        // rcgen's default curve differs between its versions.
+        // An application resolves its own version of rcgen, whose defaults can differ.
+        params.key_identifier_method = rcgen::KeyIdMethod::Sha256;
+        params.is_ca = rcgen::IsCa::NoCa;
         let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         identify_key(&mut params, &key);
         let certificate = params.self_signed(&key)?;
@@ -344,6 +346,23 @@ mod tests {
             let days = pair.certificate.expires_at.since(Timestamp::now()).unwrap().as_secs() / 86_400;
             assert!((3650..3654).contains(&days), "{days}");
         }
+    }
+
+    #[test]
+    fn a_generated_pair_has_a_p256_key_and_is_no_ca() {
+        use x509_parser::oid_registry::{OID_EC_P256, OID_SIG_ECDSA_WITH_SHA256};
+        let pair = generate("c1");
+        let (_, parsed) = X509Certificate::from_der(&pair.chain()[0]).unwrap();
+        assert_eq!(parsed.public_key().algorithm.parameters.as_ref().unwrap().as_oid().unwrap(), OID_EC_P256);
+        assert_eq!(parsed.signature_algorithm.algorithm, OID_SIG_ECDSA_WITH_SHA256);
+        assert!(parsed.basic_constraints().unwrap().is_none());
+    }
+
+    #[test]
+    fn a_mapped_address_enters_a_certificate_as_ipv4() {
+        let addresses = ["::ffff:10.0.0.2", "10.0.0.2"].map(|address| address.parse().unwrap());
+        let pair = KeyPair::generate(&Generate { name: "c1", addresses: &addresses }).unwrap();
+        assert_eq!(pair.certificate.addresses, [addresses[1]]);
     }
 
     #[test]

@@ -193,8 +193,7 @@ impl Add {
             }
             _ => self.target().parse::<Invitation>().map_err(|e| Usage::new(e.to_string()))?,
         };
-        let made =
-            rcgen::generate_simple_self_signed([invitation.user.to_string()]).context("cannot generate a key")?;
+        let made = generate_identity(&invitation.user.to_string()).context("cannot generate a key")?;
         let mut remote = Remote {
             dir: dir.clone(),
             user: invitation.user.to_string(),
@@ -537,4 +536,20 @@ fn remotes() -> anyhow::Result<PathBuf> {
     let config = config
         .context("cannot locate the configuration of remote clusters: neither HOME nor XDG_CONFIG_HOME is set")?;
     Ok(config.join("microcluster/remotes"))
+}
+
+/// Names the curve, because rcgen's default differs between its versions, and the cluster must accept the key.
+fn generate_identity(user: &str) -> Result<rcgen::CertifiedKey<rcgen::KeyPair>, rcgen::Error> {
+    let signing_key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+    let cert = rcgen::CertificateParams::new([user.to_owned()])?.self_signed(&signing_key)?;
+    Ok(rcgen::CertifiedKey { cert, signing_key })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_users_key_is_on_p256() {
+        let identity = super::generate_identity("ann").unwrap();
+        assert_eq!(identity.signing_key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
+    }
 }

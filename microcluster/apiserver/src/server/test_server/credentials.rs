@@ -30,12 +30,13 @@ impl Credentials {
         let mut authority = named("test authority", &[])?;
         authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         authority.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-        let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate()?)?;
+        let new_key = || KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256);
+        let authority = CertifiedIssuer::self_signed(authority, new_key()?)?;
         let sign = |params: CertificateParams| {
-            let key = KeyPair::generate()?;
+            let key = new_key()?;
             Ok::<_, rcgen::Error>((params.signed_by(&key, &authority)?.pem(), key.serialize_pem()))
         };
-        let server = sign(named("test server", &["localhost".into(), address.to_string()])?)?;
+        let server = sign(named("test server", &["localhost".into(), address.to_canonical().to_string()])?)?;
         let mut admin = named("admin", &[])?;
         admin.distinguished_name.push(DnType::OrganizationName, "system:masters");
         Ok(Credentials { authority: authority.pem(), server, admin: sign(admin)? })

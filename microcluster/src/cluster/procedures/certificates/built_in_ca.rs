@@ -93,8 +93,7 @@ impl Certificates {
     pub(super) async fn write_trust_file(&self, cluster: SharedPair) -> Result<(), InstallError> {
         let (ca, dir) = (self.ca.clone(), self.local.dir.clone());
         let write = move || {
-            let pem =
-                ca.trust(cluster.pair, &cluster.authority, ca.settings().mode).map_err(InstallError::BuiltInCa)?;
+            let pem = ca.trust(cluster.pair, &cluster.authority, &ca.settings()).map_err(InstallError::BuiltInCa)?;
             let (_locked, path) = (dir.lock_key_pairs(), dir.trust_file());
             // A reset may have overtaken this job.
             let is_reset = !dir.key_pair(CLUSTER).certificate.exists();
@@ -138,7 +137,7 @@ impl Certificates {
 
     fn describe(&self, row: CertificateRow) -> Result<ClusterTrust, InstallError> {
         let (SharedPair { pair, authority }, settings) = (row.read()?, row.ca);
-        let certificates = self.ca.trust(pair.clone(), &authority, settings.mode).map_err(InstallError::BuiltInCa)?;
+        let certificates = self.ca.trust(pair.clone(), &authority, &settings).map_err(InstallError::BuiltInCa)?;
         let mut trust = ClusterTrust::new(certificates, settings.is_enabled, settings.is_active(&pair.certificate));
         trust.has_custom_certificate = !pair.certificate.is_generated;
         trust.overridden_names = settings.overridden_names(&pair.certificate);
