@@ -201,7 +201,7 @@ pub use backup::{NewFile, copy_sqlite_file};
 pub use http_client::{Web, WebError, WebTls};
 #[doc(hidden)]
 #[cfg(feature = "internal")]
-pub use logging::{escape, escaped::Escaped};
+pub use logging::{escape, escaped::Escaped, renamed_targets::with_current_targets};
 #[doc(hidden)]
 #[cfg(feature = "internal")]
 pub use microcluster_client::BUILT_IN_CA_NAME;

@@ -2,6 +2,7 @@
 
 pub mod escape;
 pub mod escaped;
+pub mod renamed_targets;
 
 use std::io::{self, Write as _};
 
@@ -10,6 +11,7 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
 use escaped::Escaped;
+use renamed_targets::with_current_targets;
 
 /// `RUST_LOG` overrides these. openraft logs errors on healthy members, and the daemon reports what matters of them.
 const BASE_LEVELS: &str = "warn,openraft=off";
@@ -22,7 +24,7 @@ const DEFAULT_LEVELS: &str = "info,microcluster=warn";
 /// logs waits for standard error. `microclusterd_options::Options` instead sets up a log that never blocks, with flags
 /// for files and formats.
 pub fn log_to_stderr() {
-    let parse = |levels: &str| format!("{BASE_LEVELS},{levels}").parse::<Targets>();
+    let parse = |levels: &str| with_current_targets(&format!("{BASE_LEVELS},{levels}")).parse::<Targets>();
     let chosen = std::env::var("RUST_LOG").ok().filter(|levels| !levels.trim().is_empty());
     let (levels, invalid) = match parse(chosen.as_deref().unwrap_or(DEFAULT_LEVELS).trim()) {
         Ok(levels) => (levels, None),
