@@ -49,6 +49,7 @@ mod top;
 mod unresponsive;
 mod users;
 mod waiting;
+mod yielding_switch;
 
 use std::pin::Pin;
 use std::process::ExitCode;

@@ -19,6 +19,7 @@ use super::exit_code::Usage;
 use super::member_selection::Target;
 use super::output::{advise, note, print, tell};
 use super::servers;
+use super::yielding_switch::CaAlone;
 
 /// The limit for the bytes of a certificate file.
 const FILE_BYTES_MAX: usize = 128 << 10;
@@ -37,9 +38,8 @@ pub enum Command {
     ///
     /// Do not add it to a system's or browser's trust store: every member can sign a certificate for any name.
     Trust {
-        /// Print only the built-in CA's certificate, which verifies every member in the full mode
-        #[arg(long)]
-        ca: bool,
+        #[command(flatten)]
+        ca: CaAlone,
     },
     #[command(flatten)]
     Change(Change),
@@ -102,7 +102,7 @@ impl Command {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         match self {
             Command::Ca(arguments) => arguments.run(client).await,
-            Command::Trust { ca } => built_in_ca::print_trust(client, ca).await,
+            Command::Trust { ca } => built_in_ca::print_trust(client, ca.is_set).await,
             Command::Change(change) => change.run(client).await,
         }
     }

@@ -3,10 +3,22 @@
 //! clap copies the value of a global flag to every argument with the same ID, and panics if their types differ. A debug
 //! build also panics if two arguments have the same long or short name.
 
-use clap::builder::ValueParser;
-use clap::{Arg, ArgAction, Command, value_parser};
+#[cfg(test)]
+mod released_flags;
 
-use super::member_selection;
+use std::ffi::OsString;
+
+use clap::builder::ValueParser;
+use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+
+use super::{member_selection, yielding_switch};
+
+/// Parses a command line without collisions. If it is invalid, a switch that has yielded to the application's flag gets
+/// its turn, because that flag may only lack its value.
+pub(super) fn matches_of(tool: impl Fn() -> Command, arguments: &[OsString]) -> Result<ArgMatches, clap::Error> {
+    let parse = |command: Command| command.without_collisions().try_get_matches_from(arguments);
+    parse(tool()).or_else(|error| parse(yielding_switch::without_yielding(tool())).or(Err(error)))
+}
 
 pub(super) trait GlobalFlags {
     /// Replaces each embedded `--target` with the application's global one, so that both see the same value. The
@@ -99,7 +111,11 @@ fn has_same_type(one: &Arg, other: &Arg) -> bool {
     value_type(one) == value_type(other)
 }
 
-fn has_same_long(one: &Arg, other: &Arg) -> bool {
+pub(super) fn takes_value(argument: &Arg) -> bool {
+    argument.get_action().takes_values() && argument.get_num_args().is_none_or(|count| count.takes_values())
+}
+
+pub(super) fn has_same_long(one: &Arg, other: &Arg) -> bool {
     longs(one).any(|long| longs(other).any(|it| it == long))
 }
 
@@ -156,7 +172,15 @@ mod tests {
                 assert!(!is_targeted(&matches) && matches.get_one::<PathBuf>("target").is_some(), "{line}");
             }
         }
-        assert!(!is_targeted(&parse(&flag.default_value("all"), "tool status")));
+    }
+
+    #[test]
+    fn the_default_of_a_global_target_counts_only_if_it_is_a_name() {
+        let flag = Arg::new("target").long("target").default_value("c2");
+        for line in ["tool status", "tool query /x", "tool log", "tool backup x", "tool waitready"] {
+            assert!(!is_targeted(&parse(&flag, line)), "{line}");
+            assert!(is_targeted(&parse(&flag.clone().value_parser(value_parser!(Name)), line)), "{line}");
+        }
     }
 
     #[test]

@@ -40,13 +40,13 @@ impl Args for Target {
 }
 
 impl FromArgMatches for Target {
-    /// The value may come from an application's global flag. That flag's default is ignored, and so is a value of
-    /// another type, such as a path.
+    /// The value may come from an application's global flag. The default of a `String` is ignored, because it may be a
+    /// placeholder such as `all`. So is a value of another type, such as a path.
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let invalid =
             |error| clap::Error::raw(ErrorKind::InvalidValue, format!("invalid value for --target: {error}\n"));
         let target = match (matches.try_get_one::<String>(ID), matches.try_get_one::<Name>(ID)) {
-            _ if matches.value_source(ID) == Some(ValueSource::DefaultValue) => None,
+            (Ok(_), _) if matches.value_source(ID) == Some(ValueSource::DefaultValue) => None,
             (Ok(Some(text)), _) => Some(text.parse::<Name>().map_err(invalid)?),
             (_, Ok(name)) => name.cloned(),
             (_, Err(_)) => None,

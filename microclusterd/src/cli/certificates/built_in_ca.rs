@@ -7,6 +7,11 @@ use microcluster_client::{CaMode, CaUpdate, CertificateName, Client, ClusterTrus
 
 use super::listed;
 use crate::cli::output::{advise, note, print};
+use crate::cli::yielding_switch::DryRun;
+
+/// `ServerTrust::pinned_pem` of 0.1.16 reads only the first certificate of a file.
+const FIRST_CERTIFICATE: &str = "in the full mode, trust.pem starts with the CA. Rust clients of 0.1.16 that pin this \
+                                 file need cluster.crt instead, or version 0.1.17.";
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -33,9 +38,8 @@ pub struct Arguments {
     /// `full` at all names, so that the CA's certificate alone verifies every member
     #[arg(long, value_name = "MODE", value_parser = PossibleValuesParser::new(["partial", "full"]).map(|it| mode(&it)))]
     ca_mode: Option<CaMode>,
-    /// Only show which clients the change would affect
-    #[arg(long)]
-    dry_run: bool,
+    #[command(flatten)]
+    dry_run: DryRun,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -52,7 +56,7 @@ impl Arguments {
     pub(super) async fn run(self, client: &Client) -> anyhow::Result<()> {
         let mut update = CaUpdate::default().add_names(self.add_names).remove_names(self.remove_names);
         (update.mode, update.has_machine_names) = (self.ca_mode, self.machine_names);
-        let is_only_switch = update == CaUpdate::default() && !self.dry_run;
+        let is_only_switch = update == CaUpdate::default() && !self.dry_run.is_set;
         update.is_enabled = self.switch.map(|switch| switch == Switch::Enable);
         let current = cluster_trust(client).await?;
         // Use the older route for a plain enable or disable, because members with 0.1.16 have only that one. Warnings
@@ -71,7 +75,7 @@ impl Arguments {
         for warning in warnings(&current, &planned) {
             note(&warning);
         }
-        if self.dry_run {
+        if self.dry_run.is_set {
             return advise(&format!("Nothing was changed. The result would be:\n\n{}", state(&planned)));
         }
         update.is_dry_run = false;
@@ -137,9 +141,13 @@ fn warnings(current: &ClusterTrust, planned: &ClusterTrust) -> Vec<String> {
         warnings.push(format!(
             "Warning: {cause}, also at {}. Clients there that have only cluster.crt, or compare its fingerprint \
              themselves, then need trust.pem or the server name cluster.microcluster. Clients with trust.pem, \
-             kubeconfigs and join tokens are not affected, nor are remotes and Rust clients since 0.1.16.",
-            listed(&overridden)
+             kubeconfigs and join tokens are not affected, nor are remotes, and Rust clients since {}.",
+            listed(&overridden),
+            if is_full(planned) { "0.1.17" } else { "0.1.16" }
         ));
+    }
+    if is_full(planned) && !is_full(current) {
+        warnings.push(format!("Warning: {FIRST_CERTIFICATE}"));
     }
     if planned.has_machine_names && !current.has_machine_names && planned.ca_mode == CaMode::Partial {
         warnings.push(
@@ -183,6 +191,9 @@ fn state(trust: &ClusterTrust) -> String {
             "\n{place}, a client that has only cluster.crt or its fingerprint needs trust.pem, unless it asks for the \
              server name cluster.microcluster. Remotes and Rust clients need version 0.1.16 there.\n"
         );
+    }
+    if is_full(trust) {
+        text += &format!("Note that {FIRST_CERTIFICATE}\n");
     }
     text
 }
