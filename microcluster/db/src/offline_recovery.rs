@@ -17,20 +17,18 @@ use microcluster_client::SkippedWrite;
 use openraft::{EntryPayload, Membership};
 use rusqlite::{Connection, ffi};
 
-use super::entry::{
-    ERA_TERMS, Entry, IncomingSnapshot, LogEntries, LogId, NOBODY, NodeId, Peer, StoredMembership, Vote, is_restore,
-};
+use super::entry::{ERA_TERMS, IncomingSnapshot, LogEntries, LogId, NOBODY, NodeId, Peer, StoredMembership, Vote};
 use super::log::{LogError, LogOptions, LogStore, LogView};
 use super::state::{
     Applier, ApplyError, Corruption, Findings, PinnedSnapshot, Position, Readers, SnapshotError, open_read_only,
-    put_position, read_position, recovery_history, restore, state_file,
+    put_position, read_position, recovery_history, state_file,
 };
 use super::support::files;
 use super::support::progress::Meter;
 use crate::state::disk::condemnation;
 use crate::state::disk::corruption::{self, verdict_of};
 use crate::state::disk::page_checksums::{PageChecksums, sidecar_of};
-use crate::state::{OnDivergence, Skipping};
+use crate::state::{Skipping, apply_to_copy};
 use crate::support::state_files;
 
 pub use super::entry::RecoveryId;
@@ -52,6 +50,15 @@ pub enum OfflineError {
     Copy { dir: PathBuf, source: SnapshotError },
     #[error("the database in {} is corrupt: {reason}", .dir.display())]
     Corrupt { dir: PathBuf, reason: String },
+    #[error(
+        "log entry {index} is a restore, and this member does not have its file. Nothing was changed. Recover on \
+         another survivor if there is one, even with an older log. Otherwise bootstrap a new cluster from a backup \
+         made after the restore, or from the restored file. If you have neither, start this daemon, and run `microctl \
+         backup --local FILE`, `microctl reset --force` and `microctl init NAME ADDRESS --bootstrap --restore FILE \
+         --keep users,members`. That backup ends at log entry {applied}: it lacks the restore and all later writes, \
+         which may have been acknowledged"
+    )]
+    LacksRestoreFile { index: u64, applied: u64 },
 }
 
 impl OfflineError {
@@ -73,13 +80,22 @@ impl OfflineError {
             }
             OfflineError::State { source, .. } => corruption::means_corruption(source),
             OfflineError::Copy { source, .. } => corruption::means_corruption(source),
-            OfflineError::Log { .. } => false,
+            OfflineError::Log { .. } | OfflineError::LacksRestoreFile { .. } => false,
         }
     }
 
     /// Whether this binary cannot repeat a write of the log.
     pub fn is_unrepeatable_write(&self) -> bool {
-        matches!(self, OfflineError::State { source: ApplyError::Diverged { .. }, .. })
+        matches!(self, OfflineError::State { source: ApplyError::Diverged(_), .. })
+    }
+
+    /// Words the advice for a command-line tool instead of a daemon.
+    #[must_use]
+    pub fn for_tool(mut self) -> OfflineError {
+        if let OfflineError::State { source: ApplyError::Diverged(writes), .. } = &mut self {
+            writes.advise_for_tool();
+        }
+        self
     }
 
     /// Whether the disk is full.
@@ -197,7 +213,7 @@ impl Draft {
     }
 
     /// A copy of the database in `from` with its whole log applied, also the uncommitted entries. Drops the writes
-    /// that fail within the entries `skip`.
+    /// that fail within the entries `skip`, or anywhere if the state has diverged.
     pub fn copy(
         from: &Path,
         node_id: NodeId,
@@ -217,8 +233,9 @@ impl Draft {
         let mut draft = corruption.verdict().map_or(copied, |reason| Err(needs_salvage(from, &reason)))?;
 
         let mut applier = Applier::open(draft.path()).map_err(draft.state_error())?;
-        applier.skipping = Skipping::within(skip);
+        // No binary could apply all later entries to a diverged state.
         let has_diverged = applier.divergence().is_some();
+        applier.skipping = Some(if has_diverged { Skipping::everywhere() } else { Skipping::within(skip) });
         let position = applier.position().clone();
         let (last, applied) = (log.ends().1, position.last_applied);
         standing(from, &log, applied)?.check().map_err(corrupt)?;
@@ -230,19 +247,20 @@ impl Draft {
                 return Err(corrupt(format!("the log has no entry {next}")));
             };
             next = newest.log_id.index + 1;
-            for group in entries.chunk_by(|one, next| !is_restore(one) && !is_restore(next)) {
-                // No binary could apply all later entries to such a state.
-                if has_diverged {
-                    applier.on_divergence = OnDivergence::Record { inherited_until: 0 };
+            let replayed = apply_to_copy(applier, draft.path(), &from.join(state_files::STATE), &entries);
+            applier = replayed.map_err(|error| match error {
+                ApplyError::LacksFile { index } => {
+                    OfflineError::LacksRestoreFile { index, applied: applied.map_or(0, |applied| applied.index) }
                 }
-                match group {
-                    [entry] if is_restore(entry) => applier = draft.restore(applier, entry, from)?,
-                    group => drop(applier.apply(group).map_err(draft.state_error())?),
-                }
-            }
+                error => draft.state_error()(error),
+            })?;
         }
-        draft.skipped = std::mem::take(&mut applier.skipping.skipped);
-        Ok((draft, outline))
+        let mut skipping = applier.skipping.take().unwrap_or_default();
+        draft.skipped = std::mem::take(&mut skipping.skipped);
+        match skipping.into_forbidden() {
+            Some(writes) => Err(draft.state_error()(ApplyError::Diverged(Box::new(writes)))),
+            None => Ok((draft, outline)),
+        }
     }
 
     fn of_state(from: &Path, dir: &Path) -> Result<Draft, OfflineError> {
@@ -250,27 +268,6 @@ impl Draft {
         let file = PinnedSnapshot::take(&readers).and_then(|pinned| pinned.copy_to(&state_dir, &Meter::default()));
         let file = file.map_err(|source| OfflineError::Copy { dir: from.join(state_files::STATE), source })?;
         Ok(Draft { dir: dir.to_owned(), file, skipped: Vec::new() })
-    }
-
-    /// Applies a restore that `from` has not applied yet, with a copy of its file.
-    fn restore(&self, mut applier: Applier, entry: &Entry, from: &Path) -> Result<Applier, OfflineError> {
-        let apply = || -> Result<Applier, ApplyError> {
-            let needed = restore::needed_file(&from.join(state_files::STATE), entry)?;
-            let copy = self.path().with_extension("restore");
-            if needed.exists() {
-                std::fs::copy(&needed, &copy).map_err(ApplyError::Copy)?;
-            }
-            let (_, replaces) = restore::apply(&mut applier, self.path(), &copy, entry)?;
-            if replaces {
-                let skipping = std::mem::take(&mut applier.skipping);
-                drop(applier);
-                std::fs::rename(&copy, self.path()).map_err(ApplyError::Copy)?;
-                applier = Applier::open(self.path())?;
-                applier.skipping = skipping;
-            }
-            Ok(applier)
-        };
-        apply().map_err(self.state_error())
     }
 
     /// The state file.

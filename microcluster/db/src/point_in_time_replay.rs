@@ -50,7 +50,8 @@ impl Replay {
         skip: &[LogEntries],
     ) -> Result<Replay, ReplayError> {
         let mut applier = Applier::open(path)?;
-        (applier.requires_all_names, applier.skipping) = (requires_all_names, Skipping::within(skip));
+        applier.requires_all_names = requires_all_names;
+        applier.skipping = Some(Skipping::within(skip));
         Ok(Replay { path: path.to_owned(), applier, internal_max, bytes_since_checkpoint: 0 })
     }
 
@@ -92,11 +93,15 @@ impl Replay {
 
     /// The writes that were dropped so far.
     pub fn take_skipped(&mut self) -> Vec<SkippedWrite> {
-        std::mem::take(&mut self.applier.skipping.skipped)
+        self.applier.skipping.as_mut().map(|skipping| std::mem::take(&mut skipping.skipped)).unwrap_or_default()
     }
 
-    /// Makes the database a single file, and reads from it.
-    pub fn finish<T>(self, read: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> Result<T, ReplayError> {
+    /// Makes the database a single file, and reads from it. Fails if a write outside the entries to skip has failed.
+    pub fn finish<T>(mut self, read: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> Result<T, ReplayError> {
+        if let Some(mut writes) = self.applier.skipping.take().and_then(Skipping::into_forbidden) {
+            writes.advise_for_tool();
+            return Err(ApplyError::Diverged(Box::new(writes)).into());
+        }
         drop(self.applier);
         let connection = Connection::open(&self.path)?;
         state_file::set_journal_mode(&connection, "delete")?;

@@ -228,7 +228,9 @@ async fn run(
             Reply::Done
         }
         Call::Divergence => divergence(service, false),
+        Call::DivergenceMark if service.shared.inherited.waits_before().is_some() => Reply::Waiting,
         Call::DivergenceMark => divergence(service, true),
+        Call::IntactIndex => Reply::IntactIndex(intact_index(&service.shared)),
         Call::TableSums(index) => Reply::TableSums(service.shared.digests.table_sums(index)),
         Call::Progress => Reply::Progress(service.shared.steps.list()),
         Call::SnapshotAhead(progress) => receive_snapshot::prepare(service, progress),
@@ -256,6 +258,13 @@ fn divergence(service: &Service, names_failed_write: bool) -> Reply {
         Some(index) => Reply::FailedWrite { index, serves_at },
         None => Reply::Divergence { has_diverged: divergence.is_some(), serves_at },
     }
+}
+
+/// The applied index, if this replica can be the source of a rebuild.
+fn intact_index(shared: &Replica) -> Option<u64> {
+    // The index is read first, because a mark is published before the index of its entry.
+    let applied = *shared.applied.borrow();
+    (!shared.divergence.is_known() && shared.condition().may(Duty::SupplyCopy)).then_some(applied)
 }
 
 async fn submit(service: &Service, caller: &Caller, submission: Submission, terms: Terms) -> Reply {

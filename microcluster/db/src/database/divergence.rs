@@ -1,7 +1,8 @@
 //! Decides whether a member that has diverged still serves, and stores the results of comparisons in its replica.
 
+mod waiting_replay;
+
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -10,12 +11,12 @@ use super::Database;
 use crate::entry::{Error, NodeId};
 use crate::raft::{Call, Reply, ResponseTimeout};
 use crate::rpc_server::Service;
-use crate::state::{DivergenceWatch, Level, Substitute};
+use crate::state::{DivergenceWatch, Level, Substitute, Writer};
 use crate::support::errors::chain;
 use crate::support::internal_handle::Internal;
 use crate::support::tasks::join_all;
 
-/// How often a diverged member asks the voters whether they can serve.
+/// How often a diverged or waiting member asks the voters about their rows.
 const INTERVAL: Duration = Duration::from_millis(250);
 /// How long a diverged member waits before it serves, if a voter that may have better rows stops responding. This keeps
 /// a restart of that voter from exposing wrong rows.
@@ -26,6 +27,11 @@ impl Internal<Database> {
     /// The divergence of this member's replica.
     pub fn divergence(&self) -> &DivergenceWatch {
         &self.inner.shared.divergence
+    }
+
+    /// The index of the log entry that this member cannot apply, while it waits for another release or voter.
+    pub fn waits_before(&self) -> Option<u64> {
+        self.inner.shared.inherited.waits_before()
     }
 
     /// Stores that a comparison at the log entry `index` has found the replica wrong, unless that is already known.
@@ -39,14 +45,36 @@ impl Internal<Database> {
     }
 }
 
+/// Acts on the writes that this member cannot repeat, until the future is dropped.
+pub(super) async fn watch_divergence(service: &Service, writer: &Writer) {
+    let marks = sync_marks(&service.shared.divergence, writer);
+    tokio::join!(watch_substitutes(service), waiting_replay::end_waits(service), marks);
+}
+
+/// Makes each mark durable. Otherwise a power loss would make the member wait before a write that has already failed
+/// here, and that perhaps no binary can apply.
+async fn sync_marks(divergence: &DivergenceWatch, writer: &Writer) {
+    let mut changes = divergence.subscribe();
+    loop {
+        if divergence.is_known()
+            && let Err(error) = writer.sync().await
+        {
+            tracing::warn!(error = %chain(&error), "cannot sync the mark of divergence");
+        }
+        if changes.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
 /// While this member has diverged, tracks whether another voter can serve in its place.
-pub(super) async fn watch_substitutes(service: Arc<Service>) {
+async fn watch_substitutes(service: &Service) {
     let divergence = &service.shared.divergence;
     let mut changes = divergence.subscribe();
     while changes.wait_for(Option::is_some).await.is_ok() {
         let mut search = SubstituteSearch::new(Instant::now());
         while let Some(own) = divergence.current() {
-            let reports = ask_voters(&service).await;
+            let reports = ask_voters(service).await;
             divergence.note_substitute(search.update(own.failed_write_on(service.node_id), reports, Instant::now()));
             tokio::time::sleep(INTERVAL).await;
         }
@@ -64,6 +92,8 @@ struct VoterReport {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mark {
     Unmarked,
+    /// The voter has no mark, and waits before an entry that it cannot apply.
+    Waiting,
     /// The voter could not repeat the write of this log entry, but has repeated all earlier ones.
     FailedWrite(u64),
     /// The mark is from a comparison, from the source of a snapshot, or from 0.1.16.
@@ -92,9 +122,13 @@ impl SubstituteSearch {
         let awaited = self.found.filter(|(_, seen_at)| now.duration_since(*seen_at) < OUTAGE_MAX);
         self.found = reports.map_or(awaited, |reports| {
             self.marks.extend(reports.iter().filter_map(|(id, report)| Some((*id, report.as_ref()?.mark))));
+            // Also while that voter is down, because the installation of its release may take any time.
+            if reports.keys().any(|id| self.marks.get(id) == Some(&Mark::Waiting)) {
+                return Some((Substitute::Correct, now));
+            }
             let later = self.latest_mark(&reports).filter(|latest| failed_write.is_some_and(|own| own < *latest));
             let substitute = |report: &VoterReport| match report.mark {
-                Mark::Unmarked => Some(Substitute::Correct),
+                Mark::Unmarked | Mark::Waiting => Some(Substitute::Correct),
                 Mark::FailedWrite(index) if later == Some(index) => Some(Substitute::LaterMark),
                 Mark::FailedWrite(_) | Mark::Other => None,
             };
@@ -110,7 +144,7 @@ impl SubstituteSearch {
     fn latest_mark(&self, reports: &Reports) -> Option<u64> {
         let indices = reports.keys().map(|id| match self.marks.get(id)? {
             Mark::FailedWrite(index) => Some(*index),
-            Mark::Unmarked | Mark::Other => None,
+            Mark::Unmarked | Mark::Waiting | Mark::Other => None,
         });
         indices.collect::<Option<Vec<u64>>>()?.into_iter().max()
     }
@@ -131,6 +165,7 @@ async fn ask_voters(service: &Service) -> Option<Reports> {
                 Ok(Reply::Divergence { has_diverged: false, serves_at }) => (Mark::Unmarked, serves_at),
                 Ok(Reply::Divergence { has_diverged: true, serves_at }) => (Mark::Other, serves_at),
                 Ok(Reply::FailedWrite { index, serves_at }) => (Mark::FailedWrite(index), serves_at),
+                Ok(Reply::Waiting) => (Mark::Waiting, None),
                 _ => return (*id, None),
             };
             (*id, Some(VoterReport { mark, serves: serves_at.is_some_and(|applied| applied >= purged) }))

@@ -3,14 +3,13 @@
 use std::fs::{DirBuilder, File, Permissions};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::PathBuf;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::divergence::watch_substitutes;
+use super::divergence::watch_divergence;
 use super::file_watch::watch_files;
 use super::migrations::{ModuleSchemas, Upgrade};
 use super::{Database, Inner, ReplicaCheck};
@@ -144,7 +143,10 @@ impl Database {
             sequencer,
             shared: Arc::clone(&shared),
         });
-        own_tasks.spawn_restarting("divergence", &cancelled, &service, |service, _| watch_substitutes(service));
+        let context = (Arc::clone(&service), Arc::clone(&writer));
+        own_tasks.spawn_restarting("divergence", &cancelled, &context, |(service, writer), _| async move {
+            watch_divergence(&service, &writer).await;
+        });
         let transactions =
             Transactions::start(Arc::clone(&shared), Arc::clone(&forwarder), own_tasks.clone(), cancelled.clone());
         own_tasks.spawn_restarting("slow writes", &cancelled, &shared.activity, |activity, task| async move {
@@ -261,8 +263,9 @@ fn open_files(
     })?;
     state_machine.shared().node_id.get_or_init(|| node_id);
     state_machine.shared().log.get_or_init(|| log.reader());
-    let last_index = log.ends().1.map_or(0, |last| last.index);
-    state_machine.shared().inherited_until.store(last_index, Ordering::Relaxed);
+    if let Some(last) = log.ends().1 {
+        state_machine.shared().inherited.end_at(last);
+    }
     if is_member {
         let snapshot = state_file::snapshot_index(&state_dir).map_err(folder)?;
         let (vote, (purged, last), applied) = (log.vote(), log.ends(), state_machine.applied_at_start());

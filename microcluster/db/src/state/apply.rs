@@ -86,7 +86,8 @@ pub(crate) struct Applier {
     pub node_id: Option<NodeId>,
     divergence: Option<Divergence>,
     pub on_divergence: OnDivergence,
-    pub skipping: Skipping,
+    /// Set for a copy whose failing writes are dropped and listed. It overrides `on_divergence`.
+    pub skipping: Option<Skipping>,
     /// Whether an unknown name in SQL always counts as a divergence, even if the entry does not say that its first run
     /// has succeeded. Only logs of 0.1.6 or earlier have SQL whose first run failed because of an unknown name.
     pub requires_all_names: bool,
@@ -129,7 +130,7 @@ impl Applier {
             node_id: None,
             divergence,
             on_divergence: OnDivergence::Stop,
-            skipping: Skipping::default(),
+            skipping: None,
             requires_all_names: false,
             access_index: AccessIndex::default(),
         })
@@ -426,7 +427,7 @@ impl Applier {
             node_id: self.node_id,
             is_reopened: true,
             on_divergence: self.on_divergence,
-            skipping: std::mem::take(&mut self.skipping),
+            skipping: self.skipping.take(),
             requires_all_names: self.requires_all_names,
             access_index,
             ..opened

@@ -29,7 +29,7 @@ pub struct Divergence {
 /// Why another voter serves in place of a diverged member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Substitute {
-    /// It is not known to have diverged.
+    /// It is not known to have diverged. It may wait before an entry, and serve only with another binary.
     Correct,
     /// All voters have diverged by failed writes, and the substitute has repeated more of the log than this member.
     LaterMark,
@@ -41,7 +41,8 @@ impl Divergence {
         (self.failed_on == Some(node_id)).then_some(self.index)
     }
 
-    pub(super) fn load(connection: &Connection) -> rusqlite::Result<Option<Divergence>> {
+    /// The record in a state file.
+    pub fn load(connection: &Connection) -> rusqlite::Result<Option<Divergence>> {
         let exists = "SELECT EXISTS (SELECT 1 FROM sqlite_schema WHERE name = ?1)";
         if !connection.query_row(exists, [TABLE], |row| row.get(0))? {
             return Ok(None);
@@ -56,7 +57,7 @@ impl Divergence {
     }
 
     /// Replaces or removes the record, in the open transaction.
-    pub(super) fn store(connection: &Connection, divergence: Option<&Divergence>) -> rusqlite::Result<()> {
+    pub fn store(connection: &Connection, divergence: Option<&Divergence>) -> rusqlite::Result<()> {
         connection.execute_batch(&format!("DROP TABLE IF EXISTS {TABLE}"))?;
         if let Some(Divergence { index, reason, failed_on }) = divergence {
             connection.execute_batch(&format!(

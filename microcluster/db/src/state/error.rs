@@ -3,7 +3,8 @@
 use std::io;
 
 use super::layout::FORMAT;
-use crate::entry::{DecodeError, Entry, LogEntries};
+use super::unrepeatable_writes::UnrepeatableWrites;
+use crate::entry::{DecodeError, Entry, LogId};
 
 /// Why entries could not be applied. The daemon stops after this error.
 #[derive(Debug, thiserror::Error)]
@@ -22,12 +23,11 @@ pub enum ApplyError {
     Panicked { message: String },
     #[error("the state file has format {found}, this version knows {FORMAT}: upgrade this member")]
     Format { found: i64 },
-    #[error(
-        "this binary cannot apply log entry {index} ({cause}) in: {statement}. First try the release of the \
-         application that wrote it, with its SQL functions registered and declared. Otherwise add the option \
-         `--skip-entry {entry}` to drop the write, which may have been acknowledged"
-    )]
-    Diverged { index: u64, entry: Box<LogEntries>, statement: String, cause: String },
+    #[error("{0}")]
+    Diverged(Box<UnrepeatableWrites>),
+    /// The only error that does not stop the daemon: the member waits before this entry.
+    #[error("log entry {} fails with the installed release ({cause}) in: {statement}", log_id.index)]
+    Waits { log_id: LogId, statement: String, cause: String },
 }
 
 /// Why the writer thread could not do a job.

@@ -20,6 +20,7 @@ use super::disk::shortage::Shortage;
 use super::divergence::DivergenceWatch;
 use super::error::SnapshotError;
 use super::file_lock::FileLock;
+use super::inherited_entries::InheritedEntries;
 use super::outcomes::waiters::Waiters;
 use super::reads::premises::AccessIndex;
 use super::reads::reader_pool::Readers;
@@ -63,8 +64,7 @@ pub struct Replica {
     pub condemnation: watch::Sender<Option<String>>,
     pub corruption: Arc<Corruption>,
     pub divergence: DivergenceWatch,
-    /// The index of the last entry that was in the log when this process opened it.
-    pub(crate) inherited_until: AtomicU64,
+    pub(crate) inherited: InheritedEntries,
     /// The Raft log, which a comparison of the members verifies too.
     pub(crate) log: OnceLock<LogReader>,
     /// The last recovery from a lost quorum in the history of the state; all zeros if there was none.
@@ -85,7 +85,7 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// Whether this member waits for disk space or memory, and applies no entries meanwhile.
+    /// Whether this member waits for disk space, memory or another release, and applies no entries meanwhile.
     pub fn has_shortage(&self) -> bool {
         self.shortage.borrow().is_some()
     }

@@ -12,11 +12,13 @@ use openraft::{OptionalSend, RaftSnapshotBuilder};
 use tokio_util::sync::CancellationToken;
 
 use super::budgets::Budgets;
-use super::disk::shortage::{Need, Retry};
-use super::error::WriterError;
+use super::copy_replay::find_unrepeatable_writes;
+use super::disk::shortage::{Need, Retry, Shortage};
+use super::error::{ApplyError, WriterError};
 use super::position::Position;
 use super::replica::Replica;
 use super::snapshot::OwnState;
+use super::unrepeatable_writes::UnrepeatableWrites;
 use super::writer::Writer;
 use crate::entry::{
     Applied, Entry, IncomingSnapshot, LogId, Snapshot, SnapshotData, SnapshotMeta, StoredMembership, TypeConfig,
@@ -137,6 +139,39 @@ impl StateMachine {
         Ok(entries)
     }
 
+    /// Waits before an inherited entry that this binary cannot apply, until another voter has applied it.
+    async fn wait_before(&self, log_id: LogId, cause: String) -> Result<(), WriterError> {
+        let Replica { inherited, shortage, .. } = &*self.shared;
+        if inherited.is_replacement(log_id) {
+            inherited.give_up(log_id.index);
+            return Ok(());
+        }
+        tracing::error!(
+            error = cause,
+            "this member cannot apply a committed write, and waits until another voter has applied it; start all \
+             voters, or install the release that wrote it"
+        );
+        let cancelled = self.retry_until.get().ok_or(WriterError::Ended)?;
+        shortage.send_replace(Some(Shortage::of_release(cause)));
+        cancelled.run_until_cancelled(inherited.wait_before(log_id.index)).await.ok_or(WriterError::Ended)?;
+        shortage.send_replace(None);
+        Ok(())
+    }
+
+    /// Adds the later writes that fail too, so that the operator knows the whole loss, and needs only one more start.
+    async fn with_later_writes(&self, first: UnrepeatableWrites) -> UnrepeatableWrites {
+        tracing::warn!("this binary cannot apply a logged write; checking the rest of the log on a copy");
+        let cancelled = self.retry_until.get().cloned().unwrap_or_default();
+        match cancelled.run_until_cancelled(find_unrepeatable_writes(&self.shared, &self.dir)).await {
+            Some(Ok(Some(all))) => all,
+            Some(Err(error)) => {
+                tracing::warn!(error = %chain(&*error), "cannot check the rest of the log; later writes may fail too");
+                first
+            }
+            Some(Ok(None)) | None => first,
+        }
+    }
+
     /// The writer thread.
     pub fn writer(&self) -> &Arc<Writer> {
         &self.writer
@@ -164,6 +199,13 @@ impl StateMachine {
             match self.retry(|| self.writer.apply(Arc::clone(&entries))).await {
                 Err(WriterError::LacksFile { rest }) => {
                     entries = self.replace_state(rest).await.map_err(|error| self.fail(error))?.into()
+                }
+                Err(WriterError::Apply(error @ ApplyError::Waits { log_id, .. })) => {
+                    Box::pin(self.wait_before(log_id, error.to_string())).await.map_err(|error| self.fail(error))?;
+                }
+                Err(WriterError::Apply(ApplyError::Diverged(first))) => {
+                    let all = Box::pin(self.with_later_writes(*first)).await;
+                    return Err(self.fail(ApplyError::Diverged(Box::new(all))));
                 }
                 applied => return applied.map_err(|error| self.fail(error)),
             }

@@ -100,7 +100,7 @@ pub(crate) fn catch_up(copy: &mut Applier, until: u64, read: &mut ReadEntries) -
         }
         copy.apply(&entries).map_err(|error| match error {
             // A vacuum skips nothing, and can simply be repeated.
-            ApplyError::Diverged { index, .. } => CopyLost::Diverged { index },
+            ApplyError::Diverged(writes) => CopyLost::Diverged { index: writes.entries.index_range().0 },
             error => error.into(),
         })?;
     }

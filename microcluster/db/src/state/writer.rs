@@ -19,6 +19,7 @@ use super::disk::page_checksums::PageChecksums;
 use super::divergence::DivergenceWatch;
 use super::error::{ApplyError, WriterError};
 use super::execution::executor::vocabulary_keys;
+use super::inherited_entries::InheritedEntries;
 use super::outcomes::waiters::Waiters;
 use super::position::Position;
 use super::reads::reader_pool::Readers;
@@ -178,7 +179,7 @@ impl Writer {
             condemnation: watch::Sender::new(None),
             corruption: Arc::clone(corruption),
             divergence: DivergenceWatch::default(),
-            inherited_until: AtomicU64::default(),
+            inherited: InheritedEntries::default(),
             log: OnceLock::new(),
             recovery: watch::Sender::new(last_recovery(&applier)?),
             disk,

@@ -1,5 +1,7 @@
 //! Members that cannot repeat a write, and what keeps the others from having to.
 
+mod waiting_replay;
+
 use std::time::Duration;
 
 use rusqlite::Connection;

@@ -104,6 +104,9 @@ pub(crate) enum Call {
     /// Like [`Call::Divergence`], but a member that has diverged by a failed write replies [`Reply::FailedWrite`].
     /// Needs [`Level::ORDERED_MARKS`](crate::Level::ORDERED_MARKS).
     DivergenceMark,
+    /// Up to which index have you applied the log, if your replica is neither marked nor corrupt? Needs
+    /// [`Level::WAITING_REPLAY`](crate::Level::WAITING_REPLAY).
+    IntactIndex,
 }
 
 impl Call {
@@ -123,6 +126,7 @@ impl Call {
             | Call::Findings(_)
             | Call::Divergence
             | Call::DivergenceMark
+            | Call::IntactIndex
             | Call::TableSums(_)
             | Call::Campaign
             | Call::Progress
@@ -258,6 +262,10 @@ pub(crate) enum Reply {
         index: u64,
         serves_at: Option<u64>,
     },
+    /// The response to [`Call::DivergenceMark`] of a member that waits before an entry, which it does from
+    /// [`Level::WAITING_REPLAY`](crate::Level::WAITING_REPLAY) on.
+    Waiting,
+    IntactIndex(Option<u64>),
 }
 
 /// The response to [`Call::Append`].
@@ -329,6 +337,7 @@ pub(crate) mod kind {
     pub const DIVERGENCE: u8 = 52;
     pub const TABLE_SUMS: u8 = 53;
     pub const DIVERGENCE_MARK: u8 = 54;
+    pub const INTACT_INDEX: u8 = 55;
     pub const REPLY: u8 = 128;
 }
 
@@ -417,6 +426,7 @@ impl Frame {
             kind::DAMAGED => Call::Damaged(self.decode()?),
             kind::DIVERGENCE => Call::Divergence,
             kind::DIVERGENCE_MARK => Call::DivergenceMark,
+            kind::INTACT_INDEX => Call::IntactIndex,
             kind::TABLE_SUMS => Call::TableSums(self.decode()?),
             kind::CONDEMN => Call::Condemn(self.decode()?),
             unknown => return Err(MessageError::Kind(unknown)),
@@ -478,6 +488,7 @@ pub(crate) fn put_call(buffer: &mut Vec<u8>, number: u64, call: &Call) -> Result
         Call::Damaged(reason) => put_frame(buffer, kind::DAMAGED, number, reason),
         Call::Divergence => put_frame(buffer, kind::DIVERGENCE, number, &()),
         Call::DivergenceMark => put_frame(buffer, kind::DIVERGENCE_MARK, number, &()),
+        Call::IntactIndex => put_frame(buffer, kind::INTACT_INDEX, number, &()),
         Call::TableSums(index) => put_frame(buffer, kind::TABLE_SUMS, number, index),
         Call::Condemn(reason) => put_frame(buffer, kind::CONDEMN, number, reason),
     }

@@ -6,17 +6,20 @@ use super::{Applier, ApplyError, RequestPosition};
 use crate::entry::{Body, Error, Execution, Failure, LogEntries, Request};
 use crate::state::divergence::Divergence;
 use crate::state::execution::determinism::{lacks_read_name, unknown_name};
+use crate::state::unrepeatable_writes::UnrepeatableWrites;
+use crate::state::versions::feature_level::{Level, level};
 
-/// What an [`Applier`] does if a request fails that has succeeded in its first run. It does not apply to the entries
-/// that an operator has allowed it to [skip](super::Skipping).
+/// What an [`Applier`] does if a request fails that has succeeded in its first run, unless it
+/// [skips](super::Skipping) such requests.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum OnDivergence {
     /// Fails before the request, because nothing would repair the result.
     Stop,
     /// Records the divergence and continues, so that the member keeps its vote until it is rebuilt.
     ///
-    /// The exception is the only member of a cluster. It stops at an entry up to `inherited_until`, because an earlier
-    /// process has logged that entry, and that process's binary can still apply it.
+    /// The exception is an entry up to `inherited_until` on a replica that has not diverged yet, because an earlier
+    /// process has logged that entry, and that process's binary can still apply it. The only member of a cluster then
+    /// stops, and any other waits.
     Record { inherited_until: u64 },
 }
 
@@ -58,23 +61,28 @@ impl Applier {
         statement: Option<String>,
         failure: Failure,
     ) -> Result<Failure, ApplyError> {
-        let (index, cause) = (place.log_id.index, Error::from(failure.clone()).to_string());
+        let log_id = place.log_id;
+        let index = log_id.index;
+        let cause = Error::from(failure.clone()).to_string();
         let statement =
             statement.map_or_else(|| "the checks after its last statement".into(), |it| without_values(&it));
-        let entry = || cluster_of(self.executor.engine()).map(|cluster| LogEntries::one(cluster, place.log_id));
-        if !self.skipping.is_off() && self.skipping.allows(&entry()?) {
+        let entry = || cluster_of(self.executor.engine()).map(|cluster| LogEntries::one(cluster, log_id));
+        if let Some(skipping) = &mut self.skipping {
             // Up to 0.1.15, such a write failed on all members, and the rest of its group was logged again.
             let has_failed_everywhere = place.execution.is_some_and(|it| !it.has_succeeded) && lacks_read_name(&cause);
-            self.skipping.note(index, statement, cause);
+            skipping.skip(entry()?, log_id, statement, cause);
             return Ok(if has_failed_everywhere { failure } else { Failure::Diverged });
         }
-        let is_only_correct_copy = self.divergence.is_none() && self.position.membership.nodes().count() == 1;
-        let stops = match self.on_divergence {
-            OnDivergence::Stop => true,
-            OnDivergence::Record { inherited_until } => is_only_correct_copy && index <= inherited_until,
+        let is_inherited = match self.on_divergence {
+            OnDivergence::Stop => false,
+            OnDivergence::Record { inherited_until } => self.divergence.is_none() && index <= inherited_until,
         };
-        if stops {
-            return Err(ApplyError::Diverged { index, entry: Box::new(entry()?), statement, cause });
+        let is_alone = self.position.membership.nodes().count() == 1;
+        if matches!(self.on_divergence, OnDivergence::Stop) || is_inherited && is_alone {
+            return Err(ApplyError::Diverged(Box::new(UnrepeatableWrites::one(entry()?, statement, cause))));
+        }
+        if is_inherited && level(self.executor.engine())?.internal >= Level::WAITING_REPLAY {
+            return Err(ApplyError::Waits { log_id, statement, cause });
         }
         if self.divergence.is_none() {
             let reason = format!("it could not repeat the write of log entry {index} ({cause})");

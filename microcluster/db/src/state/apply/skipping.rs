@@ -1,11 +1,15 @@
-//! Drops the writes that this binary cannot repeat, within the entries that an operator has named.
+//! Drops the writes that this binary cannot repeat from a copy of the state.
+//!
+//! The replay continues after every such write, so that one error can name them all. Its result may be used only if an
+//! operator has named their entries.
 
 use microcluster_client::SkippedWrite;
 use rusqlite::{Connection, OptionalExtension};
 use sha2::{Digest, Sha256};
 
-use crate::entry::{CLUSTER_DIGITS, LogEntries};
+use crate::entry::{CLUSTER_DIGITS, LogEntries, LogId};
 use crate::sql::tokens;
+use crate::state::unrepeatable_writes::UnrepeatableWrites;
 
 /// The most distinct statements and causes that are listed. Further skipped writes are only counted.
 const LISTED_MAX: usize = 50;
@@ -21,24 +25,42 @@ const IDENTITIES: [(&str, &str); 3] = [
 /// The entries in which failing writes may be dropped, and the writes that were.
 #[derive(Debug, Default)]
 pub(crate) struct Skipping {
-    allowed: Vec<LogEntries>,
+    /// `None` for all entries.
+    allowed: Option<Vec<LogEntries>>,
+    /// All dropped writes, whether they were allowed or not.
+    dropped: Option<UnrepeatableWrites>,
+    has_forbidden: bool,
     pub skipped: Vec<SkippedWrite>,
 }
 
 impl Skipping {
     pub fn within(allowed: &[LogEntries]) -> Skipping {
-        Skipping { allowed: allowed.to_vec(), skipped: Vec::new() }
+        Skipping { allowed: Some(allowed.to_vec()), ..Skipping::default() }
     }
 
-    pub(super) fn is_off(&self) -> bool {
-        self.allowed.is_empty()
+    pub fn everywhere() -> Skipping {
+        Skipping::default()
     }
 
-    pub(super) fn allows(&self, entry: &LogEntries) -> bool {
-        self.allowed.iter().any(|allowed| allowed.contains(entry))
+    /// All dropped writes, if any of them is outside the allowed entries.
+    pub fn into_forbidden(self) -> Option<UnrepeatableWrites> {
+        self.dropped.filter(|_| self.has_forbidden)
     }
 
-    pub(super) fn note(&mut self, index: u64, statement: String, cause: String) {
+    /// Records a dropped write. `entry` and `log_id` name the same entry.
+    pub(super) fn skip(&mut self, entry: LogEntries, log_id: LogId, statement: String, cause: String) {
+        // The cluster's identity can change within the log. A range has the one of its first write.
+        let in_range = self.dropped.as_ref().map(|dropped| dropped.entries.in_same_cluster(log_id));
+        let allows = |allowed: &LogEntries| allowed.contains(&entry) || in_range.iter().any(|it| allowed.contains(it));
+        self.has_forbidden |= self.allowed.as_ref().is_some_and(|allowed| !allowed.iter().any(allows));
+        match &mut self.dropped {
+            Some(dropped) => dropped.add(log_id),
+            None => self.dropped = Some(UnrepeatableWrites::one(entry, statement.clone(), cause.clone())),
+        }
+        self.note(log_id.index, statement, cause);
+    }
+
+    fn note(&mut self, index: u64, statement: String, cause: String) {
         let position = |statement: &str, cause: &str| {
             self.skipped.iter().position(|known| known.statement == statement && known.cause == cause)
         };
@@ -101,6 +123,24 @@ mod tests {
         let sql = "-- key\n UPDATE t2 SET a='it''s', b = x'00ff', c = -12.5e3\n WHERE n IN (?1, 0x1f, :name);";
         assert_eq!(without_values(sql), "UPDATE t2 SET a=?, b = x?, c = -? WHERE n IN (?1, ?, :name)");
         assert_eq!(without_values(&"é ".repeat(9999)).chars().count(), STATEMENT_CHARS_MAX + 1);
+    }
+
+    #[test]
+    fn one_option_covers_writes_of_several_terms_and_identities() {
+        let replay = |allowed: &[LogEntries]| {
+            let mut skipping = Skipping::within(allowed);
+            for (cluster, term, index) in [("a", 2, 7), ("a", 2, 7), ("b", 4, 9)] {
+                let log_id = LogId::new(crate::entry::LeaderId { term, node_id: 1 }, index);
+                let entry = LogEntries::one(cluster.repeat(CLUSTER_DIGITS), log_id);
+                skipping.skip(entry, log_id, String::new(), String::new());
+            }
+            skipping.into_forbidden()
+        };
+        let [first, last] = ["aaaaaaaaaaaa:2:7", "bbbbbbbbbbbb:4:9"].map(|text| text.parse::<LogEntries>().unwrap());
+        let all = replay(std::slice::from_ref(&first)).unwrap();
+        assert!(all.to_string().contains("`--skip-entry aaaaaaaaaaaa:2-4:7-9` to drop these 3 writes"), "{all}");
+        assert!(replay(&[all.entries]).is_none());
+        assert!(replay(&[first, last]).is_none());
     }
 
     #[test]

@@ -36,6 +36,8 @@ pub enum Need {
     Memory,
     /// The end of an I/O error, or of any other failure that leaves the state intact.
     EndOfFault,
+    /// A binary that can apply an inherited entry. No retry helps, so [`Need::of`] never returns this.
+    OtherRelease,
 }
 
 /// Why this member applies no entries at the moment.
@@ -74,11 +76,15 @@ impl Need {
 }
 
 impl Shortage {
+    pub(crate) fn of_release(cause: String) -> Shortage {
+        Shortage { need: Need::OtherRelease, free_bytes: None, cause }
+    }
+
     /// The error for a request that needs this member to apply entries.
     pub fn rejection(&self) -> Error {
         match self.need {
             Need::DiskSpace => Error::NoRoom { message: format!("this member cannot apply a committed write: {self}") },
-            Need::Memory | Need::EndOfFault => {
+            Need::Memory | Need::EndOfFault | Need::OtherRelease => {
                 Error::Busy { detail: "this member cannot apply a committed write (`microctl status` says why)" }
             }
         }
@@ -95,6 +101,7 @@ impl fmt::Display for Shortage {
             (Need::DiskSpace, None) => f.write_str("it needs more disk space; free some space, or enlarge the disk"),
             (Need::Memory, _) => f.write_str("it needs more memory; free some, or raise the daemon's memory limit"),
             (Need::EndOfFault, _) => write!(f, "{}; check its disk and its log", self.cause),
+            (Need::OtherRelease, _) => f.write_str(&self.cause),
         }
     }
 }

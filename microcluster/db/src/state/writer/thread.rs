@@ -120,7 +120,8 @@ impl WriterThread {
             Ok(_) | Err(WriterError::LacksFile { .. }) => {}
             Err(error) => {
                 self.needs_reset = true;
-                if let Some(need) = Need::of(error)
+                let waits = matches!(error, WriterError::Apply(ApplyError::Waits { .. }));
+                if let Some(need) = waits.then_some(Need::OtherRelease).or_else(|| Need::of(error))
                     && let Err(error) = self.caught(|state| state.release(need))
                 {
                     tracing::debug!(error = %chain(&error), "cannot recover yet; the next job tries again");
@@ -235,7 +236,7 @@ impl WriterThread {
             let responded = {
                 let _entered = self.shared.gate.enter_as_writer();
                 self.applier.node_id = self.shared.node_id.get().copied();
-                let inherited_until = self.shared.inherited_until.load(Ordering::Relaxed);
+                let inherited_until = self.shared.inherited.last_index();
                 self.applier.on_divergence = OnDivergence::Record { inherited_until };
                 self.shared.readers.pause_view();
                 listing.work_unit.enter(|| self.applier.apply(group))?

@@ -97,6 +97,7 @@ fn call() -> impl Strategy<Value = Call> {
         any::<u64>().prop_map(Call::Findings),
         any::<String>().prop_map(Call::Damaged),
         Just(()).prop_map(|()| Call::DivergenceMark),
+        Just(()).prop_map(|()| Call::IntactIndex),
     ]
 }
 
@@ -115,6 +116,8 @@ fn reply() -> impl Strategy<Value = Reply> {
         any::<i64>().prop_map(Reply::Clock),
         any::<u64>().prop_map(Reply::VersionFloor),
         any::<(u64, Option<u64>)>().prop_map(|(index, serves_at)| Reply::FailedWrite { index, serves_at }),
+        Just(()).prop_map(|()| Reply::Waiting),
+        any::<Option<u64>>().prop_map(Reply::IntactIndex),
     ]
 }
 
