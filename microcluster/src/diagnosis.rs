@@ -28,6 +28,7 @@ mod problem;
 mod rebuilds;
 mod shortages;
 mod survey;
+mod waiting_replay;
 
 pub use backups::backup_warnings;
 pub use declaration::{Outage, Writes};

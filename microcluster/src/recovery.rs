@@ -20,6 +20,7 @@ use std::path::{Path, PathBuf};
 use microcluster_client::{Fingerprint, Name, Role, SkippedWrite, Timestamp};
 
 use crate::cluster::members::{self, MemberRow};
+use crate::cluster::rebuild::divergence_recovery;
 use crate::cluster::recovery_members::{check, listed, membership, rewrite};
 use crate::cluster::{MembersError, RaftMember, jump_ahead, skipped_writes};
 use crate::config::MemberConfig;
@@ -58,7 +59,7 @@ pub struct LocalMembers {
     pub members: Vec<RaftMember>,
     /// The last log entry. Recover the cluster on the member where this is newest.
     pub log: LogPosition,
-    /// Warnings that another member may have a newer log.
+    /// Warnings that another member may have a newer log, or that this member's data has diverged.
     pub warnings: Vec<String>,
 }
 
@@ -92,11 +93,12 @@ pub(crate) fn local(path: &Path) -> Result<LocalMembers, RecoverError> {
     // A recovery that is decided comes first: the next start finishes it.
     let recovered = path.join(state_files::RECOVERED).join(state_files::DATABASE);
     let dir = if recovered.exists() { recovered } else { path.join(state_files::DATABASE) };
-    let (outline, rows) = look(&dir, members::all)?;
+    let (outline, (rows, divergence)) =
+        look(&dir, |db| Ok((members::all(db)?, divergence_recovery::warning(db, &config)?)))?;
     Ok(LocalMembers {
         members: listed(&rows, &outline),
         log: LogPosition::of(&outline),
-        warnings: warnings(&outline, &config),
+        warnings: divergence.into_iter().chain(warnings(&outline, &config)).collect(),
     })
 }
 
@@ -109,6 +111,7 @@ pub struct PreparedRecovery {
     outline: Outline,
     rows: Vec<MemberRow>,
     present: Vec<RaftMember>,
+    divergence_warning: Option<String>,
     /// The member only restarts, so no second copy of the cluster can be running.
     continues_incarnation: bool,
     // Dropped after `draft`, because it removes the folder that contains the draft.
@@ -122,10 +125,12 @@ impl PreparedRecovery {
     pub(crate) fn new(path: &Path, skip: &[LogEntries]) -> Result<PreparedRecovery, RecoverError> {
         member_config(path)?;
         reset_and_address::check_owner(path)?;
-        Self::of(StateDir::open(path)?, skip)
+        Self::with_copy(StateDir::open(path)?, |from, id, to| {
+            Draft::copy(from, id, to, skip).map_err(OfflineError::for_tool)
+        })
     }
 
-    /// The same for a locked state directory whose database is closed.
+    /// The same in a daemon, for a locked state directory whose database is closed.
     fn of(dir: StateDir, skip: &[LogEntries]) -> Result<PreparedRecovery, RecoverError> {
         Self::with_copy(dir, |from, id, to| Draft::copy(from, id, to, skip))
     }
@@ -151,7 +156,18 @@ impl PreparedRecovery {
             let reason = format!("the list of members on its disk does not have {}", config.name);
             return Err(RecoverError::NotMember { path: path.to_owned(), reason });
         }
-        Ok(PreparedRecovery { dir, config, draft, outline, rows, present, continues_incarnation: false, staging })
+        let divergence_warning = draft.read(|db| divergence_recovery::warning(db, &config))?;
+        Ok(PreparedRecovery {
+            dir,
+            config,
+            draft,
+            outline,
+            rows,
+            present,
+            divergence_warning,
+            continues_incarnation: false,
+            staging,
+        })
     }
 
     /// The members after the whole log is applied.
@@ -166,10 +182,10 @@ impl PreparedRecovery {
         LogPosition::of(&self.outline)
     }
 
-    /// Warnings that another member may have a newer log.
+    /// Warnings that another member may have a newer log, or that this member's data has diverged.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
-        warnings(&self.outline, &self.config)
+        self.divergence_warning.iter().cloned().chain(warnings(&self.outline, &self.config)).collect()
     }
 
     /// The writes that the recovery drops: see [`crate::App::prepare_recovery_skipping`].
@@ -204,6 +220,7 @@ impl PreparedRecovery {
         let (voters, nodes) = membership(&members);
         let recovery = draft.recover(&outline, config.id, voters, nodes, |db| {
             rewrite(db, &members)?;
+            divergence_recovery::carry_over(db, &config, LogPosition::of(&outline).index + 1)?;
             if let Some(warning) = skipped_writes::record(&skipped) {
                 db.execute(&warning.sql, rusqlite::params_from_iter(warning.parameters))?;
             }

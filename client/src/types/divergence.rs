@@ -17,6 +17,10 @@ pub struct DivergenceReport {
     /// The log index of the write that has marked the member as diverged, if it has failed on this member itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failed_write_index: Option<u64>,
+    /// The index of the log entry that the member's binary cannot apply, while it waits for another release or for a
+    /// voter that has applied the entry.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waits_before_index: Option<u64>,
     /// The members that differed in the last comparison and were not rebuilt since, with the tables that differed.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub differing: BTreeMap<String, Vec<String>>,

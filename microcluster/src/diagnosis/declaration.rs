@@ -68,6 +68,8 @@ pub(super) enum Explanation {
     Outage,
     /// The outage that full disks cause.
     TooManyFullDisks,
+    /// The outage while voters wait before an entry. It also stops membership changes.
+    WaitingReplay,
     // The others are faults of the member that has the problem.
     NoQuorum,
     /// The member's database is missing or corrupt.

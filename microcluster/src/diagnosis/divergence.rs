@@ -4,19 +4,47 @@ use std::cmp::Reverse;
 
 use microcluster_client::{MemberProbe, Name, ReplacedReplica, Role};
 
+use super::connectivity::list;
 use super::problem::Problem;
 use super::survey::Survey;
 
 pub(super) fn of_member(survey: &Survey, name: &Name, record: &MemberProbe) -> Option<Problem> {
     let reason = record.divergence.reason.clone()?;
-    let obstacle = match suggested_source(survey) {
-        Some(source) => format!(
-            "all voters have diverged, and no member has repeated more of the log than {source}. To keep its data, \
-             run: microctl cluster repair --from {source}"
-        ),
-        None => record.rebuild_obstacle.as_deref().unwrap_or("the leader has not agreed yet").to_owned(),
-    };
+    let reported = || record.rebuild_obstacle.as_deref().unwrap_or("the leader has not agreed yet").to_owned();
+    let obstacle = missing_source(survey).unwrap_or_else(reported);
     Some(Problem::WrongRows { member: name.to_string(), reason, obstacle })
+}
+
+/// The way out if no running voter has correct rows. A member that may still have them comes before a repair.
+fn missing_source(survey: &Survey) -> Option<String> {
+    let waits_before = |(name, record): (_, &MemberProbe)| Some((name, record.divergence.waits_before_index?));
+    let voters = survey.members.iter().map(|report| &report.member).filter(|member| member.role == Role::Voter);
+    let (running, absent): (Vec<&Name>, Vec<&Name>) =
+        voters.map(|member| &member.name).partition(|name| survey.probes.contains_key(*name));
+    let mut reports = running.iter().map(|name| &survey.probes[*name].divergence);
+    if running.is_empty() || reports.any(|report| report.reason.is_none() && report.waits_before_index.is_none()) {
+        return None;
+    }
+    if let Some((name, index)) = survey.probes.iter().find_map(waits_before) {
+        return Some(format!("{name} may have the correct data, and must first apply log entry {index}"));
+    }
+    if !absent.is_empty() {
+        // A member that has missed a recovery must not be started.
+        let advice = format!("no running voter has the correct data. Start the daemons on: {}", list(absent));
+        return (!survey.report.is_recovered).then_some(advice);
+    }
+    let bucket = if survey.report.bucket.is_some() { " The log in S3 may still have them." } else { "" };
+    let choice = match (suggested_source(survey), &running[..]) {
+        (Some(source), _) => format!(
+            "No member has repeated more of the log than {source}. To keep its data, run: microctl cluster repair \
+             --from {source}"
+        ),
+        (None, [only]) if survey.members.len() == 1 => {
+            format!("To keep the data as it is, run: microctl cluster repair --from {only}")
+        }
+        (None, _) => "Decide whose data to keep, and run: microctl cluster repair --from NAME".to_owned(),
+    };
+    Some(format!("all voters have diverged, so acknowledged rows may be missing.{bucket} {choice}"))
 }
 
 /// If failed writes have marked all voters: an intact member that has repeated the most of the log, preferably a voter.
@@ -80,6 +108,23 @@ fn in_tables(tables: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_advice_for_marked_voters_names_the_loss_unless_an_absent_voter_may_avoid_it() {
+        let advice = |statuses: [&str; 3], index: Option<u64>| {
+            let mut survey = Survey::example("c1", &statuses);
+            for record in survey.probes.values_mut() {
+                record.divergence.reason = Some(String::new());
+                record.divergence.failed_write_index = index;
+            }
+            missing_source(&survey).unwrap()
+        };
+        for (index, source) in [(Some(5), "--from c1"), (None, "--from NAME")] {
+            let advice = advice(["ONLINE"; 3], index);
+            assert!(advice.contains("acknowledged rows may be missing") && advice.ends_with(source), "{advice}");
+        }
+        assert!(advice(["ONLINE", "ONLINE", "UNREACHABLE"], Some(5)).ends_with("Start the daemons on: c3"));
+    }
 
     #[test]
     fn a_source_is_suggested_only_if_failed_writes_have_marked_all_voters() {

@@ -12,6 +12,7 @@ pub(super) fn of_cluster(problems: &[Problem]) -> Vec<Explanation> {
     present([
         (Explanation::Outage, problems.iter().any(Problem::stops_writes)),
         (Explanation::TooManyFullDisks, problems.iter().any(|it| it.writes() == Writes::Stop(Outage::DiskSpace))),
+        (Explanation::WaitingReplay, problems.iter().any(|it| matches!(it, Problem::AllWaitForRelease { .. }))),
     ])
 }
 

@@ -91,7 +91,7 @@ fn of_cluster(survey: &Survey, now: Timestamp) -> Vec<Problem> {
 
 /// What stops all writes although there is a quorum, or else the test writes that have failed for an unknown reason.
 fn of_writes(survey: &Survey, is_upgrading: bool) -> Vec<Problem> {
-    let mut outages = Vec::from_iter(shortages::of_leader(survey));
+    let mut outages = Vec::from_iter(shortages::of_cluster(survey));
     if connectivity::has_quorum(survey) {
         outages.extend(disks::of_cluster(survey).filter(|_| !outages.contains(&Problem::NoneApplies)));
         if survey.report.upgrade.is_some() && survey.reports().all(|report| report.upgrade.is_some()) {

@@ -159,6 +159,27 @@ declare_problems! {
              write instead, run: microctl backup --local FILE, and bootstrap a new cluster from that file."
         ),
     }
+    /// `absent` names the voters that are down.
+    AllWaitForRelease { members: String, reason: String, absent: String, is_recovered: bool } => {
+        label: "none_applies", severity: Error, rank: Rank::Outage, writes: Stop(Apply), topic: Cluster,
+        explained_by: [],
+        message: ("{members} cannot apply a committed write, and must not drop it: {reason}."),
+        next_step: (
+            "{} the release that wrote the entry on: {members}. As a last resort, drop the writes, which may have been \
+             acknowledged: stop all daemons, and run on the one of them with the newest log: microctl cluster edit \
+             --skip-entry ENTRIES. Without that option, its error shows the value.",
+            start_or_install(absent, *is_recovered)
+        ),
+    }
+    WaitsForRelease { member: String, reason: String } => {
+        label: "shortage", severity: Error, rank: Rank::Replica, writes: Continue, topic: Cluster,
+        explained_by: [Corruption, WaitingReplay],
+        message: ("{member} cannot apply a committed write: {reason}."),
+        next_step: (
+            "It is rebuilt once a voter with correct data has applied that write. If none can, install the release \
+             that wrote the entry on: {member}. As a last resort, run: microctl cluster remove {member} --force"
+        ),
+    }
     Shortage { member: String, reason: String } => {
         label: "shortage", severity: Error, rank: Rank::Replica, writes: Continue, topic: Cluster,
         explained_by: [Corruption],
@@ -219,7 +240,8 @@ declare_problems! {
         next_step: ("Its log shows what it is waiting for."),
     }
     Unresponsive { member: String } => {
-        label: "unresponsive", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster, explained_by: [],
+        label: "unresponsive", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster,
+        explained_by: [WaitingReplay],
         message: ("{member} is unreachable."),
         next_step: ("Start it, or if it is permanently lost, run: microctl cluster remove {member} --force"),
     }
@@ -462,6 +484,19 @@ impl Problem {
     }
 }
 
+/// The words before the release that waiting members need. Absent voters come first, because they need no change.
+fn start_or_install(absent: &str, is_recovered: bool) -> String {
+    if absent.is_empty() {
+        return "Install".to_owned();
+    }
+    let caution = if is_recovered {
+        " Never start one that has missed the quorum recovery without the recovery archive."
+    } else {
+        ""
+    };
+    format!("First start the absent voters, which may be able to apply it: {absent}.{caution} Otherwise install")
+}
+
 fn expiry_in_words(left: Option<&str>) -> String {
     left.map_or_else(|| "has expired".to_owned(), |left| format!("expires in {left}"))
 }
@@ -497,6 +532,8 @@ mod tests {
             Problem::Renewal { member: text(), reason: text() },
             Problem::TooManyFullDisks { full: text() },
             Problem::NoneApplies,
+            Problem::AllWaitForRelease { members: text(), reason: text(), absent: text(), is_recovered: false },
+            Problem::WaitsForRelease { member: text(), reason: text() },
             Problem::Shortage { member: text(), reason: text() },
             Problem::Snapshot { member: text(), reason: text() },
             Problem::Joining { member: text() },

@@ -5,14 +5,25 @@ use microcluster_db::internal::{Condition, Fact};
 
 use super::problem::Problem;
 use super::survey::Survey;
+use super::waiting_replay;
 
 pub(super) fn of_member(name: &Name, record: &MemberProbe) -> Option<Problem> {
-    Some(Problem::Shortage { member: name.to_string(), reason: record.shortage.clone()? })
+    let shortage = || Some(Problem::Shortage { member: name.to_string(), reason: record.shortage.clone()? });
+    waiting_replay::of_member(name, record).or_else(shortage)
+}
+
+/// The outage that members cause which cannot apply a write.
+pub(super) fn of_cluster(survey: &Survey) -> Option<Problem> {
+    waiting_replay::of_cluster(survey).or_else(|| of_leader(survey))
 }
 
 /// A leader that cannot apply a write stops all others.
-pub(super) fn of_leader(survey: &Survey) -> Option<Problem> {
+fn of_leader(survey: &Survey) -> Option<Problem> {
     let record = survey.probes.get(survey.leader()?).filter(|it| it.shortage.is_some() && it.damage.is_none())?;
+    // A correct voter writes, so this wait is about to end.
+    if record.divergence.waits_before_index.is_some() {
+        return None;
+    }
     Some(match record.corruption {
         Some(_) => Problem::NoWrites { reason: "the leader's database is corrupt".to_owned() },
         None => Problem::NoneApplies,

@@ -59,8 +59,12 @@ impl Survey {
             let client = if survey.members.is_empty() { client.clone() } else { client.on_member(name.clone()) };
             calls.spawn(async move { (name, fetch_record(&client, tests_write).await) });
         }
-        for (name, (record, error)) in calls.join_all().await {
+        for (name, (mut record, error)) in calls.join_all().await {
             if let Some(error) = error {
+                // Its new database is not corrupt, and the list already reports the rebuild.
+                if record.rebuild_obstacle.is_none() && survey.member(&name).is_some_and(|it| it.is_rebuilding) {
+                    record.corruption = None;
+                }
                 let names = if error.code() == Some(503) { &mut survey.not_serving } else { &mut survey.unreported };
                 names.insert(name.clone());
             }

@@ -17,6 +17,17 @@ pub(crate) struct PendingRebuild {
     obstacle: Mutex<Option<String>>,
 }
 
+impl PendingRebuild {
+    /// How a member reports that it waits for its rebuild.
+    pub fn step(name: &Name, reason: String) -> StepProgress {
+        let mut step = StepProgress::default();
+        step.member = name.to_string();
+        step.action = "waiting to be rebuilt".to_owned();
+        step.damage = Some(reason);
+        step
+    }
+}
+
 impl State {
     pub(crate) fn set_pending_rebuild(&self, rebuild: Option<(Name, String)>) {
         self.set_rebuild_obstacle(None);
@@ -60,8 +71,7 @@ impl State {
 
     pub(crate) fn pending_rebuild(&self) -> Option<StepProgress> {
         let (name, reason) = self.components().pending_rebuild.reason.lock().clone()?;
-        let mut step = StepProgress::default();
-        (step.member, step.action, step.damage) = (name.to_string(), "waiting to be rebuilt".to_owned(), Some(reason));
+        let mut step = PendingRebuild::step(&name, reason);
         step.error = self.rebuild_obstacle();
         Some(step)
     }

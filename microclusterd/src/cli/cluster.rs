@@ -4,6 +4,7 @@ mod labels;
 mod leader;
 mod recovery;
 mod registrations;
+mod repair;
 mod salvage;
 mod settings;
 mod upgrade;
@@ -37,7 +38,7 @@ pub enum Command {
     /// Compare all members' databases at one log index; fails unless all were compared and match
     Verify(Output),
     /// Give all members the data of one member, when the cluster does not repair itself
-    Repair(verify::Repair),
+    Repair(repair::Repair),
     /// Accept this stopped member's corrupt database as it is, when no member has a sound one
     Salvage(salvage::Arguments),
     /// Show the leader, or transfer leadership to a voter

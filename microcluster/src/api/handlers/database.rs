@@ -12,10 +12,13 @@ use crate::api::context::RequestContext;
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::PathName;
 use crate::cluster::Node;
+use crate::cluster::join::JoinRecord;
 use crate::cluster::rebuild::{divergence_check, divergence_repair};
 use crate::db::{self, AsInternal, PROTOCOL};
 use crate::error::{Error, Result};
-use crate::state::State;
+use crate::state::{PendingRebuild, State};
+use crate::state_dir::read_file;
+use crate::tasks::blocking;
 
 /// POST `/core/internal/database` with `Upgrade`
 pub async fn transport_open(state: State, mut request: Request) -> Result<Response> {
@@ -121,8 +124,32 @@ pub async fn progress_list(state: State) -> Result<ApiResponse<Vec<StepProgress>
     if let Some(step) = state.pending_rebuild() {
         return Ok(ApiResponse(vec![step]));
     }
-    let node = state.joined_node()?;
-    Ok(ApiResponse(steps(&node, true).await))
+    let node = state.joined_node();
+    let steps = match &node {
+        Ok(node) => steps(node, true).await,
+        Err(_) => Vec::new(),
+    };
+    let has_quorum = node.as_ref().is_ok_and(|node| node.system_db.status().has_quorum);
+    if !state.is_member()
+        && !has_quorum
+        && steps.is_empty()
+        && let Some(step) = unfinished_rebuild(&state).await?
+    {
+        return Ok(ApiResponse(vec![step]));
+    }
+    node?;
+    Ok(ApiResponse(steps))
+}
+
+/// The step of a member that has given up its old database for a rebuild, and has not joined again yet.
+async fn unfinished_rebuild(state: &State) -> Result<Option<StepProgress>> {
+    let path = state.dir().join_record();
+    let text = blocking("join record", move || read_file(&path)).await?;
+    let text = text.map_err(|error| Error::internal("cannot read the record of the join").caused_by(error))?;
+    // The start of the daemon reports a record that is malformed.
+    let record = text.and_then(|text| serde_json::from_str::<JoinRecord>(&text).ok());
+    let reason = || "its rebuild has not finished, and its old files are in database.damaged".to_owned();
+    Ok(record.filter(|record| record.is_rebuild).map(|record| PendingRebuild::step(&record.name, reason())))
 }
 
 /// The long steps of this member, and optionally of all others that respond.

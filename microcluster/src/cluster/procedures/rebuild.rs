@@ -3,6 +3,7 @@
 //! `daemon/rebuild.rs` is the side of the member that is rebuilt. `doc/corruption.md` draws the states.
 
 pub mod divergence_check;
+pub mod divergence_recovery;
 pub mod divergence_repair;
 mod divergence_report;
 pub mod permits;

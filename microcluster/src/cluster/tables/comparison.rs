@@ -32,6 +32,13 @@ pub(crate) struct ComparedMember {
     pub tables: BTreeSet<String>,
 }
 
+impl ComparedMember {
+    /// The reason in the mark of a member whose rows are wrong.
+    pub fn evidence(&self) -> String {
+        format!("its content differed from that of the other members at log entry {}", self.index)
+    }
+}
+
 /// What a comparison says about a member's rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -56,6 +63,11 @@ impl StoredComparison {
             return Ok(StoredComparison::default());
         };
         serde_json::from_str(&json).map_err(|error| bad_text(1, error))
+    }
+
+    /// Removes the result from a state that no daemon is using.
+    pub fn forget(db: &Connection) -> rusqlite::Result<()> {
+        db.execute(settings::DELETE, [SETTING]).map(drop)
     }
 
     pub fn store(&self) -> Statement {

@@ -11,7 +11,7 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use microcluster::db::LogEntries;
 use microcluster::{App, PreparedRecovery, RaftMember, Recovery, yaml};
-use microcluster_client::{Role, text};
+use microcluster_client::{Role, SkippedWrite, text};
 use microcluster_db::internal::support::tasks::blocking;
 
 use super::super::output::{advise, note, tell};
@@ -50,7 +50,7 @@ pub async fn run(app: &App, Edit { skip_entry }: Edit) -> anyhow::Result<()> {
     if !skip_entry.is_empty() && prepared.skipped_writes().is_empty() {
         note("--skip-entry drops nothing, because no write fails in those entries");
     }
-    for warning in prepared.warnings() {
+    for warning in warnings(&prepared) {
         note(&format!("Warning: {warning}."));
     }
     let present = prepared.members().to_vec();
@@ -66,6 +66,20 @@ pub async fn run(app: &App, Edit { skip_entry }: Edit) -> anyhow::Result<()> {
         note(&format!("Warning: {write}."));
     }
     advise(&report(&recovery, &present))
+}
+
+/// What the recovery may discard.
+fn warnings(prepared: &PreparedRecovery) -> Vec<String> {
+    let mut warnings = prepared.warnings();
+    for SkippedWrite { count, first_index, statement, cause, .. } in prepared.skipped_writes() {
+        let writes = if *count == 1 { "1 write".to_owned() } else { format!("{count} writes") };
+        warnings.push(format!(
+            "this recovery drops {writes} from log entry {first_index} on, which may have been acknowledged. This \
+             binary fails ({cause}) in: {statement}. If it lacks an SQL function, use the application's own \
+             command-line tool instead"
+        ));
+    }
+    warnings
 }
 
 fn read(prepared: &PreparedRecovery) -> anyhow::Result<Vec<RaftMember>> {
@@ -111,12 +125,9 @@ fn draft(prepared: &PreparedRecovery) -> anyhow::Result<String> {
         "# The last log entry on this disk is in term {}, at index {}. Later entries on other members will be lost.\n",
         log.term, log.index
     );
-    for warning in prepared.warnings() {
-        writeln!(text, "# WARNING: {warning}.")?;
-    }
-    for write in prepared.skipped_writes() {
-        let (index, statement) = (write.first_index, &write.statement);
-        writeln!(text, "# WARNING: this drops the writes from log entry {index} on that fail in {statement:?}.")?;
+    for warning in warnings(prepared) {
+        // A line break in a cause would end the comment.
+        writeln!(text, "# WARNING: {}.", warning.replace(char::is_control, " "))?;
     }
     text += "#\n# Give the surviving members the role voter (or stand-by), and the lost members the role spare.\n\
              # You can also change addresses. Do not change names or IDs, and keep every member in the list.\n";

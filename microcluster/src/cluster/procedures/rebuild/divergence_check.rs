@@ -150,8 +150,7 @@ pub(super) async fn adopt(local: &LocalMember, comparison: &StoredComparison) ->
     let Some(own) = comparison.members.get(&local.id) else { return Ok(()) };
     match (own.rows, database.divergence().is_known()) {
         (Rows::Wrong, false) => {
-            let reason = format!("its content differed from that of the other members at log entry {}", own.index);
-            database.mark_diverged(own.index, reason).await?;
+            database.mark_diverged(own.index, own.evidence()).await?;
             note_repair(local, own.index).await
         }
         (Rows::Correct, true) => {

@@ -20,6 +20,7 @@ impl LocalMember {
             report.failed_write_index = divergence.failed_write_on(self.id);
             report.reason = Some(divergence.reason);
         }
+        report.waits_before_index = self.system_db.internal().waits_before();
         for member in divergence_check::stored(self).await?.differing(|id| nodes.contains_key(&id)) {
             report.differing.insert(member.name.clone(), member.tables.iter().cloned().collect());
         }

@@ -37,8 +37,8 @@ pub(crate) enum Obstacle {
     )]
     OwnLog,
     #[error(
-        "no member with the correct data leads. If all voters have diverged, decide whose data to keep, and run: \
-         microctl cluster repair --from NAME"
+        "no member with the correct data leads. If all voters have diverged, acknowledged rows may be missing; \
+         decide whose data to keep, and run: microctl cluster repair --from NAME"
     )]
     DivergedSource,
     #[error(

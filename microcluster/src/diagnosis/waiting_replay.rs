@@ -1,0 +1,76 @@
+//! Members that wait before a log entry that their binary cannot apply.
+
+use microcluster_client::{MemberProbe, Name, Role};
+
+use super::connectivity::list;
+use super::problem::Problem;
+use super::survey::Survey;
+
+pub(super) fn of_member(name: &Name, record: &MemberProbe) -> Option<Problem> {
+    record.divergence.waits_before_index?;
+    Some(Problem::WaitsForRelease { member: name.to_string(), reason: record.shortage.clone()? })
+}
+
+/// The outage, if a voter waits and no voter without a mark can write.
+pub(super) fn of_cluster(survey: &Survey) -> Option<Problem> {
+    let (mut waiting, mut absent) = (Vec::new(), Vec::new());
+    for member in survey.members.iter().map(|report| &report.member).filter(|member| member.role == Role::Voter) {
+        let Some(record) = survey.probes.get(&member.name) else {
+            absent.push(&member.name);
+            continue;
+        };
+        match record.divergence.waits_before_index.zip(record.shortage.as_ref()) {
+            Some((index, reason)) => waiting.push((index, reason, &member.name)),
+            None if record.divergence.reason.is_none() && record.write.error.is_none() => return None,
+            None => {}
+        }
+    }
+    let (_, reason, _) = waiting.iter().max()?;
+    Some(Problem::AllWaitForRelease {
+        members: list(waiting.iter().map(|(.., name)| *name)),
+        reason: (*reason).clone(),
+        absent: list(absent),
+        is_recovered: survey.report.is_recovered,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use microcluster_client::{ProbeResult, Timestamp};
+
+    use super::*;
+    use crate::diagnosis;
+
+    fn advice(statuses: [&str; 3], waiting: &[&str], marked: &[&str]) -> Vec<String> {
+        let mut survey = Survey::example("c1", &statuses);
+        for name in waiting {
+            let record = survey.probe_mut(name);
+            record.write = ProbeResult::failed("rejected");
+            record.shortage = Some("it fails".to_owned());
+            record.divergence.waits_before_index = Some(7);
+        }
+        marked.iter().for_each(|name| survey.probe_mut(name).divergence.reason = Some("it differed".to_owned()));
+        diagnosis::of(&survey, Timestamp::now()).iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn absent_voters_come_first_then_the_release_and_last_the_skip() {
+        let [outage] = &advice(["ONLINE", "ONLINE", "UNREACHABLE"], &["c1", "c2"], &[])[..] else { panic!() };
+        let steps = ["able to apply it: c3.", "the release that wrote the entry on: c1, c2.", "edit --skip-entry"];
+        let positions = steps.map(|step| outage.find(step).expect(outage));
+        assert!(positions.is_sorted(), "{outage}");
+    }
+
+    #[test]
+    fn marked_members_neither_end_the_outage_nor_are_advised_for_a_repair() {
+        let problems = advice(["ONLINE"; 3], &["c3"], &["c1", "c2"]);
+        assert!(problems[0].starts_with("c3 cannot apply a committed write, and must not drop it"), "{problems:?}");
+        assert!(problems.len() == 3 && !problems.concat().contains("repair"), "{problems:?}");
+    }
+
+    #[test]
+    fn a_waiting_member_is_no_outage_while_a_correct_voter_writes() {
+        let [problem] = &advice(["ONLINE"; 3], &["c3"], &[])[..] else { panic!() };
+        assert!(problem.contains("It is rebuilt once a voter"), "{problem}");
+    }
+}
