@@ -1,6 +1,8 @@
 //! Disaster recovery after permanent quorum loss: the cluster resumes from one member's disk, and the other members
 //! import its recovery archive.
 
+mod unfit_survivors;
+
 use std::fs;
 use std::path::Path;
 

@@ -4,10 +4,11 @@ use std::fs;
 
 use cluster_tests::evolving::{Function, Release};
 use cluster_tests::{Daemon, TestCluster, eventually, microctl, status_says};
+use http::Method;
 
-const NAMES: [&str; 3] = ["c1", "c2", "c3"];
-const INSERT: &str = "INSERT INTO t VALUES (f(1))";
-const VERIFY: [&str; 2] = ["cluster", "verify"];
+pub(super) const NAMES: [&str; 3] = ["c1", "c2", "c3"];
+pub(super) const INSERT: &str = "INSERT INTO t VALUES (f(1))";
+pub(super) const VERIFY: [&str; 2] = ["cluster", "verify"];
 
 /// A release in which `f` adds this offset, or which lacks `f`.
 pub(super) fn release(offset: Option<i64>) -> Release {
@@ -16,14 +17,16 @@ pub(super) fn release(offset: Option<i64>) -> Release {
     Release { version, functions, ..Release::of(&["CREATE TABLE t (a)"]) }
 }
 
-async fn start(name: &str, offset: Option<i64>) -> Daemon {
+pub(super) async fn start(name: &str, offset: Option<i64>) -> Daemon {
     let mut daemon = Daemon::new(name);
     daemon.expect_faults();
+    // For `only_once()`.
+    daemon.environment("FUNCTION_MIGRATIONS", "true");
     install(&mut daemon, offset).await;
     daemon
 }
 
-async fn install(daemon: &mut Daemon, offset: Option<i64>) {
+pub(super) async fn install(daemon: &mut Daemon, offset: Option<i64>) {
     if daemon.is_running() {
         assert!(daemon.stop().await.success());
     }
@@ -55,6 +58,17 @@ pub(super) async fn sum(member: &Daemon) -> i64 {
 
 /// Stops all members with [`INSERT`] in their logs but not in their databases, as after a power loss.
 pub(super) async fn stop_with_unapplied_write(cluster: &mut TestCluster) {
+    keep_databases(cluster).await;
+    cluster.any().sql(INSERT).await;
+    // All logs must have it.
+    for member in &cluster.members {
+        sum(member).await;
+    }
+    return_to_kept_databases(cluster);
+}
+
+/// Restarts all members, and copies their databases meanwhile.
+pub(super) async fn keep_databases(cluster: &mut TestCluster) {
     for member in &mut cluster.members {
         assert!(member.stop().await.success());
         fs::create_dir(member.dir().join("earlier")).unwrap();
@@ -64,13 +78,28 @@ pub(super) async fn stop_with_unapplied_write(cluster: &mut TestCluster) {
     }
     cluster.start_all().await;
     cluster.settled(&NAMES[..cluster.members.len()]).await;
-    cluster.any().sql(INSERT).await;
+}
+
+/// Kills all members, undoes what they have applied since [`keep_databases`], and installs a release without `f`.
+pub(super) fn return_to_kept_databases(cluster: &mut TestCluster) {
     for member in &mut cluster.members {
         member.kill();
         fs::remove_dir_all(member.dir().join("database/state")).unwrap();
         fs::rename(member.dir().join("earlier"), member.dir().join("database/state")).unwrap();
         release(None).install(member);
     }
+}
+
+/// Logs a transaction with [`INSERT`] that succeeds in its first run, and then fails on every running member.
+pub(super) async fn mark_all_members(cluster: &TestCluster) {
+    for other in &cluster.members[1..] {
+        other.sql_local("SELECT only_once()").await.unwrap();
+    }
+    let script = format!("{INSERT}; INSERT INTO t VALUES (only_once())");
+    let client = cluster.members[0].client();
+    client.query::<serde_json::Value>(Method::POST, "/1.0/transaction", &script).await.unwrap_err();
+    let status = status_says(cluster.any(), "cluster repair --from c1").await;
+    assert!(status.contains("acknowledged rows may be missing"), "{status}");
 }
 
 #[tokio::test]
@@ -133,9 +162,7 @@ async fn a_member_that_differs_again_is_rebuilt_only_with_another_binary() {
 #[tokio::test]
 async fn members_that_have_all_diverged_serve_until_an_operator_accepts_their_data() {
     let mut cluster = cluster(&[Some(0); 3]).await;
-    stop_with_unapplied_write(&mut cluster).await;
-    cluster.start_all().await;
-    status_says(cluster.any(), "cluster repair --from c1").await;
+    mark_all_members(&cluster).await;
     for member in &cluster.members {
         assert_eq!(sum(member).await, 0);
     }
@@ -144,7 +171,8 @@ async fn members_that_have_all_diverged_serve_until_an_operator_accepts_their_da
     join(&mut cluster, None).await;
     status_says(cluster.any(), "The data of c4 has diverged").await;
     assert_eq!(microctl(cluster.any(), &VERIFY).await.code, Some(1));
-    microctl(cluster.any(), &["cluster", "repair", "--from", "c2"]).await.done();
+    let said = microctl(cluster.any(), &["cluster", "repair", "--from", "c2"]).await.stderr;
+    assert!(said.contains("acknowledged rows may be missing") && !said.contains("database.damaged"), "{said}");
     status_says(cluster.any(), "is healthy").await;
     assert!(cluster.members.iter().all(|member| !member.dir().join("database.damaged").exists()));
 }

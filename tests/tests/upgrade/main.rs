@@ -12,6 +12,7 @@ mod rolling;
 mod serving;
 mod skipped_entries;
 mod unrepeatable_migrations;
+mod wrong_release;
 
 use cluster_tests::{Daemon, TestCluster, binary, microctl};
 

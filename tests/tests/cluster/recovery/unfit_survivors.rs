@@ -1,0 +1,63 @@
+//! Last survivors that cannot be recovered, and the next steps that they name.
+
+use std::fs;
+
+use cluster_tests::{Daemon, TestCluster, eventually, microctl, microctl_with, status_says};
+use serde_json::json;
+
+use super::voters;
+
+#[tokio::test]
+async fn a_survivor_without_a_restore_file_names_steps_that_work() {
+    let mut cluster = TestCluster::start(2).await;
+    let folder = tempfile::tempdir().unwrap();
+    let [script, backup] = ["new.sql", "old.tar.gz"].map(|name| folder.path().join(name).display().to_string());
+    fs::write(&script, "CREATE TABLE t (a); INSERT INTO t VALUES ('restored');").unwrap();
+    cluster.members[1].sql("CREATE TABLE t (a); INSERT INTO t VALUES ('old')").await;
+    let survivor = &mut cluster.members[1];
+    let (state, earlier) = (survivor.dir().join("database/state"), survivor.dir().join("earlier"));
+    assert!(survivor.stop().await.success());
+    fs::create_dir(&earlier).unwrap();
+    for file in fs::read_dir(&state).unwrap().map(Result::unwrap) {
+        fs::copy(file.path(), earlier.join(file.file_name())).unwrap();
+    }
+    survivor.start_again().await;
+    cluster.settled(&["c1", "c2"]).await;
+    microctl(&cluster.members[0], &["restore", &script, "--yes"]).await.done();
+    assert_eq!(cluster.members[1].sql("SELECT a FROM t").await, [[json!("restored")]]);
+    cluster.members.iter_mut().for_each(Daemon::kill);
+    // The log has the entry of the restore, but the state has neither its result nor its file.
+    fs::remove_dir_all(&state).unwrap();
+    fs::rename(earlier, state).unwrap();
+
+    let survivor = &mut cluster.members[1];
+    let error = microctl_with(survivor, &["cluster", "edit"], &voters(survivor, &["c2"]).await).await.failed();
+    assert!(error.contains("it lacks the restore and all later writes"), "{error}");
+    survivor.start_again().await;
+    let address = survivor.address().to_string();
+    let commands: Vec<&str> = error.split("`microctl ").skip(1).map(|rest| rest.split('`').next().unwrap()).collect();
+    assert_eq!(commands.len(), 3, "{error}");
+    for command in commands {
+        let command = command.replace("NAME", "c2").replace("ADDRESS", &address).replace("FILE", &backup);
+        microctl(survivor, &command.split(' ').collect::<Vec<_>>()).await.done();
+    }
+    assert_eq!(survivor.sql("SELECT a FROM t").await, [[json!("old")]]);
+}
+
+#[tokio::test]
+async fn a_survivor_in_the_middle_of_its_rebuild_says_so() {
+    let mut cluster = TestCluster::of(["c1", "c2", "c3"].map(Daemon::steppable).into()).await;
+    let rebuilt = &mut cluster.members[2];
+    rebuilt.kill();
+    fs::remove_dir_all(rebuilt.dir().join("database/log")).unwrap();
+    rebuilt.hold_at("confirmed");
+    rebuilt.spawn();
+    eventually("it has a new database", async || rebuilt.is_held().then_some(()).ok_or("it runs")).await;
+    cluster.members.iter_mut().for_each(Daemon::kill);
+    let rebuilt = &mut cluster.members[2];
+    rebuilt.release();
+    rebuilt.spawn();
+    let status = status_says(rebuilt, "its rebuild has not finished").await;
+    assert!(status.contains("a majority of the voters") && status.contains("from a backup"), "{status}");
+    assert!(rebuilt.dir().join("database.damaged").exists());
+}
