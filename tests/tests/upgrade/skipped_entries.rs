@@ -126,6 +126,9 @@ async fn microctl_names_the_tool_of_the_application_which_restores_every_write()
 async fn a_quorum_recovery_drops_the_named_write() {
     let mut cluster = cluster(&[Some(0); 2]).await;
     stop_with_unapplied_write(&mut cluster).await;
+    cluster.members.iter_mut().for_each(Daemon::spawn);
+    status_says(&cluster.members[0], "the entry on: c1, c2. As a last resort").await;
+    cluster.members.iter_mut().for_each(Daemon::kill);
     let member = &mut cluster.members[0];
     let listed = microctl(member, &["cluster", "list", "--local", "-f", "json"]).await.done();
     let mut members: Vec<serde_json::Value> = serde_json::from_str(&listed).unwrap();

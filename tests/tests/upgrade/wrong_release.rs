@@ -20,13 +20,17 @@ async fn members_wait_after_a_power_loss_until_one_has_the_right_release() {
     let mut cluster = cluster(&[Some(0); 3]).await;
     stop_with_unapplied_write(&mut cluster).await;
     cluster.members[..2].iter_mut().for_each(Daemon::spawn);
-    let status = status_says(&cluster.members[0], "the release that wrote the entry on: c1, c2.").await;
-    assert_has(&status, &["accepts no others", "no such function: f", "able to apply it: c3.", "edit --skip-entry"]);
+    status_says(&cluster.members[0], "the release that wrote the entry on: c1, c2.").await;
+    // That survey may have started before the election.
+    let status = status_says(&cluster.members[0], "accepts no others").await;
+    assert_has(&status, &["no such function: f", "able to apply it: c3.", "edit --skip-entry"]);
     assert_eq!(status.lines().filter(|line| line.starts_with("- ")).count(), 1, "{status}");
     assert_eq!(cluster.members[0].try_sql("SELECT * FROM t").await.unwrap_err().code(), Some(503));
 
     cluster.members[2].spawn();
     status_says(&cluster.members[0], "Install the release that wrote the entry on: c1, c2, c3.").await;
+    let repair = microctl(&cluster.members[0], &["cluster", "repair", "--from", "c1"]).await.failed();
+    assert_has(&repair, &["c1 waits before log entry", "Nothing was changed"]);
     install(&mut cluster.members[1], Some(0)).await;
     for member in &cluster.members {
         assert_eq!(sum(member).await, 1);
@@ -39,7 +43,7 @@ async fn a_recovery_on_a_diverged_member_warns_marks_all_and_keeps_the_correct_r
     for expected in ["c3 was rebuilt because", "it differs again after a rebuild"] {
         cluster.settled(&NAMES).await;
         cluster.members[0].sql(INSERT).await;
-        microctl(&cluster.members[0], &VERIFY).await.failed();
+        assert_eq!(microctl(&cluster.members[0], &VERIFY).await.code, Some(1));
         status_says(&cluster.members[0], expected).await;
     }
     cluster.members.iter_mut().for_each(Daemon::kill);
@@ -59,7 +63,7 @@ async fn a_recovery_on_a_diverged_member_warns_marks_all_and_keeps_the_correct_r
     cluster.start_all().await;
     let member = &cluster.members[0];
     assert_eq!(sum(member).await, 12);
-    microctl(member, &VERIFY).await.failed();
+    assert_eq!(microctl(member, &VERIFY).await.code, Some(1));
     let status = status_says(member, "all voters have diverged, so acknowledged rows may be missing").await;
     assert_has(&status, &["The data of c1 has diverged: the cluster was recovered from c3"]);
     microctl(member, &["cluster", "repair", "--from", "c1"]).await.done();

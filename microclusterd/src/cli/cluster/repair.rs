@@ -102,7 +102,7 @@ fn announce_loss(survey: Option<&Survey>, source: &Name) -> anyhow::Result<()> {
     }
     let leader = survey.and_then(|survey| survey.probes.get(&survey.report.status.leader.as_ref()?.name));
     if let Some(bucket) = leader.and_then(|record| record.report.as_ref()?.bucket.as_ref()) {
-        note(&format!("Afterwards, a restore of the newest state from {} gets the data of {source}.", bucket.address));
+        note(&format!("The next upload to {} makes the data of {source} its newest state.", bucket.address));
         if let Some(until) = bucket.restorable_until {
             note(&format!(
                 "Earlier points in time stay there until retention deletes them, and may have the missing rows. To get \

@@ -33,7 +33,8 @@ async fn a_survivor_without_a_restore_file_names_steps_that_work() {
     let survivor = &mut cluster.members[1];
     let error = microctl_with(survivor, &["cluster", "edit"], &voters(survivor, &["c2"]).await).await.failed();
     assert!(error.contains("it lacks the restore and all later writes"), "{error}");
-    survivor.start_again().await;
+    survivor.spawn();
+    status_says(survivor, "no quorum").await;
     let address = survivor.address().to_string();
     let commands: Vec<&str> = error.split("`microctl ").skip(1).map(|rest| rest.split('`').next().unwrap()).collect();
     assert_eq!(commands.len(), 3, "{error}");

@@ -25,8 +25,8 @@ pub(crate) enum RepairError {
     #[error("members may differ while their SQLite versions differ; finish the upgrade first")]
     Upgrading,
     #[error(
-        "cannot compare {name}: {reason}. A repair needs all members: start it, or remove it with `microctl cluster \
-         remove {name} --force`"
+        "cannot compare {name}: {reason}. A repair needs all members; `microctl status` says how to bring it \
+         back or remove it"
     )]
     NotCompared { name: String, reason: String },
     #[error("the database of {name} is corrupt ({reason}); name another member")]
