@@ -9,7 +9,7 @@ use futures_util::{StreamExt, stream};
 use microcluster_client::{BackupDescription, Timestamp};
 use tokio::sync::{Semaphore, mpsc};
 
-use super::clock_steps::{Ambiguous, check_cut, check_included};
+use super::clock_steps::{Ambiguous, Target, check_cut, check_not_passed};
 use super::object_names::{Full, Part, milliseconds, timestamp};
 use super::point_in_time_selection::Route;
 use super::{BackupBucket, BucketError, no_backup};
@@ -83,7 +83,7 @@ impl BackupBucket {
             return Ok(full);
         }
         let at_ms = at.map(milliseconds);
-        let Route { full: source, parts, last_ms, doubtful, .. } = self.route(at_ms).await?;
+        let Route { full: source, parts, last_ms, target, doubtful, .. } = self.route(at_ms).await?;
         for part in doubtful {
             self.check_earlier(part, at_ms.unwrap_or(i64::MAX)).await?;
         }
@@ -96,7 +96,7 @@ impl BackupBucket {
             url: self.s3.address.url(&source.object.name),
             source,
             folder: folder.to_owned(),
-            until_ms: at_ms,
+            target: at_ms.map(|_| target),
             skip: self.skip.clone(),
             made_at: timestamp(at_ms.unwrap_or(last_ms)),
         };
@@ -106,10 +106,17 @@ impl BackupBucket {
         Ok(replayed.map_err(BucketError::from)??)
     }
 
-    /// Fails if a segment that the full backup includes has an entry after `at_ms`.
+    /// Fails if the clock has already passed `at_ms` during an earlier segment.
     async fn check_earlier(&self, part: Part, at_ms: i64) -> Result<(), BucketError> {
         let (downloaded, address) = (self.download_part(part).await?, self.to_string());
-        blocking("log segment", move || downloaded.check(downloaded.unzip()?, check_included, at_ms, &address)).await?
+        blocking("log segment", move || downloaded.check(downloaded.unzip()?, check_not_passed, at_ms, &address))
+            .await?
+    }
+
+    /// The entries of a segment, in their binary form.
+    pub(super) async fn read_segment(&self, part: &Part) -> Result<Bytes, BucketError> {
+        let downloaded = self.download_part(part.clone()).await?;
+        blocking("log segment", move || downloaded.unzip()).await?
     }
 
     async fn download_part(&self, part: Part) -> Result<Downloaded, BucketError> {
@@ -201,7 +208,8 @@ struct RestorePoint {
     url: String,
     source: Full,
     folder: PathBuf,
-    until_ms: Option<i64>,
+    /// `None` for the newest state.
+    target: Option<Target>,
     skip: Vec<LogEntries>,
     made_at: Timestamp,
 }
@@ -241,8 +249,9 @@ impl RestorePoint {
     /// Applies a segment, and returns whether the target time is reached.
     fn apply(&self, replay: &mut Replay, downloaded: &Downloaded) -> Result<bool, BucketError> {
         let entries = downloaded.unzip()?;
-        let is_reached = replay.apply(entries.clone(), self.until_ms).map_err(|source| downloaded.failed(source))?;
-        match self.until_ms.filter(|_| is_reached) {
+        let until_ms = self.target.as_ref().filter(|it| !it.follows(&downloaded.part)).map(|target| target.at_ms);
+        let is_reached = replay.apply(entries.clone(), until_ms).map_err(|source| downloaded.failed(source))?;
+        match until_ms.filter(|_| is_reached) {
             Some(at_ms) => downloaded.check(entries, check_cut, at_ms, &self.address)?,
             None if replay.position().1 == downloaded.part.last => {}
             None => return Err(downloaded.failed(ReplayError::Lacks { index: replay.position().1 + 1 })),

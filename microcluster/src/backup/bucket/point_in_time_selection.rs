@@ -7,7 +7,7 @@ use std::time::Duration;
 use microcluster_client::{BackupDescription, Timestamp};
 use serde::Serialize;
 
-use super::clock_steps::{ClockSteps, is_step, seconds_around};
+use super::clock_steps::{ClockSteps, Target, is_step, seconds_around};
 use super::object_names::{Full, Part, Run, milliseconds, timestamp};
 use super::{BackupBucket, BucketError};
 use crate::backup::offline_check::BackupError;
@@ -48,7 +48,8 @@ pub(super) struct Route {
     pub reached_ms: i64,
     /// The time of the last segment. It is earlier than `reached_ms` after a backward step of the clock.
     pub last_ms: i64,
-    /// Earlier segments that must have no entry after the point in time.
+    pub target: Target,
+    /// Earlier segments during which the clock must not have passed the point in time.
     pub doubtful: Vec<Part>,
     /// The index of the first missing entry, if later ones exist.
     missing: Option<u64>,
@@ -62,7 +63,7 @@ impl Coverage {
         let (mut coverage, mut is_growing) = (Coverage::default(), false);
         for full in fulls {
             let log = full.run.and_then(|run| logs.get(&run)).map_or(&[][..], Vec::as_slice);
-            let route = Route::new(full, log, i64::MAX);
+            let route = Route::new(full, log, &Target::at(i64::MAX));
             let (from, until) = (timestamp(full.made_at_ms), route.last_second());
             coverage.holes.extend(route.missing.map(|index| (index, until)));
             let lag = coverage.ranges.last().map(|range| from.since(range.until).unwrap_or_default());
@@ -99,17 +100,24 @@ impl Coverage {
             };
             self.ranges = self.ranges.into_iter().flat_map(split).flatten().collect();
         }
-        Coverage { is_clock_behind: steps.is_behind, ..self }
+        Coverage { is_clock_behind: steps.is_behind(), ..self }
     }
 }
 
 impl Route {
-    /// Follows the segments from a full backup up to the first one that reaches `until_ms`. Two leaders may both have
+    /// Follows the segments from a full backup up to the first one that reaches the target. Two leaders may both have
     /// written an entry, so segments can overlap.
-    pub fn new(full: &Full, parts: &[Part], until_ms: i64) -> Route {
-        let (reached_ms, last_ms) = (full.made_at_ms, full.made_at_ms);
-        let mut route =
-            Route { full: full.clone(), parts: Vec::new(), reached_ms, last_ms, doubtful: Vec::new(), missing: None };
+    pub fn new(full: &Full, parts: &[Part], target: &Target) -> Route {
+        let mut route = Route {
+            full: full.clone(),
+            parts: Vec::new(),
+            // A clock that was ahead may have dated the backup.
+            reached_ms: if full.made_at_ms <= target.at_ms { full.made_at_ms } else { 0 },
+            last_ms: full.made_at_ms,
+            target: target.clone(),
+            doubtful: Vec::new(),
+            missing: None,
+        };
         let mut next = full.index + 1;
         for part in parts.iter().filter(|part| part.last >= full.index) {
             if part.first > next {
@@ -120,12 +128,15 @@ impl Route {
                 route.parts.push(part.clone());
                 (next, route.missing) = (part.last + 1, None);
             }
+            if !target.is_comparable(part) {
+                continue;
+            }
             route.reached_ms = route.reached_ms.max(part.until_ms);
             if part.until_ms > 0 {
                 let is_back = is_step(route.reached_ms, part.until_ms);
                 route.last_ms = if is_back { part.until_ms } else { route.reached_ms };
             }
-            if part.until_ms >= until_ms {
+            if part.until_ms >= target.at_ms {
                 break;
             }
         }
@@ -164,6 +175,7 @@ impl BackupBucket {
     pub(in crate::backup) async fn coverage(&self, fulls: &[Full]) -> Result<Coverage, S3Error> {
         let (logs, steps) = self.survey_log(fulls).await?;
         let mut fulls = fulls.to_vec();
+        fulls.iter_mut().for_each(|full| full.made_at_ms = steps.corrected_time_ms(full));
         fulls.sort_by_key(|full| (full.made_at_ms, full.index));
         Ok(Coverage::new(&fulls, &logs).without(&steps, &fulls))
     }
@@ -174,15 +186,17 @@ impl BackupBucket {
         let fulls = self.all_fulls().await?;
         // The clock may have stepped back over this time at any later point of the log.
         let steps = if at_ms.is_some() { self.survey_log(&fulls).await?.1 } else { ClockSteps::default() };
-        if let Some(times) = steps.around(until_ms) {
-            return Err(BucketError::ambiguous(address, until_ms, &times));
-        }
-        let (earlier, later) = fulls.split_at(fulls.partition_point(|full| full.made_at_ms <= until_ms));
-        let manual = earlier.iter().rfind(|full| full.run.is_none()).map(|full| Route::new(full, &[], until_ms));
-        let logged = match newest_in_log(earlier) {
+        let target = match at_ms.map(|at_ms| steps.locate(at_ms)) {
+            Some(Err(times)) => return Err(BucketError::ambiguous(address, until_ms, &times)),
+            Some(Ok(target)) => target,
+            None => Target::at(until_ms),
+        };
+        let (earlier, later): (Vec<Full>, Vec<Full>) = fulls.into_iter().partition(|it| steps.precedes(it, &target));
+        let manual = earlier.iter().rfind(|full| full.run.is_none()).map(|full| Route::new(full, &[], &target));
+        let logged = match newest_in_log(&earlier) {
             Some((run, full)) => {
-                let route = Route::new(full, &self.parts(run, full.index, until_ms).await?, until_ms);
-                Some(Route { doubtful: steps.doubtful(full, until_ms), ..route })
+                let route = Route::new(full, &self.parts(run, full.index, &target).await?, &target);
+                Some(Route { doubtful: steps.doubtful(full, &target), ..route })
             }
             None => None,
         };
@@ -190,7 +204,7 @@ impl BackupBucket {
             (Some(manual), Some(logged)) if at_ms.is_none() => Some(self.newer(manual, logged).await?),
             (manual, logged) => manual.into_iter().chain(logged).max_by_key(|route| route.reached_ms),
         };
-        let next = later.first().map(|full| timestamp(full.made_at_ms));
+        let next = later.iter().find(|full| full.made_at_ms > until_ms).map(|full| timestamp(full.made_at_ms));
         let nearest = match (best, next) {
             (Some(route), _) if route.reached_ms >= until_ms => return Ok(route),
             (Some(route @ Route { missing: Some(index), .. }), _) => {
@@ -200,7 +214,8 @@ impl BackupBucket {
             (Some(route), Some(next)) => format!("it has a gap between {} and {next}", route.last_second()),
             (Some(route), None) => format!("it ends at {}; omit --at to get the newest state", route.last_second()),
             (None, Some(next)) => format!("it starts at {next}"),
-            (None, None) => return Err(BucketError::Empty { address }),
+            (None, None) if later.is_empty() => return Err(BucketError::Empty { address }),
+            (None, None) => "it has no full backup from before that time".to_owned(),
         };
         Err(BucketError::NotCovered { address, at: timestamp(until_ms), nearest })
     }
@@ -219,16 +234,16 @@ impl BackupBucket {
         Ok(if is_in_log { logged } else { manual })
     }
 
-    async fn description(&self, full: &Full) -> Result<Option<BackupDescription>, BucketError> {
+    pub(super) async fn description(&self, full: &Full) -> Result<Option<BackupDescription>, BucketError> {
         self.stored_description(&full.object, self.encryption_of(&full.object).await?).await
     }
 
-    /// The segments of a run from this entry on, until one of them reaches `until_ms` without a gap.
-    async fn parts(&self, run: Run, index: u64, until_ms: i64) -> Result<Vec<Part>, S3Error> {
+    /// The segments of a run from this entry on, until one of them reaches the target without a gap.
+    async fn parts(&self, run: Run, index: u64, target: &Target) -> Result<Vec<Part>, S3Error> {
         let (mut parts, mut next) = (Vec::new(), index + 1);
         let collect = |part: Part| {
             let is_adjacent = part.first <= next;
-            let is_last = is_adjacent && part.until_ms >= until_ms;
+            let is_last = is_adjacent && target.is_comparable(&part) && part.until_ms >= target.at_ms;
             next = if is_adjacent { next.max(part.last + 1) } else { next };
             parts.push(part);
             if is_last { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
@@ -255,7 +270,7 @@ mod tests {
         let full = Full { object: object(String::new()), run: Some(run), index: 10, level: 0, made_at_ms: 100 };
         let part = |(first, last, until): &(u64, u64, i64)| object(Part::name(run, *first, *last, *until, 0));
         let parts: Vec<Part> = parts.iter().map(|numbers| Part::parse(part(numbers)).unwrap()).collect();
-        let route = Route::new(&full, &parts, until_ms);
+        let route = Route::new(&full, &parts, &Target::at(until_ms));
         (route.parts.iter().map(|part| part.last).collect(), route.reached_ms, route.missing)
     }
 

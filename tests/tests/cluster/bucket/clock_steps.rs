@@ -1,7 +1,5 @@
 //! Restores from the bucket of a cluster whose clock was wrong for a while.
 
-use std::time::Duration;
-
 use cluster_tests::machine::{Machine, Setting};
 use cluster_tests::{Daemon, TestCluster, microctl};
 use microcluster_client::Timestamp;
@@ -9,7 +7,16 @@ use microcluster_client::Timestamp;
 use super::{ADDRESS, Site, begin, note};
 
 #[tokio::test]
-async fn a_time_that_the_clock_stepped_back_over_is_rejected() {
+async fn a_clock_that_was_ahead_blocks_only_the_times_of_its_error() {
+    boot_once_with_a_wrong_clock(7200).await;
+}
+
+#[tokio::test]
+async fn a_clock_that_was_behind_blocks_only_the_times_of_its_error() {
+    boot_once_with_a_wrong_clock(-12 * 365 * 86_400).await;
+}
+
+async fn boot_once_with_a_wrong_clock(error_seconds: i64) {
     let site = Site::new().await;
     let mut cluster = TestCluster::of(vec![site.daemon("c1", &[])]).await;
     let daemon = &mut cluster.members[0];
@@ -20,28 +27,31 @@ async fn a_time_that_the_clock_stepped_back_over_is_rejected() {
     };
     begin(daemon).await;
     let before = note(daemon, "before").await;
-    restart(daemon, 7200).await;
+    restart(daemon, error_seconds).await;
     daemon.sql("INSERT INTO notes (text) VALUES ('during')").await;
+    let during = Timestamp::now();
     microctl(daemon, &["backup", "flush"]).await.done();
     site.microctl(daemon, &["backup", ADDRESS]).await.done();
     restart(daemon, 0).await;
+    // Until the first upload after the restart, the status may have a time in the future, for which `note` would not
+    // wait.
+    microctl(daemon, &["backup", "flush"]).await.done();
     let after = note(daemon, "after").await;
     note(daemon, "too late").await;
-    // Until the first upload after the restart, the status has a time in the future, so `note` may not have waited.
     microctl(daemon, &["backup", "flush"]).await.done();
 
-    let rejected = site.run(&["backup", "fetch", ADDRESS, &site.path("out.tar.gz"), "--at", &after]).await.failed();
+    let fetch = ["backup", "fetch", ADDRESS, &site.path("out.tar.gz"), "--at", &during.to_string()];
+    let rejected = site.run(&fetch).await.failed();
     assert!(rejected.contains("clock stepped back") && rejected.contains("omit --at"), "{rejected}");
     assert_eq!(site.restorable_notes(&["--at", &before]).await, ["before"]);
-    // The manual backup has the latest time, but not the newest state.
+    assert_eq!(site.restorable_notes(&["--at", &after]).await, ["before", "during", "after"]);
+    // The manual backup may have the latest time, but not the newest state.
     assert_eq!(site.restorable_notes(&[]).await, ["before", "during", "after", "too late"]);
 
-    let after: Timestamp = after.parse().unwrap();
-    let ambiguous = after..after.checked_add(Duration::from_secs(7000)).unwrap();
     let listed = site.run(&["backup", "list", ADDRESS, "-f", "csv"]).await.done();
     assert!(!listed.is_empty());
     for range in listed.lines() {
         let time = |field| range.split(',').nth(field).unwrap().parse::<Timestamp>().unwrap();
-        assert!(time(1) < ambiguous.start || time(0) > ambiguous.end, "{listed}");
+        assert!(time(1) < during || time(0) > during, "{listed}");
     }
 }

@@ -1,4 +1,5 @@
-//! A property: with any clock errors and restarts, a restore to a point in time is exact or rejected.
+//! A property: with any clock errors and restarts, a restore to a point in time is exact or rejected, and it is
+//! rejected only if the clock was wrong at that time or has passed it twice.
 //!
 //! `TEST_HISTORIES=10000` runs more histories than the default.
 #![allow(clippy::unwrap_used)]
@@ -15,11 +16,15 @@ const SECOND: i64 = 1_000;
 const START_MS: i64 = 1_800_000_000 * SECOND;
 const LOG_INTERVAL_MS: i64 = 5 * SECOND;
 const IDLE_INTERVAL_MS: i64 = 60 * SECOND;
+/// The names show the time of a step only roughly, so either result is right this close to it.
+const MARGIN_MS: i64 = PAUSE_MAX_MS + 2 * TOLERANCE_MS;
 
 /// What a cluster has written and uploaded.
 struct History {
     /// The recorded time of each entry. Entry 1 is the first.
     entries_ms: Vec<i64>,
+    /// The true time of each entry.
+    true_entries_ms: Vec<i64>,
     fulls: Vec<Full>,
     parts: Vec<(Run, Part)>,
     run: Run,
@@ -27,57 +32,77 @@ struct History {
     /// The cluster's clock.
     now_ms: i64,
     since_upload_ms: i64,
-    /// The latest time from which the clock has stepped back by more than the tolerance.
-    stepped_from_ms: Option<i64>,
+    /// How far that clock is ahead of the true time, apart from skew.
+    error_ms: i64,
+    /// The time that the clock showed after its last large step.
+    stepped_to_ms: i64,
+    /// The times that the clock showed between two large steps, with its error.
+    periods: Vec<(RangeInclusive<i64>, i64)>,
 }
 
 #[test]
-fn a_restore_is_exact_or_rejected() {
+fn a_restore_is_exact_or_rejected_for_a_reason() {
     let count = std::env::var("TEST_HISTORIES").map_or(HISTORIES, |count| count.parse().unwrap());
-    let (mut exact, mut rejected) = (0, 0);
+    let mut exact = 0;
+    let mut rejected = 0;
     for seed in 0..count {
         let mut rng = StdRng::seed_from_u64(seed);
         let history = History::random(&mut rng);
-        let (entries_ms, steps) = (&history.entries_ms, history.steps());
-        let newest = history.route(i64::MAX).unwrap();
-        assert_eq!(newest.last_index(), entries_ms.len() as u64, "seed {seed}: the newest state");
+        let steps = history.steps();
+        let newest = history.route(&ClockSteps::default(), &Target::at(i64::MAX)).unwrap();
+        assert_eq!(newest.last_index(), history.entries_ms.len() as u64, "seed {seed}: the newest state");
         for _ in 0..100 {
-            let at_ms = entries_ms[rng.random_range(0..entries_ms.len())] + rng.random_range(-70 * SECOND..70 * SECOND);
+            let times_ms = if rng.random() { &history.entries_ms } else { &history.true_entries_ms };
+            let at_ms = times_ms[rng.random_range(0..times_ms.len())] + rng.random_range(-70 * SECOND..70 * SECOND);
+            let context = || format!("seed {seed} at {at_ms}: {:?}, {:?}", history.periods, steps.ambiguous);
             match history.restore(&steps, at_ms) {
                 Ok(None) => {}
                 Ok(Some(count)) => {
-                    let (included, excluded) = entries_ms.split_at(count);
-                    let is_exact = !included.iter().any(|time_ms| is_step(*time_ms, at_ms))
-                        && !excluded.iter().any(|time_ms| is_step(at_ms, *time_ms));
-                    assert!(is_exact, "seed {seed}: {count} entries at {at_ms}; {steps:?}");
-                    exact += 1;
+                    assert!(history.errors_at(at_ms, -MARGIN_MS).len() < 2, "passed twice, {}", context());
+                    if let [error_ms] = history.errors_at(at_ms, MARGIN_MS)[..]
+                        && history.errors_at(at_ms, -TOLERANCE_MS) == [error_ms]
+                    {
+                        let (included, excluded) = history.true_entries_ms.split_at(count);
+                        let is_exact = !included.iter().any(|time_ms| is_step(*time_ms, at_ms - error_ms))
+                            && !excluded.iter().any(|time_ms| is_step(at_ms - error_ms, *time_ms));
+                        assert!(is_exact, "{count} entries, {}", context());
+                        exact += 1;
+                    }
                 }
                 Err(times) => {
-                    assert!(times.contains(&at_ms), "seed {seed}: {at_ms} is outside {times:?}");
-                    assert!(history.stepped_from_ms.is_some(), "seed {seed}: {at_ms} is rejected without a step");
-                    let mut uploads_ms = history.parts.iter().map(|(_, part)| part.until_ms);
-                    let has_recovered = uploads_ms.any(|ms| Some(ms) > history.stepped_from_ms && ms <= at_ms);
-                    assert!(!has_recovered, "seed {seed}: {at_ms} is rejected after all steps; {steps:?}");
+                    assert!(times.contains(&at_ms), "outside {times:?}, {}", context());
+                    let is_clear = [MARGIN_MS, -MARGIN_MS].map(|margin| history.errors_at(at_ms, margin)) == [[0], [0]];
+                    assert!(!is_clear && history.periods.len() > 1, "rejected without a reason, {}", context());
                     rejected += 1;
                 }
             }
         }
     }
     println!("{count} histories: {exact} exact restores, {rejected} rejected ones");
-    assert!(exact > 20 * count && rejected > 5 * count, "{exact} exact restores, {rejected} rejected ones");
+    assert!(exact > 20 * count && rejected > 3 * count, "{exact} exact restores, {rejected} rejected ones");
 }
 
 #[test]
-fn a_clock_that_was_ahead_makes_the_times_up_to_its_last_one_ambiguous() {
-    let mut history = History::new();
-    for step_ms in [0, 7_200 * SECOND, -7_200 * SECOND] {
-        history.now_ms += step_ms + SECOND;
-        history.write();
-        history.upload();
+fn an_excursion_blocks_only_its_own_times() {
+    for error_ms in [7_200 * SECOND, -12 * 365 * 86_400 * SECOND] {
+        let mut history = History::new();
+        for step_ms in [0, error_ms, -error_ms] {
+            history.step(step_ms);
+            for second in 0..if step_ms == error_ms { 20 } else { 600 } {
+                history.now_ms += SECOND;
+                history.write();
+                history.upload();
+                // A daemon makes one when it finds the last one too old, or in the future.
+                if step_ms == error_ms && second == 5 {
+                    history.back_up();
+                }
+            }
+        }
+        let steps = history.steps();
+        let restore = |second: i64| history.restore(&steps, START_MS + second * SECOND);
+        assert_eq!([1, 300, 600, 621, 1_200].map(restore), [1, 300, 600, 621, 1_200].map(|count| Ok(Some(count))));
+        assert_eq!(restore(610).map_err(|times| *times.end()), Err(START_MS + 621 * SECOND - 1), "{error_ms}");
     }
-    assert_eq!(history.steps().ambiguous, [START_MS + SECOND + 1..=START_MS + 7_202 * SECOND]);
-    assert_eq!(history.restore(&history.steps(), START_MS + SECOND), Ok(Some(1)));
-    assert_eq!(history.route(i64::MAX).unwrap().last_ms, START_MS + 3 * SECOND);
 }
 
 #[test]
@@ -94,6 +119,10 @@ fn a_step_between_two_uploads_shows_in_the_entries() {
         // The wrongly dated entry decides the cut, or follows it with an earlier time.
         let at_ms = START_MS + if step_ms > 0 { 3_500 } else { 1_500 };
         assert!(history.restore(&steps, at_ms).is_err(), "{step_ms}");
+        history.now_ms += 30 * SECOND;
+        history.write();
+        history.upload();
+        assert_eq!(history.restore(&history.steps(), START_MS + 30 * SECOND), Ok(Some(4)), "a later time");
     }
 }
 
@@ -116,10 +145,19 @@ fn an_entry_just_before_a_step_is_not_hidden_by_a_later_full_backup() {
 
 impl History {
     fn new() -> History {
-        let (entries_ms, fulls, parts) = Default::default();
-        let (run, now_ms) = (Run::new(1), START_MS);
-        let mut history =
-            History { entries_ms, fulls, parts, run, shipped: 0, now_ms, since_upload_ms: 0, stepped_from_ms: None };
+        let mut history = History {
+            entries_ms: Vec::new(),
+            true_entries_ms: Vec::new(),
+            fulls: Vec::new(),
+            parts: Vec::new(),
+            run: Run::new(1),
+            shipped: 0,
+            now_ms: START_MS,
+            since_upload_ms: 0,
+            error_ms: 0,
+            stepped_to_ms: START_MS,
+            periods: Vec::new(),
+        };
         history.back_up();
         history.upload();
         history
@@ -128,7 +166,7 @@ impl History {
     /// An upload separates any two large steps of the clock.
     fn random(rng: &mut StdRng) -> History {
         let (mut history, has_errors) = (History::new(), rng.random_bool(0.8));
-        let (mut error_ms, mut skew_ms) = (0, 0);
+        let mut skew_ms = 0;
         for _ in 0..rng.random_range(2..12) {
             history.serve(rng);
             // The next leader's clock differs a little.
@@ -137,11 +175,8 @@ impl History {
             history.now_ms += skew_ms;
             if has_errors && rng.random_bool(0.4) {
                 let size_ms = [200, 600, 7_200, 400 * 86_400][rng.random_range(0..4)] * SECOND;
-                let step_ms = if error_ms != 0 { -error_ms } else { size_ms * [-1, 1][rng.random_range(0..2)] };
-                if step_ms < 0 {
-                    history.stepped_from_ms = history.stepped_from_ms.max(Some(history.now_ms + 6 * SECOND));
-                }
-                (error_ms, history.now_ms) = (error_ms + step_ms, history.now_ms + step_ms);
+                let step_ms = size_ms * [-1, 1][rng.random_range(0..2)];
+                history.step(if history.error_ms == 0 { step_ms } else { -history.error_ms });
             }
             if rng.random_bool(0.5) {
                 history.restart(rng);
@@ -149,7 +184,22 @@ impl History {
         }
         history.write();
         history.upload();
+        history.step(0);
         history
+    }
+
+    fn step(&mut self, step_ms: i64) {
+        self.periods.push((self.stepped_to_ms..=self.now_ms, self.error_ms));
+        self.error_ms += step_ms;
+        self.now_ms += step_ms;
+        self.stepped_to_ms = self.now_ms;
+    }
+
+    /// The error of the clock each time that it has shown this time. The margin extends or shrinks each period.
+    fn errors_at(&self, at_ms: i64, margin_ms: i64) -> Vec<i64> {
+        let has_time =
+            |times: &RangeInclusive<i64>| (times.start() - margin_ms..=times.end() + margin_ms).contains(&at_ms);
+        self.periods.iter().filter(|(times, _)| has_time(times)).map(|(_, error_ms)| *error_ms).collect()
     }
 
     /// Runs until after at least one upload.
@@ -186,6 +236,7 @@ impl History {
 
     fn write(&mut self) {
         self.entries_ms.push(self.now_ms);
+        self.true_entries_ms.push(self.now_ms - self.error_ms);
     }
 
     fn upload(&mut self) {
@@ -208,24 +259,25 @@ impl History {
         steps.finish()
     }
 
-    fn route(&self, at_ms: i64) -> Option<Route> {
-        let earlier: Vec<Full> = self.fulls.iter().filter(|full| full.made_at_ms <= at_ms).cloned().collect();
+    fn route(&self, steps: &ClockSteps, target: &Target) -> Option<Route> {
+        let earlier: Vec<Full> = self.fulls.iter().filter(|full| steps.precedes(full, target)).cloned().collect();
         let (run, full) = newest_in_log(&earlier)?;
         let parts: Vec<Part> = self.parts.iter().filter(|(of, _)| *of == run).map(|(_, part)| part.clone()).collect();
-        Some(Route::new(full, &parts, at_ms))
+        Some(Route::new(full, &parts, target))
     }
 
     /// The number of entries that a restore includes; `None` if the bucket does not cover the time.
     fn restore(&self, steps: &ClockSteps, at_ms: i64) -> Result<Option<usize>, Ambiguous> {
-        steps.around(at_ms).map_or(Ok(()), Err)?;
-        let Some(route) = self.route(at_ms).filter(|route| route.reached_ms >= at_ms) else { return Ok(None) };
+        let target = steps.locate(at_ms)?;
+        let Some(route) = self.route(steps, &target).filter(|route| route.reached_ms >= at_ms) else { return Ok(None) };
         let times_ms = |part: &Part| &self.entries_ms[part.first as usize - 1..part.last as usize];
-        for part in steps.doubtful(&route.full, at_ms) {
-            check_included(&part, times_ms(&part), at_ms)?;
+        for part in steps.doubtful(&route.full, &target) {
+            check_not_passed(&part, times_ms(&part), at_ms)?;
         }
         let mut count = route.full.index as usize;
         for part in &route.parts {
-            count += self.entries_ms[count..part.last as usize].iter().take_while(|ms| **ms <= at_ms).count();
+            let is_included = |time_ms: &&i64| **time_ms <= at_ms || target.follows(part);
+            count += self.entries_ms[count..part.last as usize].iter().take_while(is_included).count();
             if count < part.last as usize {
                 check_cut(part, times_ms(part), at_ms)?;
                 break;
