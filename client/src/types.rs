@@ -70,7 +70,7 @@ pub use servers::{CertificateKind, CertificateMismatch, ServerReport};
 pub use settings::{ClusterSettings, ClusterSettingsUpdate};
 pub use sql::{Consistency, SqlBatch, SqlDump, SqlRequest, SqlResult, SqlResultType, SqlResults, SqlStatement};
 pub use sql_permissions::{SqlGrant, SqlPermissions};
-pub use status_report::{BackupStatus, ClosedServer, DaemonReport, UpgradeStatus};
+pub use status_report::{BackupStatus, ClosedServer, DaemonReport, OtherSideMember, UpgradeStatus};
 pub use tickets::{TicketRecord, TicketRequest};
 pub use timestamp::{Timestamp, TimestampError};
 pub use upgrade::{DeclarationDifference, UpgradeMember, UpgradeReport, UpgradeRequest};

@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 
 use microcluster_client::{Fingerprint, Name, Role, SkippedWrite, Timestamp};
 
+use crate::cluster::members::last_recovery::LastRecovery;
 use crate::cluster::members::{self, MemberRow};
 use crate::cluster::rebuild::divergence_recovery;
 use crate::cluster::recovery_members::{check, listed, membership, rewrite};
@@ -219,6 +220,8 @@ impl PreparedRecovery {
         skipped.iter_mut().for_each(|write| write.kept_in = format!("{} on {}", backup.path().display(), config.name));
         let (voters, nodes) = membership(&members);
         let recovery = draft.recover(&outline, config.id, voters, nodes, |db| {
+            let last = LogPosition::of(&outline);
+            LastRecovery::record(db, &config.name, last.term, last.index)?;
             rewrite(db, &members)?;
             divergence_recovery::carry_over(db, &config, LogPosition::of(&outline).index + 1)?;
             if let Some(warning) = skipped_writes::record(&skipped) {

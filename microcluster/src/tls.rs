@@ -26,7 +26,7 @@ pub(crate) use key_pair::{
 pub(crate) use key_pair_files::{
     LoadError, check_changeable, finish_installs, install, load, load_with_origin, remove,
 };
-pub(crate) use key_pair_validation::{PairError, check, client_rejection};
+pub(crate) use key_pair_validation::{PairError, Rejection, check, client_rejection};
 pub use server::TlsVersion;
 pub(crate) use server::{
     CertificateCell, ClusterResolver, MEMBER_SERVER_NAME, TICKET_SERVER_NAME, TicketKey, server_config,

@@ -171,6 +171,9 @@ pub struct BucketStatus {
     /// The last time that another cluster, or a copy of this one, had written to the prefix.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub foreign_writer: Option<BackupIncident>,
+    /// What a takeover would displace, and how to get that back. In the response to a takeover: what it has displaced.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub takeover_warning: Option<String>,
 }
 
 /// A member's settings for backups to S3.

@@ -74,6 +74,9 @@ pub struct MemberProbe {
     /// expiry is in `report`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unusable_certificates: BTreeMap<String, String>,
+    /// Those of them that are not valid yet, or whose CA is not. The member's clock may be behind.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub premature_certificates: Vec<String>,
     /// What the member knows about replicas that differ.
     pub divergence: crate::DivergenceReport,
     /// A warning for each applied migration that the member's release has edited or replaced without accepting that.

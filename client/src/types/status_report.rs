@@ -78,6 +78,13 @@ pub struct DaemonReport {
     /// Whether the cluster has ever been recovered from a lost quorum.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_recovered: bool,
+    /// The members that have not responded since the last recovery. Without its archive, they can form a second
+    /// cluster. Omitted if there was no recovery, and by daemons before 0.1.18.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missed_recovery: Option<Vec<Name>>,
+    /// The daemons that this member has met on the other side of a recovery.
+    #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "Vec::is_empty")]
+    pub other_side: Vec<OtherSideMember>,
     /// The members whose arrival or departure the application has not been told of yet, with the reasons. The daemon
     /// keeps retrying.
     #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "BTreeMap::is_empty")]
@@ -94,6 +101,56 @@ pub struct DaemonReport {
     /// The member's background tasks and member jobs that have had an error, by name.
     #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "BTreeMap::is_empty")]
     pub tasks: BTreeMap<String, TaskStatus>,
+}
+
+/// A daemon of the same cluster whose database stems from another recovery than the reporting member's, or from none.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct OtherSideMember {
+    /// Its name.
+    pub name: Name,
+    /// Its cluster address.
+    pub address: Address,
+    /// Whether the reporting member's side still lists it as a member.
+    #[serde(default)]
+    pub is_member: bool,
+    /// Whether it has responded or called recently.
+    #[serde(default)]
+    pub is_running: bool,
+    /// Whether it is running, and its side has a quorum.
+    #[serde(default)]
+    pub has_quorum: bool,
+    /// Whether its side has the later recovery.
+    #[serde(default)]
+    pub is_recovered: bool,
+    /// Whether it or the reporting member shows that the other side of that recovery was never lost, as after a drill.
+    #[serde(default)]
+    pub was_recovery_needless: bool,
+    /// The member on which the later recovery ran. Omitted for a recovery by a version before 0.1.18.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovered_on: Option<Name>,
+    /// When it ran, by that member's clock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovered_at: Option<Timestamp>,
+}
+
+impl OtherSideMember {
+    /// Creates the entry of a daemon about which nothing else is known.
+    #[must_use]
+    pub fn new(name: Name, address: Address) -> Self {
+        OtherSideMember {
+            name,
+            address,
+            is_member: false,
+            is_running: false,
+            has_quorum: false,
+            is_recovered: false,
+            was_recovery_needless: false,
+            recovered_on: None,
+            recovered_at: None,
+        }
+    }
 }
 
 /// The status of a member's scheduled backups.
@@ -180,6 +237,8 @@ impl DaemonReport {
             certificates_limited_by: BTreeMap::new(),
             divergences: Vec::new(),
             is_recovered: false,
+            missed_recovery: None,
+            other_side: Vec::new(),
             failed_hooks: BTreeMap::new(),
             blocked_hook: None,
             operations: BTreeMap::new(),

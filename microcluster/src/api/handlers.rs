@@ -19,6 +19,7 @@ pub(super) mod internal;
 pub(super) mod log_levels;
 pub(super) mod metrics;
 pub(super) mod operations;
+pub(super) mod other_side;
 pub(super) mod rebuild;
 pub(super) mod registrations;
 pub(super) mod reset_and_address;

@@ -3,6 +3,7 @@
 mod clock_steps;
 mod encryption;
 mod manual_upload;
+mod newest_state;
 mod object_names;
 mod owner;
 mod point_in_time_download;
@@ -27,6 +28,7 @@ use clock_steps::Ambiguous;
 use encryption::{DecryptError, KeyError, OperatorKey};
 
 pub(super) use encryption::Encryption;
+pub(super) use newest_state::{NewestState, Surplus};
 pub(super) use object_names::{Full, Part, Run, timestamp};
 pub(super) use owner::BucketOwner;
 pub(super) use point_in_time_selection::Coverage;
@@ -92,8 +94,9 @@ pub(super) enum BucketError {
     #[error("{address} does not cover {at}: {nearest}; `microctl backup list {address}` shows the recoverable ranges")]
     NotCovered { address: String, at: Timestamp, nearest: String },
     #[error(
-        "{address} cannot be restored to {at}: the cluster's clock stepped back, so the times from about {from} to \
-         {until} are ambiguous; choose an earlier or a later time, or omit --at to get the newest state"
+        "{address} cannot be restored to {at}: the cluster's clock stepped back, and was wrong during the times from \
+         about {from} to {until} or has passed them twice, so they are ambiguous; choose an earlier or a later \
+         time, or omit --at to get the newest state"
     )]
     Ambiguous { address: String, at: Timestamp, from: Timestamp, until: Timestamp },
     #[error(

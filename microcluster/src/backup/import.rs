@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use microcluster_client::{EventKind, RestoreOptions, RestoreReport};
+use microcluster_client::{RestoreOptions, RestoreReport};
 use percent_encoding::percent_decode_str;
 use rusqlite::backup::{Backup, StepResult};
 use rusqlite::config::DbConfig;
@@ -89,7 +89,7 @@ impl PendingRestore {
         let report = restore(state, node, self.source, self.options).await?;
         node.upgrades.due_migrations().await?.map_err(|reason| RestoreError::Migration { reason })?;
         node.users.refresh().await?;
-        node.events.record(EventKind::Restore, &node.now().to_string()).await;
+        super::record_restore(node, &report).await;
         // The bootstrap continues without its caller.
         self.report.send(report).ok();
         Ok(())

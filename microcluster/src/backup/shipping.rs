@@ -3,6 +3,7 @@
 //! The leader does the work in the background, and writes never wait for it. The next leader resumes from what the
 //! bucket contains. The other members mirror the leader's status.
 
+mod displaced_writes;
 mod flush;
 mod full_backup;
 mod ledger;
@@ -29,6 +30,7 @@ use crate::db::AsInternal;
 use crate::s3::S3Error;
 use crate::state::State;
 use crate::tasks::TaskLost;
+use displaced_writes::Comparisons;
 use status::{ShippingState, Work};
 
 /// A cluster without writes records that in the bucket after this time.
@@ -75,6 +77,12 @@ enum ShipError {
          back; give a test copy another prefix, or run `microctl backup take-over` if this cluster replaces the other"
     )]
     OtherIncarnation { address: String },
+    /// One of the two above, if a takeover would hide writes.
+    #[error(
+        "{address} has the backups of another {owner}; give a test copy or an unrelated cluster another prefix. If \
+         this cluster replaces the other, note that {advice}"
+    )]
+    Ahead { address: String, owner: &'static str, advice: String },
     #[error(
         "{address} is encrypted with another key than this member's; a new key takes effect once all members run \
          with it, or after `microctl backup take-over`"
@@ -130,17 +138,21 @@ impl Shipping {
         self.compare_members(node).await;
         let ship = async {
             let (mut backoff, mut requests) = (BACKOFF, self.requests.subscribe());
+            let mut comparisons = Comparisons::default();
             loop {
                 let request = *requests.borrow_and_update();
                 self.known.send_modify(ShippingState::start_run);
-                match self.start_run(state, node).await {
+                match self.start_run(state, node, &mut comparisons).await {
                     Ok((shipper, expectation, shipped)) => {
                         tokio::join!(shipper.ship_log(shipped, &hold), shipper.upload_full_backups(expectation));
                         backoff.reset();
                     }
                     Err(error) => {
                         self.note(Work::Log, request, Some(&error));
-                        sleep_unless_requested(backoff.next_delay(), &mut requests).await;
+                        tokio::select! {
+                            () = sleep_unless_requested(backoff.next_delay(), &mut requests) => {}
+                            () = comparisons.outdated(node) => {}
+                        }
                     }
                 }
             }

@@ -2,6 +2,7 @@
 
 use microcluster_client::{MemberReport, MemberStatus, Name, Role};
 
+use super::other_side::OtherSide;
 use super::problem::Problem;
 use super::survey::Survey;
 
@@ -16,6 +17,10 @@ pub(super) fn has_quorum(survey: &Survey) -> bool {
 /// Why the contacted member has no quorum.
 pub(super) fn of_quorum(survey: &Survey) -> Vec<Problem> {
     let (report, mut problems) = (&survey.report, Vec::new());
+    let other_side = OtherSide::of(survey);
+    if let Some(problem) = other_side.superseded().filter(|_| !has_quorum(survey)) {
+        return vec![problem];
+    }
     if report.has_unknown_leader {
         return vec![Problem::UnknownLeader { member: report.status.name.to_string() }];
     }
@@ -36,21 +41,34 @@ pub(super) fn of_quorum(survey: &Survey) -> Vec<Problem> {
             survey.probes.iter().any(|(name, probe)| *name != report.status.name && probe.write.error.is_none());
         let is_cut_off = others_write && !running.is_empty();
         let down = || unreachable(survey).filter(|report| down.contains(&&report.member.name));
-        let voters = list(down().filter(|it| it.member.role == Role::Voter).map(|it| &it.member.name));
+        let startable = || down().filter(|listed| other_side.is_safe_to_start(listed));
+        let is_voter = |it: &&MemberReport| it.member.role == Role::Voter;
+        let voters = list(startable().filter(is_voter).map(|it| &it.member.name));
         let may_vote = |it: &&MemberReport| !matches!(it.member.role, Role::Voter | Role::Pending) && !it.never_votes;
-        let members = list(down().filter(may_vote).map(|it| &it.member.name));
-        problems.push(if is_cut_off { Problem::CutOff } else { Problem::NoQuorum { unresponsive: voters } });
-        // A member that has missed a recovery must not be started.
-        if !is_cut_off && !members.is_empty() && !report.is_recovered {
-            problems.push(Problem::PossibleVoters { members });
+        let members = list(startable().filter(may_vote).map(|it| &it.member.name));
+        let missed = down().filter(is_voter).filter(|listed| other_side.may_have_missed_recovery(listed));
+        let missed = list(missed.map(|it| &it.member.name));
+        if is_cut_off {
+            problems.push(Problem::CutOff);
+            return problems;
         }
+        if !voters.is_empty() || missed.is_empty() {
+            problems.push(Problem::NoQuorum { unresponsive: voters });
+        }
+        problems.extend((!missed.is_empty()).then_some(Problem::VotersLackArchive { members: missed }));
+        problems.extend((!members.is_empty()).then_some(Problem::PossibleVoters { members }));
     }
     problems
 }
 
 /// Why a member is not reached by all others. Suggests its removal only if the leader has just failed to reach it, and
 /// no other member reaches it.
-pub(super) fn of_member(survey: &Survey, report: &MemberReport, is_upgrading: bool) -> Option<Problem> {
+pub(super) fn of_member(
+    survey: &Survey,
+    other_side: &OtherSide<'_>,
+    report: &MemberReport,
+    is_upgrading: bool,
+) -> Option<Problem> {
     let (contact, name) = (&survey.report.status.name, &report.member.name);
     let mut failing: Vec<&Name> = pings(survey, name).filter(|(_, is_up)| !is_up).map(|(from, _)| from).collect();
     let is_unreachable = report.member.status == MemberStatus::Unreachable;
@@ -59,6 +77,11 @@ pub(super) fn of_member(survey: &Survey, report: &MemberReport, is_upgrading: bo
     }
     let is_leader_failing = survey.report.status.leader.as_ref().is_some_and(|leader| failing.contains(&&leader.name));
     let member = name.to_string();
+    if let Some(is_running) = other_side.is_running(name).filter(|_| !report.member.status.is_online()) {
+        // While that side runs, its own problem has the advice.
+        let is_settled = !is_running && has_quorum(survey) && !other_side.has_quorum();
+        return is_settled.then_some(Problem::StoppedStray { member });
+    }
     match report.member.status {
         // The list of members is outdated.
         _ if survey.report.has_unknown_leader => None,
@@ -69,12 +92,12 @@ pub(super) fn of_member(survey: &Survey, report: &MemberReport, is_upgrading: bo
         // Without a quorum, that is reported instead. With one, its rebuild is starting.
         _ if report.lacks_data => has_quorum(survey).then_some(Problem::Rebuilding { member }),
         _ if report.reaches_others => Some(Problem::OneWay { member }),
+        _ if other_side.may_have_missed_recovery(report) => {
+            has_quorum(survey).then_some(Problem::UnresponsiveAfterRecovery { member })
+        }
         // The member may be restarting, and `cluster upgrade --without` needs no removal.
         _ if is_upgrading => Some(Problem::UnresponsiveInUpgrade { member }),
         _ if !has_quorum(survey) => None,
-        _ if is_leader_failing && survey.report.is_recovered && report.member.role != Role::Voter => {
-            Some(Problem::UnresponsiveAfterRecovery { member })
-        }
         _ if is_leader_failing => Some(Problem::Unresponsive { member }),
         _ => Some(Problem::UnresponsiveHere { member }),
     }

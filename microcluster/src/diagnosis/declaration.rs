@@ -11,6 +11,8 @@ pub(super) enum Severity {
 /// The order in which `status` lists problems.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Rank {
+    /// Two clusters accept writes, so any other advice may be for the wrong one.
+    Split,
     Outage,
     /// A member cannot keep its replica current.
     Replica,
@@ -66,6 +68,8 @@ pub(super) enum Topic {
 pub(super) enum Explanation {
     /// Any problem that stops writes.
     Outage,
+    /// Two clusters accept writes, or this side of a recovery has to stop.
+    Split,
     /// The outage that full disks cause.
     TooManyFullDisks,
     /// The outage while voters wait before an entry. It also stops membership changes.

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use microcluster_client::{MemberProbe, Name, ReplacedReplica, Role};
 
 use super::connectivity::list;
+use super::other_side::OtherSide;
 use super::problem::Problem;
 use super::survey::Survey;
 
@@ -29,9 +30,11 @@ fn missing_source(survey: &Survey) -> Option<String> {
         return Some(format!("{name} may have the correct data, and must first apply log entry {index}"));
     }
     if !absent.is_empty() {
-        // A member that has missed a recovery must not be started.
-        let advice = format!("no running voter has the correct data. Start the daemons on: {}", list(absent));
-        return (!survey.report.is_recovered).then_some(advice);
+        let other_side = OtherSide::of(survey);
+        let is_safe = |name: &&Name| survey.member(name).is_some_and(|listed| other_side.is_safe_to_start(listed));
+        let safe = list(absent.into_iter().filter(is_safe));
+        return (!safe.is_empty())
+            .then(|| format!("no running voter has the correct data. Start the daemons on: {safe}"));
     }
     let bucket = if survey.report.bucket.is_some() { " The log in S3 may still have them." } else { "" };
     let choice = match (suggested_source(survey), &running[..]) {

@@ -17,7 +17,7 @@ pub(super) fn of_member(survey: &Survey, member: &Name, record: &MemberProbe, no
         problems.push(Problem::Certificate { name: format!("{name} of {member}{cause}"), left });
     }
     for (name, reason) in record.unusable_certificates.iter().filter(|(name, _)| *name != CLUSTER_PAIR) {
-        problems.push(Problem::UnusableCertificate { name: format!("{name} of {member}"), reason: reason.clone() });
+        problems.push(unusable(member, record, name, reason));
     }
     problems.extend(record.renewal_error.clone().map(|reason| Problem::Renewal { member: member.to_string(), reason }));
     problems
@@ -29,13 +29,23 @@ pub(super) fn of_cluster(survey: &Survey, now: Timestamp) -> Vec<Problem> {
     let expiring = survey.reports().flat_map(|report| due(report, now)).find(|(name, ..)| *name == CLUSTER_PAIR);
     let mut problems =
         Vec::from_iter(expiring.map(|(_, cause, left)| Problem::Certificate { name: name() + cause.as_str(), left }));
-    let unusable = survey.probes.values().find_map(|record| record.unusable_certificates.get(CLUSTER_PAIR).cloned());
-    problems.extend(unusable.map(|reason| Problem::UnusableCertificate { name: name(), reason }));
+    problems.extend(survey.probes.iter().find_map(|(member, record)| {
+        Some(unusable(member, record, CLUSTER_PAIR, record.unusable_certificates.get(CLUSTER_PAIR)?))
+    }));
     if survey.has_expiring_credentials() {
         let users = if survey.ending.is_empty() { "a user".to_owned() } else { list(&survey.ending) };
         problems.push(Problem::Access { users });
     }
     problems
+}
+
+fn unusable(member: &Name, record: &MemberProbe, certificate: &str, reason: &str) -> Problem {
+    let name = if certificate == CLUSTER_PAIR { certificate.to_owned() } else { format!("{certificate} of {member}") };
+    let reason = reason.to_owned();
+    if record.premature_certificates.iter().any(|premature| premature == certificate) {
+        return Problem::PrematureCertificate { name, reason, member: member.to_string() };
+    }
+    Problem::UnusableCertificate { name, reason }
 }
 
 /// The certificates that need a replacement, with a remark if a CA is the cause, and the time that is left.

@@ -11,6 +11,7 @@ use super::{probes, shortages};
 pub(super) fn of_cluster(problems: &[Problem]) -> Vec<Explanation> {
     present([
         (Explanation::Outage, problems.iter().any(Problem::stops_writes)),
+        (Explanation::Split, problems.iter().any(Problem::is_split)),
         (Explanation::TooManyFullDisks, problems.iter().any(|it| it.writes() == Writes::Stop(Outage::DiskSpace))),
         (Explanation::WaitingReplay, problems.iter().any(|it| matches!(it, Problem::AllWaitForRelease { .. }))),
     ])

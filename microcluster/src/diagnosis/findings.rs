@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use microcluster_client::{DaemonReport, Member, MemberReport, MemberStatus, Name, Role, Timestamp, UpgradeStatus};
 
 use super::declaration::Severity;
+use super::other_side::OtherSide;
 use super::problem::Problem;
 use super::survey::Survey;
 use super::{
@@ -55,6 +56,10 @@ pub fn exported(survey: &Survey, now: Timestamp) -> Vec<Problem> {
 fn of_cluster(survey: &Survey, now: Timestamp) -> Vec<Problem> {
     let (members, upgrade) = (&survey.members, pending_upgrade(survey));
     let mut problems = of_writes(survey, upgrade.is_some());
+    let other_side = OtherSide::of(survey);
+    if connectivity::has_quorum(survey) {
+        problems.extend(other_side.problems());
+    }
     problems.extend(rebuilds::of_cluster(survey));
     problems.extend(divergence::of_cluster(survey));
     let joiners = survey.probes.iter().filter(|(name, _)| !survey.has_record(name));
@@ -69,13 +74,16 @@ fn of_cluster(survey: &Survey, now: Timestamp) -> Vec<Problem> {
             && probes::lag(survey, name).is_none();
         let hangs = (member.disk_hangs && !has_recovered).then(|| Problem::DiskHangs { member: name.to_string() });
         problems.extend(hangs.filter(|problem| !problem.is_explained_by(&explanations::of_member(survey, name))));
-        problems.extend(connectivity::of_member(survey, member, upgrade.is_some()));
+        problems.extend(connectivity::of_member(survey, &other_side, member, upgrade.is_some()));
         problems.extend(member.clock_ahead_ms.map(|_| Problem::Clock { member: name.to_string() }));
     }
     problems.extend(upgrade.map(|waits| Problem::Upgrade { waits }));
     let voters = members.iter().filter(|member| member.member.role == Role::Voter).count();
-    let full = members.iter().filter(|member| member.member.role != Role::Pending && !member.is_rebuilding).count();
-    if full >= MEMBERS_SAFE && voters < MEMBERS_SAFE {
+    // The advice has no effect unless enough members can take a vote.
+    let can_vote = |it: &&MemberReport| {
+        it.member.role != Role::Pending && !it.is_rebuilding && !it.never_votes && it.member.status.is_online()
+    };
+    if members.iter().filter(can_vote).count() >= MEMBERS_SAFE && voters < MEMBERS_SAFE {
         problems.push(Problem::FewVoters { voters });
     }
     problems.extend(probes::of_joiners(survey));

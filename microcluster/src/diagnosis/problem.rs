@@ -11,8 +11,58 @@ use super::declaration::{Declaration, Explanation, Outage, Rank, Severity, Topic
 
 /// The kind that says that other problems may be missing.
 pub(super) const INCOMPLETE: &str = "incomplete_diagnosis";
+/// How to stop one side of a recovery.
+const SAVE_AND_STOP: &str = "To save the data and stop, run microctl backup --local FILE and then microctl shutdown";
 
 declare_problems! {
+    TwoClusters { recovered: String, recovery: String, old: String, stop: String } => {
+        label: "two_clusters", severity: Error, rank: Rank::Split, writes: Continue, topic: Cluster, explained_by: [],
+        message: (
+            "Two clusters accept writes: {recovered} after a quorum recovery {recovery}, and {old} without that \
+             recovery."
+        ),
+        next_step: ("{SAVE_AND_STOP} on each of: {stop}. Keep their state directories, and do not start them again."),
+    }
+    /// The other side of a recovery has a quorum, and this one has none.
+    Superseded { others: String, recovery: String, members: String } => {
+        label: "other_side", severity: Error, rank: Rank::Outage, writes: Stop(Isolation), topic: Cluster,
+        explained_by: [],
+        message: ("The cluster continues with {others}, on the other side of a quorum recovery {recovery}."),
+        next_step: (
+            "Unless that is a test copy, start no member of this side. {SAVE_AND_STOP} on each of: {members}."
+        ),
+    }
+    /// Neither side has a quorum, and the other one takes precedence.
+    MissedRecovery { others: String, recovery: String } => {
+        label: "other_side", severity: Error, rank: Rank::Outage, writes: Stop(Isolation), topic: Cluster,
+        explained_by: [],
+        message: ("The cluster has continued with {others}, on the other side of a quorum recovery {recovery}."),
+        next_step: (
+            "Start that side, and run microctl status there. Start no member of this side, unless that one is \
+             permanently lost or a test copy."
+        ),
+    }
+    StrayMember { member: String } => {
+        label: "other_side", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster, explained_by: [],
+        message: ("A daemon without a quorum runs on the other side of a quorum recovery."),
+        next_step: ("Start no member of that side. {SAVE_AND_STOP} on: {member}."),
+    }
+    StoppedStray { member: String } => {
+        label: "other_side", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster, explained_by: [],
+        message: ("{member} is unreachable, and was on the other side of a quorum recovery."),
+        next_step: (
+            "Never start it with that state, which may have writes that this side lacks. Keep a copy of its state \
+             directory, and run: microctl cluster remove {member} --force"
+        ),
+    }
+    VotersLackArchive { members: String } => {
+        label: "no_quorum", severity: Error, rank: Rank::Outage, writes: Stop(Voters), topic: Cluster, explained_by: [],
+        message: ("Too few voters are reachable, and some may have missed the quorum recovery."),
+        next_step: (
+            "Never start them without the recovery archive. Copy recovery_db.tar.gz from the recovered member into \
+             their state directories, and only then start or restart: {members}"
+        ),
+    }
     NoQuorum { unresponsive: String } => {
         label: "no_quorum", severity: Error, rank: Rank::Outage, writes: Stop(Voters), topic: Cluster, explained_by: [],
         message: ("{}", match unresponsive.as_str() {
@@ -159,8 +209,8 @@ declare_problems! {
              write instead, run: microctl backup --local FILE, and bootstrap a new cluster from that file."
         ),
     }
-    /// `absent` names the voters that are down.
-    AllWaitForRelease { members: String, reason: String, absent: String, is_recovered: bool } => {
+    /// `absent` names the voters that are down, and safe to start.
+    AllWaitForRelease { members: String, reason: String, absent: String } => {
         label: "none_applies", severity: Error, rank: Rank::Outage, writes: Stop(Apply), topic: Cluster,
         explained_by: [],
         message: ("{members} cannot apply a committed write, and must not drop it: {reason}."),
@@ -168,7 +218,7 @@ declare_problems! {
             "{} the release that wrote the entry on: {members}. As a last resort, drop the writes, which may have been \
              acknowledged: stop all daemons, and run on the one of them with the newest log: microctl cluster edit \
              --skip-entry ENTRIES. Without that option, its error shows the value.",
-            start_or_install(absent, *is_recovered)
+            start_or_install(absent)
         ),
     }
     WaitsForRelease { member: String, reason: String } => {
@@ -355,7 +405,10 @@ declare_problems! {
         label: "certificate", severity: Error, rank: if left.is_some() { Rank::Notice } else { Rank::Cause },
         writes: Continue, topic: Cluster, explained_by: [],
         message: ("The certificate {name} {}.", expiry_in_words(left.as_deref())),
-        next_step: ("To replace it, see: microctl certificates --help"),
+        next_step: (
+            "{}To replace it, see: microctl certificates --help",
+            if left.is_some() { "" } else { "Check the clocks first. " }
+        ),
     }
     Access { users: String } => {
         label: "access", severity: Error, rank: Rank::Notice, writes: Continue, topic: Cluster, explained_by: [],
@@ -368,7 +421,7 @@ declare_problems! {
         next_step: (""),
     }
     Bucket { reason: String } => {
-        label: "bucket", severity: Error, rank: Rank::Cause, writes: Continue, topic: Backups, explained_by: [],
+        label: "bucket", severity: Error, rank: Rank::Cause, writes: Continue, topic: Backups, explained_by: [Split],
         message: ("Backups to S3 are failing: {reason}"),
         next_step: (""),
     }
@@ -438,6 +491,15 @@ declare_problems! {
         message: ("The certificate {name} cannot be used: {reason}."),
         next_step: ("To replace it, see: microctl certificates --help"),
     }
+    PrematureCertificate { name: String, reason: String, member: String } => {
+        label: "unusable_certificate", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster,
+        explained_by: [],
+        message: ("The certificate {name} cannot be used yet: {reason}."),
+        next_step: (
+            "Check the clock of {member} first, and enable time synchronization (NTP) there. Only if the clock is \
+             right, wait or replace the certificate."
+        ),
+    }
     Incomplete { member: String, what: String, reason: String } => {
         label: INCOMPLETE, severity: Error, rank: Rank::Consequence, writes: Continue, topic: Cluster, explained_by: [],
         message: ("{member} has not reported {what}: {reason}. Other problems may be hidden."),
@@ -459,6 +521,11 @@ impl Problem {
     /// Whether writes fail because of this problem.
     pub fn stops_writes(&self) -> bool {
         matches!(self.writes(), Writes::Stop(_))
+    }
+
+    /// Whether this cluster may be the one that has to stop.
+    pub(super) fn is_split(&self) -> bool {
+        matches!(self, Problem::TwoClusters { .. } | Problem::Superseded { .. } | Problem::MissedRecovery { .. })
     }
 
     /// Whether this problem belongs on the console's Backups page.
@@ -485,16 +552,11 @@ impl Problem {
 }
 
 /// The words before the release that waiting members need. Absent voters come first, because they need no change.
-fn start_or_install(absent: &str, is_recovered: bool) -> String {
+fn start_or_install(absent: &str) -> String {
     if absent.is_empty() {
         return "Install".to_owned();
     }
-    let caution = if is_recovered {
-        " Never start one that has missed the quorum recovery without the recovery archive."
-    } else {
-        ""
-    };
-    format!("First start the absent voters, which may be able to apply it: {absent}.{caution} Otherwise install")
+    format!("First start the absent voters, which may be able to apply it: {absent}. Otherwise install")
 }
 
 fn expiry_in_words(left: Option<&str>) -> String {
@@ -509,6 +571,13 @@ mod tests {
     fn all() -> Vec<Problem> {
         let text = || "…".to_owned();
         vec![
+            Problem::TwoClusters { recovered: text(), recovery: text(), old: text(), stop: text() },
+            Problem::Superseded { others: text(), recovery: text(), members: text() },
+            Problem::MissedRecovery { others: text(), recovery: text() },
+            Problem::StrayMember { member: text() },
+            Problem::StoppedStray { member: text() },
+            Problem::VotersLackArchive { members: text() },
+            Problem::PrematureCertificate { name: text(), reason: text(), member: text() },
             Problem::NoQuorum { unresponsive: String::new() },
             Problem::NoQuorum { unresponsive: text() },
             Problem::NoQuorumOfDisks { members: text() },
@@ -532,7 +601,7 @@ mod tests {
             Problem::Renewal { member: text(), reason: text() },
             Problem::TooManyFullDisks { full: text() },
             Problem::NoneApplies,
-            Problem::AllWaitForRelease { members: text(), reason: text(), absent: text(), is_recovered: false },
+            Problem::AllWaitForRelease { members: text(), reason: text(), absent: text() },
             Problem::WaitsForRelease { member: text(), reason: text() },
             Problem::Shortage { member: text(), reason: text() },
             Problem::Snapshot { member: text(), reason: text() },

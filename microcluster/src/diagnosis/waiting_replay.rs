@@ -3,6 +3,7 @@
 use microcluster_client::{MemberProbe, Name, Role};
 
 use super::connectivity::list;
+use super::other_side::OtherSide;
 use super::problem::Problem;
 use super::survey::Survey;
 
@@ -14,9 +15,11 @@ pub(super) fn of_member(name: &Name, record: &MemberProbe) -> Option<Problem> {
 /// The outage, if a voter waits and no voter without a mark can write.
 pub(super) fn of_cluster(survey: &Survey) -> Option<Problem> {
     let (mut waiting, mut absent) = (Vec::new(), Vec::new());
-    for member in survey.members.iter().map(|report| &report.member).filter(|member| member.role == Role::Voter) {
+    let other_side = OtherSide::of(survey);
+    for listed in survey.members.iter().filter(|listed| listed.member.role == Role::Voter) {
+        let member = &listed.member;
         let Some(record) = survey.probes.get(&member.name) else {
-            absent.push(&member.name);
+            absent.extend(other_side.is_safe_to_start(listed).then_some(&member.name));
             continue;
         };
         match record.divergence.waits_before_index.zip(record.shortage.as_ref()) {
@@ -30,7 +33,6 @@ pub(super) fn of_cluster(survey: &Survey) -> Option<Problem> {
         members: list(waiting.iter().map(|(.., name)| *name)),
         reason: (*reason).clone(),
         absent: list(absent),
-        is_recovered: survey.report.is_recovered,
     })
 }
 

@@ -10,7 +10,7 @@ use crate::cluster::certificates::{self, CLUSTER, SERVER, Validity};
 use crate::db::Consistency;
 use crate::error::Result;
 use crate::tls::listener_names::ListenerNames;
-use crate::tls::{KeyPair, SniPair, client_rejection, listener_names};
+use crate::tls::{KeyPair, Rejection, SniPair, client_rejection, listener_names};
 
 impl Node {
     /// The names of the cluster address.
@@ -70,7 +70,7 @@ impl State {
     }
 
     /// The certificates of the listeners that clients would reject or that cannot be loaded, with the reasons.
-    pub(crate) async fn unusable_certificates(&self, node: &Node) -> Result<BTreeMap<String, String>> {
+    pub(crate) async fn unusable_certificates(&self, node: &Node) -> Result<BTreeMap<String, Rejection>> {
         let rows = node.system_db.read(Consistency::Local, certificates::all).await?;
         let rejection = |pair: KeyPair| {
             let row = rows.iter().find(|row| row.certificate.trim() == pair.certificate.pem.trim());
@@ -80,10 +80,13 @@ impl State {
         let closed = node.config.closed_servers();
         for name in self.servers().into_keys().filter(|name| !closed.contains_key(name)) {
             let Ok(server) = self.server_certificates().server(&name) else { continue };
-            reasons.push((name.to_string(), server.error.or_else(|| rejection(server.pair?))));
+            reasons.push((name.to_string(), server.error.map(Rejection::from).or_else(|| rejection(server.pair?))));
         }
-        reasons
-            .extend(self.sni_pairs().into_iter().map(|(name, sni)| (name, sni.error.or_else(|| rejection(sni.pair?)))));
+        reasons.extend(
+            self.sni_pairs()
+                .into_iter()
+                .map(|(name, sni)| (name, sni.error.map(Rejection::from).or_else(|| rejection(sni.pair?)))),
+        );
         Ok(reasons.into_iter().filter_map(|(name, reason)| Some((name, reason?))).collect())
     }
 

@@ -50,12 +50,25 @@ pub(crate) fn check(certificate: &str, key: &Secret, authority: &str, now: Times
     Ok(SharedPair { pair, authority: format!("{authority}\n") })
 }
 
+/// Why a server's certificate cannot be used.
+pub(crate) struct Rejection {
+    pub reason: String,
+    /// Whether the certificate or one of its CAs is not valid yet, which a wrong clock can cause.
+    pub is_premature: bool,
+}
+
+impl From<String> for Rejection {
+    fn from(reason: String) -> Rejection {
+        Rejection { reason, is_premature: false }
+    }
+}
+
 /// Why a client would reject a server that presents this pair, apart from the certificate's names and its own expiry.
 /// An empty `authority` means that the CA is unknown.
-pub(crate) fn client_rejection(pair: &KeyPair, authority: &str, now: Timestamp) -> Option<String> {
+pub(crate) fn client_rejection(pair: &KeyPair, authority: &str, now: Timestamp) -> Option<Rejection> {
     match pair.certificate.check_dates(now) {
         Err(DateError::Expired { .. }) => return None,
-        Err(early) => return Some(early.to_string()),
+        Err(early) => return Some(Rejection { reason: early.to_string(), is_premature: true }),
         Ok(()) => {}
     }
     let trusted: Vec<_> = CertificateDer::pem_slice_iter(authority.as_bytes()).flatten().collect();
@@ -63,7 +76,7 @@ pub(crate) fn client_rejection(pair: &KeyPair, authority: &str, now: Timestamp) 
     let parsed: Vec<_> = parsed.collect();
     let (mut current, candidates) = parsed.split_first()?;
     if matches!(current.extended_key_usage(), Ok(Some(usage)) if !usage.value.server_auth) {
-        return Some("its extended key usage lacks serverAuth".to_owned());
+        return Some("its extended key usage lacks serverAuth".to_owned().into());
     }
     // Without the CA only the direct issuer is certain: clients may not need a cross-signed certificate above it.
     for _ in 0..if trusted.is_empty() { 1 } else { candidates.len() } {
@@ -74,12 +87,16 @@ pub(crate) fn client_rejection(pair: &KeyPair, authority: &str, now: Timestamp) 
         }
         let period =
             |it: &X509Certificate<'_>| it.validity().not_before.timestamp()..it.validity().not_after.timestamp();
+        let is_premature = issuers.clone().any(|issuer| period(issuer).start > now.unix_seconds());
         match issuers.rfind(|issuer| period(issuer).contains(&now.unix_seconds())) {
             Some(issuer) => current = issuer,
-            None => return Some(format!("the certificate of its CA, {name}, has expired or is not valid yet")),
+            None => {
+                let fault = if is_premature { "is not valid yet" } else { "has expired" };
+                return Some(Rejection { reason: format!("the certificate of its CA, {name}, {fault}"), is_premature });
+            }
         }
     }
-    if trusted.is_empty() { None } else { verify(pair, authority, now).err().map(|error| error.to_string()) }
+    if trusted.is_empty() { None } else { verify(pair, authority, now).err().map(|error| error.to_string().into()) }
 }
 
 /// The certificates of `authority` that continue the pair's chain, without the root. Clients that trust only the root

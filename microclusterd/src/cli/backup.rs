@@ -2,6 +2,7 @@
 
 mod bucket;
 mod progress;
+mod takeover;
 
 use std::fmt::Display;
 use std::fs;
@@ -148,14 +149,7 @@ impl Command {
                 let client = client()?;
                 print_flushed(&with_steps(&client, client.flush_backups()).await?)
             }
-            Command::TakeOver { yes } => {
-                let client = client()?;
-                if let Some(bucket) = client.daemon_report().await?.bucket.filter(|_| is_asking(yes)) {
-                    let effect = "and its retention will delete the existing backups there as they age";
-                    confirm(&format!("This cluster will become the owner of {}, {effect}.", bucket.address)).await?;
-                }
-                print_flushed(&with_steps(&client, client.take_over_backups()).await?)
-            }
+            Command::TakeOver { yes } => takeover::run(&client()?, yes).await,
             Command::Check { file, moment, output } => {
                 let description = validated(&moment.local_file(&file).await?.path).await?;
                 output.format.print(&description, listing)

@@ -1,6 +1,6 @@
 //! The messages about SQL functions and collations that only some members declare.
 
-use microcluster::diagnosis::Survey;
+use microcluster::diagnosis::{Survey, unsafe_to_start};
 use microcluster_client::{Client, DeclarationDifference, MemberStatus, Name};
 
 use super::output::note;
@@ -17,7 +17,10 @@ pub(super) fn warnings(survey: &Survey) -> Vec<String> {
     for name in members().map(|member| &member.name) {
         // Leaving members out ends a difference only if all members that lack the name, or all that have it, are down.
         let is_in_the_way = |side: &[Name]| side.contains(name) && side.iter().all(is_down);
-        if differences.iter().any(|it| is_in_the_way(&it.missing_on) || is_in_the_way(&it.declared_on)) {
+        // Its own problem says what to do about a member that must not be started.
+        if !unsafe_to_start(&survey.report, name)
+            && differences.iter().any(|it| is_in_the_way(&it.missing_on) || is_in_the_way(&it.declared_on))
+        {
             warnings.push(format!(
                 "Warning: {name} is unreachable and has other SQL functions. Start it with the release of the other \
                  members, or run `microctl cluster upgrade --without {name}`."

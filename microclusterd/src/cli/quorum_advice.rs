@@ -19,7 +19,7 @@ pub(super) async fn added(client: impl FnOnce() -> Option<Client>, outcome: anyh
         && let Ok(report) = client.timeout(PROBE_TIMEOUT).daemon_report().await
         && !report.status.quorum
     {
-        *message += &match report.has_unknown_leader {
+        *message += &match report.has_unknown_leader || !report.other_side.is_empty() {
             true => format!(". `microctl status` shows how this member can rejoin its cluster. {LOCAL_READS}"),
             false => format!(". `microctl status` shows which members to start. {LOCAL_READS} {RECOVERY}"),
         };

@@ -15,6 +15,7 @@
 mod client;
 mod clock_steps;
 mod ownership;
+mod takeover;
 
 use std::fs;
 use std::time::Duration;

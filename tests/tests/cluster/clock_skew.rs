@@ -131,6 +131,21 @@ async fn wrong_clocks_delete_nothing_and_date_nothing() {
     assert!((at - now.unix_seconds()).abs() < 86_400, "{at}");
 }
 
+/// A renewal with that clock would cut off all clients.
+#[tokio::test]
+async fn a_certificate_that_is_not_valid_yet_points_to_the_clock() {
+    let mut cluster = TestCluster::start(1).await;
+    let daemon = &mut cluster.members[0];
+    daemon.kill();
+    let machine = Machine::under(daemon);
+    machine.set(Setting::ClockAhead, -12 * 365 * 86_400);
+    daemon.start_again().await;
+    let said = cluster_tests::status_says(daemon, "The certificate cluster cannot be used yet").await;
+    assert!(said.contains("Check the clock of c1 first") && !said.contains("To replace it"), "{said}");
+    machine.set(Setting::ClockAhead, 0);
+    cluster_tests::status_says(daemon, "The cluster is healthy").await;
+}
+
 /// With a clock that is days ahead, the joiner's own certificate is not valid yet for the other members.
 #[tokio::test]
 async fn a_join_that_fails_because_of_a_clock_names_the_clock() {

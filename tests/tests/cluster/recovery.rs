@@ -3,6 +3,8 @@
 
 mod unfit_survivors;
 
+mod two_clusters;
+
 use std::fs;
 use std::path::Path;
 
@@ -145,7 +147,7 @@ async fn another_member_continues_from_the_archive() {
     cluster.members[2].spawn();
     let stale = &cluster.members[2];
     eventually("the log says what to do", async || {
-        let is_logged = stale.log().contains("copy recovery_db.tar.gz from the member");
+        let is_logged = stale.log().contains("another member was recovered from quorum loss");
         is_logged.then_some(()).ok_or("no such line")
     })
     .await;
@@ -196,7 +198,7 @@ async fn old_members_and_the_recovered_cluster_ignore_each_other() {
     }
     for held in &cluster.members[1..] {
         eventually("the log says what to do", async || {
-            let is_logged = held.log().contains("copy recovery_db.tar.gz from the member");
+            let is_logged = held.log().contains("another member was recovered from quorum loss");
             is_logged.then_some(()).ok_or("no such line")
         })
         .await;
@@ -445,9 +447,8 @@ async fn running_members_ignore_a_member_that_was_recovered_by_mistake() {
     let rows = json!([[1], [2], [2]]);
     assert_eq!(json!(cluster.members[0].sql("SELECT a FROM t ORDER BY a").await), rows);
 
-    // The log names the remedy, and the remedy works.
-    let remedy = "remove the other member here, empty its state directory, and join it again";
-    assert!(cluster.members[0].log().contains(remedy));
+    // Both sides have a quorum, although one has removed the other.
+    cluster_tests::status_says(&cluster.members[0], "Two clusters accept writes").await;
     cluster.members[0].client().remove_cluster_member(apart.name(), true).await.unwrap();
     apart.kill();
     apart.wipe();

@@ -1,9 +1,11 @@
 //! Reads committed log entries for shipping to S3. `db::point_in_time_replay` applies them to a backup.
 
+use bytes::Bytes;
+use openraft::EntryPayload;
 use sha2::{Digest, Sha256};
 
 use super::Database;
-use crate::entry::{Error, chunk, is_restore};
+use crate::entry::{Batch, Body, Entry, Error, Scope, chunk, is_restore};
 use crate::raft::LogHold;
 use crate::support::internal_handle::Internal;
 
@@ -20,6 +22,51 @@ pub struct LogChunk {
     pub last_time_ms: Option<i64>,
     /// The time of the restore that follows these entries. Its entry cannot be applied without its file.
     pub restore_time_ms: Option<i64>,
+}
+
+/// What decides whether a cluster misses a log entry that it lacks.
+#[derive(Clone, Copy, Debug)]
+#[allow(missing_docs)]
+pub struct EntryOutline {
+    pub term: u64,
+    pub index: u64,
+    /// Whether it may change the application's tables. Heartbeats and test writes do not.
+    pub is_application_write: bool,
+}
+
+impl LogChunk {
+    /// The statement of a test write, which changes nothing.
+    pub const TEST_WRITE: &str = "SELECT 1";
+
+    /// Outlines the entries in the `bytes` of a chunk. `None` if they cannot be decoded.
+    pub fn outline(bytes: Bytes) -> Option<Vec<EntryOutline>> {
+        Some(chunk::decode(bytes).ok()?.iter().map(EntryOutline::of).collect())
+    }
+}
+
+impl EntryOutline {
+    fn of(entry: &Entry) -> EntryOutline {
+        EntryOutline {
+            term: entry.log_id.leader_id.term,
+            index: entry.log_id.index,
+            is_application_write: is_restore(entry) || is_application_write(entry),
+        }
+    }
+}
+
+fn is_application_write(entry: &Entry) -> bool {
+    let EntryPayload::Normal(command) = &entry.payload else { return false };
+    let Ok(batch) = Batch::decode(command) else { return true };
+    batch.requests.iter().any(|request| request.scope == Scope::User && may_change_rows(&request.body))
+}
+
+fn may_change_rows(body: &Body) -> bool {
+    match body {
+        Body::Mark | Body::Rejected(_) => false,
+        Body::Seeded(seeded) => may_change_rows(&seeded.body),
+        Body::Statements(statements) => statements.iter().any(|statement| statement.sql != LogChunk::TEST_WRITE),
+        _ => true,
+    }
 }
 
 /// Reads the Raft log for point-in-time recovery.
@@ -45,6 +92,17 @@ impl Internal<Database> {
             }))
         })
         .await
+    }
+
+    /// Outlines the entries after the index `after` up to `until`, as far as they fit into about `bytes_max`. Empty if
+    /// the log lacks the first one.
+    pub async fn log_outline(&self, after: u64, until: u64, bytes_max: u64) -> Result<Vec<EntryOutline>, Error> {
+        let entries = self.inner.log.entries_within(after + 1..until.max(after) + 1, bytes_max).await;
+        let entries = entries.map_err(|error| Error::Fatal(crate::support::errors::chain(&error)))?;
+        if entries.first().is_none_or(|entry| entry.log_id.index != after + 1) {
+            return Ok(Vec::new());
+        }
+        super::blocking(move || Ok(entries.iter().map(EntryOutline::of).collect())).await
     }
 
     /// Protects unshipped entries from compaction, within the size limit of the log, until the result is dropped.

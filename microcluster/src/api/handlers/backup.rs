@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use http::HeaderValue;
 use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
-use microcluster_client::{BucketStatus, EventKind, RestoreOptions, RestoreReport};
+use microcluster_client::{BucketStatus, RestoreOptions, RestoreReport};
 use tokio::sync::mpsc;
 
 use crate::api::context::RequestContext;
@@ -80,7 +80,7 @@ pub async fn backup_restore(state: State, flags: Flags, request: Request) -> Res
     let node = state.node()?;
     if flags.has("replaced") {
         let restored = backup::restore_replaced(&state, &node).await?;
-        node.events.record(EventKind::Restore, &node.now().to_string()).await;
+        backup::record_restore(&node, &restored).await;
         return Ok(ApiResponse(restored));
     }
     let options = restore_options(&flags)?;
@@ -98,7 +98,7 @@ pub async fn backup_restore(state: State, flags: Flags, request: Request) -> Res
     let restore = backup::restore(&state, &node, Source::Stream(Box::new(upload)), options);
     let ((), restored) = tokio::join!(send, restore);
     let restored = restored?;
-    node.events.record(EventKind::Restore, &node.now().to_string()).await;
+    backup::record_restore(&node, &restored).await;
     Ok(ApiResponse(restored))
 }
 

@@ -28,7 +28,10 @@ pub(super) async fn collect(state: &State, node: &Node, caller: &Caller, tests_w
         if tests_write { node.health_probe.test_write().await } else { ProbeResult::failed("it was not attempted") }
     };
     let connectivity = async {
-        let links = node.health_probe.ping_peers().await?;
+        let (links, revisited) =
+            tokio::join!(node.health_probe.ping_peers(&node.liveness), node.liveness.revisit_other_side());
+        missing.note("other_side", revisited);
+        let links = links?;
         let tolerance = missing.note("fault_tolerance", node.membership.fault_tolerance(&links).await);
         Ok((links, tolerance.flatten()))
     };
@@ -43,6 +46,8 @@ pub(super) async fn collect(state: &State, node: &Node, caller: &Caller, tests_w
         missing.collect("operation_limit_warnings", crate::api::tracking::limits::warnings(state, node, caller)),
         missing.collect("application", check_application(state, node)),
     );
+    // After the calls above, which the report has not waited for.
+    let other_side = missing.collect("other_side", async { Ok(node.liveness.other_side().await?) }).await;
     let mut record = MemberProbe::default();
     record.write = write;
     (record.links, record.fault_tolerance) = connectivity.unwrap_or_default();
@@ -51,11 +56,15 @@ pub(super) async fn collect(state: &State, node: &Node, caller: &Caller, tests_w
     record.divergence = divergence.unwrap_or_default();
     record.expiring_credentials = credentials;
     record.operation_limit_warnings = near_limit.unwrap_or_default();
-    record.unusable_certificates = certificates.unwrap_or_default();
+    for (name, rejection) in certificates.unwrap_or_default() {
+        record.premature_certificates.extend(rejection.is_premature.then(|| name.clone()));
+        record.unusable_certificates.insert(name, rejection.reason);
+    }
     record.missing = missing.0.into_inner();
     // The rest is read after the test write, so that it includes the cause of a failure.
     if let Some(report) = &mut record.report {
         report.slow_writes = own_slow_writes(node, caller);
+        report.other_side = other_side.unwrap_or_default();
     }
     record.steps = Some(steps(node, false).await);
     record.failed_hooks = node.known_members.failures.lock().clone();
@@ -125,6 +134,8 @@ pub(super) async fn status(state: &State, node: &Node) -> Result<DaemonReport> {
         validities.into_iter().map(|validity| (validity.expiry.name, validity.valid_from)).collect();
     report.divergences = node.events.log_divergences().await?;
     report.is_recovered = node.peers.recovery().is_some_and(|recovery| recovery != Default::default());
+    report.missed_recovery = node.liveness.missed_recovery().await?;
+    report.other_side = node.liveness.other_side().await?;
     report.sqlite = Some(rusqlite::version().to_owned());
     report.upgrade = node.upgrades.check_serving().err().map(UpgradeStatus::from);
     report.coming_upgrade = node.upgrades.coming().map(UpgradeStatus::from);

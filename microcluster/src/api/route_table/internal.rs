@@ -3,7 +3,7 @@
 use http::Method;
 
 use crate::api::handlers::{
-    certificates, cluster, database, internal, operations, rebuild, registrations, reset_and_address, users,
+    certificates, cluster, database, internal, operations, other_side, rebuild, registrations, reset_and_address, users,
 };
 use crate::api::limits::body_limits::CONTROL_BODY_MAX;
 use crate::api::route::{Access, Phase, Route, TLS};
@@ -25,8 +25,8 @@ pub(super) fn routes() -> Vec<Route> {
             .on(TLS)
             .untraced()
             .since(Level::FLOOR),
-        // Open, because removed members ask here. The handler checks the certificate.
-        Route::new(Method::GET, "/core/internal/membership", cluster::membership_show).on(TLS).access(Access::Open),
+        // Open, because removed members and the other side of a recovery ask here. The handler checks the certificate.
+        Route::new(Method::GET, "/core/internal/membership", other_side::side_show).on(TLS).access(Access::Open),
         Route::new(Method::POST, "/core/internal/database", database::transport_open)
             .access(Access::Joiner)
             .phase(Phase::Joining)

@@ -63,9 +63,14 @@ impl Shipping {
 
     /// Makes this cluster the owner of the prefix, and flushes. Runs on the leader.
     pub async fn take_over(&self, node: &Node) -> Result<BucketStatus, Error> {
-        self.known.send_modify(|known| known.wants_takeover = true);
+        self.known.send_modify(|known| {
+            known.wants_takeover = true;
+            known.displaced = None;
+        });
         let _takeover = Takeover(self);
-        self.flush(node).await
+        let mut status = self.flush(node).await?;
+        status.takeover_warning.clone_from(&self.known.borrow().displaced);
+        Ok(status)
     }
 
     /// Flushes while a stopping leader still has its quorum. This also waits for the first full backup of a run.

@@ -60,7 +60,9 @@ impl Shipper<'_> {
         let (db, schedule) = (&self.node.system_db, &self.shipping.schedule);
         let Some(fulls) = self.own_fulls(expectation).await? else { return Ok(Duration::ZERO) };
         self.check_fulls(expectation, &fulls);
-        let (old, kept) = fulls.split_at(expired(&fulls, schedule, db.internal().now_ms()));
+        let now_ms = db.internal().now_ms();
+        let deletable = expired(&fulls, schedule, now_ms).min(expectation.ledger.unheld(&fulls, now_ms));
+        let (old, kept) = fulls.split_at(deletable);
         expectation.ledger.fulls = kept.iter().map(|full| full.object.name.clone()).collect();
         self.save(expectation).await;
         // Also before a backup, because the bucket may be full. That backup matters more than a failed deletion.

@@ -6,10 +6,10 @@
 use microcluster_client::BackupIncident;
 use serde::{Deserialize, Serialize};
 
-use crate::backup::bucket::{BackupBucket, Run};
+use crate::backup::bucket::{BackupBucket, Full, Run};
 use crate::backup::cluster_identity::{ClusterIdentity, random_id};
 use crate::cluster::Node;
-use crate::db::{self, Consistency};
+use crate::db::{self, AsInternal, Consistency};
 
 const SELECT: &str = "SELECT value FROM core_cluster_settings WHERE name = ?1";
 /// The term keeps a deposed leader from overwriting the record of its successor.
@@ -31,8 +31,17 @@ pub(super) struct Ledger {
     pub fulls: Vec<String>,
     /// The first entries of the missing log segments that were already reported.
     pub holes: Vec<u64>,
+    /// The full backups that a takeover has displaced. They carry over to the next incarnation.
+    pub holds: Vec<Hold>,
     pub loss: Option<BackupIncident>,
     pub foreign_writer: Option<BackupIncident>,
+}
+
+/// Keeps retention from deleting a full backup, and the log after it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Hold {
+    pub full: String,
+    pub until_ms: i64,
 }
 
 impl Ledger {
@@ -40,8 +49,11 @@ impl Ledger {
     pub async fn load(node: &Node, bucket: &BackupBucket, identity: &ClusterIdentity) -> Result<Ledger, db::Error> {
         let text: Option<String> = node.system_db.query_row_as(Consistency::Local, SELECT, (row_name(bucket),)).await?;
         let stored = text.and_then(|text| serde_json::from_str::<Ledger>(&text).ok());
+        let mut holds = stored.as_ref().map(|ledger| ledger.holds.clone()).unwrap_or_default();
+        let now_ms = node.system_db.internal().now_ms();
+        holds.retain(|hold| hold.until_ms > now_ms);
         let stored = stored.filter(|ledger| ledger.incarnation == identity.incarnation).unwrap_or_default();
-        Ok(Ledger { incarnation: identity.incarnation.clone(), term: node.system_db.status().term, ..stored })
+        Ok(Ledger { incarnation: identity.incarnation.clone(), term: node.system_db.status().term, holds, ..stored })
     }
 
     /// Returns whether the record was committed. Backups continue without it, for example while the disk is full.
@@ -58,6 +70,12 @@ impl Ledger {
         let kept = std::mem::take(&mut self.writers).into_iter().enumerate().filter(is_kept);
         self.writers = kept.map(|(_, writer)| writer).chain([writer.clone()]).collect();
         writer
+    }
+
+    /// How many of the oldest full backups no hold protects.
+    pub fn unheld(&self, fulls: &[Full], now_ms: i64) -> usize {
+        let is_held = |full: &Full| self.holds.iter().any(|it| it.full == full.object.name && it.until_ms > now_ms);
+        fulls.iter().position(is_held).unwrap_or(fulls.len())
     }
 
     pub fn knows_writer(&self, writer: Option<&String>) -> bool {

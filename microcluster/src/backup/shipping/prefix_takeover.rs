@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
-use super::ledger::Ledger;
+use super::displaced_writes::{Comparisons, Displaced};
+use super::ledger::{Hold, Ledger};
 use super::ownership_check::Expectation;
 use super::{ShipError, Shipper, Shipping};
 use crate::backup::bucket::{BucketOwner, Encryption, Full, Part, Run, timestamp};
@@ -18,12 +19,12 @@ const RESTORE_GAP_MAX: Duration = Duration::from_secs(60);
 
 /// What a prefix contains.
 pub(super) struct Survey {
-    owner: Option<BucketOwner>,
+    pub owner: Option<BucketOwner>,
     /// The newest full backup by a leader, and the newest manual one if there is none.
-    newest: Option<Full>,
+    pub newest: Option<Full>,
     pub fit: Fit,
     /// The end of the newest run.
-    until_ms: Option<i64>,
+    pub until_ms: Option<i64>,
 }
 
 /// How the log of this member relates to the newest run.
@@ -39,13 +40,48 @@ pub(super) enum Fit {
     LogDiverged,
 }
 
+impl Survey {
+    /// Changes with the newest state of the prefix. `None` if it has no backup.
+    pub fn version(&self) -> Option<String> {
+        Some(format!("{:?} {} {:?}", self.owner, self.newest.as_ref()?.object.name, self.until_ms))
+    }
+
+    pub fn is_encrypted(&self) -> bool {
+        self.owner.as_ref().is_some_and(|owner| owner.key.is_some())
+    }
+}
+
+impl Fit {
+    /// Whether this member's log has all entries of the run.
+    pub fn is_continuation(self) -> bool {
+        matches!(self, Fit::Follows(..) | Fit::Restored)
+    }
+}
+
+impl ShipError {
+    /// Replaces the advice to take the prefix over, if that would hide writes.
+    fn with_advice(self, displaced: Option<&Displaced>) -> ShipError {
+        match (self, displaced.and_then(Displaced::advice)) {
+            (ShipError::OtherCluster { address }, Some(advice)) => {
+                ShipError::Ahead { address, owner: "cluster", advice }
+            }
+            (ShipError::OtherIncarnation { address }, Some(advice)) => {
+                ShipError::Ahead { address, owner: "incarnation of this cluster", advice }
+            }
+            (error, _) => error,
+        }
+    }
+}
+
 impl Shipping {
     /// Becomes the writer of the prefix. Also returns the index of the last entry that needs no shipping.
     pub(super) async fn start_run<'a>(
         &'a self,
         state: &'a State,
         node: &'a Node,
+        comparisons: &mut Comparisons,
     ) -> Result<(Shipper<'a>, Expectation, u64), ShipError> {
+        comparisons.start_attempt();
         if self.bucket.is_file() {
             return Err(ShipError::OneFile { address: self.bucket.to_string() });
         }
@@ -54,9 +90,16 @@ impl Shipping {
         self.show_incidents(&ledger);
         let is_forced = self.known.borrow().wants_takeover;
         let mut survey = self.survey(node).await?;
-        let is_taken = match self.check_ownership(node, &identity, &ledger, &survey) {
+        let ownership = self.check_ownership(node, &identity, &ledger, &survey);
+        let displaced = match ownership {
+            Ok(()) => None,
+            Err(_) => self.displaced(node, &identity, &survey, comparisons).await?,
+        };
+        let warning = displaced.as_ref().map(|displaced| displaced.warning(self.retention_period()));
+        self.known.send_modify(|known| known.shared.takeover_warning.clone_from(&warning));
+        let is_taken = match ownership {
             Err(_) if is_forced => true,
-            checked => checked.map(|()| false)?,
+            checked => checked.map(|()| false).map_err(|error| error.with_advice(displaced.as_ref()))?,
         };
         if self.check_key(&survey).await? == Encryption::OtherKey
             && !is_forced
@@ -76,6 +119,11 @@ impl Shipping {
         if is_taken {
             owner = BucketOwner { claim: Some(random_id()), writer: None, first_run: next, ..owner };
             (survey.fit, ledger.fulls, ledger.foreign_writer) = (Fit::Unknown, Vec::new(), None);
+            if let Some(Displaced { state, .. }) = &displaced {
+                let period_ms = i64::try_from(self.retention_period().as_millis()).unwrap_or(i64::MAX);
+                let until_ms = node.system_db.internal().now_ms().saturating_add(period_ms);
+                ledger.holds.push(Hold { full: state.full.object.name.clone(), until_ms });
+            }
         }
         let (run, shipped) = match survey.fit {
             Fit::Follows(run, shipped) => (run, shipped),
@@ -92,7 +140,8 @@ impl Shipping {
             Some(_) => self.bucket.renew_owner(&owner).await?,
         }
         if is_taken {
-            tracing::warn!(bucket = %self.bucket, "this cluster has taken over the prefix");
+            tracing::warn!(bucket = %self.bucket, warning, "this cluster has taken over the prefix");
+            self.known.send_modify(|known| known.displaced = known.shared.takeover_warning.take());
         }
         self.show_incidents(&ledger);
         Ok((self.shipper(state, node, run, &survey), Expectation::new(identity, owner, ledger), shipped))
@@ -169,9 +218,7 @@ impl Shipping {
         let address = self.bucket.to_string();
         // Without a complete owner record, the backups themselves must show where they came from.
         let is_proven = survey.newest.as_ref().is_none_or(|newest| match newest.run {
-            Some(_) => {
-                matches!(survey.fit, Fit::Follows(..) | Fit::Restored) || ledger.fulls.contains(&newest.object.name)
-            }
+            Some(_) => survey.fit.is_continuation() || ledger.fulls.contains(&newest.object.name),
             None => newest.may_belong_to(Some(&identity.to_string())),
         });
         let is_own_history = match &survey.owner {

@@ -28,6 +28,8 @@ pub(super) struct ShippingState {
     pub is_retention_disputed: bool,
     /// Whether the operator is waiting for this cluster to take the prefix over.
     pub wants_takeover: bool,
+    /// The warning of the takeover that the operator is waiting for.
+    pub displaced: Option<String>,
     /// Whether the current run has a full backup.
     pub has_full: bool,
     /// The index of the last shipped entry, and the last request that a segment has served.

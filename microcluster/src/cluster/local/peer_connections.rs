@@ -175,6 +175,18 @@ impl Peers {
         Some(marked(Client::tls_with_name(address, name, config), self.shared.lock().recovery_header()))
     }
 
+    /// A client of the daemon with this member certificate, which need not be trusted. Its requests name no recovery,
+    /// so that a daemon on the other side of one accepts them.
+    pub fn client_across_recovery(&self, address: Address, certificate: Fingerprint) -> Client {
+        let check = move |presented: Fingerprint| {
+            if presented == certificate { Ok(()) } else { Err(WrongServer::NoMember(presented)) }
+        };
+        let shared = self.shared.lock();
+        let mut config = shared.config.clone();
+        config.dangerous().set_certificate_verifier(Arc::new(PinnedVerifier::with_check(check)));
+        Client::tls_with_name(address, shared.name.clone(), config)
+    }
+
     /// A new connection for forwarded requests, with this ALPN protocol.
     pub async fn dial_proxy(&self, to: &Destination, protocol: &str) -> io::Result<TlsStream<TcpStream>> {
         let tls = self.dial(Some(&to.member), to.address, protocol).await?;

@@ -5,6 +5,7 @@ mod clock_skew;
 mod failure_detector;
 mod heartbeat;
 mod member_status;
+mod other_side;
 mod stalled_disk;
 mod unknown_leader;
 
@@ -20,6 +21,8 @@ pub(crate) use self::clock_skew::{ClockDifference, correct_clock_skew};
 use self::failure_detector::FailureDetector;
 pub(crate) use self::heartbeat::RoleChanges;
 pub use self::heartbeat::RoleStatus;
+use self::other_side::OtherSide;
+pub(crate) use self::other_side::{Contact, Introduction};
 use self::stalled_disk::{LogProgress, StalledDisks};
 pub(crate) use self::unknown_leader::MEMBERSHIP_PATH;
 use crate::cluster::local::LocalMember;
@@ -53,6 +56,8 @@ pub(crate) struct Liveness {
     recorded_term: Mutex<u64>,
     /// This member's last log index, and the time, at the most recent call from a leader that it does not trust.
     unknown_leader: Mutex<Option<(u64, Instant)>>,
+    /// The daemons on the other side of a recovery.
+    other_side: OtherSide,
     /// Wakes the tasks that compare timestamps after cluster time was corrected.
     pub time_changed: Notify,
 }
@@ -72,6 +77,7 @@ impl Liveness {
             last_roles: Mutex::default(),
             recorded_term: Mutex::default(),
             unknown_leader: Mutex::default(),
+            other_side: OtherSide::new(),
             time_changed: Notify::new(),
         }
     }
@@ -125,7 +131,9 @@ impl Liveness {
 
     /// Records that a member has connected to this one.
     pub fn record_contact(&self, id: NodeId) {
-        self.heard_from.lock().insert(id, Instant::now());
+        let mut heard_from = self.heard_from.lock();
+        heard_from.retain(|_, heard_at| heard_at.elapsed() < CONTACT_LIFETIME);
+        heard_from.insert(id, Instant::now());
     }
 
     /// Records that a member has asked to be rebuilt. The member repeats the request until a leader agrees.

@@ -13,9 +13,10 @@ use tokio::time::Instant;
 
 use crate::cluster::local::LocalMember;
 use crate::cluster::observation::fan_out;
+use crate::cluster::observation::liveness::Liveness;
 use crate::cluster::procedures::upgrade::Upgrades;
 use crate::cluster::tables::members::{self, MemberRow};
-use crate::db::{self, AsInternal, Consistency, Database, ResponseTimeout, Statement};
+use crate::db::{self, AsInternal, Consistency, Database, LogChunk, ResponseTimeout, Statement};
 
 /// How long a confirmed write counts as evidence.
 const EVIDENCE_LIFETIME: Duration = Duration::from_secs(5);
@@ -78,24 +79,25 @@ impl HealthProbe {
     /// A batch is logged even if it changes nothing, and every version can apply it. It uses the application's handle,
     /// because the cluster's own writes are exempt from some limits.
     async fn write_and_apply(&self) -> Result<(), db::Error> {
-        db::periodic(self.app_db.batch(vec![Statement::new("SELECT 1")])).await?;
+        db::periodic(self.app_db.batch(vec![Statement::new(LogChunk::TEST_WRITE)])).await?;
         let (index, mut applied) = (self.app_db.seen_index(), self.app_db.applied_index_watch());
         applied.wait_for(|applied| *applied >= index).await.map(drop).map_err(|_| db::Error::ShuttingDown)
     }
 
-    /// Pings the other members concurrently, on the connections that Raft and forwarded writes use.
-    pub async fn ping_peers(&self) -> Result<BTreeMap<Name, ProbeResult>, db::Error> {
+    /// Pings the other members concurrently, on the connections that Raft and forwarded writes use. Tells
+    /// `liveness` the results.
+    pub async fn ping_peers(&self, liveness: &Liveness) -> Result<BTreeMap<Name, ProbeResult>, db::Error> {
         let (rows, voters) =
             (self.system_db.read(Consistency::Local, members::all).await?, self.system_db.status().voters);
         let pings_all = rows.len() <= FULL_MESH_MAX || voters.contains(&self.local.id);
         let is_peer =
             |row: &&MemberRow| row.id != self.local.id && row.role.is_full() && (pings_all || voters.contains(&row.id));
-        let link = async |row: &MemberRow| Some((row.identity.name.clone(), self.ping(row).await));
+        let link = async |row: &MemberRow| Some((row.identity.name.clone(), self.ping(row, liveness).await));
         Ok(fan_out::each(rows.iter().filter(is_peer), link).await.into_values().collect())
     }
 
     /// Reports the faster of two pings, because the first may include a handshake.
-    async fn ping(&self, row: &MemberRow) -> ProbeResult {
+    async fn ping(&self, row: &MemberRow, liveness: &Liveness) -> ProbeResult {
         let address = row.identity.address.to_string();
         let ping = async || {
             let sent_at = Instant::now();
@@ -105,7 +107,9 @@ impl HealthProbe {
                 .await
                 .map(|_| sent_at.elapsed())
         };
-        match ping().await {
+        let first = ping().await;
+        liveness.note_ping(row, first.as_ref().err()).await;
+        match first {
             Ok(first) => ProbeResult::succeeded(ping().await.map_or(first, |second| second.min(first))),
             Err(error) => ProbeResult::failed(error.to_string()),
         }

@@ -1,5 +1,7 @@
 //! The member table: its rows and SQL statements.
 
+pub mod last_recovery;
+
 use std::collections::BTreeSet;
 
 use microcluster_client::{

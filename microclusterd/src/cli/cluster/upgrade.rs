@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, bail, ensure};
 use clap::Args;
-use microcluster_client::{Client, Error, Name, TIMEOUT_DEFAULT, UpgradeMember, UpgradeReport};
+use microcluster::diagnosis::unsafe_to_start;
+use microcluster_client::{Client, DaemonReport, Error, Name, TIMEOUT_DEFAULT, UpgradeMember, UpgradeReport};
 
 use crate::cli::member_selection::Target;
 use crate::cli::output::{Field, Format, Listing, Output, advise, note};
@@ -69,7 +70,8 @@ impl Arguments {
         let format = self.output.format;
         format.print(&report, listing)?;
         if matches!(format, Format::Table | Format::Compact) {
-            advise(&sentences(&report))?;
+            let status = if report.blocked_by.is_empty() { None } else { Some(client.daemon_report().await?) };
+            advise(&sentences(&report, status.as_ref()))?;
         }
         if let (Some(error), Some(_)) = (&report.error, self.wait) {
             bail!("the upgrade is failing: {error}");
@@ -152,7 +154,7 @@ fn listing(report: &UpgradeReport) -> Listing {
 }
 
 /// Where the upgrade stands, and the next step.
-fn sentences(report: &UpgradeReport) -> String {
+fn sentences(report: &UpgradeReport, status: Option<&DaemonReport>) -> String {
     let only_declarations_differ = !report.declaration_differences.is_empty() && report.cluster == report.target;
     let mut lines = match report.is_complete {
         true => vec![format!("No upgrade is in progress. The cluster has {}.", report.cluster)],
@@ -162,6 +164,12 @@ fn sentences(report: &UpgradeReport) -> String {
     lines.extend(report.declaration_differences.iter().map(declarations::warning));
     lines.extend(report.next.iter().map(|name| format!("Next: install the new version on {name}, and restart it.")));
     lines.extend(report.blocked_by.iter().map(|name| {
+        if status.is_some_and(|status| unsafe_to_start(status, name)) {
+            return format!(
+                "{name} blocks the upgrade, and may be on the other side of a quorum recovery. Do not start it before \
+                 you have run `microctl status`, or run `microctl cluster upgrade --without {name}`."
+            );
+        }
         format!(
             "{name} is unreachable and blocks the upgrade. Start it with the new version, or run `microctl cluster \
              upgrade --without {name}`."

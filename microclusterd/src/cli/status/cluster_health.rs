@@ -13,6 +13,7 @@ pub(in crate::cli) fn headline(problems: &[Problem]) -> &'static str {
     // The worst is the first.
     let Some(worst) = problems.first() else { return "The cluster is healthy." };
     match worst.writes() {
+        _ if matches!(worst, Problem::TwoClusters { .. }) => "The cluster is split in two:",
         Writes::Stop(Outage::Voters | Outage::Disks) => "The cluster has no quorum and cannot accept writes:",
         Writes::Stop(Outage::OnlyDatabase) => "The cluster's only database is unusable:",
         Writes::Stop(Outage::Isolation) => "This member has no quorum and cannot accept writes:",

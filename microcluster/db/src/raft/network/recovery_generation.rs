@@ -98,18 +98,15 @@ fn compare(local: Option<RecoveryId>, other: Option<RecoveryId>) -> Result<(), D
         return Ok(());
     }
     if local.term > other.term {
-        let reason = "its database predates the cluster's recovery, so it needs the archive recovery_db.tar.gz; if \
-             it still has a quorum, the recovery was a mistake, and this member must rejoin instead";
+        let reason = "its database predates the cluster's recovery; `microctl status` says what to do";
         return Err(Difference { reason, is_own: false });
     }
     let reason = if local.term < other.term {
-        "another member was recovered from quorum loss, and this member's database predates that recovery. If this \
-         member still has a quorum, the recovery was a mistake: remove the other member here, empty its state \
-         directory, and join it again. Otherwise stop this member, copy recovery_db.tar.gz from the member on which \
-         the cluster was recovered into this member's state directory, and start it again"
+        "another member was recovered from quorum loss, and this member's database predates that recovery; start no \
+         further member and delete no data before you have run `microctl status`"
     } else {
-        "the cluster was recovered more than once, independently: stop both members, choose one, copy its \
-         recovery_db.tar.gz into the state directory of the other, and start them again"
+        "the cluster was recovered more than once, independently; start no further member and delete no data before \
+         you have run `microctl status`"
     };
     Err(Difference { reason, is_own: true })
 }
@@ -131,7 +128,7 @@ mod tests {
             let found = compare(own, other);
             assert!(found.as_ref().is_err_and(|d| d.is_own == is_own && d.reason.contains(hint)), "{hint}: {found:?}");
         };
-        rejected(before, after, true, "stop this member, copy recovery_db.tar.gz from the member");
+        rejected(before, after, true, "another member was recovered");
         rejected(after, before, false, "its database predates");
         rejected(after, mark(5, 2), true, "more than once");
     }

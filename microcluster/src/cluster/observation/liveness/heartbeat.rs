@@ -43,6 +43,7 @@ impl Liveness {
         let time_limit = self.local.lengthened(ResponseTimeout::LIVENESS);
         let applied_index = async |row: &MemberRow| {
             let pong = self.system_db.internal().ping(row.id, &row.identity.address.to_string(), time_limit).await;
+            self.note_ping(row, pong.as_ref().err()).await;
             if matches!(pong, Err(PingError::NotTrusted { .. }))
                 && row.role.is_full()
                 && self.system_db.status().has_quorum

@@ -13,7 +13,7 @@ use super::Liveness;
 use crate::cluster::tables::members::MemberRow;
 use crate::db::AsInternal;
 
-/// The route at which any certificate may ask whether it belongs to a member.
+/// The route at which any certificate may ask whether it belongs to a member, and the two sides of a recovery meet.
 pub(crate) const MEMBERSHIP_PATH: &str = "/core/internal/membership";
 const CALL_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a leader's call stays valid as evidence, in addition to two heartbeat intervals.

@@ -23,7 +23,7 @@ use microcluster_client::{Address, Backoff, Client, Error, Fingerprint};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::local::Peers;
-use crate::cluster::observation::liveness::MEMBERSHIP_PATH;
+use crate::cluster::observation::liveness::{Contact, MEMBERSHIP_PATH};
 use crate::cluster::observation::peer_rotation::PeerRotation;
 use crate::cluster::observation::trust::TrustRefresher;
 use crate::cluster::tables::members;
@@ -73,6 +73,8 @@ struct PeerResponse {
     finding: Finding,
     /// Whether it reaches this member.
     reaches: Option<bool>,
+    /// Whether it has rejected the request because its database stems from another recovery.
+    is_on_other_side: bool,
 }
 
 /// Returns true as soon as it is certain that this member was removed, and false when the database closes.
@@ -98,6 +100,7 @@ async fn find_removal(refresher: &TrustRefresher) -> bool {
             backoff.reset();
             continue;
         }
+        refresher.liveness.note_outage();
         let (known, cluster) =
             (refresher.local.trust.current(), refresher.local.cluster_certificate.current().fingerprint());
         let (peers, sample) = (&refresher.local.peers, rotation.advance(&refresher.local));
@@ -110,6 +113,11 @@ async fn find_removal(refresher: &TrustRefresher) -> bool {
         }
         let mut not_reached_by = refresher.liveness.not_reached_by();
         for (member, response) in sample.into_iter().zip(responses) {
+            if let Some(id) = member.id.filter(|_| response.is_on_other_side) {
+                let name = member.name.clone();
+                let contact = Contact { id, name, address: member.address, certificate: member.fingerprint };
+                refresher.liveness.meet(contact).await;
+            }
             not_reached_by.retain(|name| *name != member.name);
             not_reached_by.extend((response.reaches == Some(false)).then_some(member.name));
         }
@@ -146,9 +154,10 @@ async fn ask(peers: &Peers, cluster: Fingerprint, address: Address) -> PeerRespo
     {
         by_cluster = ask(client).await.ok();
     }
+    let is_on_other_side = by_member.as_ref().is_err_and(|error| error.code() == Some(412));
     let by_member = by_member.ok();
     let reaches = by_member.and_then(|response| response.reaches);
-    PeerResponse { finding: finding(peers.recovery(), by_member, by_cluster), reaches }
+    PeerResponse { finding: finding(peers.recovery(), by_member, by_cluster), reaches, is_on_other_side }
 }
 
 /// Interprets the two responses from one address: one under a member certificate, and one under the

@@ -68,8 +68,8 @@ pub(crate) enum RemoveError {
     #[error("{name} does not respond; if it is permanently lost, remove it with --force")]
     Unreachable { name: Name },
     #[error(
-        "{name} is not removed: the cluster would have no quorum without a response from {}; start these members, \
-         or remove them first", listed(.unresponsive)
+        "{name} is not removed: the cluster would have no quorum without a response from {}; bring these members \
+         back as `microctl status` advises, or remove them first", listed(.unresponsive)
     )]
     NoMajority { name: Name, unresponsive: Vec<Name> },
     #[error(

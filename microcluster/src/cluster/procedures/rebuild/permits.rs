@@ -57,7 +57,7 @@ pub(crate) enum Obstacle {
     NoSpaceOnLeader(Name, u64),
     #[error("{}; repair that disk", Chain(.0))]
     Disk(#[from] FileError),
-    #[error("the cluster has no leader; start the other members")]
+    #[error("the cluster has no leader; `microctl status` on another member says which members to start")]
     NoLeader,
     #[error("{0} is being rebuilt first")]
     Busy(Name),

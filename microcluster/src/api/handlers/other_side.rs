@@ -1,0 +1,25 @@
+//! The handler at which the two sides of a recovery from quorum loss meet.
+
+use axum::Extension;
+use axum::response::{IntoResponse, Response};
+use http::HeaderMap;
+
+use super::cluster;
+use crate::api::context::RequestContext;
+use crate::api::envelope::ApiResponse;
+use crate::cluster::Introduction;
+use crate::error::{Error, Result};
+use crate::state::State;
+
+/// GET `/core/internal/membership`: a caller that introduces itself in a header receives this member's introduction.
+/// Any other learns whether it is a member. Earlier versions always respond so, which names their recovery too.
+pub async fn side_show(state: State, context: Extension<RequestContext>, headers: HeaderMap) -> Result<Response> {
+    let Some((header, certificate)) = headers.get(Introduction::HEADER).zip(context.connection.certificate) else {
+        return Ok(cluster::membership_show(state, context).await?.into_response());
+    };
+    let other = serde_json::from_slice(header.as_bytes())
+        .map_err(|error| Error::bad_request(format!("the header {} is invalid: {error}", Introduction::HEADER)))?;
+    let own = state.node()?.liveness.welcome(certificate, &other).await?;
+    let own = own.ok_or_else(|| Error::forbidden("only daemons of this cluster may introduce themselves"))?;
+    Ok(ApiResponse(own).into_response())
+}

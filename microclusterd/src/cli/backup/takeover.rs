@@ -1,0 +1,34 @@
+//! `microctl backup take-over`: says what a takeover displaces, and then asks the leader for it.
+
+use microcluster_client::{BucketStatus, Client};
+
+use crate::cli::confirmation::{confirm, is_asking};
+use crate::cli::output::{note, print};
+use crate::cli::progress::with_steps;
+
+pub(super) async fn run(client: &Client, yes: bool) -> anyhow::Result<()> {
+    let bucket = current_status(client).await?;
+    let announced = bucket.as_ref().and_then(|bucket| bucket.takeover_warning.clone());
+    announced.iter().for_each(|warning| note(&format!("Warning: {warning}.")));
+    if let Some(bucket) = bucket.filter(|_| is_asking(yes)) {
+        let effect = "and its retention will delete the existing backups there as they age";
+        confirm(&format!("This cluster will become the owner of {}, {effect}.", bucket.address)).await?;
+    }
+    let bucket = with_steps(client, client.take_over_backups()).await?;
+    // The previous owner may have written meanwhile.
+    if let Some(warning) = bucket.takeover_warning.filter(|warning| Some(warning) != announced.as_ref()) {
+        note(&format!("Warning: {warning}."));
+    }
+    print(&format!("This cluster owns {}, and has uploaded all its writes.\n", bucket.address))
+}
+
+/// The leader's status, after it has compared the prefix with the cluster.
+async fn current_status(client: &Client) -> anyhow::Result<Option<BucketStatus>> {
+    // A flush starts that comparison, and fails unless the cluster owns the prefix. The takeover reports other errors.
+    drop(with_steps(client, client.flush_backups()).await);
+    let report = client.daemon_report().await?;
+    Ok(match report.status.leader.filter(|leader| leader.name != report.status.name) {
+        Some(leader) => client.on_member(leader.name).daemon_report().await?.bucket,
+        None => report.bucket,
+    })
+}
