@@ -1,5 +1,5 @@
 //! The part of `evolving-daemon` that uses all other features: keyed, tracked and exclusive requests, every kind of
-//! job, a feed, and a collation for reads.
+//! job, a feed, a counter, and a collation for reads.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -21,6 +21,7 @@ pub const TOOL_VARIABLE: &str = "SHOP_TOOL";
 pub const SCHEMA: &str = "CREATE TABLE rows (key INTEGER NOT NULL, value INTEGER NOT NULL);
     CREATE VIEW sorted AS SELECT key FROM rows ORDER BY CAST(key AS TEXT) COLLATE by_length;
     CREATE TABLE reports (key INTEGER);
+    CREATE TABLE tickets (number INTEGER PRIMARY KEY);
     CREATE TABLE pings (number INTEGER NOT NULL); INSERT INTO pings VALUES (0);
     CREATE TABLE echoes (job TEXT PRIMARY KEY, number INTEGER NOT NULL)";
 /// Needs the collation, which only reads may use.
@@ -72,6 +73,7 @@ pub fn application(builder: Builder, shop: Shop) -> Builder {
     builder
         .shared(Arc::new(shop))
         .feed("rows", ["rows"])
+        .counter(db::Counter::new("SELECT max(number) FROM tickets", ["INSERT INTO tickets VALUES (?1)"]))
         .job("periodic", Duration::from_secs(1), async |state| echo(&state, "periodic").await)
         .persistent_job("persistent", Duration::from_secs(2), async |state| echo(&state, "persistent").await)
         .leader_task("watching", echo_changes)

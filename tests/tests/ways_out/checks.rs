@@ -50,6 +50,7 @@ impl Site {
         self.check_status(0).await;
         self.check_rows().await;
         self.check_feed().await;
+        self.check_numbers().await;
     }
 
     /// Ends the faults, calls the operator, and completes the rollout. Then checks the data.
@@ -72,6 +73,8 @@ impl Site {
         self.load.use_functions(self.wanted.functions.keys()).await;
         self.check_rows().await;
         self.check_migrations().await;
+        self.check_numbers().await;
+        self.load.ledger().avoids_keys = false;
     }
 
     /// Every feature works in the healthy cluster.

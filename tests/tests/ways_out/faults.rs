@@ -59,10 +59,19 @@ impl Site {
     pub fn lose(&mut self, count: usize) {
         for _ in 0..count {
             let at = self.any();
-            self.note("lost machine", self.name(at));
-            self.scrap(at);
-            self.lost_members += 1;
+            self.lose_machine(at);
         }
+    }
+
+    pub fn lose_machine(&mut self, at: usize) -> Member {
+        self.note("lost machine", self.name(at));
+        self.lost_members += 1;
+        self.scrap(at)
+    }
+
+    pub fn inject_at_any(&mut self, fault: Fault) {
+        let at = self.any();
+        self.inject_at(at, fault);
     }
 
     /// Repairs the disks. No daemon is started.

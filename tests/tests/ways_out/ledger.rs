@@ -11,6 +11,8 @@ pub struct Ledger {
     pub writes: BTreeMap<i64, Write>,
     pub violations: Vec<String>,
     pub tally: Tally,
+    /// Whether clients send only SQL, because a wrong clock would expire their keys and tokens.
+    pub avoids_keys: bool,
     /// Grows when the tables start or finish being replaced, so it is odd in between.
     epoch: u64,
 }
@@ -114,6 +116,12 @@ impl Ledger {
                 write.fate = Fate::Unknown;
             }
         }
+    }
+
+    /// A restore may have brought back their rows without their records.
+    pub fn forget_unacknowledged_requests(&mut self) {
+        let unacknowledged = self.writes.values_mut().filter(|write| write.fate != Fate::Acknowledged);
+        unacknowledged.for_each(|write| write.repeatable_at = None);
     }
 
     fn replaced(&mut self, new_fate: impl Fn(i64, Fate) -> Fate) {

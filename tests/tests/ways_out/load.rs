@@ -27,6 +27,7 @@ const SHORT_TOKEN_LIFETIME: Duration = Duration::from_secs(1);
 
 pub struct Load {
     clients: Arc<Clients>,
+    is_paused: bool,
     _sending: JoinSet<()>,
 }
 
@@ -116,7 +117,7 @@ impl Load {
         });
         let mut sending = JoinSet::new();
         sending.spawn(clients.clone().send_allowed_requests(StdRng::seed_from_u64(seed)));
-        Load { clients, _sending: sending }
+        Load { clients, is_paused: false, _sending: sending }
     }
 
     pub fn targets(&self) -> MutexGuard<'_, BTreeMap<String, Target>> {
@@ -128,9 +129,22 @@ impl Load {
     }
 
     pub fn allow_requests(&self) {
-        if self.clients.allowance.available_permits() < BACKLOG_MAX {
+        if !self.is_paused && self.clients.allowance.available_permits() < BACKLOG_MAX {
             self.clients.allowance.add_permits(REQUESTS_PER_EVENT);
         }
+    }
+
+    /// Keeps the clients away, and waits for their running requests.
+    pub async fn pause(&mut self) {
+        self.is_paused = true;
+        self.clients.allowance.forget_permits(usize::MAX);
+        while self.ledger().writes.values().any(|write| write.is_running) {
+            tokio::time::sleep(Duration::from_millis(PAUSE_MAX_MS)).await;
+        }
+    }
+
+    pub fn resume(&mut self) {
+        self.is_paused = false;
     }
 
     /// Waits until the allowed requests have been sent.
@@ -185,7 +199,8 @@ impl Clients {
 
     fn draw(&self, functions: &[String], random: &mut StdRng) -> Request {
         let keyed = Request::Keyed(*Route::ALL.choose(random).unwrap());
-        match random.random_range(0..40) {
+        let choices = if self.ledger().avoids_keys { 16 } else { 40 };
+        match random.random_range(0..choices) {
             0..6 => Request::Sql { function: None, is_transaction: random.random() },
             6..16 => Request::Sql { function: functions.choose(random).cloned(), is_transaction: random.random() },
             16..26 => keyed,

@@ -1,29 +1,36 @@
 //! A seeded search for states without a way out.
 //!
 //! One product uses all features on real daemons (`cluster_tests::evolving::shop`). A run mixes its [`load`] with the
-//! steps of a [`plan`]: releases, joins, removals, restores and faults. Then the faults end, and the [`operator`] runs
-//! only the commands that `status` and the daemons' last errors name. The cluster must become healthy, pass the
-//! [`checks`], and leave a backup that restores.
+//! steps of a [`plan`]: releases, joins, removals, restores, faults, and two [`incidents`] that overlap. Then the
+//! faults end, and the [`operator`] blindly follows the first [`advice`] of `status` and of the daemons' last errors.
+//! The cluster must become healthy, pass the [`checks`], keep its [`numbers`] rising, and leave a backup that restores.
+//!
+//! No advice may start a second cluster, return after its command, or lose a row without announcing that.
 //!
 //! | variable | meaning | default |
 //! |---|---|---|
 //! | `WAYS_OUT_RUNS` | the number of runs, with consecutive seeds | the seeds of CI |
 //! | `WAYS_OUT_SEED` | the first seed | 1 |
-//! | `WAYS_OUT_STEPS` | the steps of each run | 4 |
+//! | `WAYS_OUT_STEPS` | the steps of each run, besides the two incidents | 3 |
 //! | `WAYS_OUT_PARALLEL` | the number of concurrent runs | 3 |
 //! | `WAYS_OUT_EVENTS` | if set, runs that pass also print their events | |
 //! | `WAYS_OUT_FAILURES` | the number of failed runs after which no other starts | 1 |
 //!
 //! A seed fixes the steps, but not the timing, on which their details can depend.
 
+mod advice;
+mod bucket;
 mod changed_result;
 mod checks;
 mod faults;
+mod incidents;
 mod ledger;
 mod load;
 mod membership;
 mod migration_checks;
+mod numbers;
 mod operator;
+mod other_side;
 mod plan;
 mod recovery;
 mod restart_gate;
@@ -42,6 +49,23 @@ use self::site::Site;
 use crate::histories::setting;
 
 const CI_SEEDS: [u64; 3] = [1, 2, 3];
+/// A search of this many runs must use each of the [`WAYS_OUT`] in so many of them.
+const FULL_SEARCH: usize = 200;
+const USES_MIN: u64 = 5;
+const WAYS_OUT: [&str; 12] = [
+    "operator: start a daemon",
+    "operator: remove a lost member",
+    "operator: recover from quorum loss",
+    "operator: run the release that wrote an entry",
+    "operator: skip entries",
+    "operator: repair",
+    "operator: dismiss a warning",
+    "operator: stop a daemon of the other side",
+    "operator: restore from the bucket",
+    "operator: save the bucket and the cluster",
+    "operator: take over the backups",
+    "operator: correct a clock",
+];
 
 /// How often each event has happened.
 type Tally = BTreeMap<&'static str, u64>;
@@ -52,18 +76,23 @@ fn every_run_ends_healthy_with_its_writes_and_a_backup() {
         (None, None) => CI_SEEDS.into(),
         (first, runs) => (0..runs.unwrap_or(1)).map(|run| first.unwrap_or(1) + run).collect(),
     };
-    let (seeds, total, failed) = (Mutex::new(seeds.into_iter()), Mutex::new(Tally::new()), Mutex::new(Vec::new()));
+    let is_full_search = seeds.len() >= FULL_SEARCH;
+    let seeds = Mutex::new(seeds.into_iter());
+    let total = Mutex::new(Tally::new());
+    let runs_using = Mutex::new(Tally::from(WAYS_OUT.map(|way| (way, 0))));
+    let failed = Mutex::new(Vec::new());
     let may_continue = || (failed.lock().unwrap().len() as u64) < setting("WAYS_OUT_FAILURES").unwrap_or(1);
     let next_seed = || seeds.lock().unwrap().next().filter(|_| may_continue());
     let work = || {
         while let Some(seed) = next_seed() {
-            let (plan, started_at) = (Plan::draw(seed, setting("WAYS_OUT_STEPS").unwrap_or(4)), Instant::now());
+            let (plan, started_at) = (Plan::draw(seed, setting("WAYS_OUT_STEPS").unwrap_or(3)), Instant::now());
             let result = catch_unwind(|| run(&plan));
             let verdict = if result.is_ok() { "passed" } else { "FAILED" };
             println!("seed {seed} {verdict} in {:.0?}: {} members, {:?}", started_at.elapsed(), plan.size, plan.steps);
             failed.lock().unwrap().extend(result.is_err().then_some(seed));
             for (event, count) in result.unwrap_or_default() {
                 *total.lock().unwrap().entry(event).or_default() += count;
+                runs_using.lock().unwrap().entry(event).and_modify(|runs| *runs += 1);
             }
         }
     };
@@ -73,8 +102,11 @@ fn every_run_ends_healthy_with_its_writes_and_a_backup() {
         }
     });
     println!("{:#?}", total.lock().unwrap());
+    let runs_using = runs_using.lock().unwrap();
+    println!("the passed runs that have used each way out: {runs_using:#?}");
     let failed = failed.lock().unwrap();
     assert!(failed.is_empty(), "repeat with WAYS_OUT_SEED set to one of {failed:?}");
+    assert!(!is_full_search || runs_using.values().all(|runs| *runs >= USES_MIN), "a way out is too rare");
 }
 
 #[tokio::main(flavor = "current_thread")]

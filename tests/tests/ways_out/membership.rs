@@ -61,7 +61,7 @@ impl Site {
         }
         let (result, _) = self.disturbed(client.remove_cluster_member(&name, is_forced)).await;
         match result {
-            Ok(()) => self.find(name.as_str()).into_iter().for_each(|at| self.scrap(at)),
+            Ok(()) => self.find(name.as_str()).into_iter().for_each(|at| drop(self.scrap(at))),
             Err(error) => {
                 self.note("failed removal", error.to_string());
                 self.lost_members += usize::from(is_forced);

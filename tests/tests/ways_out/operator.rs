@@ -1,11 +1,12 @@
 //! A scripted operator, who does only what `microctl status`, the commands that it names, and the last error of a
-//! daemon advise. The operator knows which machines are permanently lost, and has the binaries of all releases.
+//! daemon advise. The operator knows which machines are permanently lost, and has the binaries of all releases
+//! that are not.
 
 use std::time::{Duration, Instant};
 
 use cluster_tests::finished;
-use rand::RngExt;
 
+use super::advice::{Followed, Reaction};
 use super::site::Site;
 
 /// After this long, the state has no way out.
@@ -14,9 +15,12 @@ const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 
 impl Site {
-    /// Follows the advice until the cluster is healthy.
+    /// Follows the advice until the cluster is healthy, and no other side of a recovery runs.
     pub async fn operate(&mut self) {
-        let (started_at, mut pause, mut status) = (Instant::now(), PAUSE_MIN, String::new());
+        let mut started_at = Instant::now();
+        let mut pause = PAUSE_MIN;
+        let mut status = String::new();
+        let mut followed = Followed::new();
         for turn in 0.. {
             assert!(started_at.elapsed() < TIME_LIMIT, "no advice leads out of this state:\n{status}");
             self.follow_last_errors().await;
@@ -30,10 +34,24 @@ impl Site {
             }
             status = text;
             self.may_have_gap |= self.members.iter().any(|member| has_led_without_log(&member.daemon.log()));
-            if self.follow_status(at, &status).await {
+            let reaction = match self.scrap_if_outside(at, &status).await {
+                true => Reaction::Acted,
+                false => self.follow_first_advice(at, &status, &mut followed).await,
+            };
+            let has_acted = matches!(reaction, Reaction::Acted | Reaction::Done);
+            let is_healthy = reaction == Reaction::None && self.is_healthy(&status) && self.knows_all_members(at).await;
+            if let Some(incident) = self.coming_incident.take_if(|_| has_acted || is_healthy) {
+                self.strike(incident).await;
+                followed.clear();
+                started_at = Instant::now();
+            } else if has_acted {
                 pause = PAUSE_MIN;
-            } else if self.is_healthy(&status) && self.knows_all_members(at).await {
-                return;
+            } else if is_healthy && !self.is_split() {
+                // Time synchronization and the periodic comparison need no operator.
+                if !self.correct_clocks() && !self.boot_other_side() && !self.compare_if_due().await {
+                    return self.load.resume();
+                }
+                started_at = Instant::now();
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 5 / 4).min(PAUSE_MAX);
@@ -64,109 +82,34 @@ impl Site {
         }
     }
 
-    /// Installs the earlier release, or skips the writes that the present one cannot apply.
+    /// Installs the release that wrote a log entry. If that is lost, skips the writes that this one cannot apply.
     async fn pass_log_entry(&mut self, at: usize, error: &str) {
-        match word_after(error, "`--skip-entry ").filter(|_| self.random.random_bool(0.5)) {
-            Some(entries) => {
-                self.note("operator: skip entries", entries);
-                self.accept_loss_of_missing_functions(at);
-                let member = &mut self.members[at];
-                member.daemon.add_arguments(["--skip-entry", entries]);
-                member.start();
-            }
-            None => {
-                self.note("operator: run the release that wrote an entry", self.name(at));
-                self.install(at, &self.members[at].earlier_source.clone()).await;
-            }
+        if let Some(source) = self.release_that_wrote(at, error) {
+            self.note("operator: run the release that wrote an entry", self.name(at));
+            return self.install(at, &source).await;
         }
+        let entries = word_after(error, "`--skip-entry ").unwrap();
+        assert!(error.contains("may have been acknowledged"), "the loss is not announced: {error}");
+        assert!(self.skipped.insert(entries.to_owned()), "this advice has returned after its command: {error}");
+        self.note("operator: skip entries", entries);
+        self.accept_loss_of_missing_functions(at);
+        let member = &mut self.members[at];
+        member.daemon.add_arguments(["--skip-entry", entries]);
+        member.start();
     }
 
-    /// Returns whether the status has named something to do.
-    async fn follow_status(&mut self, at: usize, status: &str) -> bool {
-        if status.contains("is not in a cluster") && self.members[at].may_be_outside {
-            let is_outside = self.members[at].daemon.is_uninitialised().await.is_ok();
-            if is_outside {
-                self.note("operator: switch off a machine outside the cluster", self.name(at));
-                self.scrap(at);
-                self.lost_members += 1;
-            }
-            return is_outside;
+    /// Returns whether the machine has left the cluster, or has never joined it.
+    async fn scrap_if_outside(&mut self, at: usize, status: &str) -> bool {
+        let member = &self.members[at];
+        let is_outside = status.contains("is not in a cluster")
+            && member.may_be_outside
+            && member.daemon.is_uninitialised().await.is_ok();
+        if is_outside {
+            self.note("operator: switch off a machine outside the cluster", self.name(at));
+            self.scrap(at);
+            self.lost_members += 1;
         }
-        let mut has_acted = false;
-        for line in status.lines() {
-            has_acted |= self.start_named_daemons(line).await;
-        }
-        if has_acted {
-            return true;
-        }
-        if status.contains("microctl cluster edit") && self.recover_if_majority_is_lost().await {
-            return true;
-        }
-        let lost = status.lines().filter_map(|line| word_after(line, "microctl cluster remove "));
-        if let Some(name) = lost.into_iter().find(|name| self.find(name).is_none()) {
-            self.run("operator: remove a lost member", at, &["cluster", "remove", name, "--force"]).await;
-            return true;
-        }
-        if let Some(source) = word_after(status, "microctl cluster repair --from ").and_then(|name| self.find(name)) {
-            self.accept_loss_of_missing_functions(source);
-            self.members.iter_mut().for_each(|member| member.rebuilds_max += 1);
-            self.run("operator: repair", at, &["cluster", "repair", "--from", &self.name(source)]).await;
-            return true;
-        }
-        if status.contains("microctl cluster upgrade") && self.follow_upgrade_report(at).await {
-            return true;
-        }
-        let commands: [(_, &[&str]); 3] = [
-            ("operator: compare the replicas", &["cluster", "verify"]),
-            ("operator: take over the backups", &["backup", "take-over"]),
-            ("operator: dismiss a warning", &["cluster", "repair", "--dismiss"]),
-        ];
-        for (event, command) in commands {
-            if status.contains(&format!("microctl {}", command.join(" "))) {
-                self.run(event, at, command).await;
-                return true;
-            }
-        }
-        false
-    }
-
-    async fn start_named_daemons(&mut self, line: &str) -> bool {
-        let listed = ["Start the daemons on: ", "also start: "].iter().find_map(|advice| line.split_once(advice));
-        let subject = line.trim_start_matches("- ").split_once(" is unreachable").filter(|_| line.contains("Start it"));
-        let names = listed.map(|(_, names)| names).or(subject.map(|(name, _)| name)).unwrap_or_default();
-        let mut stopped: Vec<usize> = names.split(", ").filter_map(|name| self.find(name)).collect();
-        stopped.retain(|at| !self.members[*at].daemon.is_running());
-        for at in &stopped {
-            match line.contains("with the new version") {
-                true => self.install(*at, &self.wanted.clone()).await,
-                false => self.start_daemon(*at),
-            }
-        }
-        !stopped.is_empty()
-    }
-
-    async fn follow_upgrade_report(&mut self, at: usize) -> bool {
-        let result = finished(&mut self.command(at, &["cluster", "upgrade"])).await;
-        let report = result.stdout + &result.stderr;
-        self.log("upgrade report", &report);
-        let failure = report.lines().find(|line| line.starts_with("The upgrade is failing"));
-        if failure.is_some_and(|line| {
-            self.wanted.may_be_rejected && line.contains("No migration was run")
-                || self.wanted.is_broken && line.contains("by_length")
-        }) {
-            self.roll_back().await;
-            return true;
-        }
-        let mut absent = report.lines().filter_map(|line| word_after(line, "cluster upgrade --without "));
-        if let Some(name) = absent.find(|name| self.find(name).is_none()) {
-            self.run("operator: upgrade without a lost member", at, &["cluster", "upgrade", "--without", name]).await;
-            return true;
-        }
-        let next = word_after(&report, "install the new version on ").and_then(|name| self.find(name));
-        let Some(next) = next.filter(|next| !self.members[*next].source.is(&self.wanted)) else { return false };
-        self.install(next, &self.wanted.clone()).await;
-        self.wait_at_gate(next).await;
-        true
+        is_outside
     }
 
     pub fn start_daemon(&mut self, at: usize) {
@@ -175,9 +118,12 @@ impl Site {
     }
 
     /// The operator keeps the data of a member that may have failed to repeat some writes.
-    fn accept_loss_of_missing_functions(&mut self, at: usize) {
+    pub fn accept_loss_of_missing_functions(&mut self, at: usize) {
         let member = &self.members[at];
-        self.load.ledger().dropped(|name| member.source.lacks(name) || member.earlier_source.lacks(name));
+        let is_missing = |name: &str| member.source.lacks(name) || member.earlier_source.lacks(name);
+        self.load.ledger().dropped(is_missing);
+        let writes = self.load.ledger().writes.clone();
+        self.uploaded.keys.retain(|key| !writes[key].function.as_deref().is_some_and(is_missing));
         self.forget_backups();
     }
 

@@ -4,6 +4,7 @@ use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 
+use super::incidents::Incident;
 use super::site::Site;
 
 pub struct Plan {
@@ -28,6 +29,8 @@ pub enum Step {
     LossOfMajority,
     /// A new cluster continues from S3.
     LossOfAll,
+    /// The second one strikes before the operator is called, or after the operator's first step.
+    Incidents(Incident, Incident),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,14 +54,25 @@ const FAULTS: [(Step, u32); 8] = [
     (Step::LossOfMajority, 1),
     (Step::LossOfAll, 1),
 ];
+const INCIDENTS: [(Incident, u32); 7] = [
+    (Incident::ReturningMajority, 3),
+    (Incident::StaleSurvivor, 3),
+    (Incident::WrongClock, 2),
+    (Incident::WrongRelease, 4),
+    (Incident::DifferentResults, 2),
+    (Incident::LossOfOne, 1),
+    (Incident::Crash, 1),
+];
 
 impl Plan {
-    /// Half of the steps are operations, and half are faults.
+    /// Operations and faults alternate before they are shuffled with the incidents.
     pub fn draw(seed: u64, steps: u64) -> Plan {
         let mut random = StdRng::seed_from_u64(seed);
         let kinds = (0..steps).map(|step| if step % 2 == 0 { &OPERATIONS[..] } else { &FAULTS[..] });
         let mut steps: Vec<Step> =
             kinds.map(|kind| kind.choose_weighted(&mut random, |(_, weight)| *weight).unwrap().0).collect();
+        let mut incident = || INCIDENTS.choose_weighted(&mut random, |(_, weight)| *weight).unwrap().0;
+        steps.push(Step::Incidents(incident(), incident()));
         steps.shuffle(&mut random);
         let size = *[1, 2, 3, 3, 3].choose(&mut random).unwrap();
         Plan { seed, size, steps, changes_a_result: random.random_bool(0.1) }
@@ -74,6 +88,7 @@ impl Site {
             Step::Release => !self.is_rolling_out,
             Step::Join | Step::Removal | Step::Restore => self.has_quorum(),
             Step::LossOfAll => !(self.is_rolling_out && self.wanted.is_doubtful()),
+            Step::Incidents(..) => !self.is_rolling_out && self.impaired_members() == 0,
             Step::Fault(_) | Step::LossOfOne | Step::LossOfMajority => true,
         };
         if !can_start {
@@ -91,6 +106,7 @@ impl Site {
             Step::LossOfOne => self.lose(1),
             Step::LossOfMajority => self.lose((count / 2 + 1).min(count - 1)),
             Step::LossOfAll => self.lose_all().await,
+            Step::Incidents(first, second) => self.overlap(first, second).await,
         }
         self.load.spend_requests().await;
     }

@@ -2,7 +2,9 @@
 
 use std::fs::{self, File};
 
-use cluster_tests::finished;
+use cluster_tests::evolving::shop;
+use cluster_tests::{Finished, finished};
+use rand::RngExt;
 use serde_json::Value;
 
 use super::checks::rows_in;
@@ -21,43 +23,95 @@ struct LocalList {
 
 impl Site {
     /// Returns false if the machines that still have their data are a majority of the voters.
-    pub async fn recover_if_majority_is_lost(&mut self) -> bool {
+    pub async fn recover_if_majority_is_lost(&mut self, advice: &str) -> bool {
         if self.lost_members == 0 {
             return false;
         }
         let lists = self.local_lists().await;
-        let has_data = |member: &Value| lists.iter().any(|list| member["name"] == self.name(list.at));
         let Some(newest) = lists.iter().max_by_key(|list| list.log) else { return false };
         let voters = || newest.members.iter().filter(|member| member["role"] == "voter");
-        if 2 * voters().filter(|voter| has_data(voter)).count() > voters().count() {
+        if 2 * voters().filter(|voter| self.has_data(voter, &lists)).count() > voters().count() {
             return false;
         }
-        let mut members = newest.members.clone();
-        for member in &mut members {
-            member["role"] = if has_data(member) { "voter" } else { "spare" }.into();
-        }
-
         // The writes that have not reached this member are lost.
-        let (at, source) = (newest.at, self.members[newest.at].daemon.dir());
         self.load.ledger().start_replacement();
-        let kept = match rows_in(&self.members[at].daemon, true).await {
+        let kept = match rows_in(&self.members[newest.at].daemon, true).await {
             Ok(rows) => rows.into_iter().collect(),
             Err(_) => self.checked.keys.clone(),
         };
-        self.members.iter_mut().for_each(Member::kill);
-        fs::write(self.path("members.json"), Value::from(members).to_string()).unwrap();
-        let list = File::open(self.path("members.json")).unwrap();
-        let result = finished(self.command(at, &["cluster", "edit"]).stdin(list)).await;
-        self.note("operator: recover from quorum loss", (self.name(at), &result.stdout, &result.stderr));
-        result.done();
-        for other in lists.iter().filter(|list| list.at != at) {
-            fs::copy(source.join(ARCHIVE), self.members[other.at].daemon.dir().join(ARCHIVE)).unwrap();
-        }
+        let said = self.recover(newest, &lists).await;
+        let is_announced = [advice, &said].iter().any(|text| text.contains("acknowledged"));
+        assert!(is_announced, "the recovery's loss is not announced: {advice} {said}");
+        self.note("operator: recover from quorum loss", self.name(newest.at));
         self.load.ledger().recovered(&kept);
-        self.forget_backups();
-        (self.was_recovered, self.may_have_gap) = (true, true);
         self.members.iter_mut().for_each(Member::start);
         true
+    }
+
+    /// The last resort for members that wait before an entry. It may lose only the writes that it skips.
+    pub async fn recover_to_skip(&mut self, waiting: &str, advice: &str) -> bool {
+        assert!(advice.contains("may have been acknowledged"), "the loss is not announced: {advice}");
+        self.members.iter_mut().for_each(Member::kill);
+        let lists = self.local_lists().await;
+        let is_waiting = |list: &&LocalList| waiting.split(", ").any(|name| name == self.name(list.at));
+        let newest = lists.iter().filter(is_waiting).max_by_key(|list| list.log).unwrap();
+        self.recover(newest, &lists).await;
+        self.members.iter_mut().for_each(Member::start);
+        true
+    }
+
+    /// Leaves all daemons stopped, and returns the command's warnings.
+    async fn recover(&mut self, source: &LocalList, lists: &[LocalList]) -> String {
+        let at = source.at;
+        let mut members = source.members.clone();
+        for member in &mut members {
+            member["role"] = if self.has_data(member, lists) { "voter" } else { "spare" }.into();
+        }
+        let names = members.iter().map(|member| member["name"].as_str().unwrap().to_owned());
+        let lost: Vec<String> = names.filter(|name| self.find(name).is_none()).collect();
+        self.note_numbers().await;
+        self.members.iter_mut().for_each(Member::kill);
+        fs::write(self.path("members.json"), Value::from(members).to_string()).unwrap();
+        let mut result = self.edit(at, &[]).await;
+        if let Some(entries) = word_after(&result.stderr, "`--skip-entry ").filter(|_| result.code != Some(0)) {
+            let entries = entries.to_owned();
+            result = self.edit(at, &["--skip-entry", &entries]).await;
+            assert!(result.stderr.contains("this recovery drops"), "one value must announce and skip all: {result:?}");
+            self.note("operator: skip entries", entries);
+            self.accept_loss_of_missing_functions(at);
+        }
+        let warnings = result.stderr.clone();
+        result.done();
+        if warnings.contains("has diverged") {
+            self.accept_loss_of_missing_functions(at);
+        }
+        let archive = self.members[at].daemon.dir().join(ARCHIVE);
+        for other in lists.iter().filter(|list| list.at != at) {
+            fs::copy(&archive, self.members[other.at].daemon.dir().join(ARCHIVE)).unwrap();
+        }
+        self.forget_backups();
+        self.was_recovered = true;
+        self.may_have_gap = true;
+        // A careful operator keeps the clients away until the cluster is healthy.
+        if self.random.random_bool(0.6) {
+            self.load.pause().await;
+        }
+        self.leave_behind(lost);
+        warnings
+    }
+
+    /// Runs `cluster edit` with the application's tool, as far as its releases still exist.
+    async fn edit(&mut self, at: usize, flags: &[&str]) -> Finished {
+        let functions = Vec::from_iter(&self.functions - &self.lost_functions).join(",");
+        let list = File::open(self.path("members.json")).unwrap();
+        let mut command = self.command(at, &[&["cluster", "edit"], flags].concat());
+        let result = finished(command.env(shop::TOOL_VARIABLE, functions).stdin(list)).await;
+        self.log("cluster edit", (self.name(at), flags, &result.stdout, &result.stderr));
+        result
+    }
+
+    fn has_data(&self, member: &Value, lists: &[LocalList]) -> bool {
+        lists.iter().any(|list| member["name"] == self.name(list.at))
     }
 
     async fn local_lists(&self) -> Vec<LocalList> {

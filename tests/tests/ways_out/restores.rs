@@ -8,6 +8,7 @@ use rand::seq::IndexedRandom;
 use super::ledger::Contents;
 use super::load::Request;
 use super::operator::word_after;
+use super::other_side::OtherSide;
 use super::site::Site;
 
 #[derive(Clone)]
@@ -62,8 +63,12 @@ impl Site {
     }
 
     pub async fn lose_all(&mut self) {
-        if let Some(at) = self.any_working().filter(|_| self.has_quorum()) {
-            self.try_flush(at).await;
+        let is_uploaded = match self.any_working().filter(|_| self.has_quorum()) {
+            Some(at) => self.try_flush(at).await,
+            None => false,
+        };
+        if !is_uploaded {
+            self.numbers.ticket = 0;
         }
         self.restore_new_cluster(&Backup { arguments: vec![self.prefix()], contents: self.uploaded.clone() }).await;
         self.flush().await;
@@ -72,7 +77,9 @@ impl Site {
     /// Replaces all machines with one that is bootstrapped from a backup. Clients then repeat their keyed requests.
     pub async fn restore_new_cluster(&mut self, backup: &Backup) {
         self.load.ledger().start_replacement();
-        (0..self.members.len()).rev().for_each(|at| self.scrap(at));
+        self.note_numbers().await;
+        (0..self.members.len()).rev().for_each(|at| drop(self.scrap(at)));
+        self.other_side = OtherSide::default();
         (self.generation, self.lost_members) = (self.generation + 1, 0);
         let at = self.add_machine(self.wanted.clone());
         self.members[at].daemon.wait_ready().await;
@@ -93,6 +100,7 @@ impl Site {
         self.open_to_clients(at);
         self.repeat_keyed_requests(at).await;
         self.check_rows().await;
+        self.check_numbers().await;
     }
 
     /// Their rows may be from requests whose records the cluster has lost.
@@ -107,7 +115,7 @@ impl Site {
         self.uploaded = contents;
     }
 
-    async fn try_flush(&mut self, at: usize) -> bool {
+    pub async fn try_flush(&mut self, at: usize) -> bool {
         let contents = self.load.ledger().contents();
         let is_done = self.members[at].daemon.client().timeout(self.patience()).flush_backups().await.is_ok();
         if is_done {
@@ -131,6 +139,7 @@ impl Site {
     /// Runs `microctl restore`, and returns whether it has succeeded.
     async fn replace_tables(&mut self, at: usize, arguments: &[&str], contents: &Contents, is_calm: bool) -> bool {
         self.load.ledger().start_replacement();
+        self.note_numbers().await;
         self.note("restore", (self.name(at), arguments));
         (self.was_restored, self.feed_position) = (true, None);
         let mut command = self.command(at, &[&["restore"], arguments].concat());
@@ -142,6 +151,9 @@ impl Site {
             self.load.ledger().restored(contents);
             if self.has_quorum() && !was_disturbed {
                 self.repeat_keyed_requests(at).await;
+            }
+            if is_calm && !was_disturbed {
+                self.check_numbers().await;
             }
             return true;
         }

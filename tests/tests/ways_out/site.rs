@@ -18,8 +18,11 @@ use tempfile::TempDir;
 use tokio::process::Command;
 
 use super::Tally;
+use super::incidents::Incident;
 use super::ledger::Contents;
 use super::load::{Load, TIMEOUT, Target, token_request};
+use super::numbers::Numbers;
+use super::other_side::OtherSide;
 use super::plan::{Fault, Plan};
 use super::restores::Backup;
 use super::source::{INDEXED, Source, Warnings};
@@ -40,6 +43,21 @@ pub struct Site {
     pub last_version: u32,
     /// The functions of all releases.
     pub functions: BTreeSet<String>,
+    /// The functions whose releases the operator no longer has.
+    pub lost_functions: BTreeSet<String>,
+    /// The values of `--skip-entry` that a daemon has had.
+    pub skipped: BTreeSet<String>,
+    /// Strikes after the operator's next step.
+    pub coming_incident: Option<Incident>,
+    pub other_side: OtherSide,
+    pub has_wrong_clock: bool,
+    /// Whether replicas may differ that the cluster has not compared yet.
+    pub is_comparison_due: bool,
+    /// Whether the operator has tried a comparison before a repair.
+    pub has_compared: bool,
+    /// Since when the operator has waited for the rebuild of a member that cannot apply an entry.
+    pub started_waiting_at: Option<Instant>,
+    pub numbers: Numbers,
     pub warnings: Warnings,
     pub load: Load,
     pub backups: Vec<Backup>,
@@ -97,6 +115,15 @@ impl Site {
             is_rolling_out: false,
             last_version: 0,
             functions: Source::first().release().functions.into_keys().collect(),
+            lost_functions: BTreeSet::new(),
+            skipped: BTreeSet::new(),
+            coming_incident: None,
+            other_side: OtherSide::default(),
+            has_wrong_clock: false,
+            is_comparison_due: false,
+            has_compared: false,
+            started_waiting_at: None,
+            numbers: Numbers::default(),
             warnings: Warnings::new(),
             backups: Vec::new(),
             checked: Contents::default(),
@@ -188,10 +215,10 @@ impl Site {
         self.load.targets().insert(self.name(at), target);
     }
 
-    /// Destroys a machine.
-    pub fn scrap(&mut self, at: usize) {
+    /// Takes a machine away. Dropping the result destroys it.
+    pub fn scrap(&mut self, at: usize) -> Member {
         self.load.targets().remove(&self.name(at));
-        self.members.remove(at);
+        self.members.remove(at)
     }
 
     pub fn name(&self, at: usize) -> String {
@@ -255,8 +282,12 @@ impl Site {
 
     /// The product's `microctl` for a machine. It keeps the functions of all releases, to replay their logs.
     pub fn command(&self, at: usize, arguments: &[&str]) -> Command {
+        self.command_on(&self.members[at], arguments)
+    }
+
+    pub fn command_on(&self, member: &Member, arguments: &[&str]) -> Command {
         let mut command = Command::new(binary("evolving-daemon"));
-        command.arg0("microctl").arg("--state-dir").arg(self.members[at].daemon.dir()).args(arguments);
+        command.arg0("microctl").arg("--state-dir").arg(member.daemon.dir()).args(arguments);
         command.env(shop::TOOL_VARIABLE, Vec::from_iter(self.functions.iter().cloned()).join(","));
         command.envs(self.s3.environment()).stdin(Stdio::null()).kill_on_drop(true);
         command
