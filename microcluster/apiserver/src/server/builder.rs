@@ -348,8 +348,8 @@ impl From<ApiServer> for Module {
             .leader_task("apiserver.kinds", |state| with_setup(state, release))
             .leader_task("apiserver.collector", |state| with_setup(state, collect))
             .leader_task("apiserver.accounts", |state| with_setup(state, provide_accounts))
-            .leader_task("apiserver.roles", maintain_roles)
-            .leader_task("apiserver.statuses", write_statuses)
+            .leader_task("apiserver.roles", |state| with_setup(state, maintain_roles))
+            .leader_task("apiserver.statuses", |state| with_setup(state, write_statuses))
             .job("apiserver.events", EVENTS_INTERVAL, garbage_collector::expire_events)
             .measure(measure)
             .server("apiserver.address", Server::core_api().serve_unix().resources(status_routes));
@@ -390,7 +390,8 @@ async fn serve(
     auth_filter.serve(state, &caller, request).await
 }
 
-/// Runs a leader task that writes something only at its start, and therefore starts again after each restore.
+/// Runs a leader task again from its start after each restore, which replaces what it has installed, and can remove its
+/// tables until they are migrated.
 async fn with_setup<F: Future<Output = Result<()>>>(state: State, task: fn(State) -> F) -> Result<()> {
     state.repeat_after_restores(|| task(state.clone())).await
 }
