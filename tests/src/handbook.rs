@@ -68,3 +68,5 @@ struct Aggregation;
 struct ApiServerSettings;
 #[doc = include_str!("../../doc/envtest.md")]
 struct Envtest;
+#[doc = include_str!("../../doc/backup.md")]
+struct Backup;
