@@ -1,5 +1,11 @@
 //! How a restore affects an application: feed subscribers, object versions, and tables from an earlier release.
 
+mod application;
+mod definitions;
+mod deleted_rows;
+mod kinds;
+mod numbers;
+
 use std::io::Cursor;
 
 use microcluster::testing::{Cluster, Member, address_free, eventually};

@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use hypercloud::{NamespaceClaim, Settings, end_trials, product};
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Namespace;
+use k8s_openapi::api::rbac::v1::ClusterRole;
 use kube::api::{Api, DeleteParams, PostParams};
 use microcluster::axum::http::Method;
 use microcluster::client::{Empty, Error, ServerTrust, UserRequest};
@@ -152,4 +153,24 @@ async fn users_with_a_credential_are_themselves() {
     assert_eq!(get(&root, "/metering").await[0]["namespace"], "shop");
     assert_eq!(status(&ann, "GET", "/1.0/claims").await, 403);
     assert_eq!(status(&ann, "POST", "/1.0/claims/x/approval").await, 403);
+}
+
+#[tokio::test]
+async fn the_roles_return_after_a_restore() {
+    let cluster = Cluster::start(1, |builder| product(builder, Settings::default())).await;
+    let member = cluster.member(0);
+    let roles: Api<ClusterRole> = Api::all(member.state().kube());
+    eventually("the roles are installed", async || {
+        let owner = roles.get("namespace-owner").await.map_err(|error| error.to_string())?;
+        owner.metadata.annotations.ok_or("the task has not finished".to_owned())
+    })
+    .await;
+    roles.delete("clusterrole-new-user", &DeleteParams::default()).await.unwrap();
+    let mut chunks = member.client().backup(false).await.unwrap();
+    let mut backup = Vec::new();
+    while let Some(chunk) = chunks.next().await {
+        backup.extend(chunk.unwrap());
+    }
+    member.client().restore(std::io::Cursor::new(backup), false).await.unwrap();
+    eventually("the role is back", async || roles.get("clusterrole-new-user").await).await;
 }

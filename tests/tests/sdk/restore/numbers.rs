@@ -1,0 +1,116 @@
+//! Numbers do not repeat after a repeated recovery, or while a restored file lacks their tables.
+
+/// The handbook's pattern.
+mod outbox {
+    include!("../patterns/outbox.rs");
+}
+
+use std::io::Cursor;
+use std::sync::{Arc, Mutex};
+
+use microcluster::Builder;
+use microcluster::db::{Counter, SchemaUpdate};
+use microcluster::testing::{Cluster, Member, eventually};
+
+use super::application::{ITEMS, REVISIONS, backup, bootstrap_from, revisions, with_definitions};
+use super::{execute, number};
+
+const NEXT: &str = "SELECT number FROM next_revision";
+
+async fn restore_first_version(member: &Member) {
+    member.client().restore_at_version(Cursor::new(ITEMS), 1).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_attempt_at_a_recovery_issues_higher_numbers() {
+    let describe = |builder| with_definitions(builder, []).schema([ITEMS]).feed("items", ["items"]);
+    let mut file = backup(Cluster::start(1, describe).await.member(0)).await.into_inner();
+    let mut issued = [0, 0];
+    for attempt in 1..=4 {
+        let mut cluster = Cluster::start(0, describe).await;
+        let member = &*cluster.add_uninitialised().await;
+        bootstrap_from(member, &file, &["--keep", "users", "--beside"]).await;
+        let jumps = [
+            number(member, "SELECT max(number) FROM feed_items").await,
+            number(member, "SELECT version FROM apiserver_changes_lost WHERE resource = ''").await,
+        ];
+        assert!(jumps[0] > issued[0] && jumps[1] > issued[1], "attempt {attempt}: {jumps:?} after {issued:?}");
+        // The last two attempts start from numbers that have jumped already.
+        if attempt == 2 {
+            file = backup(member).await.into_inner();
+        }
+        issued = jumps.map(|jump| jump + 1000);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_migration_that_creates_a_table_also_runs_its_jump() {
+    // The trigger shows the schema version at the time of the jump, which the upgrade's entry raises last.
+    let witness = "CREATE TABLE witness (version); CREATE TRIGGER jumped AFTER UPDATE ON next_revision BEGIN
+        INSERT INTO witness SELECT version FROM core_schema WHERE kind = 'external'; END";
+    let function = SchemaUpdate::function(|tx| tx.execute_batch(REVISIONS));
+    for migration in [SchemaUpdate::sql(REVISIONS), function] {
+        let schema = [ITEMS.into(), migration, witness.into()];
+        let cluster = Cluster::start(2, move |builder| builder.schema(schema.clone()).counter(revisions())).await;
+        let member = cluster.member(1);
+        execute(member, "UPDATE next_revision SET number = 41").await;
+        restore_first_version(member).await;
+        assert_eq!(number(member, NEXT).await, 41);
+        assert_eq!(number(member, "SELECT max(version) FROM witness").await, 1);
+        assert_eq!(number(member, "SELECT count(*) FROM core_cluster_pending_jumps").await, 0);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_jump_that_fails_does_not_block_the_migration() {
+    let counter = || Counter::new("SELECT number - 1 FROM next_revision", ["UPDATE next_revision SET typo = ?1"]);
+    let cluster = Cluster::start(1, move |builder| builder.schema([ITEMS, REVISIONS]).counter(counter())).await;
+    restore_first_version(cluster.member(0)).await;
+    assert_eq!(number(cluster.member(0), NEXT).await, 1);
+    assert_eq!(number(cluster.member(0), "SELECT count(*) FROM core_cluster_pending_jumps").await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_jump_waits_for_a_table_outside_the_migrations_also_in_a_backup() {
+    let describe = |builder: Builder| builder.schema([ITEMS]).counter(revisions());
+    let old = Cluster::start(1, describe).await;
+    old.member(0).app().sql(&format!("{REVISIONS}; UPDATE next_revision SET number = 41")).await.unwrap();
+    restore_first_version(old.member(0)).await;
+    let mut new = Cluster::start(0, describe).await;
+    bootstrap_from(new.add_uninitialised().await, backup(old.member(0)).await.get_ref(), &[]).await;
+    for member in [old.member(0), new.member(0)] {
+        member.app().sql(REVISIONS).await.unwrap();
+        eventually("the counter jumps", async || match number(member, NEXT).await {
+            41 => Ok(()),
+            next => Err(next),
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_ids_of_the_outbox_rise_through_repeated_disaster_recoveries() {
+    let highest = Arc::new(Mutex::new((0, String::new())));
+    let receiver = highest.clone();
+    let post = move |event: outbox::Event| {
+        let mut highest = receiver.lock().unwrap();
+        if event.id > highest.0 {
+            *highest = (event.id, format!("{} to {}", event.body, event.url));
+        }
+        async { Ok(()) }
+    };
+    let application = move |builder| outbox::application(builder, post.clone());
+    let file = backup(Cluster::start(1, application.clone()).await.member(0)).await.into_inner();
+    for item in ["first attempt", "second attempt"] {
+        let mut cluster = Cluster::start(0, application.clone()).await;
+        let member = &*cluster.add_uninitialised().await;
+        bootstrap_from(member, &file, &[]).await;
+        outbox::order_add(&member.state().database().unwrap(), item.to_owned(), "shop".to_owned()).await.unwrap();
+        eventually("the event is sent", async || match number(member, "SELECT count(*) FROM outbox").await {
+            0 => Ok(()),
+            waiting => Err(waiting),
+        })
+        .await;
+        assert_eq!(highest.lock().unwrap().1, format!("{item} to shop"));
+    }
+}
