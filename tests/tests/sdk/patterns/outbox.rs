@@ -26,6 +26,10 @@ const SCHEMA: &str = "
 const NEXT: &str = "
     SELECT * FROM outbox WHERE due_at IS NOT NULL AND id NOT IN (SELECT value FROM json_each(?1))
     ORDER BY due_at LIMIT 1";
+/// An ID is at least the time in microseconds, so it also exceeds those that were issued after a backup.
+const ADD: &str = "
+    INSERT INTO outbox (id, url, body) VALUES (max(CAST(unixepoch('subsec') * 1e6 AS INTEGER),
+        ifnull((SELECT seq FROM sqlite_sequence WHERE name = 'outbox'), 0) + 1), ?1, ?2)";
 const POSTPONE: &str = "
     UPDATE outbox SET attempts = attempts + 1, due_at = unixepoch('subsec') + (1 << min(attempts, 10)), error = ?2
     WHERE id = ?1";
@@ -43,7 +47,7 @@ pub struct Event {
 pub async fn order_add(database: &Database, item: String, url: String) -> Result<()> {
     let added = database.try_transaction(move |tx| {
         tx.execute("INSERT INTO orders VALUES (?1)", [&item])?;
-        tx.execute("INSERT INTO outbox (url, body) VALUES (?1, ?2)", [&url, &item])?;
+        tx.execute(ADD, [&url, &item])?;
         Ok(())
     });
     added.await
