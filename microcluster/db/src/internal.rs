@@ -1,5 +1,8 @@
 //! For the other crates of this project. Nothing here is public API, and `microcluster` exports none of it.
 
+mod per_database;
+
+pub use self::per_database::PerDatabase;
 pub use crate::database::{
     ClockOffset, ComparedReplica, Comparison, CopyError, DatabaseCopy, DeclaredTypes, Journal, JournalReport, LogChunk,
     ModuleSchemas, PingError, ReplicaCheck, RestoreError, Restored, SchemaCheck, SentKey, StateSize, Upgrade,

@@ -14,7 +14,7 @@ pub struct Premise {
     pub(crate) query: Statement,
     /// Only the cluster's own writes can change the result.
     pub(crate) is_of_cluster: bool,
-    /// The last log index at which the query is known to be true.
+    /// The last log index at which the query is known to be true. It counts only in the database that has noted it.
     held_at: AtomicU64,
 }
 
@@ -35,6 +35,11 @@ impl Premise {
     /// A premise about any tables, for an authorization that has seen the log up to `held_at`.
     pub fn new(query: Statement, held_at: u64) -> Arc<Premise> {
         Arc::new(Premise { query, is_of_cluster: false, held_at: AtomicU64::new(held_at) })
+    }
+
+    /// The same query, for another database, in which it has not been evaluated.
+    pub(crate) fn unevaluated(&self) -> Arc<Premise> {
+        Arc::new(Premise { query: self.query.clone(), is_of_cluster: self.is_of_cluster, held_at: AtomicU64::new(0) })
     }
 
     /// Whether the premise is known to be true, given the index of the last cluster write and that of the last entry.

@@ -1,13 +1,15 @@
 //! Reads and writes confirm their request's premises on the state that they use.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 
 use super::virtual_time;
 use crate::harness::{Cluster, number, script};
-use crate::internal::{Authorization, Denial, Premise, Requirement, Review, SentKey, WriteForm, WriteOptions};
+use crate::internal::{
+    Authorization, Denial, Premise, Requirement, Review, Revocable, SentKey, WriteForm, WriteOptions,
+};
 use crate::support::internal_handle::AsInternal;
 use crate::{Consistency, Database, Error, Level, Statement};
 
@@ -42,6 +44,19 @@ impl Review for Reviewer {
     fn review(&self) -> BoxFuture<'_, Result<Option<Arc<Premise>>, Error>> {
         let premise = Some(Premise::of_cluster(Statement::new("SELECT true")));
         Box::pin(std::future::ready(self.is_available.then_some(premise).ok_or(Error::Busy { detail: "down" })))
+    }
+}
+
+/// A request whose access applies in later databases, or does not.
+struct Request {
+    outlives: bool,
+}
+
+impl Revocable for Request {
+    fn deny(&self, _: Denial) {}
+
+    fn outlives(&self, _: u64) -> bool {
+        self.outlives
     }
 }
 
@@ -198,5 +213,32 @@ fn an_unrelated_change_costs_a_write_no_second_attempt_and_an_operation_outlives
             request.clone().scope(core.execute(REVOKE, ())).await.unwrap();
         }
         request.scope(Use::Plain.run(&db)).await.unwrap_err();
+    });
+}
+
+#[test]
+fn a_premise_of_one_database_is_evaluated_again_in_the_next() {
+    virtual_time(async {
+        let first = cluster(1, Level::ACCESS_CHECKS).await;
+        let next = cluster(1, Level::ACCESS_CHECKS).await;
+        // The premise has held at a higher index than the next database has.
+        for _ in 0..60 {
+            first.db(1).execute(INSERT, ()).await.unwrap();
+        }
+        for is_revoked in [false, true] {
+            if is_revoked {
+                script(&next.db(1).internal().core(), REVOKE).await.unwrap();
+            }
+            for (way, outlives) in USES.into_iter().flat_map(|way| [(way, true), (way, false)]) {
+                let request = Arc::new(Request { outlives });
+                let premise = Premise::of_cluster(Statement::new("SELECT count(*) FROM core_cluster_example"));
+                let requirement = Requirement { premise, review: None, denial: Denial::Credential, is_initial: false };
+                let revocable: Weak<Request> = Arc::downgrade(&request);
+                let access = Authorization::new(revocable, first.db(1).internal().serial(), vec![requirement], false);
+                access.clone().scope(Use::Query.run(&first.db(1))).await.unwrap();
+                let result = access.scope(way.run(&next.db(1))).await;
+                assert_eq!(result.is_ok(), outlives && !is_revoked, "{way:?}, {outlives}, {is_revoked}: {result:?}");
+            }
+        }
     });
 }

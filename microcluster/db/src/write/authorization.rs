@@ -2,8 +2,10 @@
 //!
 //! A member admits a request by its own replica, which may be stale. Each reason is therefore recorded as a
 //! [`Requirement`], and has to hold on every state that the request uses: after each read, and under the write lock.
+//!
+//! A request can outlive the database that has admitted it. The next one evaluates all its premises again.
 
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use futures_util::future::BoxFuture;
@@ -16,6 +18,8 @@ use crate::support::requester::Requester;
 #[derive(Default)]
 pub struct Authorization {
     pub(super) requirements: Mutex<Vec<Requirement>>,
+    /// The serial number of the database in which the premises were evaluated; 0 until one is used.
+    database: AtomicU64,
     /// The requests within which this one runs. Their requirements apply too.
     enclosing: Vec<Arc<Authorization>>,
     request: Option<Weak<dyn Revocable>>,
@@ -57,6 +61,9 @@ pub trait Review: Send + Sync {
 pub trait Revocable: Send + Sync {
     /// Stops the request.
     fn deny(&self, denial: Denial);
+
+    /// Whether the access that the database with this serial number has granted can still apply in a later one.
+    fn outlives(&self, database: u64) -> bool;
 }
 
 /// Why a request may not continue.
@@ -74,10 +81,20 @@ pub enum Denial {
 
 impl Authorization {
     /// For a request that a listener has received. If it is a cluster procedure, such as a removal, its access is not
-    /// checked again after its first write.
-    pub fn new(request: Weak<dyn Revocable>, requirements: Vec<Requirement>, is_procedure: bool) -> Arc<Authorization> {
-        let (request, requirements) = (Some(request), Mutex::new(requirements));
-        Arc::new(Authorization { request, requirements, is_procedure, ..Authorization::default() })
+    /// checked again after its first write. `database` is the serial number of the one that has admitted it, or 0.
+    pub fn new(
+        request: Weak<dyn Revocable>,
+        database: u64,
+        requirements: Vec<Requirement>,
+        is_procedure: bool,
+    ) -> Arc<Authorization> {
+        Arc::new(Authorization {
+            request: Some(request),
+            database: AtomicU64::new(database),
+            requirements: Mutex::new(requirements),
+            is_procedure,
+            ..Authorization::default()
+        })
     }
 
     /// For work that is a part of all `enclosing` requests. Its own requirements do not affect them.
@@ -149,14 +166,49 @@ impl Authorization {
     }
 
     /// Whether a read of this scope may return without a query.
-    pub(super) fn is_current(&self, scope: Scope, is_known: impl Fn(&Premise) -> bool + Copy) -> bool {
+    pub(super) fn is_current(&self, database: u64, scope: Scope, is_known: impl Fn(&Premise) -> bool + Copy) -> bool {
         let is_met = |requirement: &Requirement| {
             is_known(&requirement.premise)
                 || !self.applies(requirement)
                 || !requirement.premise.is_of_cluster && self.is_monitored.load(Ordering::Relaxed)
         };
-        (self.denial.get().is_none() && self.requirements.lock().iter().all(is_met) || self.exempts(scope))
-            && self.enclosing.iter().all(|outer| outer.is_current(scope, is_known))
+        (self.enter(database) && self.denial.get().is_none() && self.requirements.lock().iter().all(is_met)
+            || self.exempts(scope))
+            && self.enclosing.iter().all(|outer| outer.is_current(database, scope, is_known))
+    }
+
+    /// Must precede each use of the premises in a database. False if the request has already used a later one.
+    pub(super) fn enter(&self, database: u64) -> bool {
+        self.database.load(Ordering::Acquire) == database || self.move_to(database)
+    }
+
+    #[cold]
+    fn move_to(&self, database: u64) -> bool {
+        let mut requirements = self.requirements.lock();
+        let former = self.database.load(Ordering::Acquire);
+        if former >= database {
+            return former == database;
+        }
+        if former != 0 {
+            let outlives = |request: &Weak<dyn Revocable>| request.upgrade().is_some_and(|it| it.outlives(former));
+            if !self.request.as_ref().is_none_or(outlives) {
+                drop(requirements);
+                self.deny(Denial::Unconfirmed);
+                return true;
+            }
+            requirements.iter_mut().for_each(|it| it.premise = it.premise.unevaluated());
+        }
+        self.database.store(database, Ordering::Release);
+        true
+    }
+
+    /// Replaces a premise with one of this database, unless the request has moved on. Requirements are never removed,
+    /// so a position stays valid.
+    pub(super) fn renew(&self, database: u64, position: usize, premise: Arc<Premise>) {
+        let mut requirements = self.requirements.lock();
+        if self.database.load(Ordering::Acquire) == database {
+            requirements[position].premise = premise;
+        }
     }
 
     pub(super) fn applies(&self, requirement: &Requirement) -> bool {
@@ -172,10 +224,10 @@ impl Authorization {
     }
 
     /// Counts a write as submitted, and returns its premises.
-    pub(super) fn begin_write(&self, scope: Scope) -> Result<Premises, Error> {
+    pub(super) fn begin_write(&self, database: u64, scope: Scope) -> Result<Premises, Error> {
         let (mut premises, mut is_denied) = (Premises::new(), false);
         self.for_each(scope, &mut |one| {
-            is_denied |= one.denial().is_some();
+            is_denied |= !one.enter(database) || one.denial().is_some();
             let requirements = one.requirements.lock();
             premises.extend(requirements.iter().filter(|it| one.applies(it)).map(|it| Arc::clone(&it.premise)));
         });

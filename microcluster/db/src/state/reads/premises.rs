@@ -11,16 +11,27 @@ use crate::state::execution::executor::Executor;
 
 /// The index of the last entry that may have changed the cluster's own tables, such as its users. It rises before the
 /// change is visible to any read, and may therefore name an entry that is never committed. Clones share one value.
-#[derive(Clone, Debug, Default)]
-pub struct AccessIndex(Arc<AtomicU64>);
+#[derive(Clone, Debug)]
+pub struct AccessIndex {
+    index: Arc<AtomicU64>,
+    /// The serial number of the database, because the indexes of different databases cannot be compared.
+    pub database: u64,
+}
+
+impl Default for AccessIndex {
+    fn default() -> AccessIndex {
+        static NEXT_SERIAL: AtomicU64 = AtomicU64::new(1);
+        AccessIndex { index: Arc::default(), database: NEXT_SERIAL.fetch_add(1, Ordering::Relaxed) }
+    }
+}
 
 impl AccessIndex {
     pub fn current(&self) -> u64 {
-        self.0.load(Ordering::SeqCst)
+        self.index.load(Ordering::SeqCst)
     }
 
     pub fn raise(&self, index: u64) {
-        self.0.fetch_max(index, Ordering::SeqCst);
+        self.index.fetch_max(index, Ordering::SeqCst);
     }
 }
 

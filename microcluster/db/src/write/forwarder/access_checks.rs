@@ -30,7 +30,7 @@ impl Forwarder {
     }
 
     pub fn check_read_of(self: &Arc<Self>, authorization: &Arc<Authorization>, scope: Scope) -> Option<AccessCheck> {
-        if authorization.is_current(scope, |premise| self.is_known(premise)) {
+        if authorization.is_current(self.serial(), scope, |premise| self.is_known(premise)) {
             return None;
         }
         let (this, authorization) = (Arc::clone(self), Arc::clone(authorization));
@@ -46,7 +46,7 @@ impl Forwarder {
     ) -> Result<T, Error> {
         let (authorization, mut rejected_at) = (Authorization::current(), None);
         loop {
-            let premises = authorization.as_ref().map(|it| it.begin_write(caller.scope)).transpose()?;
+            let premises = authorization.as_ref().map(|it| it.begin_write(self.serial(), caller.scope)).transpose()?;
             let premises = premises.unwrap_or_default();
             self.learn(&premises);
             let result = start(premises).await;
@@ -101,6 +101,9 @@ impl Forwarder {
         let mut all = Vec::new();
         authorization.for_each(scope, &mut |one| all.push(one));
         for one in all {
+            if !one.enter(self.serial()) {
+                return Err(Error::ShuttingDown);
+            }
             let requirements = one.requirements.lock().clone();
             for (position, requirement) in requirements.into_iter().enumerate() {
                 if one.denial().is_some() || !one.applies(&requirement) || self.is_known(&requirement.premise) {
@@ -108,8 +111,7 @@ impl Forwarder {
                 }
                 let renewed = self.current_premise(&requirement).await;
                 match renewed.inspect_err(|_| one.is_unconfirmed.store(true, Ordering::Relaxed))? {
-                    // Requirements are never removed, so the position is still valid.
-                    Some(premise) => one.requirements.lock()[position].premise = premise,
+                    Some(premise) => one.renew(self.serial(), position, premise),
                     None => one.deny(requirement.denial),
                 }
             }
@@ -143,6 +145,10 @@ impl Forwarder {
             return Ok(holds);
         }
         tasks::caught(move || within(limit)).await.unwrap_or_else(|panic| resume_unwind(panic))?.ok_or(LATE)
+    }
+
+    pub(super) fn serial(&self) -> u64 {
+        self.shared.access_index.database
     }
 
     fn is_known(&self, premise: &Premise) -> bool {

@@ -58,7 +58,7 @@ impl Forwarder {
                 return Err(Error::ShuttingDown);
             }
             if let Some(authorization) = &authorization {
-                terms.premises = authorization.begin_write(caller.scope)?;
+                terms.premises = authorization.begin_write(self.serial(), caller.scope)?;
                 self.learn(&terms.premises);
                 // The leader checks only what it executes first, and 0.1.13 checks nothing.
                 if !terms.premises.is_empty() && (body.is_alone() || !self.shared.has_version(Level::ACCESS_CHECKS)) {
