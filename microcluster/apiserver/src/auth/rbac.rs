@@ -16,12 +16,13 @@ mod sharded_map;
 mod wildcard_roles;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
 use microcluster::State;
 use microcluster::db::{Consistency, Database};
+use microcluster_db::internal::PerDatabase;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -31,7 +32,7 @@ use crate::auth::host_cluster::Host;
 use crate::auth::requester::Requester;
 use crate::kind::crd::Builtin;
 use crate::wire::api_error::{ApiError, Result};
-use loader::Loader;
+use loader::{LastLoad, Loader};
 
 pub(crate) use access_reviews::{REVIEWS, Review, ReviewKind, complete_review, user_info};
 pub(crate) use attributes::{Action, On};
@@ -55,17 +56,27 @@ const VERSION: &str = "SELECT max(version, \
 /// Decides with the roles of the cluster, as this member has read them last.
 #[derive(Debug)]
 pub(crate) struct Rbac {
-    known: Mutex<Option<Known>>,
+    cache: PerDatabase<Cache>,
     loader: Arc<Loader>,
-    seen_version: AtomicI64,
+    /// Whether the loader has the application's kinds.
+    is_described: AtomicBool,
     /// The application's own check, which comes first.
     own: Option<Authorize>,
     /// In aggregated mode, decides for its own users.
     pub host: Option<Arc<Host>>,
 }
 
+#[derive(Debug, Default)]
+struct Cache {
+    known: Mutex<Option<Known>>,
+    last_load: Arc<LastLoad>,
+    seen_version: AtomicI64,
+}
+
 #[derive(Debug)]
 struct Known {
+    /// Whether the roles were read with the application's kinds.
+    is_described: bool,
     /// The roles have at least this version.
     version: i64,
     /// All requests that find a new version share one read.
@@ -80,15 +91,15 @@ impl Rbac {
             own,
             host,
             loader: Arc::new(Loader::new(builtin)),
-            known: Mutex::default(),
-            seen_version: AtomicI64::new(0),
+            cache: PerDatabase::default(),
+            is_described: AtomicBool::new(false),
         }
     }
 
     /// Sets the application's namespaced kinds, before the first request.
     pub fn describe(&self, kinds: CustomKinds) {
         self.loader.describe(kinds);
-        *self.known.lock() = None;
+        self.is_described.store(true, Ordering::Release);
     }
 
     /// Whether the responses can change although the roles do not.
@@ -97,13 +108,13 @@ impl Rbac {
     }
 
     /// A recent resource version. All checks that start after this call see at least the roles of that version.
-    pub fn seen_version(&self) -> i64 {
-        self.seen_version.load(Ordering::Acquire)
+    pub fn seen_version(&self, database: &Database) -> i64 {
+        self.cache.of(database).seen_version.load(Ordering::Acquire)
     }
 
     /// Notes a resource version that the local replica has.
-    pub fn note_version(&self, version: i64) {
-        self.seen_version.store(version, Ordering::Release);
+    pub fn note_version(&self, database: &Database, version: i64) {
+        self.cache.of(database).seen_version.store(version, Ordering::Release);
     }
 
     /// Lets the action through, or says who lacks which right.
@@ -120,7 +131,7 @@ impl Rbac {
         action: &Action,
         time: Option<Instant>,
     ) -> Result<()> {
-        let recent = time.filter(|_| !self.has_own()).and_then(|time| self.roles_as_of(time));
+        let recent = time.filter(|_| !self.has_own()).and_then(|time| self.roles_as_of(state, time));
         if recent.is_some_and(|roles| roles.allow(user, action)) || self.allows(state, user, action).await? {
             return Ok(());
         }
@@ -162,23 +173,30 @@ impl Rbac {
         // Without a version, no later change of the roles would be noticed.
         let (version, newest) =
             version.ok_or_else(|| ApiError::internal("the version of the roles is missing from the database"))?;
-        self.note_version(newest);
         let roles = {
-            let mut known = self.known.lock();
-            known.take_if(|known| known.version != version || matches!(known.roles.peek(), Some(Err(_))));
-            let known = known.get_or_insert_with(|| Known { version, roles: self.read(database).shared(), checked_at });
+            let cache = self.cache.of(database);
+            cache.seen_version.store(newest, Ordering::Release);
+            let is_described = self.is_described.load(Ordering::Acquire);
+            let mut known = cache.known.lock();
+            known.take_if(|known| {
+                (known.version, known.is_described) != (version, is_described)
+                    || matches!(known.roles.peek(), Some(Err(_)))
+            });
+            let read = || self.read(database, &cache).shared();
+            let known = known.get_or_insert_with(|| Known { is_described, version, roles: read(), checked_at });
             known.checked_at = known.checked_at.max(checked_at);
             known.roles.clone()
         };
         roles.await
     }
 
-    fn roles_as_of(&self, time: Instant) -> Option<Arc<Roles>> {
-        self.known.lock().as_ref().filter(|known| known.checked_at >= time)?.roles.peek()?.as_ref().ok().cloned()
+    fn roles_as_of(&self, state: &State, time: Instant) -> Option<Arc<Roles>> {
+        let cache = self.cache.of(&state.database().ok()?);
+        cache.known.lock().as_ref().filter(|known| known.checked_at >= time)?.roles.peek()?.as_ref().ok().cloned()
     }
 
-    fn read(&self, database: &Database) -> BoxFuture<'static, Result<Arc<Roles>>> {
-        let load = self.loader.clone().load(database.clone());
+    fn read(&self, database: &Database, cache: &Cache) -> BoxFuture<'static, Result<Arc<Roles>>> {
+        let load = self.loader.clone().load(database.clone(), cache.last_load.clone());
         Box::pin(async move {
             // In a task of its own, because all requests wait for it: it must not queue behind one client's reads.
             match JoinSet::from_iter([load]).join_next().await {

@@ -136,7 +136,7 @@ pub(crate) async fn serve(service: &Service, state: &State, path: Path, parts: P
         accept => answer(service, state, &parts, &path, accept.unwrap_or(Accept::JSON), body).await,
     };
     let response = respond(answer, encoding, &parts.headers);
-    let is_known = |path: &ResourcePath| service.registry.is_known(&path.group, &path.plural);
+    let is_known = |path: &ResourcePath| service.registry.is_known(state, &path.group, &path.plural);
     let subject = RequestLabels::new(&parts.method, &path, is_watch(&parts, &path), is_known);
     service.requests.note(state.metrics(), subject, response.status(), begun);
     response

@@ -23,8 +23,8 @@ use std::time::Duration;
 
 use microcluster::State;
 use microcluster::db::{Consistency, Database, QueryResult, Statement, Value};
+use microcluster_db::internal::PerDatabase;
 use time::OffsetDateTime;
-use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use crate::auth::admission_rules::Admission;
@@ -113,20 +113,6 @@ pub(crate) struct Stored {
     pub namespace: String,
     pub name: String,
     pub body: String,
-}
-
-/// A state of a database: later reads show it, or a later one.
-#[derive(Clone, Debug)]
-pub(crate) struct ReadPoint {
-    index: u64,
-    /// Tells databases apart.
-    database: watch::Receiver<u64>,
-}
-
-impl PartialEq for ReadPoint {
-    fn eq(&self, other: &ReadPoint) -> bool {
-        self.index == other.index && self.database.same_channel(&other.database)
-    }
 }
 
 impl Place<'_> {
@@ -331,9 +317,14 @@ impl Store {
         })
     }
 
-    /// The state that reads of what this member has completed show now.
-    pub fn read_point(&self) -> ReadPoint {
-        ReadPoint { index: self.database.seen_index(), database: self.database.applied_index_watch() }
+    /// The log index that reads of what this member has completed show now.
+    pub fn seen_index(&self) -> u64 {
+        self.database.seen_index()
+    }
+
+    /// The part of a cache that belongs to this store's database.
+    pub fn cache<T: Default>(&self, cache: &PerDatabase<T>) -> Arc<T> {
+        cache.of(&self.database)
     }
 
     /// The newest version on this member.

@@ -182,13 +182,14 @@ pub(crate) async fn owner(store: &Store, token: &str, audiences: &[String]) -> R
     };
     let read = |freshness| store.account_state(freshness, namespace, &serviceaccount.name, secret_name);
     let mut account = read(Freshness::Own).await?;
-    if account.key.is_empty() {
-        // This member may not have the key yet.
-        account = read(Freshness::Newest).await?;
-    }
     // Without a key, the cluster has made no token.
-    if account.key.is_empty() || !is_signed(token, &account.key) {
-        return Ok(None);
+    let has_signed = |account: &AccountState| !account.key.is_empty() && is_signed(token, &account.key);
+    if !has_signed(&account) {
+        // This member may not have the key yet, or its replacement.
+        account = read(Freshness::Newest).await?;
+        if !has_signed(&account) {
+            return Ok(None);
+        }
     }
     // The account may be so new that this member does not have it yet.
     if !is_there(&account) && !is_there(&read(Freshness::Newest).await?) {

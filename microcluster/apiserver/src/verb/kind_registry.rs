@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock};
 
+use microcluster::State;
+use microcluster_db::internal::PerDatabase;
 use parking_lot::Mutex;
 use serde_json::Value;
 
 use crate::kind::conversion::Conversions;
 use crate::kind::crd::{Builtin, DEFINITIONS, Kind};
-use crate::store::objects::{Computed, Edition, Freshness, Place, ReadPoint, Store, Stored};
+use crate::store::objects::{Computed, Edition, Freshness, Place, Store, Stored};
 use crate::verb::kind_snapshot::Catalog;
 use crate::wire::api_error::Result;
 
@@ -16,11 +18,16 @@ use crate::wire::api_error::Result;
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
     pub builtin: Builtin,
+    cache: PerDatabase<Cache>,
+    /// What the application adds to the definitions.
+    additions: OnceLock<HashMap<String, Additions>>,
+}
+
+#[derive(Debug, Default)]
+struct Cache {
     kinds: Mutex<HashMap<String, CachedKind>>,
     /// All kinds, and a version of the store up to which they have all changes.
     catalog: Mutex<Option<(u64, Arc<Catalog>)>>,
-    /// What the application adds to the definitions.
-    additions: OnceLock<HashMap<String, Additions>>,
 }
 
 /// A kind as it was read last.
@@ -28,8 +35,8 @@ pub(crate) struct Registry {
 struct CachedKind {
     edition: Edition,
     kind: Arc<Kind>,
-    /// When the definition had this edition, if requests have asked.
-    at: Option<ReadPoint>,
+    /// The log index at which the definition had this edition, if requests have asked.
+    at: Option<u64>,
 }
 
 /// What a definition cannot say about a kind of the application.
@@ -76,13 +83,14 @@ impl Registry {
         }
         let resource = [plural, ".", group].concat();
         // Before the query, which may show later writes too.
-        let now = store.read_point();
+        let now = store.seen_index();
+        let cache = store.cache(&self.cache);
         // Most requests come when nothing has been written since the last one.
-        if let Some(known) = self.kinds.lock().get(&resource).filter(|known| known.at.as_ref() == Some(&now)) {
+        if let Some(known) = cache.kinds.lock().get(&resource).filter(|known| known.at == Some(now)) {
             return Ok(Some(known.kind.clone()).filter(|kind| kind.is_established));
         }
         let Some(edition) = store.edition(&resource).await? else { return Ok(None) };
-        let kind = match self.known(&resource, edition, Some(now)) {
+        let kind = match cache.known(&resource, edition, Some(now)) {
             Some(kind) => Some(kind),
             None => self.read(store, &resource, edition).await?,
         };
@@ -98,32 +106,33 @@ impl Registry {
         let Some(stored) = store.read(Freshness::Own, place).await? else { return Ok(None) };
         let before = if is_managed && before.is_none() { store.spec_before_restore(resource).await? } else { before };
         let Some(kind) = parse(&stored, before).await else { return Ok(None) };
-        Ok(Some(self.learn(resource, kind, seen.with_version(stored.version))))
+        Ok(Some(self.learn(&store.cache(&self.cache), resource, kind, seen.with_version(stored.version))))
     }
 
     /// All kinds that clients can use.
     pub async fn all(&self, store: &Store) -> Result<Arc<Catalog>> {
-        let (known_at, known) = self.catalog.lock().clone().unzip();
+        let cache = store.cache(&self.cache);
+        let (known_at, known) = cache.catalog.lock().clone().unzip();
         let (newest, are_same) = store.same_definitions_since(known_at.unwrap_or_default()).await?;
         let catalog = match known {
             Some(catalog) if are_same => catalog,
             known => {
-                let read = self.read_all(store).await?;
+                let read = self.read_all(store, &cache).await?;
                 // Many writes to other kinds lead here too, and must not discard the cached documents.
                 known.filter(|known| known.is_same(&read)).unwrap_or_else(|| Arc::new(read))
             }
         };
-        *self.catalog.lock() = Some((newest, catalog.clone()));
+        *cache.catalog.lock() = Some((newest, catalog.clone()));
         Ok(catalog)
     }
 
-    async fn read_all(&self, store: &Store) -> Result<Catalog> {
+    async fn read_all(&self, store: &Store, cache: &Cache) -> Result<Catalog> {
         let stored: BTreeMap<String, Edition> = store.editions().await?.into_iter().collect();
-        self.kinds.lock().retain(|name, _| stored.contains_key(name));
+        cache.kinds.lock().retain(|name, _| stored.contains_key(name));
         let mut kinds = self.builtin.kinds().to_vec();
         // A kind that is built in now may have had a definition in an earlier version.
         for (name, edition) in stored.iter().filter(|(name, _)| !self.builtin.has(name)) {
-            kinds.extend(match self.known(name, *edition, None) {
+            kinds.extend(match cache.known(name, *edition, None) {
                 Some(kind) => Some(kind),
                 None => self.read(store, name, *edition).await?,
             });
@@ -133,25 +142,18 @@ impl Registry {
     }
 
     /// Whether clients have used the kind.
-    pub fn is_known(&self, group: &str, plural: &str) -> bool {
-        self.builtin.find(group, plural).is_some() || self.kinds.lock().contains_key(&format!("{plural}.{group}"))
+    pub fn is_known(&self, state: &State, group: &str, plural: &str) -> bool {
+        let is_cached = |database| self.cache.of(&database).kinds.lock().contains_key(&format!("{plural}.{group}"));
+        self.builtin.find(group, plural).is_some() || state.database().is_ok_and(is_cached)
     }
 
-    /// The kind, if its definition still has this edition. `at` is the moment from which the caller knows that.
-    fn known(&self, resource: &str, edition: Edition, at: Option<ReadPoint>) -> Option<Arc<Kind>> {
-        let mut kinds = self.kinds.lock();
-        let known = kinds.get_mut(resource).filter(|known| known.edition == edition)?;
-        known.at = at.or(known.at.take());
-        Some(known.kind.clone())
-    }
-
-    fn learn(&self, resource: &str, mut kind: Kind, edition: Edition) -> Arc<Kind> {
+    fn learn(&self, cache: &Cache, resource: &str, mut kind: Kind, edition: Edition) -> Arc<Kind> {
         if let Some(added) = self.additions.get().and_then(|all| all.get(resource)) {
             (kind.conversions, kind.actions) = (added.conversions.clone(), added.actions.clone());
             kind.computed = added.objects.as_ref().map(|objects| objects.writes());
         }
         kind.webhook.take_if(|_| !kind.conversions.is_empty());
-        let mut kinds = self.kinds.lock();
+        let mut kinds = cache.kinds.lock();
         // Concurrent requests share one kind, and with it the connections and the cache of its webhook.
         if let Some(known) = kinds.get(resource).filter(|known| known.edition == edition) {
             return known.kind.clone();
@@ -159,6 +161,16 @@ impl Registry {
         let kind = Arc::new(kind);
         kinds.insert(resource.to_owned(), CachedKind { edition, kind: kind.clone(), at: None });
         kind
+    }
+}
+
+impl Cache {
+    /// The kind, if its definition still has this edition. `at` is the log index from which the caller knows that.
+    fn known(&self, resource: &str, edition: Edition, at: Option<u64>) -> Option<Arc<Kind>> {
+        let mut kinds = self.kinds.lock();
+        let known = kinds.get_mut(resource).filter(|known| known.edition == edition)?;
+        known.at = at.or(known.at);
+        Some(known.kind.clone())
     }
 }
 

@@ -8,7 +8,6 @@ use microcluster::db::rusqlite::{self, Connection, OptionalExtension as _, Row};
 use microcluster::db::{Consistency, Database};
 use parking_lot::Mutex;
 use serde::Deserialize;
-use tokio::sync::watch;
 
 use super::access_reviews::REVIEWS;
 use super::built_in_roles::{CLUSTER_ROLES, CustomKinds, KINDS};
@@ -32,16 +31,17 @@ pub(super) struct Loader {
     own_kinds: Mutex<Arc<CustomKinds>>,
     /// Whether each CRD is namespaced, by uid. The scope is immutable, and CRDs are too large to read every time.
     scopes: Mutex<HashMap<String, bool>>,
-    last: Mutex<Option<Loaded>>,
 }
+
+/// What was last read from a database.
+#[derive(Debug, Default)]
+pub(super) struct LastLoad(Mutex<Option<Loaded>>);
 
 #[derive(Clone, Debug)]
 struct Loaded {
     roles: Arc<Roles>,
     position: Position,
     own_kinds: Arc<CustomKinds>,
-    /// Tells the databases of a daemon apart.
-    database: watch::Receiver<u64>,
 }
 
 /// The state of the history in a snapshot.
@@ -75,17 +75,14 @@ impl Loader {
         *self.own_kinds.lock() = Arc::new(kinds);
     }
 
-    pub async fn load(self: Arc<Self>, database: Database) -> Result<Arc<Roles>> {
-        let (loader, identity) = (self.clone(), database.applied_index_watch());
+    pub async fn load(self: Arc<Self>, database: Database, last_load: Arc<LastLoad>) -> Result<Arc<Roles>> {
         let own_kinds = self.own_kinds.lock().clone();
         // Before the snapshot, so that it is not newer.
-        let last = self.last.lock().clone();
-        let last =
-            last.filter(|last| last.database.same_channel(&identity) && Arc::ptr_eq(&last.own_kinds, &own_kinds));
-        let read = move |connection: &Connection| loader.read(connection, last.as_ref());
+        let last = last_load.0.lock().clone().filter(|last| Arc::ptr_eq(&last.own_kinds, &own_kinds));
+        let read = move |connection: &Connection| self.read(connection, last.as_ref());
         let (roles, position) = database.read(Consistency::Local, read).await?;
         let roles = Arc::new(roles);
-        *self.last.lock() = Some(Loaded { roles: roles.clone(), position, own_kinds, database: identity });
+        *last_load.0.lock() = Some(Loaded { roles: roles.clone(), position, own_kinds });
         Ok(roles)
     }
 
@@ -221,7 +218,7 @@ mod tests {
 
     fn load(connection: &Connection, last: Option<&Loaded>) -> Loaded {
         let (roles, position) = Loader::default().read(connection, last).unwrap();
-        Loaded { roles: roles.into(), position, own_kinds: Arc::default(), database: watch::channel(0).1 }
+        Loaded { roles: roles.into(), position, own_kinds: Arc::default() }
     }
 
     #[test]

@@ -28,15 +28,16 @@ pub(crate) struct CheckedAt {
 impl CheckedAt {
     /// Needs no query.
     pub fn recently(state: &State, rbac: &Rbac) -> CheckedAt {
-        let index = state.database().map_or(0, |database| *database.applied_index_watch().borrow());
-        CheckedAt { index, version: rbac.seen_version() }
+        let Ok(database) = state.database() else { return CheckedAt::default() };
+        let index = *database.applied_index_watch().borrow();
+        CheckedAt { index, version: rbac.seen_version(&database) }
     }
 
     pub async fn now(state: &State, rbac: &Rbac) -> Result<CheckedAt, db::Error> {
         let recently = CheckedAt::recently(state, rbac);
-        let store = Store::new(state.database().map_err(|_| db::Error::ShuttingDown)?);
-        let version = store.version().await.map_err(CheckedAt::unknown)?.cast_signed();
-        rbac.note_version(version);
+        let database = state.database().map_err(|_| db::Error::ShuttingDown)?;
+        let version = Store::new(database.clone()).version().await.map_err(CheckedAt::unknown)?.cast_signed();
+        rbac.note_version(&database, version);
         Ok(CheckedAt { version, ..recently })
     }
 
@@ -53,9 +54,7 @@ impl Admitted {
         if self.identity.user.is_from_host {
             return None;
         }
-        // The version is lower after the checks if the daemon has joined another cluster since the last request.
-        let version = checked_at.version.min(self.checks.rbac.seen_version());
-        let premise = self.premise(CheckedAt { version, ..checked_at });
+        let premise = self.premise(checked_at);
         Some(Requirement { premise, review: Some(Arc::new(self)), denial: Denial::Permission, is_initial: false })
     }
 

@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use microcluster_db::internal::PerDatabase;
 use microcluster_rules::Type;
 use serde_json::Value;
 use tokio::sync::Mutex;
@@ -40,7 +41,10 @@ const KINDS: [&str; 6] = [
 
 /// The configuration as this member has read it last, with the stamp of its objects.
 #[derive(Debug, Default)]
-pub(crate) struct Configurations(Mutex<((i64, i64, i64), Arc<Configuration>)>);
+pub(crate) struct Configurations(PerDatabase<Mutex<(Stamp, Arc<Configuration>)>>);
+
+/// See [`Store::stamp`].
+type Stamp = (i64, i64, i64);
 
 #[derive(Debug, Default)]
 pub(crate) struct Configuration {
@@ -59,7 +63,8 @@ impl Configurations {
     /// The configuration with all changes that this member has acknowledged.
     pub async fn current(&self, store: &Store) -> Result<Arc<Configuration>> {
         let stamp = store.stamp(&KINDS).await?;
-        let mut known = self.0.lock().await;
+        let cache = store.cache(&self.0);
+        let mut known = cache.lock().await;
         if known.0 != stamp {
             let objects = store.all_of(&KINDS).await?;
             offload::announce(usize::MAX).await;
