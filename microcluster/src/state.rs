@@ -17,6 +17,7 @@ mod server_addresses;
 mod server_certificates;
 mod server_reports;
 mod shared_values;
+mod tenure;
 mod user_removal;
 mod versions;
 
@@ -117,6 +118,7 @@ struct DaemonParts {
     roots: BTreeSet<String>,
     dir: StateDir,
     lifecycle: watch::Sender<Lifecycle>,
+    tenure: tenure::Tenure,
     /// The node, while a hook of its bootstrap or join runs.
     initialising: parking_lot::Mutex<Option<Arc<Node>>>,
     commands: mpsc::Sender<Command>,
@@ -156,6 +158,7 @@ impl State {
             roots,
             dir,
             lifecycle: watch::Sender::new(Lifecycle::Starting),
+            tenure: tenure::Tenure::default(),
             initialising: parking_lot::Mutex::default(),
             commands,
             server_certificate,

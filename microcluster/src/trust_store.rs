@@ -233,6 +233,11 @@ impl Trust {
         self.trusted_as(fingerprint).is_some()
     }
 
+    /// The name of a certificate's owner, and how far it is trusted.
+    pub fn owner(&self, fingerprint: &Fingerprint) -> Option<(Name, TrustedAs)> {
+        self.0.borrow().get(fingerprint).map(|member| (member.name.clone(), member.trusted_as))
+    }
+
     /// How far the owner of a certificate is trusted.
     pub fn trusted_as(&self, fingerprint: &Fingerprint) -> Option<TrustedAs> {
         self.0.borrow().get(fingerprint).map(|member| member.trusted_as)

@@ -2,7 +2,9 @@
 
 pub(super) mod access_checks;
 pub(super) mod custom_authenticator;
+pub(super) mod doubt;
 pub(super) mod member_authentication;
+pub(super) mod next_node;
 pub(super) mod revocation;
 pub(super) mod session_cookies;
 pub(super) mod sql_access;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use microcluster_client::Fingerprint;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -74,12 +75,13 @@ impl ConnectionUser {
     }
 
     /// Completes when the last valid credential has expired or is revoked, and returns its fingerprint.
-    pub async fn ended(&self) -> Fingerprint {
+    /// `end_of` waits for that of one credential.
+    pub async fn ended<'a>(&self, end_of: impl Fn(Arc<Credential>) -> BoxFuture<'a, ()>) -> Fingerprint {
         loop {
             // The sender lives as long as this does.
             self.credentials.subscribe().wait_for(|all| !all.is_empty()).await.ok();
             let Some(newest) = self.credentials.borrow().last().cloned() else { continue };
-            newest.ended().await;
+            end_of(Arc::clone(&newest)).await;
             self.credentials.send_modify(|all| all.retain(|other| !Arc::ptr_eq(other, &newest)));
             if self.credentials.borrow().is_empty() {
                 return newest.fingerprint;

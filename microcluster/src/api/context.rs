@@ -9,15 +9,16 @@ use futures_util::future::OptionFuture;
 use http::header::USER_AGENT;
 use http::request::Parts;
 use http::{Extensions, HeaderValue, Method, Uri};
-use microcluster_client::NOTIFICATION_USER_AGENT;
 use microcluster_client::internal::CallScope;
+use microcluster_client::{NOTIFICATION_USER_AGENT, Name};
 
+use super::auth::doubt::Doubt;
 use super::auth::revocation::Revocation;
 use super::caller::{Caller, ClientAddress, ClientCertificates, Notification};
 use super::disconnect::Disconnect;
 use super::origin_policy::OriginPolicy;
 use super::release_signal::ReleaseSignal;
-use super::route::{Connection, Peer};
+use super::route::{Connection, ListenerKind, Peer};
 use crate::cluster::Credential;
 use crate::error::Error;
 use crate::fair_share::ClientKey;
@@ -25,6 +26,7 @@ use crate::memory_budget::RequestMemory;
 use crate::readiness::ClientHandle;
 use crate::state::State;
 use crate::tasks::Tasks;
+use crate::trust_store::TrustedAs;
 
 #[derive(Clone)]
 pub(crate) struct RequestContext {
@@ -33,6 +35,12 @@ pub(crate) struct RequestContext {
     pub state: State,
     /// Owns the background tasks that the request starts.
     pub tasks: Tasks,
+    /// The serial number of the node that admits the request; 0 outside of a cluster.
+    pub node: u64,
+    /// The member or joiner that sent the request to this member.
+    pub member: Option<(Name, TrustedAs)>,
+    /// Set if the caller may be a member or a user, although it was not recognised.
+    pub doubt: Option<Doubt>,
     /// Set where the route needs the caller, and where a member forwarded the request.
     pub caller: Option<Caller>,
     /// The credential of the user that sent the request to this member.
@@ -133,15 +141,19 @@ impl RequestContext {
         Error::internal("the request did not come through a listener of the daemon")
     }
 
+    /// The caller as it was authenticated. See [`RequestContext::confirm_caller`] before acting on an unknown one.
     pub fn caller(&self) -> Caller {
         self.caller.clone().unwrap_or_else(|| self.connected())
     }
 
     /// The client that sent the request to this member.
     pub fn connected(&self) -> Caller {
-        match &self.user {
-            Some(credential) => Caller::User(credential.user.clone()),
-            None => Caller::of(&self.state, &self.connection),
+        match (&self.user, &self.member) {
+            (Some(credential), _) => Caller::User(credential.user.clone()),
+            // A joiner counts as a member only after its join.
+            (None, Some((name, TrustedAs::Member))) => Caller::Member(name.clone()),
+            _ if self.connection.listener == ListenerKind::Unix => Caller::Socket,
+            _ => self.connection.certificate.map_or(Caller::Anonymous, Caller::Certificate),
         }
     }
 
@@ -229,7 +241,9 @@ impl<S: Sync> FromRequestParts<S> for Caller {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Caller, Error> {
-        RequestContext::of(&parts.extensions).map(RequestContext::caller)
+        let context = RequestContext::of(&parts.extensions)?;
+        context.confirm_caller().await?;
+        Ok(context.caller())
     }
 }
 

@@ -27,6 +27,8 @@ use tracing::level_filters::LevelFilter;
 use tracing::{Instrument, Span, field};
 
 use super::auth::access_checks::is_on_socket;
+use super::auth::member_authentication::note_member;
+use super::auth::next_node::credential_ended;
 use super::context::{BodySizeLimit, RequestContext, RequestId};
 use super::envelope::log_error;
 use super::forwarding::leader_forwarding::mark_handled;
@@ -138,6 +140,11 @@ impl Api {
         node.users.cache.find(CredentialKind::Certificate, certificate, node.now())
     }
 
+    /// Completes when the credential expires or is revoked.
+    pub fn credential_ended(&self, credential: Arc<Credential>) -> BoxFuture<'_, ()> {
+        Box::pin(async move { credential_ended(&self.state, &credential).await })
+    }
+
     pub fn runtimes(&self) -> Runtimes {
         self.state.runtimes()
     }
@@ -227,6 +234,9 @@ impl Api {
             connection,
             state: self.state.clone(),
             tasks: self.tasks.clone(),
+            node: self.state.node_serial(),
+            member: None,
+            doubt: None,
             caller: None,
             user: None,
             revocation: None,
@@ -258,8 +268,14 @@ impl PathRoutes {
         let mut unread = Unread::of(request);
         let mut response = match self.route(&method) {
             Some(route) => self.respond(route, context, request, &mut unread).await,
-            None if self.routes.is_empty() => unknown_path(context, request.uri().path()),
-            None => self.other_method(request),
+            None => {
+                // A member's body is drained, so that it receives the error.
+                note_member(context);
+                match self.routes.is_empty() {
+                    true => unknown_path(context, request.uri().path()),
+                    false => self.other_method(request),
+                }
+            }
         };
         unread.drain(request, context, &mut response).await;
         self.meter.note(&method, response.status(), begun);

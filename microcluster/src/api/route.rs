@@ -302,7 +302,23 @@ impl Route {
 
     /// Whether the route needs authentication and admits some users.
     pub(super) fn is_for_users(&self) -> bool {
-        self.users != Users::None && matches!(self.access, Access::Member | Access::Joiner)
+        self.users != Users::None && self.is_guarded()
+    }
+
+    /// Whether the route admits only members, joiners and users.
+    pub(super) fn is_guarded(&self) -> bool {
+        matches!(self.access, Access::Member | Access::Joiner)
+    }
+
+    /// Whether the route treats all clients alike, like the health checks, or authenticates them by a token in the
+    /// body.
+    pub(super) fn ignores_callers(&self) -> bool {
+        self.is_core() && !self.is_guarded()
+    }
+
+    /// Whether this is the route of Raft's connections, the only one for joiners and not for users.
+    pub(super) fn is_raft_transport(&self) -> bool {
+        self.access == Access::Joiner && self.users == Users::None
     }
 
     /// Whether a member's access needs no confirmation against the member table. Members change the cluster and

@@ -3,4 +3,5 @@
 pub mod fan_out;
 pub mod liveness;
 pub mod peer_rotation;
+pub mod shared_read;
 pub mod trust;

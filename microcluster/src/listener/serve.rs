@@ -95,6 +95,7 @@ impl Server {
         let (counting, has_moved) = (running.clone(), AtomicBool::new(false));
         let mut release = api.release_signal(&connection);
         let budget = api.memory_budget().clone();
+        let watcher = Arc::clone(&api);
         // Until the request's own client is known.
         let client = matches!(slot.class, Class::Client(_) | Class::Anonymous).then_some(connection.peer_key);
         let backlog = move || Backlog::new(&budget, client);
@@ -120,7 +121,7 @@ impl Server {
                     () = slot.evicted.cancelled() => break,
                     () = slot.expired() => break,
                     // A certificate belongs to the connection, and a token only to its requests.
-                    credential = user.ended() => if certificate == Some(credential) {
+                    credential = user.ended(|credential| watcher.credential_ended(credential)) => if certificate == Some(credential) {
                         break;
                     },
                     () = user.acceptance_lapsed() => {}

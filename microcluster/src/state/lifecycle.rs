@@ -65,6 +65,7 @@ impl State {
 
     /// A node that stops being the member never becomes it again, so its background work drains.
     pub(crate) fn set_lifecycle(&self, lifecycle: Lifecycle) {
+        self.0.tenure.follow(&lifecycle);
         if let Lifecycle::Member(former) = self.0.lifecycle.send_replace(lifecycle) {
             former.phase.advance(Phase::Draining);
         }

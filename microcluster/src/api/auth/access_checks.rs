@@ -5,9 +5,10 @@ use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use http::{HeaderMap, StatusCode};
+use http::HeaderMap;
 use microcluster_client::internal::key_headers;
 
+use super::doubt::is_rejection;
 use super::member_authentication::{check_member, check_recovery};
 use super::revocation::{RECHECK_INTERVAL, Revocation};
 use super::sql_access;
@@ -60,7 +61,7 @@ pub(crate) fn repeat_check(check: &AccessCheck, context: &RequestContext, head: 
             let checked = run_check(&check, &state, caller.clone(), head);
             // Other errors, such as a lost quorum, say nothing about the caller.
             if let Ok(Err(error)) = tokio::time::timeout(RECHECK_TIMEOUT, checked).await
-                && matches!(error.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
+                && is_rejection(error.status())
             {
                 return;
             }
@@ -89,9 +90,13 @@ async fn check_access(route: &Route, context: &RequestContext, headers: &HeaderM
                 if route.users == Users::WithSql && !user.user.is_admin() {
                     return Box::pin(sql_access::granted(&context.state, &user.user)).await.map(drop);
                 }
-                return rbac::check(&route.users, user);
+                let checked = rbac::check(&route.users, user);
+                if checked.is_err() && route.is_for_users() {
+                    Box::pin(context.confirm_groups()).await?;
+                }
+                return checked;
             }
-            check_member(route, context, headers).await
+            check_member(route, context, headers)
         }
     }
 }

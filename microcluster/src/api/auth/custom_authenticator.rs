@@ -6,7 +6,6 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
-use super::access_checks::is_on_socket;
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
 use crate::api::rbac::BUILT_IN_GROUPS;
@@ -23,18 +22,10 @@ type Function = dyn Fn(State, Caller, Head<'_>) -> BoxFuture<'static, Result<Opt
 pub(crate) struct Authenticator(pub Box<Function>);
 
 impl Authenticator {
-    /// The application's authenticator, if it applies to this request.
-    pub(crate) fn of(route: &Route, context: &RequestContext) -> Option<Arc<Authenticator>> {
-        if is_on_socket(context) || context.user.is_some() || !(route.is_for_users() || route.check.is_some()) {
-            return None;
-        }
-        let (authenticator, node) =
-            (context.state.components().optional.authenticator.clone()?, context.state.joined_node().ok()?);
-        match context.connected() {
-            Caller::Anonymous => Some(authenticator),
-            Caller::Certificate(certificate) if !node.trust.is_trusted(&certificate) => Some(authenticator),
-            _ => None,
-        }
+    /// The application's authenticator, if it applies to the unknown clients of this route.
+    pub(crate) fn of(route: &Route, state: &State) -> Option<Arc<Authenticator>> {
+        let authenticator = state.components().optional.authenticator.as_ref()?;
+        (route.is_for_users() || route.check.is_some()).then(|| Arc::clone(authenticator))
     }
 
     /// Sets the request's user, if the application knows the client. Returns the check that fails once the application

@@ -1,87 +1,50 @@
 //! Decides whether a client certificate is a cluster member's, and for whom a member may forward a request.
 
+use std::time::Duration;
+
 use http::{HeaderMap, HeaderValue, StatusCode};
 
 use super::user_authentication;
 use crate::api::caller::{Caller, PASSED_ON};
 use crate::api::context::RequestContext;
-use crate::api::rare_headers;
-use crate::api::route::{Access, Connection, ListenerKind, Route};
+use crate::api::route::{Access, Route};
 use crate::cluster::Peers;
 use crate::db::AsInternal;
 use crate::error::Error;
-use crate::state::State;
 use crate::trust_store::TrustedAs;
 
-impl Caller {
-    pub(crate) fn of(state: &State, connection: &Connection) -> Caller {
-        if connection.listener == ListenerKind::Unix {
-            return Caller::Socket;
-        }
-        let Some(fingerprint) = connection.certificate else {
-            return Caller::Anonymous;
-        };
-        let Ok(node) = state.joined_node() else { return Caller::Certificate(fingerprint) };
-        let trusted = node.trust.current();
-        // A joiner counts as a member only after its join.
-        let member = trusted.get(&fingerprint).filter(|member| member.trusted_as == TrustedAs::Member);
-        member.map_or(Caller::Certificate(fingerprint), |member| Caller::Member(member.name.clone()))
-    }
+/// How long the look-up of a certificate waits for a quorum. A client waits for an election, and a member, which has
+/// its own timeouts and retries, does not.
+pub(in crate::api) const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
+pub(in crate::api) const MEMBER_TIMEOUT: Duration = Duration::from_millis(900);
+
+/// Notes the member or joiner that has the client's certificate, according to the trust store.
+pub(crate) fn note_member(context: &mut RequestContext) {
+    let owner = |certificate| context.state.joined_node().ok()?.trust.owner(&certificate);
+    context.member = context.connection.certificate.and_then(owner);
 }
 
-/// The caller, for routes that need it and for forwarded requests. A member may name the caller for whom it forwards
-/// the request; from other clients that header is removed. Sets `unsure` if the caller may be a member.
-pub(crate) async fn find_caller(
-    route: &Route,
-    context: &RequestContext,
-    headers: &mut HeaderMap,
-    unsure: &mut Option<Error>,
-) -> Option<Caller> {
-    let forwarded_for = rare_headers::find(headers, &PASSED_ON).map(Caller::from_header);
-    if forwarded_for.is_none() && route.check.is_none() && !route.placement.may_forward() {
-        return None;
+/// The caller that a member names in a request that it forwards. From other clients that header is removed.
+pub(crate) fn forwarded_caller(context: &RequestContext, headers: &mut HeaderMap) -> Option<Caller> {
+    if matches!(context.member, Some((_, TrustedAs::Member))) {
+        return headers.get(PASSED_ON).map(Caller::from_header);
     }
-    let (state, connection) = (&context.state, &*context.connection);
-    if context.user.is_none()
-        && let Caller::Certificate(certificate) = Caller::of(state, connection)
-        && let Ok(node) = state.joined_node()
-        && (route.check.is_some()
-            || forwarded_for.is_some()
-            || node.trust.trusted_as(&certificate) == Some(TrustedAs::Joiner))
-    {
-        // Updates the trust store, because the member may be new. After an error the certificate stays unknown.
-        if let Err(error) = Box::pin(node.trust_refresher.trusted_as(&certificate)).await {
-            unsure.get_or_insert(error.into());
-        }
-    }
-    Some(match (context.connected(), forwarded_for) {
-        (Caller::Member(_), Some(caller)) => caller,
-        (connected, None) => connected,
-        (connected, Some(_)) => {
-            headers.remove(PASSED_ON);
-            connected
-        }
-    })
+    headers.remove(PASSED_ON);
+    None
 }
 
 /// Admits a member, and a joiner if the route allows it.
-pub(crate) async fn check_member(route: &Route, context: &RequestContext, headers: &HeaderMap) -> Result<(), Error> {
-    let Some(certificate) = context.connection.certificate else {
-        return Err(user_authentication::unknown(&route.users, headers, None));
-    };
-    let node = context.state.joined_node()?;
-    let may = |trusted| trusted == TrustedAs::Member || route.access == Access::Joiner;
-    if node.trust.trusted_as(&certificate).is_some_and(may) {
-        return Ok(());
-    }
-    // The member may be new, so the member table decides.
-    match Box::pin(node.trust_refresher.trusted_as(&certificate)).await? {
-        Some(trusted) if may(trusted) => Ok(()),
-        Some(_) => Err(Error::forbidden("only members of the cluster may do this: your join is not confirmed yet")),
-        None => {
-            node.trust_refresher.unknown_certificate_seen();
+pub(crate) fn check_member(route: &Route, context: &RequestContext, headers: &HeaderMap) -> Result<(), Error> {
+    match (&context.member, context.connection.certificate) {
+        (Some((_, trusted_as)), _) if *trusted_as == TrustedAs::Member || route.access == Access::Joiner => Ok(()),
+        (Some(_), _) => {
+            Err(Error::forbidden("only members of the cluster may do this: your join is not confirmed yet"))
+        }
+        (None, Some(certificate)) => {
+            context.state.joined_node()?;
             Err(user_authentication::unknown(&route.users, headers, Some(certificate)))
         }
+        (None, None) => Err(user_authentication::unknown(&route.users, headers, None)),
     }
 }
 
@@ -91,8 +54,7 @@ pub(crate) fn check_recovery(context: &RequestContext, header: Option<&HeaderVal
     let (Some(header), Ok(node)) = (header, context.state.joined_node()) else { return Ok(()) };
     let recovery = header.to_str().ok().and_then(|text| text.parse().ok());
     let recovery = recovery.ok_or_else(|| Error::bad_request(format!("the header {} is invalid", Peers::RECOVERY)))?;
-    let is_member = context.connection.certificate.is_some_and(|certificate| node.trust.is_trusted(&certificate));
-    if node.system_db.internal().is_of_generation(recovery, is_member) {
+    if node.system_db.internal().is_of_generation(recovery, context.member.is_some()) {
         return Ok(());
     }
     let message = format!(

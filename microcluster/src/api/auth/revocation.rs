@@ -20,13 +20,14 @@ use microcluster_client::{Fingerprint, SqlPermissions};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
+use super::next_node::Admission;
 use super::user_authentication::invalid;
 use crate::api::caller::{Caller, PASSED_ON};
 use crate::api::connection_user::Acceptance;
 use crate::api::context::RequestContext;
 use crate::api::rare_headers;
 use crate::api::request_scope::{GuardedWork, RequestScope};
-use crate::api::route::{Access, OnDisconnect, Route};
+use crate::api::route::{OnDisconnect, Route};
 use crate::api::streams::websocket_close::End;
 use crate::cluster::Credential;
 use crate::db::{AsInternal, Authorization, Denial, Requirement, Revocable, RevocableWrites};
@@ -53,7 +54,11 @@ pub(crate) const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// handlers continue, but cannot read more of the request body or write to the database.
 ///
 /// Each read and write of a handler also confirms the caller's access on the state that it uses, so a member that has
-/// missed a revocation grants nothing by catching up.
+/// missed a revocation grants nothing by catching up. That does not cover the application's own credentials and checks,
+/// which are only repeated every 3 seconds.
+///
+/// After its member has moved or was rebuilt, a request continues if its caller still has access. When the member
+/// leaves its cluster, all requests are revoked.
 ///
 /// Work that a handler moves to another task is covered once it runs in [`Revocation::guard`]:
 ///
@@ -78,7 +83,8 @@ pub struct Revocation(Arc<GrantedAccess>);
 struct GrantedAccess {
     state: State,
     tasks: Tasks,
-    credential: Option<Arc<Credential>>,
+    /// The node that has admitted the request, and the credential of its user.
+    admission: Admission,
     acceptance: Option<Acceptance>,
     /// The certificates of the members that sent and forwarded the request.
     members: [Option<Fingerprint>; 2],
@@ -138,23 +144,18 @@ impl Revocation {
         headers: &HeaderMap,
         forwarded_user: Option<Arc<Credential>>,
         acceptance: Option<Acceptance>,
-    ) -> Revocation {
-        let (credential, mut members, mut expires_at) =
-            (forwarded_user.or_else(|| context.user.clone()), [None; 2], None);
+    ) -> Result<Revocation, Error> {
+        let credential = forwarded_user.or_else(|| context.user.clone());
+        let mut members = [None; 2];
+        let mut expires_at = None;
         let mut requirements = credential.as_ref().and_then(|it| it.requirement()).map_or_else(Vec::new, |it| vec![it]);
-        if let (None, Some(certificate)) = (&context.user, context.connection.certificate)
-            && let Ok(node) = context.state.joined_node()
-        {
+        if let (Some(_), Some(certificate)) = (&context.member, context.connection.certificate) {
+            let node = context.state.joined_node()?;
             let is_forwarded = rare_headers::contains(headers, &PASSED_ON);
-            // The member may have been removed since the checks.
-            let is_member = is_forwarded
-                || matches!(route.access, Access::Member | Access::Joiner)
-                || matches!(context.caller, Some(Caller::Member(_)))
-                || node.trust.is_trusted(&certificate);
             // A mutating request continues even if the member that forwarded it is removed, because the request may be
             // that removal.
             let is_initial = is_forwarded && route.on_disconnect != OnDisconnect::Cancel;
-            members[0] = (is_member && !is_initial).then_some(certificate);
+            members[0] = (!is_initial).then_some(certificate);
             let mut sender = None;
             match (&context.caller, ForwardedCredential::read(headers)) {
                 (Some(Caller::Member(name)), named) if is_forwarded => {
@@ -170,20 +171,22 @@ impl Revocation {
                 }
                 _ => {}
             }
-            if is_member && !route.is_between_members() {
+            if !route.is_between_members() {
                 requirements.push(Requirement { is_initial, ..node.users.members.of(certificate) });
                 requirements.extend(sender.map(|sender| node.users.members.of(sender)));
             }
         }
         let (state, tasks) = (context.state.clone(), context.tasks.clone());
         let (guarded, is_uninterrupted) = (GuardedWork::of(context), route.on_disconnect == OnDisconnect::Complete);
-        Revocation(Arc::new_cyclic(|granted: &Weak<GrantedAccess>| {
-            let authorization = Authorization::new(granted.clone(), requirements, is_uninterrupted);
+        // The request may have waited for the daemon's start.
+        let node = if context.node == 0 { state.node_serial() } else { context.node };
+        Ok(Revocation(Arc::new_cyclic(|granted: &Weak<GrantedAccess>| {
+            let authorization = Authorization::new(granted.clone(), node, requirements, is_uninterrupted);
             let (writes, sql, end, over) = Default::default();
             GrantedAccess {
                 state,
                 tasks,
-                credential,
+                admission: Admission { node, credential },
                 acceptance,
                 members,
                 expires_at,
@@ -194,7 +197,7 @@ impl Revocation {
                 end,
                 over,
             }
-        }))
+        })))
     }
 
     pub(crate) fn authorization(&self) -> &Arc<Authorization> {
@@ -273,14 +276,11 @@ impl Revocation {
     /// Waits for the revocation, and returns its cause.
     pub(crate) async fn ended(&self) -> End {
         let granted = &*self.0;
-        let credential = OptionFuture::from(granted.credential.as_ref().map(|credential| credential.ended()));
         let end = tokio::select! {
             biased;
             () = granted.over().cancelled() => End::Forbidden,
-            Some(()) = credential => End::Revoked,
             Some(()) = OptionFuture::from(granted.expires_at.map(tokio::time::sleep_until)) => End::Revoked,
-            Some(()) = granted.member_removed() => End::Removed,
-            Some(never) = granted.yield_to_revocations() => match never {},
+            end = granted.lost() => end,
         };
         granted.revoke(end)
     }
@@ -299,24 +299,44 @@ impl GrantedAccess {
     fn has_ended(&self) -> bool {
         let is_removed = |member| self.state.joined_node().is_ok_and(|node| !node.trust.is_trusted(member));
         self.end.get().is_some()
-            || self.credential.as_ref().is_some_and(|credential| credential.has_ended())
+            || self.state.has_left(self.admission.node)
+            || self.admission.credential.as_ref().is_some_and(|credential| credential.has_ended())
             || self.expires_at.is_some_and(|at| at <= tokio::time::Instant::now())
             || self.members.iter().flatten().any(is_removed)
+    }
+
+    /// Completes when the caller loses its access on the node that has admitted it, or on a later one.
+    async fn lost(&self) -> End {
+        let mut renewed = None;
+        loop {
+            let admission = renewed.as_ref().unwrap_or(&self.admission);
+            tokio::select! {
+                biased;
+                Some(()) = admission.credential_ended() => return End::Revoked,
+                () = self.state.node_closed(admission.node) => {}
+                Some(()) = self.member_removed() => return End::Removed,
+                Some(never) = self.yield_to_revocations() => match never {},
+            }
+            match Box::pin(admission.on_next_node(&self.state)).await {
+                Ok(next) => renewed = Some(next),
+                Err(end) => return end,
+            }
+        }
     }
 
     /// Completes when the calling or forwarding member is removed. Returns `None` if the request depends on no member.
     async fn member_removed(&self) -> Option<()> {
         self.members.iter().flatten().next()?;
         let mut trust = self.state.joined_node().ok()?.trust.watch();
-        // The watch closes when this daemon leaves the cluster.
-        trust.wait_for(|trusted| self.members.iter().flatten().any(|member| trusted.get(member).is_none())).await.ok();
-        Some(())
+        let removed = trust.wait_for(|trusted| self.members.iter().flatten().any(|it| trusted.get(it).is_none()));
+        removed.await.ok().map(drop)
     }
 
     /// Cancels the request's writes whenever a revocation of its access waits for the write lock. The request stays
     /// valid, because the revocation may fail. `None` for a caller that is not a user.
     async fn yield_to_revocations(&self) -> Option<std::convert::Infallible> {
-        let (credential, node) = (self.credential.as_ref()?, self.state.joined_node().ok()?);
+        let credential = self.admission.credential.as_ref()?;
+        let node = self.state.joined_node().ok()?;
         loop {
             node.users.revocation_announced(credential).await;
             if let Some(tag) = self.writes().cancel() {
@@ -370,6 +390,10 @@ impl fmt::Debug for Revocation {
 impl Revocable for GrantedAccess {
     fn deny(&self, denial: Denial) {
         self.revoke(denial.into());
+    }
+
+    fn outlives(&self, database: u64) -> bool {
+        !self.state.has_left(database)
     }
 }
 

@@ -94,7 +94,8 @@ impl UsedPermissions {
     async fn narrowed(self: Arc<Self>) {
         loop {
             tokio::time::sleep(RECHECK_INTERVAL).await;
-            if let Ok(node) = self.state.joined_node()
+            // A member that is being rebuilt may not have the grants yet.
+            if let Ok(node) = self.state.node()
                 && node.users.sql_permissions(&self.user).await.is_ok_and(|now| !includes(&now, &self.permissions))
             {
                 return;

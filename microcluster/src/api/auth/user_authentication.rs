@@ -8,102 +8,50 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 use microcluster_client::{CredentialKind, Fingerprint, Secret};
 
 use super::session_cookies::{is_same_origin, session_cookie};
-use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
 use crate::api::rbac::Users;
-use crate::api::route::{ListenerKind, Route};
-use crate::cluster::{Credential, TOKEN_PREFIX};
+use crate::cluster::{Credential, Node, TOKEN_PREFIX};
 use crate::error::Error;
 use crate::oidc::is_jwt;
-use crate::state::LifecycleError;
 
-/// The credentials that a request presents. The first valid one is used.
-type Shown = [Option<(CredentialKind, Fingerprint)>; 2];
-
-/// The result of looking up a request's user in this member's cache.
-pub(crate) enum Authentication {
-    /// The credential is valid.
-    User(Arc<Credential>),
-    /// The request presents no credential, or its client is a member or on the control socket.
-    NoUser,
-    /// This member does not know the credentials. They may be new, or the member has just started.
-    Unknown(Shown),
-    /// The request presents a token that may come from an OIDC issuer.
-    Issued(Secret),
+/// The credentials of a request that may be a user's. The first valid one is used.
+pub(crate) struct Shown {
+    /// A token that may come from an OIDC issuer.
+    pub issued: Option<Secret>,
+    /// A token or a session of the cluster.
+    pub secret: Option<(CredentialKind, Fingerprint)>,
+    /// The client's certificate, unless the request has a token of the cluster.
+    pub certificate: Option<Fingerprint>,
 }
 
-/// Finds the user of a request in memory.
-pub(crate) fn user_of(context: &RequestContext, request: &Request) -> Authentication {
-    let connection = &context.connection;
-    if connection.listener != ListenerKind::Unix
-        && context.state.has_issuers()
-        && let Some(token) = issued_token(request)
-        && matches!(Caller::of(&context.state, connection), Caller::Anonymous | Caller::Certificate(_))
-    {
-        return Authentication::Issued(token.into());
-    }
-    user_of_cluster(context, request)
-}
-
-/// Finds the user of a credential that the cluster has created, in memory.
-pub(crate) fn user_of_cluster(context: &RequestContext, request: &Request) -> Authentication {
-    let connection = &context.connection;
-    let shown = match connection.listener {
-        ListenerKind::Unix => [None; 2],
-        _ => shown(connection.certificate, request),
-    };
-    if shown == [None; 2] {
-        return Authentication::NoUser;
-    }
-    let Ok(node) = context.state.joined_node() else { return Authentication::Unknown(shown) };
-    if connection.certificate.is_some_and(|certificate| node.trust.is_trusted(&certificate)) {
-        return Authentication::NoUser;
-    }
-    if node.users.cache.is_empty() {
-        return Authentication::Unknown(shown);
-    }
-    let now = node.now();
-    let found = shown.iter().flatten().find_map(|(kind, fingerprint)| node.users.cache.find(*kind, fingerprint, now));
-    found.map_or(Authentication::Unknown(shown), |credential| {
-        connection.user.note(&credential);
-        Authentication::User(credential)
-    })
-}
-
-/// Selects the unknown credentials to look up in the cluster. A certificate is looked up only on a route for users,
-/// because on an application's other routes it may belong to a client that only the application knows.
-pub(crate) fn to_look_up(route: &Route, shown: Shown) -> Option<Shown> {
-    if route.is_for_users() {
-        return Some(shown);
-    }
-    let is_secret = |(kind, _): &(CredentialKind, Fingerprint)| *kind != CredentialKind::Certificate;
-    let secrets = shown.map(|one| one.filter(is_secret));
-    (!route.is_core() && secrets != [None; 2]).then_some(secrets)
-}
-
-/// Finds the user of a request in the newest state of the cluster. Clients treat a rejected credential as final, so the
-/// rejection must not be based on stale state.
-pub(crate) async fn look_up(context: &RequestContext, shown: Shown) -> Result<Option<Arc<Credential>>, Error> {
-    let node = match context.state.joined_node() {
-        Ok(node) => node,
-        // Without a cluster there are no users.
-        Err(LifecycleError::Uninitialised) => return Ok(None),
-        Err(not_now) => return Err(not_now.into()),
-    };
-    for (kind, fingerprint) in shown.into_iter().flatten() {
-        if let Some(credential) = node.users.look_up(kind, fingerprint).await? {
-            context.connection.user.note(&credential);
-            return Ok(Some(credential));
+impl Shown {
+    pub fn of(context: &RequestContext, request: &Request) -> Shown {
+        let headers = request.headers();
+        let issued = if context.state.has_issuers() { issued_token(request).map(Secret::from) } else { None };
+        if let Some(token) = bearer_token(headers) {
+            return Shown { issued, secret: Credential::of_secret(CredentialKind::Token, token), certificate: None };
         }
+        let cookie = session_cookie(headers).filter(|_| is_same_origin(request));
+        let secret = cookie.and_then(|secret| Credential::of_secret(CredentialKind::Session, secret));
+        Shown { issued, secret, certificate: context.connection.certificate }
     }
-    Ok(None)
+
+    /// The user's credential, if the cluster has created it and this member has it in memory.
+    pub fn find_cached(&self, node: &Node) -> Option<Arc<Credential>> {
+        if node.users.cache.is_empty() {
+            return None;
+        }
+        let now = node.now();
+        let certificate = self.certificate.map(|certificate| (CredentialKind::Certificate, certificate));
+        let find = |(kind, fingerprint): &(CredentialKind, Fingerprint)| node.users.cache.find(*kind, fingerprint, now);
+        self.secret.as_ref().and_then(find).or_else(|| find(certificate.as_ref()?))
+    }
 }
 
-/// Finds the user of an issuer's token. `None` for a token that names no issuer of this daemon, and so may be the
-/// application's own.
-pub(crate) async fn verify(context: &RequestContext, token: Secret) -> Result<Option<Arc<Credential>>, Error> {
-    let credential = context.state.issued_credential(token.expose()).await?;
-    Ok(credential.inspect(|credential| context.connection.user.note(credential)))
+/// Makes the owner of this credential the request's user. Returns whether there is one.
+pub(crate) fn note_user(context: &mut RequestContext, credential: Option<Arc<Credential>>) -> bool {
+    context.user = credential.inspect(|credential| context.connection.user.note(credential));
+    context.user.is_some()
 }
 
 /// The request's token, if it has the form of an issuer's token. An OIDC user's session cookie is the token itself.
@@ -111,16 +59,6 @@ pub(crate) fn issued_token(request: &Request) -> Option<&str> {
     let headers = request.headers();
     let cookie = || session_cookie(headers).filter(|_| is_same_origin(request));
     any_bearer_token(headers).or_else(cookie).filter(|token| is_jwt(token))
-}
-
-fn shown(certificate: Option<Fingerprint>, request: &Request) -> Shown {
-    let headers = request.headers();
-    if let Some(token) = bearer_token(headers) {
-        return [Credential::of_secret(CredentialKind::Token, token), None];
-    }
-    let cookie = session_cookie(headers).filter(|_| is_same_origin(request));
-    let cookie = cookie.and_then(|secret| Credential::of_secret(CredentialKind::Session, secret));
-    [cookie, certificate.map(|certificate| (CredentialKind::Certificate, certificate))]
 }
 
 /// Adds a credential's warning to a response, in the form that kubectl prints.

@@ -120,6 +120,7 @@ impl<'a> Proxied<'a> {
 
     /// Sends the request to a member, and returns once the head of its response has arrived.
     pub async fn send(&self, member: &Name, recorded: Address) -> Result<Response, Failure> {
+        self.context.confirm_caller().await.map_err(Failure::Final)?;
         let address = self.node.peers.locations.address(member, recorded);
         let to = Destination { member: member.clone(), address, is_core: self.is_core() };
         let (shares, is_dedicated) = self.admit().await?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::Extension;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
-use http::{HeaderMap, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use microcluster_client::{
     ClusterSettings, ClusterSettingsUpdate, Empty, JoinRequest, JoinResponse, MemberReport, MemberUpdate, RoleWish,
     UpgradeReport, UpgradeRequest,
@@ -22,6 +22,7 @@ use crate::api::context::RequestContext;
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, BothBodies, Flags, PathName};
 use crate::api::ignored_fields::{Changed, CheckedBody};
+use crate::api::openapi::{Describe, Types};
 use crate::api::route::Outcome;
 use crate::cluster::fleet::filter::members_where;
 use crate::cluster::join::{Claim, JoinerVersions};
@@ -35,12 +36,32 @@ const REMOVAL_ATTEMPTS: u32 = 10;
 const REMOVAL_PAUSE: Duration = Duration::from_millis(50);
 
 /// GET `/core/1.0/cluster`, with `?filter=EXPRESSION` only some of the members.
-pub async fn members_list(state: State, flags: Flags) -> Result<ApiResponse<Vec<MemberReport>>> {
+pub async fn members_list(state: State, flags: Flags) -> Result<MemberList> {
     let node = state.node()?;
-    Ok(ApiResponse(match flags.text("filter") {
+    let index = node.trust_refresher.list_header();
+    let members = match flags.text("filter") {
         Some(filter) => members_where(&node, &node.liveness, filter).await?,
         None => node.liveness.members().await?,
-    }))
+    };
+    Ok(MemberList { members, index })
+}
+
+/// The members, with the header that tells another member how new the list is.
+pub struct MemberList {
+    members: Vec<MemberReport>,
+    index: (HeaderName, HeaderValue),
+}
+
+impl IntoResponse for MemberList {
+    fn into_response(self) -> Response {
+        ([self.index], ApiResponse(self.members)).into_response()
+    }
+}
+
+impl Describe for MemberList {
+    fn describe_response(types: &mut Types) {
+        ApiResponse::<Vec<MemberReport>>::describe_response(types);
+    }
 }
 
 /// GET `/core/1.0/cluster/{name}`

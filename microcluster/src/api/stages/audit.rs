@@ -9,6 +9,7 @@ use microcluster_client::internal::QueryString;
 use serde::Serialize;
 
 use super::exchange::Exchange;
+use crate::api::auth::doubt::Doubt;
 use crate::api::caller::{Caller, PASSED_ON};
 use crate::api::route::{Peer, Route};
 use crate::audit::AuditLog;
@@ -48,6 +49,9 @@ struct Line {
     /// The name of the user or the member, or the fingerprint of the certificate.
     #[serde(skip_serializing_if = "Option::is_none")]
     name: Option<String>,
+    /// Whether the member could not evaluate the request's credential, so that the caller may be someone else.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    unconfirmed: bool,
     /// The user and the process at the control socket, as the system knows them.
     #[serde(skip_serializing_if = "Option::is_none")]
     user_id: Option<u32>,
@@ -102,6 +106,7 @@ pub(super) fn audit(Exchange { route, context, request, .. }: &Exchange<'_>) -> 
         member: context.state.name().map(|name| name.to_string()),
         caller,
         name,
+        unconfirmed: matches!(context.doubt, Some(Doubt::Unknown(_))),
         user_id,
         process,
         address,

@@ -9,6 +9,7 @@ use super::admit::ConnectionPermit;
 use super::authenticate::Authenticated;
 use super::exchange::Exchange;
 use crate::api::auth::access_checks::{check, is_on_socket, repeat_check};
+use crate::api::auth::doubt::{Doubt, is_rejection};
 use crate::api::auth::revocation::{CancelOnDisconnect, ForwardedCredential, Revocation};
 use crate::api::caller::Caller;
 use crate::api::cors::is_preflight;
@@ -19,7 +20,6 @@ use crate::api::rare_headers;
 use crate::api::route::{Access, Head, OnDisconnect, Visibility};
 use crate::api::tracking::owner::AcceptedName;
 use crate::error::Error;
-use crate::state::LifecycleError;
 
 /// The access that a request was granted.
 pub(super) struct Authorized {
@@ -39,12 +39,9 @@ impl Authorized {
 
 pub(super) async fn authorize(
     exchange: &mut Exchange<'_>,
-    Authenticated { failure, recheck, mut acceptance, is_premature }: Authenticated,
+    Authenticated { failure, recheck, mut acceptance }: Authenticated,
     permit: &mut ConnectionPermit,
 ) -> Result<Authorized, Error> {
-    if is_premature {
-        return Err(LifecycleError::Starting.into());
-    }
     if let Err(error) = apply_rule(exchange, failure).await {
         // A browser sends its preflight without credentials.
         exchange.route = exchange.route.preflight.as_ref().filter(|_| is_preflight(exchange.request)).ok_or(error)?;
@@ -65,7 +62,7 @@ pub(super) async fn authorize(
         context.calls = Some(CallScope::new(rare_headers::find(request.headers(), &CallScope::CHAIN).cloned()));
     }
     context.disconnect = (route.on_disconnect == OnDisconnect::Continue).then(Disconnect::default);
-    let revocation = Revocation::of(route, context, request.headers(), forwarded_user, acceptance);
+    let revocation = Revocation::of(route, context, request.headers(), forwarded_user, acceptance)?;
     for check in route.check.iter().chain(&recheck) {
         repeat_check(check, context, Head::of(request, &context.connection), &revocation);
     }
@@ -88,12 +85,22 @@ async fn apply_rule(exchange: &mut Exchange<'_>, failure: Option<Error>) -> Resu
     let Exchange { route, context, request, .. } = exchange;
     let accepted = route.check.as_ref().map(|_| Arc::default());
     let head = Head { accepted: accepted.as_ref(), ..Head::of(request, &context.connection) };
-    let checked = check(route, context, head).await;
-    // Report a failed authentication in place of the check's error. Also report it if an application's check has
-    // passed, because that check may leave the rejection to its handler.
-    failure.filter(|_| checked.is_err() || route.check.is_some()).map_or(checked, Err)?;
+    let checked = match failure {
+        Some(failure) => Err(failure),
+        None => check(route, context, head).await,
+    };
+    if let Err(error) = checked {
+        if is_rejection(error.status()) {
+            Box::pin(context.confirm_rejection()).await?;
+        }
+        return Err(error);
+    }
     let accepted = accepted.as_ref().and_then(|client| client.get());
     context.accepted = accepted.map(|client| client.key);
+    if context.doubt.is_some() && route.check.is_some() {
+        // A check that names its client has authenticated it. Any other may leave the rejection to its handler.
+        context.doubt = accepted.is_none().then_some(Doubt::AcceptedCertificate);
+    }
     if let Some(client) = accepted.filter(|_| route.tracking.has_records()) {
         request.extensions_mut().insert(AcceptedName(Fingerprint::of_der(&client.name)));
     }

@@ -3,11 +3,12 @@
 
 use std::sync::Arc;
 
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 
 use super::authorize::Authorized;
 use super::exchange::Exchange;
+use crate::api::auth::doubt::{Doubt, is_rejection};
 use crate::api::forwarding::chunk_framing;
 use crate::api::reader_pause::{ReaderPause, WatchDeadline};
 use crate::api::streams::stream_shutdown::{end_when, is_endless};
@@ -17,6 +18,12 @@ use crate::mistakes::warn_once;
 pub(super) async fn settle(exchange: &mut Exchange<'_>, access: Authorized, mut response: Response) -> Response {
     let Exchange { route, context, unread, .. } = exchange;
     let Authorized { revocation, is_mutating, .. } = access;
+    if matches!(context.doubt, Some(Doubt::AcceptedCertificate))
+        && is_rejection(response.status())
+        && let Err(error) = Box::pin(context.confirm_rejection()).await
+    {
+        response = error.into_response();
+    }
     if revocation.is_revoked() || response.status() == StatusCode::REQUEST_TIMEOUT {
         unread.abandon();
     }

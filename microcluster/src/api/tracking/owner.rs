@@ -14,6 +14,7 @@ pub(super) const ANONYMOUS: &str = "anonymous";
 pub(in crate::api) struct AcceptedName(pub Fingerprint);
 
 pub(in crate::api) async fn of(context: &RequestContext, accepted: Option<AcceptedName>) -> Result<String, Error> {
+    context.confirm_caller().await?;
     Ok(match (context.caller(), accepted) {
         // All members share one owner, because a job or an operator may repeat a request from another member.
         (Caller::Socket | Caller::Member(_), _) => "members".to_owned(),

@@ -1,32 +1,37 @@
 //! Decides which certificates this member trusts, and queries the other members about unknown ones.
 
+mod learned;
 mod peer_discovery;
 mod refresh;
 mod removal_detection;
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use http::{HeaderName, HeaderValue};
 use microcluster_client::{Address, Fingerprint};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use self::learned::Learned;
 pub(crate) use self::peer_discovery::discover_peers;
 pub(crate) use self::refresh::refresh_trust_store;
 pub(crate) use self::removal_detection::{Membership, removal_found, was_removed};
-use crate::cluster::local::{LINEARIZE_TIMEOUT, LocalMember};
+use crate::cluster::local::LocalMember;
 use crate::cluster::observation::liveness::Liveness;
+use crate::cluster::observation::shared_read::SharedRead;
 use crate::cluster::tables::members;
-use crate::db::{self, Consistency, Database};
-use crate::trust_store::{TrustSet, TrustedAs};
+use crate::db::{self, AsInternal, Consistency, Database};
+use crate::trust_store::TrustedAs;
 
 /// Keeps the set of trusted members current.
 pub(crate) struct TrustRefresher {
     local: Arc<LocalMember>,
     system_db: Database,
     liveness: Arc<Liveness>,
-    /// Members that are trusted although this replica may not have their rows yet: from the last run, from the response
-    /// to a joiner, and from other members.
-    learned: Mutex<Arc<TrustSet>>,
+    learned: Mutex<Learned>,
+    local_reads: SharedRead,
+    quorum_reads: SharedRead,
     /// Wakes `refresh_trust_store` after a client has shown an unknown certificate.
     unauthenticated: Notify,
     /// Addresses of members from a newer join token, in case all known members have left.
@@ -36,17 +41,20 @@ pub(crate) struct TrustRefresher {
 }
 
 impl TrustRefresher {
+    /// In the response with the member list: the log index that the responding member had applied before it read them.
+    const LIST_INDEX: HeaderName = HeaderName::from_static("microcluster-applied-index");
+
     pub fn new(local: Arc<LocalMember>, liveness: Arc<Liveness>) -> TrustRefresher {
-        let (system_db, learned) = (local.system_db.clone(), Mutex::new(local.trust.current()));
-        let storing = tokio::sync::Mutex::new(());
         TrustRefresher {
+            system_db: local.system_db.clone(),
+            learned: Mutex::new(Learned::new((*local.trust.current()).clone())),
             local,
-            system_db,
             liveness,
-            learned,
+            local_reads: SharedRead::default(),
+            quorum_reads: SharedRead::default(),
             unauthenticated: Notify::new(),
             token_addresses: Mutex::default(),
-            storing,
+            storing: tokio::sync::Mutex::new(()),
         }
     }
 
@@ -55,36 +63,67 @@ impl TrustRefresher {
         self.unauthenticated.notify_one();
     }
 
-    /// Trusts the members in the local replica's table, and those in `learned`. Returns whether that is a change.
-    pub async fn refresh(&self) -> Result<bool, db::Error> {
+    /// Trusts the members in the local replica's table, and those that it may not have yet.
+    pub async fn refresh(&self) -> Result<(), db::Error> {
+        // One at a time, so that an older table does not overwrite a newer one.
+        self.local_reads.run(Box::pin(self.read_table())).await
+    }
+
+    /// Brings the trust in a certificate up to date. Fails if its owner is not known as a member, and may be one
+    /// according to entries that this member cannot read within `timeout`.
+    pub async fn confirm(&self, certificate: &Fingerprint, timeout: Duration) -> Result<(), db::Error> {
+        let is_member = || self.local.trust.trusted_as(certificate) == Some(TrustedAs::Member);
+        self.unknown_certificate_seen();
+        let read = async {
+            self.refresh().await?;
+            if is_member() { Ok(()) } else { self.catch_up().await }
+        };
+        let read = self.within(timeout, read).await;
+        // Another member's list may have arrived meanwhile.
+        read.or_else(|error| if is_member() { Ok(()) } else { Err(error) })
+    }
+
+    /// The header for a member list that is read after this call.
+    pub fn list_header(&self) -> (HeaderName, HeaderValue) {
+        (Self::LIST_INDEX, self.applied_index().into())
+    }
+
+    fn applied_index(&self) -> u64 {
+        *self.system_db.applied_index_watch().borrow()
+    }
+
+    async fn read_table(&self) -> Result<(), db::Error> {
+        let applied = self.applied_index();
         let rows = self.system_db.read(Consistency::Local, members::all).await?;
         // A replica without this member's own row is older than the list in the response to the joiner. With that old
         // table this member would reject the members that send it the log.
-        if !rows.iter().any(|row| row.id == self.local.id) {
-            return Ok(false);
-        }
-        let learned = self.learned.lock().clone();
-        let table = members::trust_set(&rows, &self.system_db.status().voters);
-        Ok(self.local.trust.replace(learned.certificates().chain(table.certificates()).cloned().collect()))
+        let trusted = if rows.iter().any(|row| row.id == self.local.id) {
+            let table = members::trust_set(&rows, &self.system_db.status().voters);
+            self.learned.lock().with_table(&table, applied)
+        } else {
+            self.learned.lock().with_list(&self.local.trust.current())
+        };
+        self.local.trust.replace(trusted);
+        Ok(())
     }
 
-    /// Whether a certificate is trusted as a member's or as a joiner's. Reads the table unless a member has the
-    /// certificate. For a joiner the replica has to be current, because a log entry that it lacks may have made the
-    /// joiner a member.
-    pub async fn trusted_as(&self, certificate: &Fingerprint) -> Result<Option<TrustedAs>, db::Error> {
-        if self.local.trust.trusted_as(certificate) == Some(TrustedAs::Member) {
-            return Ok(Some(TrustedAs::Member));
-        }
-        self.refresh().await?;
-        if self.local.trust.trusted_as(certificate) == Some(TrustedAs::Joiner) {
-            let late = |_| Err(db::Error::NoQuorum { detail: "cannot read the member table now".to_owned() });
-            let reached = self.local.linearize_within(LINEARIZE_TIMEOUT).await.unwrap_or_else(late);
-            self.refresh().await?;
-            if self.local.trust.trusted_as(certificate) == Some(TrustedAs::Joiner) {
-                // The joiner may be a member already, so a failed read is an error.
-                reached?;
-            }
-        }
-        Ok(self.local.trust.trusted_as(certificate))
+    /// Catches up with the leader, and then trusts only the members in the table.
+    async fn catch_up(&self) -> Result<(), db::Error> {
+        let read = async {
+            self.system_db.linearize().await?;
+            *self.learned.lock() = Learned::default();
+            self.refresh().await
+        };
+        self.quorum_reads.run(Box::pin(read)).await
+    }
+
+    /// `timeout` is for a LAN, and grows with the distance to the leader.
+    async fn within(
+        &self,
+        timeout: Duration,
+        read: impl Future<Output = Result<(), db::Error>>,
+    ) -> Result<(), db::Error> {
+        let late = |_| Err(db::Error::NoQuorum { detail: "cannot read the member table now".to_owned() });
+        tokio::time::timeout(self.system_db.internal().extend_timeout(timeout), read).await.unwrap_or_else(late)
     }
 }

@@ -24,6 +24,7 @@ use microcluster_client::{
 
 use crate::cluster::local::LocalMember;
 use crate::cluster::observation::liveness::Liveness;
+use crate::cluster::observation::shared_read::SharedRead;
 use crate::cluster::tables::schema;
 use crate::db::{self, AsInternal, Consistency, Database, Level, Transaction};
 use crate::error::Chain;
@@ -95,6 +96,7 @@ pub(crate) struct Users {
     system_db: Database,
     pub cache: CredentialCache,
     pub members: MemberRequirements,
+    quorum_reads: SharedRead,
     pending_revocations: tokio::sync::broadcast::Sender<Revoked>,
 }
 
@@ -102,7 +104,8 @@ impl Users {
     pub fn new(local: Arc<LocalMember>) -> Users {
         let pending_revocations = tokio::sync::broadcast::Sender::new(16);
         let (system_db, members) = (local.system_db.clone(), MemberRequirements::new(Arc::clone(&local)));
-        Users { system_db, members, local, cache: CredentialCache::default(), pending_revocations }
+        let quorum_reads = SharedRead::default();
+        Users { system_db, members, local, cache: CredentialCache::default(), quorum_reads, pending_revocations }
     }
 
     /// All users with their valid credentials.
@@ -212,28 +215,51 @@ impl Users {
         Ok((secret, SignedIn::new(name, groups, expires_at)))
     }
 
-    /// The credential with this fingerprint, if it is valid in the newest state of the cluster.
+    /// The credential with this fingerprint, if it is valid in the local replica or in the newest state of the cluster.
     pub async fn look_up(
         &self,
         kind: CredentialKind,
         fingerprint: Fingerprint,
     ) -> Result<Option<Arc<Credential>>, db::Error> {
+        if let Some(credential) = self.find_stored(kind, fingerprint).await? {
+            return Ok(Some(credential));
+        }
+        self.catch_up().await?;
+        self.find_stored(kind, fingerprint).await
+    }
+
+    /// The credential with this fingerprint, if it is valid in the local replica.
+    pub async fn find_stored(
+        &self,
+        kind: CredentialKind,
+        fingerprint: Fingerprint,
+    ) -> Result<Option<Arc<Credential>>, db::Error> {
         let now = self.local.now();
+        // Read only one row, because any client can cause this read.
         let is_valid = move |db: &rusqlite::Connection| table::is_valid(db, kind, fingerprint, now);
-        let read = tokio::time::timeout(LOOK_UP_TIMEOUT, async {
-            // After a power loss, the replica may have yet to apply the entries that create the tables.
-            if !self.is_enabled() {
-                self.system_db.linearize().await?;
-            }
-            // Read only one row, because any client can cause this read.
-            Ok::<_, db::Error>(self.is_enabled() && self.system_db.read(Consistency::Linearizable, is_valid).await?)
-        });
-        let late = |_| Err(db::Error::NoQuorum { detail: "cannot read the users now".to_owned() });
-        if !read.await.unwrap_or_else(late)? {
+        if !self.is_enabled() || !self.system_db.read(Consistency::Local, is_valid).await? {
             return Ok(None);
         }
+        if let Some(credential) = self.cache.find(kind, &fingerprint, now) {
+            return Ok(Some(credential));
+        }
         self.refresh().await?;
-        Ok(self.cache.find(kind, &fingerprint, self.local.now()))
+        Ok(self.cache.find(kind, &fingerprint, now))
+    }
+
+    /// Whether the newest state of the cluster has this credential, for a user with the same name and groups.
+    pub async fn is_current(&self, credential: &Credential) -> Result<bool, db::Error> {
+        self.catch_up().await?;
+        let query = table::belongs_to(credential.fingerprint, &credential.user.name, &credential.user.groups);
+        let parameters = db::params_from_iter(query.parameters);
+        Ok(self.system_db.query_row(Consistency::Local, &query.sql, parameters, |row| row.get(0)).await? == Some(true))
+    }
+
+    /// Waits until the replica has all changes of users that were acknowledged before this call.
+    pub async fn catch_up(&self) -> Result<(), db::Error> {
+        let read = self.quorum_reads.run(self.system_db.linearize());
+        let late = |_| Err(db::Error::NoQuorum { detail: "cannot read the users now".to_owned() });
+        tokio::time::timeout(LOOK_UP_TIMEOUT, read).await.unwrap_or_else(late)
     }
 
     /// Identifies a user as the owner of idempotency keys. It differs from that of each earlier user with this name.

@@ -10,8 +10,8 @@ use axum::body::{Body, Bytes, HttpBody};
 use futures_util::FutureExt;
 use hyper::body::Frame;
 
-use super::Revocation;
-use crate::cluster::includes;
+use super::{GrantedAccess, Revocation};
+use crate::cluster::{Node, includes};
 use crate::db::{self, AccessCheck, AsInternal, Authorization, Consistency, Database, Denial};
 use crate::error::Error;
 
@@ -29,7 +29,7 @@ struct Confirmed {
 impl Revocation {
     /// Confirms the access on the local replica. `None` if that is known to succeed.
     pub(in crate::api) fn check(&self) -> Option<AccessCheck> {
-        self.0.state.joined_node().ok()?.app_db.internal().access_check(self.authorization())
+        self.node()?.app_db.internal().access_check(self.authorization())
     }
 
     /// Confirms the access on the newest state of the cluster.
@@ -51,7 +51,7 @@ impl Revocation {
     /// than its user has by now.
     pub(in crate::api) async fn confirm_rejection(&self) -> Result<(), Error> {
         let used = self.0.sql.lock().last().cloned().filter(|_| !self.is_revoked());
-        let Some((used, credential)) = used.zip(self.0.credential.as_ref()) else { return Ok(()) };
+        let Some((used, credential)) = used.zip(self.0.admission.credential.as_ref()) else { return Ok(()) };
         let grants = self.0.state.joined_node()?.users.stored_grants(&credential.user, Consistency::Linearizable).await;
         if !grants.is_ok_and(|grants| includes(&used, &grants.permissions(&credential.user))) {
             self.authorization().deny(Denial::Unconfirmed);
@@ -106,8 +106,13 @@ impl Revocation {
 
     /// `None` if there is nothing to confirm.
     fn database(&self) -> Option<Database> {
-        let node = self.0.state.joined_node().ok().filter(|_| !self.authorization().is_unconditional())?;
-        Some(node.app_db.clone())
+        Some(self.node().filter(|_| !self.authorization().is_unconditional())?.app_db.clone())
+    }
+
+    /// The node that can confirm the access. One that is being rebuilt may not have the caller's rows yet.
+    fn node(&self) -> Option<Arc<Node>> {
+        let GrantedAccess { state, admission, .. } = &*self.0;
+        state.joined_node().ok().filter(|node| node.app_db.internal().serial() == admission.node || state.is_member())
     }
 }
 

@@ -63,13 +63,27 @@ impl ForwardedCredential {
         }
         let node = context.state.joined_node()?;
         let is_of_user = |credential: &Arc<Credential>| credential.user == *user;
-        let mut found =
-            KINDS.into_iter().find_map(|kind| node.users.cache.find(kind, &fingerprint, node.now())).filter(is_of_user);
-        for kind in KINDS {
-            if found.is_none() {
-                found = node.users.look_up(kind, fingerprint).await?.filter(is_of_user);
+        let cached = KINDS.into_iter().find_map(|kind| node.users.cache.find(kind, &fingerprint, node.now()));
+        if let Some(credential) = cached.filter(is_of_user) {
+            return Ok(Some(credential));
+        }
+        for is_current in [false, true] {
+            if is_current {
+                node.users.catch_up().await?;
+            }
+            for kind in KINDS {
+                match node.users.find_stored(kind, fingerprint).await? {
+                    Some(credential) if is_of_user(&credential) => return Ok(Some(credential)),
+                    // The cache may have the certificate's previous user.
+                    Some(_) if is_current => {
+                        node.users.refresh().await?;
+                        let credential = node.users.cache.find(kind, &fingerprint, node.now()).filter(is_of_user);
+                        return credential.map(Some).ok_or_else(|| rejection(End::Revoked));
+                    }
+                    _ => {}
+                }
             }
         }
-        found.map(Some).ok_or_else(|| rejection(End::Revoked))
+        Err(rejection(End::Revoked))
     }
 }

@@ -6,9 +6,11 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use http::Method;
-use microcluster_client::{Address, Client, Error, Fingerprint, Member, MemberLocal, Role};
+use http_body_util::{BodyExt, Limited};
+use microcluster_client::{Address, Client, Envelope, Error, Fingerprint, Member, MemberLocal, Role};
 use tokio::sync::watch;
 
+use super::learned::MemberList;
 use crate::cluster::observation::peer_rotation::PeerRotation;
 use crate::cluster::observation::trust::TrustRefresher;
 use crate::db;
@@ -31,33 +33,45 @@ const ASK_INTERVAL: Duration = Duration::from_secs(2);
 const INTRODUCE_TIMEOUT: Duration = Duration::from_millis(300);
 /// Timeout for the list of members. The responding member may wait for one that is down.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+const LIST_BYTES_MAX: usize = 64 << 20;
 
 /// Follows the member table until the tasks are stopped.
-///
-/// While a member was down, a new member may have joined and become the leader. The log contains that leader's row, but
-/// only the leader sends the log. So when a client shows an unknown certificate, this member asks some members that it
-/// knows for the list.
 pub(crate) async fn refresh_trust_store(refresher: Arc<TrustRefresher>, task: Arc<Task>) {
-    let (changes, mut trusted) = (refresher.system_db.watch(["core_cluster_members"]), refresher.local.trust.watch());
+    let changes = refresher.system_db.watch(["core_cluster_members"]);
+    let mut trusted = refresher.local.trust.watch();
     // The members that are trusted at the start may not be on disk yet.
     trusted.mark_changed();
-    let rotation = PeerRotation::random();
-    task.repeat(TrustRefresh { refresher, changes, trusted, rotation, trigger: None, is_behind: false }).await;
+    let refresh = TrustRefresh { refresher: refresher.clone(), changes, trusted, has_changed: false, is_behind: false };
+    // Two loops, so that unknown certificates cannot delay a removal.
+    tokio::select! {
+        _ = task.repeat(refresh) => {}
+        never = look_for_new_members(&refresher) => match never {},
+    }
+}
+
+/// While a member was down, a new member may have joined and become the leader. The log contains that leader's row, but
+/// only the leader sends the log. So when a client shows an unknown certificate, a member that cannot catch up asks
+/// some members that it knows for the list.
+async fn look_for_new_members(refresher: &TrustRefresher) -> std::convert::Infallible {
+    let mut rotation = PeerRotation::random();
+    loop {
+        refresher.unauthenticated.notified().await;
+        let has_quorum = refresher.system_db.status().has_quorum;
+        if !has_quorum || refresher.within(CATCH_UP_TIMEOUT, refresher.catch_up()).await.is_err() {
+            refresher.fetch_members(&rotation.advance(&refresher.local)).await;
+        }
+        tokio::time::sleep(ASK_INTERVAL).await;
+    }
 }
 
 struct TrustRefresh {
     refresher: Arc<TrustRefresher>,
     changes: db::Watch,
     trusted: watch::Receiver<Arc<TrustSet>>,
-    rotation: PeerRotation,
-    /// The trigger that the next run has to handle first.
-    trigger: Option<Trigger>,
+    /// Whether a change of the trusted members has triggered the next run.
+    has_changed: bool,
+    /// Whether members are trusted that the table does not have.
     is_behind: bool,
-}
-
-enum Trigger {
-    TrustChanged,
-    UnknownCertificate,
 }
 
 impl TrustRefresh {
@@ -81,31 +95,24 @@ impl Periodic for TrustRefresh {
 
     async fn triggered(&mut self) -> bool {
         let is_open;
-        (self.trigger, is_open) = tokio::select! {
-            changed = self.changes.changed() => (None, changed.is_ok()),
-            changed = self.trusted.changed() => (Some(Trigger::TrustChanged), changed.is_ok()),
-            () = self.refresher.unauthenticated.notified() => (Some(Trigger::UnknownCertificate), true),
+        (self.has_changed, is_open) = tokio::select! {
+            changed = self.changes.changed() => (false, changed.is_ok()),
+            changed = self.trusted.changed() => (true, changed.is_ok()),
         };
         is_open
     }
 
     async fn run(&mut self) -> Attempt {
         let refresher = &self.refresher;
-        match self.trigger.take() {
-            Some(Trigger::TrustChanged) => store(refresher).await,
-            Some(Trigger::UnknownCertificate) => {
-                refresher.fetch_members(&self.rotation.advance(&refresher.local)).await;
-                tokio::time::sleep(ASK_INTERVAL).await;
-            }
-            None => {}
-        }
-        self.is_behind = !refresher.catch_up_with_table().await;
         let refreshed = refresher.refresh().await;
         // Requests can change the trusted members too.
-        if self.trusted.has_changed().unwrap_or(false) || self.is_store_failing() {
+        let has_changed = std::mem::take(&mut self.has_changed) || self.trusted.has_changed().unwrap_or(false);
+        if has_changed || self.is_store_failing() {
             self.trusted.mark_unchanged();
             store(refresher).await;
         }
+        let has_learned = !refresher.learned.lock().is_empty();
+        self.is_behind = has_learned && refresher.within(CATCH_UP_TIMEOUT, refresher.catch_up()).await.is_err();
         refreshed.into()
     }
 }
@@ -139,23 +146,6 @@ impl TrustRefresher {
         Ok(())
     }
 
-    /// Clears `learned` as soon as the table has all committed entries; returns whether it is empty.
-    async fn catch_up_with_table(&self) -> bool {
-        let learned = self.learned.lock().clone();
-        if learned.is_empty() {
-            return true;
-        }
-        if !matches!(self.local.linearize_within(CATCH_UP_TIMEOUT).await, Ok(Ok(()))) {
-            return false;
-        }
-        let mut current = self.learned.lock();
-        // Members that were learned meanwhile stay, because they may be newer than the table.
-        if Arc::ptr_eq(&current, &learned) {
-            *current = Arc::default();
-        }
-        current.is_empty()
-    }
-
     /// Asks these members for the list of members, and trusts those too.
     async fn fetch_members(&self, others: &[TrustedMember]) {
         let mut addresses: Vec<Address> = others.iter().map(|member| member.address).collect();
@@ -163,20 +153,22 @@ impl TrustRefresher {
         let cluster = self.local.cluster_certificate.current().fingerprint();
         let by_certificate = |address| Some(self.local.peers.client(address));
         let by_cluster = |address| self.local.peers.pinned_client(address, cluster).ok();
-        if let Some(members) = first_response(&addresses, by_certificate, by_cluster, ask).await {
-            self.learn(members);
+        let applied = self.applied_index();
+        let ask = |client| ask_if_newer(client, applied);
+        if let Some(list) = first_response(&addresses, by_certificate, by_cluster, ask).await {
+            self.learn(list).await;
         }
         // Do this even after a response, because the responding member may have missed the same renewals.
         if !self.system_db.status().has_quorum {
             let clients = others.iter().filter_map(|member| self.local.peers.former_client(member));
             let calls = clients.map(ask).collect();
-            if let Some(members) = first_success(calls).await {
-                self.learn(members);
+            if let Some(list) = first_success(calls).await {
+                self.learn(list).await;
             }
         }
     }
 
-    fn learn(&self, members: Vec<Member>) {
+    async fn learn(&self, (members, index): (Vec<Member>, u64)) {
         let known = self.local.trust.current();
         let learned = members.into_iter().filter_map(|member| {
             let Member { name, address, certificate, role, .. } = member;
@@ -186,9 +178,9 @@ impl TrustRefresher {
             }
             Some(if role == Role::Pending { member.joiner() } else { member })
         });
-        let all: TrustSet = known.certificates().cloned().chain(learned).collect();
-        *self.learned.lock() = Arc::new(all.clone());
-        self.local.trust.replace(all);
+        self.learned.lock().note(MemberList { members: learned.collect(), index });
+        // The task `trust store` reports a table that cannot be read.
+        self.refresh().await.ok();
     }
 }
 
@@ -237,10 +229,23 @@ async fn first_success<A>(mut calls: FuturesUnordered<impl Future<Output = Resul
     None
 }
 
-async fn ask(client: Client) -> Result<Vec<Member>, NoResponse> {
+/// A member's list with its log index, if that is above `applied`. An older list has nothing new, and may name members
+/// that were removed since.
+async fn ask_if_newer(client: Client, applied: u64) -> Result<(Vec<Member>, u64), NoResponse> {
     let client = client.timeout(ASK_TIMEOUT).notification();
-    let response = client.query::<Vec<Member>>(Method::GET, "/core/1.0/cluster", ()).await;
-    response.map_err(|e| if matches!(e, Error::Tls { .. }) { NoResponse::OtherCertificate } else { NoResponse::Failed })
+    let response = client.query_raw(Method::GET, "/core/1.0/cluster", "").await;
+    let failed = |e| if matches!(e, Error::Tls { .. }) { NoResponse::OtherCertificate } else { NoResponse::Failed };
+    let (head, body) = response.map_err(failed)?.into_parts();
+    let index = head.headers.get(TrustRefresher::LIST_INDEX).and_then(|index| index.to_str().ok()?.parse().ok());
+    // 0.1.17 sends no index. Its list counts until this member has caught up with the leader.
+    let index = index.unwrap_or(u64::MAX);
+    if !head.status.is_success() || index <= applied {
+        return Err(NoResponse::Failed);
+    }
+    let body = tokio::time::timeout(ASK_TIMEOUT, Limited::new(body, LIST_BYTES_MAX).collect()).await;
+    let body = body.ok().and_then(Result::ok).ok_or(NoResponse::Failed)?.to_bytes();
+    let members = serde_json::from_slice::<Envelope<Vec<Member>>>(&body).ok().and_then(|envelope| envelope.metadata);
+    Ok((members.ok_or(NoResponse::Failed)?, index))
 }
 
 /// Writes the cache. A failure stops nothing, because the table is authoritative; [`refresh_trust_store`] retries.

@@ -46,6 +46,10 @@ impl MemberRequirements {
 impl Review for MemberCertificate {
     fn review(&self) -> BoxFuture<'_, Result<Option<Arc<Premise>>, db::Error>> {
         Box::pin(async move {
+            // The request has outlived this replica, and the next one lacks the row.
+            if !self.local.system_db.is_open() {
+                return Ok(None);
+            }
             if let Ok(Some(premise)) = self.find().await {
                 return Ok(Some(premise));
             }

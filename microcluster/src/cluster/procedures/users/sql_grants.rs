@@ -205,6 +205,10 @@ impl Users {
     /// Reads the grants to the groups of `user` from the table.
     pub async fn stored_grants(&self, user: &User, consistency: Consistency) -> Result<Arc<GrantTable>, db::Error> {
         let groups: Vec<String> = user.all_groups().map(str::to_owned).collect();
+        // A replica that is far behind may have yet to create the table.
+        if consistency == Consistency::Linearizable && !self.has_sql_permissions() {
+            self.catch_up().await?;
+        }
         if groups.is_empty() || !self.has_sql_permissions() {
             return Ok(Arc::default());
         }
