@@ -76,7 +76,9 @@ async fn a_backup_is_restored_here_and_in_a_new_cluster() {
     let rejected = microctl(&new, &init).await.failed();
     assert!(rejected.contains("the source cluster of this backup is still running"), "{rejected}");
     new.is_uninitialised().await.unwrap();
-    let joins = microctl(&new, &[&init[..], &["--beside"]].concat()).await.done();
+    let finished = microctl(&new, &[&init[..], &["--beside"]].concat()).await;
+    assert!(finished.stderr.contains("--keep users revives the credentials"), "{finished:?}");
+    let joins = finished.done();
     let joins: Vec<&str> = joins.lines().collect();
     assert!(joins.len() == 3 && joins[0].starts_with("microctl init c1 127."), "{joins:?}");
     let printed = BASE64_STANDARD.decode(joins[0].rsplit(' ').next().unwrap()).unwrap();

@@ -31,6 +31,9 @@ and start them all.
 
 On a terminal the list opens in $VISUAL, $EDITOR or vi. Otherwise it is read from standard input, as YAML or JSON.";
 
+const REVIVED_ACCESS: &str = "a recovery revives the credentials, permissions and members whose revocation this member \
+                              has missed; afterwards, check `microctl users list` and `microctl users sql list`";
+
 /// Most bytes of a list of members.
 const TEXT_BYTES_MAX: usize = 4 << 20;
 
@@ -65,6 +68,7 @@ pub async fn run(app: &App, Edit { skip_entry }: Edit) -> anyhow::Result<()> {
     for write in &recovery.skipped_writes {
         note(&format!("Warning: {write}."));
     }
+    note(&format!("Warning: {REVIVED_ACCESS}."));
     advise(&report(&recovery, &present))
 }
 
@@ -125,7 +129,7 @@ fn draft(prepared: &PreparedRecovery) -> anyhow::Result<String> {
         "# The last log entry on this disk is in term {}, at index {}. Later entries on other members will be lost.\n",
         log.term, log.index
     );
-    for warning in warnings(prepared) {
+    for warning in warnings(prepared).into_iter().chain([REVIVED_ACCESS.to_owned()]) {
         // A line break in a cause would end the comment.
         writeln!(text, "# WARNING: {}.", warning.replace(char::is_control, " "))?;
     }

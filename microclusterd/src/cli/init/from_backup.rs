@@ -112,6 +112,12 @@ impl Restored {
             None => note("restored the tables from the file"),
         }
         tell_rest(&report);
+        if self.keep.contains(&Kept::Users) {
+            note(
+                "Warning: --keep users revives the credentials and permissions that were revoked after the backup; \
+                 check `microctl users list` and `microctl users sql list`.",
+            );
+        }
         let members = report.backup.map(|backup| backup.members).unwrap_or_default();
         let others = members.into_iter().filter(|(name, _)| *name != self.first);
         for (name, address) in others.filter(|_| self.keep.contains(&Kept::Members)) {
