@@ -10,10 +10,11 @@ mod impatient;
 mod operations;
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cluster_tests::{DEADLINE, eventually};
+use cluster_tests::{DEADLINE, address_free, eventually};
 use futures_util::future::join_all;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
@@ -23,13 +24,15 @@ use self::checker::{History, Tenure};
 use self::holders::{Holder, Kind, Site};
 use self::operations::Operation;
 use crate::histories::clients::{Run, Session};
-use crate::histories::test_bed::assert_whole;
+use crate::histories::test_bed::assert_undamaged;
 use crate::histories::{assert_none, setting};
 
 /// The longest pause of a client that uses a member all the time.
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 /// The pause of a client that waits for the absent member.
 const RETRY_PAUSE: Duration = Duration::from_millis(40);
+/// The port to which a member moves on its host.
+const MOVED_PORT: u16 = 9001;
 
 /// How a member misses the revocations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,6 +43,12 @@ enum Absence {
     Restart,
     /// It is down until the log is compacted.
     Snapshot,
+    /// It moves to another address, and back.
+    Move,
+    /// It loses its database.
+    Rebuild,
+    /// It also misses the join of a member that then misses the revocations too, and forwards requests to it.
+    LaggingJoin,
 }
 
 type Notes = Arc<Mutex<History>>;
@@ -47,9 +56,9 @@ type Notes = Arc<Mutex<History>>;
 #[tokio::test]
 async fn a_revoked_caller_writes_nothing_and_reads_nothing_newer() {
     let (mut site, notes) = (Site::start().await, Notes::default());
-    let mut absences = vec![Absence::Kill, Absence::Partition];
+    let mut absences = vec![Absence::LaggingJoin, Absence::Partition, Absence::Move, Absence::Rebuild];
     if setting("HISTORY_FAULTS").is_some() {
-        absences.extend([Absence::Pause, Absence::Restart, Absence::Snapshot]);
+        absences.extend([Absence::Kill, Absence::Pause, Absence::Restart, Absence::Snapshot]);
     }
     absences.retain(|absence| *absence != Absence::Partition || site.bed.network.is_some());
     absences.shuffle(&mut site.bed.random);
@@ -73,7 +82,8 @@ async fn a_revoked_caller_writes_nothing_and_reads_nothing_newer() {
     assert_none(&history.violations());
     assert_none(&history.never_rejected);
     assert!(snapshots > 0 || !counts.contains_key(&Absence::Snapshot), "no member needed a snapshot");
-    assert_whole(&site.bed.cluster).await;
+    site.bed.cluster.all_same(site.bed.cluster.members.len()).await;
+    site.bed.cluster.members.iter().filter(|member| !site.rebuilt.contains(member.name())).for_each(assert_undamaged);
     history.finds_what_is_planted();
 }
 
@@ -101,6 +111,11 @@ async fn run_round(site: &mut Site, notes: &Notes, round: usize, absence: Absenc
     }
 
     take_away(site, absent, absence).await;
+    let mut newcomer = None;
+    if absence == Absence::LaggingJoin {
+        let (daemon, _) = newcomer.insert(site.add_newcomer(present).await);
+        daemon.kill();
+    }
     join_all(holders.iter().map(async |holder| {
         let revoking_at = run.now();
         site.revoke(holder, present).await;
@@ -115,7 +130,19 @@ async fn run_round(site: &mut Site, notes: &Notes, round: usize, absence: Absenc
     }
 
     let retries = join_all(uses().map(|(holder, operation)| until_rejected(holder, operation, absent, &run, notes)));
-    tokio::join!(retries, bring_back(site, absent, absence));
+    let forwarded = async {
+        let Some((daemon, address)) = &mut newcomer else { return };
+        // Requests are forwarded to the next member.
+        let forwarder = (absent + members - 1) % members;
+        let holders = holders.iter().filter(|holder| holder.kind.operations().contains(&Operation::ForwardedInsert));
+        let holders: Vec<_> = holders.map(|holder| holder.redirected(forwarder, *address)).collect();
+        let retries = holders.iter().map(|it| until_rejected(it, Operation::ForwardedInsert, forwarder, &run, notes));
+        tokio::join!(join_all(retries), daemon.start_again());
+    };
+    tokio::join!(retries, forwarded, bring_back(site, absent, absence));
+    if let Some((daemon, _)) = newcomer {
+        site.remove_newcomer(daemon, present).await;
+    }
     notes.lock().unwrap().caught_up_at.push(run.now());
     clients
 }
@@ -146,7 +173,16 @@ async fn keep_trying(holder: Arc<Holder>, mut session: Session, notes: Notes) {
 async fn take_away(site: &mut Site, index: usize, absence: Absence) {
     let member = &mut site.bed.cluster.members[index];
     match absence {
-        Absence::Kill | Absence::Snapshot => member.kill(),
+        Absence::Kill | Absence::Snapshot | Absence::LaggingJoin => member.kill(),
+        Absence::Rebuild => {
+            member.kill();
+            std::fs::remove_dir_all(member.dir().join("database")).unwrap();
+            site.rebuilt.insert(member.name().clone());
+        }
+        Absence::Move => {
+            let on_host = site.bed.network.as_ref().map(|it| SocketAddr::new(it.address(index).ip(), MOVED_PORT));
+            member.client().set_address(on_host.map_or_else(address_free, Into::into)).await.unwrap();
+        }
         Absence::Restart => assert!(member.stop().await.success()),
         Absence::Pause => member.suspend().await,
         Absence::Partition => site.bed.network.as_ref().unwrap().cut_off(index),
@@ -157,7 +193,13 @@ async fn bring_back(site: &mut Site, index: usize, absence: Absence) {
     // Requests reach the member first.
     tokio::time::sleep(Duration::from_millis(site.bed.random.random_range(100..800))).await;
     match absence {
-        Absence::Kill | Absence::Restart | Absence::Snapshot => site.bed.cluster.start_all().await,
+        Absence::Kill | Absence::Restart | Absence::Snapshot | Absence::Rebuild | Absence::LaggingJoin => {
+            site.bed.cluster.start_all().await;
+        }
+        Absence::Move => {
+            let member = &site.bed.cluster.members[index];
+            member.client().set_address(member.address()).await.unwrap();
+        }
         Absence::Pause => site.bed.cluster.members[index].resume(),
         Absence::Partition => site.bed.network.as_ref().unwrap().heal(index),
     }

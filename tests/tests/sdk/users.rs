@@ -1,5 +1,8 @@
 //! Users in an application: groups, the caller's identity, and closing open streams.
 
+mod member_states;
+mod next_cluster;
+
 use std::convert::Infallible;
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
 //! Gives each kind of access, and takes it away.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,10 +8,10 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use cluster_tests::{Daemon, eventually, untrusted};
-use http::Method;
 use http::header::{AUTHORIZATION, COOKIE, SET_COOKIE};
+use http::{HeaderName, Method};
 use microcluster_client::{
-    Address, Client, Error, Identity, Invitation, Name, Secret, SqlPermissions, SqlRequest, UserRequest,
+    Address, Client, Error, Identity, Invitation, Name, Secret, ServerTrust, SqlPermissions, SqlRequest, UserRequest,
 };
 use serde_json::{Value, json};
 
@@ -23,6 +24,8 @@ const BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/namespaces/default/ro
 const SIGNING_REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 /// The port of the member that is removed, on the host of another one.
 const GUEST_PORT: u16 = 7443;
+/// The port of a member that joins while another is absent.
+const NEWCOMER_PORT: u16 = 7444;
 
 /// What a holder loses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,6 +51,14 @@ pub struct Holder {
     pub round: usize,
     /// For each member.
     pub clients: Vec<Clients>,
+    credential: Credential,
+}
+
+#[derive(Clone)]
+struct Credential {
+    identity: Option<Identity>,
+    header: Option<(HeaderName, String)>,
+    trust: ServerTrust,
 }
 
 #[derive(Clone)]
@@ -62,6 +73,8 @@ pub struct Site {
     addresses: Vec<[Address; 2]>,
     /// With the certificate of each member.
     pub operators: Vec<Clients>,
+    /// The members whose database the test has deleted.
+    pub rebuilt: BTreeSet<Name>,
 }
 
 impl Kind {
@@ -103,6 +116,22 @@ impl Kind {
     }
 }
 
+impl Holder {
+    /// The same holder, whose requests for the cluster address of `member` go to another address.
+    pub fn redirected(&self, member: usize, address: Address) -> Holder {
+        let mut clients = self.clients.clone();
+        clients[member].core = self.credential.client(address);
+        Holder { clients, credential: self.credential.clone(), ..*self }
+    }
+}
+
+impl Credential {
+    fn client(&self, address: Address) -> Client {
+        let client = Client::tls(address, self.identity.as_ref(), &self.trust).unwrap();
+        self.header.iter().fold(client, |client, (name, value)| client.header(name.clone(), value.parse().unwrap()))
+    }
+}
+
 impl Site {
     pub async fn start() -> Site {
         let mut listening = Vec::new();
@@ -118,7 +147,7 @@ impl Site {
                 both.map(|address| Client::tls(address, Some(&member.identity()), &member.trust()).unwrap());
             Clients { core, api }
         });
-        let site = Site { operators: operators.collect(), bed, addresses };
+        let site = Site { operators: operators.collect(), bed, addresses, rebuilt: BTreeSet::new() };
         site.bed
             .cluster
             .any()
@@ -169,12 +198,10 @@ impl Site {
             Kind::Signed => (Some(self.signed_identity(via, round).await), None),
             Kind::Member => (Some(self.member_identity(via).await), None),
         };
-        let client = |address| {
-            let client = Client::tls(address, identity.as_ref(), &member.trust()).unwrap();
-            header.iter().fold(client, |client, (name, value)| client.header(name.clone(), value.parse().unwrap()))
-        };
+        let credential = Credential { identity, header, trust: member.trust() };
+        let client = |address| credential.client(address);
         let clients = self.addresses.iter().map(|[core, api]| Clients { core: client(*core), api: client(*api) });
-        let holder = Holder { kind, round, clients: clients.collect() };
+        let holder = Holder { kind, round, clients: clients.collect(), credential };
         if kind == Kind::Certificate {
             self.invite(via, &holder, "admins").await;
         }
@@ -289,16 +316,32 @@ impl Site {
 
     /// Joins a member that gets no vote, and stops it.
     async fn member_identity(&self, via: usize) -> Identity {
-        let mut guest = Daemon::new("member");
+        let mut guest = self.join("member", via, GUEST_PORT).await;
+        assert!(guest.stop().await.success());
+        guest.identity()
+    }
+
+    /// Joins a member on the host of `via`. Returns it with the address at which the test reaches it.
+    pub async fn add_newcomer(&mut self, via: usize) -> (Daemon, Address) {
+        let newcomer = self.join("newcomer", via, NEWCOMER_PORT).await;
+        let address = self.bed.relay_to(via, newcomer.address());
+        (newcomer, address)
+    }
+
+    pub async fn remove_newcomer(&self, newcomer: Daemon, via: usize) {
+        done(async || self.bed.cluster.members[via].client().remove_cluster_member(newcomer.name(), false).await).await;
+    }
+
+    async fn join(&self, name: &str, via: usize, port: u16) -> Daemon {
+        let mut guest = Daemon::new(name);
         if let Some(network) = &self.bed.network {
-            guest = Daemon::on("member", network, via);
-            guest.moved(SocketAddr::new(network.address(via).ip(), GUEST_PORT).into());
+            guest = Daemon::on(name, network, via);
+            guest.moved(SocketAddr::new(network.address(via).ip(), port).into());
         }
         serve_all(&mut guest, &cluster_tests::address_free().to_string());
         guest.start_again().await;
         guest.join(&self.bed.cluster.members[via].token(guest.name()).await).await.unwrap();
-        assert!(guest.stop().await.success());
-        guest.identity()
+        guest
     }
 }
 
