@@ -40,8 +40,8 @@ impl Builder {
     /// [`grants_built_in_groups`](Builder::grants_built_in_groups).
     ///
     /// While a request or its stream is open, the function runs again every 3 seconds. A different result, a 401 or a
-    /// 403 [revokes](crate::Revocation) the request, and so does a duration of 24 hours. Until that run, the request can
-    /// still read and write, so a handler that waits, such as a long poll, has to check the key again itself.
+    /// 403 [revokes](crate::Revocation) the request, and so does a duration of 24 hours. Until that run, the request
+    /// can still read and write, so a handler that waits, such as a long poll, has to check the key again itself.
     ///
     /// While the member starts, moves or is rebuilt, the function does not run, and its clients get 503.
     #[doc(alias = "OnAuthenticate")]

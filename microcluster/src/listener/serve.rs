@@ -121,7 +121,7 @@ impl Server {
                     () = slot.evicted.cancelled() => break,
                     () = slot.expired() => break,
                     // A certificate belongs to the connection, and a token only to its requests.
-                    credential = user.ended(|credential| watcher.credential_ended(credential)) => if certificate == Some(credential) {
+                    credential = user.ended(|it| watcher.credential_ended(it)) => if certificate == Some(credential) {
                         break;
                     },
                     () = user.acceptance_lapsed() => {}
