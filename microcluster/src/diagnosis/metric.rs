@@ -2,12 +2,18 @@
 //!
 //! A diagnosis fetches the members' records, and can take seconds. So a scrape returns the previous diagnosis, and
 //! starts the next one. A daemon that nobody scrapes does nothing.
+//!
+//! A healthy member skips the test write for a scrape. While any member's write is in doubt, all send one, because the
+//! verdicts compare their results.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use microcluster_client::{Client, Role, Timestamp};
+use http::{HeaderName, HeaderValue};
+use microcluster_client::{Client, DaemonReport, Role, Timestamp};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
@@ -27,7 +33,11 @@ const _: () = {
 };
 
 #[derive(Default)]
-pub(crate) struct ProblemMetric(Mutex<Diagnoses>);
+pub(crate) struct ProblemMetric {
+    diagnoses: Mutex<Diagnoses>,
+    /// The last diagnosis has found a failed test write or a stalled disk.
+    doubts_writes: Arc<AtomicBool>,
+}
 
 /// Each diagnosis has the time when it finished, and the kind of each problem.
 #[derive(Default)]
@@ -37,18 +47,22 @@ struct Diagnoses {
 }
 
 impl ProblemMetric {
+    /// Marks the requests for which a member may skip its test write. Versions before 0.1.18 ignore it.
+    pub const SCRAPE_HEADER: HeaderName = HeaderName::from_static("microcluster-scrape");
+
     pub fn measure(&self, control_socket: PathBuf, metrics: &Metrics) {
         let help = "This member's problems at the previous scrape, and on the leader also the cluster's, by kind";
-        for (kind, count) in
-            self.counts(async move { diagnose(&Client::unix(control_socket).timeout(REQUEST_TIMEOUT)).await })
-        {
+        let doubts_writes = Arc::clone(&self.doubts_writes);
+        let next =
+            async move { diagnose(&Client::unix(control_socket).timeout(REQUEST_TIMEOUT), &doubts_writes).await };
+        for (kind, count) in self.counts(next) {
             metrics.gauge("microcluster_problems", help).with("kind", kind).set(f64::from(count));
         }
     }
 
     /// Counts the problems of the latest diagnosis, and starts the next one if it is due.
     fn counts(&self, next: impl Future<Output = Vec<&'static str>> + Send + 'static) -> BTreeMap<&'static str, u32> {
-        let Diagnoses { latest, running } = &mut *self.0.lock();
+        let Diagnoses { latest, running } = &mut *self.diagnoses.lock();
         if let Some(finished) = running.try_join_next() {
             *latest = Some(finished.unwrap_or_else(|_panic| (Instant::now(), vec![INCOMPLETE])));
         }
@@ -66,9 +80,7 @@ impl ProblemMetric {
     }
 }
 
-/// The leader asks all members, and so does a voter without a quorum. The others ask only themselves, so that the
-/// requests grow linearly with the cluster.
-async fn diagnose(client: &Client) -> Vec<&'static str> {
+async fn diagnose(client: &Client, doubts_writes: &AtomicBool) -> Vec<&'static str> {
     let report = match client.daemon_report().await {
         Ok(report) => report,
         Err(error) => {
@@ -78,19 +90,50 @@ async fn diagnose(client: &Client) -> Vec<&'static str> {
             return vec![problem.map_or(INCOMPLETE, |problem| problem.kind())];
         }
     };
+    let mut undoubted = None;
+    if !doubts_writes.load(Ordering::Relaxed) {
+        let scraper = client.header(ProblemMetric::SCRAPE_HEADER, HeaderValue::from_static("1"));
+        undoubted = Some(survey(&scraper, report.clone()).await).filter(|survey| !casts_doubt_on_writes(survey));
+    }
+    let survey = match undoubted {
+        Some(survey) => survey,
+        None => survey(client, report).await,
+    };
+    doubts_writes.store(casts_doubt_on_writes(&survey), Ordering::Relaxed);
+    findings::exported(&survey, Timestamp::now()).iter().map(Problem::kind).collect()
+}
+
+/// The leader asks all members, and so does a voter without a quorum. The others ask only themselves, so that the
+/// requests grow linearly with the cluster.
+async fn survey(client: &Client, report: DaemonReport) -> Survey {
     let status = &report.status;
     let is_leader = status.leader.as_ref().is_some_and(|leader| leader.name == status.name);
-    let survey = if is_leader || !status.quorum && status.role == Role::Voter {
+    if is_leader || !status.quorum && status.role == Role::Voter {
         Survey::take(client, report).await
     } else {
         Survey::of_contact(client, report).await
-    };
-    findings::exported(&survey, Timestamp::now()).iter().map(Problem::kind).collect()
+    }
+}
+
+fn casts_doubt_on_writes(survey: &Survey) -> bool {
+    survey.probes.values().any(|record| record.write.error.is_some())
+        || survey.members.iter().any(|member| member.disk_hangs)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn one_failed_write_or_stalled_disk_makes_all_members_write() {
+        let healthy = || Survey::example("c1", &["ONLINE", "ONLINE", "UNREACHABLE"]);
+        assert!(!casts_doubt_on_writes(&healthy()));
+        let mut failed = healthy();
+        failed.probe_mut("c2").write = microcluster_client::ProbeResult::failed("no space");
+        let mut stalled = healthy();
+        stalled.members[1].disk_hangs = true;
+        assert!(casts_doubt_on_writes(&failed) && casts_doubt_on_writes(&stalled));
+    }
 
     #[tokio::test]
     async fn a_diagnosis_that_panics_is_a_problem() {

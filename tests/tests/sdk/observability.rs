@@ -1,5 +1,7 @@
 //! Metrics and health checks of an application and its modules, alongside the daemon's own.
 
+mod scrapes;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

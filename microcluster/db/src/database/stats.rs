@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::Database;
 use crate::entry::NodeId;
 use crate::raft::network::progress::steps_of;
-use crate::state::{free_bytes, state_file};
+use crate::state::{Condition, free_bytes, state_file};
 use crate::support::internal_handle::Internal;
 use crate::support::latencies::RawHistogram;
 use crate::support::progress::{Progress, Steps};
@@ -63,6 +63,21 @@ impl Internal<Database> {
         (!consensus.transfers.is_recent()).then(|| consensus.stored_by_followers())
     }
 
+    /// Whether this member has applied a write within `window`, and knows of nothing that would delay or reject an
+    /// application's next one.
+    pub fn has_unhindered_writes(&self, window: Duration) -> bool {
+        let consensus = &self.inner.consensus;
+        consensus.has_applied_within(window)
+            && consensus.condition() == Condition::default()
+            && consensus.speed().lag.is_none()
+            && self.inner.shared.disk.failures().is_empty()
+            && self.waiting_writes() == 0
+    }
+
+    fn waiting_writes(&self) -> usize {
+        self.inner.transactions.waiting() + self.inner.service.sequencer.waiting()
+    }
+
     /// The long steps of this member.
     pub fn steps(&self) -> &Steps {
         &self.inner.shared.steps
@@ -93,7 +108,7 @@ impl Internal<Database> {
             candidacies: inner.consensus.leadership.candidacies.load(Ordering::Relaxed),
             log_bytes: inner.log.stats().bytes,
             sync_times: inner.log.sync_times().clone(),
-            waiting_writes: inner.transactions.waiting() + inner.service.sequencer.waiting(),
+            waiting_writes: self.waiting_writes(),
             write_lock: Arc::clone(&inner.service.sequencer.metrics),
             disk: blocking("disk space", move || Disk::of(&dir)).await.unwrap_or_default(),
         }

@@ -77,6 +77,7 @@ impl Consensus {
                 (unreachable, short, worse) = Default::default();
             }
             let speed = self.speed();
+            self.last_apply.note(speed.applied_index);
             log_lag(speed.lag, &mut logged);
             let condition = self.condition();
             let is_stuck = !condition.may(Duty::KeepLeadership);

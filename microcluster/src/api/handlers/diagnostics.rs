@@ -1,28 +1,56 @@
 //! Handlers that gather evidence for health reports and bug reports.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::response::{IntoResponse, Response};
-use microcluster_client::MemberProbe;
+use http::HeaderMap;
+use microcluster_client::{MemberProbe, ProbeResult};
 use serde_json::{Value, json};
 
 use super::health_record::{self, uniform_settings};
 use crate::api::caller::Caller;
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::Flags;
+use crate::cluster::Node;
 use crate::db::AsInternal;
+use crate::diagnosis::ProblemMetric;
 use crate::error::{Error, Result};
 use crate::state::State;
 use crate::tasks::blocking;
 
+/// For how long an applied write spares a scrape its test write. It bounds the delay of an alert.
+const RECENT_WRITE: Duration = Duration::from_secs(30);
+/// How long a scrape waits for the leader before it sends a test write after all.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(900);
 const PROFILE_SECONDS_DEFAULT: u64 = 10;
 const PROFILE_SECONDS_MAX: u64 = 60;
 
 /// GET `/core/1.0/daemon/probe`
-pub async fn probe_run(state: State, caller: Caller, flags: Flags) -> Result<ApiResponse<MemberProbe>> {
-    let (node, tests_write) = (state.node()?, flags.boolean("write")?.unwrap_or(true));
-    Ok(ApiResponse(health_record::collect(&state, &node, &caller, tests_write).await))
+pub async fn probe_run(
+    state: State,
+    caller: Caller,
+    flags: Flags,
+    headers: HeaderMap,
+) -> Result<ApiResponse<MemberProbe>> {
+    let node = state.node()?;
+    let tests_write = flags.boolean("write")?.unwrap_or(true);
+    let is_for_scrape = headers.contains_key(ProblemMetric::SCRAPE_HEADER);
+    let substitute = if tests_write && is_for_scrape { instead_of_test_write(&node).await } else { None };
+    let mut record = health_record::collect(&state, &node, &caller, tests_write && substitute.is_none()).await;
+    record.write = substitute.unwrap_or(record.write);
+    Ok(ApiResponse(record))
+}
+
+/// The evidence that a test write would succeed, without its wear of all disks. A recent write alone proves too little,
+/// because it may be a heartbeat, which is exempt from several checks and which no follower sends.
+async fn instead_of_test_write(node: &Node) -> Option<ProbeResult> {
+    if node.upgrades.check_serving().is_err() || !node.app_db.internal().has_unhindered_writes(RECENT_WRITE) {
+        return None;
+    }
+    let started_at = Instant::now();
+    let confirmed = node.linearize_within(CONFIRMATION_TIMEOUT).await;
+    matches!(confirmed, Ok(Ok(()))).then(|| ProbeResult::succeeded(started_at.elapsed()))
 }
 
 /// GET `/core/1.0/daemon/debug`: needs no quorum. Each field is named here, so that no secret is added by accident.
