@@ -3,6 +3,8 @@
 
 Prints the ratio of each operation's cost after and before. It may be 12 if the operation has to touch the dimension,
 and otherwise 1.5. The exit status is 1 if a ratio is higher; `!` marks it.
+
+The dimension `records` has operations of its own: the 429 of a caller at its limit, and a page of a user's operations.
 """
 
 import argparse
@@ -11,6 +13,7 @@ import http.client
 import itertools
 import json
 import socket
+import ssl
 import statistics
 import sys
 import tempfile
@@ -23,6 +26,8 @@ from harness import Member
 TOUCHED_MAX, UNTOUCHED_MAX = 12, 1.5
 ROUNDS = 7
 FEEDS = 10
+# The limit of each caller, and the number of callers that have a tenth of it, and then all of it.
+RECORDS, RECORD_OWNERS = 1000, 10
 NAMES = itertools.count()
 
 
@@ -52,12 +57,29 @@ class Client(http.client.HTTPConnection):
         self.baton = reply["baton"]
 
 
+class UserClient(http.client.HTTPSConnection):
+    def __init__(self, member: Member) -> None:
+        trust = ssl.create_default_context(cafile=member.state / "cluster.crt")
+        trust.check_hostname = False
+        super().__init__(member.address, timeout=120, context=trust)
+        self.token = member.microctl("users", "token", f"user-{next(NAMES)}", "--group", "callers")
+
+    def call(self, method: str, path: str, status: int = 200) -> None:
+        headers = {"Authorization": f"Bearer {self.token}", "Idempotency-Key": f"key-{next(NAMES)}"}
+        self.request(method, path, headers=headers)
+        response = self.getresponse()
+        text = response.read()
+        assert response.status == status, (path, response.status, text[:300])
+
+
 class MeasuredMember(Member):
     def __init__(self, programs, stack, feeds):
         state = Path(stack.enter_context(tempfile.TemporaryDirectory()), "c1")
-        super().__init__(state, Path(programs), program="transaction-daemon", flags=["--hrana", f"--feeds={feeds}"])
+        flags = ["--hrana", f"--feeds={feeds}", f"--operation-record-count={RECORDS}"]
+        super().__init__(state, Path(programs), program="transaction-daemon", flags=flags)
         stack.enter_context(self).initialise(self)
         self.client, self.value, self.open = Client(self.state), "x" * 100, []
+        self.users: list[UserClient] = []
         self.client.sql("CREATE TABLE item (id INTEGER PRIMARY KEY, value, n); INSERT INTO item VALUES (1, '', 0)")
 
     def cost(self, operation, repeats):
@@ -111,6 +133,17 @@ def add_bytes(member, count):
     member.value += "x" * count
 
 
+def add_records(member: MeasuredMember, count: int) -> None:
+    """The full caller comes last, so that the records of all others expire before its own."""
+    for records in [count] * RECORD_OWNERS + [RECORDS]:
+        user = UserClient(member)
+        for _ in range(records):
+            user.call("POST", "/1.0/keyed")
+        # The daemon closes idle connections. The next call opens a new one.
+        user.close()
+        member.users.append(user)
+
+
 def change_schema(member):
     member.client.sql("CREATE TABLE scratch (a)")
     member.client.sql("DROP TABLE scratch")
@@ -127,6 +160,10 @@ OPERATIONS = {
     "scrape": (lambda member: member.client.call("GET", "/core/1.0/metrics"), 5, ["users"]),
     "status": (lambda member: member.microctl("status"), 2, ["users"]),
 }
+RECORD_OPERATIONS = {
+    "429": (lambda member: member.users[-1].call("POST", "/1.0/keyed", 429), 40, []),
+    "page": (lambda member: member.users[0].call("GET", "/core/1.0/operations?limit=20"), 40, []),
+}
 # Each with its smaller size.
 DIMENSIONS = {
     "tables": (add_tables, 200),
@@ -138,6 +175,7 @@ DIMENSIONS = {
     "grants": (add_grants, 20),
     "transactions": (add_transactions, 10),
     "bytes": (add_bytes, 10_000),
+    "records": (add_records, RECORDS // 10),
 }
 PAIRS = [("tables", "transactions"), ("deferred", "bytes"), ("users", "grants"), ("tables", "feeds")]
 
@@ -148,7 +186,8 @@ def ratios(programs, dimensions):
         for member, factor in zip(members, (1, 10)):
             for add, size in (DIMENSIONS[name] for name in dimensions):
                 add(member, size * factor)
-        for name, (operation, repeats, touched) in OPERATIONS.items():
+        operations = OPERATIONS | (RECORD_OPERATIONS if "records" in dimensions else {})
+        for name, (operation, repeats, touched) in operations.items():
             # In turns, so that a change of the machine's speed affects both.
             rounds = [[member.cost(operation, repeats) for member in members] for _ in range(ROUNDS)]
             limit = TOUCHED_MAX if set(touched) & set(dimensions) else UNTOUCHED_MAX
@@ -161,7 +200,7 @@ def main():
     parser.add_argument("dimensions", nargs="*", help="such as `tables` or `users+grants` [default: all]")
     options = parser.parse_args()
     has_exception = False
-    print(f"{'':22}" + "".join(f"{name:>12} " for name in OPERATIONS))
+    print(f"{'':22}" + "".join(f"{name:>12} " for name in OPERATIONS | RECORD_OPERATIONS))
     for dimensions in [it.split("+") for it in options.dimensions] or [[name] for name in DIMENSIONS] + PAIRS:
         found = list(ratios(options.programs, dimensions))
         has_exception |= any(ratio > limit for _, ratio, limit in found)

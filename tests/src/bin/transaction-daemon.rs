@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 use cluster_tests::keyed_orders;
 use microcluster::db::{Consistency, Transaction, rusqlite::TransactionBehavior};
-use microcluster::{Endpoint, Error, Feed, Json, Path, Resources, Response, Result, Server, State};
+use microcluster::{
+    Access, Endpoint, Error, Feed, Json, Once, Path, Resources, Response, Result, Server, State, action,
+};
 use microcluster_sqlx as sqlx;
 use microclusterd::daemon::Options;
 use serde::Deserialize;
@@ -41,7 +43,8 @@ fn main() -> ExitCode {
         .endpoint(Endpoint::new("operations").post(operations))
         .endpoint(Endpoint::new("increment/{row}").post(increment))
         .endpoint(Endpoint::new("hold/{ms}").post(hold))
-        .endpoint(Endpoint::new("import/{rows}").post(import));
+        .endpoint(Endpoint::new("import/{rows}").post(import))
+        .endpoint(Endpoint::new("keyed").post(action(keyed).access(Access::User)));
     options.run(state_dir, |mut builder| {
         let tables: Vec<String> = (0..feeds).map(|number| format!("fed{number}")).collect();
         if feeds > 0 {
@@ -62,6 +65,11 @@ fn main() -> ExitCode {
         let builder = tables.iter().fold(builder, |builder, table| builder.feed(table, Feed::of([table])));
         builder.server("transactions", Server::core_api().serve_unix().resources(routes))
     })
+}
+
+/// Adds a record for the request's idempotency key.
+async fn keyed(once: Once) -> Result<Json<u64>> {
+    Ok(Json(once.transaction(|tx| Ok(tx.execute("UPDATE item SET n = n + 1", ())?)).await?))
 }
 
 #[derive(Deserialize)]

@@ -7,6 +7,8 @@
 //! `run` identifies an execution, and `process` the start of the daemon that has it. Both are 0 in the record of a
 //! `Once` write. Records with the same `lock_group` share their lock. Times are in seconds.
 
+#[cfg(test)]
+mod tests;
 pub mod usage;
 
 use microcluster_client::{OperationList, OperationRecord, OperationState, Timestamp};
@@ -285,7 +287,7 @@ pub fn list(db: &Connection, owner: Option<&str>, key: Option<&str>, limit: usiz
     // Each of these filters can use an index, or stop at the limit.
     let filter = match (owner, key) {
         (Some(_), Some(_)) => "owner = ?1 AND key = ?2",
-        (Some(_), None) => "id IN (SELECT id FROM core_cluster_operations WHERE owner = ?1)",
+        (Some(_), None) => "owner = ?1",
         (None, Some(_)) => "owner IN (SELECT owner FROM core_cluster_operation_usage) AND key = ?2",
         (None, None) => "TRUE",
     };

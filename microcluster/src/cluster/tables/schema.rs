@@ -448,6 +448,9 @@ ALTER TABLE core_cluster_operations ADD COLUMN undone TEXT;
 /// A definition is the `spec` of one of the application's CRDs, which was in force after the restore with that number.
 const RISING_NUMBERS: &str = "
 CREATE TABLE core_cluster_pending_jumps (counter TEXT PRIMARY KEY, least INTEGER NOT NULL) WITHOUT ROWID;
+-- For a page of an owner's records, and for the time at which a full owner has room again.
+CREATE INDEX core_cluster_operations_by_owner ON core_cluster_operations (owner);
+CREATE INDEX core_cluster_operations_by_owner_expiry ON core_cluster_operations (owner, expires_at);
 CREATE TABLE core_cluster_definitions (name TEXT PRIMARY KEY, restore INTEGER NOT NULL, spec TEXT NOT NULL);
 ";
 

@@ -9,8 +9,8 @@ use crate::db::{self, Statement, SystemTables};
 /// By how much a new record would exceed its owner's limits. At least one of the numbers is positive.
 #[derive(Clone, Copy, Debug)]
 pub struct Excess {
-    records: i64,
-    bytes: i64,
+    pub(super) records: i64,
+    pub(super) bytes: i64,
 }
 
 /// The records of one owner.
@@ -58,8 +58,8 @@ impl Excess {
     /// Follows the owner's records in the order of their expiry, which is not that of their IDs once the retention has
     /// changed.
     pub fn relief(mut self, db: &Connection, owner: &str) -> rusqlite::Result<Relief> {
-        // The `+` keeps SQLite on the index of expiries, which needs no sort and lets the scan stop early.
-        let sql = "SELECT expires_at, size FROM core_cluster_operations WHERE +owner = ?1 ORDER BY expires_at";
+        // From level 24 on, an index has this order, so the scan stops early.
+        let sql = "SELECT expires_at, size FROM core_cluster_operations WHERE owner = ?1 ORDER BY expires_at";
         let mut query = db.prepare_cached(sql)?;
         for row in query.query_map([owner], |row| <(Option<i64>, i64)>::try_from(row))? {
             let (expires_at, size) = row?;
