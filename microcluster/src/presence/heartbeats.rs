@@ -125,7 +125,7 @@ impl RecentHeartbeats {
     pub fn note(&self, group: &str, name: &str, period: Duration, now: Instant) {
         let mut groups = self.beats.lock();
         let beats = groups.entry(group.to_owned()).or_default();
-        if beats.len() >= NAMES_MAX && !beats.contains_key(name) {
+        if beats.len() >= NAMES_MAX.min(beats.capacity()) && !beats.contains_key(name) {
             // The names are bounded by their rows. What is over is of names that have gone.
             beats.retain(|_, beat| beat.left(now).is_some());
         }
@@ -176,6 +176,16 @@ impl Periodic for UptimeTicks {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_beats_of_names_that_have_gone_do_not_accumulate() {
+        let memory = RecentHeartbeats::new(["agents".to_owned()]);
+        let start = Instant::now();
+        for second in 0..1_000 {
+            memory.note("agents", &second.to_string(), Duration::from_secs(5), start + Duration::from_secs(second));
+        }
+        assert!(memory.beats.lock()["agents"].len() < 50);
+    }
 
     #[test]
     fn a_name_is_present_for_one_period_after_its_last_beat() {

@@ -100,6 +100,7 @@ impl Consensus {
         let needs_all = status.voters.contains(&self.node_id) || status.is_leader();
         let is_probed = |id: NodeId| if needs_all { status.voters.contains(&id) } else { status.leader == Some(id) };
         self.connectivity.0.lock().retain(|id, _| is_probed(*id));
+        self.peers.forget_former_members(|id| status.nodes.contains_key(&id));
         let peers = status.nodes.iter().filter(|(id, _)| **id != self.node_id && is_probed(**id));
         let probes = peers.map(|(&id, peer)| {
             let address = peer.address.clone();

@@ -2,6 +2,7 @@
 //! heartbeats, votes or other calls.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +29,8 @@ const RESPONSE_MAX: Duration = Duration::from_secs(3);
 const PING_INTERVAL: Duration = Duration::from_millis(100);
 /// How many calls may wait for one connection.
 const CALLS_MAX: usize = 1_024;
+/// How long the connections to a node that is no member stay without a call. Joiners get calls too.
+const UNUSED_MAX: Duration = Duration::from_secs(60);
 /// Calls of more bytes are large.
 const PROMPT_BYTES_MAX: usize = 256 << 10;
 
@@ -46,6 +49,8 @@ struct Peer {
     silence: Arc<PeerTimeout>,
     prompt: Calls,
     bulk: Calls,
+    /// Since when it has been no member, and has had no call.
+    unused_since: Option<Instant>,
 }
 
 /// The queue of one connection.
@@ -180,6 +185,14 @@ impl Peers {
         connection::dedicated(&*self.connector, &self.generation, id, address).await
     }
 
+    /// Drops the connections and observations of nodes that are no members, once nothing calls them any more.
+    pub fn forget_former_members(&self, is_member: impl Fn(NodeId) -> bool) {
+        let now = Instant::now();
+        let mut peers = self.peers.lock();
+        peers.retain(|id, peer| is_member(*id) || now - *peer.unused_since.get_or_insert(now) < UNUSED_MAX);
+        self.links.lock().retain(|id, _| is_member(*id) || peers.contains_key(id));
+    }
+
     /// Closes all connections.
     pub fn close(&self) {
         self.peers.lock().clear();
@@ -188,10 +201,11 @@ impl Peers {
     fn peer(&self, id: NodeId, address: &str, route: Route) -> (mpsc::Sender<Pending>, Arc<PeerTimeout>) {
         let mut peers = self.peers.lock();
         let is_current = |peer: &Peer| peer.address == address && !peer.calls(route).is_closed();
-        if !peers.get(&id).is_some_and(is_current) {
-            peers.insert(id, self.new_peer(id, address));
-        }
-        let peer = &peers[&id];
+        let peer = match peers.entry(id) {
+            Entry::Occupied(known) if is_current(known.get()) => known.into_mut(),
+            entry => entry.insert_entry(self.new_peer(id, address)).into_mut(),
+        };
+        peer.unused_since = None;
         (peer.calls(route).clone(), Arc::clone(&peer.silence))
     }
 
@@ -216,7 +230,7 @@ impl Peers {
         };
         let prompt = calls(None);
         let bulk = calls(Some(&prompt));
-        Peer { address: address.to_owned(), silence, prompt, bulk }
+        Peer { address: address.to_owned(), silence, prompt, bulk, unused_since: None }
     }
 }
 

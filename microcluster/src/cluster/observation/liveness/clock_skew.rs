@@ -105,7 +105,9 @@ impl Liveness {
     pub async fn compare_clocks(&self, rows: &[MemberRow], time_limit: ResponseTimeout) {
         let offsets = self.clock_offsets(rows, time_limit).await;
         let differing = differences(&offsets);
+        let members = self.system_db.status().nodes;
         let mut known = self.wrong_clocks.lock();
+        known.retain(|id| members.contains_key(id) || offsets.contains_key(id));
         for row in rows.iter().filter(|row| offsets.contains_key(&row.id)) {
             let (id, name) = (&row.id, &row.identity.name);
             match differing.get(id) {

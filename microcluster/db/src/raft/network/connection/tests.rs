@@ -67,6 +67,25 @@ async fn a_large_call_does_not_delay_the_others() {
     assert!(matches!(large.await.unwrap(), Ok(Reply::Submit(Err(SubmitError::Busy)))));
 }
 
+#[tokio::test(start_paused = true)]
+async fn nothing_stays_of_a_former_member() {
+    let (sender, _ends) = mpsc::unbounded_channel();
+    let peers = Peers::new(Arc::new(Far(sender)), Arc::default());
+    let [member, joiner, removed] = [2, 3, 4];
+    let call = |id| drop(peers.start(id, "127.0.0.1:2", Call::Ping).unwrap());
+    let links = [member, joiner, removed].map(|id| {
+        call(id);
+        Arc::downgrade(&peers.link(id))
+    });
+    for _ in 0..3 {
+        call(joiner);
+        peers.forget_former_members(|id| id == member);
+        tokio::time::sleep(Duration::from_secs(40)).await;
+    }
+    // The tasks of the connections hold the link too.
+    assert_eq!(links.map(|link| link.strong_count() > 0), [true, true, false]);
+}
+
 fn response(number: u64, reply: Reply) -> Vec<u8> {
     let mut frame = Vec::new();
     message::put_frame(&mut frame, kind::REPLY, number, &reply).unwrap();
