@@ -73,7 +73,7 @@ impl Named {
     /// | `Some(None)`, `Some(())`, a NaN | NULL, which only an `Option` accepts |
     ///
     /// Store the first three in a `String` with `serde_json::to_string`, and move the fields of a flattened struct into
-    /// its parent. A `[u8; N]` returns unchanged, but is stored as JSON, so it equals no blob: use a `Vec<u8>` for that.
+    /// its parent. A `[u8; N]` returns unchanged, but is stored as JSON. To match a blob, use a `Vec<u8>`.
     ///
     /// # Errors
     /// If `row` is no struct or map, if an integer exceeds SQLite's range, or if a field is an enum variant with data.

@@ -113,8 +113,8 @@ impl Unread {
 }
 
 impl Returned {
-    /// Discards a short body once its handler has dropped it. Ready only if the client has disconnected in the middle of
-    /// that body.
+    /// Discards a short body once its handler has dropped it. Ready only if the client has disconnected in the middle
+    /// of that body.
     pub fn poll_discard(&self, context: &mut Context<'_>) -> Poll<()> {
         let rest = &mut *self.0.lock();
         let Some(body) = &mut rest.body else {
