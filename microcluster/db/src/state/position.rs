@@ -20,6 +20,9 @@ pub(super) const TABLE: &str = "CREATE TABLE IF NOT EXISTS microcluster_raft(
     membership BLOB NOT NULL
 ) STRICT";
 
+/// An encoded `Option<LogId>`: a tag, and three numbers of up to ten bytes.
+const LOG_ID_BYTES_MAX: usize = 31;
+
 const PUT_POSITION: &str = "INSERT OR REPLACE INTO microcluster_raft(id, format, applied_index, \
      last_applied, membership) \
      VALUES (0, ?1, ?2, ?3, ?4)";
@@ -74,7 +77,7 @@ pub(super) fn write_position(executor: &Executor, before: &Position, position: &
     if Arc::ptr_eq(&position.membership, &before.membership) {
         let updated = executor.engine_execute(
             "UPDATE microcluster_raft SET applied_index = ?1, last_applied = ?2",
-            (index.cast_signed(), encode(&position.last_applied)?),
+            (index.cast_signed(), &*postcard::to_slice(&position.last_applied, &mut [0; LOG_ID_BYTES_MAX])?),
         )?;
         if updated == 1 {
             return Ok(());

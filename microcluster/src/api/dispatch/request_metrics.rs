@@ -8,8 +8,12 @@ use parking_lot::Mutex;
 
 use crate::metrics::{Counter, Histogram, Metrics};
 
-/// The request count and the latency histogram for each method and status code.
-type Known = BTreeMap<(&'static str, u16), (Counter, Histogram)>;
+/// Unknown methods share one name, because clients can invent any number.
+static METHODS: [Method; 7] =
+    [Method::GET, Method::POST, Method::PUT, Method::PATCH, Method::DELETE, Method::HEAD, Method::OPTIONS];
+
+/// The request count and the latency histogram for each position in [`METHODS`] and each status code.
+type Known = BTreeMap<(Option<usize>, u16), (Counter, Histogram)>;
 
 /// The requests of one path of the route table.
 pub(crate) struct Meter {
@@ -27,9 +31,11 @@ impl Meter {
 
     /// Records a response whose headers are ready.
     pub fn note(&self, method: &Method, status: StatusCode, begun: Instant) {
-        let (method, code) = (name(method), status.as_u16());
+        let position = METHODS.iter().position(|known| known == method);
+        let code = status.as_u16();
         let mut known = self.known.lock();
-        let (count, times) = known.entry((method, code)).or_insert_with(|| {
+        let (count, times) = known.entry((position, code)).or_insert_with(|| {
+            let method = position.map_or("other", |position| METHODS[position].as_str());
             let count =
                 self.metrics.counter("microcluster_http_requests_total", "Requests by route, method and status");
             let times = self.metrics.histogram(
@@ -42,10 +48,4 @@ impl Meter {
         count.inc();
         times.observe_since(begun);
     }
-}
-
-/// The name of a method. Unknown methods share one, because clients can invent any number.
-fn name(method: &Method) -> &'static str {
-    const KNOWN: [&str; 7] = ["GET", "POST", "PUT", "PATCH", "DELETE", "HEAD", "OPTIONS"];
-    KNOWN.into_iter().find(|known| *known == method.as_str()).unwrap_or("other")
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use axum::body::HttpBody;
 use http::StatusCode;
 use http::header::CONTENT_LENGTH;
 use microcluster_client::internal::QueryString;
@@ -66,7 +67,8 @@ pub(super) async fn limit(exchange: &mut Exchange<'_>, access: &Authorized) -> R
 fn limit_body(exchange: &mut Exchange<'_>, access: &Authorized) -> Result<(), Error> {
     let Exchange { route, context, request, unread, .. } = exchange;
     unread.lend(request, route.body.bytes_max);
-    let length = request.headers().get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<usize>().ok());
+    let length = if request.body().is_end_stream() { None } else { request.headers().get(CONTENT_LENGTH) };
+    let length = length.and_then(|value| value.to_str().ok()?.parse::<usize>().ok());
     context.body_max = BodySizeLimit { bytes: route.body.bytes_max, is_adjustable: !route.is_core() };
     if length.is_some_and(|length| length > route.body.bytes_max) {
         return Err(body_limits::too_large(context.body_max));

@@ -68,7 +68,7 @@ impl ServedFile {
 
 impl RangeRequest {
     pub fn of(request: &Request) -> Option<Box<RangeRequest>> {
-        let range = request.headers().get(RANGE).filter(|_| request.method() == Method::GET)?.clone();
+        let range = (request.method() == Method::GET).then(|| request.headers().get(RANGE))??.clone();
         Some(Box::new(RangeRequest { range, condition: request.headers().get(IF_RANGE).cloned() }))
     }
 

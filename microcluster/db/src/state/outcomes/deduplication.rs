@@ -27,6 +27,8 @@ pub(crate) const SESSION_MS_MAX: i64 = 600_000;
 const SESSION_ENTRIES_MIN: u64 = 100_000;
 /// The size limit of results that are kept for a retry.
 const KEPT_BYTES_MAX: usize = 4096;
+/// Enough for an encoded session with a few outcomes.
+const SESSION_BYTES_USUAL: usize = 64;
 pub(crate) const NUMBER_USED: &str =
     "this client has used this number for other statements; give a new write a higher number";
 
@@ -100,17 +102,20 @@ impl Deduplication {
         session.outcomes.insert(request.id.sequence, kept(outcome));
         if request.completed_below > session.completed_below {
             session.completed_below = request.completed_below;
-            session.outcomes = session.outcomes.split_off(&request.completed_below);
+            // `split_off` would allocate a new node for each request.
+            while session.outcomes.first_key_value().is_some_and(|(first, _)| *first < request.completed_below) {
+                session.outcomes.pop_first();
+            }
         }
         self.changed.insert(request.id.origin);
     }
 
     /// Writes what changed since the last call into the open transaction.
     pub fn save(&mut self, executor: &Executor) -> rusqlite::Result<()> {
-        for origin in std::mem::take(&mut self.changed) {
+        while let Some(origin) = self.changed.pop_first() {
             match self.sessions.get(&origin) {
                 Some(session) => {
-                    let state = postcard::to_stdvec(session)
+                    let state = postcard::to_extend(session, Vec::with_capacity(SESSION_BYTES_USUAL))
                         .map_err(|error| rusqlite::Error::ToSqlConversionFailure(error.into()))?;
                     executor.engine_execute(SAVE, (origin.cast_signed(), state))?;
                 }
