@@ -1,14 +1,10 @@
 //! The ways to learn that tables have changed.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::Database;
 use crate::state::Watch;
 use crate::support::internal_handle::Internal;
-
-/// The writer thread notes the tables of an entry just after it has published the entry's index.
-const NOTE_PAUSE: Duration = Duration::from_millis(1);
 
 impl Database {
     /// Watches tables for changed rows. The watch is notified of every committed change, from any member, including
@@ -58,11 +54,6 @@ impl Internal<Database> {
             return applied;
         }
         let tables: Vec<String> = tables.iter().map(|table| table.to_lowercase()).collect();
-        loop {
-            match self.inner.shared.tables.last_row_change(&tables, applied) {
-                Some(index) => return index.min(applied),
-                None => tokio::time::sleep(NOTE_PAUSE).await,
-            }
-        }
+        self.inner.shared.tables.last_row_change(&tables, applied).await.min(applied)
     }
 }

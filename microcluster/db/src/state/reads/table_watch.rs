@@ -5,7 +5,7 @@ use std::panic::{Location, RefUnwindSafe};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::wake_loop::WakeLoop;
@@ -36,6 +36,8 @@ struct Times {
     application: u64,
     /// The last entry that was noted.
     noted: u64,
+    /// The callers that wait for the next entry to be noted.
+    awaiting_note: Vec<oneshot::Sender<()>>,
     /// The watches of each table. A write wakes only those of its tables.
     waiting: HashMap<String, Vec<Arc<Notify>>>,
 }
@@ -56,6 +58,8 @@ impl TableClock {
             times.application = index;
         }
         times.noted = index;
+        // Dropping the senders wakes their receivers.
+        times.awaiting_note.clear();
         let wake = |waiting: &Vec<Arc<Notify>>| waiting.iter().for_each(|one| one.notify_one());
         if written.everything || times.tables.len() > TABLES_MAX {
             times.everything = index;
@@ -94,11 +98,21 @@ impl TableClock {
         (times.noted >= until).then_some(times.schema.max(times.everything))
     }
 
-    /// The index at which a row of these tables, given in lower case, may have changed last. `None` until the entries
-    /// up to `until` are noted.
-    pub(crate) fn last_row_change(&self, tables: &[String], until: u64) -> Option<u64> {
-        let times = self.0.lock();
-        (times.noted >= until).then(|| times.last_change(tables, true))
+    /// The index at which a row of these tables, given in lower case, may have changed last. Waits until the entries up
+    /// to `until` are noted, which the writer thread does just after it has published their index.
+    pub(crate) async fn last_row_change(&self, tables: &[String], until: u64) -> u64 {
+        loop {
+            let noted = {
+                let mut times = self.0.lock();
+                if times.noted >= until {
+                    return times.last_change(tables, true);
+                }
+                let (sender, noted) = oneshot::channel();
+                times.awaiting_note.push(sender);
+                noted
+            };
+            noted.await.ok();
+        }
     }
 
     /// The last write to these tables, and the last one that may have changed a row.
@@ -254,6 +268,18 @@ mod tests {
         assert_eq!(watch.changed().await.unwrap(), 10);
         closed.cancel();
         assert!(matches!(watch.changed().await, Err(Error::ShuttingDown)));
+    }
+
+    #[test]
+    fn the_last_change_is_known_as_soon_as_its_entry_is_noted() {
+        let clock = TableClock::default();
+        let tables = ["t".to_owned()];
+        let mut last_change = Box::pin(clock.last_row_change(&tables, 7));
+        for (index, expected) in [(6, None), (7, Some(7))] {
+            assert_eq!(futures_util::FutureExt::now_or_never(&mut last_change), None);
+            clock.advance(index, Written { everything: true, ..Written::default() });
+            assert_eq!(futures_util::FutureExt::now_or_never(&mut last_change), expected);
+        }
     }
 
     #[test]
