@@ -9,9 +9,15 @@ use http::Method;
 use microcluster::changes::{Columns, History, Kept};
 use microcluster::db::{Consistency, Counter};
 use microcluster::{
-    App, Builder, Daemon, Endpoint, List, Module, Name, Once, Path, Resources, Result, SchemaUpdate, Server, State,
-    User, action,
+    App, Builder, Daemon, Endpoint, Hooks, List, Module, Name, Once, Path, Resources, Result, SchemaUpdate, Server,
+    State, User, action,
 };
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+struct EmptyHooks;
+
+impl Hooks for EmptyHooks {}
 
 /// A daemon for tests of the SDK's checks
 #[derive(Parser)]
@@ -28,6 +34,9 @@ struct Arguments {
     /// Declare tables and paths incorrectly
     #[arg(long)]
     misdeclared: bool,
+    /// Add hooks without `reconcile_hooks`, and a member job that never returns
+    #[arg(long)]
+    hooks: bool,
     /// Start as the README's example does
     #[arg(long)]
     plain: bool,
@@ -39,7 +48,7 @@ struct Arguments {
 }
 
 fn main() -> ExitCode {
-    let Arguments { state_dir, migration, module_migration, misdeclared, plain, without_log, options } =
+    let Arguments { state_dir, migration, module_migration, misdeclared, hooks, plain, without_log, options } =
         Arguments::parse();
     let dir = state_dir.clone();
     let product = |builder: Builder| {
@@ -48,6 +57,8 @@ fn main() -> ExitCode {
             |path: &str| Resources::at("1.0").endpoint(Endpoint::new(path).get(mistake.clone()).post(mistake.clone()));
         let viewer = async |_, _, _| Ok(Some(User::external("ann", ["viewers".parse()?])));
         let builder = if misdeclared { builder.module(misdeclared_module()).authenticate(viewer) } else { builder };
+        let endless = |builder: Builder| builder.member_job("endless", [""; 0], HOUR, |_| std::future::pending());
+        let builder = if hooks { endless(builder).hooks(EmptyHooks) } else { builder };
         builder
             .operation_records_max(1)
             .schema(migration.into_iter().map(schema_update))
@@ -87,11 +98,11 @@ fn misdeclared_module() -> Module {
         list.page::<(i64, i64)>(&state, "SELECT id, at AS target FROM m_bad", "id").await
     });
     Module::new("m")
-        .member_job("slow", [""; 0], Duration::from_secs(3600), async |_| {
+        .member_job("slow", [""; 0], HOUR, async |_| {
             std::thread::sleep(Duration::from_secs(3));
             Ok(())
         })
-        .member_job("stale", ["m_good"], Duration::from_secs(3600), async |state: State| {
+        .member_job("stale", ["m_good"], HOUR, async |state: State| {
             let sql = "SELECT count(\"id\") FROM m_good JOIN m_bad USING (id)";
             Ok(state.database()?.query_as::<i64>(Consistency::Local, sql, ()).await.map(drop)?)
         })
@@ -161,6 +172,7 @@ async fn mistake(state: State, dir: PathBuf, kind: String) -> Result<()> {
                 counting.changed().await?;
             }
         }
+        "wait" => drop(state.wait_for_job("endless", Duration::from_millis(500)).await),
         "panic" => panic!("a secret"),
         "block" => {
             while !dir.join("unblock").exists() {

@@ -2,6 +2,7 @@
 
 mod admitted_clients;
 mod app;
+mod cache_freshness;
 mod caches;
 mod certificates;
 mod compiler_messages;
@@ -28,6 +29,7 @@ mod modules;
 mod observability;
 mod overload;
 mod patterns;
+mod phases;
 mod plain_http;
 mod presence;
 mod public_server;
