@@ -270,8 +270,12 @@ impl State {
     pub fn database(&self) -> Result<Database, Error> {
         let node = self.node()?;
         node.upgrades.check_serving()?;
-        let fence = self.1.as_ref().and_then(|call| call.fence.clone());
-        Ok(fence.map_or_else(|| node.app_db.clone(), |fence| node.app_db.internal().fenced(fence)))
+        let Some(call) = &self.1 else { return Ok(node.app_db.clone()) };
+        Ok(match (&call.fence, self.watching_job()) {
+            (Some(fence), _) => node.app_db.internal().fenced(fence.clone()),
+            (None, Some(job)) => node.app_db.internal().for_job(job.clone()),
+            (None, None) => node.app_db.clone(),
+        })
     }
 
     /// Subscribes to one of the application's change feeds, starting with the first change after this call.

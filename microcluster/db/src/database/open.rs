@@ -13,7 +13,7 @@ use super::divergence::watch_divergence;
 use super::file_watch::watch_files;
 use super::migrations::{ModuleSchemas, Upgrade};
 use super::{Database, Inner, ReplicaCheck};
-use crate::entry::{Error, NodeId, Peer, Scope};
+use crate::entry::{Error, NodeId, Peer};
 use crate::log::{LogError, LogOptions, LogStore};
 use crate::raft::{Consensus, Options, Start};
 use crate::rpc_server::Service;
@@ -152,8 +152,7 @@ impl Database {
         own_tasks.spawn_restarting("slow writes", &cancelled, &shared.activity, |activity, task| async move {
             activity.watch(&task).await;
         });
-        let caller =
-            Caller { scope: Scope::User, permissions: None, fence: None, timeouts: timings.writes, order: None };
+        let caller = Caller::application(timings.writes);
         shared.readers.follow(Arc::clone(&shared.tables));
         let inner = Inner {
             consensus,

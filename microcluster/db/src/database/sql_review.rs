@@ -8,7 +8,7 @@ use microcluster_client::sql::statements;
 
 use super::Database;
 use crate::entry::{Error, Parameters, Statement};
-use crate::state::Subject;
+use crate::state::{Subject, WatchingJob};
 use crate::support::internal_handle::Internal;
 use crate::support::supervisor::{RetryPolicy, Task};
 
@@ -36,6 +36,13 @@ impl Database {
 }
 
 impl Internal<Database> {
+    /// Returns a handle whose reads are compared with the tables that `job` watches, on any task.
+    pub fn for_job(&self, job: Arc<WatchingJob>) -> Database {
+        let mut database = self.0.clone();
+        database.caller.job = Some(job);
+        database
+    }
+
     /// Logs probable mistakes in the application's schema, statements and watches, until it is dropped.
     pub async fn review_sql(&self, has_migrations: bool, task: &Task) {
         // A review fails only where the application's reads fail too.
@@ -69,12 +76,11 @@ mod tests {
     use crate::Consistency::Local;
     use crate::Permissions;
     use crate::harness::Cluster;
-    use crate::state::WatchingJob;
     use crate::support::internal_handle::AsInternal;
 
     #[tokio::test]
     async fn each_way_to_read_is_attributed_to_its_job() {
-        let ways = ["query", "closure", "locked", "begin", "script", "batch", "raw", "session", "batched"];
+        let ways = ["query", "closure", "locked", "begin", "script", "batch", "raw", "session", "batched", "spawned"];
         let schema: String = ways.iter().map(|way| format!("CREATE TABLE t_{way} (a);")).collect();
         let cluster = Cluster::with_schema(1, &schema).await;
         let db = cluster.db(1);
@@ -96,7 +102,8 @@ mod tests {
             db.session().execute("SELECT a FROM t_session", ()).await.unwrap();
             db.session().batch(vec![Statement::new("SELECT a FROM t_batched")]).await.unwrap();
         };
-        WatchingJob::scope(Some(job), reads).await;
+        WatchingJob::scope(Some(Arc::clone(&job)), reads).await;
+        db.internal().for_job(job).query_as::<i64>(Local, "SELECT a FROM t_spawned", ()).await.unwrap();
 
         let subjects = db.inner.shared.readers.reviews.take().await;
         let is_noted = |way: &str| {

@@ -28,13 +28,20 @@ pub(crate) struct Caller {
     pub timeouts: WriteTimeouts,
     /// Set for a session.
     pub order: Option<WriteOrder>,
+    /// Set for the handle of a member job or a cache, which may pass it to another task.
+    pub job: Option<Arc<WatchingJob>>,
 }
 
 impl Caller {
+    /// The application, without restrictions.
+    pub fn application(timeouts: WriteTimeouts) -> Caller {
+        Caller { scope: Scope::User, permissions: None, fence: None, timeouts, order: None, job: None }
+    }
+
     /// The member job or the cache whose own SQL this caller runs.
     pub fn job(&self) -> Option<Arc<WatchingJob>> {
         let is_own = self.scope == Scope::User && self.permissions.is_none();
-        is_own.then(WatchingJob::current).flatten()
+        is_own.then(|| self.job.clone().or_else(WatchingJob::current)).flatten()
     }
 
     /// Waits until each earlier write of the session has committed, or never will.

@@ -319,7 +319,7 @@ mod tests {
             inner.consensus.leadership.agreed.send_replace(Some(Vote::new_committed(1, 2)));
             // More than fits into the connection.
             let timeouts = WriteTimeouts::default().queue(Duration::ZERO).execution(Duration::ZERO);
-            let caller = Caller { scope: Scope::User, permissions: None, fence: None, timeouts, order: None };
+            let caller = Caller::application(timeouts);
             let write = || forwarder.submit(&caller, Body::Script("SELECT 1 ".repeat(100)));
             let error = write().await.unwrap_err();
             assert!(matches!(error, Error::OutcomeUnknown { .. }), "it was sent: {error:?}");
