@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use http::HeaderValue;
 use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
-use microcluster_client::{BucketStatus, RestoreOptions, RestoreReport};
+use microcluster_client::{BucketStatus, EventKind, RestoreOptions, RestoreReport};
 use tokio::sync::mpsc;
 
 use crate::api::context::RequestContext;
