@@ -87,7 +87,9 @@ async fn the_last_of_three_members_continues_alone() {
         );
     }
     let members = voters(&survivor, &[&name]).await;
-    let report = microctl_with(&survivor, &["cluster", "edit"], &members).await.done();
+    let edited = microctl_with(&survivor, &["cluster", "edit"], &members).await;
+    assert!(edited.stderr.contains("a recovery revives the credentials"), "{edited:?}");
+    let report = edited.done();
     for what in
         [&format!("Recovered the cluster on {name}"), "db_backup.", ARCHIVE, "spare, was voter", &lost[0], &lost[1]]
     {
