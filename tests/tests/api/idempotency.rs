@@ -47,6 +47,22 @@ async fn a_repetition_gets_the_first_response_from_any_member_and_leader() {
 }
 
 #[tokio::test]
+async fn a_repetition_renews_its_key_on_every_member() {
+    let cluster = TestCluster::start(2).await;
+    cluster.any().sql("CREATE TABLE t (id INTEGER PRIMARY KEY, a)").await;
+    let large = "INSERT INTO t (a) VALUES (1) RETURNING hex(zeroblob(5000))";
+    done(&cluster.members[0], "large", large).await;
+    done(&cluster.members[0], "other", INSERT).await;
+    let newest = "SELECT statements FROM core_cluster_idempotency_keys ORDER BY id DESC LIMIT 1";
+    let before = cluster.any().client().sql(&SqlRequest::new(newest)).await.unwrap().remove(0).rows;
+    let error = send(&cluster.members[1], "large", large).await.unwrap_err();
+    assert!(error.outcome_unknown() && error.is_final(), "{error}");
+    let after = cluster.any().client().sql(&SqlRequest::new(newest)).await.unwrap().remove(0).rows;
+    assert_ne!(after, before, "the repeated key is the last to expire");
+    cluster.replicas_agree().await;
+}
+
+#[tokio::test]
 async fn keys_belong_to_their_user_and_can_be_uuids() {
     const UUID: &str = "8e03978e-40d5-43e8-bc93-6894a57f9324";
     let mut cluster = TestCluster::start(1).await;

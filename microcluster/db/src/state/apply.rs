@@ -6,6 +6,7 @@
 mod deferred_keys;
 mod execute_first;
 mod isolated;
+mod key_renewal;
 mod outcome_check;
 mod savepoint_policy;
 mod skipping;
@@ -281,6 +282,7 @@ impl Applier {
     /// Applies one request in a shared transaction. `None` if that must be rolled back.
     fn apply_shared(&mut self, request: &Request, place: RequestPosition) -> Result<Option<Outcome>, ApplyError> {
         if let Some(outcome) = self.outcome_of_retry(request)? {
+            self.renew_key(request, place.log_id.index, &outcome)?;
             return Ok(Some(outcome));
         }
         let outcome = if place.conflicts(request) {

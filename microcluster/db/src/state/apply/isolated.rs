@@ -20,6 +20,7 @@ impl Applier {
     /// Applies a request in a transaction of its own, and records its outcome.
     pub(super) fn apply_alone(&mut self, request: &Request, place: RequestPosition) -> Result<Outcome, ApplyError> {
         if let Some(outcome) = self.outcome_of_retry(request)? {
+            self.renew_key(request, place.log_id.index, &outcome)?;
             return Ok(outcome);
         }
         if let Some((_, failure)) = self.group_ended_by.take_if(|(id, _)| *id == request.id) {

@@ -4,6 +4,7 @@
 mod bounded;
 mod deferred_keys;
 mod extensions;
+mod key_renewal;
 mod read_names;
 mod savepoints;
 

@@ -367,7 +367,7 @@ impl Executor {
     }
 
     /// Runs the database's own SQL between the statements of a request.
-    fn as_engine<T>(&self, work: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> rusqlite::Result<T> {
+    pub fn as_engine<T>(&self, work: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> rusqlite::Result<T> {
         let mode = self.guard.swap_mode(Mode::Engine);
         let done = self.work.aside(|| work(&self.connection));
         self.guard.swap_mode(mode);

@@ -1,7 +1,7 @@
 //! Stores the outcomes of writes with an [`IdempotencyKey`] in `core_cluster_idempotency_keys`.
 //!
 //! Nothing is kept in memory. A write costs one lookup and one insert, and removes up to two expired rows, so the
-//! table shrinks back after a burst.
+//! table shrinks back after a burst. A repetition stores its outcome again, like a new write.
 
 #[cfg(test)]
 mod documented_limits;
@@ -36,6 +36,12 @@ pub(crate) fn earlier_outcome(executor: &Executor, key: &IdempotencyKey) -> rusq
         })))
     });
     Ok(found.optional()?.flatten())
+}
+
+/// Whether the table has the outcome of this very write, and not only of another with the same name.
+pub(crate) fn is_repetition(executor: &Executor, key: &IdempotencyKey) -> rusqlite::Result<bool> {
+    let stored = executor.engine_query_row(FIND, [key.name], |row| Ok((row.get(0)?, row.get(1)?)));
+    Ok(stored.optional()? == Some((key.number, key.statements)))
 }
 
 /// Stores the outcome of a write at `time_ms`, in the open transaction.
