@@ -1,6 +1,8 @@
 //! Checks that `microctl` accepts every command in the handbook and the READMEs.
 
 #[cfg(feature = "apiserver")]
+mod advice;
+#[cfg(feature = "apiserver")]
 mod reference;
 
 use std::fs;
