@@ -38,7 +38,10 @@ async fn the_first_certificate_of_the_trust_file_verifies_every_member() {
     // Scripts of 0.1.16 enable the CA after the bootstrap, and a disabled CA keeps its mode.
     let disabled = microctl(cluster.member(0), "certificates ca disable").await;
     assert!(disabled.stderr.contains("only the CA's certificate") && !verifies(first, &ca).await, "{disabled:?}");
+    assert_eq!(microctl(cluster.member(0), "certificates trust").await.done(), format!("{certificate}{ca}"));
+    assert!(cluster.members().all(|member| file(member, "trust.pem") == format!("{certificate}{ca}")));
     assert_eq!(cluster.member(0).client().set_built_in_ca(true).await.unwrap().ca_mode, CaMode::Full);
+    assert!(cluster.members().all(|member| file(member, "trust.pem") == trust));
 
     microctl(cluster.member(0), "certificates renew cluster").await.done();
     remote("remote renew prod").await;
@@ -59,6 +62,8 @@ async fn an_existing_cluster_changes_its_mode_under_the_same_ca() {
     assert!(ca.stderr.contains("--ca-mode full"), "{ca:?}");
     let changed = microctl(member, "certificates ca enable --ca-mode full").await;
     assert!(changed.stderr.contains(&address.ip().to_string()), "{changed:?}");
+    assert!(changed.stderr.contains("need cluster.crt instead, or version 0.1.17"), "{changed:?}");
+    assert!(!changed.stderr.contains("since 0.1.16"), "{changed:?}");
     assert!(verifies(address, &ca.done()).await && verifies(address, &trust).await);
     microctl(member, "certificates ca --ca-mode partial").await.done();
     assert!(verifies(address, &certificate).await && file(member, "trust.pem") == trust);

@@ -1,5 +1,7 @@
 //! The extractor `Once`.
 
+use http::request::Parts;
+use microcluster::axum::extract::FromRequestParts;
 use serde_json::json;
 
 use super::*;
@@ -63,4 +65,45 @@ async fn an_error_after_the_commit_is_no_clean_failure() {
         assert_outcome(post(&client, "items", step, &script).await, 500, Outcome::FinishedWithoutBody, "");
     }
     assert_eq!(count(cluster.member(0), "items").await, 2);
+}
+
+/// Keeps any extractor on the heap, so that only its type's name shows a `Once`.
+struct Boxed<T>(Box<T>);
+
+impl<T: FromRequestParts<State>> FromRequestParts<State> for Boxed<T> {
+    type Rejection = T::Rejection;
+
+    async fn from_request_parts(parts: &mut Parts, state: &State) -> Result<Self, T::Rejection> {
+        Ok(Boxed(Box::new(T::from_request_parts(parts, state).await?)))
+    }
+}
+
+/// Has nothing to do with `Once`.
+#[repr(align(4096))]
+struct Block;
+
+impl FromRequestParts<State> for Block {
+    type Rejection = Error;
+
+    async fn from_request_parts(_: &mut Parts, _: &State) -> Result<Block> {
+        Ok(Block)
+    }
+}
+
+#[tokio::test]
+async fn a_boxed_extractor_is_found_and_an_aligned_one_may_serve_a_get() {
+    let (cluster, _) = start(1, |builder| {
+        let add = async |Boxed(once): Boxed<Once>| {
+            once.transaction(|tx| Ok(tx.execute(INSERT, [None::<i64>])?)).await.map(Json)
+        };
+        let endpoint = Endpoint::new("items").post(add).get(async |_: Block| Json(7));
+        builder.server("other", Server::core_api().serve_unix().resources(Resources::at("2.0").endpoint(endpoint)))
+    })
+    .await;
+    let client = cluster.member(0).client();
+    for _ in 0..2 {
+        client.once().key("key").query::<u64>(Method::POST, "/2.0/items", ()).await.unwrap();
+    }
+    assert_eq!(count(cluster.member(0), "items").await, 1);
+    assert_eq!(client.query::<u8>(Method::GET, "/2.0/items", ()).await.unwrap(), 7);
 }
