@@ -17,6 +17,8 @@ COLLISIONS = (
     ({"long": "name", "kind": "text"}, "--name c9", ("cluster show c2",)),
     ({"long": "mode", "kind": "text"}, "--mode full", ("certificates ca",)),
     ({"long": "dry-run", "kind": "switch"}, "--dry-run", ("certificates ca",)),
+    ({"long": "dry-run", "kind": "text"}, "--dry-run server", ("certificates ca",)),
+    ({"long": "ca", "kind": "path"}, "--ca own.pem", ("certificates trust",)),
     ({"long": "project", "short": "p", "kind": "text"}, "-p other", ("status", "sql 'SELECT 1'", "users list")),
 )
 
@@ -28,6 +30,7 @@ def own_target_flag(cluster: ObservedCluster) -> None:
             run_tool(cluster, parser, {"long": "target", "kind": kind}, f"--target c2 {command}")
         run_tool(cluster, parser, {"long": "target", "kind": "text"}, command)
         run_tool(cluster, parser, {"long": "target", "kind": "text", "default": "all"}, command)
+        run_tool(cluster, parser, {"long": "target", "kind": "name", "default": "c2"}, command)
     for parser, kind in itertools.product(PARSERS, ("text", "name", "path")):
         run_tool(cluster, parser, {"long": "target", "kind": kind}, "query /1.0/echo --target c2")
 

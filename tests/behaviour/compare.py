@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Runs the same scenarios on two versions, and fails unless `differences.toml` lists exactly their differences.
+"""Compares this version with released ones, and fails unless `differences.toml` lists exactly their differences.
 
-Each directory has `probe` and `microctl` of one version; `.ci/release behaviour` builds them. Needs curl with HTTP/2,
-and user namespaces.
+Each directory has `probe` and `microctl` of one version; `.ci/release behaviour` builds them. A release's directory
+is named after its version, such as `0.1.17`. Needs curl with HTTP/2, and user namespaces.
 """
 
 import argparse
@@ -21,6 +21,7 @@ HERE = Path(__file__).resolve().parent
 sys.path.insert(1, str(HERE.parent / "python"))
 
 from backup_scenarios import BACKUP_SCENARIOS
+from client_scenarios import CLIENT_SCENARIOS
 from command_line_scenarios import COMMAND_LINE_SCENARIOS
 from lifecycle_scenarios import LIFECYCLE_SCENARIOS, plain_formation
 from observed_cluster import ObservedCluster
@@ -32,32 +33,38 @@ ABSENT = "absent"
 SEQUENCES = (
     LIFECYCLE_SCENARIOS,
     (plain_formation, *QUICK_SCENARIOS, *COMMAND_LINE_SCENARIOS),
-    (plain_formation, *WAITING_SCENARIOS),
+    (plain_formation, *CLIENT_SCENARIOS, *WAITING_SCENARIOS),
     (plain_formation, *BACKUP_SCENARIOS, *TRANSACTION_SCENARIOS),
 )
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("old", type=Path, help="the binaries of the previous release")
+    parser.add_argument("old", type=Path, nargs="+", help="the binaries of each release")
     parser.add_argument("new", type=Path, help="the binaries of this version")
     parser.add_argument("--differences", type=Path, default=HERE / "differences.toml", help="the expected differences")
-    parser.add_argument("--save", type=Path, help="write the observations of both versions to this JSON file")
+    parser.add_argument("--save", type=Path, help="write the observations of all versions to this JSON file")
     arguments = parser.parse_args()
-    for directory in (arguments.old, arguments.new):
+    for directory in (*arguments.old, arguments.new):
         for program in ("probe", "microctl"):
             if not (directory / program).is_file():
                 parser.error(f"{directory / program} is missing; `.ci/release behaviour` builds it")
     entries = tomllib.loads(arguments.differences.read_text()).get("difference", [])
     if problems := check_entries(entries, (HERE.parents[1] / "CHANGELOG.md").read_text()):
         sys.exit("\n".join(problems))
-    with ThreadPoolExecutor() as pool:
-        old, new = pool.map(observe, (arguments.old, arguments.new))
+    # Two at a time, because more daemons would miss the scenarios' timeouts on two cores.
+    with ThreadPoolExecutor(2) as pool:
+        *observed, new = pool.map(observe, (*arguments.old, arguments.new))
+    releases = {directory.resolve().name: old for directory, old in zip(arguments.old, observed, strict=True)}
     if arguments.save:
-        arguments.save.write_text(json.dumps({"old": old, "new": new}, indent=1))
-    problems = compare(old, new, entries)
-    print(*problems, f"{len(old)} observations, {len(problems)} problems", sep="\n")
-    return int(bool(problems))
+        arguments.save.write_text(json.dumps({"old": releases, "new": new}, indent=1))
+    has_problems = False
+    for version, old in releases.items():
+        print(f"== compared with {version}")
+        problems = compare(old, new, [entry for entry in entries if version in entry["versions"]])
+        print(*problems, f"{len(old)} observations, {len(problems)} problems", sep="\n")
+        has_problems |= bool(problems)
+    return int(has_problems)
 
 
 def observe(binaries: Path) -> dict[str, str]:
@@ -81,14 +88,16 @@ def run_sequence(binaries: Path, scenarios: Sequence[Callable[[ObservedCluster],
 
 
 def check_entries(entries: list[dict[str, Any]], changelog: str) -> list[str]:
-    """Each entry must quote the newest section of the changelog, and say why correct programs keep working."""
-    newest = " ".join(changelog.split("\n## ")[1].split())
+    """Each entry must quote what the changelog says after its versions, and say why correct programs keep working."""
     problems = []
     for entry in entries:
-        if set(entry) != {"changelog", "compatible", "changes"} or not all(entry.values()):
-            problems.append(f"an entry needs exactly `changelog`, `compatible` and `changes`: {entry}")
-        elif " ".join(entry["changelog"].split()) not in newest:
-            problems.append(f"the newest section of CHANGELOG.md lacks: {entry['changelog']}")
+        if set(entry) != {"versions", "changelog", "compatible", "changes"} or not all(entry.values()):
+            problems.append(f"an entry needs exactly `versions`, `changelog`, `compatible` and `changes`: {entry}")
+            continue
+        for version in entry["versions"]:
+            later, heading, _ = changelog.partition(f"\n## {version}\n")
+            if not heading or " ".join(entry["changelog"].split()) not in " ".join(later.split()):
+                problems.append(f"the sections of CHANGELOG.md after {version} lack: {entry['changelog']}")
     return problems
 
 

@@ -16,6 +16,7 @@ from harness import DEADLINE, Member
 VOLATILE = (
     (r"\d{4}-\d\d-\d\dT[\d:.]+Z|\w{3}, \d\d \w{3} \d{4} [\d:]{8} GMT", "TIME"),
     (r"(127\.0\.0\.\d+):\d+", r"\1:PORT"),
+    (r"operation \d+", "operation ID"),
     (r"mcu_[\w-]+", "TOKEN"),
     (r"microcluster-client/[\d.]+", "microcluster-client/VERSION"),
     (r"[0-9a-f]{64}", "FINGERPRINT"),

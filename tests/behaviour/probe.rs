@@ -1,8 +1,9 @@
-//! The application that `compare.py` observes. It may use only the API of the previous release.
+//! The application that `compare.py` observes. It may use only the API of the oldest release that is compared.
 //!
 //! Handlers record their effects in the table `effects`, and hooks and jobs in the file `STATE_DIR.journal`. The file
 //! `STATE_DIR.NAME` makes the hook or job of that name `fail`, `panic` or `hang`.
 
+mod client_errors;
 mod command_line;
 mod transactions;
 
@@ -53,6 +54,9 @@ fn main() -> ExitCode {
     if let Ok(parser) = std::env::var("PROBE_TOOL") {
         return command_line::tool(&parser);
     }
+    if let Ok(call) = std::env::var("PROBE_CALL") {
+        return client_errors::report(&call);
+    }
     let Arguments { state_dir, options, own } = Arguments::parse();
     own.print();
     options.run(state_dir, application)
@@ -91,6 +95,9 @@ fn endpoints() -> Resources {
         .endpoint(at("respond/{effect}/{form}/{status}").get(responded()).post(responded()))
         .endpoint(at("declared/{effect}/{form}/{status}").post(responded().side_effects()))
         .endpoint(at("timed/{effect}/{form}/{status}").post(responded().timeout(TIMEOUT)))
+        .endpoint(at("tracked/{effect}/{form}/{status}").post(responded().tracked()))
+        .endpoint(at("once/{step}/{status}").post(client_errors::once_write))
+        .endpoint(at("relay/{status}").post(client_errors::relay))
         .endpoint(at("wait/{job}").post(job_wait))
         .endpoint(at("beat").post(agent_beat))
         .endpoint(at("transaction").post(transactions::transaction_run))
@@ -190,6 +197,7 @@ async fn respond(state: State, Path((effect, form, status)): Path<(String, Strin
         "error" => return Err(Error::new(status, "on purpose").retry_after(5).caused_by("a private cause")),
         "json" => Response::raw((status, [("retry-after", "5"), ("x-probe", "1")], Json(json!({"progress": 40})))),
         "text" => Response::raw((status, "text")),
+        "large" => Response::json("x".repeat(70_000)),
         "unit" => Response::raw(()),
         "stream" => Response::stream("text/plain", chunks(Ok(Bytes::from("last")))),
         "cut-stream" => Response::stream("text/plain", chunks(Err(io::Error::other("on purpose")))),
