@@ -18,12 +18,16 @@ struct Rusqlite;
 struct Database;
 #[doc = include_str!("../../doc/transactions.md")]
 struct Transactions;
+#[doc = include_str!("../../doc/database-reference.md")]
+struct DatabaseReference;
 #[doc = include_str!("../../doc/sessions.md")]
 struct Sessions;
 #[doc = include_str!("../../doc/sql.md")]
 struct Sql;
 #[doc = include_str!("../../doc/migrations.md")]
 struct Migrations;
+#[doc = include_str!("../../doc/migration-changes.md")]
+struct MigrationChanges;
 #[doc = include_str!("../../doc/endpoints.md")]
 struct Endpoints;
 #[doc = include_str!("../../doc/retries.md")]
@@ -36,6 +40,8 @@ struct Embedding;
 struct Feeds;
 #[doc = include_str!("../../doc/jobs.md")]
 struct Jobs;
+#[doc = include_str!("../../doc/presence.md")]
+struct Presence;
 #[doc = include_str!("../../doc/patterns.md")]
 struct Patterns;
 #[doc = include_str!("../../doc/hooks.md")]

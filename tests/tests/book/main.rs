@@ -37,10 +37,19 @@ fn the_book_builds_with_every_page_and_diagram() {
 
 #[test]
 fn the_summary_lists_every_page_once() {
-    let linked = links(&read(&doc().join(SUMMARY)));
+    let mut linked = links(&read(&doc().join(SUMMARY)));
+    // The heading of a folded group has no page.
+    linked.retain(|link| !link.is_empty());
     let listed: BTreeSet<_> = linked.iter().cloned().collect();
     assert_eq!(listed.len(), linked.len(), "a page is listed twice: {linked:?}");
     assert_eq!(listed, pages());
+}
+
+#[test]
+fn the_first_path_stays_short() {
+    let first: Vec<_> = links(&read(&doc().join(SUMMARY))).into_iter().take_while(|link| !link.is_empty()).collect();
+    let words: usize = first.iter().map(|page| read(&doc().join(page)).split_whitespace().count()).sum();
+    assert!(first.len() == 10 && words <= 11_000, "{words} words in {first:?}; move a section to a reference page");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Runs the recipes of `doc/jobs.md` with programs that are slow, fail or hang.
+//! Runs the handbook's reload and rolling restart with programs that are slow, fail or hang.
 
 mod reload;
 mod rolling_restart;
@@ -17,8 +17,11 @@ const RELOAD: &str = "cat hosts.conf >> loaded";
 
 #[test]
 fn the_handbook_shows_these_recipes() {
-    for recipe in [include_str!("job_recipes/reload.rs"), include_str!("job_recipes/rolling_restart.rs")] {
-        assert!(include_str!("../../../doc/jobs.md").contains(recipe), "doc/jobs.md lacks:\n{recipe}");
+    for (page, recipe) in [
+        (include_str!("../../../doc/jobs.md"), include_str!("job_recipes/reload.rs")),
+        (include_str!("../../../doc/patterns.md"), include_str!("job_recipes/rolling_restart.rs")),
+    ] {
+        assert!(page.contains(recipe), "the handbook lacks:\n{recipe}");
     }
 }
 
