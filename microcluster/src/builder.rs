@@ -20,7 +20,7 @@ use tokio::signal::unix::SignalKind;
 
 #[cfg(feature = "s3")]
 use crate::backup::{BackupBucket, Shipping};
-use crate::changes::{Feed, History};
+use crate::changes::History;
 use crate::config::{BackupSchedule, Settings};
 use crate::daemon::Application;
 use crate::db::{Counter, LogEntries};
@@ -108,17 +108,6 @@ impl Builder {
         self
     }
 
-    /// Enables the built-in CA in a cluster that this daemon bootstraps, like `microctl init --built-in-ca`. Clients
-    /// then verify all present and future members with `trust.pem` from the state directory, or with the CA's
-    /// certificate alone. As a CA file, `cluster.crt` then works only for the server name `cluster.microcluster`.
-    ///
-    /// An existing cluster keeps its setting, and so does one that is restored with its users. Default: disabled.
-    #[doc(alias("certificate_authority", "trust.pem"))]
-    pub fn built_in_ca(mut self) -> Self {
-        self.application.settings.has_built_in_ca = true;
-        self
-    }
-
     /// Sets this machine's failure domain. Members in one domain, such as a rack, are expected to fail together, so the
     /// cluster spreads its voters across domains. This applies when the daemon bootstraps or joins, unless that request
     /// names another domain. Default: 0, no domain.
@@ -165,20 +154,8 @@ impl Builder {
     }
 }
 
-/// # Change feeds
+/// # Histories and counters
 impl Builder {
-    /// Adds a change feed, which records every row change in the given tables, whichever SQL makes it. See
-    /// [`changes`](crate::changes). Handlers and tasks subscribe with [`State::feed`](crate::State::feed), and clients
-    /// through the [`feed`](crate::feed) action.
-    ///
-    /// Startup fails if a feed cannot track one of its tables. Adding a table to a feed, or removing one, takes effect
-    /// with the next schema migration.
-    #[doc(alias("cdc", "change_data_capture"))]
-    pub fn feed(mut self, name: impl Into<String>, feed: impl Into<Feed>) -> Self {
-        self.application.feeds.push((name.into(), feed.into()));
-        self
-    }
-
     /// Runs a [`History`]: a change log table that the application writes itself. Each member reads the changes for its
     /// subscribers, and the leader deletes old ones.
     pub fn history<T: Send + Sync + 'static>(mut self, history: &History<T>) -> Self {
@@ -269,22 +246,6 @@ impl Builder {
 
 /// # Hook options
 impl Builder {
-    /// Sets whether a member that has missed [`Hooks::on_new_member`] or [`Hooks::post_remove`] runs it later, because
-    /// it was down, partitioned or busy, or because a join was rolled back. This also enables
-    /// [`Hooks::on_member_update`], which never runs otherwise.
-    ///
-    /// Enable it in new applications. The default is `false`, because a late call comes after the join or removal has
-    /// completed, which existing hooks may not expect. If an application has hooks and does not call this method, the
-    /// daemon logs one warning when a member misses a call.
-    ///
-    /// Each member records whom its application has been notified of. The record starts as
-    /// [`State::known_members`](crate::State::known_members) in `post_bootstrap`, `post_join` or `on_start`, without
-    /// calls. A late call runs after `on_start`. If it fails, it is retried with backoff and shows in the status.
-    pub fn reconcile_hooks(mut self, reconcile: bool) -> Self {
-        self.application.hooks.reconciles = Some(reconcile);
-        self
-    }
-
     /// Sets whether a removed member runs `on_stop` before it leaves the cluster and `on_start` afterwards, as if the
     /// daemon had restarted. Use this if the application starts its services in `on_start`. Default: `false`.
     pub fn restart_hooks(mut self, restart: bool) -> Self {

@@ -135,7 +135,9 @@ mod trust_store;
 // L2
 pub mod db;
 
-// L3
+// L3. Rustdoc lists the methods of `State` in the order of the modules.
+mod state;
+
 pub mod changes;
 mod cluster;
 mod components;
@@ -144,7 +146,6 @@ mod hooks;
 mod jobs;
 mod presence;
 mod readiness;
-mod state;
 
 // L4
 mod api;

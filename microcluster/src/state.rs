@@ -1,5 +1,8 @@
 //! The daemon state available to handlers and hooks: settings, lifecycle, and the commands that change them.
 
+// Rustdoc lists methods in the order of these modules. The blank line keeps rustfmt from sorting.
+mod essentials;
+
 mod commands;
 mod connect;
 mod cpu_profiler;
@@ -23,11 +26,10 @@ mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use microcluster_client::{Address, CredentialKind, MemberLocal, MemberReport, Name, ServerStatus};
+use microcluster_client::{Address, CredentialKind, MemberLocal, Name, ServerStatus};
 use microcluster_db::internal::support::opaque::Opaque;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -37,7 +39,7 @@ use crate::changes::{FeedChange, Feeds, Follower};
 use crate::cluster::{Credential, Departure, Node, User};
 use crate::components::Components;
 use crate::config::Settings;
-use crate::db::{AsInternal, Budgets, Database, Fence};
+use crate::db::{Budgets, Fence};
 use crate::error::Error;
 use crate::fair_share::FairShare;
 use crate::metrics::Metrics;
@@ -66,6 +68,9 @@ pub(crate) use user_removal::UserCleanup;
 
 /// A handle to the running daemon. Handlers use it as an extractor, every hook receives it as its first argument, and
 /// tests get it from [`Handle::state`](crate::Handle::state). Cheap to clone.
+///
+/// Start with the [essentials](#essentials). Background work also uses [`State::cached`] and [`State::wait_for_job`],
+/// and the hook `post_remove` uses [`State::departure`].
 ///
 /// ```
 /// use microcluster::{Json, Result, State};
@@ -174,7 +179,7 @@ impl State {
     /// The state of an uninitialised daemon without its main task.
     #[cfg(test)]
     #[allow(clippy::expect_used)]
-    pub(crate) fn uninitialised(path: &Path, pair: crate::tls::KeyPair) -> State {
+    pub(crate) fn uninitialised(path: &std::path::Path, pair: crate::tls::KeyPair) -> State {
         // Without a receiver all commands fail with `ShuttingDown`.
         let (commands, _) = mpsc::channel(1);
         let dir = StateDir::open(path).expect("a state directory");
@@ -185,20 +190,8 @@ impl State {
     }
 }
 
-/// # Identity
+/// # Identity during a bootstrap or join
 impl State {
-    /// The member's name; `None` before initialisation.
-    #[must_use]
-    pub fn name(&self) -> Option<Name> {
-        self.node().ok().map(|node| node.name.clone())
-    }
-
-    /// The member's cluster address; `None` before initialisation.
-    #[must_use]
-    pub fn address(&self) -> Option<Address> {
-        self.node().ok().map(|node| node.address)
-    }
-
     /// The name that this daemon is about to get. Set only in `pre_init`, `pre_join` and `on_init_failed`.
     ///
     /// ```
@@ -223,33 +216,10 @@ impl State {
     pub fn new_address(&self) -> Option<Address> {
         Some(self.1.as_ref()?.new_identity.as_ref()?.address)
     }
-
-    /// The application version.
-    #[must_use]
-    pub fn version(&self) -> &str {
-        &self.settings().version
-    }
 }
 
 /// # Cancellation
 impl State {
-    /// Completes when work that uses this state should stop: on daemon shutdown, when a hook's timeout expires, or when
-    /// a job has to move to another member.
-    ///
-    /// ```
-    /// # async fn poll(state: &microcluster::State, mut ticks: tokio::time::Interval) -> microcluster::Result<()> {
-    /// loop {
-    ///     tokio::select! {
-    ///         () = state.cancelled() => return Ok(()),
-    ///         _ = ticks.tick() => println!("still here"),
-    ///     }
-    /// }
-    /// # }
-    /// ```
-    pub async fn cancelled(&self) {
-        self.cancellation().cancelled().await;
-    }
-
     /// Returns a token that is cancelled when [`State::cancelled`] completes. Cancelling the token affects nothing
     /// else.
     #[must_use]
@@ -261,42 +231,8 @@ impl State {
     }
 }
 
-/// # Database and change feeds
+/// # Change feeds
 impl State {
-    /// The replicated database. To keep a handle beyond a request, hook or job, use [`State::lazy_database`].
-    ///
-    /// # Errors
-    /// 503 while the daemon is not a cluster member or is waiting for an upgrade.
-    pub fn database(&self) -> Result<Database, Error> {
-        let node = self.node()?;
-        node.upgrades.check_serving()?;
-        let Some(call) = &self.1 else { return Ok(node.app_db.clone()) };
-        Ok(match (&call.fence, self.watching_job()) {
-            (Some(fence), _) => node.app_db.internal().fenced(fence.clone()),
-            (None, Some(job)) => node.app_db.internal().for_job(job.clone()),
-            (None, None) => node.app_db.clone(),
-        })
-    }
-
-    /// Subscribes to one of the application's change feeds, starting with the first change after this call.
-    ///
-    /// ```
-    /// # async fn example(state: microcluster::State) -> microcluster::Result<()> {
-    /// let mut changes = state.feed("inventory").await?;
-    /// loop {
-    ///     let change = changes.next().await?;
-    ///     println!("{}: {:?} {}", change.number, change.kind, change.key);
-    /// }
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// 503 while the daemon is not a cluster member, is waiting for an upgrade, or has no quorum.
-    #[doc(alias = "subscribe")]
-    pub async fn feed(&self, name: &str) -> Result<Follower<FeedChange>, Error> {
-        self.follow(name, None).await
-    }
-
     /// Resumes a change feed after the last sequence number that the caller has seen. Works on any member.
     ///
     /// # Errors
@@ -316,26 +252,6 @@ impl State {
             }
         }
         Ok(feed.follow(&node.app_db, after).await?)
-    }
-}
-
-/// # Other members
-impl State {
-    /// Returns a source of clients for the cluster members. Also works while this member is waiting for an upgrade.
-    ///
-    /// # Errors
-    /// 503 while the daemon is not a cluster member.
-    pub fn connect(&self) -> Result<Connect, Error> {
-        Ok(Connect { node: self.node()? })
-    }
-
-    /// Lists the cluster members with their roles and whether they are reachable. This probes all members, which can
-    /// take a few seconds if some are unresponsive.
-    ///
-    /// # Errors
-    /// 503 while the daemon is not a cluster member.
-    pub async fn members(&self) -> Result<Vec<MemberReport>, Error> {
-        Ok(self.node()?.liveness.members().await?)
     }
 }
 
@@ -385,14 +301,8 @@ impl State {
     }
 }
 
-/// # Shared values
+/// # Parts of modules
 impl State {
-    /// Returns the value of this type that the application passed to [`crate::Builder::shared`].
-    #[must_use]
-    pub fn shared<T: Send + Sync + 'static>(&self) -> Option<Arc<T>> {
-        self.components().application_values.find()
-    }
-
     /// Returns the parts of this type that modules contributed with [`crate::Module::part`], ordered by module name.
     #[must_use]
     pub fn parts<T: Send + Sync + 'static>(&self) -> Vec<Arc<T>> {
@@ -400,19 +310,12 @@ impl State {
     }
 }
 
-/// # Metrics, files and servers
+/// # Metrics and servers
 impl State {
     /// The metrics registry, which lives as long as the daemon.
     #[must_use]
     pub fn metrics(&self) -> &Metrics {
         &self.0.metrics
-    }
-
-    /// The state directory. An application can keep local files in it under its own names. Data that all members need
-    /// belongs in the database.
-    #[must_use]
-    pub fn state_dir(&self) -> &Path {
-        self.0.dir.path()
     }
 
     /// Returns the current addresses of the additional servers by name. Servers without an address are omitted.
@@ -624,7 +527,7 @@ pub(crate) fn machine_name() -> String {
 #[allow(clippy::unwrap_used)]
 impl State {
     /// The state of a starting daemon without its main task.
-    pub(crate) fn for_test(path: &Path) -> State {
+    pub(crate) fn for_test(path: &std::path::Path) -> State {
         let dir = StateDir::open(path).unwrap();
         let pair = crate::tls::KeyPair::generate(&crate::tls::Generate { name: "c1", addresses: &[] }).unwrap();
         let (commands, _) = mpsc::channel(1);
