@@ -29,10 +29,10 @@ pub struct ClusterTrust {
     pub is_ca_enabled: bool,
     /// Whether it issues certificates: it is enabled, and the cluster certificate is a generated one.
     pub is_ca_active: bool,
-    /// Whether an operator has supplied the cluster certificate. Always false before 0.1.17.
+    /// Whether an operator has supplied the cluster certificate.
     #[serde(default)]
     pub has_custom_certificate: bool,
-    /// The built-in CA's certificate alone, as PEM. Omitted with an operator's certificate, and before 0.1.17.
+    /// The built-in CA's certificate alone, as PEM. Omitted with an operator's certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_certificate: Option<String>,
     /// Which connections get a certificate from the built-in CA.

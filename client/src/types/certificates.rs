@@ -28,7 +28,7 @@ pub struct BootstrapOptions {
     #[serde(deserialize_with = "lenient::null_default", skip_serializing_if = "Vec::is_empty")]
     pub certificate_names: Vec<CertificateName>,
     /// Enables the built-in CA in its full mode, in which the CA's certificate alone verifies every member.
-    /// `certificate_names` then become its added names. Daemons before 0.1.17 ignore it.
+    /// `certificate_names` then become its added names.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub built_in_ca: bool,
     /// The first admin's certificate as PEM, or empty for none. It is registered as the user `owner`

@@ -43,7 +43,7 @@ pub struct TaskStatus {
     pub failed_at: Timestamp,
     /// Whether the task needs attention. False after a recovery, and while the error may be transient.
     pub is_failing: bool,
-    /// Whether the task keeps failing, but `status` only warns of that. Since 0.1.17.
+    /// Whether the task keeps failing, but `status` only warns of that.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_warning: bool,
     /// How often the task was restarted after a panic.

@@ -79,7 +79,7 @@ pub struct DaemonReport {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_recovered: bool,
     /// The members that have not responded since the last recovery. Without its archive, they can form a second
-    /// cluster. Omitted if there was no recovery, and by daemons before 0.1.18.
+    /// cluster. Omitted if there was no recovery.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missed_recovery: Option<Vec<Name>>,
     /// The daemons that this member has met on the other side of a recovery.
@@ -127,7 +127,7 @@ pub struct OtherSideMember {
     /// Whether it or the reporting member shows that the other side of that recovery was never lost, as after a drill.
     #[serde(default)]
     pub was_recovery_needless: bool,
-    /// The member on which the later recovery ran. Omitted for a recovery by a version before 0.1.18.
+    /// The member on which the later recovery ran. Omitted if that was not recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovered_on: Option<Name>,
     /// When it ran, by that member's clock.

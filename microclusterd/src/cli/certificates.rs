@@ -32,7 +32,7 @@ pub enum Command {
     /// the cluster certificate lacks, or at all of them in the full mode. Clients need trust.pem there, even those that
     /// do not verify names.
     ///
-    /// No change replaces the CA, so clients keep their trust.pem. The flags need version 0.1.17 on all members.
+    /// No change replaces the CA, so clients keep their trust.pem.
     Ca(built_in_ca::Arguments),
     /// Print trust.pem, the CA file for curl, Prometheus and other clients
     ///

@@ -39,8 +39,8 @@ pub(super) fn routes() -> Vec<Route> {
             .on_socket()
             .phase(Phase::Always)
             .details(
-                "Succeeds if the daemon verifies the checksums of a backup before it runs any hook. Daemons before \
-                 0.1.17 return an error, so their clients should check the file before they send it.",
+                "Succeeds if the daemon verifies the checksums of a backup before it runs any hook. After an \
+                 error, check the file before you send it.",
             ),
         post("/core/control/restore", "Bootstrap a cluster from a file", control::daemon_restore)
             .on_socket()
