@@ -218,7 +218,7 @@ fn an_unrelated_change_costs_a_write_no_second_attempt_and_an_operation_outlives
 
 #[test]
 fn a_premise_of_one_database_is_evaluated_again_in_the_next() {
-    virtual_time(async {
+    virtual_time::run(async || {
         let first = cluster(1, Level::ACCESS_CHECKS).await;
         let next = cluster(1, Level::ACCESS_CHECKS).await;
         // The premise has held at a higher index than the next database has.
