@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex};
 use microcluster::Builder;
 use microcluster::db::{Counter, SchemaUpdate};
 use microcluster::testing::{Cluster, Member, eventually};
+use microcluster_client::RestoreOptions;
 
 use super::application::{ITEMS, REVISIONS, backup, bootstrap_from, revisions, with_definitions};
 use super::{execute, number};
@@ -18,7 +19,9 @@ use super::{execute, number};
 const NEXT: &str = "SELECT number FROM next_revision";
 
 async fn restore_first_version(member: &Member) {
-    member.client().restore_at_version(Cursor::new(ITEMS), 1).await.unwrap();
+    let mut options = RestoreOptions::default();
+    options.schema_version = Some(1);
+    member.client().restore_with(Cursor::new(ITEMS), &options).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -48,7 +51,7 @@ async fn the_migration_that_creates_a_table_also_runs_its_jump() {
     // The trigger shows the schema version at the time of the jump, which the upgrade's entry raises last.
     let witness = "CREATE TABLE witness (version); CREATE TRIGGER jumped AFTER UPDATE ON next_revision BEGIN
         INSERT INTO witness SELECT version FROM core_schema WHERE kind = 'external'; END";
-    let function = SchemaUpdate::function(|tx| tx.execute_batch(REVISIONS));
+    let function = SchemaUpdate::named_function("revisions", |tx| tx.execute_batch(REVISIONS));
     for migration in [SchemaUpdate::sql(REVISIONS), function] {
         let schema = [ITEMS.into(), migration, witness.into()];
         let cluster = Cluster::start(2, move |builder| builder.schema(schema.clone()).counter(revisions())).await;
