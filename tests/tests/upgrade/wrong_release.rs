@@ -53,8 +53,9 @@ async fn a_recovery_on_a_diverged_member_warns_marks_all_and_keeps_the_correct_r
     let listed = microctl(wrong, &list).await;
     let warning = ["Warning: the data of c3 has diverged", "db_backup.TIME.tar.gz"];
     assert_has(&listed.stderr, &warning);
-    let rejected = microctl_with(wrong, &["cluster", "edit"], "").await.failed();
-    assert_has(&rejected, &warning);
+    let rejected = microctl_with(wrong, &["cluster", "edit"], "").await;
+    assert_eq!(rejected.code, Some(1));
+    assert_has(&rejected.stderr, &warning);
     microctl_with(wrong, &["cluster", "edit"], &listed.stdout).await.done();
     for other in &cluster.members[..2] {
         fs::copy(wrong.dir().join("recovery_db.tar.gz"), other.dir().join("recovery_db.tar.gz")).unwrap();

@@ -2,7 +2,6 @@
 
 use std::fmt;
 
-use super::execution::determinism::unknown_name;
 use crate::entry::{LogEntries, LogId};
 
 /// Writes that have succeeded in their first run, and fail with this binary.
@@ -14,13 +13,19 @@ pub struct UnrepeatableWrites {
     /// The statement at which the first write fails, without its values.
     statement: String,
     cause: String,
-    /// The binary is a command-line tool that has none of the application's SQL functions, and needs one.
-    needs_other_tool: bool,
+    /// The first write needs a name that this binary lacks, and the binary declares none of the application's.
+    lacks_functions: bool,
+    is_tool: bool,
 }
 
 impl UnrepeatableWrites {
-    pub(crate) fn one(entry: LogEntries, statement: String, cause: String) -> UnrepeatableWrites {
-        UnrepeatableWrites { entries: entry, count: 1, statement, cause, needs_other_tool: false }
+    pub(crate) fn one(
+        entry: LogEntries,
+        statement: String,
+        cause: String,
+        lacks_functions: bool,
+    ) -> UnrepeatableWrites {
+        UnrepeatableWrites { entries: entry, count: 1, statement, cause, lacks_functions, is_tool: false }
     }
 
     /// Adds a later write.
@@ -31,14 +36,13 @@ impl UnrepeatableWrites {
 
     /// Words the advice for a command-line tool. Unlike a daemon, it may lack functions although its release is right.
     pub(crate) fn advise_for_tool(&mut self) {
-        let lacks_name = unknown_name(&self.cause).is_some();
-        self.needs_other_tool = lacks_name && super::execution::determinism::declared_names().is_empty();
+        self.is_tool = true;
     }
 }
 
 impl fmt::Display for UnrepeatableWrites {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let UnrepeatableWrites { entries, count, statement, cause, needs_other_tool } = self;
+        let UnrepeatableWrites { entries, count, statement, cause, lacks_functions, is_tool } = self;
         let (first, last) = entries.index_range();
         write!(f, "this binary cannot apply log entry {first} ({cause}) in: {statement}. ")?;
         match count - 1 {
@@ -46,7 +50,7 @@ impl fmt::Display for UnrepeatableWrites {
             1 => write!(f, "It also cannot apply a later write, in log entry {last}. ")?,
             later => write!(f, "It also cannot apply {later} later writes, up to log entry {last}. ")?,
         }
-        f.write_str(if *needs_other_tool {
+        f.write_str(if *is_tool && *lacks_functions {
             "This program has no SQL functions of the application; microctl never has them. First run the command with \
              the application's own command-line tool, from the release that wrote it. Only if no such tool can apply \
              the log,"

@@ -240,7 +240,9 @@ impl RestorePoint {
         description.made_at = self.made_at;
         description.skipped_writes = replay.take_skipped();
         description.skipped_writes.iter_mut().for_each(|write| write.kept_in.clone_from(&self.address));
-        let (rows, level) = replay.finish(|db| Ok((members::all(db)?, level(db)?))).map_err(not_applied)?;
+        // The writes that have failed may be in any segment.
+        let finished = replay.finish(|db| Ok((members::all(db)?, level(db)?)));
+        let (rows, level) = finished.map_err(|source| BucketError::Replay { url: self.address.clone(), source })?;
         describe_state(&mut description, rows, &level, fs::metadata(&state).map_err(failed)?.len());
         self.write(&description, &state, &backup).map_err(failed)?;
         Ok(backup)

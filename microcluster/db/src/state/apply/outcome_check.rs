@@ -1,12 +1,11 @@
 //! Notices that a request fails here although it has succeeded in its first run, for example because this binary lacks
 //! an SQL function. Clients have seen the first result, so this replica is the one that has diverged.
 
-use super::skipping::{cluster_of, without_values};
+use super::skipping::{cluster_of, first_unrepeatable, without_values};
 use super::{Applier, ApplyError, RequestPosition};
 use crate::entry::{Body, Error, Execution, Failure, LogEntries, Request};
 use crate::state::divergence::Divergence;
 use crate::state::execution::determinism::{lacks_read_name, unknown_name};
-use crate::state::unrepeatable_writes::UnrepeatableWrites;
 use crate::state::versions::feature_level::{Level, level};
 
 /// What an [`Applier`] does if a request fails that has succeeded in its first run, unless it
@@ -79,7 +78,7 @@ impl Applier {
         };
         let is_alone = self.position.membership.nodes().count() == 1;
         if matches!(self.on_divergence, OnDivergence::Stop) || is_inherited && is_alone {
-            return Err(ApplyError::Diverged(Box::new(UnrepeatableWrites::one(entry()?, statement, cause))));
+            return Err(ApplyError::Diverged(Box::new(first_unrepeatable(entry()?, statement, cause))));
         }
         if is_inherited && level(self.executor.engine())?.internal >= Level::WAITING_REPLAY {
             return Err(ApplyError::Waits { log_id, statement, cause });

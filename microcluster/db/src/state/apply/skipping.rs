@@ -9,6 +9,7 @@ use sha2::{Digest, Sha256};
 
 use crate::entry::{CLUSTER_DIGITS, LogEntries, LogId};
 use crate::sql::tokens;
+use crate::state::execution::determinism::{declared_names, unknown_name};
 use crate::state::unrepeatable_writes::UnrepeatableWrites;
 
 /// The most distinct statements and causes that are listed. Further skipped writes are only counted.
@@ -55,7 +56,7 @@ impl Skipping {
         self.has_forbidden |= self.allowed.as_ref().is_some_and(|allowed| !allowed.iter().any(allows));
         match &mut self.dropped {
             Some(dropped) => dropped.add(log_id),
-            None => self.dropped = Some(UnrepeatableWrites::one(entry, statement.clone(), cause.clone())),
+            None => self.dropped = Some(first_unrepeatable(entry, statement.clone(), cause.clone())),
         }
         self.note(log_id.index, statement, cause);
     }
@@ -77,6 +78,12 @@ impl Skipping {
         self.skipped[position].last_index = index;
         self.skipped[position].count += 1;
     }
+}
+
+/// Describes the first write that this binary cannot repeat.
+pub(super) fn first_unrepeatable(entry: LogEntries, statement: String, cause: String) -> UnrepeatableWrites {
+    let lacks_functions = unknown_name(&cause).is_some() && declared_names().is_empty();
+    UnrepeatableWrites::one(entry, statement, cause, lacks_functions)
 }
 
 /// Identifies the cluster of a state, so that an option which is left in a shared configuration affects no other one.
