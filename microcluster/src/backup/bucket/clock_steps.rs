@@ -159,7 +159,9 @@ impl ClockSteps {
             return Err(times.clone());
         }
         let span = self.spans.iter().find(|span| span.times.contains(&at_ms));
-        let stretch = span.map_or(self.stretch, |span| span.stretch);
+        // A time that no stretch has passed is still to come, or precedes the log.
+        let nearest = if Some(at_ms) > self.latest_ms { self.stretch } else { 0 };
+        let stretch = span.map_or(nearest, |span| span.stretch);
         // A stretch that has only a full backup starts after all names.
         let start = stretch.checked_sub(1).map_or("", |index| self.starts.get(index).map_or("~", String::as_str));
         Ok(Target { at_ms, stretch, start: start.to_owned() })

@@ -1,6 +1,6 @@
 //! A recovered cluster whose bucket is ahead of it.
 
-use cluster_tests::{Daemon, TestCluster, eventually, microctl, microctl_with, status_says};
+use cluster_tests::{Daemon, eventually, microctl, microctl_with, status_says};
 use microcluster::App;
 use microcluster_client::Role;
 
@@ -8,20 +8,27 @@ use super::{ADDRESS, Site, begin, notes, status};
 
 /// Recovers a cluster on a member that has missed the test write of `status`, and perhaps a note.
 async fn stale_survivor(site: &Site, misses_note: bool) -> Daemon {
-    let mut cluster = TestCluster::of(["c1", "c2", "c3"].map(|name| site.daemon(name, &[])).into()).await;
-    let leader = cluster.leader().await;
-    begin(&cluster.members[leader]).await;
-    cluster.members[leader].sql("INSERT INTO notes (text) VALUES ('early')").await;
-    let index = cluster.follower().await;
-    assert_eq!(notes(&cluster.members[index]).await.len(), 1);
-    let mut survivor = cluster.members.remove(index);
+    // No `TestCluster`, because its watchdog writes after a fault.
+    let mut daemons = ["c1", "c2", "c3"].map(|name| site.daemon(name, &[]));
+    for daemon in &mut daemons {
+        daemon.start_again().await;
+    }
+    daemons[0].bootstrap().await;
+    for joiner in &daemons[1..] {
+        joiner.join_retrying(&daemons[0].token(joiner.name()).await).await;
+    }
+    let [first, second, mut survivor] = daemons;
+    status_says(&first, "Any 1 member can fail").await;
+    begin(&first).await;
+    first.sql("INSERT INTO notes (text) VALUES ('early')").await;
+    assert_eq!(notes(&survivor).await.len(), 1);
     survivor.kill();
     if misses_note {
-        cluster.any().sql("INSERT INTO notes (text) VALUES ('late')").await;
+        first.sql("INSERT INTO notes (text) VALUES ('late')").await;
     }
-    cluster.any().client().probe().await.unwrap();
-    microctl(cluster.any(), &["backup", "flush"]).await.done();
-    cluster.members.iter_mut().for_each(Daemon::kill);
+    second.client().probe().await.unwrap();
+    microctl(&first, &["backup", "flush"]).await.done();
+    drop((first, second));
     let mut members = App::new(survivor.dir()).local_members().await.unwrap().members;
     members.iter_mut().for_each(|it| it.role = if it.name == *survivor.name() { Role::Voter } else { Role::Spare });
     microctl_with(&survivor, &["cluster", "edit"], &serde_json::to_string(&members).unwrap()).await.done();

@@ -101,6 +101,7 @@ fn an_excursion_blocks_only_its_own_times() {
         let steps = history.steps();
         let restore = |second: i64| history.restore(&steps, START_MS + second * SECOND);
         assert_eq!([1, 300, 600, 621, 1_200].map(restore), [1, 300, 600, 621, 1_200].map(|count| Ok(Some(count))));
+        assert_eq!(restore(-20 * 365 * 86_400), Ok(None), "before the log");
         assert_eq!(restore(610).map_err(|times| *times.end()), Err(START_MS + 621 * SECOND - 1), "{error_ms}");
     }
 }
