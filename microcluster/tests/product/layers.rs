@@ -223,6 +223,7 @@ fn no_state_file_is_opened_without_verification() {
         "src/backup/import.rs",
         "src/backup/restore.rs",
         "src/backup/restore/credentials.rs",
+        "src/backup/restore/numbers.rs",
         "src/backup/restore/schema_compatibility.rs",
     ];
     assert_eq!(names.filter(opens_directly).collect::<BTreeSet<_>>(), allowed.into(), "use `vfs::open`");
