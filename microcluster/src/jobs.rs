@@ -7,10 +7,13 @@
 //! it applies them (`db::Fence`). A former runner that has not yet learned of its successor therefore cannot write.
 
 mod cache;
+mod cache_contact;
+mod cache_sources;
 mod definition;
 mod execution;
 mod last_success;
 mod member_job;
+mod member_job_set;
 mod member_job_wait;
 mod progress;
 mod retry_backoff;
@@ -22,7 +25,8 @@ pub(crate) use cache::cache_job;
 pub(crate) use definition::{Job, JobKind, check};
 pub(crate) use execution::GRACE;
 pub(crate) use last_success::last_successes;
-pub(crate) use member_job::{MemberJobs, RunOutcome, spawn_member_jobs};
+pub(crate) use member_job::RunOutcome;
+pub(crate) use member_job_set::{MemberJobs, spawn_member_jobs};
 pub(crate) use member_job_wait::{RunRequest, wait_for_local_run};
 pub(crate) use progress::{JobProgress, RunningJobs, report};
 pub(crate) use runner_failover::run_jobs;

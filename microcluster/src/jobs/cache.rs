@@ -1,20 +1,16 @@
 //! Caches: member jobs that load a value from tables.
 
-mod contact;
 mod read;
-mod sources;
 
 use std::any::{TypeId, type_name};
 use std::sync::Arc;
 
 use super::definition::{CacheKind, Job, JobKind};
-use super::member_job::{MemberJob, MemberJobs};
+use super::member_job::MemberJob;
+use super::member_job_set::MemberJobs;
 use crate::db::{AsInternal, Consistency};
 use crate::error::{Error, Result};
 use crate::state::State;
-
-pub(super) use contact::Contact;
-pub(super) use sources::Sources;
 
 /// The job that loads a cache.
 pub(crate) fn cache_job<T, F, R>(
@@ -95,12 +91,5 @@ impl State {
 impl MemberJobs {
     fn caches(&self) -> impl Iterator<Item = (&MemberJob, CacheKind)> {
         self.all.iter().filter_map(|job| Some((&**job, job.job.cache()?)))
-    }
-
-    /// The tables of the caches that `reader` has read.
-    pub(super) fn source_tables(&self, reader: &MemberJob) -> Vec<String> {
-        let sources = self.sources.of(&reader.job.name);
-        let caches = self.all.iter().filter(|cache| sources.contains(&cache.job.name));
-        caches.flat_map(|cache| cache.job.tables.iter().cloned()).collect()
     }
 }

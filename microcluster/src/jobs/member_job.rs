@@ -19,10 +19,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
-use tracing::Instrument;
 
 use self::throttle::Throttle;
-use super::cache::{Contact, Sources};
 use super::definition::{Job, JobKind};
 use super::execution::{Ended, run_once};
 use crate::aligned_timers::due;
@@ -32,23 +30,12 @@ use crate::cluster::phase::Phase;
 use crate::db::{AsInternal, Consistency, Watch};
 use crate::state::{LoadedValue, PreviousRun, State};
 use crate::supervisor::{RetryPolicy, Task};
-use crate::tasks::Tasks;
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
-/// How long `pre_remove` and `on_stop` wait for the current runs of the member jobs.
-const OVERLAP_WAIT: Duration = Duration::from_secs(1);
 
 tokio::task_local! {
     /// The name of the member job that the current task runs.
     pub(super) static CURRENT_JOB: Arc<str>;
-}
-
-/// The member jobs, member tasks and caches of a daemon.
-#[derive(Default)]
-pub(crate) struct MemberJobs {
-    pub(super) all: Vec<Arc<MemberJob>>,
-    pub(super) contact: Contact,
-    pub(super) sources: Sources,
 }
 
 pub(super) struct MemberJob {
@@ -83,64 +70,6 @@ pub(crate) struct RunOutcome {
     pub message: Option<String>,
 }
 
-/// Starts the member jobs. They stop with `node`, and start again with its successor after a rebuild or a move.
-pub(crate) fn spawn_member_jobs(state: &State, node: &Arc<Node>, tasks: &Tasks) {
-    let jobs = &state.components().member_jobs.all;
-    for job in jobs {
-        let name = format!("{} {}", job.job.member_noun().unwrap_or("job"), job.job.name);
-        let context = (job.clone(), state.clone(), node.clone());
-        state.supervisor().spawn(tasks, &name, &context, |(job, state, node), task| async move {
-            let span = tracing::info_span!("job", job = &*job.job.name, member = node.name.as_str());
-            job.supervise(&state, &node, &task).instrument(span).await;
-        });
-    }
-    if jobs.iter().any(|job| job.job.cache().is_some() && !job.job.allows_stale()) {
-        let context = (state.clone(), node.clone());
-        state.supervisor().spawn(tasks, "catch-up for caches", &context, |(state, node), _| async move {
-            state.components().member_jobs.contact.track(&node).await;
-        });
-    }
-}
-
-impl MemberJobs {
-    /// Separates the member jobs from those of the job runner.
-    pub fn split_off(jobs: Vec<Job>) -> (MemberJobs, Vec<Job>) {
-        let (member_jobs, others): (Vec<_>, _) = jobs.into_iter().partition(|job| job.member_noun().is_some());
-        let all = member_jobs.into_iter().map(MemberJob::new).map(Arc::new).collect();
-        (MemberJobs { all, ..MemberJobs::default() }, others)
-    }
-
-    /// Waits for the current runs.
-    pub async fn are_idle(&self) {
-        for job in &self.all {
-            job.is_idle().await;
-        }
-    }
-
-    /// Waits briefly for the member jobs, which could undo the work of `hook`. The phase must prevent further runs.
-    pub async fn finish_before(&self, hook: &str) {
-        let deadline = Instant::now() + OVERLAP_WAIT;
-        for job in self.all.iter().filter(|job| matches!(job.job.kind, JobKind::Member(_))) {
-            if tokio::time::timeout_at(deadline, job.is_idle()).await.is_err() {
-                tracing::warn!(
-                    job = &*job.job.name,
-                    hook,
-                    "a member job is still running after {OVERLAP_WAIT:?}, so it overlaps the hook and may undo its work"
-                );
-            }
-        }
-    }
-
-    /// Makes the readers of a cache run again, because they may have got its stale value.
-    fn rerun_readers(&self, cache: &MemberJob) {
-        let readers = self.sources.readers_of(&cache.job.name);
-        for reader in self.all.iter().filter(|job| readers.contains(&job.job.name)) {
-            reader.has_recovered_source.store(true, Ordering::Relaxed);
-            reader.request_run();
-        }
-    }
-}
-
 impl RunProgress {
     pub fn run_index(&self) -> Option<u64> {
         self.last_run.as_ref().map(|(index, _)| *index)
@@ -148,7 +77,7 @@ impl RunProgress {
 }
 
 impl MemberJob {
-    fn new(job: Job) -> MemberJob {
+    pub fn new(job: Job) -> MemberJob {
         MemberJob {
             job,
             progress: watch::Sender::default(),
@@ -182,12 +111,18 @@ impl MemberJob {
         self.requested.notify_one();
     }
 
-    async fn is_idle(&self) {
+    /// Requests a run, because a cache that this job reads has recovered from a failure.
+    pub fn note_recovered_source(&self) {
+        self.has_recovered_source.store(true, Ordering::Relaxed);
+        self.request_run();
+    }
+
+    pub async fn is_idle(&self) {
         // The sender lives as long as `self`.
         self.progress.subscribe().wait_for(|progress| !progress.is_running).await.ok();
     }
 
-    async fn supervise(&self, state: &State, node: &Arc<Node>, task: &Task) {
+    pub async fn supervise(&self, state: &State, node: &Arc<Node>, task: &Task) {
         let _reset = ResetOnDrop(&self.progress);
         task.set_policy(RetryPolicy::strict(BACKOFF));
         if self.job.kind == JobKind::MemberTask {

@@ -9,7 +9,8 @@ use crate::cluster::Node;
 use crate::cluster::phase::Phase;
 use crate::db::{AsInternal, Consistency, Duty};
 use crate::error::{Error, Result};
-use crate::jobs::member_job::{MemberJob, MemberJobs};
+use crate::jobs::member_job::MemberJob;
+use crate::jobs::member_job_set::MemberJobs;
 use crate::mistakes::warn_once;
 use crate::state::{Freshness, LoadedValue, State};
 

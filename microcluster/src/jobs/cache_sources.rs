@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 
 /// Pairs of a reader and a cache, by name.
 #[derive(Default)]
-pub(in crate::jobs) struct Sources(Mutex<Vec<(Arc<str>, Arc<str>)>>);
+pub(super) struct Sources(Mutex<Vec<(Arc<str>, Arc<str>)>>);
 
 impl Sources {
     /// Notes a read. Returns whether the cache depends on the reader in turn, so that neither can wait for the other.

@@ -19,7 +19,7 @@ const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
 
 /// `None` while the member has not caught up since its start, a lost quorum or a pause.
 #[derive(Default)]
-pub(in crate::jobs) struct Contact(watch::Sender<Option<CatchUp>>);
+pub(super) struct Contact(watch::Sender<Option<CatchUp>>);
 
 #[derive(Clone, Copy)]
 pub(super) struct CatchUp {
