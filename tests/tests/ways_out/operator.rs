@@ -92,6 +92,9 @@ impl Site {
         assert!(error.contains("may have been acknowledged"), "the loss is not announced: {error}");
         assert!(self.skipped.insert(entries.to_owned()), "this advice has returned after its command: {error}");
         self.note("operator: skip entries", entries);
+        // The skip is a recovery.
+        self.was_recovered = true;
+        self.may_have_gap = true;
         self.accept_loss_of_missing_functions(at);
         let member = &mut self.members[at];
         member.daemon.add_arguments(["--skip-entry", entries]);

@@ -147,7 +147,7 @@ impl Liveness {
         self.other_side.meetings.retain(&self.local, |meeting| meeting.report(&rows).is_some()).await;
         let mut contacts: Vec<Contact> = meetings.into_iter().map(|meeting| meeting.contact).collect();
         for former in record.into_iter().flat_map(|record| record.members) {
-            let is_pinged = rows.iter().any(|row| row.id == former.id && row.identity.address == former.address);
+            let is_pinged = rows.iter().any(|row| row.identity.address == former.address);
             if !is_pinged && contacts.iter().all(|contact| contact.address != former.address) {
                 let (id, address) = (former.id, former.address);
                 contacts.push(Contact { id, name: former.name, address, certificate: former.certificate });
