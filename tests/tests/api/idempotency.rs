@@ -54,10 +54,10 @@ async fn a_repetition_renews_its_key_on_every_member() {
     done(&cluster.members[0], "large", large).await;
     done(&cluster.members[0], "other", INSERT).await;
     let newest = "SELECT statements FROM core_cluster_idempotency_keys ORDER BY id DESC LIMIT 1";
-    let before = cluster.any().client().sql(&SqlRequest::new(newest)).await.unwrap().remove(0).rows;
+    let before = cluster.any().client().sql(&SqlRequest::new(newest)).await.unwrap().into_iter().last().unwrap().rows;
     let error = send(&cluster.members[1], "large", large).await.unwrap_err();
     assert!(error.outcome_unknown() && error.is_final(), "{error}");
-    let after = cluster.any().client().sql(&SqlRequest::new(newest)).await.unwrap().remove(0).rows;
+    let after = cluster.any().client().sql(&SqlRequest::new(newest)).await.unwrap().into_iter().last().unwrap().rows;
     assert_ne!(after, before, "the repeated key is the last to expire");
     cluster.replicas_agree().await;
 }
