@@ -139,8 +139,6 @@ def add_records(member: MeasuredMember, count: int) -> None:
         user = UserClient(member)
         for _ in range(records):
             user.call("POST", "/1.0/keyed")
-        # The daemon closes idle connections. The next call opens a new one.
-        user.close()
         member.users.append(user)
 
 
@@ -186,6 +184,9 @@ def ratios(programs, dimensions):
         for member, factor in zip(members, (1, 10)):
             for add, size in (DIMENSIONS[name] for name in dimensions):
                 add(member, size * factor)
+        # The daemon closes idle connections, and growing may have taken long. The next call opens a new one.
+        for client in (client for member in members for client in [member.client, *member.users]):
+            client.close()
         operations = OPERATIONS | (RECORD_OPERATIONS if "records" in dimensions else {})
         for name, (operation, repeats, touched) in operations.items():
             # In turns, so that a change of the machine's speed affects both.
