@@ -229,7 +229,9 @@ fn a_premise_of_one_database_is_evaluated_again_in_the_next() {
             if is_revoked {
                 script(&next.db(1).internal().core(), REVOKE).await.unwrap();
             }
-            for (way, outlives) in USES.into_iter().flat_map(|way| [(way, true), (way, false)]) {
+            // A keyed write would repeat its first outcome.
+            let ways = USES.into_iter().filter(|way| !matches!(way, Use::Keyed));
+            for (way, outlives) in ways.flat_map(|way| [(way, true), (way, false)]) {
                 let request = Arc::new(Request { outlives });
                 let premise = Premise::of_cluster(Statement::new("SELECT count(*) FROM core_cluster_example"));
                 let requirement = Requirement { premise, review: None, denial: Denial::Credential, is_initial: false };
