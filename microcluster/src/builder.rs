@@ -154,7 +154,7 @@ impl Builder {
     }
 }
 
-/// # Histories and counters
+/// # Histories
 impl Builder {
     /// Runs a [`History`]: a change log table that the application writes itself. Each member reads the changes for its
     /// subscribers, and the leader deletes old ones.

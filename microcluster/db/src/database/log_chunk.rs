@@ -1,11 +1,10 @@
 //! Reads committed log entries for shipping to S3. `db::point_in_time_replay` applies them to a backup.
 
 use bytes::Bytes;
-use openraft::EntryPayload;
 use sha2::{Digest, Sha256};
 
 use super::Database;
-use crate::entry::{Batch, Body, Entry, Error, Scope, chunk, is_restore};
+use crate::entry::{EntryOutline, Error, TEST_WRITE, chunk, is_restore};
 use crate::raft::LogHold;
 use crate::support::internal_handle::Internal;
 
@@ -24,48 +23,13 @@ pub struct LogChunk {
     pub restore_time_ms: Option<i64>,
 }
 
-/// What decides whether a cluster misses a log entry that it lacks.
-#[derive(Clone, Copy, Debug)]
-#[allow(missing_docs)]
-pub struct EntryOutline {
-    pub term: u64,
-    pub index: u64,
-    /// Whether it may change the application's tables. Heartbeats and test writes do not.
-    pub is_application_write: bool,
-}
-
 impl LogChunk {
     /// The statement of a test write, which changes nothing.
-    pub const TEST_WRITE: &str = "SELECT 1";
+    pub const TEST_WRITE: &str = TEST_WRITE;
 
     /// Outlines the entries in the `bytes` of a chunk. `None` if they cannot be decoded.
     pub fn outline(bytes: Bytes) -> Option<Vec<EntryOutline>> {
         Some(chunk::decode(bytes).ok()?.iter().map(EntryOutline::of).collect())
-    }
-}
-
-impl EntryOutline {
-    fn of(entry: &Entry) -> EntryOutline {
-        EntryOutline {
-            term: entry.log_id.leader_id.term,
-            index: entry.log_id.index,
-            is_application_write: is_restore(entry) || is_application_write(entry),
-        }
-    }
-}
-
-fn is_application_write(entry: &Entry) -> bool {
-    let EntryPayload::Normal(command) = &entry.payload else { return false };
-    let Ok(batch) = Batch::decode(command) else { return true };
-    batch.requests.iter().any(|request| request.scope == Scope::User && may_change_rows(&request.body))
-}
-
-fn may_change_rows(body: &Body) -> bool {
-    match body {
-        Body::Mark | Body::Rejected(_) => false,
-        Body::Seeded(seeded) => may_change_rows(&seeded.body),
-        Body::Statements(statements) => statements.iter().any(|statement| statement.sql != LogChunk::TEST_WRITE),
-        _ => true,
     }
 }
 

@@ -2,8 +2,9 @@
 
 use super::Applier;
 use crate::entry::{Outcome, Request};
+use crate::state::error::ApplyError;
 use crate::state::outcomes::idempotency;
-use crate::state::{ApplyError, Level, level};
+use crate::state::versions::feature_level::{Level, level};
 
 impl Applier {
     /// Stores the `outcome` of an earlier attempt as that of this request, in the open transaction or in its own.
