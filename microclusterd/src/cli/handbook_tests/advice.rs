@@ -108,6 +108,8 @@ impl Programs {
         let is_program = |word: &&str| matches!(word.rsplit('/').next(), Some("microctl" | "microclusterd"));
         let start = words.iter().position(is_program);
         let (program, arguments) = match start {
+            // The name is that of a package.
+            Some(start) if words[..start].contains(&"cargo") => return Ok(()),
             Some(start) if words[start].ends_with("microctl") => (&self.microctl, &words[start + 1..]),
             Some(start) => (&self.daemon, &words[start + 1..]),
             None if is_code => (&self.microctl, words),
