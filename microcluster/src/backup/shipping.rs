@@ -13,6 +13,7 @@ mod prefix_takeover;
 mod retention;
 mod settings_check;
 mod status;
+mod survey;
 
 use std::io;
 use std::time::Duration;

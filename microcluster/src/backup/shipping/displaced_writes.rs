@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use microcluster_client::Timestamp;
 
-use super::prefix_takeover::Survey;
+use super::survey::Survey;
 use super::{ShipError, Shipping};
 use crate::backup::bucket::{BucketError, Full, NewestState, Surplus, timestamp};
 use crate::backup::cluster_identity::ClusterIdentity;

@@ -7,8 +7,8 @@ use tokio::time::timeout;
 
 use super::ledger::Ledger;
 use super::log::{Next, Sent};
-use super::prefix_takeover::Fit;
 use super::status::ShippingState;
+use super::survey::Fit;
 use super::{RETRY_DELAY, ShipError, Shipping};
 use crate::backup::bucket::Encryption;
 use crate::backup::cluster_identity::ClusterIdentity;
