@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use microcluster_client::{Address, CertificateKind, CertificateMismatch, CertificateName, Name, ServerReport};
+use microcluster_client::{
+    Address, CertificateKind, CertificateMismatch, CertificateName, Name, ServerReport, Timestamp,
+};
 
 use super::State;
 use crate::cluster::Node;
@@ -74,7 +76,13 @@ impl State {
         let rows = node.system_db.read(Consistency::Local, certificates::all).await?;
         let rejection = |pair: KeyPair| {
             let row = rows.iter().find(|row| row.certificate.trim() == pair.certificate.pem.trim());
-            client_rejection(&pair, row.map_or("", |row| &row.authority), node.now())
+            let at = |now| client_rejection(&pair, row.map_or("", |row| &row.authority), now);
+            match at(node.now()) {
+                // The advice is about this machine's clock. Without a quorum, correcting it does not change
+                // cluster time.
+                Some(rejection) if rejection.is_premature => at(Timestamp::now()),
+                other => other,
+            }
         };
         let mut reasons = vec![(CLUSTER.to_owned(), rejection(node.cluster_certificate.current()))];
         let closed = node.config.closed_servers();

@@ -146,6 +146,21 @@ async fn a_certificate_that_is_not_valid_yet_points_to_the_clock() {
     cluster_tests::status_says(daemon, "The cluster is healthy").await;
 }
 
+/// Cluster time stays wrong without a quorum. If the advice remained, its next step would be a new certificate.
+#[tokio::test]
+async fn correcting_the_clock_ends_that_advice_without_a_quorum() {
+    let mut cluster = TestCluster::start(3).await;
+    cluster.members.iter_mut().for_each(Daemon::kill);
+    let daemon = &mut cluster.members[0];
+    let machine = Machine::under(daemon);
+    machine.set(Setting::ClockAhead, -12 * 365 * 86_400);
+    daemon.spawn();
+    cluster_tests::status_says(daemon, "The certificate cluster cannot be used yet").await;
+    machine.set(Setting::ClockAhead, 0);
+    let said = cluster_tests::status_says(daemon, "The cluster has no quorum").await;
+    assert!(!said.contains("cannot be used yet"), "{said}");
+}
+
 /// With a clock that is days ahead, the joiner's own certificate is not valid yet for the other members.
 #[tokio::test]
 async fn a_join_that_fails_because_of_a_clock_names_the_clock() {
