@@ -193,7 +193,7 @@ impl Add {
             }
             _ => self.target().parse::<Invitation>().map_err(|e| Usage::new(e.to_string()))?,
         };
-        let made = generate_identity(&invitation.user.to_string()).context("cannot generate a key")?;
+        let made = generate_identity(invitation.user.as_ref()).context("cannot generate a key")?;
         let mut remote = Remote {
             dir: dir.clone(),
             user: invitation.user.to_string(),

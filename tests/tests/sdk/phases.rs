@@ -201,7 +201,7 @@ async fn cause(event: &str, cluster: &mut Cluster, journal: &Arc<Journal>) -> us
             cluster.member_mut(leader).resume();
             eventually("the cache is served again", async || state.cached::<Strict>(Local).await).await;
         }
-        "move" => drop(client.set_address(address_free()).await.unwrap()),
+        "move" => client.set_address(address_free()).await.unwrap(),
         "rebuild" => {
             let database = cluster.member(leader).state().database().unwrap();
             database.internal().mark_for_rebuild("on purpose".to_owned()).await;

@@ -154,7 +154,7 @@ impl Test {
             let member = self.cluster.member(subject);
             let former = member.state().database().unwrap();
             match state {
-                "moved" => _ = member.client().set_address(address_free()).await.unwrap(),
+                "moved" => member.client().set_address(address_free()).await.unwrap(),
                 _ => former.internal().mark_for_rebuild("the test says so".to_owned()).await,
             }
             let has_next = async || {

@@ -91,7 +91,7 @@ impl Credential {
         let name = self.name.parse().unwrap();
         match self.kind {
             Kind::Member => via.app().remove_member(&name, true).await.unwrap(),
-            _ => _ = via.client().remove_user(&name).await.unwrap(),
+            _ => via.client().remove_user(&name).await.unwrap(),
         }
     }
 
