@@ -119,7 +119,8 @@ impl OnceRequest {
         Box::pin(async move {
             let invalid = |reason: &str| Error::Request { path: path.into(), source: reason.into() };
             let key = self.key.clone().or_else(random_key).ok_or_else(|| invalid("cannot generate a random key"))?;
-            let header = HeaderValue::try_from(&key).map_err(|_| invalid("the key has control characters"))?;
+            let header =
+                HeaderValue::from_bytes(key.as_bytes()).map_err(|_| invalid("the key has control characters"))?;
             let client =
                 self.client.with_own_cursor().header(KEY, header).header(REQUIRE_KEY, HeaderValue::from_static("1"));
             let (started_at, mut backoff, mut may_have_run) = (Instant::now(), BACKOFF, false);

@@ -367,7 +367,7 @@ fn unknown_path(context: &RequestContext, path: &str) -> Response {
         return Error::not_found(format!("no route matches {path} on the control socket; {advice}")).into_response();
     }
     // Clients of the Go daemon compare this message, so the path goes into a header. Proxies limit their size.
-    let path = HeaderValue::from_str(path).ok().filter(|path| path.len() <= ECHOED_PATH_MAX);
+    let path = HeaderValue::from_bytes(path.as_bytes()).ok().filter(|path| path.len() <= ECHOED_PATH_MAX);
     (path.map(|path| [(UNKNOWN_ROUTE, path)]), Error::not_found("not found")).into_response()
 }
 

@@ -146,13 +146,20 @@ fn method(text: &str) -> Result<Method, &'static str> {
 }
 
 fn header(text: &str) -> Result<(HeaderName, HeaderValue), &'static str> {
-    let parse = |(name, value): (&str, &str)| name.parse().ok().zip(value.trim().parse().ok());
+    let parse =
+        |(name, value): (&str, &str)| name.parse().ok().zip(HeaderValue::from_bytes(value.trim().as_bytes()).ok());
     text.split_once(':').and_then(parse).ok_or("expected a header such as 'Content-Type: text/plain'")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_header_may_have_any_text_without_control_characters() {
+        assert_eq!(header("X-Name: José").unwrap().1.as_bytes(), "José".as_bytes());
+        assert!(header("X-Name: a\nb").is_err());
+    }
 
     #[test]
     fn a_path_reaches_the_daemon_whole() {
