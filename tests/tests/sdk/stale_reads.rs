@@ -47,7 +47,8 @@ async fn a_member_that_is_cut_off_rejects_nothing_permanently() {
 
     let member = cluster.member(follower);
     let trust = ServerTrust::pinned_pem(&std::fs::read_to_string(member.dir().join("cluster.crt")).unwrap()).unwrap();
-    let bob = Client::any([member.address()], &trust).unwrap().bearer(token);
+    let anonymous = Client::any([member.address()], &trust).unwrap();
+    let bob = anonymous.bearer(token);
     let socket = member.client();
     let ask = async |client: &Client, method: Method, path: &str| {
         client.query::<Value>(method, path, ()).await.map_err(|e| e.code().unwrap_or_default())
@@ -55,6 +56,7 @@ async fn a_member_that_is_cut_off_rejects_nothing_permanently() {
     let requests = [
         (&bob, Method::GET, "/1.0/user"),
         (&bob, Method::GET, "/1.0/checked"),
+        (&bob, Method::GET, "/1.0/open"),
         (&socket, Method::DELETE, "/1.0/row"),
         (&socket, Method::DELETE, "/core/1.0/users/bob"),
         (&socket, Method::GET, "/core/1.0/cluster/n9"),
@@ -65,7 +67,7 @@ async fn a_member_that_is_cut_off_rejects_nothing_permanently() {
     for (path, response) in responses {
         assert_eq!(response, Err(503), "{path}");
     }
-    assert_eq!(ask(&bob, Method::GET, "/1.0/open").await, Ok("Anonymous".into()));
+    assert_eq!(ask(&anonymous, Method::GET, "/1.0/open").await, Ok("Anonymous".into()));
 
     cluster.heal();
     let member = cluster.member(follower);
