@@ -31,8 +31,8 @@ async fn verify_succeeds_only_after_comparing_every_member() {
     let (name, verified) = (cluster.members[down].name(), microctl(cluster.any(), &VERIFY).await);
     assert!(verified.code == Some(1) && verified.stderr.contains(&format!("not compared: {name}")), "{verified:?}");
     let repair = ["cluster", "repair", "--from", cluster.any().name().as_str(), "--timeout", "1s"];
-    let failed = microctl(cluster.any(), &repair).await.failed();
-    assert!(failed.contains(&format!("cannot compare {name}")), "{failed}");
+    let failed = microctl(cluster.any(), &repair).await;
+    assert!(failed.code == Some(1) && failed.stderr.contains(&format!("Error: cannot compare {name}")), "{failed:?}");
 }
 
 /// No member has the row that replaying the log would produce, so the repair has to copy the named member's state.

@@ -82,6 +82,10 @@ async fn survey(client: &Client) -> Option<Survey> {
 
 /// Says what the repair discards. Fails if a member waits before an entry, because it cannot be compared.
 fn announce_loss(survey: Option<&Survey>, source: &Name) -> anyhow::Result<()> {
+    let members = survey.map_or(&[][..], |survey| &survey.members);
+    if !members.is_empty() && members.iter().all(|report| report.member.name != *source) {
+        bail!("there is no member named {source}; `microctl cluster list` shows the members");
+    }
     for (name, record) in survey.iter().flat_map(|survey| &survey.probes) {
         if let Some(index) = record.divergence.waits_before_index {
             bail!(
