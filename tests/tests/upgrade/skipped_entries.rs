@@ -149,6 +149,13 @@ async fn point_in_time_recovery_passes_the_entry_on_request_and_need_not_after_a
     mark_all_members(&cluster).await;
     let member = cluster.any();
     member.sql("INSERT INTO t VALUES (10)").await;
+    // The repair names a whole second, which must be later than the writes.
+    let second = || microcluster_client::Timestamp::now().unix_seconds();
+    let written_at = second();
+    cluster_tests::eventually("the next second begins", async || {
+        (second() > written_at).then_some(()).ok_or("not yet")
+    })
+    .await;
     flush(member).await;
     let entry = proposed(&with_bucket(&s3, member, &CHECK).await.failed(), TOOL_FIRST);
 
