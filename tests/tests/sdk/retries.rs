@@ -107,7 +107,10 @@ async fn work(
         "unavailable" => return Err(Error::unavailable("the disk is busy")),
         "large" => return Ok(Response::json("x".repeat(70_000))),
         "medium" => return Ok(Response::json("x".repeat(40_000))),
-        "created" => return Ok(Response::raw((StatusCode::CREATED, [("location", "/é")], Json(number)))),
+        "created" => {
+            let location = http::HeaderValue::from_bytes("/é".as_bytes()).unwrap();
+            return Ok(Response::raw((StatusCode::CREATED, [("location", location)], Json(number))));
+        }
         "invalid" => return Err(Error::bad_request("no such disk")),
         "write" => drop(state.database()?.execute(INSERT, [None::<i64>]).await?),
         "careless-write" => drop(state.database()?.execute(INSERT, [None::<i64>]).await),
