@@ -1,7 +1,8 @@
 //! A property: with any clock errors and restarts, a restore to a point in time is exact or rejected, and it is
 //! rejected only if the clock was wrong at that time or has passed it twice.
 //!
-//! `TEST_HISTORIES=10000` runs more histories than the default.
+//! `TEST_HISTORIES=10000` runs more histories than the default. They have no heartbeats, so about one in 150 meets the
+//! limit for idle clusters that `doc/s3.md` describes, and fails.
 #![allow(clippy::unwrap_used)]
 
 use rand::rngs::StdRng;
