@@ -101,8 +101,11 @@ impl Test {
         let direct = self.site.extra(subject);
         let lagging = Row { state: "lagging", serves, credentials, direct, forwarded };
         self.table.check(lagging.clone()).await;
-        let mut catching_up = Row { state: "catching up", serves: Serves::All, ..lagging };
-        catching_up.credentials.retain(|(it, standing)| (it.kind, *standing) == (Kind::Certificate, Valid));
+        let relayed = Credential::relayed_by(self.cluster.member(NEWCOMER));
+        let credentials = vec![(&relayed, New)];
+        let lagging = Row { state: "unknown sender", serves: Serves::Nothing, credentials, forwarded: None, ..lagging };
+        self.table.check(lagging.clone()).await;
+        let catching_up = Row { state: "catching up", serves: Serves::All, ..lagging };
 
         // A member waits less than a second for a quorum before it gives up on a sender, and longer for a client.
         let heal = async {

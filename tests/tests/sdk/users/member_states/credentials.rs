@@ -23,6 +23,8 @@ pub enum Kind {
     /// For the application's authenticator.
     ApiKey,
     Member,
+    /// A member's certificate, with the header in which it names the caller of a forwarded request.
+    Relayed,
 }
 
 #[derive(Clone, Debug)]
@@ -85,6 +87,13 @@ impl Credential {
         let read = |file| std::fs::read_to_string(member.dir().join(file)).unwrap();
         let identity = Some(Identity::new(read("server.crt"), read("server.key")));
         Credential { identity, ..Credential::new(Kind::Member, member.name().as_str()) }
+    }
+
+    /// What a member sends when it forwards a request. A real member gives up first if the receiver rejects its pings.
+    pub fn relayed_by(member: &Member) -> Credential {
+        let credential =
+            Credential { kind: Kind::Relayed, name: "relayed".to_owned(), ..Credential::of_member(member) };
+        credential.header(HeaderName::from_static("microcluster-passed-on"), "user relayed staff")
     }
 
     pub async fn revoke(&self, via: &Member) {

@@ -179,7 +179,8 @@ impl Case {
         let owner = self.credential.owner().filter(|_| is_valid && !(kind == Kind::ApiKey && self.rule.is_open()));
         match (self.rule, owner) {
             (Rule::Blind, _) => Outcome::Served("nobody".to_owned()),
-            (Rule::Members, Some(_)) if kind != Kind::Member => Outcome::Rejected,
+            // A member that relays a request has applied this rule itself.
+            (Rule::Members, Some(_)) if !matches!(kind, Kind::Member | Kind::Relayed) => Outcome::Rejected,
             (_, Some(owner)) => Outcome::Served(owner),
             (rule, None) if rule.is_open() => Outcome::Served(self.credential.bearer_alone()),
             (_, None) => Outcome::Rejected,
