@@ -88,6 +88,10 @@ impl Test {
         let direct = self.site.extra(STAND_BY);
         let serves = Serves::WithoutQuorum;
         self.table.check(Row { state: "without a quorum", serves, credentials, direct, forwarded }).await;
+        // The subject's list can arrive after those requests have given up.
+        let trusted = self.cluster.member(STAND_BY).state().trusted_members();
+        let removed = self.cluster.member(GUEST).name();
+        assert!(trusted.iter().all(|member| member.name != *removed), "a removed member is trusted again");
 
         self.cluster.cut_link(subject, STAND_BY);
         // It has to join through a member of the majority.
