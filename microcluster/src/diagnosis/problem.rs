@@ -185,8 +185,8 @@ declare_problems! {
         explained_by: [],
         message: ("The last comparison found different data on {members}."),
         next_step: (
-            "If microctl cluster verify does not repair that, decide whose data to keep, and run: microctl cluster \
-             repair --from NAME"
+            "Once the cluster has a quorum, run microctl cluster verify. If it does not repair that, decide whose data \
+             to keep, and run: microctl cluster repair --from NAME"
         ),
     }
     Renewal { member: String, reason: String } => {
