@@ -32,7 +32,7 @@ impl RequestContext {
     pub(in crate::api) async fn confirm_caller(&self) -> Result<(), Error> {
         match &self.doubt {
             None | Some(Doubt::AcceptedCertificate) => Ok(()),
-            Some(Doubt::Certificate) => Box::pin(self.confirm_stranger()).await,
+            Some(Doubt::Certificate) => Box::pin(self.confirm_certificate()).await,
             Some(Doubt::Unknown(reason)) => Err(Error::unavailable(&**reason).retry_after(1)),
         }
     }
@@ -40,7 +40,7 @@ impl RequestContext {
     /// Called before a 401 or 403, which clients treat as final. Fails if that may be due to stale state.
     pub(in crate::api) async fn confirm_rejection(&self) -> Result<(), Error> {
         match self.doubt {
-            Some(Doubt::AcceptedCertificate) => self.confirm_stranger().await,
+            Some(Doubt::AcceptedCertificate) => self.confirm_certificate().await,
             _ => self.confirm_caller().await,
         }
     }
@@ -58,7 +58,7 @@ impl RequestContext {
         Err(outdated())
     }
 
-    async fn confirm_stranger(&self) -> Result<(), Error> {
+    async fn confirm_certificate(&self) -> Result<(), Error> {
         let Caller::Certificate(certificate) = self.connected() else { return Ok(()) };
         if is_known(&*self.state.joined_node()?, certificate).await? { Err(outdated()) } else { Ok(()) }
     }
