@@ -175,13 +175,13 @@ impl Api {
     /// Responds to one request once `ready` has completed, and passes the response through `finish`. Errors are
     /// responses too. Both steps are parameters, because each combinator around this large future would copy it.
     #[expect(clippy::manual_async_fn, reason = "an async fn would store its large arguments twice")]
-    pub fn call(
+    pub fn call<B>(
         self: Arc<Self>,
         mut request: Request,
         connection: Arc<Connection>,
         ready: Option<BoxFuture<'static, ()>>,
-        finish: impl FnOnce(Response) -> Response + Send,
-    ) -> impl Future<Output = Result<Response, Infallible>> + Send {
+        finish: impl FnOnce(Response) -> Response<B> + Send,
+    ) -> impl Future<Output = Result<Response<B>, Infallible>> + Send {
         async move {
             if let Some(ready) = ready {
                 ready.await;

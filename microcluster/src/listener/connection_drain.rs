@@ -59,7 +59,7 @@ pub(super) struct Request(ConnectionActivity);
 const CHUNK: usize = 16 << 10;
 
 /// The body of a response. The request counts as running until this is dropped.
-struct Counted {
+pub(super) struct Counted {
     body: Body,
     /// The unsent part of a frame.
     rest: Bytes,
@@ -184,7 +184,7 @@ impl ConnectionActivity {
 
 impl Request {
     /// Keeps the request counted until the response is sent.
-    pub fn responded(self, mut response: Response) -> Response {
+    pub fn responded(self, mut response: Response) -> Response<Counted> {
         if self.0.0.is_closing.load(Ordering::Relaxed) {
             // An upgrade has the header already.
             response.headers_mut().entry(CONNECTION).or_insert(HeaderValue::from_static("close"));
@@ -201,7 +201,7 @@ impl Request {
         // A WebSocket keeps its permission to pause as long as the connection lasts, so its response does not remove
         // it.
         let pause = pause.filter(|_| !is_upgrade);
-        response.map(|body| Body::new(Counted { body, rest: Bytes::new(), request: self, pause }))
+        response.map(|body| Counted { body, rest: Bytes::new(), request: self, pause })
     }
 }
 

@@ -15,7 +15,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, SystemTime};
 
 use axum::BoxError;
-use axum::body::{Body, Bytes, HttpBody};
+use axum::body::{Bytes, HttpBody};
 use axum::extract::Request;
 use axum::response::Response;
 use futures_util::future::BoxFuture;
@@ -32,7 +32,7 @@ use tokio::time::Instant;
 use self::empty_frames::EmptyFrames;
 use self::rounds::Rationed;
 use self::settings::{ROUND_BYTES, connection_window};
-use super::connection_drain::ConnectionActivity;
+use super::connection_drain::{ConnectionActivity, Counted};
 use super::connection_slots::{Class, Slot};
 use super::limits::Limits;
 use crate::api::{Backlog, ByteStream, ReaderPause};
@@ -56,7 +56,7 @@ impl Http2<'_> {
     pub async fn serve(
         self,
         stream: impl ByteStream,
-        handle: impl Fn(Request) -> BoxFuture<'static, Response>,
+        handle: impl Fn(Request) -> BoxFuture<'static, Response<Counted>>,
         spawn: impl Fn(BoxFuture<'static, ()>),
         backlog: impl Fn() -> Backlog,
     ) -> Result<(), BoxError> {
@@ -147,7 +147,7 @@ async fn unresponsive(mut pings: PingPong, running: &ConnectionActivity) {
 }
 
 async fn exchange(
-    mut handler: BoxFuture<'static, Response>,
+    mut handler: BoxFuture<'static, Response<Counted>>,
     mut respond: SendResponse<Bytes>,
     mut proceed: Option<oneshot::Receiver<()>>,
     stall: Duration,
@@ -185,7 +185,7 @@ async fn exchange(
 }
 
 async fn send_body(
-    mut body: Body,
+    mut body: Counted,
     stream: &mut SendStream<Bytes>,
     stall: Duration,
     pause: Option<&ReaderPause>,

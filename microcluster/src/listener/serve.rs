@@ -23,7 +23,7 @@ use hyper_util::rt::TokioIo;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
-use super::connection_drain::QUIET_TIME;
+use super::connection_drain::{Counted, QUIET_TIME};
 use super::connection_slots::{Class, Slot};
 use super::http2::Http2;
 use super::limits::{HEAD_BYTES_MAX, Limits};
@@ -202,7 +202,7 @@ async fn serve_http<F>(
     has_to_close: &AtomicBool,
 ) -> Result<(), BoxError>
 where
-    F: Future<Output = Result<Response, Infallible>> + Send + 'static,
+    F: Future<Output = Result<Response<Counted>, Infallible>> + Send + 'static,
 {
     let closed = poll_fn(|_| if has_to_close.load(Ordering::Relaxed) { Poll::Ready(()) } else { Poll::Pending });
     let is_http2 = tokio::select! {

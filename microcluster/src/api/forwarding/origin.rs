@@ -4,6 +4,7 @@
 //! header when it forwards a request, and removes it from the requests of clients, so only a member can state them.
 //! 0.1.15 ignores the third value.
 
+use std::fmt::{Display, Write};
 use std::sync::Arc;
 
 use axum::extract::Request;
@@ -19,28 +20,35 @@ use crate::api::route::Peer;
 pub(super) const CHAIN_BYTES_MAX: usize = 16 << 10;
 /// The prefix of the third value. A member that sends it also understands `chunk_framing`.
 const CHAIN: &str = "chain";
+const USUAL_ORIGIN_BYTES: usize = 128;
 const VERSIONS: [(Version, &str); 3] = [(Version::HTTP_10, "1.0"), (Version::HTTP_11, "1.1"), (Version::HTTP_2, "2")];
 
 /// `CLIENT VERSION [SCHEME://AUTHORITY]`. The client is a socket address, or the user ID on the control socket.
 pub(super) fn describe(peer: Peer, version: Version, uri: &Uri) -> Option<HeaderValue> {
-    let client = match peer {
-        Peer::Network(address) => address.to_string(),
-        Peer::Process { user, .. } => user.to_string(),
-        Peer::Unknown => "unknown".to_owned(),
+    let client: &dyn Display = match &peer {
+        Peer::Network(address) => address,
+        Peer::Process { user, .. } => user,
+        Peer::Unknown => &"unknown",
     };
     let (_, version) = VERSIONS.iter().find(|(known, _)| *known == version)?;
-    let server = uri.scheme().zip(uri.authority()).map(|(scheme, authority)| format!(" {scheme}://{authority}"));
-    [&client, " ", version, &server.unwrap_or_default()].concat().try_into().ok()
+    let mut text = String::with_capacity(USUAL_ORIGIN_BYTES);
+    write!(text, "{client} {version}").ok()?;
+    if let Some((scheme, authority)) = uri.scheme().zip(uri.authority()) {
+        write!(text, " {scheme}://{authority}").ok()?;
+    }
+    HeaderValue::from_str(&text).ok()
 }
 
 /// `chain CERTIFICATE…`, each in Base64.
 pub(super) fn describe_chain(certificates: &ClientCertificates) -> HeaderValue {
+    let chain = certificates.chain();
+    if chain.is_empty() || chain.iter().map(|certificate| certificate.len() + 3).sum::<usize>() > CHAIN_BYTES_MAX {
+        return HeaderValue::from_static(CHAIN);
+    }
     let mut text = CHAIN.to_owned();
-    if certificates.chain().iter().map(|certificate| certificate.len() + 3).sum::<usize>() <= CHAIN_BYTES_MAX {
-        for certificate in certificates.chain().iter().filter(|certificate| !certificate.is_empty()) {
-            text.push(' ');
-            STANDARD.encode_string(certificate, &mut text);
-        }
+    for certificate in chain.iter().filter(|certificate| !certificate.is_empty()) {
+        text.push(' ');
+        STANDARD.encode_string(certificate, &mut text);
     }
     // Base64 is always valid in a header.
     text.try_into().unwrap_or(HeaderValue::from_static(CHAIN))

@@ -13,7 +13,7 @@ use axum::response::Response;
 use futures_util::FutureExt;
 use http::header::{AUTHORIZATION, CONNECTION, CONTENT_LENGTH, EXPECT, HOST, TRANSFER_ENCODING, UPGRADE};
 use http::request::Parts;
-use http::uri::{PathAndQuery, Scheme};
+use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{HeaderValue, Method, StatusCode, Uri, Version};
 use hyper::body::{Frame, Incoming, SizeHint};
 use hyper::upgrade::OnUpgrade;
@@ -299,7 +299,8 @@ impl<'a> Proxied<'a> {
         let mut uri = Uri::builder().path_and_query(path.unwrap_or_else(|| PathAndQuery::from_static("/")));
         let mut request = Request::new(self.whole_body()?);
         if let Some(shared) = shared {
-            uri = uri.scheme(Scheme::HTTPS).authority(&*shared.authority);
+            let authority = Authority::from_maybe_shared(shared.authority.clone()).map_err(|e| invalid(e.into()))?;
+            uri = uri.scheme(Scheme::HTTPS).authority(authority);
             *request.version_mut() = Version::HTTP_2;
         } else if !headers.contains_key(HOST) {
             headers.insert(HOST, HeaderValue::try_from(to.address.to_string()).map_err(|e| invalid(e.into()))?);

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use axum::body::Body;
+use axum::body::{Body, Bytes};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared, WeakShared};
 use hyper::client::conn::http2::{Builder, SendRequest};
@@ -75,7 +75,7 @@ pub(crate) struct ProxyShares {
 #[derive(Debug)]
 pub(crate) struct SharedConnection {
     /// The member's address, for the URI of each request.
-    pub authority: String,
+    pub authority: Bytes,
     shape: Shape,
     sender: OnceCell<io::Result<SendRequest<Body>>>,
     is_retired: AtomicBool,
@@ -154,7 +154,7 @@ impl ProxyPool {
 impl SharedConnection {
     fn new(address: Address, shape: Shape) -> Arc<SharedConnection> {
         Arc::new(SharedConnection {
-            authority: address.to_string(),
+            authority: address.to_string().into(),
             shape,
             sender: OnceCell::new(),
             is_retired: AtomicBool::new(false),
