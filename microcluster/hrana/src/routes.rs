@@ -2,6 +2,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Instant;
 
 use microcluster::authentication::ClientAddress;
 use microcluster::axum::body::Body;
@@ -154,7 +155,7 @@ impl Call {
         if let Some(nonce) = nonce {
             self.streams.accept(nonce)?;
         }
-        let pool = self.streams.pool(&self.owner);
+        let pool = self.streams.pool(&self.owner, Instant::now());
         let mut stream = Stream::new(&self.database, pool, counters, self.streams.settings.result_limit);
         stream.is_lost = is_lost;
         Ok(OpenStream { stream, owner: self.owner.clone(), revocation: self.revocation.clone(), _slot: slot })

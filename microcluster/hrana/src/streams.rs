@@ -19,6 +19,8 @@ use crate::stream::Stream;
 /// this many batons.
 const GENERATION: Duration = Duration::from_secs(30);
 const GENERATION_BATONS_MAX: usize = 50_000;
+/// The minimum time for which a member remembers the pragmas of a user without requests, who may be removed.
+const POOL_RETENTION: Duration = Duration::from_secs(3600);
 const ADVICE: &str = "A driver forgets a pragma outside a transaction: to rebuild a table, run the pragma after BEGIN, \
                       or for foreign keys, append /foreign-keys-off/ to the migration tool's URL";
 
@@ -27,8 +29,8 @@ pub(crate) struct Streams {
     slots: FairShare,
     held: ExpiringMap<Nonce, OpenStream>,
     used: Mutex<UsedBatons>,
-    /// Go's driver closes a stream in a later request, when its pragma has already succeeded.
-    pools: Mutex<HashMap<Owner, Arc<SessionPool>>>,
+    /// Go's driver closes a stream in a later request, when its pragma has already succeeded. With each pool's last use.
+    pools: Mutex<HashMap<Owner, (Arc<SessionPool>, Instant)>>,
 }
 
 /// A stream with what admitted it. Dropping it rolls its transaction back.
@@ -55,15 +57,21 @@ impl Streams {
     }
 
     /// The pool of all streams that `owner` opens on this member.
-    pub fn pool(&self, owner: &Owner) -> Arc<SessionPool> {
+    pub fn pool(&self, owner: &Owner, now: Instant) -> Arc<SessionPool> {
         let mut pools = self.pools.lock();
-        if let Some(pool) = pools.get(owner) {
+        if let Some((pool, used_at)) = pools.get_mut(owner) {
+            *used_at = now;
             return Arc::clone(pool);
         }
         if pools.len() >= self.settings.streams_max {
-            pools.retain(|_, pool| Arc::strong_count(pool) > 1 || !pool.is_unchanged());
+            pools.retain(|_, (pool, used_at)| {
+                let is_recent = now.saturating_duration_since(*used_at) < POOL_RETENTION;
+                Arc::strong_count(pool) > 1 || is_recent && !pool.is_unchanged()
+            });
         }
-        Arc::clone(pools.entry(owner.clone()).or_insert_with(|| Arc::new(SessionPool::remote(ADVICE))))
+        let pool = Arc::new(SessionPool::remote(ADVICE));
+        pools.insert(owner.clone(), (Arc::clone(&pool), now));
+        pool
     }
 
     pub fn slot(&self, owner: &Owner) -> Result<Share, microcluster::Error> {
@@ -117,7 +125,27 @@ impl UsedBatons {
 
 #[cfg(test)]
 mod tests {
+    use microcluster::Caller;
+    use microcluster::testing::Cluster;
+    use microcluster_db::internal::PooledSession;
+
     use super::*;
+
+    #[tokio::test]
+    async fn the_pragma_of_an_absent_user_is_kept_for_an_hour() {
+        let cluster = Cluster::start(1, |builder| builder).await;
+        let (streams, start) = (Streams::new(Hrana::new().streams_max(1)), Instant::now());
+        let owner = |name: &str| Owner::of(&Caller::Member(name.parse().unwrap()));
+        let session = cluster.member(0).state().database().unwrap().session();
+        let mut session = PooledSession::new(session, Some(streams.pool(&owner("gone"), start)));
+        session.execute("PRAGMA legacy_alter_table = ON", Vec::new()).await.unwrap();
+        drop(session);
+
+        streams.pool(&owner("early"), start + POOL_RETENTION / 2);
+        assert!(streams.pools.lock().contains_key(&owner("gone")));
+        streams.pool(&owner("late"), start + POOL_RETENTION);
+        assert_eq!(streams.pools.lock().keys().collect::<Vec<_>>(), [&owner("late")]);
+    }
 
     #[test]
     fn used_batons_are_remembered_for_a_generation_in_bounded_memory() {
