@@ -1,8 +1,8 @@
 //! A property: with any clock errors and restarts, a restore to a point in time is exact or rejected, and it is
 //! rejected only if the clock was wrong at that time or has passed it twice.
 //!
-//! `TEST_HISTORIES=10000` runs more histories than the default. They have no heartbeats, so about one in 150 meets the
-//! limit for idle clusters that `doc/s3.md` describes, and fails.
+//! `TEST_HISTORIES=10000` runs more histories than the default. They have the default heartbeat, because `doc/s3.md`
+//! states a limit for slow ones.
 #![allow(clippy::unwrap_used)]
 
 use rand::rngs::StdRng;
@@ -16,6 +16,7 @@ const HISTORIES: u64 = 100;
 const SECOND: i64 = 1_000;
 const START_MS: i64 = 1_800_000_000 * SECOND;
 const LOG_INTERVAL_MS: i64 = 5 * SECOND;
+const HEARTBEAT_MS: i64 = 10 * SECOND;
 const IDLE_INTERVAL_MS: i64 = 60 * SECOND;
 /// The names show the time of a step only roughly, so either result is right this close to it.
 const MARGIN_MS: i64 = PAUSE_MAX_MS + 2 * TOLERANCE_MS;
@@ -211,7 +212,8 @@ impl History {
         while seconds > 0 || self.parts.len() == uploads {
             seconds -= 1;
             (self.now_ms, self.since_upload_ms) = (self.now_ms + SECOND, self.since_upload_ms + SECOND);
-            if rng.random_bool(write_rate) {
+            let is_heartbeat_due = self.entries_ms.last().is_none_or(|last| (self.now_ms - last).abs() >= HEARTBEAT_MS);
+            if rng.random_bool(write_rate) || is_heartbeat_due {
                 self.write();
             }
             let is_idle = self.shipped == self.entries_ms.len() as u64 && self.since_upload_ms < IDLE_INTERVAL_MS;
