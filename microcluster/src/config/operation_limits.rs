@@ -17,8 +17,8 @@ impl OperationLimits {
     pub fn check(&self) -> Result<(), String> {
         if self.records == 0 || self.bytes < Self::BYTES_MIN {
             return Err(format!(
-                "operation_limits (--operation-record-count, --operation-record-bytes) must allow at least one \
-                 record and {} bytes",
+                "operation_records_max (--operation-record-count) must be at least 1, and operation_bytes_max \
+                 (--operation-record-bytes) at least {}",
                 Self::BYTES_MIN
             ));
         }

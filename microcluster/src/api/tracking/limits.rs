@@ -16,7 +16,8 @@ use crate::state::State;
 
 const WARNING_RATIO: f64 = 0.8;
 const WARNINGS_MAX: u32 = 5;
-const REMEDY: &str = "raise the limits with --operation-record-count and --operation-record-bytes (`operation_limits`)";
+const REMEDY: &str = "raise the limits with --operation-record-count and --operation-record-bytes \
+                      (`operation_records_max`, `operation_bytes_max`)";
 
 /// The 429 for a full caller. The search for its waiting time runs without the write lock.
 pub(super) async fn rejection(state: &State, new: &NewRecord, excess: Excess) -> Result<Error> {

@@ -56,7 +56,7 @@ async fn a_caller_at_its_bound_keeps_its_records() {
             post(&client, "tracked", key, order).await.unwrap();
         }
         for route in ["tracked", "items"] {
-            assert_fails(post(&client, route, "further", "").await, 429, "operation_limits");
+            assert_fails(post(&client, route, "further", "").await, 429, "operation_records_max");
         }
         post(&client, "tracked", "a", order).await.unwrap();
     }

@@ -15,7 +15,7 @@ pub const SERVER_NAME: &str = "extra.test";
 pub enum Kind {
     Nothing,
     /// A certificate that belongs to nobody.
-    Stranger,
+    Untrusted,
     Token,
     Session,
     Certificate,
@@ -56,7 +56,7 @@ impl Credential {
     pub fn unstored(issued_token: &str) -> Vec<Credential> {
         vec![
             Credential::new(Kind::Nothing, "nobody"),
-            Credential { identity: Some(untrusted("stranger")), ..Credential::new(Kind::Stranger, "stranger") },
+            Credential { identity: Some(untrusted("untrusted")), ..Credential::new(Kind::Untrusted, "untrusted") },
             Credential::new(Kind::Issued, "corp:alice@example.com").bearer(issued_token),
             Credential::new(Kind::ApiKey, "app:key").header(HeaderName::from_static("x-api-key"), "key"),
         ]
@@ -113,7 +113,7 @@ impl Credential {
     /// The caller that a handler sees while the credential is valid.
     pub fn owner(&self) -> Option<String> {
         match self.kind {
-            Kind::Nothing | Kind::Stranger => None,
+            Kind::Nothing | Kind::Untrusted => None,
             Kind::Member => Some(format!("member {}", self.name)),
             _ => Some(format!("user {}", self.name)),
         }

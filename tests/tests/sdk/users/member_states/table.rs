@@ -188,7 +188,7 @@ impl Case {
     }
 
     fn needs_no_quorum(&self) -> bool {
-        let is_known = self.standing == Standing::Valid && self.credential.kind != Kind::Stranger;
+        let is_known = self.standing == Standing::Valid && self.credential.kind != Kind::Untrusted;
         !self.is_forwarded && self.transport != Transport::Write && (is_known || self.rule == Rule::Blind)
     }
 
