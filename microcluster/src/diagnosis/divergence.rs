@@ -111,6 +111,7 @@ fn in_tables(tables: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::rebuild::permits::Obstacle;
 
     #[test]
     fn the_advice_for_marked_voters_names_the_loss_unless_an_absent_voter_may_avoid_it() {
@@ -127,6 +128,17 @@ mod tests {
             assert!(advice.contains("acknowledged rows may be missing") && advice.ends_with(source), "{advice}");
         }
         assert!(advice(["ONLINE", "ONLINE", "UNREACHABLE"], Some(5)).ends_with("Start the daemons on: c3"));
+    }
+
+    #[test]
+    fn no_repair_is_advised_while_a_correct_voter_has_yet_to_lead() {
+        let mut survey = Survey::example("c1", &["ONLINE"; 3]);
+        let record = survey.probe_mut("c1");
+        record.divergence.reason = Some(String::new());
+        record.rebuild_obstacle = Some(Obstacle::DivergedSource.to_string());
+        let (name, record) = survey.probes.first_key_value().unwrap();
+        let Some(Problem::WrongRows { obstacle, .. }) = of_member(&survey, name, record) else { panic!("no problem") };
+        assert!(!obstacle.contains("cluster repair"), "{obstacle}");
     }
 
     #[test]

@@ -38,7 +38,7 @@ impl State {
         let pending = &self.components().pending_rebuild;
         let before = std::mem::replace(&mut *pending.obstacle.lock(), obstacle.clone());
         if obstacle.is_some() && obstacle != before {
-            tracing::warn!(obstacle, "the rebuild of this member has to wait");
+            tracing::warn!(obstacle, "the rebuild of this member has to wait; see `microctl status`");
         }
     }
 

@@ -42,6 +42,7 @@ async fn members_without_a_majority_are_repaired_from_a_named_one() {
     let names = ["c1", "c2", "c3"];
     cluster.settled(&names).await;
     cluster.any().sql("CREATE TABLE t (a); INSERT INTO t VALUES ('in the log')").await;
+    cluster.any().sql("CREATE TABLE ids (id INTEGER PRIMARY KEY AUTOINCREMENT); INSERT INTO ids VALUES (1)").await;
     cluster.all_same(3).await;
     for member in &mut cluster.members {
         assert!(member.stop().await.success());
@@ -72,5 +73,13 @@ async fn members_without_a_majority_are_repaired_from_a_named_one() {
             assert_eq!(row, member.name().as_str());
         }
     }
+    // The numbers jump once, because the discarded replicas may have issued higher ones.
+    microctl(leader, &["cluster", "repair", "--from", source.name().as_str()]).await.done();
+    assert_eq!(source.sql("INSERT INTO ids DEFAULT VALUES RETURNING id").await, [[1_000_002]]);
+    eventually("the numbers of the events jump", async || {
+        let newest = source.sql("SELECT max(number) FROM core_cluster_events").await[0][0].as_i64().unwrap();
+        (newest > 1 << 50).then_some(()).ok_or(newest)
+    })
+    .await;
     cluster.all_same(3).await;
 }

@@ -67,7 +67,9 @@ async fn a_recovery_on_a_diverged_member_warns_marks_all_and_keeps_the_correct_r
     assert_eq!(microctl(member, &VERIFY).await.code, Some(1));
     let status = status_says(member, "all voters have diverged, so acknowledged rows may be missing").await;
     assert_has(&status, &["The data of c1 has diverged: the cluster was recovered from c3"]);
+    member.sql("CREATE TABLE ids (id INTEGER PRIMARY KEY AUTOINCREMENT); INSERT INTO ids VALUES (1)").await;
     microctl(member, &["cluster", "repair", "--from", "c1"]).await.done();
+    assert_eq!(member.sql("INSERT INTO ids DEFAULT VALUES RETURNING id").await, [[1_000_002]]);
 
     let files = fs::read_dir(member.dir()).unwrap().map(|file| file.unwrap().path());
     let saved = files.into_iter().find(|path| path.to_string_lossy().contains("db_backup.")).unwrap();

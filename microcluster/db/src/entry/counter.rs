@@ -31,7 +31,7 @@ const OFFSET_MAX: u128 = 1 << 40;
 /// | after | the counter continues |
 /// |---|---|
 /// | a restore in place, or its undo | above the values of both the file and the cluster |
-/// | a restore with `--keep users`, or a recovery from quorum loss | one billion above the newest known value |
+/// | a restore with `--keep users`, a recovery from quorum loss, or `cluster repair --from` | one billion above the newest known value |
 /// | a new cluster from a backup without `--keep users`, or an import | unchanged |
 ///
 /// The last case is a copy, which can issue values that the original issued after the backup. Two attempts at the same

@@ -1,6 +1,7 @@
 //! Records the application's counters in the database. Recovery from quorum loss runs without the
 //! application and must advance them, because the lost members may have issued higher numbers than this
-//! member's log shows. The same task runs the pending jumps that no migration has run.
+//! member's log shows. A repair advances them too, because it discards replicas. The same task runs the pending jumps
+//! that no migration has run.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::procedures::upgrade::Upgrades;
 use crate::cluster::tables::pending_jumps::{self, PendingJump};
 use crate::cluster::tables::schema;
-use crate::db::{self, AsInternal, Consistency, Counter, Database, Transaction};
+use crate::db::{self, AsInternal, Consistency, Counter, Database, Statement, Transaction};
 use crate::supervisor::Task;
 
 /// How far AUTOINCREMENT is advanced. Less than other counters, because applications display these numbers.
@@ -92,33 +93,52 @@ async fn run_due_jumps(system_db: &Database, counters: &[Counter]) -> Result<boo
 }
 
 const SELECT: &str = "SELECT counter FROM core_cluster_counters";
+const JUMP_ROWS: &str =
+    "UPDATE sqlite_sequence SET seq = seq + ?1 WHERE name NOT LIKE 'core\\_%' ESCAPE '\\' AND seq < ?2";
 
 /// Advances all recorded counters of a recovered state, and AUTOINCREMENT in the application's tables.
 pub(crate) fn jump_ahead(db: &Connection) -> rusqlite::Result<()> {
-    if schema::has_table(db, "core_cluster_counters")? {
-        let noted = db.prepare(SELECT)?.query_map((), |row| row.get(0))?.collect::<rusqlite::Result<Vec<String>>>()?;
-        let pending = PendingJump::all(db)?;
-        for recorded in noted.iter().filter_map(|text| serde_json::from_str::<Recorded>(text).ok()) {
-            jump(db, &recorded.counter.into_internal().following_time(recorded.follows_time), &pending)?;
+    let pending = PendingJump::all(db)?;
+    for PendingJump { counter, least } in far_jumps(db, &pending)? {
+        // If the table is missing after a restore, the lost members may have created it, so the jump waits for it.
+        if pending.iter().any(|jump| jump.is_of(&counter)) {
+            db.execute_batch(&pending_jumps::record(&counter, &least.to_string()))?;
+        } else {
+            counter.internal().jump_to(&least.to_string()).iter().try_for_each(|sql| db.execute_batch(sql))?;
         }
     }
     if schema::has_table(db, "sqlite_sequence")? {
-        let sql = "UPDATE sqlite_sequence SET seq = seq + ?1 WHERE name NOT LIKE 'core\\_%' ESCAPE '\\' AND seq < ?2";
-        db.execute(sql, [ROWS, i64::MAX - ROWS])?;
+        db.execute(JUMP_ROWS, [ROWS, i64::MAX - ROWS])?;
     }
     Ok(())
 }
 
-/// If the table is missing after a restore, the lost members may have created it, so the jump waits for it.
-fn jump(db: &Connection, counter: &Counter, pending: &[PendingJump]) -> rusqlite::Result<()> {
-    let stored = counter.internal().newest_in(db)?;
-    let waiting = pending_jumps::newest(pending, counter);
-    let Some(newest) = stored.max(waiting) else { return Ok(()) };
-    let least = counter.internal().far_above(newest, SystemTime::now()).to_string();
-    if waiting.is_some() {
-        return db.execute_batch(&pending_jumps::record(counter, &least));
+/// The statements that do the same in a running cluster. They leave the counters to the leader's task, so that an
+/// application's failing statement cannot block the caller's write.
+pub(crate) fn jump_statements(db: &Connection) -> rusqlite::Result<Vec<Statement>> {
+    if !schema::has_table(db, pending_jumps::TABLE)? {
+        return Ok(Vec::new());
     }
-    counter.internal().jump_to(&least).iter().try_for_each(|sql| db.execute_batch(sql))
+    let jumps = far_jumps(db, &PendingJump::all(db)?)?;
+    let records =
+        jumps.iter().map(|jump| Statement::new(pending_jumps::record(&jump.counter, &jump.least.to_string())));
+    Ok(records.chain([Statement::new(JUMP_ROWS).bind(ROWS).bind(i64::MAX - ROWS)]).collect())
+}
+
+/// For each recorded counter that has issued numbers, one that is above all those of a lost replica.
+fn far_jumps(db: &Connection, pending: &[PendingJump]) -> rusqlite::Result<Vec<PendingJump>> {
+    if !schema::has_table(db, "core_cluster_counters")? {
+        return Ok(Vec::new());
+    }
+    let noted = db.prepare(SELECT)?.query_map((), |row| row.get(0))?.collect::<rusqlite::Result<Vec<String>>>()?;
+    let mut jumps = Vec::new();
+    for recorded in noted.iter().filter_map(|text| serde_json::from_str::<Recorded>(text).ok()) {
+        let counter = recorded.counter.into_internal().following_time(recorded.follows_time);
+        let newest = counter.internal().newest_in(db)?.max(pending_jumps::newest(pending, &counter));
+        let least = newest.map(|newest| counter.internal().far_above(newest, SystemTime::now()));
+        jumps.extend(least.map(|least| PendingJump { counter, least }));
+    }
+    Ok(jumps)
 }
 
 #[cfg(test)]

@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::cluster::local::LocalMember;
-use crate::cluster::procedures::events;
 use crate::cluster::procedures::upgrade::Upgrades;
+use crate::cluster::procedures::{events, recovery_counters};
 use crate::cluster::tables::comparison::{Rows, StoredComparison};
 use crate::cluster::tables::settings;
 use crate::db::{self, AsInternal, Comparison, Consistency, Database, Divergence, Level, Verdict};
@@ -105,7 +105,7 @@ pub async fn verify(local: &LocalMember, upgrades: &Upgrades) -> Result<Comparis
     }
     report_corruption(local, &comparison).await;
     let before = stored(local).await?;
-    store(local, &before, before.followed_by(&comparison)).await?;
+    store(local, &before, before.followed_by(&comparison), before.repair.is_some()).await?;
     Ok(comparison)
 }
 
@@ -124,10 +124,14 @@ pub(super) async fn report_corruption(local: &LocalMember, comparison: &Comparis
 }
 
 /// Replaces the stored result, and adds an event if members newly differ without a majority.
+///
+/// `is_repairing` says that an operator has given up rows. Their numbers must not be issued again, and subscribers must
+/// read the data again. So the numbers jump, but only once no member can serve those rows.
 pub(super) async fn store(
     local: &LocalMember,
     before: &StoredComparison,
     now: StoredComparison,
+    is_repairing: bool,
 ) -> Result<(), db::Error> {
     if (&now.members, now.repair) == (&before.members, before.repair) {
         return Ok(());
@@ -139,6 +143,9 @@ pub(super) async fn store(
     let (names, mut statements) = (undecided(&now), vec![now.store()]);
     if !names.is_empty() && names != undecided(before) {
         statements.push(events::replicas_differ(None, &format!("{names}, at log entry {}", now.index)));
+    }
+    if is_repairing && now.repair.is_none() && now.members.values().all(|member| member.rows == Rows::Correct) {
+        statements.extend(local.system_db.read(Consistency::Local, recovery_counters::jump_statements).await?);
     }
     local.system_db.batch(statements).await?;
     adopt(local, &now).await

@@ -12,7 +12,7 @@ use crate::cluster::local::LocalMember;
 use crate::cluster::procedures::membership::MembershipChanges;
 use crate::cluster::procedures::rebuild::divergence_check;
 use crate::cluster::procedures::upgrade::Upgrades;
-use crate::cluster::tables::comparison::{RepairOrder, StoredComparison};
+use crate::cluster::tables::comparison::{RepairOrder, Rows, StoredComparison};
 use crate::cluster::tables::members::RowRole;
 use crate::db::{self, AsInternal, Comparison, Level, NodeId, Verdict};
 use crate::error::Error;
@@ -133,7 +133,11 @@ async fn order_rebuilds(
     let order = before.repair.filter(|repair| repair.source == source).unwrap_or(started);
     let again = members.iter().find(|(id, _, verdict)| *id > order.last_id && *verdict != Verdict::Same);
     let ordered = StoredComparison { repair: again.is_none().then_some(order), ..before.clone() };
-    divergence_check::store(local, before, ordered.followed_by(comparison)).await?;
+    // If all members have dropped the same writes, the repair ends without an order.
+    let accepts_source = comparison.replicas.get(&source).is_some_and(|replica| replica.has_diverged)
+        && before.members.get(&source).is_none_or(|member| member.rows != Rows::Correct);
+    let is_repairing = before.repair.is_some() || accepts_source;
+    divergence_check::store(local, before, ordered.followed_by(comparison), is_repairing).await?;
     again.map_or(Ok(()), |(_, peer, _)| Err(RepairError::DiffersAgain { name: peer.name.clone() }))
 }
 

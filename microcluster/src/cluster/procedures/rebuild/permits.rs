@@ -36,10 +36,8 @@ pub(crate) enum Obstacle {
          cluster salvage"
     )]
     OwnLog,
-    #[error(
-        "no member with the correct data leads. If all voters have diverged, acknowledged rows may be missing; \
-         decide whose data to keep, and run: microctl cluster repair --from NAME"
-    )]
+    /// Has no advice, because only a survey of all voters shows whether a repair is needed.
+    #[error("no member with the correct data leads")]
     DivergedSource,
     #[error(
         "it differs again after a rebuild, so its SQL functions or collations probably differ from those of the other \
