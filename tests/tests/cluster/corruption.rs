@@ -182,6 +182,40 @@ async fn a_member_with_different_entries_is_rebuilt_before_it_responds_to_reads(
     }
 }
 
+/// The same, but the leader's log starts after the entries that differ, so it sends a snapshot.
+#[tokio::test]
+async fn a_snapshot_does_not_overwrite_entries_that_the_cluster_has_lost() {
+    let mut cluster = TestCluster::start(3).await;
+    cluster.members[0].sql("CREATE TABLE t (a)").await;
+    let copies = [copy(&cluster.members[0]).await, copy(&cluster.members[1]).await];
+    for row in 0..10 {
+        cluster.members[2].sql(&format!("INSERT INTO t VALUES ({row})")).await;
+    }
+    cluster.members[2].sql("SELECT count(*) FROM t").await;
+    cluster.members.iter_mut().for_each(Daemon::kill);
+    for (member, copy) in cluster.members.iter_mut().zip(&copies) {
+        restore(member, copy.path());
+        member.spawn();
+    }
+    for member in &mut cluster.members[..2] {
+        member.wait_ready().await;
+    }
+    for row in 100..120 {
+        cluster.members[0].sql(&format!("INSERT INTO t VALUES ({row})")).await;
+    }
+    cluster.add("c4").await;
+    microctl(&cluster.members[0], &["cluster", "role", "c3", "--never-vote"]).await.done();
+    eventually("the new member leads", async || {
+        let moved = microctl(&cluster.members[0], &["cluster", "leader", "c4"]).await;
+        (moved.code == Some(0)).then_some(()).ok_or(moved.stderr)
+    })
+    .await;
+
+    cluster.members[2].spawn();
+    status_says(&cluster.members[0], "The lost writes are in database.damaged on c3.").await;
+    assert!(cluster.members[2].dir().join("database.damaged").exists());
+}
+
 /// The leader knows that this member had more entries. Those that remain agree with the leader's
 /// log, so the leader sends the missing ones again.
 #[tokio::test]

@@ -52,12 +52,23 @@ impl Service {
         self.agree(request.vote, |committed| telling(request, committed.index)).await
     }
 
-    /// The same for a snapshot up to `last`. A snapshot beyond the committed entries replaces them all.
+    /// The same for a snapshot up to `last`. A snapshot beyond the committed entries shows nothing yet.
     ///
     /// # Errors
     /// As [`Service::agree_on_entries`].
     pub(super) async fn agree_on_snapshot(&self, vote: Vote, last: Option<LogId>) -> Result<(), LogDivergence> {
         self.agree(vote, |_| last).await
+    }
+
+    /// The same for the entries that a received snapshot has recorded.
+    ///
+    /// # Errors
+    /// As [`Service::agree_on_entries`].
+    pub(super) async fn agree_on_history(&self, vote: Vote, history: Vec<LogId>) -> Result<(), LogDivergence> {
+        for id in history {
+            self.agree(vote, |_| Some(id)).await?;
+        }
+        Ok(())
     }
 
     /// `leaders` gets the last committed log id here, and returns the log id of the leader to compare.

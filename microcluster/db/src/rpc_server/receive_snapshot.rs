@@ -1,6 +1,7 @@
 //! Receives a snapshot from the leader, verifies it and passes it to Raft for installation.
 
 use std::io;
+use std::panic::resume_unwind;
 use std::sync::Arc;
 
 use super::Service;
@@ -10,8 +11,9 @@ use crate::raft::network::file_checksum::Checksum;
 use crate::raft::network::message::{Frame, Reply, SnapshotStart};
 use crate::raft::network::progress::{note_failure, start_receiving};
 use crate::raft::network::receive_file::receive_file;
+use crate::state::term_starts;
 use crate::support::progress::Progress;
-use crate::support::state_files;
+use crate::support::{state_files, tasks};
 
 /// Lists the leader's progress with a snapshot, or rejects a snapshot that would not fit.
 pub(crate) fn prepare(service: &Service, progress: Progress) -> Reply {
@@ -44,6 +46,15 @@ pub(crate) async fn receive(service: &Service, start: Frame, frames: &mut Frames
         Ok(incoming) => incoming,
         Err(reason) => return Ok(Reply::Failed(reason)),
     };
+    let file = incoming.path().to_owned();
+    let history = match tasks::caught(move || term_starts::of_file(&file)).await {
+        Ok(Ok(history)) => history,
+        Ok(Err(error)) => return Ok(Reply::Failed(format!("cannot read the snapshot: {error}"))),
+        Err(panic) => resume_unwind(panic),
+    };
+    if let Err(differs) = service.agree_on_history(start.vote, history).await {
+        return Ok(Reply::Failed(differs.to_string()));
+    }
     let snapshot = Snapshot { meta: start.meta, snapshot: SnapshotData::Incoming(Arc::new(incoming)) };
     Ok(service.consensus.install_snapshot(start.vote, snapshot).await)
 }

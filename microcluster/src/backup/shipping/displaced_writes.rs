@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use microcluster_client::Timestamp;
 
+use super::ledger::Ledger;
 use super::survey::Survey;
 use super::{ShipError, Shipping};
 use crate::backup::bucket::{BucketError, Full, NewestState, Surplus, timestamp};
@@ -56,13 +57,14 @@ impl Shipping {
         &self,
         node: &Node,
         identity: &ClusterIdentity,
+        ledger: &Ledger,
         survey: &Survey,
         comparisons: &mut Comparisons,
     ) -> Result<Option<Displaced>, ShipError> {
         let Some((version, newest)) = survey.version().zip(survey.newest.as_ref()) else { return Ok(None) };
         let state = match &comparisons.newest {
             Some((known, state)) if *known == version => state.clone(),
-            _ => Arc::new(self.compare_logs(node, identity, survey, newest).await?),
+            _ => Arc::new(self.compare_logs(node, identity, ledger, survey, newest).await?),
         };
         comparisons.newest = Some((version, state.clone()));
         let own = comparisons.own_data(node).await?;
@@ -84,13 +86,15 @@ impl Shipping {
         &self,
         node: &Node,
         identity: &ClusterIdentity,
+        ledger: &Ledger,
         survey: &Survey,
         newest: &Full,
     ) -> Result<NewestState, ShipError> {
         let history = node.system_db.read(Consistency::Local, recoveries).await?;
         let record = node.system_db.read(Consistency::Local, LastRecovery::read).await?;
         let mut ancestors = history.iter().copied().chain([RecoveryId::default()]).map(|it| it.to_string());
-        let is_ancestor = survey.owner.as_ref().is_some_and(|owner| {
+        // After a rollback, the two logs differ before the recovery too.
+        let is_ancestor = survey.owner.as_ref().filter(|_| !ledger.is_rolled_back).is_some_and(|owner| {
             let incarnation = owner.incarnation.as_ref();
             owner.cluster == identity.cluster && incarnation.is_none_or(|other| ancestors.any(|own| own == *other))
         });
@@ -182,7 +186,9 @@ impl Displaced {
         match (self.state.surplus, self.has_own_writes) {
             (Surplus::Nothing | Surplus::SystemEntries, _) => None,
             (_, false) => Some(format!(
-                "{surplus}, so first run `microctl restore {address}{key_flag}`, and then `microctl backup take-over`"
+                "{surplus}. A restore drops this cluster's own writes, so stop its clients, and check that this advice \
+                 still holds. If so, first run `microctl restore {address}{key_flag}`, and then `microctl backup \
+                 take-over`"
             )),
             (_, true) => Some(format!(
                 "{surplus}, and this cluster has writes that it lacks. Save both with `microctl backup FILE` and \

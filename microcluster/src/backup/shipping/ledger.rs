@@ -33,6 +33,9 @@ pub(super) struct Ledger {
     pub holes: Vec<u64>,
     /// The full backups that a takeover has displaced. They carry over to the next incarnation.
     pub holds: Vec<Hold>,
+    /// A leader has found entries in the bucket that the cluster's log never had. Later leaders may be unable to compare
+    /// them, so this holds until a takeover, also in the next incarnation.
+    pub is_rolled_back: bool,
     pub loss: Option<BackupIncident>,
     pub foreign_writer: Option<BackupIncident>,
 }
@@ -52,8 +55,10 @@ impl Ledger {
         let mut holds = stored.as_ref().map(|ledger| ledger.holds.clone()).unwrap_or_default();
         let now_ms = node.system_db.internal().now_ms();
         holds.retain(|hold| hold.until_ms > now_ms);
+        let is_rolled_back = stored.as_ref().is_some_and(|ledger| ledger.is_rolled_back);
         let stored = stored.filter(|ledger| ledger.incarnation == identity.incarnation).unwrap_or_default();
-        Ok(Ledger { incarnation: identity.incarnation.clone(), term: node.system_db.status().term, holds, ..stored })
+        let term = node.system_db.status().term;
+        Ok(Ledger { incarnation: identity.incarnation.clone(), term, holds, is_rolled_back, ..stored })
     }
 
     /// Returns whether the record was committed. Backups continue without it, for example while the disk is full.

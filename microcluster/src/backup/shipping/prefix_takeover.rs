@@ -50,10 +50,14 @@ impl Shipping {
         self.show_incidents(&ledger);
         let is_forced = self.known.borrow().wants_takeover;
         let mut survey = self.survey(node).await?;
+        let is_own = survey.owner.as_ref().is_some_and(|owner| owner.is(&identity));
+        if survey.fit == Fit::LogDiverged && is_own && !ledger.is_rolled_back && !is_forced {
+            survey = self.record_rollback(node, &mut ledger).await?;
+        }
         let ownership = self.check_ownership(node, &identity, &ledger, &survey);
         let displaced = match ownership {
             Ok(()) => None,
-            Err(_) => self.displaced(node, &identity, &survey, comparisons).await?,
+            Err(_) => self.displaced(node, &identity, &ledger, &survey, comparisons).await?,
         };
         let warning = displaced.as_ref().map(|displaced| displaced.warning(self.retention_period()));
         self.known.send_modify(|known| known.shared.takeover_warning.clone_from(&warning));
@@ -89,6 +93,7 @@ impl Shipping {
             Fit::Follows(run, shipped) => (run, shipped),
             _ => (Run::new(next.max(owner.first_run)), *node.system_db.applied_index_watch().borrow()),
         };
+        ledger.is_rolled_back = false;
         let writer = ledger.add_writer(run, owner.writer.as_ref());
         if ledger.save(node, &self.bucket).await {
             owner.writer = Some(writer);
@@ -105,6 +110,22 @@ impl Shipping {
         }
         self.show_incidents(&ledger);
         Ok((self.shipper(state, node, run, &survey), Expectation::new(identity, owner, ledger), shipped))
+    }
+
+    /// Reads the prefix again, and records a rollback if the bucket still has entries that the log lacks. The barriers
+    /// exclude the two harmless causes: a leader that has yet to apply them, and one that was deposed.
+    async fn record_rollback(&self, node: &Node, ledger: &mut Ledger) -> Result<Survey, ShipError> {
+        let term = node.system_db.status().term;
+        node.system_db.linearize().await?;
+        let survey = self.survey(node).await?;
+        node.system_db.linearize().await?;
+        let status = node.system_db.status();
+        if survey.fit == Fit::LogDiverged && status.is_leader() && status.term == term {
+            ledger.is_rolled_back = true;
+            // Without the record, the next attempt finds the rollback again.
+            ledger.save(node, &self.bucket).await;
+        }
+        Ok(survey)
     }
 
     fn shipper<'a>(&'a self, state: &'a State, node: &'a Node, run: Run, survey: &Survey) -> Shipper<'a> {
@@ -148,7 +169,7 @@ impl Shipping {
             None if !is_proven => return Err(ShipError::OtherCluster { address }),
             None => true,
             Some(BucketOwner { incarnation: None, .. }) => first_term(node) == 0 || is_proven,
-            Some(owner) => owner.is(identity) && ledger.knows_writer(owner.writer.as_ref()),
+            Some(owner) => owner.is(identity) && ledger.knows_writer(owner.writer.as_ref()) && !ledger.is_rolled_back,
         };
         match is_own_history && survey.fit != Fit::LogDiverged {
             true => Ok(()),

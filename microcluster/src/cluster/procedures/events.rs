@@ -68,12 +68,16 @@ impl Events {
         if !self.is_enabled() {
             return Ok(());
         }
+        self.system_db.batch(vec![self.addition(kind, detail)]).await.map(drop)
+    }
+
+    fn addition(&self, kind: EventKind, detail: &str) -> db::Statement {
         let kind = serde_json::to_value(kind).unwrap_or_default();
         let sql = format!(
             "INSERT INTO {TABLE} (at, kind, member, detail) SELECT {NOW}, ?1, ?2, ?3
              WHERE NOT EXISTS (SELECT 1 FROM {TABLE} WHERE kind = ?1 AND member = ?2 AND detail = ?3)"
         );
-        self.system_db.execute(&sql, (kind.as_str(), self.local.name.as_str(), detail)).await.map(drop)
+        db::Statement::new(sql).bind(kind.as_str()).bind(self.local.name.as_str()).bind(detail)
     }
 
     /// Rejects calls about events until the cluster is converted.
@@ -85,7 +89,7 @@ impl Events {
         self.system_db.internal().has_version(Level::FLOOR)
     }
 
-    /// Adds an event for each term in which this member leads.
+    /// Adds an event for each term in which this member leads, and records where that term starts.
     async fn record_leadership(&self) -> Result<(), db::Error> {
         let mut status = self.system_db.status_watch();
         loop {
@@ -93,7 +97,9 @@ impl Events {
             let term = led.map_err(|_| db::Error::ShuttingDown)?.term;
             let added = async {
                 self.record_unreachable_leader().await?;
-                self.add(EventKind::Leader, &format!("term {term}")).await
+                let mut statements = vec![self.addition(EventKind::Leader, &format!("term {term}"))];
+                statements.extend(self.system_db.internal().term_start(term).await);
+                self.system_db.batch(statements).await.map(drop)
             };
             match added.await {
                 Err(db::Error::ShuttingDown) => return Err(db::Error::ShuttingDown),

@@ -5,6 +5,7 @@ use microcluster::App;
 use microcluster_client::Role;
 
 use super::{ADDRESS, Site, begin, notes, status};
+use crate::cluster::corruption::{copy, restore};
 
 /// Recovers a cluster on a member that has missed the test write of `status`, and perhaps a note.
 async fn stale_survivor(site: &Site, misses_note: bool) -> Daemon {
@@ -42,7 +43,7 @@ async fn status_advises_a_restore_first_and_no_longer_after_it() {
     let survivor = stale_survivor(&site, true).await;
     status_says(&survivor, "the bucket is ahead").await;
     // The test write of the first `status` is no write that a restore would lose.
-    status_says(&survivor, &format!("so first run `microctl restore {ADDRESS}`")).await;
+    status_says(&survivor, &format!("If so, first run `microctl restore {ADDRESS}`")).await;
     site.microctl(&survivor, &["restore", ADDRESS]).await.done();
     let said = status_says(&survivor, "or run `microctl backup take-over`").await;
     assert!(!said.contains("ahead"), "{said}");
@@ -90,4 +91,34 @@ async fn entries_that_change_no_table_are_no_reason_for_a_restore() {
     let survivor = stale_survivor(&site, false).await;
     let said = status_says(&survivor, "another incarnation").await;
     assert!(!said.contains("ahead"), "{said}");
+}
+
+#[tokio::test]
+async fn a_rollback_is_remembered_by_leaders_that_cannot_compare_the_logs() {
+    let site = Site::new().await;
+    let mut daemon = site.daemon("c1", &["--backup-key", &site.path("key")]);
+    daemon.start_again().await;
+    daemon.bootstrap().await;
+    begin(&daemon).await;
+    let snapshot = copy(&daemon).await;
+    daemon.sql("INSERT INTO notes (text) VALUES ('lost')").await;
+    microctl(&daemon, &["backup", "flush"]).await.done();
+    daemon.kill();
+    restore(&daemon, snapshot.path());
+    daemon.start_again().await;
+    status_says(&daemon, "may be ahead").await;
+    for _ in 0..20 {
+        daemon.sql("INSERT INTO notes (text) VALUES ('own')").await;
+    }
+
+    // The digests of the segments depend on the key.
+    assert!(daemon.stop().await.success());
+    site.configure(&mut daemon, &["--backup-key", &site.path("other.key")]);
+    daemon.start_again().await;
+    status_says(&daemon, "another incarnation").await;
+    assert_eq!(site.restorable_notes(&["--backup-key", &site.path("key")]).await, ["lost"]);
+    microctl(&daemon, &["backup", "take-over"]).await.done();
+    assert!(daemon.stop().await.success());
+    daemon.start_again().await;
+    microctl(&daemon, &["backup", "flush"]).await.done();
 }
