@@ -115,7 +115,7 @@ impl Caller {
     }
 
     /// An unknown value is `Anonymous`.
-    pub(super) fn from_header(value: &HeaderValue) -> Caller {
+    pub(in crate::api) fn from_header(value: &HeaderValue) -> Caller {
         let text = value.to_str().unwrap_or_default();
         match text.split_once(' ') {
             None if text == "socket" => Caller::Socket,

@@ -99,6 +99,8 @@ impl WebSocketUpgrade {
             let run = AssertUnwindSafe(run).catch_unwind();
             let end = tokio::select! {
                 done = revocation.until_ended(run) => match done {
+                    // The handler may have met the revocation first, as the end of a feed or a failed query.
+                    Ok(Ok(_)) if revocation.has_ended() => revocation.ended().await,
                     Ok(Ok(Ok(()))) if breaks_off => End::BrokenOff,
                     Ok(Ok(Ok(()))) => End::Done,
                     Ok(Ok(Err(e))) => {

@@ -1,5 +1,6 @@
 //! Users in an application: groups, the caller's identity, and closing open streams.
 
+mod forwarders;
 mod member_states;
 mod next_cluster;
 

@@ -88,6 +88,8 @@ struct GrantedAccess {
     acceptance: Option<Acceptance>,
     /// The certificates of the members that sent and forwarded the request.
     members: [Option<Fingerprint>; 2],
+    /// Whether the first of them has only forwarded the request, so that its loss says nothing about the caller.
+    is_forwarded: bool,
     /// When the credential behind a forwarded request expires, if it is not stored in a table.
     expires_at: Option<tokio::time::Instant>,
     authorization: Arc<Authorization>,
@@ -147,11 +149,12 @@ impl Revocation {
     ) -> Result<Revocation, Error> {
         let credential = forwarded_user.or_else(|| context.user.clone());
         let mut members = [None; 2];
+        let mut is_forwarded = false;
         let mut expires_at = None;
         let mut requirements = credential.as_ref().and_then(|it| it.requirement()).map_or_else(Vec::new, |it| vec![it]);
         if let (Some(_), Some(certificate)) = (&context.member, context.connection.certificate) {
             let node = context.state.joined_node()?;
-            let is_forwarded = rare_headers::contains(headers, &PASSED_ON);
+            is_forwarded = rare_headers::contains(headers, &PASSED_ON);
             // A mutating request continues even if the member that forwarded it is removed, because the request may be
             // that removal.
             let is_initial = is_forwarded && route.on_disconnect != OnDisconnect::Cancel;
@@ -172,7 +175,9 @@ impl Revocation {
                 _ => {}
             }
             if !route.is_between_members() {
-                requirements.push(Requirement { is_initial, ..node.users.members.of(certificate) });
+                let denial =
+                    if is_forwarded && sender != Some(certificate) { Denial::Unconfirmed } else { Denial::Member };
+                requirements.push(Requirement { is_initial, denial, ..node.users.members.of(certificate) });
                 requirements.extend(sender.map(|sender| node.users.members.of(sender)));
             }
         }
@@ -189,6 +194,7 @@ impl Revocation {
                 admission: Admission { node, credential },
                 acceptance,
                 members,
+                is_forwarded,
                 expires_at,
                 authorization,
                 guarded,
@@ -263,6 +269,11 @@ impl Revocation {
         Some(revocation)
     }
 
+    /// Revokes the access, because the member that has forwarded the request no longer admits its client.
+    pub(in crate::api) fn withdraw(&self) {
+        self.0.revoke(End::Forbidden);
+    }
+
     /// Whether a revocation has been noticed.
     pub(crate) fn is_revoked(&self) -> bool {
         self.0.end.get().is_some()
@@ -314,7 +325,7 @@ impl GrantedAccess {
                 biased;
                 Some(()) = admission.credential_ended() => return End::Revoked,
                 () = self.state.node_closed(admission.node) => {}
-                Some(()) = self.member_removed() => return End::Removed,
+                Some(end) = self.member_removed() => return end,
                 Some(never) = self.yield_to_revocations() => match never {},
             }
             match Box::pin(admission.on_next_node(&self.state)).await {
@@ -325,11 +336,13 @@ impl GrantedAccess {
     }
 
     /// Completes when the calling or forwarding member is removed. Returns `None` if the request depends on no member.
-    async fn member_removed(&self) -> Option<()> {
+    async fn member_removed(&self) -> Option<End> {
         self.members.iter().flatten().next()?;
         let mut trust = self.state.joined_node().ok()?.trust.watch();
         let removed = trust.wait_for(|trusted| self.members.iter().flatten().any(|it| trusted.get(it).is_none()));
-        removed.await.ok().map(drop)
+        let trusted = removed.await.ok()?;
+        let has_caller = self.is_forwarded && self.members[1].is_none_or(|caller| trusted.get(&caller).is_some());
+        Some(if has_caller { End::Unconfirmed } else { End::Removed })
     }
 
     /// Cancels the request's writes whenever a revocation of its access waits for the write lock. The request stays
@@ -411,7 +424,9 @@ impl From<Denial> for End {
 fn rejection(end: End) -> Error {
     match end {
         End::Revoked => invalid("the user's credential was revoked or has expired"),
-        End::Removed => Error::forbidden("the calling member was removed from the cluster"),
+        End::Removed => {
+            Error::forbidden("the calling member was removed from the cluster, or has renewed its certificate")
+        }
         End::Unconfirmed => {
             Error::unavailable(format!("{UNCONFIRMED}; try again, or use another member")).retry_after(1)
         }

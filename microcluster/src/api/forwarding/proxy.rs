@@ -104,7 +104,11 @@ impl<'a> Proxied<'a> {
         let (head, body) = request.into_parts();
         let context = RequestContext::of(&head.extensions)?.clone();
         let has_notices = |_: &_| node.system_db.internal().has_version(Level::DISCONNECT_NOTICES);
-        let notice = context.disconnect.clone().filter(has_notices).map(DisconnectNotice::new);
+        let is_application_user = context.user.as_ref().is_some_and(|credential| credential.is_of_application());
+        let reports_revocation =
+            is_application_user && node.system_db.internal().has_version(Level::REVOCATION_NOTICES);
+        let revocation = context.revocation.as_ref().filter(|_| reports_revocation).cloned();
+        let notice = context.disconnect.clone().filter(has_notices).map(|it| DisconnectNotice::new(it, revocation));
         let body = Replay::new(body, replay_bytes_max);
         Ok(Proxied { node, head, timeout: context.forward_timeout, context, body, notice })
     }

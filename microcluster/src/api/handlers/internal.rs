@@ -82,9 +82,10 @@ pub async fn member_job_wait(state: State, Body(request): Body<RunRequest>) -> R
     Ok(ApiResponse(wait_for_local_run(&state, &request).await?))
 }
 
-/// POST `/core/internal/disconnects/{id}`: the client of a request that the caller has forwarded has disconnected.
-pub async fn disconnect_signal(state: State, Path(id): Path<String>) -> Result<ApiResponse<Empty>> {
-    let is_running = id.parse().is_ok_and(|id| state.components().forwarded_clients.signal(id));
+/// POST `/core/internal/disconnects/{id}`: the client of a request that the caller has forwarded has disconnected, or
+/// with `revoked=1` has lost its access.
+pub async fn disconnect_signal(state: State, flags: Flags, Path(id): Path<String>) -> Result<ApiResponse<Empty>> {
+    let is_running = id.parse().is_ok_and(|id| state.components().forwarded_clients.signal(id, flags.has("revoked")));
     is_running.then_some(EMPTY).ok_or_else(|| Error::not_found(format!("this member is not running the request {id}")))
 }
 

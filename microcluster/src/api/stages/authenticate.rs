@@ -11,17 +11,21 @@ use crate::api::auth::custom_authenticator::Authenticator;
 use crate::api::auth::doubt::{Doubt, is_rejection};
 use crate::api::auth::member_authentication::{CLIENT_TIMEOUT, MEMBER_TIMEOUT, forwarded_caller};
 use crate::api::auth::user_authentication::{Shown, note_user};
+use crate::api::caller::{Caller, PASSED_ON};
 use crate::api::connection_user::Acceptance;
 use crate::api::context::RequestContext;
 use crate::api::forwarding::origin;
 use crate::api::forwarding::proxy::is_forwarded;
 use crate::api::lifecycle_checks::wait_for_start;
 use crate::api::route::{Access, AccessCheck, Head, Phase, Route};
-use crate::cluster::Node;
+use crate::cluster::{Node, Peers};
 use crate::db::AsInternal;
 use crate::error::Error;
 use crate::state::LifecycleError;
 use crate::trust_store::TrustedAs;
+
+const FORMER_MEMBER: &str =
+    "the member that has forwarded this request is no longer in the cluster; try again, or use another member";
 
 /// What `authorize` needs in addition to the caller, which is in the request's context.
 #[derive(Default)]
@@ -125,6 +129,10 @@ impl Client<'_> {
         if self.context.user.is_some() {
             return Ok(None);
         }
+        if self.is_forwarding && self.forwards_for_client() {
+            let is_user = self.find_certificate_user(&node).await?;
+            return if is_user { Ok(None) } else { Err(Error::unavailable(FORMER_MEMBER).retry_after(1)) };
+        }
         // Before the quorum read for a certificate, so that the application's own clients need none.
         if let Some(authenticator) = Authenticator::of(self.route, &self.context.state) {
             let connection = Arc::clone(&self.context.connection);
@@ -136,7 +144,8 @@ impl Client<'_> {
         }
         if let Some(certificate) = self.context.connection.certificate.filter(|_| !self.route.ignores_callers()) {
             if !self.route.is_guarded() {
-                self.context.doubt = Some(Doubt::Certificate);
+                // A token replaces the certificate as the client's credential, so its owner does not matter.
+                self.context.doubt = self.shown.certificate.map(|_| Doubt::Certificate);
             } else if self.find_owner(&node, certificate).await? {
                 return Ok(None);
             }
@@ -163,6 +172,14 @@ impl Client<'_> {
             Some(TrustedAs::Joiner) | None => {}
         }
         Ok(self.note_member(node).is_some())
+    }
+
+    /// Whether the sender, which is no member, passes on a client's request as a member would. Its certificate would
+    /// then replace that client.
+    fn forwards_for_client(&self) -> bool {
+        let is_client = |value| !matches!(Caller::from_header(value), Caller::Socket | Caller::Member(_));
+        let headers = self.request.headers();
+        headers.contains_key(Peers::RECOVERY) && headers.get(PASSED_ON).is_some_and(is_client)
     }
 
     /// Finds the user of a token, a session or a cached certificate.

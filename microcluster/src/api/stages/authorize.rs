@@ -92,6 +92,10 @@ async fn apply_rule(exchange: &mut Exchange<'_>, failure: Option<Error>) -> Resu
     if let Err(error) = checked {
         if is_rejection(error.status()) {
             Box::pin(context.confirm_rejection()).await?;
+            // The route's own rule has done this, but not an application's check.
+            if route.check.is_some() {
+                Box::pin(context.confirm_groups()).await?;
+            }
         }
         return Err(error);
     }

@@ -57,7 +57,8 @@ pub(super) fn supervise(
 /// Lets the member that has forwarded the request report its client's disconnect, until the result is dropped.
 pub(super) fn list_forwarded_client<'a>(exchange: &'a Exchange<'_>, call: &Call) -> Option<ListedClient<'a>> {
     let context = &*exchange.context;
-    context.state.components().forwarded_clients.add(call.request.headers(), context.disconnect.as_ref()?)
+    let clients = &context.state.components().forwarded_clients;
+    clients.add(call.request.headers(), context.disconnect.as_ref()?, call.revocation.as_ref())
 }
 
 async fn in_scope(

@@ -78,7 +78,8 @@ impl ForwardedCredential {
                     Some(_) if is_current => {
                         node.users.refresh().await?;
                         let credential = node.users.cache.find(kind, &fingerprint, node.now()).filter(is_of_user);
-                        return credential.map(Some).ok_or_else(|| rejection(End::Revoked));
+                        // Otherwise the sender's cache has it, and the client's next attempt is recognised.
+                        return credential.map(Some).ok_or_else(|| rejection(End::Unconfirmed));
                     }
                     _ => {}
                 }

@@ -131,6 +131,11 @@ impl Credential {
         user.issued.is_none() && fingerprint != Fingerprint::of_der(user.full_name().as_bytes())
     }
 
+    /// Whether the application's `authenticate` has returned this user.
+    pub fn is_of_application(&self) -> bool {
+        self.premise.is_none() && self.kind == CredentialKind::Certificate
+    }
+
     /// Creates the credential for a valid token from an issuer.
     pub fn issued(user: Verified, token: &str, now: Timestamp) -> Credential {
         let Verified { name, claimed_groups, groups, ends_at, warning } = user;
