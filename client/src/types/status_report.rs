@@ -82,6 +82,10 @@ pub struct DaemonReport {
     /// cluster. Omitted if there was no recovery.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missed_recovery: Option<Vec<Name>>,
+    /// The voters that this member knows only from log entries which it has yet to apply, as after a power loss. Its
+    /// list of members lacks them.
+    #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "Vec::is_empty")]
+    pub unlisted_voters: Vec<Name>,
     /// The daemons that this member has met on the other side of a recovery.
     #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "Vec::is_empty")]
     pub other_side: Vec<OtherSideMember>,
@@ -238,6 +242,7 @@ impl DaemonReport {
             divergences: Vec::new(),
             is_recovered: false,
             missed_recovery: None,
+            unlisted_voters: Vec::new(),
             other_side: Vec::new(),
             failed_hooks: BTreeMap::new(),
             blocked_hook: None,

@@ -43,7 +43,7 @@ pub(super) fn of_quorum(survey: &Survey) -> Vec<Problem> {
         let down = || unreachable(survey).filter(|report| down.contains(&&report.member.name));
         let startable = || down().filter(|listed| other_side.is_safe_to_start(listed));
         let is_voter = |it: &&MemberReport| it.member.role == Role::Voter;
-        let voters = list(startable().filter(is_voter).map(|it| &it.member.name));
+        let voters = list(startable().filter(is_voter).map(|it| &it.member.name).chain(&report.unlisted_voters));
         let may_vote = |it: &&MemberReport| !matches!(it.member.role, Role::Voter | Role::Pending) && !it.never_votes;
         let members = list(startable().filter(may_vote).map(|it| &it.member.name));
         let missed = down().filter(is_voter).filter(|listed| other_side.may_have_missed_recovery(listed));

@@ -37,7 +37,10 @@ fn missing_source(survey: &Survey) -> Option<String> {
             .then(|| format!("no running voter has the correct data. Start the daemons on: {safe}"));
     }
     let bucket = if survey.report.bucket.is_some() { " The log in S3 may still have them." } else { "" };
+    let names = survey.members.iter().map(|report| &report.member.name);
+    let down = list(names.filter(|name| !survey.probes.contains_key(*name)));
     let choice = match (suggested_source(survey), &running[..]) {
+        _ if !down.is_empty() => format!("A repair needs all members, so it has to wait for: {down}"),
         (Some(source), _) => format!(
             "No member has repeated more of the log than {source}. To keep its data, run: microctl cluster repair \
              --from {source}"
@@ -128,6 +131,20 @@ mod tests {
             assert!(advice.contains("acknowledged rows may be missing") && advice.ends_with(source), "{advice}");
         }
         assert!(advice(["ONLINE", "ONLINE", "UNREACHABLE"], Some(5)).ends_with("Start the daemons on: c3"));
+    }
+
+    #[test]
+    fn a_repair_is_advised_only_after_the_start_of_all_members() {
+        let mut survey = Survey::example("c1", &["ONLINE", "ONLINE", "UNREACHABLE"]);
+        survey.members[2].member.role = Role::Spare;
+        survey.probe_mut("c1").divergence.differing.insert("c2".to_owned(), Vec::new());
+        let problems = crate::diagnosis::of(&survey, microcluster_client::Timestamp::now());
+        assert!(
+            matches!(problems[..], [Problem::Unresponsive { .. }, Problem::ReplicasDiffer { .. }, ..]),
+            "{problems:?}"
+        );
+        survey.probes.values_mut().for_each(|record| record.divergence.reason = Some(String::new()));
+        assert!(missing_source(&survey).unwrap().ends_with("it has to wait for: c3"));
     }
 
     #[test]

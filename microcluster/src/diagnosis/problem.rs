@@ -180,8 +180,9 @@ declare_problems! {
         message: ("The data of {member} has diverged: {reason}."),
         next_step: ("Its rebuild has to wait: {obstacle}"),
     }
+    // After the members that are down, because a repair needs all of them.
     ReplicasDiffer { members: String } => {
-        label: "replicas_differ", severity: Error, rank: Rank::Replica, writes: Continue, topic: Cluster,
+        label: "replicas_differ", severity: Error, rank: Rank::Consequence, writes: Continue, topic: Cluster,
         explained_by: [],
         message: ("The last comparison found different data on {members}."),
         next_step: (

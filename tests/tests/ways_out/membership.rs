@@ -37,7 +37,9 @@ impl Site {
         match result {
             Ok(()) => self.confirm_member(at),
             Err(error) if is_rejection(&error) && !was_disturbed => {
-                assert!(!must_succeed, "a join is rejected: {error}");
+                // The cluster's time follows corrected clocks within 10 s.
+                let is_early = self.load.ledger().avoids_keys && error.to_string().contains("correct the wrong clock");
+                assert!(!must_succeed || is_early, "a join is rejected: {error}");
                 self.note("rejected join", error.to_string());
                 self.scrap(at);
             }

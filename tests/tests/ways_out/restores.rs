@@ -1,5 +1,7 @@
 //! Backups, restores into the running cluster, and new clusters from a backup.
 
+use std::time::Duration;
+
 use cluster_tests::{eventually, finished};
 use microcluster_client::Timestamp;
 use rand::RngExt;
@@ -26,6 +28,8 @@ impl Site {
         // After these, S3 has no log until its next full backup.
         if !self.was_restored && !self.was_recovered {
             self.flush().await;
+            // A bucket starts at the whole second after its first full backup.
+            tokio::time::sleep(Duration::from_secs(1)).await;
             let (contents, time) = (self.load.ledger().contents(), Timestamp::now());
             self.backups.push(Backup { arguments: vec![self.prefix(), "--at".to_owned(), time.to_string()], contents });
         }

@@ -43,6 +43,16 @@ impl Internal<Database> {
         self.change(move |raft| async move { raft.set_voters(voters).await }).await
     }
 
+    /// Makes the applied entries survive a power loss. Otherwise only a quorum lets this member apply them again.
+    pub async fn sync_state(&self) -> Result<(), Error> {
+        self.inner
+            .writer
+            .sync()
+            .await
+            .map(drop)
+            .map_err(|error| Error::Fatal(format!("cannot sync the state: {error}")))
+    }
+
     /// Whether this leader is sending a snapshot, which a change of the voters would restart.
     pub fn is_sending_snapshot(&self) -> bool {
         self.inner.consensus.transfers.is_running()

@@ -135,6 +135,7 @@ pub(super) async fn status(state: &State, node: &Node) -> Result<DaemonReport> {
     report.divergences = node.events.log_divergences().await?;
     report.is_recovered = node.peers.recovery().is_some_and(|recovery| recovery != Default::default());
     report.missed_recovery = node.liveness.missed_recovery().await?;
+    report.unlisted_voters = node.liveness.unlisted_voters().await?;
     report.other_side = node.liveness.other_side().await?;
     report.sqlite = Some(rusqlite::version().to_owned());
     report.upgrade = node.upgrades.check_serving().err().map(UpgradeStatus::from);

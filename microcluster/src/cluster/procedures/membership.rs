@@ -153,6 +153,8 @@ impl MembershipChanges {
             // Each step is a set of voters. Take those up to the one that gives the joiner a vote, and leave the rest
             // to the reconciler.
             let count = steps.iter().position(|step| step.contains(&row.id)).map_or(0, |index| index + 1);
+            // The quorum may soon need the joiner, whose certificate only its row has.
+            self.system_db.internal().sync_state().await?;
             for step in steps.into_iter().take(count) {
                 self.ensure_voters(step.clone()).await?;
                 voters = step;

@@ -2,10 +2,12 @@
 
 use std::fs;
 
+use cluster_tests::machine::Machine;
 use cluster_tests::{Daemon, TestCluster, eventually, microctl, microctl_with, status_says};
 use serde_json::json;
 
 use super::voters;
+use crate::cluster::corruption::cp;
 
 #[tokio::test]
 async fn a_survivor_without_a_restore_file_names_steps_that_work() {
@@ -61,4 +63,41 @@ async fn a_survivor_in_the_middle_of_its_rebuild_says_so() {
     let status = status_says(rebuilt, "its rebuild has not finished").await;
     assert!(status.contains("a majority of the voters") && status.contains("from a backup"), "{status}");
     assert!(rebuilt.dir().join("database.damaged").exists());
+}
+
+/// Otherwise the leader could reject the voter without which it has no quorum.
+#[tokio::test]
+async fn a_leader_still_knows_a_new_voter_after_a_power_loss() {
+    let mut leader = Daemon::new("c1");
+    let machine = Machine::under(&mut leader);
+    leader.start_again().await;
+    leader.bootstrap().await;
+    let mut joiner = Daemon::new("c2");
+    joiner.start_again().await;
+    joiner.join_retrying(&leader.token(joiner.name()).await).await;
+    leader.kill();
+    joiner.kill();
+    assert!(machine.lose_unsynced_writes(&leader), "the confirmation of the join is not synced");
+    leader.spawn();
+    let names = async || leader.sql_local("SELECT name FROM core_cluster_members ORDER BY name").await;
+    assert_eq!(eventually("the member serves its replica", names).await, [["c1"], ["c2"]]);
+}
+
+#[tokio::test]
+async fn a_voter_that_only_the_log_knows_is_named_before_a_recovery() {
+    let mut cluster = TestCluster::start(1).await;
+    let state = cluster.members[0].dir().join("database/state");
+    let earlier = tempfile::tempdir().unwrap();
+    assert!(cluster.members[0].stop().await.success());
+    cp(&state, earlier.path());
+    cluster.members[0].start_again().await;
+    cluster.add("c2").await;
+    cluster.settled(&["c1", "c2"]).await;
+    cluster.members.iter_mut().for_each(Daemon::kill);
+    // As after a power loss, the log has the join, but the state does not.
+    fs::remove_dir_all(&state).unwrap();
+    fs::create_dir(&state).unwrap();
+    cp(earlier.path(), &state);
+    cluster.members[0].spawn();
+    status_says(&cluster.members[0], "Start the daemons on: c2").await;
 }
