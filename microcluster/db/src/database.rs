@@ -28,6 +28,7 @@ mod sql_review;
 mod stats;
 mod submit;
 mod temporary_copy;
+mod term_start;
 mod transactions;
 mod vacuum;
 mod watches;
@@ -282,8 +283,10 @@ impl Database {
         sql: &str,
         read: impl Fn(&Readers, &WorkUnit) -> Result<T, Error> + Send + Sync + 'static,
     ) -> Result<T, Error> {
-        let Inner { reads, shared, .. } = &**self.inner;
+        let Inner { reads, shared, forwarder, .. } = &**self.inner;
+        let epoch = forwarder.await_migrations(&self.caller).await?;
         if let Some(result) = reads.inline(&shared.quotas, |work_unit| read(&shared.readers, work_unit)) {
+            forwarder.check_epoch(epoch).await?;
             if let Some(check) = self.check_read() {
                 check.await?;
             }
@@ -317,7 +320,8 @@ impl Database {
 
     /// Not generic, so that it is compiled once instead of for each query.
     async fn read_erased(&self, sql: &str, limit: Duration, read: ErasedRead) -> Result<Erased, Error> {
-        let Inner { reads, shared, timings, own_tasks, .. } = &**self.inner;
+        let Inner { reads, shared, timings, own_tasks, forwarder, .. } = &**self.inner;
+        let epoch = forwarder.await_migrations(&self.caller).await?;
         // A client's own SQL gets the tag by which a revocation cancels it.
         let client = if self.internal().is_restricted() {
             self.caller.check_access().map(|()| self.caller.client())?
@@ -342,6 +346,7 @@ impl Database {
             read(&shared.readers, work_unit)
         };
         let result = reads.blocking(own_tasks, timings.read, start, read).await;
+        forwarder.check_epoch(epoch).await?;
         if let Some(check) = self.check_read() {
             check.await?;
         }
@@ -362,6 +367,13 @@ impl Internal<Database> {
     pub fn core(&self) -> Database {
         let mut database = self.with_timeout(self.caller.timeouts.migration);
         database.caller.scope = Scope::Core;
+        database
+    }
+
+    /// Returns a handle that may use restored tables before their migrations have run.
+    pub fn accepting_unmigrated(&self) -> Database {
+        let mut database = self.0.clone();
+        database.caller.accepts_unmigrated = true;
         database
     }
 

@@ -29,7 +29,8 @@ pub use crate::state::restore::{
 pub use crate::state::work_unit::without_depth_limit;
 pub use crate::state::{
     Budgets, Condition, Contents, Corruption, DiskSpace, Divergence, DivergenceWatch, Duty, Fact, Findings, Impairment,
-    KEY_PROBE_TABLE, Level, ModuleVersions, Need, Shortage, SnapshotError, WatchingJob, check_space, level,
+    KEY_PROBE_TABLE, Level, ModuleVersions, Need, RestoreEpoch, Shortage, SnapshotError, WatchingJob, check_space,
+    level,
 };
 pub use crate::support::disk_health::DiskHealth;
 pub use crate::support::internal_handle::{AsInternal, Internal};

@@ -31,8 +31,8 @@ use crate::cluster::pending_jumps::PendingJump;
 use crate::cluster::{Node, schema, skipped_writes};
 use crate::db::AsInternal;
 use crate::db::{
-    self, ApplicationFileError, Consistency, Counter, Level, PreparedFile, RestoreParameters, SnapshotError,
-    SqlFileError, Statement, Value, keep_application_tables_after, level,
+    self, ApplicationFileError, Consistency, Counter, Level, PreparedFile, RestoreEpoch, RestoreParameters,
+    SnapshotError, SqlFileError, Statement, Value, keep_application_tables_after, level,
 };
 use crate::error::{Chain, Error};
 use crate::jobs::last_successes;
@@ -168,18 +168,24 @@ pub(crate) async fn restore(
         Ok(backup)
     };
     // The error of an earlier migration would be mistaken for that of this file.
-    let waits = node.upgrades.check_serving().err().or_else(|| node.upgrades.coming());
-    let was_stuck = waits.is_some_and(|waits| waits.error.is_some());
-    let report = restore_file(state, node, takeover, versioning, fill).await?;
-    if report.schema_version.is_none() || !report.is_upgrading || was_stuck {
+    let was_stuck = node.upgrades.is_stuck();
+    let mut report = restore_file(state, node, takeover, versioning, fill).await?;
+    if !report.is_upgrading || was_stuck {
         return Ok(report);
     }
     match tokio::time::timeout(MIGRATIONS_TIMEOUT, node.upgrades.due_migrations()).await {
-        Ok(Ok(Err(reason))) if report.is_kept => {
+        Ok(Ok(Err(reason))) if report.is_kept && report.schema_version.is_some() => {
             restore_replaced(state, node).await?;
             // Until this member has compared the versions again, it rejects requests.
             node.upgrades.refresh().await?;
             Err(RestoreError::Migration { reason })
+        }
+        // A backup stays, because its rows are hard to correct anywhere else.
+        Ok(Ok(Err(reason))) => {
+            let undo = if report.is_kept { ", or run `microctl restore --undo`" } else { "" };
+            let advice = format!("correct the restored rows with `microctl sql`{undo}");
+            report.warnings.push(format!("the missing migrations fail: {reason}; {advice}"));
+            Ok(report)
         }
         _ => Ok(report),
     }
@@ -334,6 +340,12 @@ async fn replace_tables(
         then.extend(records.statements(&own.await?));
     }
     then.push(record(backup.as_ref()));
+    if node.system_db.internal().has_version(Level::RESTORE_EPOCHS) {
+        // Undoing a restore would drop the writes of an application that serves the file's schema.
+        let may_be_undone = schema_version.is_some() && !node.upgrades.is_stuck();
+        let is_usable = !is_upgrading || is_bootstrap || !may_be_undone && node.upgrades.serves_at(&file_level);
+        then.push(RestoreEpoch::of_restore(!is_usable));
+    }
     then.extend(backup.as_ref().and_then(|backup| skipped_writes::record(&backup.skipped_writes)));
     let clients = match takeover {
         Takeover::Users => Clients::Inherited,

@@ -113,6 +113,7 @@ impl CoreShared {
         // opens it.
         let db = self.changes.detached("database", Internal::<Database>::open(options)).await??;
         peers.set_recovery_generation(db.internal().generation());
+        db.internal().set_clock_compared(false);
         let feeds = Feeds::new(&self.application.feeds);
         feeds.protect(&db);
         let local = Arc::new(LocalMember {

@@ -174,9 +174,7 @@ pub(super) fn tell_rest(report: &RestoreReport) {
         Some(version) => {
             note(&format!("the file had schema version {version}: the cluster applies any later migrations"))
         }
-        None => {
-            note("the restored schema is older than the application's: the cluster is applying the missing migrations")
-        }
+        None => note("the restored schema is older than the application's: the cluster applies the missing migrations"),
     }
     for (member, reason) in &report.late_members {
         note(&format!("{member} did not receive the file and will copy the tables from another member: {reason}"));

@@ -2,9 +2,13 @@
 
 use std::time::Duration;
 
+use cluster_tests::evolving::Release;
 use cluster_tests::machine::{Machine, Setting};
 use cluster_tests::{Daemon, TestCluster, eventually, microctl};
+use http::Method;
 use microcluster_client::{Client, TicketRequest, Timestamp, TokenRequest, UserRequest};
+
+const INSERT_TIME: &str = "INSERT INTO t VALUES (unixepoch())";
 
 /// Waits until every member reports the expected clock differences, in the order of the members.
 async fn wait_for_clocks(cluster: &TestCluster, is_expected: impl Fn(&[Option<i64>]) -> bool) {
@@ -59,6 +63,32 @@ async fn a_wrong_clock_is_logged_once_and_reported_until_it_is_right() {
         is_logged(&right).then_some(()).ok_or("no member has logged it")
     })
     .await;
+}
+
+#[tokio::test]
+async fn the_first_transaction_of_a_joiner_or_a_restarted_member_has_the_cluster_time() {
+    let release = Release::of(&["CREATE TABLE t (a)"]);
+    let mut daemons = ["c1", "c2", "c3", "c4"].map(Daemon::new);
+    daemons.iter_mut().for_each(|daemon| release.install(daemon));
+    Machine::under(&mut daemons[3]).set(Setting::ClockAhead, 7_200);
+    for daemon in &mut daemons {
+        daemon.start_again().await;
+    }
+    daemons[0].bootstrap().await;
+    for joiner in &daemons[1..] {
+        joiner.join_retrying(&daemons[0].token(joiner.name()).await).await;
+    }
+    for is_restarted in [false, true] {
+        if is_restarted {
+            daemons[3].kill();
+            daemons[3].spawn();
+        }
+        let client = daemons[3].client();
+        let insert = || client.query::<serde_json::Value>(Method::POST, "/1.0/transaction", INSERT_TIME);
+        eventually("the member runs a transaction", async || insert().await).await;
+        let ahead = daemons[0].sql("SELECT max(a) - unixepoch() FROM t").await[0][0].as_i64().unwrap();
+        assert!(ahead < 60, "{ahead} s ahead; restarted: {is_restarted}");
+    }
 }
 
 /// One member is two years ahead, and one is two years behind. What they do counts as if their clocks were right.

@@ -4,6 +4,7 @@ mod application;
 mod definitions;
 mod deleted_rows;
 mod kinds;
+mod migrations;
 mod numbers;
 
 use std::io::Cursor;

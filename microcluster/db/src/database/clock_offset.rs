@@ -62,6 +62,22 @@ impl Internal<Database> {
         self.inner.shared.clock.correct(ahead_ms)
     }
 
+    /// Says whether the first comparison of the clocks is over. Until then, the application's calls that need a quorum
+    /// wait for it.
+    pub fn set_clock_compared(&self, is_compared: bool) {
+        self.inner.shared.clock.set_compared(is_compared);
+    }
+
+    /// Whether no call waits for that comparison.
+    pub fn is_clock_compared(&self) -> bool {
+        self.inner.shared.clock.is_compared()
+    }
+
+    /// Waits a short time for that comparison, which needs a quorum.
+    pub async fn clock_compared(&self) {
+        self.inner.forwarder.clock_compared().await;
+    }
+
     /// Compares the clock of another member. `None` if it does not respond, and in a cluster with members that do not
     /// know the call.
     pub async fn clock_offset(&self, id: NodeId, address: &str, time_limit: ResponseTimeout) -> Option<ClockOffset> {

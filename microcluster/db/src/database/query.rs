@@ -40,7 +40,8 @@ impl Database {
     {
         let query = self.new_query(sql, parameters)?;
         self.reach(consistency).await?;
-        let Inner { reads, shared, timings, .. } = &**self.inner;
+        let Inner { reads, shared, timings, forwarder, .. } = &**self.inner;
+        let epoch = forwarder.await_migrations(&self.caller).await?;
         let probe = |work_unit: &WorkUnit| query.count(&shared.readers, work_unit, INLINE_ROWS_MAX + 1);
         let inline =
             reads.inline(&shared.quotas, probe).filter(|rows| !matches!(rows, Ok(rows) if *rows > INLINE_ROWS_MAX));
@@ -49,6 +50,7 @@ impl Database {
                 let work_unit = WorkUnit::new(timings.read).charged_to(&shared.quotas, self.caller.account());
                 query.map_all(&shared.readers, &work_unit, &map)
             });
+            forwarder.check_epoch(epoch).await?;
             if let Some(check) = self.check_read() {
                 check.await?;
             }

@@ -4,7 +4,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::Database;
-use crate::entry::Error;
+use crate::entry::{Error, Scope};
 use crate::support::internal_handle::Internal;
 
 /// The consistency level of a read: how stale its result may be.
@@ -66,6 +66,9 @@ impl Database {
                 None => self.inner.forwarder.read_index().await?,
             };
             self.applied(index, deadline).await?;
+            if self.caller.scope == Scope::User {
+                self.inner.forwarder.clock_compared().await;
+            }
             self.inner.shared.divergence.check(self.caller.scope)
         })
     }

@@ -1,8 +1,9 @@
 //! The monotonic clock that advances cluster time between two comparisons of the members' clocks.
 
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use rustix::time::{ClockId, clock_gettime};
+use tokio::sync::Notify;
 
 use super::now_ms;
 
@@ -14,12 +15,16 @@ use super::now_ms;
 pub struct ClusterClock {
     /// When the machine was booted, in milliseconds since 1970.
     booted_ms: AtomicI64,
+    /// False while the first comparison with the voters' clocks is still to come.
+    is_compared: AtomicBool,
+    comparison: Notify,
 }
 
 impl Default for ClusterClock {
     /// Begins with the clock of this machine.
     fn default() -> ClusterClock {
-        ClusterClock { booted_ms: AtomicI64::new(now_ms() - since_boot_ms()) }
+        let booted_ms = AtomicI64::new(now_ms() - since_boot_ms());
+        ClusterClock { booted_ms, is_compared: AtomicBool::new(true), comparison: Notify::new() }
     }
 }
 
@@ -27,6 +32,22 @@ impl ClusterClock {
     /// The time in milliseconds since 1970.
     pub fn now_ms(&self) -> i64 {
         self.booted_ms.load(Ordering::Relaxed).saturating_add(since_boot_ms())
+    }
+
+    pub fn is_compared(&self) -> bool {
+        self.is_compared.load(Ordering::Acquire)
+    }
+
+    pub fn set_compared(&self, is_compared: bool) {
+        self.is_compared.store(is_compared, Ordering::Release);
+        self.comparison.notify_waiters();
+    }
+
+    pub async fn compared(&self) {
+        let notified = self.comparison.notified();
+        if !self.is_compared() {
+            notified.await;
+        }
     }
 
     /// Corrects the time: the cluster's is `ahead_ms` ahead of this machine's clock. Returns by how much the time has

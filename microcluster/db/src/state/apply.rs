@@ -28,6 +28,7 @@ use super::outcomes::deduplication::{self, Deduplication};
 use super::outcomes::idempotency;
 use super::position::{Position, TABLE as POSITION_TABLE, read_position, write_position};
 use super::reads::premises::AccessIndex;
+use super::reads::restore_epoch::EpochCache;
 use super::work_unit::{self, without_depth_limit};
 use crate::entry::{
     Batch, CompletedWrite, Entry, Execution, Failure, LogId, NodeId, Outcome, Request, RequestId, Scope,
@@ -93,6 +94,7 @@ pub(crate) struct Applier {
     /// has succeeded. Only logs of 0.1.6 or earlier have SQL whose first run failed because of an unknown name.
     pub requires_all_names: bool,
     pub access_index: AccessIndex,
+    restore_epoch: EpochCache,
 }
 
 impl Applier {
@@ -134,6 +136,7 @@ impl Applier {
             skipping: None,
             requires_all_names: false,
             access_index: AccessIndex::default(),
+            restore_epoch: EpochCache::default(),
         })
     }
 

@@ -4,5 +4,6 @@ pub(crate) mod local_queries;
 pub(super) mod premises;
 pub(super) mod read_scheduler;
 pub(super) mod reader_pool;
+pub(super) mod restore_epoch;
 pub(super) mod table_watch;
 pub(super) mod wake_loop;

@@ -24,6 +24,7 @@ use super::inherited_entries::InheritedEntries;
 use super::outcomes::waiters::Waiters;
 use super::reads::premises::AccessIndex;
 use super::reads::reader_pool::Readers;
+use super::reads::restore_epoch::{EpochCache, RestoreEpoch};
 use super::reads::table_watch::TableClock;
 use super::state_file::{self, LiveFiles};
 use super::versions::feature_level::level;
@@ -60,6 +61,7 @@ pub struct Replica {
     /// term, this includes what earlier leaders have told other members.
     pub visible: Arc<AtomicU64>,
     pub access_index: AccessIndex,
+    pub(crate) restore_epoch: EpochCache,
     /// The reason why this member's files must not be used any more; `None` if they may be used.
     pub condemnation: watch::Sender<Option<String>>,
     pub corruption: Arc<Corruption>,
@@ -127,6 +129,15 @@ impl Replica {
                 false
             }
         }
+    }
+
+    /// Reads the epoch from the latest state, and caches it.
+    pub(crate) fn read_restore_epoch(&self, limit: Duration) -> Result<RestoreEpoch, crate::entry::Error> {
+        let applied = *self.applied.borrow();
+        let access_index = self.access_index.current();
+        let epoch = self.readers.with(limit, |reader| Ok(RestoreEpoch::read(reader.connection())?))?;
+        self.restore_epoch.put(access_index, applied, epoch);
+        Ok(epoch)
     }
 
     /// The digest of this member's state at `index`. [`Digest::Pending`] also if the member has not applied `index`

@@ -176,6 +176,7 @@ impl Writer {
             applied: watch::Sender::new(applied),
             visible: Arc::new(AtomicU64::new(applied)),
             access_index: applier.access_index.clone(),
+            restore_epoch: Default::default(),
             condemnation: watch::Sender::new(None),
             corruption: Arc::clone(corruption),
             divergence: DivergenceWatch::default(),

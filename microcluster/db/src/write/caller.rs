@@ -30,12 +30,27 @@ pub(crate) struct Caller {
     pub order: Option<WriteOrder>,
     /// Set for the handle of a member job or a cache, which may pass it to another task.
     pub job: Option<Arc<WatchingJob>>,
+    /// Set for the handles that migrate or correct restored tables.
+    pub accepts_unmigrated: bool,
 }
 
 impl Caller {
     /// The application, without restrictions.
     pub fn application(timeouts: WriteTimeouts) -> Caller {
-        Caller { scope: Scope::User, permissions: None, fence: None, timeouts, order: None, job: None }
+        Caller {
+            scope: Scope::User,
+            permissions: None,
+            fence: None,
+            timeouts,
+            order: None,
+            job: None,
+            accepts_unmigrated: false,
+        }
+    }
+
+    /// Whether this caller waits for the migrations that follow a restore.
+    pub fn needs_migrations(&self) -> bool {
+        self.scope == Scope::User && !self.accepts_unmigrated
     }
 
     /// The member job or the cache whose own SQL this caller runs.
@@ -103,6 +118,8 @@ impl Caller {
 
     pub fn claimant(&self) -> Claimant {
         match self.scope {
+            // The leader holds the writes of all other claimants back.
+            Scope::User if self.accepts_unmigrated => Claimant::Cluster,
             _ if PERIODIC.try_with(|()| ()).is_ok() => Claimant::Periodic,
             Scope::Core => Claimant::Cluster,
             Scope::User => Claimant::Client(Requester::current_key().unwrap_or(ClientKey::APPLICATION)),

@@ -7,6 +7,8 @@ mod local_write;
 mod plain_write;
 mod read_index_batch;
 mod request_numbers;
+mod restore_wait;
+mod time_wait;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -192,7 +192,9 @@ impl Transactions {
             if start != Start::Locked {
                 self.see_own_writes().await;
                 let mut is_confirmed = false;
+                let epoch = self.forwarder.await_migrations(caller).await?;
                 while let Some((returned, index)) = self.run_without_lock(caller, &body).await? {
+                    self.forwarder.check_epoch(epoch).await?;
                     // The closure may have failed, or found nothing to do, only because this member is behind.
                     let needs_proof = returned.depends_on_data && (start == Start::Confirmed || !returned.is_ok);
                     if is_confirmed || !needs_proof || self.catch_up(caller).await? <= index {

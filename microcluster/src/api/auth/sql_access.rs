@@ -139,7 +139,7 @@ impl<S: Sync> FromRequestParts<S> for CallerDatabase {
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Error> {
         let RequestContext { state, caller, user, .. } = RequestContext::of(&parts.extensions)?;
-        let database = state.node()?.app_db.clone();
+        let database = state.node()?.upgrades.database_for_sql();
         Ok(CallerDatabase(match (caller, user) {
             (Some(caller), _) => caller.restrict(state, database).await?,
             (None, Some(credential)) => restrict(state, &credential.user, database).await?,

@@ -24,7 +24,7 @@ pub async fn control_sql_run(
     let text = request.query.clone();
     let parameters = request.parameters.into_iter().map(sql::Parameter::from).collect();
     let script = sql::Script { query: request.query, parameters, consistency: request.consistency };
-    let results = sql::run(state.node()?.app_db.clone(), key, &flags, script).await?;
+    let results = sql::run(state.node()?.upgrades.database_for_sql(), key, &flags, script).await?;
     // The rows become a tree of JSON values, and then a string.
     let sizes = sql::sizes(&results);
     let _memory = sql::reserve(&results, &written_rows([text.as_str()]), sizes.rows + 2 * sizes.json)?;
@@ -54,7 +54,7 @@ async fn declared_types(state: &State, text: &str, results: &[QueryResult]) -> V
     if columns.is_empty() {
         return Vec::new();
     }
-    node.app_db.internal().declared_types(text, columns).await.unwrap_or_else(|e| {
+    node.upgrades.database_for_sql().internal().declared_types(text, columns).await.unwrap_or_else(|e| {
         tracing::warn!(
             error = %e,
             "cannot read the declared column types of a result; returning its values as stored"

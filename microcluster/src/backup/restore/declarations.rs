@@ -26,7 +26,8 @@ impl Restores {
         }
         node.upgrades.wait_until_upgraded().await;
         let unchanged = vec![Statement::new("SELECT 1")];
-        let mistakes = node.app_db.internal().try_on_schema(unchanged, move |schema| self.mistakes(schema)).await?;
+        let database = node.app_db.internal().accepting_unmigrated();
+        let mistakes = database.internal().try_on_schema(unchanged, move |schema| self.mistakes(schema)).await?;
         for mistake in mistakes.into_iter().flatten() {
             tracing::warn!("{mistake}; correct the application before you rely on a restore or a recovery");
         }

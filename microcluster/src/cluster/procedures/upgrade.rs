@@ -58,7 +58,10 @@ const UPDATES_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct Upgrades {
     local: Arc<LocalMember>,
     system_db: Database,
+    /// For the application's tables, also between a restore and its migrations.
     app_db: Database,
+    /// The same, but it waits for those migrations.
+    migrated_db: Database,
     feeds: Arc<Feeds>,
     liveness: Arc<Liveness>,
     membership: Arc<MembershipChanges>,
@@ -193,7 +196,8 @@ impl Upgrades {
             liveness,
             membership,
             announcer,
-            app_db: parts.app_db.clone(),
+            app_db: parts.app_db.internal().accepting_unmigrated(),
+            migrated_db: parts.app_db.clone(),
             feeds: parts.feeds,
             // The member waits until the versions have been compared.
             standing: watch::Sender::new(Standing::Waits(WaitsForUpgrade::default())),
@@ -281,6 +285,25 @@ impl Upgrades {
         }
     }
 
+    /// Whether a migration has failed, or this member's migrations differ from the cluster's.
+    pub fn is_stuck(&self) -> bool {
+        match &*self.standing.borrow() {
+            Standing::Ahead(waits) | Standing::Waits(waits) => waits.error.is_some(),
+            Standing::Mismatch(_) => true,
+            Standing::Current | Standing::TooOld(_) => false,
+        }
+    }
+
+    /// The handle for the SQL routes. While a migration fails, an operator can correct the rows, also restored ones.
+    pub fn database_for_sql(&self) -> Database {
+        if self.is_stuck() { self.app_db.clone() } else { self.migrated_db.clone() }
+    }
+
+    /// Whether the application can use tables with these versions.
+    pub fn serves_at(&self, level: &Level) -> bool {
+        !level.is_behind(&self.serves_since)
+    }
+
     /// Why this member cannot serve with its migrations, if waiting for the other members will not help.
     pub fn failure(&self) -> Option<String> {
         // Below the floor, the error is advice for a conversion that needs this member.
@@ -300,7 +323,9 @@ impl Upgrades {
                 match self.refresh().await {
                     Ok(Standing::Ahead(waits)) if is_patient && waits.error.is_none() && is_last(&waits.members) => {}
                     Ok(_) if is_patient && self.has_to_declare() => {}
-                    Ok(Standing::Current | Standing::Ahead(_)) => return,
+                    Ok(Standing::Current | Standing::Ahead(_)) => {
+                        return self.system_db.internal().clock_compared().await;
+                    }
                     Ok(Standing::Waits(_) | Standing::TooOld(_) | Standing::Mismatch(_)) | Err(_) => {}
                 }
             }
@@ -353,7 +378,10 @@ impl Upgrades {
             }
             match now.due().map(|waits| waits.error.take()) {
                 None => return Ok(Ok(())),
-                Some(Some(error)) => return Ok(Err(error.trim_end_matches(coordinator::ROLL_BACK).to_owned())),
+                Some(Some(error)) => {
+                    let reason = error.trim_end_matches(coordinator::ROLL_BACK);
+                    return Ok(Err(reason.trim_end_matches(coordinator::CORRECT_OR_UNDO).to_owned()));
+                }
                 // This cannot fail, because `self` owns the sender.
                 Some(None) => standing.changed().await.map_err(|_| db::Error::ShuttingDown)?,
             }

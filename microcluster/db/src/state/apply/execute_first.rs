@@ -27,6 +27,7 @@ use crate::state::execution::determinism::Hazard;
 use crate::state::execution::executor::cut;
 use crate::state::execution::replay::Rules;
 use crate::state::position::write_position;
+use crate::state::reads::restore_epoch::RestoreEpoch;
 use crate::state::versions::feature_level::{Level, level};
 use crate::state::work_unit::{self, Quotas, Stopped, WorkUnit};
 use crate::support::client_key::ClientKey;
@@ -39,6 +40,8 @@ pub(crate) struct Candidate {
     pub request: Request,
     pub client: String,
     pub premises: Premises,
+    /// It must not run on restored tables that wait for their migrations.
+    pub needs_migrations: bool,
     pub timeout: Duration,
 }
 
@@ -83,6 +86,17 @@ impl Applier {
         batch.enter(|| work_unit::attempt(|| self.execute_batch(candidates, leader, start, propose)))
     }
 
+    /// The epoch in the open transaction.
+    fn restore_epoch(&self) -> rusqlite::Result<RestoreEpoch> {
+        let access_index = self.access_index.current();
+        if let Some(epoch) = self.restore_epoch.get(access_index) {
+            return Ok(epoch);
+        }
+        let epoch = RestoreEpoch::query(|sql| self.executor.engine_query_row(sql, [], |row| row.get(0)))?;
+        self.restore_epoch.put(access_index, self.position.last_applied.map_or(0, |log_id| log_id.index), epoch);
+        Ok(epoch)
+    }
+
     fn execute_batch(
         &mut self,
         mut candidates: VecDeque<Candidate>,
@@ -104,8 +118,9 @@ impl Applier {
         work_unit::check_running()?;
         while let Some(mut candidate) = candidates.pop_front() {
             let listing = start(&mut candidate);
-            let Candidate { mut request, premises, timeout, .. } = candidate;
-            if !self.executor.upholds(&premises, self.access_index.current())? {
+            let Candidate { mut request, premises, needs_migrations, timeout, .. } = candidate;
+            let is_early = needs_migrations && self.restore_epoch()?.awaits_migrations();
+            if is_early || !self.executor.upholds(&premises, self.access_index.current())? {
                 // Without its idempotency key, which stays unused. An earlier attempt with this ID keeps its outcome.
                 request.body = Body::Rejected(Failure::AccessChanged);
             } else if !premises.is_empty() {
@@ -124,7 +139,8 @@ impl Applier {
                 Ran::Last => is_kept = false,
                 Ran::NotFirst => {
                     is_kept = false;
-                    candidates.push_front(Candidate { request, client: listing.client(), premises, timeout });
+                    let client = listing.client();
+                    candidates.push_front(Candidate { request, client, premises, needs_migrations, timeout });
                     break;
                 }
                 Ran::Rejected(failure) => (is_kept, *request.body.sql_mut()) = (false, Body::Rejected(failure)),

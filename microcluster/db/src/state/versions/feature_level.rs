@@ -126,6 +126,10 @@ impl Level {
     pub const WAITING_REPLAY: u64 = 24;
     /// A repetition of a keyed write renews its key.
     pub const RENEWED_KEYS: u64 = 24;
+    /// A member tells the one that runs a forwarded request when the application no longer admits its user.
+    pub const REVOCATION_NOTICES: u64 = 24;
+    /// The application waits for the migrations that follow a restore, until the leader ends the restore's epoch.
+    pub const RESTORE_EPOCHS: u64 = 24;
 }
 
 #[allow(missing_docs)]

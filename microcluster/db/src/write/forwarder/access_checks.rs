@@ -17,7 +17,7 @@ use crate::write::authorization::{Authorization, Requirement, revoked};
 use crate::write::durations::RETRY_DELAY;
 
 /// A premise that takes longer is evaluated on a blocking thread.
-const INLINE_MAX: Duration = Duration::from_millis(1);
+pub(super) const INLINE_MAX: Duration = Duration::from_millis(1);
 const LATE: Error = Error::Busy { detail: "the caller's access cannot be confirmed in time" };
 
 /// A check of a request's access that needs a query.
@@ -38,25 +38,29 @@ impl Forwarder {
     }
 
     /// Starts a transaction with the current task's premises, and again for as long as one has changed but the request
-    /// still has access.
+    /// still has access, or a restore has come first.
     pub(in crate::write) async fn authorized<T, F: Future<Output = Result<T, Error>>>(
         &self,
         caller: &Caller,
         start: impl Fn(Premises) -> F,
     ) -> Result<T, Error> {
-        let (authorization, mut rejected_at) = (Authorization::current(), None);
+        self.await_time(caller).await?;
+        let authorization = Authorization::current();
+        let mut rejected_at = None;
         loop {
+            self.await_migrations(caller).await?;
             let premises = authorization.as_ref().map(|it| it.begin_write(self.serial(), caller.scope)).transpose()?;
             let premises = premises.unwrap_or_default();
             self.learn(&premises);
             let result = start(premises).await;
-            let Some(authorization) = &authorization else { return result };
-            authorization.end_write(caller.scope, result.as_ref().err());
+            authorization.iter().for_each(|it| it.end_write(caller.scope, result.as_ref().err()));
             match result {
                 Ok(value) => return Ok(value),
                 Err(error) => error.downcast::<AccessChanged>()?,
             };
-            self.reauthorize(authorization, caller, &mut rejected_at).await?;
+            if let Some(authorization) = &authorization {
+                self.reauthorize(authorization, caller, &mut rejected_at).await?;
+            }
         }
     }
 

@@ -14,6 +14,7 @@ use crate::entry::{Body, Error, Failure, Outcome, QueryResult, Submission, Terms
 use crate::state::Level;
 use crate::write::Caller;
 use crate::write::authorization::Authorization;
+use crate::write::durations::RETRY_DELAY;
 use crate::write::order::{Unsettled, WriteOrder};
 use crate::write::request_effects::{Effect, settle, settle_applied, to_examine};
 
@@ -21,8 +22,8 @@ use crate::write::request_effects::{Effect, settle, settle_applied, to_examine};
 enum SendOutcome {
     /// Its log index and its results.
     Applied(u64, Vec<QueryResult>),
-    /// The write has not run, and needs a new number: later writes have overtaken it, a premise was false, or it was
-    /// logged in another term than that of its first run.
+    /// The write has not run, and needs a new number: later writes have overtaken it, a premise was false, restored
+    /// tables lack their migrations, or it was logged in another term than that of its first run.
     Returned { body: Body, terms: Terms, has_access_changed: bool },
 }
 
@@ -40,6 +41,8 @@ impl Forwarder {
     /// is not sent again, so that it cannot overwrite a later one.
     pub async fn submit(self: &Arc<Self>, caller: &Caller, body: Body) -> Result<(u64, Vec<QueryResult>), Error> {
         caller.settled().await;
+        // A new leader stamps its own writes.
+        self.await_time(caller).await?;
         caller.check_access()?;
         let fenced = caller.with_task_fence();
         let caller = fenced.as_deref().unwrap_or(caller);
@@ -57,6 +60,7 @@ impl Forwarder {
             if self.cancelled.is_cancelled() {
                 return Err(Error::ShuttingDown);
             }
+            self.await_migrations(caller).await?;
             if let Some(authorization) = &authorization {
                 terms.premises = authorization.begin_write(self.serial(), caller.scope)?;
                 self.learn(&terms.premises);
@@ -91,8 +95,11 @@ impl Forwarder {
                 SendOutcome::Applied(index, results) => break (index, results),
                 SendOutcome::Returned { body, terms, has_access_changed } => (body, terms, has_access_changed),
             };
-            if let Some(authorization) = authorization.as_ref().filter(|_| has_access_changed) {
-                self.reauthorize(authorization, caller, &mut reauthorized_at).await?;
+            match &authorization {
+                _ if !has_access_changed => {}
+                Some(authorization) => self.reauthorize(authorization, caller, &mut reauthorized_at).await?,
+                // This member may have yet to apply the restore.
+                None => Box::pin(tokio::time::sleep(RETRY_DELAY)).await,
             }
             caller.check_access()?;
             terms.queue = caller.timeouts.queue.checked_sub(started.elapsed()).ok_or(BUSY)?;

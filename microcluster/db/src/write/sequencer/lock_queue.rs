@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::NOT_LEADER;
-use crate::entry::{Body, Claimant, Failure, LockReply, Request, RequestId, Submission, SubmitError, Terms};
+use crate::entry::{Body, Claimant, Failure, LockReply, Request, RequestId, Scope, Submission, SubmitError, Terms};
 use crate::state::activity::has_tag;
 use crate::state::{Candidate, ReservedExecution, ResponseSender};
 use crate::write::IN_FLIGHT_MAX;
@@ -350,7 +350,9 @@ impl Write {
         let Write { submission, terms, .. } = self;
         let body = std::mem::replace(&mut submission.request.body, Body::Rejected(Failure::Conflict));
         let (client, premises) = (std::mem::take(&mut terms.client), std::mem::take(&mut terms.premises));
-        Candidate { request: Request { body, ..submission.request }, client, premises, timeout: terms.execution }
+        let request = Request { body, ..submission.request };
+        let needs_migrations = request.scope == Scope::User && terms.claimant != Claimant::Cluster;
+        Candidate { request, client, premises, needs_migrations, timeout: terms.execution }
     }
 
     /// The caller, for the writer thread to respond to.

@@ -77,16 +77,21 @@ pub fn differences(offsets: &BTreeMap<NodeId, ClockOffset>) -> BTreeMap<NodeId, 
 impl Liveness {
     /// Compares the clocks of the voters, and corrects the time of the cluster on this member.
     async fn sync_time(&self) -> Result<(), db::Error> {
-        let voters = self.system_db.status().voters;
+        let db::Status { voters, leader, .. } = self.system_db.status();
         let mut rows = self.system_db.read(Consistency::Local, members::all).await?;
         rows.retain(|row| voters.contains(&row.id));
         let offsets = self.clock_offsets(&rows, ResponseTimeout::LIVENESS).await;
-        if let Some(ahead_ms) = cluster_ahead_ms(&offsets, voters.len()) {
+        let ahead_ms = cluster_ahead_ms(&offsets, voters.len());
+        if let Some(ahead_ms) = ahead_ms {
             let changed_ms = self.system_db.internal().correct_time(ahead_ms);
             if changed_ms.saturating_abs() > DIFFERENCE_MAX {
                 tracing::warn!(changed_ms, "this machine's clock was wrong or was adjusted; using the cluster time");
                 self.time_changed.notify_one();
             }
+        }
+        // With a leader and the voters' rows, another attempt would have the same result.
+        if ahead_ms.is_some() || leader.is_some() && 2 * rows.len() > voters.len() {
+            self.system_db.internal().set_clock_compared(true);
         }
         Ok(())
     }
@@ -132,12 +137,15 @@ impl Liveness {
 
 /// Keeps this member's estimate of cluster time correct.
 pub(crate) async fn correct_clock_skew(liveness: Arc<Liveness>, task: Arc<Task>) {
-    task.repeat(TimeSync { status: liveness.system_db.status_watch(), liveness }).await;
+    let status = liveness.system_db.status_watch();
+    let applied = liveness.system_db.applied_index_watch();
+    task.repeat(TimeSync { liveness, status, applied }).await;
 }
 
 struct TimeSync {
     liveness: Arc<Liveness>,
     status: watch::Receiver<db::Status>,
+    applied: watch::Receiver<u64>,
 }
 
 impl Periodic for TimeSync {
@@ -149,7 +157,12 @@ impl Periodic for TimeSync {
 
     /// Compares again when the voters become known or the leader changes, because the leader timestamps entries.
     async fn triggered(&mut self) -> bool {
-        self.status.changed().await.is_ok()
+        // A joiner learns of the voters before it has their rows.
+        let is_first = !self.liveness.system_db.internal().is_clock_compared();
+        tokio::select! {
+            changed = self.status.changed() => changed.is_ok(),
+            changed = self.applied.changed(), if is_first => changed.is_ok(),
+        }
     }
 
     async fn run(&mut self) -> Attempt {

@@ -57,6 +57,14 @@ impl Liveness {
         Ok(members.collect())
     }
 
+    /// The voters in this member's log whose rows it has yet to apply.
+    pub async fn unlisted_voters(&self) -> Result<Vec<Name>, db::Error> {
+        let raft = self.system_db.status();
+        let rows = self.system_db.read(Consistency::Local, members::all).await?;
+        let names = raft.voters.iter().filter_map(|id| raft.nodes.get(id)?.name.parse::<Name>().ok());
+        Ok(names.filter(|name| rows.iter().all(|row| row.identity.name != *name)).collect())
+    }
+
     /// One member with its live status.
     pub async fn member(&self, name: &Name) -> Result<Option<MemberReport>, db::Error> {
         Ok(self.members_among(|row| row.identity.name == *name).await?.pop())

@@ -14,7 +14,7 @@ use crate::cluster::observation::fan_out;
 use crate::cluster::tables::members::{self, MemberRow};
 use crate::cluster::tables::migrations::{self, MigrationRecord};
 use crate::cluster::tables::versions::Versions;
-use crate::db::{self, AsInternal, Consistency, Level, NodeId, Upgrade, Watch, level, level_in};
+use crate::db::{self, AsInternal, Consistency, Level, NodeId, RestoreEpoch, Upgrade, Watch, level, level_in};
 use crate::supervisor::Task;
 
 /// The table with the versions of the cluster.
@@ -35,6 +35,9 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The advice that follows the error of a failed migration.
 pub(super) const ROLL_BACK: &str = "; roll back to the previous version, or install one with a corrected migration";
+/// The same after a restore.
+pub(super) const CORRECT_OR_UNDO: &str =
+    "; correct the restored rows with `microctl sql`, or revert the restore with `microctl restore --undo`";
 
 struct Coordinator {
     upgrades: Arc<Upgrades>,
@@ -109,6 +112,7 @@ pub(crate) async fn coordinate_upgrades(upgrades: Arc<Upgrades>, task: Arc<Task>
 impl Coordinator {
     async fn step(&mut self) -> Result<Standing, db::Error> {
         let upgrades = self.upgrades.clone();
+        upgrades.end_restore_epoch().await?;
         let mut standing = upgrades.refresh().await?;
         if upgrades.cluster().internal < Level::FLOOR && !matches!(standing, Standing::TooOld(_)) {
             self.convert().await?;
@@ -139,6 +143,7 @@ impl Coordinator {
             self.postponed = None;
         } else if !self.transfer_leadership(&serving).await? {
             self.apply_due_updates().await?;
+            upgrades.end_restore_epoch().await?;
         }
         let mut standing = upgrades.refresh().await?;
         if standing.serves() {
@@ -275,7 +280,8 @@ impl Coordinator {
                 let again_in = failed.next - now;
                 tracing::error!(%from, %to, error = %e, ?again_in, "an upgrade cannot be applied");
                 self.postponed = Some(failed);
-                upgrades.set_error(Some(format!("{e}{ROLL_BACK}")));
+                let advice = if view.restore_epoch.awaits_migrations() { CORRECT_OR_UNDO } else { ROLL_BACK };
+                upgrades.set_error(Some(format!("{e}{advice}")));
                 Ok(())
             }
         }
@@ -296,6 +302,19 @@ impl Upgrades {
         self.system_db.internal().transfer_leadership_to(&self.serving_voters().await?).await
     }
 
+    /// On the leader, lets the application use restored tables once no migration is due. That is also the case after
+    /// a member has returned to the release of those tables.
+    async fn end_restore_epoch(&self) -> Result<(), db::Error> {
+        if !self.system_db.status().is_leader() {
+            return Ok(());
+        }
+        let view = self.view().await?;
+        if view.restore_epoch.awaits_migrations() && view.due(&self.local.versions.level()).is_none() {
+            self.system_db.batch(vec![view.restore_epoch.end()]).await?;
+        }
+        Ok(())
+    }
+
     /// The other voters that are known to be serving.
     async fn serving_voters(&self) -> Result<BTreeSet<NodeId>, db::Error> {
         let view = self.view().await?;
@@ -308,9 +327,15 @@ impl Upgrades {
     async fn other_versions(&self, restores: &mut Watch) -> Result<(), db::Error> {
         loop {
             restores.changed().await?;
-            let read = self.system_db.read(Consistency::Local, |db| Ok((level(db)?, MigrationRecord::read(db)?)));
-            let (cluster, record) = read.await?;
-            if !cluster.is_same(&self.local.versions.level()) || record != self.last_check.lock().record {
+            let read = self
+                .system_db
+                .read(Consistency::Local, |db| Ok((level(db)?, MigrationRecord::read(db)?, RestoreEpoch::read(db)?)));
+            let (cluster, record, epoch) = read.await?;
+            // The migrations may have run already. This member ends their epoch if it becomes the leader.
+            if !cluster.is_same(&self.local.versions.level())
+                || record != self.last_check.lock().record
+                || epoch.awaits_migrations()
+            {
                 return Ok(());
             }
         }

@@ -17,7 +17,7 @@ pub(crate) async fn maintain_feeds(upgrades: Arc<Upgrades>, task: Arc<Task>) {
     let kept = async {
         upgrades.wait_until_serving().await;
         tokio::select! {
-            ended = upgrades.feeds.run(&upgrades.app_db) => ended,
+            ended = upgrades.feeds.run(&upgrades.migrated_db) => ended,
             ended = upgrades.follow_schema(&task) => ended,
         }
     };

@@ -10,7 +10,7 @@ use super::absent_members::{self, Absence};
 use super::{Standing, TooOld, WaitsForUpgrade};
 use crate::cluster::tables::members::{self, MemberRow};
 use crate::config::Settings;
-use crate::db::{Level, NodeId, level};
+use crate::db::{Level, NodeId, RestoreEpoch, level};
 
 /// The members and the cluster at one log entry.
 pub(super) struct VersionView {
@@ -21,6 +21,7 @@ pub(super) struct VersionView {
     pub absent: BTreeMap<NodeId, Absence>,
     /// The members whose lists of SQL functions were removed, so that writes do not wait for them.
     pub skipped_declarations: BTreeSet<NodeId>,
+    pub restore_epoch: RestoreEpoch,
 }
 
 impl VersionView {
@@ -28,7 +29,7 @@ impl VersionView {
         let (rows, cluster) = (members::all(db)?, level(db)?);
         let absent = absent_members::find(db, &rows, &cluster, now)?;
         let skipped_declarations = absent_members::skipped_declarations(db, &rows)?;
-        Ok(VersionView { rows, cluster, voters, absent, skipped_declarations })
+        Ok(VersionView { rows, cluster, voters, absent, skipped_declarations, restore_epoch: RestoreEpoch::read(db)? })
     }
 
     pub fn row(&self, id: NodeId) -> Option<&MemberRow> {
@@ -46,13 +47,14 @@ impl VersionView {
             let is_left_behind = self.row(id).is_some_and(|row| row.level().is_behind(cluster));
             return Standing::TooOld(TooOld { daemon: level.clone(), cluster: cluster.clone(), is_left_behind });
         }
-        if level.is_same(cluster) {
+        let is_restoring = self.restore_epoch.awaits_migrations();
+        if level.is_same(cluster) && !is_restoring {
             return Standing::Current;
         }
         let behind = self.counted().filter(|row| row.level().delays(level, cluster));
         let waits = WaitsForUpgrade { members: behind.map(|row| row.identity.name.clone()).collect(), error: None };
         // Without rows, a bootstrap or a join has yet to fill the tables.
-        if self.rows.is_empty() || cluster.is_behind(serves_since) {
+        if self.rows.is_empty() || is_restoring || cluster.is_behind(serves_since) {
             Standing::Waits(waits)
         } else {
             Standing::Ahead(waits)
@@ -110,6 +112,7 @@ pub(super) mod tests {
             voters,
             absent: BTreeMap::new(),
             skipped_declarations: BTreeSet::new(),
+            restore_epoch: RestoreEpoch::default(),
         }
     }
 

@@ -21,6 +21,10 @@ impl Group {
         let (shared, permissions) = (&self.transactions.shared, caller.permissions.clone());
         let run = Run::start(&self.session, shared, work_unit, caller.scope, permissions, Access::Locked, replayed)?;
         if replayed.is_none() {
+            // No restore can follow while this member has the lock.
+            if caller.needs_migrations() && self.transactions.forwarder.epoch_blocking()?.awaits_migrations() {
+                return Err(Error::other(AccessChanged));
+            }
             self.check_premises(&run)?;
         }
         run.with(|connection| Ok(connection.executor.engine_execute("SAVEPOINT job", ())?))?;
