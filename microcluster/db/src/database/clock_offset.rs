@@ -32,6 +32,9 @@ impl Database {
     /// The time of the cluster, as writes see it with `unixepoch()`: the median of the voters' clocks. A read sees the
     /// clock of this machine, which may be wrong, so compare stored times with this one.
     ///
+    /// After a start, this is the machine's clock until a majority of the voters has responded. Writes, linearizable
+    /// reads and jobs wait for that, but a handler can start earlier, so let a write get its time from `unixepoch()`.
+    ///
     /// ```
     /// # mod microcluster { pub use microcluster_db as db; }
     /// # use microcluster::db::Consistency;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use axum::extract::Request;
+use microcluster_client::internal::key_headers;
 use microcluster_client::{CredentialKind, Fingerprint};
 
 use super::exchange::Exchange;
@@ -18,7 +19,7 @@ use crate::api::forwarding::origin;
 use crate::api::forwarding::proxy::is_forwarded;
 use crate::api::lifecycle_checks::wait_for_start;
 use crate::api::route::{Access, AccessCheck, Head, Phase, Route};
-use crate::cluster::{Node, Peers};
+use crate::cluster::Node;
 use crate::db::AsInternal;
 use crate::error::Error;
 use crate::state::LifecycleError;
@@ -179,7 +180,7 @@ impl Client<'_> {
     fn forwards_for_client(&self) -> bool {
         let is_client = |value| !matches!(Caller::from_header(value), Caller::Socket | Caller::Member(_));
         let headers = self.request.headers();
-        headers.contains_key(Peers::RECOVERY) && headers.get(PASSED_ON).is_some_and(is_client)
+        key_headers::recovery(headers).is_some() && headers.get(PASSED_ON).is_some_and(is_client)
     }
 
     /// Finds the user of a token, a session or a cached certificate.
