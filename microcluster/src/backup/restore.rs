@@ -191,11 +191,14 @@ pub(crate) async fn restore(
     }
 }
 
-/// Brings back the tables that the last restore on this member replaced.
+/// Brings back the tables that the cluster's last restore has replaced, if this member has run it.
 pub(crate) async fn restore_replaced(state: &State, node: &Node) -> Result<RestoreReport, RestoreError> {
     let db = node.system_db.clone();
+    let last = db.read(Consistency::Linearizable, last_restore_number).await?;
     let restored = restore_file(state, node, Takeover::Dropped, Versioning::default(), move |path| {
-        match db.internal().copy_replaced(path)? {
+        let before = || Connection::open(path).and_then(|file| last_restore_number(&file)).map_err(RestoreError::Copy);
+        // Another member may have run a restore since this one has kept its tables.
+        match db.internal().copy_replaced(path)? && before()? + 1 >= last {
             true => Ok(None),
             false => Err(RestoreError::NothingReplaced { member: None }),
         }
@@ -354,7 +357,8 @@ async fn replace_tables(
     };
     let counters = restores.counters.iter().cloned().chain(node.feeds.counters()).collect();
     let numbers = Numbers { counters, pending, clients, is_upgrading };
-    let numbers::Plan { mut counters, statements } = numbers.plan(node, file.path()).await?;
+    let numbers::Plan { mut counters, statements, doubts } = numbers.plan(node, file.path()).await?;
+    warnings.extend(doubts);
     then.extend(statements);
     counters.extend(replaced.guards);
 
@@ -447,6 +451,13 @@ fn asked(member: Option<&str>) -> String {
     member.map_or_else(String::new, |member| {
         format!("; the last restore was done by {member}: ask that member, with --target {member}")
     })
+}
+
+fn last_restore_number(db: &Connection) -> rusqlite::Result<i64> {
+    if !schema::has_table(db, "core_cluster_restores")? {
+        return Ok(0);
+    }
+    db.query_row("SELECT ifnull(max(number), 0) FROM core_cluster_restores", (), |row| row.get(0))
 }
 
 /// Records the restore in its own log entry.

@@ -201,6 +201,11 @@ async fn a_restore_names_its_source_and_can_be_undone() {
     assert_eq!(notes(other).await, ["of production"]);
     microctl(daemon, &["restore", "--undo"]).await.done();
     assert_eq!(notes(other).await, ["later", "of staging"]);
+
+    // The first member still has tables, but not those that the last restore has replaced.
+    other.client().restore(std::io::Cursor::new("CREATE TABLE notes (text)"), false).await.unwrap();
+    let outdated = microctl(daemon, &["restore", "--undo"]).await.failed();
+    assert!(outdated.contains(&format!("done by {}", other.name())), "{outdated}");
     cluster.all_same(3).await;
 }
 

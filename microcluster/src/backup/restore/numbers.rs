@@ -40,6 +40,8 @@ pub(super) struct Numbers {
 pub(super) struct Plan {
     pub counters: Vec<Counter>,
     pub statements: Vec<Statement>,
+    /// Warnings about counters that may repeat a number.
+    pub doubts: Vec<String>,
 }
 
 impl Numbers {
@@ -76,6 +78,13 @@ impl Numbers {
             }
             plan.counters.push(counter.reporting_to(pending_jumps::record(counter, "?1")));
             let newest = in_file.max(pending);
+            if self.clients == Clients::Inherited && self.is_upgrading && newest.is_none() && !counter.follows_time() {
+                plan.doubts.push(format!(
+                    "the backup's schema lacks the counter {}, so it continues at one billion; if a migration renames \
+                     it, raise it above the numbers that the lost cluster has issued",
+                    counter.newest_expression()
+                ));
+            }
             let least = match self.clients {
                 Clients::Inherited => counter.far_above(newest.unwrap_or(0), now),
                 Clients::New | Clients::Own if newest.is_none() && !is_in_use => continue,
@@ -100,6 +109,6 @@ impl Numbers {
                 statements.extend(counter.jump_to(&least).into_iter().map(Statement::new));
             }
         }
-        Ok(Plan { counters: self.counters.clone(), statements })
+        Ok(Plan { counters: self.counters.clone(), statements, doubts: Vec::new() })
     }
 }
