@@ -67,6 +67,7 @@ pub(crate) async fn coordinate_upgrades(upgrades: Arc<Upgrades>, task: Arc<Task>
         (upgrades.system_db.applied_index_watch(), upgrades.system_db.watch([TABLE, migrations::TABLE]));
     let (mut deciding, mut raft) = (upgrades.system_db.watch(DECIDING_TABLES), upgrades.system_db.status_watch());
     let mut rows = upgrades.system_db.watch(["core_cluster_members"]);
+    let mut published = upgrades.standing.subscribe();
     let mut coordinator = Coordinator {
         upgrades: upgrades.clone(),
         is_recorded: false,
@@ -85,6 +86,8 @@ pub(crate) async fn coordinate_upgrades(upgrades: Arc<Upgrades>, task: Arc<Task>
                 let changed = tokio::select! {
                     changed = upgrades.other_versions(&mut restores) => changed,
                     changed = upgrades.other_declarations(&mut rows) => changed,
+                    // Another task has compared the versions during a restore, which may be over by now.
+                    _ = published.wait_for(|standing| *standing != Standing::Current) => Ok(()),
                 };
                 match changed {
                     Ok(()) => continue,
