@@ -315,8 +315,10 @@ declare_problems! {
         label: "not_trusted", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster, explained_by: [],
         message: ("{member} does not trust this member."),
         next_step: (
-            "If all members that it knows were replaced while it was down, it must rejoin: run microctl cluster remove \
-             {member} --force, reset it, and join it again. Otherwise check its log."
+            "First run microctl status there. If it has a quorum without this member, this side is an old copy: save \
+             it with microctl backup --local, and stop it. If all members that it knows were replaced while it was \
+             down, it must rejoin: run microctl cluster remove {member} --force, reset it, and join it again. \
+             Otherwise check its log."
         ),
     }
     OtherDaemon { member: String } => {

@@ -5,6 +5,7 @@ use std::process::Command;
 use cluster_tests::{Daemon, TestCluster, eventually, microctl, microctl_with, status_says};
 
 use super::{edited, voters};
+use crate::cluster::corruption::{cp, restore};
 
 fn listed(daemons: &[Daemon]) -> String {
     daemons.iter().map(|daemon| format!("{} ({})", daemon.name(), daemon.address())).collect::<Vec<_>>().join(", ")
@@ -111,4 +112,28 @@ async fn a_drill_on_a_copy_is_the_side_to_stop_and_leaves_no_trace() {
     }
     copy[0].kill();
     status_says(&cluster.members[0], "The cluster is healthy").await;
+}
+
+#[tokio::test]
+async fn a_recovered_member_that_is_rolled_back_is_no_original_of_a_test_copy() {
+    let mut cluster = TestCluster::start(3).await;
+    cluster.members.iter_mut().for_each(Daemon::kill);
+    let (recovered, other) = (&cluster.members[1], &cluster.members[2]);
+    let snapshot = tempfile::tempdir().unwrap();
+    cp(&recovered.dir(), snapshot.path());
+    microctl_with(recovered, &["cluster", "edit"], &voters(recovered, &["c2", "c3"]).await).await.done();
+    std::fs::copy(recovered.dir().join("recovery_db.tar.gz"), other.dir().join("recovery_db.tar.gz")).unwrap();
+    cluster.members[1].spawn();
+    cluster.members[2].start_again().await;
+    cluster.members[2].sql("CREATE TABLE t (a)").await;
+
+    cluster.members[1].kill();
+    restore(&cluster.members[1], snapshot.path());
+    cluster.members[1].spawn();
+    let client = cluster.members[2].client();
+    let met = eventually("the two sides meet", async || {
+        let sides = client.daemon_report().await.map_err(|error| error.to_string())?.other_side;
+        sides.into_iter().next().ok_or_else(|| "not yet".to_owned())
+    });
+    assert!(!met.await.was_recovery_needless);
 }

@@ -70,17 +70,23 @@ async fn a_survivor_in_the_middle_of_its_rebuild_says_so() {
 async fn a_leader_still_knows_a_new_voter_after_a_power_loss() {
     let mut leader = Daemon::new("c1");
     let machine = Machine::under(&mut leader);
+    machine.expect_power_loss();
     leader.start_again().await;
     leader.bootstrap().await;
     let mut joiner = Daemon::new("c2");
     joiner.start_again().await;
+    joiner.join_retrying(&leader.token(joiner.name()).await).await;
+    // The first join syncs the state anyway, because it compacts the log.
+    leader.remove(joiner.name()).await;
+    joiner.wait_uninitialised().await;
+    joiner.rename("c3");
     joiner.join_retrying(&leader.token(joiner.name()).await).await;
     leader.kill();
     joiner.kill();
     assert!(machine.lose_unsynced_writes(&leader), "the confirmation of the join is not synced");
     leader.spawn();
     let names = async || leader.sql_local("SELECT name FROM core_cluster_members ORDER BY name").await;
-    assert_eq!(eventually("the member serves its replica", names).await, [["c1"], ["c2"]]);
+    assert_eq!(eventually("the member serves its replica", names).await, [["c1"], ["c3"]]);
 }
 
 #[tokio::test]

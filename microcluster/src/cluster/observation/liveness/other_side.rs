@@ -50,6 +50,8 @@ pub(crate) struct Introduction {
     /// See [`OtherSide::serving_since`]. A duration, because the clocks of the two sides may differ.
     serving_for: Duration,
     recovered_on: Option<Name>,
+    /// The address of that member on this side.
+    recovered_address: Option<Address>,
     recovered_at: Option<Timestamp>,
     since_recovery: Option<Duration>,
 }
@@ -79,6 +81,7 @@ impl Introduction {
             has_quorum: true,
             serving_for: Duration::ZERO,
             recovered_on: None,
+            recovered_address: None,
             recovered_at: None,
             since_recovery: None,
         }
@@ -89,6 +92,8 @@ impl Introduction {
     fn disproves(&self, later: &Introduction) -> bool {
         let is_original =
             self.contact.id == later.recovery.node && Some(&self.contact.name) == later.recovered_on.as_ref();
+        // At the same address, it is that machine itself after a rollback.
+        let is_original = is_original && Some(self.contact.address) != later.recovered_address;
         is_original || self.has_quorum && later.since_recovery.is_some_and(|age| self.serving_for > age)
     }
 
@@ -253,6 +258,7 @@ impl Liveness {
             has_quorum: self.system_db.status().has_quorum,
             serving_for: self.other_side.serving_since.lock().elapsed(),
             recovered_on: record.map(|record| record.made_on),
+            recovered_address: rows.iter().find(|row| row.id == recovery.node).map(|row| row.identity.address),
             recovered_at,
             since_recovery: recovered_at.and_then(|time| Timestamp::now().since(time)),
         }))
