@@ -151,8 +151,8 @@ fn tell_of(report: &RestoreReport, members: &[(Name, Address)]) {
     show_restored_access(report);
 }
 
-/// `microctl init` does not show this list, because all access is new in a new cluster.
-fn show_restored_access(report: &RestoreReport) {
+/// Also for a new cluster, whose future users inherit the bindings of their names.
+pub(super) fn show_restored_access(report: &RestoreReport) {
     if !report.restored_access.is_empty() {
         note("the restore brought back this access; remove what should stay revoked:");
         report.restored_access.iter().for_each(|access| note(&format!("  {}", escape::line(access))));

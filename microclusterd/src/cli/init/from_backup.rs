@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use crate::cli::backup::{LocalFile, checked};
 use crate::cli::exit_code::Usage;
 use crate::cli::output::{advise, note, whole_seconds};
-use crate::cli::restore::{described, send, tell_rest};
+use crate::cli::restore::{described, send, show_restored_access, tell_rest};
 
 /// How long a member of the old cluster may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -112,6 +112,7 @@ impl Restored {
             None => note("restored the tables from the file"),
         }
         tell_rest(&report);
+        show_restored_access(&report);
         if self.keep.contains(&Kept::Users) {
             note(
                 "Warning: --keep users revives the credentials and permissions that were revoked after the backup; \
