@@ -138,7 +138,8 @@ impl Server {
             }
         };
         // Polled only when one of these signals fires. Each takes a lock, which would cost every request.
-        let signals = [closing.map(|()| Signal::Close).boxed(), released.map(|()| Signal::Release).boxed()];
+        let signals =
+            [closing.map(|()| Signal::Close).left_future(), released.map(|()| Signal::Release).right_future()];
         let mut signals = FuturesUnordered::from_iter(signals);
         let ended = loop {
             let signal = tokio::select! {
