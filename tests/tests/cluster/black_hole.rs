@@ -203,7 +203,11 @@ async fn no_operation_waits_for_an_unreachable_member() {
         if before.compare(&after, DELAY_MAX, round) {
             break;
         }
+        // It has missed a new cluster certificate, so it would reset itself only if all members that it knows responded.
+        setup.cluster.members[setup.unreachable].kill();
+        setup.cluster.members[setup.unreachable].wipe();
         setup.network.heal(setup.unreachable);
+        setup.cluster.members[setup.unreachable].start_again().await;
         setup.take_back(setup.unreachable).await;
     }
 }

@@ -8,7 +8,6 @@ use http::Method;
 use microcluster::db::Consistency;
 use microcluster::testing::Cluster;
 use microcluster::{Access, Endpoint, Json, Resources, Revocation, Server, State, User, WebSocketUpgrade, action};
-use microcluster_client::internal::key_headers::RECOVERY;
 use microcluster_client::{Client, Invitation, Message, Secret, ServerTrust, UserRequest};
 use tokio::sync::Notify;
 
@@ -65,7 +64,7 @@ async fn a_former_member_cannot_replace_the_caller_of_a_request_that_it_forwards
     let cluster = Cluster::start(1, product).await;
     let former = Target::tls(cluster.member(0).address(), Some(&untrusted("former")), &trust(&cluster));
     for request in ["GET /1.0/open", "GET /1.0/operators"] {
-        let caller = [("microcluster-passed-on", "user alice operators"), (RECOVERY.as_str(), "0-0-0-0")];
+        let caller = [("microcluster-passed-on", "user alice operators"), ("microcluster-recovery", "0-0-0-0")];
         assert_eq!(former.send_with(request, Payload::none(), &caller).await.status, 503, "{request}");
     }
 }
