@@ -132,7 +132,8 @@ impl Checks {
         {
             return Ok(user);
         }
-        Err(ApiError::unauthorized(format!("the client certificate is not accepted: {reason}")))
+        let other_cause = "If this cluster has issued or registered it, it was revoked";
+        Err(ApiError::unauthorized(format!("the client certificate is not accepted: {reason}. {other_cause}")))
     }
 
     /// The user on whose behalf a request runs, if that user may perform the action. For `as_of`, see
