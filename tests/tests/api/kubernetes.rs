@@ -115,3 +115,30 @@ async fn apiservice_registers_each_custom_version_under_a_name_of_the_certificat
     assert_eq!(field(services[0], "port"), address.port().to_string());
     assert!(daemon.log().contains("admission policies, webhooks and quotas do not apply"));
 }
+
+#[tokio::test]
+async fn a_new_cluster_lists_the_role_bindings_of_its_backup() {
+    let (mut old, address) = (Daemon::new("c1"), address_free());
+    old.arguments(["--apiserver", &address.to_string()]);
+    old.start_again().await;
+    old.bootstrap().await;
+    let binding = json!({
+        "metadata": {"name": "editors"},
+        "roleRef": {"kind": "ClusterRole", "name": "edit"},
+        "subjects": [{"kind": "User", "name": "ann"}],
+    });
+    let request = Request::post("/apis/rbac.authorization.k8s.io/v1/clusterrolebindings");
+    let request = request.header("content-type", "application/json").body(binding.to_string().into()).unwrap();
+    let member = Client::tls(address, Some(&old.identity()), &old.trust()).unwrap();
+    assert_eq!(member.forward(request).await.unwrap().status(), 201);
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("backup.tar.gz").display().to_string();
+    microctl(&old, &["backup", &file]).await.done();
+
+    let mut new = Daemon::new("n1");
+    new.arguments(["--apiserver", &address_free().to_string()]);
+    new.start_again().await;
+    let finished = microctl(&new, &["init", "n1", &new.address().to_string(), "--bootstrap", "--restore", &file]).await;
+    assert!(finished.stderr.contains("  ClusterRoleBinding editors\n"), "{finished:?}");
+    finished.done();
+}

@@ -74,7 +74,8 @@ async fn certificates_come_from_files_that_can_change() {
         Some(status(second.sign(&subject("ann", "admins"))).await).filter(|status| *status != 200).map_or(Ok(()), Err)
     })
     .await;
-    assert_eq!(status(first.sign(&subject("ann", "admins"))).await, 401);
+    let former = Api::with_identity(cluster.member(0), address, &first.sign(&subject("ann", "admins")));
+    former.expect_failure("GET", "/api/v1/namespaces", Value::Null, (401, "or registered it, it was revoked")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
