@@ -56,10 +56,11 @@ pub use import::copy_sqlite_file;
 pub(crate) use import::{Import, PendingRestore};
 pub(crate) use last_restore::record_restore;
 pub use offline_check::{BackupError, ValidatedBackup, check_backup, describe_backup, validate_backup};
-pub(crate) use restore::{Credentials, Restores, restore, restore_replaced};
+pub(crate) use restore::{CredentialTable, Credentials, Restores, restore, restore_replaced};
 pub(crate) use schedule::{Backups, release_replaced_tables, run_backup_schedule};
 pub(crate) use schedule_lock::BackupPhase;
 #[cfg(feature = "s3")]
 pub(crate) use shipping::Shipping;
 #[cfg(not(feature = "s3"))]
 pub(crate) use shipping_disabled::Shipping;
+pub(crate) use storage_probe::storage_fault;

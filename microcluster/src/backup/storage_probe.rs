@@ -9,7 +9,7 @@ use crate::db::AsInternal;
 use crate::tasks::blocking;
 
 /// The error that a new file next to the database gets now, if any.
-pub(super) async fn storage_fault(node: &Node) -> Option<io::Error> {
+pub(crate) async fn storage_fault(node: &Node) -> Option<io::Error> {
     let probe = node.system_db.internal().restore_file();
     let try_file = move || -> io::Result<()> {
         let mut file = File::create(probe.path())?;

@@ -9,7 +9,7 @@ use std::process::exit;
 
 use clap::Args;
 use microcluster::diagnosis::{self, Problem, Survey};
-use microcluster_client::{Client, Error, RunningRequest, ServerStatus, Timestamp};
+use microcluster_client::{Client, Error, NOT_INITIALIZED, RunningRequest, ServerStatus, Timestamp};
 
 use self::details::Details;
 use super::certificates::mismatches;
@@ -131,5 +131,8 @@ pub(super) fn running_requests<'a>(mut requests: impl Iterator<Item = &'a Runnin
 }
 
 fn without_cluster(status: &ServerStatus, error: &Error) -> String {
-    format!("{} is not in a cluster: {error}{}\n", status.name, advice(error))
+    // A member that is starting or recovering has no address in its status either.
+    let is_outside = matches!(error, Error::Status { message, .. } if message == NOT_INITIALIZED);
+    let state = if is_outside { "is not in a cluster" } else { "is not ready" };
+    format!("{} {state}: {error}{}\n", status.name, advice(error))
 }

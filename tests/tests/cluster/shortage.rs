@@ -84,3 +84,24 @@ async fn members_that_all_lack_space_restart_and_name_ways_out_that_work() {
     status_says(cluster.any(), "The cluster is healthy.").await;
     assert_eq!(eventually("the write is applied", async || cluster.any().try_sql(COUNT).await).await, [[json!(2)]]);
 }
+
+#[tokio::test]
+async fn the_survivor_of_two_needs_disk_space_to_continue_alone() {
+    let mut daemons = ["c1", "c2"].map(Daemon::new);
+    let machine = Machine::under(&mut daemons[0]);
+    let mut cluster = TestCluster::of(daemons.into()).await;
+    cluster.any().sql("CREATE TABLE t (a); INSERT INTO t VALUES (1)").await;
+    cluster.replicas_agree().await;
+    cluster.members[1].kill();
+    let survivor = &cluster.members[0];
+    status_says(survivor, "quorum").await;
+    machine.set(Setting::DiskFull, 1);
+    let remove = ["cluster", "remove", "c2", "--force"];
+    let rejected = microctl(survivor, &remove).await.failed();
+    assert!(rejected.contains("cannot write to its disk"), "{rejected}");
+    assert_eq!(survivor.sql_local(COUNT).await.unwrap(), [[json!(1)]]);
+
+    machine.set(Setting::DiskFull, 0);
+    microctl(survivor, &remove).await.done();
+    assert_eq!(survivor.sql(COUNT).await, [[json!(1)]]);
+}

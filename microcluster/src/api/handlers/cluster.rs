@@ -115,6 +115,11 @@ pub async fn member_remove(
             Ok(warnings) => return Ok(Changed::new(Empty {}, warnings).into_response()),
             // Allowed only on the control socket, because the cluster address is closed meanwhile.
             Err(RemoveError::LostPartner { id, .. }) if is_on_socket => {
+                // The member could neither stop nor say why.
+                if let Some(fault) = crate::backup::storage_fault(&node).await {
+                    let message = format!("this member cannot write to its disk: {fault}; free space, and try again");
+                    return Err(Error::new(StatusCode::INSUFFICIENT_STORAGE, message));
+                }
                 state.continue_alone(id).await?;
                 state.node()?.membership.remove(&removal).await?;
                 return Ok(EMPTY.into_response());
