@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use microcluster_client::Name;
 
-use crate::backup::Credentials;
 use crate::changes::{Feed, Histories, History};
 use crate::db::{Counter, Internal, SchemaUpdate};
 use crate::error::Result;
@@ -58,7 +57,8 @@ pub struct Module {
     pub(crate) schemas: usize,
     pub(crate) serves_since: Option<u64>,
     pub(crate) counters: Vec<Counter>,
-    pub(crate) credentials: Credentials,
+    pub(crate) credential_tables: Vec<String>,
+    pub(crate) access_queries: Vec<String>,
     pub(crate) servers: Vec<(String, Server)>,
     pub(crate) feeds: Vec<(String, Feed)>,
     pub(crate) histories: Histories,
@@ -79,7 +79,8 @@ impl Module {
             schemas: 0,
             serves_since: None,
             counters: Vec::new(),
-            credentials: Credentials::default(),
+            credential_tables: Vec::new(),
+            access_queries: Vec::new(),
             servers: Vec::new(),
             feeds: Vec::new(),
             histories: Histories::default(),
@@ -122,9 +123,12 @@ impl Module {
     ///
     /// - A restore keeps the current rows, so it does not undo a revocation, and a copy of the cluster does not get
     ///   the rows. Only a restore that takes over the users takes them from the backup.
+    /// - If the backup lacks migrations of the module, the application waits for them, and the rows return afterwards.
+    ///   For a module without migrations, the application's count instead.
     /// - `microctl sql .dump` omits the rows. Backups contain them.
     ///
-    /// The table must have no triggers, foreign keys or generated columns.
+    /// The table must have no triggers, foreign keys or generated columns. If a migration of the application rather
+    /// than of the module renames it, a new cluster from an older backup gets that backup's rows.
     ///
     /// ```
     /// let module = microcluster::Module::new("shop")
@@ -133,7 +137,7 @@ impl Module {
     /// # let _ = module;
     /// ```
     pub fn credential_table(mut self, table: impl Into<String>) -> Module {
-        self.credentials.tables.push(table.into());
+        self.credential_tables.push(table.into());
         self
     }
 
@@ -148,7 +152,7 @@ impl Module {
     /// # let _ = module;
     /// ```
     pub fn access_query(mut self, sql: impl Into<String>) -> Module {
-        self.credentials.access_queries.push(sql.into());
+        self.access_queries.push(sql.into());
         self
     }
 

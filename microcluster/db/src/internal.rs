@@ -24,7 +24,8 @@ pub use crate::state::execution::authorizer::is_reserved;
 pub use crate::state::execution::determinism::{Arities, Declaration, Declarations, SchemaObject, declared_names};
 pub use crate::state::hook_check::check_hooks;
 pub use crate::state::restore::{
-    ApplicationFileError, PreparedFile, SqlFileError, keep_application_tables, keep_application_tables_after, load_sql,
+    ApplicationFileError, HeldTable, PreparedFile, SqlFileError, keep_application_tables,
+    keep_application_tables_after, load_sql,
 };
 pub use crate::state::work_unit::without_depth_limit;
 pub use crate::state::{

@@ -44,7 +44,7 @@ use numbers::{Clients, Numbers};
 use request_records::{Origin, RecordTransfer, id_ranges};
 use schema_compatibility::{check_recorded_version, level_of_tables, schema_versions};
 
-pub(crate) use credentials::Credentials;
+pub(crate) use credentials::{CredentialTable, Credentials};
 
 /// The tables with the users, and with the certificate by which they recognise the cluster.
 const USERS: &[&str] =
@@ -141,7 +141,7 @@ impl Restores {
     }
 
     pub fn credential_tables(&self) -> Vec<String> {
-        self.credentials.tables.clone()
+        self.credentials.table_names()
     }
 }
 
@@ -335,9 +335,11 @@ async fn replace_tables(
     then.extend(installation);
     warnings.extend(changes);
 
-    let (replaced, granted, current) = keep_credentials(node, restores, file.path(), takes_credentials).await?;
+    let (replaced, granted, current) =
+        keep_credentials(node, restores, file.path(), &file_level, takes_credentials).await?;
     access.append(granted);
     warnings.extend(replaced.warnings);
+    then.extend(replaced.statements);
     if let Some(records) = records {
         let own = node.system_db.read(Consistency::Local, |db| id_ranges(db, crate::cluster::request_records::TABLE));
         then.extend(records.statements(&own.await?));
@@ -347,7 +349,7 @@ async fn replace_tables(
         // Undoing a restore would drop the writes of an application that serves the file's schema.
         let may_be_undone = schema_version.is_some() && !node.upgrades.is_stuck();
         let is_usable = !is_upgrading || is_bootstrap || !may_be_undone && node.upgrades.serves_at(&file_level);
-        then.push(RestoreEpoch::of_restore(!is_usable));
+        then.push(RestoreEpoch::of_restore(!is_usable || replaced.awaits_migrations));
     }
     then.extend(backup.as_ref().and_then(|backup| skipped_writes::record(&backup.skipped_writes)));
     let clients = match takeover {
@@ -411,6 +413,7 @@ async fn keep_credentials(
     node: &Node,
     restores: &Restores,
     file: PathBuf,
+    file_level: &Level,
     takeover: Takeover,
 ) -> Result<(Replaced, Access, Access), RestoreError> {
     let credentials = Arc::clone(&restores.credentials);
@@ -420,18 +423,20 @@ async fn keep_credentials(
         Takeover::Users => tables.clear(),
         Takeover::Dropped => {
             let dropped = tokio::fs::read_to_string(file.with_file_name(DROPPED_CREDENTIALS)).await.unwrap_or_default();
-            tables.retain(|table| !dropped.lines().any(|dropped| dropped == table));
+            tables.retain(|table| !dropped.lines().any(|dropped| dropped == table.name));
         }
     }
     let queries = credentials.access_queries.clone();
     let read = node.system_db.read(Consistency::Linearizable, move |db| {
         let mut access = Access::read(db, USER_ACCESS)?;
         access.append(Access::read(db, &queries)?);
-        Ok((tables.iter().map(|table| Rows::read(db, table)).collect::<Result<Vec<_>, _>>()?, access))
+        Ok((tables.iter().map(|table| Rows::of_cluster(db, table)).collect::<Result<Vec<_>, _>>()?, access))
     });
     let (rows, current) = read.await?;
+    let file_level = node.system_db.internal().has_version(Level::HELD_TABLES).then(|| file_level.clone());
     let replace = move || -> Result<_, ApplicationFileError> {
-        Ok((replace_rows(&file, &rows)?, Access::read(&Connection::open(&file)?, &credentials.access_queries)?))
+        let replaced = replace_rows(&file, &rows, file_level.as_ref())?;
+        Ok((replaced, Access::read(&Connection::open(&file)?, &credentials.access_queries)?))
     };
     let (replaced, granted) = blocking("credentials", replace).await??;
     Ok((replaced, granted, current))

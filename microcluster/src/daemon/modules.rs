@@ -3,7 +3,8 @@
 use microcluster_client::Name;
 
 use super::{Application, StartError};
-use crate::db::SchemaUpdate;
+use crate::backup::CredentialTable;
+use crate::db::{ModuleVersions, SchemaUpdate};
 use crate::module::Module;
 use crate::state::PartError;
 
@@ -68,7 +69,7 @@ impl Application {
     }
 
     fn add_module(&mut self, module: Module) -> Result<(), ModuleError> {
-        let Module { name, schema, serves_since, credentials, values, .. } = module;
+        let Module { name, schema, serves_since, credential_tables, access_queries, values, .. } = module;
         check_name(&name)?;
         if module.schemas > 1 {
             return Err(ModuleError::SchemaTwice { name });
@@ -81,8 +82,13 @@ impl Application {
         }
         self.values.append(values).map_err(|value| ModuleError::ValueTwice { name: name.clone(), value })?;
         self.counters.extend(module.counters);
-        self.credentials.tables.extend(credentials.tables);
-        self.credentials.access_queries.extend(credentials.access_queries);
+        let kind = if schema.is_empty() { "external".to_owned() } else { ModuleVersions::kind(&name) };
+        for name in credential_tables {
+            if !self.credentials.tables.iter().any(|table| table.name.eq_ignore_ascii_case(&name)) {
+                self.credentials.tables.push(CredentialTable { name, kind: kind.clone() });
+            }
+        }
+        self.credentials.access_queries.extend(access_queries);
         self.servers.extend(module.servers);
         self.feeds.extend(module.feeds);
         self.histories.append(module.histories);

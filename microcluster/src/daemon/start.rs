@@ -105,7 +105,7 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
         proxies: proxies.clone(),
         // The type is public, so applications and modules can also set and read it as a shared value.
         issuers: values.find(),
-        module_tables: ModuleTables::new(settings.modules.keys(), &module_schemas, &credentials.tables),
+        module_tables: ModuleTables::new(settings.modules.keys(), &module_schemas, &credentials.table_names()),
         sql_sessions: Arc::default(),
         openapi: Description::new(&routes),
         keyed_routes: KeyedRoutes::new(&routes),

@@ -1,6 +1,7 @@
 //! How a restore affects an application: feed subscribers, object versions, and tables from an earlier release.
 
 mod application;
+mod credentials;
 mod definitions;
 mod deleted_rows;
 mod kinds;

@@ -10,6 +10,7 @@
 mod connection;
 mod file_error;
 mod go_daemon;
+mod held_table;
 mod integrity;
 mod kept_cluster_tables;
 mod prepare;
@@ -42,6 +43,7 @@ use crate::entry::{
 use kept_cluster_tables::take_over;
 
 pub use file_error::ApplicationFileError;
+pub use held_table::HeldTable;
 pub use prepare::PreparedFile;
 pub use prepare::{keep_application_tables, keep_application_tables_after};
 pub use sql_file::SqlFileError;

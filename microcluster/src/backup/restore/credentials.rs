@@ -1,15 +1,17 @@
 //! Keeps a module's credentials with their cluster during a restore, and reports the access that a restore brings back.
 //!
-//! The member that runs the restore writes the cluster's current rows into the file before it distributes the file. A
-//! row can be revoked after that, so each one gets a guard that deletes it again when the log entry is applied. The
-//! guards are [`Counter`]s, which members of every released version evaluate against the state that they replace.
+//! The member that runs the restore writes the cluster's current rows into the file before it distributes the file.
+//! They can change after that, so the log entry carries them over again, as a [`HeldTable`].
+//!
+//! Below [`Level::HELD_TABLES`], each row instead gets a guard that deletes it if it has changed. The guards are
+//! [`Counter`]s, which members of every released version evaluate against the state that they replace.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use rusqlite::Connection;
 
-use crate::db::{Counter, identifier};
+use crate::db::{Counter, HeldTable, Level, Statement, identifier, level};
 
 /// The size limit of the guards, because they go through the log.
 const GUARD_BYTES_MAX: usize = 4 << 20;
@@ -18,9 +20,16 @@ const GUARD_BYTES_MAX: usize = 4 << 20;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Credentials {
     /// See [`Module::credential_table`](crate::Module::credential_table).
-    pub tables: Vec<String>,
+    pub tables: Vec<CredentialTable>,
     /// See [`Module::access_query`](crate::Module::access_query).
     pub access_queries: Vec<String>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct CredentialTable {
+    pub name: String,
+    /// The row of `core_schema` that counts its migrations: its module's, or the application's if the module has none.
+    pub kind: String,
 }
 
 /// Rows of access queries: a description, and a value that changes with the access.
@@ -35,15 +44,27 @@ pub(super) struct Rows {
     columns: Vec<String>,
     /// SQL literals.
     values: Vec<Vec<String>>,
+    /// What a restore has to hold.
+    held: Option<HeldTable>,
 }
 
 /// The result of [`replace_rows`].
 #[derive(Debug, Default)]
 pub(super) struct Replaced {
     pub guards: Vec<Counter>,
+    /// For the restore's log entry.
+    pub statements: Vec<Statement>,
+    /// Whether some rows go back only after the file's missing migrations.
+    pub awaits_migrations: bool,
     /// Tables whose current rows are lost, because the file predates the table.
     pub dropped: Vec<String>,
     pub warnings: Vec<String>,
+}
+
+impl Credentials {
+    pub fn table_names(&self) -> Vec<String> {
+        self.tables.iter().map(|table| table.name.clone()).collect()
+    }
 }
 
 impl Access {
@@ -75,7 +96,16 @@ impl Access {
 }
 
 impl Rows {
-    pub fn read(db: &Connection, table: &str) -> rusqlite::Result<Rows> {
+    pub fn of_cluster(db: &Connection, table: &CredentialTable) -> rusqlite::Result<Rows> {
+        let held = match HeldTable::all(db)?.into_iter().find(|held| held.table == table.name) {
+            None => HeldTable::of(db, &table.name, &table.kind, &level(db)?)?,
+            // The previous restore still waits for its migrations.
+            held => held,
+        };
+        Ok(Rows { held, ..Rows::read(db, &table.name)? })
+    }
+
+    fn read(db: &Connection, table: &str) -> rusqlite::Result<Rows> {
         let mut names = db.prepare("SELECT name FROM pragma_table_info(?1)")?;
         let columns: Vec<String> =
             names.query_map([table], |row| Ok(identifier(&row.get::<_, String>(0)?)))?.collect::<Result<_, _>>()?;
@@ -86,39 +116,61 @@ impl Rows {
             let row = |row: &rusqlite::Row<'_>| (0..columns.len()).map(|index| row.get(index)).collect();
             values = select.query_map([], row)?.collect::<Result<_, _>>()?;
         }
-        Ok(Rows { table: table.to_owned(), columns, values })
+        Ok(Rows { table: table.to_owned(), columns, values, held: None })
+    }
+
+    /// The list of the columns that the other schema has too, and each row's list of their values.
+    fn shared_with(&self, other: &Rows) -> (String, Vec<String>) {
+        let mut shared: Vec<usize> = (0..self.columns.len()).collect();
+        shared.retain(|&index| other.columns.contains(&self.columns[index]));
+        shared.sort_by_key(|&index| &self.columns[index]);
+        let list = |row: &Vec<String>| shared.iter().map(|&index| row[index].as_str()).collect::<Vec<_>>().join(", ");
+        (list(&self.columns), self.values.iter().map(list).collect())
     }
 }
 
-/// Replaces the rows of the credential tables in the file with the cluster's current ones.
-pub(super) fn replace_rows(file: &Path, current: &[Rows]) -> rusqlite::Result<Replaced> {
+/// Replaces the rows of the credential tables in the file with the cluster's current ones. `file_level` is `None` below
+/// [`Level::HELD_TABLES`].
+pub(super) fn replace_rows(file: &Path, current: &[Rows], file_level: Option<&Level>) -> rusqlite::Result<Replaced> {
     let db = Connection::open(file)?;
     db.execute_batch("PRAGMA foreign_keys = OFF; PRAGMA secure_delete = ON; PRAGMA synchronous = OFF; BEGIN")?;
-    let (mut replaced, mut guard_bytes) = (Replaced::default(), 0);
+    let mut replaced = Replaced::default();
+    let mut guard_bytes = 0;
     for rows in current {
-        let (name, table, old) = (&rows.table, identifier(&rows.table), Rows::read(&db, &rows.table)?);
+        let name = &rows.table;
+        let table = identifier(name);
+        let old = Rows::read(&db, name)?;
+        let held = rows.held.as_ref().zip(file_level);
+        let is_deferred = held.is_some_and(|(held, file_level)| held.version_in(file_level) < held.version);
+        replaced.awaits_migrations |= is_deferred;
+        if let Some((held, _)) = held {
+            held.request_in(&db)?;
+            replaced.statements.extend(if is_deferred { Vec::new() } else { held.put_back(&db)? });
+        }
         if old.columns.is_empty() {
-            if !rows.values.is_empty() {
+            if !rows.values.is_empty() && !is_deferred {
                 replaced.dropped.push(name.clone());
                 replaced.warnings.push(format!("the file has no table {name}, so the credentials in it are revoked"));
             }
             continue;
         }
-        let kept: BTreeSet<&Vec<String>> = rows.values.iter().collect();
-        let skipped = old.values.iter().filter(|row| !kept.contains(row)).count();
+        let (columns, kept) = rows.shared_with(&old);
+        let known: BTreeSet<&String> = kept.iter().collect();
+        let skipped = old.shared_with(rows).1.iter().filter(|row| !known.contains(row)).count();
         if skipped > 0 {
             replaced.warnings.push(format!(
                 "{skipped} of the credentials in table {name} were not restored, because they have been revoked or \
-                 belong to another cluster; `microctl init --restore FILE --keep users` takes them over"
+                 changed, or belong to another cluster; `microctl init --restore FILE --keep users` takes them over"
             ));
         }
         db.execute_batch(&format!("DELETE FROM {table}"))?;
-        for row in &rows.values {
-            // The file can have an older schema.
-            let shared = rows.columns.iter().zip(row).filter(|(column, _)| old.columns.contains(column));
-            let (columns, values): (Vec<&str>, Vec<&str>) = shared.map(|(c, v)| (c.as_str(), v.as_str())).unzip();
-            let (columns, values) = (columns.join(", "), values.join(", "));
-            db.execute_batch(&format!("INSERT INTO {table} ({columns}) VALUES ({values})"))?;
+        // If the held rows replace these, they only serve the access queries.
+        let insert = if held.is_some() { "INSERT OR IGNORE" } else { "INSERT" };
+        for values in kept.iter().filter(|_| !columns.is_empty()) {
+            db.execute_batch(&format!("{insert} INTO {table} ({columns}) VALUES ({values})"))?;
+            if held.is_some() {
+                continue;
+            }
             let matching = format!("FROM {table} WHERE ({columns}) IS ({values})");
             let is_revoked = format!("SELECT 1 WHERE NOT EXISTS (SELECT 1 {matching})");
             let delete = format!("DELETE {matching} AND ?1");
@@ -155,7 +207,7 @@ mod tests {
             "CREATE TABLE keys(name TEXT PRIMARY KEY, key BLOB); INSERT INTO keys VALUES ('revoked before', x'03')";
         Connection::open(file.path()).unwrap().execute_batch(old).unwrap();
         let rows = db.read(Consistency::Linearizable, |db| Rows::read(db, "keys")).await.unwrap();
-        let Replaced { guards, .. } = replace_rows(&file.path(), &[rows]).unwrap();
+        let Replaced { guards, .. } = replace_rows(&file.path(), &[rows], None).unwrap();
 
         db.execute("DELETE FROM keys WHERE name = 'revoked during'", ()).await.unwrap();
         let restore_parameters = RestoreParameters { file: 0, schema: Vec::new(), counters: guards, then: Vec::new() };

@@ -40,7 +40,7 @@ impl Restores {
             let (sql, error) = counter.internal().try_on(schema).err()?;
             Some(format!("the statement {sql:?} of a counter or a history fails on empty tables: {error}"))
         });
-        let tables = self.credentials.tables.iter().filter_map(|table| {
+        let tables = self.credentials.tables.iter().map(|table| &table.name).filter_map(|table| {
             let problem = schema.query_row(CREDENTIAL_TABLE_PROBLEM, [table], |row| row.get::<_, Option<String>>(0));
             let problem = problem.unwrap_or_else(|error| Some(format!("cannot be read: {error}")))?;
             Some(format!("the credential table {table} {problem}"))

@@ -23,6 +23,7 @@ mod journals;
 mod migration_readiness;
 mod pending_jumps;
 mod report;
+mod restore_epoch;
 mod sqlite_row_reconciliation;
 mod version_compatibility;
 

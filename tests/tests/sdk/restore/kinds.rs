@@ -72,7 +72,7 @@ fn expected(kind: Kind) -> Row {
     use Repetition::{PossiblyUndone, Replayed, Runs, Undone};
     let (tables, counter, histories, autoincrement, users, own_keys, keyed_requests, job_runs) = match kind {
         Kind::InPlace | Kind::InPlaceFromS3 => ("early", 3, AboveCluster, 3, "late", "late", [Replayed, Undone], 0),
-        Kind::InPlaceFromScript => ("script", 3, AboveCluster, 1, "late", "", [PossiblyUndone; 2], 0),
+        Kind::InPlaceFromScript => ("script", 3, AboveCluster, 1, "late", "late", [PossiblyUndone; 2], 0),
         // The job has run at that cluster's bootstrap.
         Kind::IntoAnotherCluster => ("early", 2, AboveBackup, 2, "", "", [Replayed, Runs], 1),
         Kind::Undo => ("early,late", 3, AboveCluster, 3, "late", "late", [Replayed; 2], 0),

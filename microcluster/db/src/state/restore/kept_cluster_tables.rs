@@ -4,6 +4,7 @@ use std::path::Path;
 
 use rusqlite::{Connection, Row};
 
+use super::HeldTable;
 use crate::sql::identifier;
 use crate::state::dump::{columns, rowid_name};
 use crate::state::error::ApplyError;
@@ -21,18 +22,20 @@ pub(super) fn take_over(file: &Path, present: &Path) -> Result<(), ApplyError> {
     new.execute("ATTACH ?1 AS present", [present.to_string_lossy()])?;
     // Deferred, because it must not lock the present state for a write.
     new.execute_batch("BEGIN")?;
+    let held = HeldTable::all(&new)?;
     drop_reserved(&new)?;
     let sql = "SELECT type, tbl_name, sql FROM present.sqlite_schema WHERE sql NOT NULL
         ORDER BY CASE type WHEN 'table' THEN 1 WHEN 'index' THEN 2 WHEN 'view' THEN 3 ELSE 4 END, rowid";
     let object = |row: &Row<'_>| Ok((row.get(0)?, row.get(1)?, row.get(2)?));
     let objects =
         new.prepare(sql)?.query_map([], object)?.collect::<rusqlite::Result<Vec<(String, String, String)>>>()?;
-    for (kind, table, sql) in objects.iter().filter(|(_, table, _)| is_reserved(table)) {
+    for (kind, table, sql) in objects.iter().filter(|(_, table, _)| is_reserved(table) && !HeldTable::is_one(table)) {
         new.execute_batch(sql)?;
         if kind == "table" {
             copy_rows(&new, table)?;
         }
     }
+    held.iter().try_for_each(|held| held.fill(&new))?;
     copy_sequences(&new)?;
     new.execute_batch("COMMIT")?;
     Ok(())

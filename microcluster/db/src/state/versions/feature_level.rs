@@ -130,6 +130,8 @@ impl Level {
     pub const REVOCATION_NOTICES: u64 = 24;
     /// The application waits for the migrations that follow a restore, until the leader ends the restore's epoch.
     pub const RESTORE_EPOCHS: u64 = 24;
+    /// A restore carries the rows of credential tables over in its log entry, and past the file's missing migrations.
+    pub const HELD_TABLES: u64 = 24;
 }
 
 #[allow(missing_docs)]

@@ -14,7 +14,9 @@ use crate::cluster::observation::fan_out;
 use crate::cluster::tables::members::{self, MemberRow};
 use crate::cluster::tables::migrations::{self, MigrationRecord};
 use crate::cluster::tables::versions::Versions;
-use crate::db::{self, AsInternal, Consistency, Level, NodeId, RestoreEpoch, Upgrade, Watch, level, level_in};
+use crate::db::{
+    self, AsInternal, Consistency, HeldTable, Level, NodeId, RestoreEpoch, Upgrade, Watch, level, level_in,
+};
 use crate::supervisor::Task;
 
 /// The table with the versions of the cluster.
@@ -230,10 +232,17 @@ impl Coordinator {
             view = upgrades.view().await?;
         }
         let from = view.cluster.clone();
-        let Some(to) = view.due(&upgrades.local.versions.level()) else {
+        let Some(mut to) = view.due(&upgrades.local.versions.level()) else {
             self.postponed = None;
             return Ok(());
         };
+        if view.restore_epoch.awaits_migrations() {
+            let held = upgrades.system_db.read(Consistency::Local, HeldTable::all).await?;
+            held.iter().for_each(|held| held.limit(&mut to));
+            if !from.is_behind(&to) || to.is_behind(&from) {
+                return Ok(());
+            }
+        }
         if self.postponed.as_ref().is_some_and(|update| update.to == to && Instant::now() < update.next) {
             return Ok(());
         }
@@ -303,19 +312,6 @@ impl Upgrades {
     /// Transfers leadership to another voter before this member stops, preferably to one that serves.
     pub async fn transfer_leadership(&self) -> Result<(), db::Error> {
         self.system_db.internal().transfer_leadership_to(&self.serving_voters().await?).await
-    }
-
-    /// On the leader, lets the application use restored tables once no migration is due. That is also the case after
-    /// a member has returned to the release of those tables.
-    async fn end_restore_epoch(&self) -> Result<(), db::Error> {
-        if !self.system_db.status().is_leader() {
-            return Ok(());
-        }
-        let view = self.view().await?;
-        if view.restore_epoch.awaits_migrations() && view.due(&self.local.versions.level()).is_none() {
-            self.system_db.batch(vec![view.restore_epoch.end()]).await?;
-        }
-        Ok(())
     }
 
     /// The other voters that are known to be serving.
@@ -450,6 +446,19 @@ fn is_unrepeatable(error: &db::Error) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::procedures::upgrade::WaitsForUpgrade;
+    use crate::testing::{Cluster, eventually};
+
+    #[tokio::test]
+    async fn a_standing_that_another_task_has_published_is_checked_again() {
+        let cluster = Cluster::start(1, |builder| builder).await;
+        let upgrades = cluster.member(0).state().joined_node().unwrap().upgrades.clone();
+        // At first, the coordinator may still have work that refreshes the standing anyway.
+        for _ in 0..5 {
+            upgrades.standing.send_replace(Standing::Waits(WaitsForUpgrade::default()));
+            eventually("the member serves", async || upgrades.check_serving().map_err(|_| "it waits")).await;
+        }
+    }
 
     #[test]
     fn the_pause_doubles_with_each_failure_of_an_update() {
