@@ -68,8 +68,9 @@ impl Builder {
     /// - **Schedule.** A new job runs immediately, and then one interval after the start of its last successful run, by
     ///   cluster time. One run makes up for all that were missed. Each success costs one write.
     /// - **Failure.** A failed run is retried with a backoff from 1 s to a minute, whatever the interval.
-    /// - **Repetition.** A run is repeated if its member crashes or loses the quorum before the success is stored. So
-    ///   is a cancelled run that has called [`State::cancelled`] or [`State::cancellation`], even if it returns `Ok`.
+    /// - **Repetition.** A run is repeated if its member crashes or loses the quorum before the success is stored, or
+    ///   if it is dropped at a change of leader or a shutdown. So is a cancelled run that has called
+    ///   [`State::cancelled`] or [`State::cancellation`], even if it returns `Ok`.
     ///
     /// Otherwise it behaves like a [`Builder::job`].
     #[doc(alias("cron", "daily", "scheduled_job"))]

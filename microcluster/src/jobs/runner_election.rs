@@ -61,6 +61,12 @@ impl RunnerLease {
         Ok(row.await?.unwrap_or_default())
     }
 
+    /// Whether the runner of this generation is still the cluster's, according to a majority.
+    pub async fn is_current(db: &Database, generation: u64) -> Result<bool, Error> {
+        let sql = "SELECT generation = ?1 FROM core_cluster_runner";
+        Ok(db.query_row_as(Consistency::Linearizable, sql, (generation.cast_signed(),)).await? == Some(true))
+    }
+
     /// Makes a member the job runner, with the next generation. Returns that generation, or `None` if another member
     /// was faster.
     pub async fn take(self, db: &Database, member: NodeId, term: u64) -> Result<Option<u64>, Error> {

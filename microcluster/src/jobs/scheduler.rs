@@ -14,7 +14,7 @@ use super::execution::{Ended, GRACE, run_once};
 use super::last_success;
 use super::progress::JobProgress;
 use super::retry_backoff::{pause, recovery_time};
-use super::runner_election::{fence_of_job, fence_of_part};
+use super::runner_election::{RunnerLease, fence_of_job, fence_of_part};
 use crate::aligned_timers::next_multiple;
 use crate::cluster::Node;
 use crate::db::{AsInternal, Consistency, Database, Error};
@@ -23,6 +23,8 @@ use crate::supervisor::Task;
 
 /// How often a waiting persistent job reads the cluster time, which can jump, unlike a timer.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// For how long a member may assume that it is still the job runner. No election is faster.
+const CONFIRMATION_AGE_MAX: Duration = Duration::from_millis(500);
 
 /// One job on the job runner.
 pub(super) struct Runs {
@@ -57,9 +59,15 @@ impl Runs {
         let (mut failures, mut last_run, mut previous) = (0, Duration::ZERO, PreviousRun::Unknown);
         // The start of the first of the consecutive successful runs. Counting from it avoids drift.
         let mut schedule_start = None;
+        let mut confirmed_at = Instant::now();
         loop {
             if let (JobKind::Persistent(interval), None) = (self.job.kind, record.failing_since) {
                 self.wait_until_due(interval).await?;
+            }
+            // After a pause of the process, the timer fires before the member learns of its successor.
+            if confirmed_at.elapsed() > CONFIRMATION_AGE_MAX {
+                confirmed_at = Instant::now();
+                self.retry(|| RunnerLease::is_current(&self.node.system_db, self.generation)).await?.then_some(())?;
             }
             self.progress.change(&self.job.name, |job| {
                 (job.running_since, job.failing_since, job.due_at) = (Some(now()), record.failing_since, None);

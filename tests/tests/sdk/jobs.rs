@@ -277,3 +277,36 @@ async fn a_task_that_keeps_running_after_a_failure_has_recovered() {
     let job = status(cluster.member(0), "task").await.unwrap();
     assert!(job.running_since.is_some() && job.error.is_none() && job.failing_since.is_none(), "{job:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_runner_that_was_paused_does_not_repeat_the_run_of_its_successor() {
+    let runners = Arc::new(Mutex::new(Vec::new()));
+    let noted = runners.clone();
+    let mut cluster = Cluster::start(3, move |builder| {
+        let noted = noted.clone();
+        builder.persistent_job("report", Duration::from_secs(3), move |state: State| {
+            noted.lock().unwrap().push(state.name().unwrap());
+            std::future::ready(Ok(()))
+        })
+    })
+    .await;
+    let leader = cluster.leader().await;
+    let paused = cluster.member(leader).name().clone();
+    let runs_after = async |count: usize| {
+        eventually("the job runs", async || (runners.lock().unwrap().len() > count).then_some(()).ok_or("not yet"))
+            .await;
+    };
+    // Just after a run, so that the next one is far from due.
+    let count = runners.lock().unwrap().len();
+    runs_after(count).await;
+    eventually("the job waits", async || {
+        status(cluster.member(leader), "report").await.and_then(|job| job.due_at).ok_or("it is running")
+    })
+    .await;
+    cluster.member_mut(leader).pause();
+    let before = runners.lock().unwrap().len();
+    runs_after(before).await;
+    cluster.member_mut(leader).resume();
+    runs_after(before + 1).await;
+    assert!(!runners.lock().unwrap()[before..].contains(&paused), "{runners:?}");
+}
