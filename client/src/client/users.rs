@@ -16,6 +16,8 @@ const SQL_GRANTS: &str = "/core/1.0/sql-grants";
 impl Client {
     /// Authenticates every request with a bearer token.
     ///
+    /// A client that has a member's certificate or uses the control socket keeps its full access, whatever the token.
+    ///
     /// ```no_run
     /// use microcluster_client::{Client, ServerTrust};
     ///

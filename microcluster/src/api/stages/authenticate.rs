@@ -22,11 +22,14 @@ use crate::api::route::{Access, AccessCheck, Head, Phase, Route};
 use crate::cluster::Node;
 use crate::db::AsInternal;
 use crate::error::Error;
+use crate::mistakes;
 use crate::state::LifecycleError;
 use crate::trust_store::TrustedAs;
 
 const FORMER_MEMBER: &str =
     "the member that has forwarded this request is no longer in the cluster; try again, or use another member";
+const IGNORED_TOKEN: &str = "a request with a member's certificate has a user's token too, and runs as the member; to \
+                             keep the user, pass the request on with State::forward_to";
 
 /// What `authorize` needs in addition to the caller, which is in the request's context.
 #[derive(Default)]
@@ -84,7 +87,12 @@ impl Client<'_> {
         let needs_more = self.is_forwarding || self.shown.issued.is_some();
         if let Ok(node) = self.context.state.joined_node() {
             match self.note_member(&node) {
-                Some(TrustedAs::Member) => return true,
+                Some(TrustedAs::Member) => {
+                    if has_token && !self.is_forwarding && self.shown.certificate.is_none() {
+                        mistakes::warn_once(IGNORED_TOKEN.to_owned());
+                    }
+                    return true;
+                }
                 Some(TrustedAs::Joiner) if self.route.access == Access::Joiner => return !self.is_forwarding,
                 None if !needs_more && note_user(self.context, self.shown.find_cached(&node)) => return true,
                 Some(TrustedAs::Joiner) | None => {}
