@@ -38,8 +38,8 @@ declare_problems! {
         explained_by: [],
         message: ("The cluster has continued with {others}, on the other side of a quorum recovery {recovery}."),
         next_step: (
-            "Start that side, and run microctl status there. Start no member of this side, unless that one is \
-             permanently lost or a test copy."
+            "Start that side if it is down, and run microctl status there. Start no member of this side, unless that \
+             one is permanently lost or a test copy."
         ),
     }
     StrayMember { member: String } => {
@@ -486,7 +486,7 @@ declare_problems! {
     Clock { member: String } => {
         label: "clock", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster, explained_by: [],
         message: ("The clock of {member} is out of sync."),
-        next_step: ("Enable time synchronization (NTP) there."),
+        next_step: ("Enable time synchronization (NTP) there. If its clock is right, check those of the others."),
     }
     UnusableCertificate { name: String, reason: String } => {
         label: "unusable_certificate", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster,

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use tokio::sync::watch;
 
@@ -62,10 +62,10 @@ fn cluster_ahead_ms(offsets: &BTreeMap<NodeId, ClockOffset>, voters: usize) -> O
     Some(if ahead_ms.saturating_abs() > DIFFERENCE_MAX { ahead_ms } else { 0 })
 }
 
-/// The members whose clocks differ from the median. With two medians, the one that is closer to this member's own
-/// clock, the offset 0, counts.
-pub fn differences(offsets: &BTreeMap<NodeId, ClockOffset>) -> BTreeMap<NodeId, ClockDifference> {
-    let usual = medians(offsets).and_then(|medians| medians.into_iter().min_by_key(|ms| ms.saturating_abs()));
+/// The members whose clocks differ from the median. With two medians, the one that is closer to the offset of the
+/// cluster time counts. That is this member's own clock, unless a majority has corrected it earlier.
+fn differences(offsets: &BTreeMap<NodeId, ClockOffset>, cluster_ms: i64) -> BTreeMap<NodeId, ClockDifference> {
+    let usual = medians(offsets).and_then(|medians| medians.into_iter().min_by_key(|ms| ms.abs_diff(cluster_ms)));
     let difference = |offset: &ClockOffset| {
         let difference = ClockDifference::between(offset.ahead_ms, usual?)?;
         // The time that the request took may explain the difference.
@@ -102,14 +102,14 @@ impl Liveness {
         rows: &[MemberRow],
         time_limit: ResponseTimeout,
     ) -> BTreeMap<NodeId, ClockDifference> {
-        differences(&self.clock_offsets(rows, time_limit).await)
+        self.wrong_among(&self.clock_offsets(rows, time_limit).await)
     }
 
     /// Logs once when the clock of a member is wrong, and once when it is right again. Ignores members that do not
     /// respond.
     pub async fn compare_clocks(&self, rows: &[MemberRow], time_limit: ResponseTimeout) {
         let offsets = self.clock_offsets(rows, time_limit).await;
-        let differing = differences(&offsets);
+        let differing = self.wrong_among(&offsets);
         let members = self.system_db.status().nodes;
         let mut known = self.wrong_clocks.lock();
         known.retain(|id| members.contains_key(id) || offsets.contains_key(id));
@@ -125,6 +125,14 @@ impl Liveness {
                 _ => {}
             }
         }
+    }
+
+    fn wrong_among(&self, offsets: &BTreeMap<NodeId, ClockOffset>) -> BTreeMap<NodeId, ClockDifference> {
+        let cluster_ms = match self.system_db.now().duration_since(SystemTime::now()) {
+            Ok(ahead) => i64::try_from(ahead.as_millis()).unwrap_or(i64::MAX),
+            Err(behind) => i64::try_from(behind.duration().as_millis()).map_or(i64::MIN, |ms| -ms),
+        };
+        differences(offsets, cluster_ms)
     }
 
     async fn clock_offsets(&self, rows: &[MemberRow], time_limit: ResponseTimeout) -> BTreeMap<NodeId, ClockOffset> {
@@ -198,7 +206,7 @@ mod tests {
     fn differing(offsets: &[(i64, i64)]) -> Vec<(NodeId, i64)> {
         let offset = |(ahead_ms, error_ms): &(i64, i64)| ClockOffset { ahead_ms: *ahead_ms, error_ms: *error_ms };
         let offsets = (1..).zip(offsets.iter().map(offset)).collect();
-        differences(&offsets).into_iter().map(|(id, difference)| (id, difference.ahead_ms)).collect()
+        differences(&offsets, 0).into_iter().map(|(id, difference)| (id, difference.ahead_ms)).collect()
     }
 
     #[test]
@@ -213,6 +221,12 @@ mod tests {
         );
         assert_eq!(differing(&[(0, 0), (-60_000, 10)]), [(2, -60_000)], "with two clocks this member's own is right");
         assert_eq!(differing(&[(0, 0), (1, 0), (60_000, 10), (60_001, 10)]), [(3, 59_999), (4, 60_000)]);
+    }
+
+    #[test]
+    fn of_two_clocks_the_one_with_the_cluster_time_is_right() {
+        let offsets = [(1, 0), (2, -60_000)].map(|(id, ahead_ms)| (id, ClockOffset { ahead_ms, error_ms: 0 }));
+        assert_eq!(differences(&offsets.into(), -59_000), [(1, ClockDifference { ahead_ms: 60_000 })].into());
     }
 
     #[test]
