@@ -172,7 +172,7 @@ async fn a_member_with_different_entries_is_rebuilt_before_it_responds_to_reads(
         assert_eq!(last.sql(all).await, expected);
         let log = last.log();
         assert_eq!(log.matches("one of them was restored from an older copy").count(), 1, "{log}");
-        assert!(!log.contains("panicked"), "{log}");
+        assert!(log.contains("delete none of this member's files") && !log.contains("panicked"), "{log}");
         assert!(last.dir().join("database.damaged").exists(), "its own entries are deleted");
         cluster.settled(&["c1", "c2", "c3"]).await;
         status_says(&cluster.members[0], "The lost writes are in database.damaged on c3.").await;

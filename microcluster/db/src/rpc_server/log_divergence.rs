@@ -24,8 +24,8 @@ const RESPONSE_DELAY: Duration = Duration::from_millis(50);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "this member has applied log entry {} of term {}, and the leader's log has entry {} of term {}: one of them was \
-     restored from an older copy, such as a machine snapshot; data that only this member has is preserved in \
-     database.damaged",
+     restored from an older copy, such as a machine snapshot; delete none of this member's files, because only \
+     they may have the later writes; its rebuild moves them to database.damaged",
     .local.index, .local.leader_id.term, .leaders.index, .leaders.leader_id.term
 )]
 pub(crate) struct LogDivergence {
