@@ -2,9 +2,11 @@
 #![allow(clippy::unwrap_used)]
 
 use std::net::TcpListener;
+use std::time::Duration;
 
 use microcluster::axum::http::Method;
 use microcluster_client::{Client, ControlRequest, SqlRequest};
+use tokio::process::Command;
 
 #[tokio::test]
 async fn the_route_stores_notes_up_to_the_limit() {
@@ -29,4 +31,15 @@ async fn the_route_stores_notes_up_to_the_limit() {
 
     daemon.shutdown().await;
     daemon.wait().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_flag_is_not_taken_for_the_state_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    for flag in ["-h", "--help"] {
+        let output = Command::new(env!("CARGO_BIN_EXE_notesd")).arg(flag).current_dir(&dir).kill_on_drop(true).output();
+        let output = tokio::time::timeout(Duration::from_secs(30), output).await.unwrap().unwrap();
+        assert!(String::from_utf8_lossy(&output.stderr).contains("usage: notesd STATE_DIR"), "{output:?}");
+    }
+    assert_eq!(dir.path().read_dir().unwrap().count(), 0);
 }

@@ -136,3 +136,18 @@ fn without_cluster(status: &ServerStatus, error: &Error) -> String {
     let state = if is_outside { "is not in a cluster" } else { "is not ready" };
     format!("{} {state}: {error}{}\n", status.name, advice(error))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_daemon_that_is_not_initialised_is_said_to_have_no_cluster() {
+        let status = ServerStatus { name: "c1".to_owned(), ..ServerStatus::default() };
+        let said = |message: &str| {
+            without_cluster(&status, &Error::Status { code: 503, message: message.to_owned(), retry_after: None })
+        };
+        assert!(said(NOT_INITIALIZED).starts_with("c1 is not in a cluster: "));
+        assert!(said("the daemon is starting").starts_with("c1 is not ready: the daemon is starting"));
+    }
+}
