@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TypeVar
 
 T = TypeVar("T")
-PACKAGES = "systemd,systemd-sysv,sudo,procps,ca-certificates,haproxy"
+PACKAGES = "systemd,systemd-sysv,sudo,procps,ca-certificates,haproxy,iproute2"
 # The address of this script on the private network.
 GATEWAY = "10.0.0.100"
 # The limit of every command and wait. It is generous, because debug binaries on a busy machine are slow.
@@ -72,12 +72,16 @@ def eventually(what: str, attempt: Callable[[], T]) -> T:
 
 def build_image(image: Path) -> None:
     """Installs Debian into a directory, unless an earlier run has done so."""
+    installed = image / "rehearsal-packages"
     if not image.exists():
         partial = image.with_name(f"{image.name}.partial")
         subprocess.run(["rm", "-rf", "--one-file-system", partial], check=True)
         debootstrap = ["debootstrap", "--variant=minbase", f"--include={PACKAGES}", "bookworm", str(partial)]
         subprocess.run(["unshare", "--mount", "nice", *debootstrap], check=True, stdout=subprocess.DEVNULL)
+        (partial / installed.name).write_text(PACKAGES)
         partial.rename(image)
+    if not installed.exists() or installed.read_text() != PACKAGES:
+        sys.exit(f"{image} is not an image with the current packages: remove it, or pass another --image")
 
 
 def isolated() -> tuple[Path, Path]:
