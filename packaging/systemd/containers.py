@@ -81,7 +81,7 @@ def build_image(image: Path) -> None:
         (partial / installed.name).write_text(PACKAGES)
         partial.rename(image)
     if not installed.exists() or installed.read_text() != PACKAGES:
-        sys.exit(f"{image} is not an image with the current packages: remove it, or pass another --image")
+        sys.exit(f"{image} lacks the current packages: pass another --image, or remove it if an earlier run made it")
 
 
 def isolated() -> tuple[Path, Path]:
