@@ -216,6 +216,38 @@ async fn a_snapshot_does_not_overwrite_entries_that_the_cluster_has_lost() {
     assert!(cluster.members[2].dir().join("database.damaged").exists());
 }
 
+/// Until its rebuild, only that member has the lost writes. So the others must not advise a repair of its disk.
+#[tokio::test]
+async fn the_other_members_report_a_rollback_while_the_rebuild_waits() {
+    let mut cluster = TestCluster::start(3).await;
+    cluster.members[0].sql("CREATE TABLE t (a)").await;
+    let copies = [copy(&cluster.members[0]).await, copy(&cluster.members[1]).await];
+    for row in 0..10 {
+        cluster.members[2].sql(&format!("INSERT INTO t VALUES ({row})")).await;
+    }
+    cluster.members[2].sql("SELECT count(*) FROM t").await;
+    cluster.members.iter_mut().for_each(Daemon::kill);
+    for (member, copy) in cluster.members.iter_mut().zip(&copies) {
+        restore(member, copy.path());
+        member.spawn();
+    }
+    cluster.members[0].wait_ready().await;
+    for row in 100..120 {
+        cluster.members[0].sql(&format!("INSERT INTO t VALUES ({row})")).await;
+    }
+    let limit = cluster.members[2].dir().join("database/free-bytes");
+    fs::write(&limit, (64 << 20).to_string()).unwrap();
+
+    cluster.members[2].spawn();
+    for member in &cluster.members {
+        let status = status_says(member, "it needs 1 MiB more free disk space").await;
+        assert!(status.contains("delete none of this member's files"), "{status}");
+        assert!(!status.contains("Repair the disk"), "{status}");
+    }
+    fs::remove_file(limit).unwrap();
+    status_says(&cluster.members[0], "The lost writes are in database.damaged on c3.").await;
+}
+
 /// The leader knows that this member had more entries. Those that remain agree with the leader's
 /// log, so the leader sends the missing ones again.
 #[tokio::test]

@@ -43,11 +43,11 @@ pub(crate) async fn to_target(state: &State, request: Request) -> Result<Outcome
     let Some(name) = target(request.uri())? else {
         return Ok(Outcome::Here(request));
     };
-    let node = state.node()?;
-    if name == node.name {
+    // Also while this member does not serve, because the route's own phase decides whether it runs then.
+    if state.node().or_else(|_| state.joined_node()).is_ok_and(|node| node.name == name) {
         return Ok(Outcome::Here(request));
     }
-    to_member(&node, &name, request).await.map(Outcome::Responded)
+    to_member(&state.node()?, &name, request).await.map(Outcome::Responded)
 }
 
 /// # Forwarding
