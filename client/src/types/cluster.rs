@@ -81,6 +81,9 @@ pub struct MemberReport {
     /// The member is getting a new copy of the database, and is a spare until then. Omitted if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_rebuilding: bool,
+    /// An upgrade has skipped the member, which cannot return until it runs the new version. Omitted if false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_left_behind: bool,
 }
 
 impl From<Member> for MemberReport {
@@ -96,6 +99,7 @@ impl From<Member> for MemberReport {
             reaches_others: false,
             lacks_data: false,
             is_rebuilding: false,
+            is_left_behind: false,
         }
     }
 }

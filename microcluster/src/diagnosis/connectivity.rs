@@ -91,13 +91,15 @@ pub(super) fn of_member(
         _ if !is_unreachable || is_reached(survey, name) => Some(Problem::Link { from: list(failing), to: member }),
         // Without a quorum, that is reported instead. With one, its rebuild is starting.
         _ if report.lacks_data => has_quorum(survey).then_some(Problem::Rebuilding { member }),
-        _ if report.reaches_others => Some(Problem::OneWay { member }),
+        // An old daemon connects once, to learn that it was left behind.
+        _ if report.reaches_others && !report.is_left_behind => Some(Problem::OneWay { member }),
         _ if other_side.may_have_missed_recovery(report) => {
             has_quorum(survey).then_some(Problem::UnresponsiveAfterRecovery { member })
         }
         // The member may be restarting, and `cluster upgrade --without` needs no removal.
         _ if is_upgrading => Some(Problem::UnresponsiveInUpgrade { member }),
         _ if !has_quorum(survey) => None,
+        _ if is_leader_failing && report.is_left_behind => Some(Problem::LeftBehind { member }),
         _ if is_leader_failing => Some(Problem::Unresponsive { member }),
         _ => Some(Problem::UnresponsiveHere { member }),
     }

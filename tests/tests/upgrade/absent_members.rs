@@ -1,7 +1,7 @@
 //! Upgrades that continue without an absent member.
 
 use cluster_tests::machine::{Machine, Setting};
-use cluster_tests::{Daemon, eventually, microctl};
+use cluster_tests::{Daemon, eventually, microctl, status_says};
 use serde_json::json;
 
 use crate::upgrade::{assert_has, cluster_of, install, restart};
@@ -26,6 +26,7 @@ async fn after_the_set_time_the_upgrade_continues_and_the_dead_member_catches_up
         dead.spawn();
         dead.wait_left_behind().await;
         assert_has(&microctl(&dead, &["status"]).await.failed(), &["install the version that the other members have"]);
+        status_says(cluster.any(), "an upgrade has skipped it. Start it with the new version").await;
         assert!(dead.stop().await.success());
     }
     // A member that was left behind does not block the next upgrade.

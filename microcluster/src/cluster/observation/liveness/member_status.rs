@@ -45,7 +45,9 @@ impl Liveness {
             let (row_id, Marks { labels, never_votes, .. }) = (row.id, row.marks.clone());
             let (host, is_rebuilding) = (row.host.clone(), row.role == RowRole::Rebuilding);
             let domain = Some(row.failure_domain).filter(|domain| *domain != 0);
+            let is_left_behind = row.level().is_behind(&cluster);
             let mut report = MemberReport::from(row.public(&raft, status));
+            report.is_left_behind = is_left_behind;
             (report.host, report.is_rebuilding, report.failure_domain) = (host, is_rebuilding, domain);
             (report.clock_ahead_ms, report.labels, report.never_votes) = (clock, labels, never_votes);
             report.disk_hangs = stalled.contains(report.member.name.as_str());
