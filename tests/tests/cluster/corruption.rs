@@ -182,9 +182,8 @@ async fn a_member_with_different_entries_is_rebuilt_before_it_responds_to_reads(
     }
 }
 
-/// The same, but the leader's log starts after the entries that differ, so it sends a snapshot.
-#[tokio::test]
-async fn a_snapshot_does_not_overwrite_entries_that_the_cluster_has_lost() {
+/// Two members have been rolled back, and have written since. The third is down, and has the writes that they lost.
+async fn rolled_back_without_the_third() -> TestCluster {
     let mut cluster = TestCluster::start(3).await;
     cluster.members[0].sql("CREATE TABLE t (a)").await;
     let copies = [copy(&cluster.members[0]).await, copy(&cluster.members[1]).await];
@@ -203,6 +202,13 @@ async fn a_snapshot_does_not_overwrite_entries_that_the_cluster_has_lost() {
     for row in 100..120 {
         cluster.members[0].sql(&format!("INSERT INTO t VALUES ({row})")).await;
     }
+    cluster
+}
+
+/// The leader's log starts after the entries that differ, so it sends a snapshot.
+#[tokio::test]
+async fn a_snapshot_does_not_overwrite_entries_that_the_cluster_has_lost() {
+    let mut cluster = rolled_back_without_the_third().await;
     cluster.add("c4").await;
     microctl(&cluster.members[0], &["cluster", "role", "c3", "--never-vote"]).await.done();
     eventually("the new member leads", async || {
@@ -219,22 +225,7 @@ async fn a_snapshot_does_not_overwrite_entries_that_the_cluster_has_lost() {
 /// Until its rebuild, only that member has the lost writes. So the others must not advise a repair of its disk.
 #[tokio::test]
 async fn the_other_members_report_a_rollback_while_the_rebuild_waits() {
-    let mut cluster = TestCluster::start(3).await;
-    cluster.members[0].sql("CREATE TABLE t (a)").await;
-    let copies = [copy(&cluster.members[0]).await, copy(&cluster.members[1]).await];
-    for row in 0..10 {
-        cluster.members[2].sql(&format!("INSERT INTO t VALUES ({row})")).await;
-    }
-    cluster.members[2].sql("SELECT count(*) FROM t").await;
-    cluster.members.iter_mut().for_each(Daemon::kill);
-    for (member, copy) in cluster.members.iter_mut().zip(&copies) {
-        restore(member, copy.path());
-        member.spawn();
-    }
-    cluster.members[0].wait_ready().await;
-    for row in 100..120 {
-        cluster.members[0].sql(&format!("INSERT INTO t VALUES ({row})")).await;
-    }
+    let mut cluster = rolled_back_without_the_third().await;
     let limit = cluster.members[2].dir().join("database/free-bytes");
     fs::write(&limit, (64 << 20).to_string()).unwrap();
 

@@ -365,8 +365,12 @@ async fn a_recovery_that_is_killed_at_any_step_can_be_completed() {
 async fn with_data() -> TestCluster {
     let mut cluster = TestCluster::start(2).await;
     let rows =
-        "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 600) SELECT randomblob(8000) FROM n";
-    cluster.any().sql(&format!("CREATE TABLE t (a); INSERT INTO t {rows}")).await;
+        "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 60) SELECT randomblob(8000) FROM n";
+    cluster.any().sql("CREATE TABLE t (a)").await;
+    // A single write can exceed its time limit on a busy machine.
+    for _ in 0..10 {
+        cluster.any().sql(&format!("INSERT INTO t {rows}")).await;
+    }
     cluster.members.iter_mut().for_each(Daemon::kill);
     cluster
 }
