@@ -1,6 +1,6 @@
 //! A member's audit log and log levels.
 
-use cluster_tests::{Caller, Daemon, Payload, Target, eventually, microctl};
+use cluster_tests::{Caller, Daemon, Payload, Target, TestCluster, eventually, microctl};
 use microcluster_client::UserRequest;
 use serde_json::Value;
 
@@ -69,6 +69,29 @@ async fn changes_downloads_of_secrets_and_rejections_have_a_line() {
     assert_eq!((&found[1]["process"], &found[1]["member"]), (&Value::from(std::process::id()), &Value::from("c1")));
     assert_eq!(found[2]["name"], "ci");
     assert!(!format!("{found:?}").contains(secret), "no secrets");
+}
+
+#[tokio::test]
+async fn a_line_says_if_the_member_cannot_evaluate_the_credential() {
+    let elsewhere = TestCluster::start(1).await;
+    let request = UserRequest::token("ci".parse().unwrap());
+    let token = format!("Bearer {}", elsewhere.any().client().add_user(&request).await.unwrap().expose());
+    let mut cluster = TestCluster::start(3).await;
+    cluster.members.iter_mut().for_each(Daemon::kill);
+    let daemon = &mut cluster.members[0];
+    let path = daemon.dir().join("audit.log");
+    daemon.arguments(["--audit-log", path.to_str().unwrap()]);
+    daemon.spawn();
+    eventually("the member runs without a quorum", async || daemon.sql_local("SELECT 1").await).await;
+
+    let target = Target::tls(daemon.address(), None, &daemon.trust());
+    let headers = [("authorization", token.as_str())];
+    assert_eq!(target.send_with("DELETE /core/1.0/tokens/gone", Payload::none(), &headers).await.status, 503);
+    let line = eventually("the request is written", async || {
+        lines(daemon).into_iter().find(|line| line["method"] == "DELETE").ok_or("it is not")
+    })
+    .await;
+    assert_eq!((&line["caller"], &line["unconfirmed"]), (&Value::from("anonymous"), &Value::from(true)));
 }
 
 #[tokio::test]

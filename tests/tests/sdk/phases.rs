@@ -268,3 +268,47 @@ async fn each_kind_of_work_follows_the_handbook_at_each_event() {
         }
     }
 }
+
+/// The application above has hooks, which give the trust store time to follow the join.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_run_of_a_joiner_without_hooks_sees_its_member() {
+    let journal = Arc::new(Journal::default());
+    let shared = journal.clone();
+    let mut cluster = Cluster::start_each(1, move |index, builder| {
+        let builder = builder.shared(Arc::new(Writer(index, shared.clone())));
+        builder.member_job("member_job", [""; 0], NEVER, |state| run_briefly(state, "member_job", ()))
+    })
+    .await;
+    for joiner in 1..5 {
+        cluster.add().await;
+        let first = eventually("the job runs", async || {
+            journal.entries.lock().unwrap().iter().find(|entry| entry.0 == joiner).cloned().ok_or("no")
+        });
+        assert_eq!(first.await.1, "member_job starts");
+    }
+}
+
+/// Unlike a stop, these events have no drain timeout to wait for.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cancelled_task_gets_its_grace_period_when_its_member_changes() {
+    for event in ["move", "rebuild", "removal"] {
+        let journal = Arc::new(Journal::default());
+        let shared = journal.clone();
+        let mut cluster = Cluster::start_each(3, move |index, builder| {
+            builder.shared(Arc::new(Writer(index, shared.clone()))).member_task("task", async |state: State| {
+                Writer::of(&state).note("starts");
+                state.cancelled().await;
+                // Longer than the member takes to close, and shorter than the grace period.
+                sleep(Duration::from_millis(200)).await;
+                Writer::of(&state).note("ends");
+                Ok(())
+            })
+        })
+        .await;
+        let has = |entry: (usize, &str)| journal.entries.lock().unwrap().iter().any(|it| (it.0, &*it.1) == entry);
+        eventually("the tasks run", async || (0..3).all(|index| has((index, "starts"))).then_some(()).ok_or("no"))
+            .await;
+        let subject = cause(event, &mut cluster, &journal).await;
+        eventually(event, async || has((subject, "ends")).then_some(()).ok_or("the task was dropped")).await;
+    }
+}

@@ -3,6 +3,7 @@
 mod forwarders;
 mod member_states;
 mod next_cluster;
+mod signing_key;
 
 use std::convert::Infallible;
 use std::time::Duration;

@@ -5,6 +5,7 @@ mod search;
 use futures_util::FutureExt;
 use microcluster::db::{Consistency, Database, Watch};
 use microcluster::testing::{Cluster, Member};
+use microcluster_db::internal::AsInternal;
 use tokio::time::timeout;
 
 use super::member_jobs::DEADLINE;
@@ -100,7 +101,11 @@ async fn a_cached_statement_reports_its_tables_after_a_failed_run_and_a_new_trig
     notifies("second", &format!("{insert} ")).await;
     notifies("second", insert).await;
 
-    notifies("sqlite_sequence", "INSERT OR IGNORE INTO counted VALUES (?1, NULL)").await;
+    // The next heartbeat would wake a watch too, so this compares indexes.
+    let before = database.seen_index();
+    database.execute("INSERT OR IGNORE INTO counted VALUES (100, NULL)", ()).await.unwrap();
+    database.linearize().await.unwrap();
+    assert!(database.internal().last_row_change(&["sqlite_sequence".to_owned()], before).await > before);
 }
 
 /// Returns once the member's watches know of all earlier writes.
