@@ -90,7 +90,10 @@ fn steps(case: Case) -> Vec<(Step, bool)> {
         Case::LeaderItself => [&handing_over[..], &[passing_on]].concat(),
     };
     steps.extend(DECIDED.map(|step| (step, true)));
-    steps.push(passed_on);
+    // A member that removes itself resets while the leader finishes, so it may never get the leader's response.
+    if !case.is_self_removal() {
+        steps.push(passed_on);
+    }
     steps
 }
 

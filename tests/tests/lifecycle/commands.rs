@@ -208,6 +208,23 @@ async fn a_machine_can_join_as_soon_as_its_removal_returns() {
     assert_eq!(names(cluster.member(0)).await, ["n1", "n2", "n3"]);
 }
 
+/// The leader cannot respond while its hook runs, so the removed member has to ask whether it has left.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_removes_itself_reports_success_without_the_response_of_the_leader() {
+    let (cluster, journal) = Journal::cluster_with(2, |_, builder| builder.voters(1).restart_hooks(true)).await;
+    let leaver = cluster.member(1);
+    journal.hold("n1 post_remove");
+    journal.hold("n2 on_stop");
+    let reset_after_the_commit = async {
+        journal.wait_for("n1 post_remove").await;
+        journal.heal_only("n2 on_stop");
+    };
+    tokio::join!(remove(leaver, leaver, false), reset_after_the_commit);
+    wait_for_reset(leaver).await;
+    assert_eq!(names(cluster.member(0)).await, ["n1"]);
+    journal.heal();
+}
+
 /// The joiner is down while its only contact is replaced. A token from the present member tells it whom to ask.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_join_ends_after_all_its_members_have_left() {

@@ -115,6 +115,11 @@ impl Journal {
         self.0.lock().unwrap().faults.clear();
     }
 
+    /// Ends the fault that was given with this prefix.
+    pub fn heal_only(&self, prefix: &str) {
+        self.0.lock().unwrap().faults.remove(prefix).expect("a fault");
+    }
+
     fn fault_of(&self, line: &str) -> Option<Fault> {
         self.0.lock().unwrap().faults.iter().find_map(|(prefix, fault)| line.starts_with(prefix).then_some(*fault))
     }
