@@ -2,7 +2,7 @@
 name: microcluster
 
 x-member: &member
-  image: ${IMAGE:-localhost/microclusterd:0.1.18}
+  image: ${IMAGE:-localhost/microclusterd:0.2.0}
   restart: unless-stopped
   stop_grace_period: 30s
   environment:

@@ -4,8 +4,8 @@ use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Version 0.1.17.
-pub const PREVIOUS_RELEASE: &str = "ea7dd92";
+/// Version 0.1.18.
+pub const PREVIOUS_RELEASE: &str = "254b514";
 /// The version floor.
 pub const VERSION_0_1_13: &str = "f2af619";
 /// The last version below the version floor.

@@ -444,15 +444,15 @@ mod tests {
         let cluster = crate::harness::Cluster::new(1).await;
         let db = cluster.db(1);
         assert!(
-            db.internal().has_version(Level::RISING_NUMBERS) && !db.internal().has_version(Level::RISING_NUMBERS + 1)
+            db.internal().has_version(Level::SAFE_DEFAULTS) && !db.internal().has_version(Level::SAFE_DEFAULTS + 1)
         );
         let from = db.read(Consistency::Local, level).await.unwrap();
-        let to = Level { internal: Level::RISING_NUMBERS + 1, ..from.clone() };
+        let to = Level { internal: Level::SAFE_DEFAULTS + 1, ..from.clone() };
         let modules = &ModuleSchemas::new();
         let upgrade =
             Upgrade { from, to, internal: &[], external: &[], modules, unless: "false", first: "", finally: "" };
         assert!(db.internal().upgrade(upgrade).await.unwrap());
-        assert!(db.internal().has_version(Level::RISING_NUMBERS + 1));
+        assert!(db.internal().has_version(Level::SAFE_DEFAULTS + 1));
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

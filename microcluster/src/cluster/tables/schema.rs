@@ -31,6 +31,7 @@ pub(crate) const INTERNAL: &[&str] = &[
     DECLARATIONS,
     DECLARED_ARITIES,
     RISING_NUMBERS,
+    SAFE_DEFAULTS,
 ];
 
 /// `id` is the Raft node id. AUTOINCREMENT never reuses an id, because a member that lost its log must not vote again
@@ -454,6 +455,11 @@ CREATE INDEX core_cluster_operations_by_owner_expiry ON core_cluster_operations 
 CREATE TABLE core_cluster_definitions (name TEXT PRIMARY KEY, restore INTEGER NOT NULL, spec TEXT NOT NULL);
 ";
 
+/// [`Level::SAFE_DEFAULTS`](crate::db::Level::SAFE_DEFAULTS): the features of 0.2.0.
+const SAFE_DEFAULTS: &str = "
+-- Members follow the rules of 0.2.0.
+";
+
 /// The error message for a call that needs an upgrade first.
 pub(crate) const UPGRADING: &str =
     "this is available once all members have this version; `microctl cluster list` shows those that need the upgrade";
@@ -505,6 +511,7 @@ mod tests {
             (DECLARATIONS, Level::DECLARATIONS),
             (DECLARED_ARITIES, Level::DECLARED_ARITIES),
             (RISING_NUMBERS, Level::RISING_NUMBERS),
+            (SAFE_DEFAULTS, Level::SAFE_DEFAULTS),
         ] {
             assert_eq!(version_of(update), level, "{update}");
         }

@@ -132,6 +132,9 @@ impl Level {
     pub const RESTORE_EPOCHS: u64 = 24;
     /// A restore carries the rows of credential tables over in its log entry, and past the file's missing migrations.
     pub const HELD_TABLES: u64 = 24;
+
+    /// All that 0.2.0 sends, logs or stores, and that 0.1.18 cannot handle.
+    pub const SAFE_DEFAULTS: u64 = 25;
 }
 
 #[allow(missing_docs)]
