@@ -136,6 +136,8 @@ pub(crate) struct Settings {
     pub backups: Option<BackupSchedule>,
     /// This member's values of the application's settings that must be equal on all members.
     pub uniform: BTreeMap<String, String>,
+    /// Why settings were rejected. See `Builder::reject_setting`.
+    pub rejected: Vec<String>,
 }
 
 impl Settings {

@@ -19,6 +19,9 @@ pub struct MemberProbe {
     pub links: BTreeMap<Name, ProbeResult>,
     /// The member's values of the settings that must be equal on all members.
     pub settings: BTreeMap<String, String>,
+    /// The settings that the member has rejected at its start, each with the cause and the next step.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub rejected_settings: Vec<String>,
     /// Why the member cannot switch to its next certificate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub renewal_error: Option<String>,

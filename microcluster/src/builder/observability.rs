@@ -138,6 +138,15 @@ impl Builder {
         self
     }
 
+    /// Rejects a setting without causing an outage. A daemon without a cluster fails to start. A member starts, because
+    /// its package may have restarted it unattended, and fails `status --check`. The caller chooses the safe behaviour
+    /// in place of the setting. `reason` has the cause and the next step.
+    #[doc(hidden)]
+    pub fn reject_setting(mut self, reason: impl Into<String>) -> Self {
+        self.application.settings.rejected.push(reason.into());
+        self
+    }
+
     /// Limits the number of concurrent application and SQL requests. Default: 4,096. The daemon rejects further
     /// requests with 429 and `Retry-After`. One client cannot take all of them. Streams and WebSockets count only until
     /// their response starts.

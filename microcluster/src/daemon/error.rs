@@ -79,6 +79,13 @@ pub enum StartError {
         /// What is invalid, and in which server.
         reason: String,
     },
+    /// A setting is unsafe or ambiguous. Only a daemon without a cluster fails for this reason: a member starts, and
+    /// reports the setting in `microctl status`.
+    #[error("{reason}")]
+    Setting {
+        /// Which setting, and how to correct it.
+        reason: String,
+    },
     /// No longer returned. Earlier versions failed with this when an additional server could not be
     /// opened; the daemon now starts without that server and retries.
     #[error("{reason}")]

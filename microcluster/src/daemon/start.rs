@@ -88,6 +88,7 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
     let dir = lock_state_dir(&settings).await.map_err(with_remedy)?;
     let (dir, server, stored) =
         blocking("state directory", move || load(dir, &pre_init_listeners).map_err(with_remedy)).await??;
+    check_rejected(&settings, &stored)?;
     if matches!(stored, Stored::Member(_)) && !application.skipped_entries.is_empty() {
         let (dir, entries) = (dir.clone(), application.skipped_entries);
         let path = dir.database();
@@ -190,6 +191,17 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
     Ok(Handle { control, state, done: wait })
 }
 
+/// Only a daemon without a cluster fails over a rejected setting, so that an unattended upgrade causes no outage.
+fn check_rejected(settings: &Settings, stored: &Stored) -> Result<(), StartError> {
+    if matches!(stored, Stored::Nothing) && !settings.rejected.is_empty() {
+        return Err(StartError::Setting { reason: settings.rejected.join(". Also: ") });
+    }
+    for reason in &settings.rejected {
+        tracing::error!(reason, "starting without a rejected setting");
+    }
+    Ok(())
+}
+
 fn open_audit_log(path: PathBuf) -> Result<AuditLog, StartError> {
     AuditLog::open(&path).map_err(|source| StartError::File { action: "open the audit log", path, source })
 }
@@ -203,7 +215,8 @@ fn complete_settings(
     settings.pre_init_listen = described.pre_init;
     settings.listen = listen.map(|text| parse_listen(text, "as a member")).transpose()?;
     settings.servers = described.additional.iter().map(|server| (server.name.clone(), server.address)).collect();
-    for server in &described.additional {
+    // A rejected setting may be the permission for plain HTTP. A member then starts, and leaves that server closed.
+    for server in described.additional.iter().filter(|_| settings.rejected.is_empty()) {
         let checked = server.address.map_or(Ok(()), |address| check_plain_http(server, address, &settings));
         checked.map_err(StartError::invalid)?;
     }

@@ -27,6 +27,9 @@ pub(super) fn problems(survey: &Survey, name: &Name, now: Timestamp) -> Vec<Prob
     problems.extend(symptoms(survey, name, record));
     problems.extend(record.large_wal.clone().map(|what| Problem::LargeWal { member: member(), what }));
     problems.extend(record.blocked_hook.clone().map(|what| Problem::BlockedHook { member: member(), what }));
+    for reason in record.rejected_settings.clone() {
+        problems.push(Problem::RejectedSetting { member: member(), reason });
+    }
     for (subject, reason) in &record.failed_hooks {
         problems.push(Problem::Hook { member: subject.to_string(), reason: format!("on {name}: {reason}") });
     }

@@ -169,6 +169,11 @@ declare_problems! {
         message: ("The members differ in {name}: {values}."),
         next_step: ("Restart them with the same value."),
     }
+    RejectedSetting { member: String, reason: String } => {
+        label: "setting", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster, explained_by: [],
+        message: ("{member} has rejected a setting: {reason}."),
+        next_step: ("Then restart it."),
+    }
     LogDiverged { member: String } => {
         label: "diverged", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster, explained_by: [],
         message: ("Acknowledged writes may be lost: members were rolled back to an older copy."),

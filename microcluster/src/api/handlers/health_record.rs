@@ -70,6 +70,7 @@ pub(super) async fn collect(state: &State, node: &Node, caller: &Caller, tests_w
     record.failed_hooks = node.known_members.failures.lock().clone();
     record.blocked_hook = node.hooks.runner.blocked();
     record.settings = uniform_settings(state);
+    record.rejected_settings.clone_from(&state.settings().rejected);
     record.renewal_error = node.certificates.renewal_error();
     record.certificate_mismatches = state.certificate_mismatches();
     record.changed_migrations = node.upgrades.changed_migrations();

@@ -30,6 +30,7 @@ fn all() -> Vec<Problem> {
         Problem::Link { from: text(), to: text() },
         Problem::UnresponsiveHere { member: text() },
         Problem::Setting { name: text(), values: text() },
+        Problem::RejectedSetting { member: text(), reason: text() },
         Problem::LogDiverged { member: text() },
         Problem::WrongRows { member: text(), reason: text(), obstacle: text() },
         Problem::ReplicasDiffer { members: text() },
