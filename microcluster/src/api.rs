@@ -22,7 +22,6 @@ mod extract;
 mod forwarding;
 mod handlers;
 mod idempotency_key;
-mod ignored_fields;
 mod internal_error_mapping;
 mod lifecycle_checks;
 mod limits;

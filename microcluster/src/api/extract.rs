@@ -21,6 +21,12 @@ const QUOTED_LENGTH_MAX: usize = 48;
 /// `IS_HOT` is for routes with a high rate. It compiles a second, faster parser for the type.
 pub(super) struct Body<T, const IS_HOT: bool = false>(pub T);
 
+/// As [`Body`], for a change that an operator asks for. It rejects unknown fields, because a misspelt setting or limit
+/// would otherwise have no effect. Calls between members use [`Body`], so that a later version can add fields.
+///
+/// With `IS_MAP`, `null` is an object without fields: clients of the Go daemon write an empty map like this.
+pub(super) struct StrictBody<T, const IS_MAP: bool = false>(pub T);
+
 /// The body as two types that share one JSON object: the fields that every version knows, and later ones.
 pub(super) struct BothBodies<A, B>(pub A, pub B);
 
@@ -46,6 +52,17 @@ impl<T: DeserializeOwned, const IS_HOT: bool> FromRequest<State> for Body<T, IS_
         read_body(request).map(|bytes| {
             let parsed = if IS_HOT { parse_json(check_object(&bytes?)?) } else { parse_object(&bytes?) };
             parsed.map(Body)
+        })
+    }
+}
+
+impl<T: DeserializeOwned, const IS_MAP: bool> FromRequest<State> for StrictBody<T, IS_MAP> {
+    type Rejection = Error;
+
+    fn from_request(request: Request, _state: &State) -> impl Future<Output = Result<Self, Error>> + Send {
+        read_body(request).map(|bytes| {
+            let bytes = bytes?;
+            parse_strictly(if IS_MAP && bytes.trim_ascii() == b"null" { b"{}" } else { &bytes }).map(StrictBody)
         })
     }
 }
@@ -132,6 +149,23 @@ fn parse_with_path<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     let parsed = serde_path_to_error::deserialize(&mut json).map_err(|e| invalid(&e.path().to_string(), e.inner()))?;
     json.end().map_err(|e| invalid(".", &e))?;
     Ok(parsed)
+}
+
+fn parse_strictly<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
+    let (mut json, mut unknown) = (serde_json::Deserializer::from_slice(check_object(bytes)?), None);
+    let mut note = |path: serde_ignored::Path<'_>| {
+        // An `Option` appears as `?` in the path.
+        unknown.get_or_insert_with(|| path.to_string().replace("?.", ""));
+    };
+    let parsed = serde_path_to_error::deserialize(serde_ignored::Deserializer::new(&mut json, &mut note));
+    let parsed = parsed.map_err(|e| invalid(&e.path().to_string(), e.inner()))?;
+    json.end().map_err(|e| invalid(".", &e))?;
+    unknown.map_or(Ok(parsed), |field| {
+        Err(Error::bad_request(format!(
+            "invalid request body: unknown field \"{field:.QUOTED_LENGTH_MAX$}\"; check its spelling in the REST API \
+             reference"
+        )))
+    })
 }
 
 /// The error for an invalid value at `path`, which is `.` for the whole body.

@@ -104,7 +104,7 @@ async fn a_change_of_an_unknown_server_is_rejected() {
 }
 
 #[tokio::test]
-async fn a_misspelt_field_is_named_in_the_response() {
+async fn a_misspelt_field_is_rejected_before_anything_changes() {
     let cluster = TestCluster::start(1).await;
     let target = Target::new(cluster.any(), Caller::Socket);
     for (request, mut body, misspelt) in [
@@ -114,13 +114,19 @@ async fn a_misspelt_field_is_named_in_the_response() {
         ("PATCH /core/1.0/cluster/c1", json!({"labels": {"a": "b", "c": null}}), "failure_domain"),
         ("PUT /core/1.0/cluster/c1/role", json!({"never_votes": false}), "role"),
         ("PUT /core/1.0/daemon/log", json!({"levels": "info"}), "level"),
+        ("POST /core/1.0/tickets", json!({"name": "a"}), "expires_after"),
+        ("POST /core/1.0/tokens", json!({"name": "c2"}), "expires_after"),
+        ("POST /core/1.0/users", json!({"name": "ann", "token": true}), "expires_after"),
     ] {
-        assert_eq!(target.send(request, Payload::json(&body)).await.json().get("warnings"), None, "{request}");
+        let correct = body.clone();
         body[misspelt] = json!(3);
         let response = target.send(request, Payload::json(&body)).await.json();
-        assert!(response["warnings"][0].as_str().is_some_and(|it| it.contains(misspelt)), "{request}: {response}");
+        assert_eq!(response["error_code"], 400, "{request}: {response}");
+        assert!(response["error"].as_str().unwrap().contains(&format!("unknown field \"{misspelt}\"")), "{response}");
+        // A ticket or a token that the rejected request had created would make this a conflict.
+        assert_eq!(target.send(request, Payload::json(&correct)).await.json()["status_code"], 200, "{request}");
     }
-    let query = ["query", "-d", r#"{"name": "a", "failure-domain": 3}"#, "/core/1.0/tickets"];
-    let warned = microctl(cluster.any(), &query).await;
-    assert!(warned.stderr.contains("Warning: ignored the unknown field \"failure-domain\""), "{warned:?}");
+    let nested = json!({"servers": {"metrics": {"address": "127.0.0.1:9443", "port": 1}}});
+    let response = target.send("PATCH /core/1.0/daemon/config", Payload::json(&nested)).await.json();
+    assert!(response["error"].as_str().unwrap().contains("\"servers.metrics.port\""), "{response}");
 }

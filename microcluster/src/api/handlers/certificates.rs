@@ -6,7 +6,7 @@ use microcluster_client::{
 };
 
 use crate::api::envelope::{ApiResponse, EMPTY};
-use crate::api::extract::{Body, PathName};
+use crate::api::extract::{Body, PathName, StrictBody};
 use crate::cluster::certificates::{CLUSTER, SERVER};
 use crate::error::{Error, Result};
 use crate::state::{ServerCertificateError, State};
@@ -67,7 +67,7 @@ pub async fn certificate_unset(state: State, PathName(name): PathName) -> Result
 pub async fn certificate_renew(
     state: State,
     PathName(name): PathName,
-    Body(renewal): Body<CertificateRenewal>,
+    StrictBody(renewal): StrictBody<CertificateRenewal>,
 ) -> Result<ApiResponse<RenewedCertificate>> {
     let (replaced, renewed) = match (name.as_str(), renewal.names) {
         (CLUSTER, names) => {

@@ -20,8 +20,7 @@ use crate::api::ListenerKind;
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
 use crate::api::envelope::{ApiResponse, EMPTY};
-use crate::api::extract::{Body, BothBodies, Flags, PathName};
-use crate::api::ignored_fields::{Changed, CheckedBody};
+use crate::api::extract::{Body, BothBodies, Flags, PathName, StrictBody};
 use crate::api::openapi::{Describe, Types};
 use crate::api::route::Outcome;
 use crate::cluster::fleet::filter::members_where;
@@ -80,20 +79,29 @@ pub async fn member_show(state: State, PathName(name): PathName) -> Result<ApiRe
 pub async fn member_change(
     state: State,
     PathName(name): PathName,
-    CheckedBody(update, ignored): CheckedBody<MemberUpdate>,
-) -> Result<Changed<MemberReport>> {
+    StrictBody(update): StrictBody<MemberUpdate>,
+) -> Result<ApiResponse<MemberReport>> {
     state.node()?.fleet.update_labels(name.clone(), update).await?;
-    Ok(ignored.added_to(member_show(state, PathName(name)).await?))
+    member_show(state, PathName(name)).await
 }
 
 /// PUT `/core/1.0/cluster/{name}/role`: whether the member may vote.
 pub async fn member_role_set(
     state: State,
     PathName(name): PathName,
-    CheckedBody(wish, ignored): CheckedBody<RoleWish>,
-) -> Result<Changed<Empty>> {
+    StrictBody(wish): StrictBody<RoleWish>,
+) -> Result<ApiResponse<Empty>> {
     state.node()?.fleet.set_voter_eligibility(name, wish).await?;
-    Ok(ignored.added_to(EMPTY))
+    Ok(EMPTY)
+}
+
+/// The response to a removal. Its envelope names the requests that the removal has interrupted.
+#[derive(serde::Serialize)]
+struct Removed {
+    #[serde(flatten)]
+    envelope: microcluster_client::Envelope<Empty>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 /// DELETE `/core/1.0/cluster/{name}`. A leader that is being removed first transfers leadership, and the new leader
@@ -112,7 +120,10 @@ pub async fn member_remove(
     for _ in 0..REMOVAL_ATTEMPTS {
         let maybe_begun = request.extensions().get::<MaybeBegun>().is_some();
         match node.membership.remove(&removal).await {
-            Ok(warnings) => return Ok(Changed::new(Empty {}, warnings).into_response()),
+            Ok(warnings) => {
+                let envelope = microcluster_client::Envelope::success(Empty {});
+                return Ok(axum::Json(Removed { envelope, warnings }).into_response());
+            }
             // Allowed only on the control socket, because the cluster address is closed meanwhile.
             Err(RemoveError::LostPartner { id, .. }) if is_on_socket => {
                 // The member could neither stop nor say why.
@@ -154,15 +165,15 @@ pub async fn settings_show(state: State) -> Result<ApiResponse<ClusterSettings>>
 /// PATCH `/core/1.0/settings`: missing fields stay as they are.
 pub async fn settings_change(
     state: State,
-    CheckedBody(update, ignored): CheckedBody<ClusterSettingsUpdate>,
-) -> Result<Changed<ClusterSettings>> {
+    StrictBody(update): StrictBody<ClusterSettingsUpdate>,
+) -> Result<ApiResponse<ClusterSettings>> {
     let node = state.node()?;
     let mut settings = node.settings.update(update).await?;
     if let Some(name) = update.name {
         node.settings.set_cluster_name(name).await?;
     }
     settings.name = node.settings.cluster_name().await?;
-    Ok(ignored.added_to(ApiResponse(settings)))
+    Ok(ApiResponse(settings))
 }
 
 /// GET `/core/1.0/upgrade`
@@ -177,7 +188,7 @@ pub async fn upgrade_show(state: State, caller: Caller) -> Result<ApiResponse<Up
 pub async fn upgrade_continue(
     state: State,
     caller: Caller,
-    Body(request): Body<UpgradeRequest>,
+    StrictBody(request): StrictBody<UpgradeRequest>,
 ) -> Result<ApiResponse<UpgradeReport>> {
     state.node()?.upgrades.skip_members(&request.without).await?;
     upgrade_show(state, caller).await

@@ -8,7 +8,7 @@ use microcluster_client::{BootstrapOptions, ControlRequest, Empty, ShutdownRepor
 pub use self::initial_restore::{daemon_restore, daemon_restore_probe};
 use self::repeated_init::{in_progress, wait_until_free};
 use crate::api::envelope::{ApiResponse, EMPTY};
-use crate::api::extract::{Body, BothBodies};
+use crate::api::extract::{BothBodies, StrictBody};
 use crate::cluster::dns::Advertised;
 use crate::cluster::{FirstAdminCredential, StopIntent};
 use crate::error::{Error, Result};
@@ -63,7 +63,10 @@ pub async fn daemon_shutdown(state: State) -> Result<ApiResponse<Empty>> {
 
 /// POST `/core/control/stop`: the daemon responds when it has stepped down. Earlier versions would ignore options on
 /// the other route, and stop regardless.
-pub async fn daemon_stop(state: State, Body(request): Body<ShutdownRequest>) -> Result<ApiResponse<ShutdownReport>> {
+pub async fn daemon_stop(
+    state: State,
+    StrictBody(request): StrictBody<ShutdownRequest>,
+) -> Result<ApiResponse<ShutdownReport>> {
     let mut reports = None;
     if let Ok(node) = state.node() {
         let intent = StopIntent::new(request.keep_vote || state.settings().keeps_vote);

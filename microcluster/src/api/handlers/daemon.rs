@@ -10,8 +10,7 @@ use super::activity::slow_writes;
 use super::health_record;
 use crate::api::caller::Caller;
 use crate::api::envelope::{ApiResponse, EMPTY};
-use crate::api::extract::Flags;
-use crate::api::ignored_fields::{Changed, CheckedBody};
+use crate::api::extract::{Flags, StrictBody};
 use crate::cluster::member_config::Missing;
 use crate::db::Duty;
 use crate::error::{Error, Result};
@@ -65,21 +64,21 @@ pub async fn config_show(state: State) -> Result<ApiResponse<DaemonConfig>> {
 pub async fn config_replace(
     state: State,
     flags: Flags,
-    CheckedBody(update, ignored): CheckedBody<DaemonConfigUpdate>,
-) -> Result<Changed<Empty>> {
+    StrictBody(update): StrictBody<DaemonConfigUpdate>,
+) -> Result<ApiResponse<Empty>> {
     flags.boolean(RESTART)?;
-    Ok(ignored.added_to(update_config(&state, update, Missing::Clear).await?))
+    update_config(&state, update, Missing::Clear).await
 }
 
 /// PATCH `/core/1.0/daemon/config`: missing fields stay as they are. The name and the address cannot be patched.
 pub async fn config_change(
     state: State,
     flags: Flags,
-    CheckedBody(update, ignored): CheckedBody<DaemonConfigUpdate>,
-) -> Result<Changed<Empty>> {
+    StrictBody(update): StrictBody<DaemonConfigUpdate>,
+) -> Result<ApiResponse<Empty>> {
     flags.boolean(RESTART)?;
     let update = DaemonConfigUpdate { name: None, address: None, ..update };
-    Ok(ignored.added_to(update_config(&state, update, Missing::Keep).await?))
+    update_config(&state, update, Missing::Keep).await
 }
 
 /// GET `/core/1.0/daemon/servers`
@@ -91,19 +90,19 @@ pub async fn servers_list(state: State) -> Result<ApiResponse<BTreeMap<Name, Ser
 /// PUT `/core/1.0/daemon/servers`
 pub async fn servers_replace(
     state: State,
-    CheckedBody(servers, ignored): CheckedBody<BTreeMap<Name, ServerConfig>, true>,
-) -> Result<Changed<Empty>> {
+    StrictBody(servers): StrictBody<BTreeMap<Name, ServerConfig>, true>,
+) -> Result<ApiResponse<Empty>> {
     let update = DaemonConfigUpdate { servers: Some(servers), ..DaemonConfigUpdate::default() };
-    Ok(ignored.added_to(update_config(&state, update, Missing::Keep).await?))
+    update_config(&state, update, Missing::Keep).await
 }
 
 /// PATCH `/core/1.0/daemon/servers`
 pub async fn servers_move(
     state: State,
-    CheckedBody(moves, ignored): CheckedBody<BTreeMap<Name, Option<ServerConfig>>, true>,
-) -> Result<Changed<Empty>> {
+    StrictBody(moves): StrictBody<BTreeMap<Name, Option<ServerConfig>>, true>,
+) -> Result<ApiResponse<Empty>> {
     state.move_servers(moves).await?;
-    Ok(ignored.added_to(EMPTY))
+    Ok(EMPTY)
 }
 
 /// GET `/core/1.0/daemon/servers/status`

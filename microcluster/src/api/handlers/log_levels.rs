@@ -3,7 +3,7 @@
 use microcluster_client::LogLevels;
 
 use crate::api::envelope::ApiResponse;
-use crate::api::ignored_fields::{Changed, CheckedBody};
+use crate::api::extract::StrictBody;
 use crate::error::{Error, Result};
 use crate::state::State;
 
@@ -13,11 +13,8 @@ pub async fn log_levels_show(state: State) -> Result<ApiResponse<LogLevels>> {
 }
 
 /// PUT `/core/1.0/daemon/log`
-pub async fn log_levels_set(
-    state: State,
-    CheckedBody(new, ignored): CheckedBody<LogLevels>,
-) -> Result<Changed<LogLevels>> {
-    Ok(ignored.added_to(change(&state, Some(&new.levels))?))
+pub async fn log_levels_set(state: State, StrictBody(new): StrictBody<LogLevels>) -> Result<ApiResponse<LogLevels>> {
+    change(&state, Some(&new.levels))
 }
 
 fn change(state: &State, new: Option<&str>) -> Result<ApiResponse<LogLevels>> {

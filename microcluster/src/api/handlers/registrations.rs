@@ -5,7 +5,7 @@ use microcluster_client::{Approval, Empty, Fingerprint, RegistrationRecord};
 
 use crate::api::caller::Caller;
 use crate::api::envelope::{ApiResponse, EMPTY};
-use crate::api::extract::{Body, Flags};
+use crate::api::extract::{Body, Flags, StrictBody};
 use crate::cluster::fleet::filter::{Subject, matching};
 use crate::cluster::fleet::registrations::{RegistrationRequest, RegistrationResponse};
 use crate::error::{Error, Result};
@@ -24,7 +24,7 @@ pub async fn registrations_list(state: State, flags: Flags) -> Result<ApiRespons
 pub async fn machine_approve(
     state: State,
     Path(machine): Path<String>,
-    Body(approval): Body<Approval>,
+    StrictBody(approval): StrictBody<Approval>,
 ) -> Result<ApiResponse<RegistrationRecord>> {
     Ok(ApiResponse(state.node()?.fleet.approve(fingerprint(&machine)?, approval).await?))
 }

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::api::envelope::{ApiResponse, EMPTY};
-use crate::api::extract::Body;
+use crate::api::extract::StrictBody;
 use crate::error::Result;
 use crate::state::State;
 
@@ -30,7 +30,7 @@ pub async fn sql_grants_list(state: State) -> Result<ApiResponse<Vec<SqlGrant>>>
 pub async fn sql_grant_set(
     state: State,
     Path(group): Path<String>,
-    Body(request): Body<SqlGrantRequest>,
+    StrictBody(request): StrictBody<SqlGrantRequest>,
 ) -> Result<ApiResponse<Empty>> {
     let permissions = SqlPermissions::default()
         .read(request.read.unwrap_or_default())

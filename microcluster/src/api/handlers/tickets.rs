@@ -3,8 +3,7 @@
 use microcluster_client::{Empty, Secret, TicketRecord, TicketRequest};
 
 use crate::api::envelope::{ApiResponse, EMPTY};
-use crate::api::extract::PathName;
-use crate::api::ignored_fields::{Changed, CheckedBody};
+use crate::api::extract::{PathName, StrictBody};
 use crate::error::Result;
 use crate::state::State;
 
@@ -14,11 +13,8 @@ pub async fn tickets_list(state: State) -> Result<ApiResponse<Vec<TicketRecord>>
 }
 
 /// POST `/core/1.0/tickets`
-pub async fn ticket_add(
-    state: State,
-    CheckedBody(request, ignored): CheckedBody<TicketRequest>,
-) -> Result<Changed<Secret>> {
-    Ok(ignored.added_to(ApiResponse(state.node()?.fleet.add_ticket(request).await?)))
+pub async fn ticket_add(state: State, StrictBody(request): StrictBody<TicketRequest>) -> Result<ApiResponse<Secret>> {
+    Ok(ApiResponse(state.node()?.fleet.add_ticket(request).await?))
 }
 
 /// DELETE `/core/1.0/tickets/{name}`

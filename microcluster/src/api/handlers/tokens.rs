@@ -3,7 +3,7 @@
 use microcluster_client::{Empty, Secret, TokenRecord, TokenRequest};
 
 use crate::api::envelope::{ApiResponse, EMPTY};
-use crate::api::extract::{Body, PathName};
+use crate::api::extract::{Body, PathName, StrictBody};
 use crate::error::Result;
 use crate::state::State;
 
@@ -23,8 +23,11 @@ pub async fn join_tokens_list(state: State) -> Result<ApiResponse<Vec<TokenRecor
 }
 
 /// POST `/core/1.0/tokens`: the same, for members and admins over TLS.
-pub async fn join_token_add(state: State, request: Body<TokenRequest>) -> Result<ApiResponse<Secret>> {
-    token_add(state, request).await
+pub async fn join_token_add(
+    state: State,
+    StrictBody(request): StrictBody<TokenRequest>,
+) -> Result<ApiResponse<Secret>> {
+    token_add(state, Body(request)).await
 }
 
 /// DELETE `/core/1.0/tokens/{name}`

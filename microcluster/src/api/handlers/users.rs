@@ -13,7 +13,7 @@ use crate::api::auth::user_authentication::issued_token;
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
 use crate::api::envelope::{ApiResponse, EMPTY};
-use crate::api::extract::{Body, Flags, PathName};
+use crate::api::extract::{Body, Flags, PathName, StrictBody};
 use crate::cluster::{Revoked, SESSION_LIFETIME, UserError};
 use crate::error::{Error, Result};
 use crate::state::State;
@@ -58,7 +58,7 @@ pub async fn users_list(state: State) -> Result<ApiResponse<Vec<UserRecord>>> {
 }
 
 /// POST `/core/1.0/users`
-pub async fn user_add(state: State, Body(request): Body<UserRequest>) -> Result<ApiResponse<Secret>> {
+pub async fn user_add(state: State, StrictBody(request): StrictBody<UserRequest>) -> Result<ApiResponse<Secret>> {
     Ok(ApiResponse(state.node()?.users.add(request).await?))
 }
 
