@@ -8,25 +8,27 @@ use clap::{Arg, Command, Parser};
 
 use crate::log::as_error;
 
-/// How the variables of the daemon and of `microctl` begin.
-const STEM: &str = "MICROCLUSTER";
+/// How the daemon's variables begin. Those of `microctl` lack the last letter.
+const STEM: &str = "MICROCLUSTERD";
 const STATE_DIR: &str = "MICROCLUSTERD_STATE_DIR";
 /// The variables that belong to no flag, to `microctl`, or only to the reference daemon.
 const ALWAYS_KNOWN: [&str; 3] = ["MICROCLUSTERD_LOG", STATE_DIR, "MICROCLUSTER_STATE_DIR"];
 
-/// The names of the variables that look like options but are none. They are logged once the log exists.
+/// The names of the variables that look like options but are none.
 static UNKNOWN: OnceLock<Vec<String>> = OnceLock::new();
 
 /// Like [`Parser::parse`], for a daemon that runs as a service:
 ///
 /// - An empty environment variable counts as unset, because files such as `/etc/default/microclusterd` list variables
 ///   without values.
-/// - [`Options::run`](crate::Options::run) warns of each unknown variable that starts with `MICROCLUSTER`.
+/// - [`Options::run`](crate::Options::run) rejects an unknown variable that starts with `MICROCLUSTERD`, or that lacks
+///   only the `D`. A member still starts, and fails `microctl status --check`.
 /// - A required `--state-dir` falls back to `MICROCLUSTERD_STATE_DIR`.
 /// - In systemd's journal, an invalid option has the priority of an error.
 #[must_use]
 pub fn parse<P: Parser>() -> P {
-    let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+    let set = std::env::vars_os().filter(|(_, value)| !value.is_empty());
+    let names = set.filter_map(|(name, _)| name.into_string().ok());
     UNKNOWN.get_or_init(|| unknown(&P::command(), names));
     let matches = without_empty(P::command()).mut_args(with_state_dir).try_get_matches();
     matches.and_then(|matches| P::from_arg_matches(&matches)).unwrap_or_else(|error| exit(&error))
@@ -51,11 +53,11 @@ fn with_state_dir(arg: Arg) -> Arg {
     if is_missing && is_set(OsStr::new(STATE_DIR)) { arg.env(STATE_DIR) } else { arg }
 }
 
-/// Warns of misspelt variables: one of them can silently turn off backups or their encryption.
-pub(super) fn warn_of_unknown() {
-    for variable in UNKNOWN.get().into_iter().flatten() {
-        tracing::warn!(variable, "ignoring an unknown environment variable; --help lists the valid ones");
-    }
+/// The reasons to reject misspelt variables: one of them could turn off backups or the audit log.
+pub(super) fn rejected() -> impl Iterator<Item = String> {
+    UNKNOWN.get().into_iter().flatten().map(|variable| {
+        format!("the environment variable {variable} is unknown; correct or remove it (--help lists the valid ones)")
+    })
 }
 
 /// systemd and `docker --env-file` keep a trailing comment as part of the value.
@@ -64,11 +66,17 @@ pub(super) fn without_comment(value: &str) -> &str {
 }
 
 fn unknown(command: &Command, names: impl Iterator<Item = String>) -> Vec<String> {
-    let is_ours = |name: &String| name.to_ascii_uppercase().starts_with(STEM) && !is_service_link(name);
+    // Applications and scripts may have variables of their own that start with `MICROCLUSTER_`.
+    let is_ours = |name: &String| {
+        let name = name.to_ascii_uppercase();
+        let lacks_letter =
+            name.strip_prefix("MICROCLUSTER_").is_some_and(|rest| reads(command, &format!("{STEM}_{rest}")));
+        lacks_letter || name.starts_with(STEM) && !is_service_link(&name)
+    };
     names.filter(|name| is_ours(name) && !ALWAYS_KNOWN.contains(&name.as_str()) && !reads(command, name)).collect()
 }
 
-/// Kubernetes sets `NAME_SERVICE_HOST`, `NAME_PORT_9000_TCP` and the like for a Service called `microcluster`.
+/// Kubernetes sets `NAME_SERVICE_HOST`, `NAME_PORT_9000_TCP` and the like for a Service called `microclusterd`.
 fn is_service_link(name: &str) -> bool {
     let is_port =
         || name.split('_').any(|word| word == "PORT") && std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
@@ -96,13 +104,9 @@ mod tests {
     #[test]
     fn every_unread_variable_of_the_project_is_reported() {
         let command = Command::new("daemon").arg(Arg::new("to").long("to").env("MICROCLUSTERD_BACKUP_TO"));
-        let wrong = [
-            "MICROCLUSTERD_BACKUP_URL",
-            "MICROCLUSTER_BACKUP_TO",
-            "MICROCLUSTER_BACKUP_URL",
-            "microclusterd_backup_to",
-        ];
-        let right = ["MICROCLUSTERD_BACKUP_TO", "MICROCLUSTER_STATE_DIR", "MICROCLUSTER_SERVICE_HOST", "PATH"];
+        let wrong = ["MICROCLUSTERD_BACKUP_URL", "MICROCLUSTER_BACKUP_TO", "microclusterd_backup_to"];
+        let right =
+            ["MICROCLUSTERD_BACKUP_TO", "MICROCLUSTER_STATE_DIR", "MICROCLUSTERD_SERVICE_HOST", "MICROCLUSTER_TOKEN"];
         assert_eq!(unknown(&command, wrong.iter().chain(&right).map(ToString::to_string)), wrong);
     }
 }

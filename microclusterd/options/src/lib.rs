@@ -239,12 +239,11 @@ impl Options {
             }
         };
         let run = || {
-            environment::warn_of_unknown();
-            switch::warn_of_unknown();
             let (levels, lines) = (log.levels.clone(), log.lines.clone());
             let runtime = CountedRuntime::start(workers).context("cannot start the asynchronous runtime")?;
             let Options { operation_record_count, operation_record_bytes, operation_record_retention, .. } = self;
             let builder = self.builder(state_dir)?.log_levels(move |change| levels(change));
+            let builder = environment::rejected().chain(switch::rejected()).fold(builder, Builder::reject_setting);
             let builder = builder.measure(move |_, metrics| {
                 measure_log(&lines, &metrics);
                 std::future::ready(Ok(()))

@@ -9,13 +9,13 @@ use parking_lot::Mutex;
 
 use super::environment::without_comment;
 
-/// The variables with an unknown value. They are logged once the log exists.
+/// The variables with an unknown value.
 static UNKNOWN: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
 
 /// The parser, by what an unknown value means.
 #[derive(Clone, Copy)]
 pub struct Switch {
-    /// Otherwise an unknown value turns the switch on, with a warning.
+    /// Otherwise an unknown value leaves the switch off, and is a rejected setting, with which a member still starts.
     pub rejects_unknown: bool,
 }
 
@@ -30,7 +30,7 @@ impl TypedValueParser for Switch {
             Some(None) if !self.rejects_unknown => {
                 let variable = flag.and_then(Arg::get_env).unwrap_or_default();
                 UNKNOWN.lock().insert(variable.display().to_string(), value.display().to_string());
-                Ok(true)
+                Ok(false)
             }
             _ => BoolValueParser::new().parse_ref(command, flag, value),
         }
@@ -46,8 +46,8 @@ pub fn meaning(value: &str) -> Option<bool> {
     }
 }
 
-pub(super) fn warn_of_unknown() {
-    for (variable, value) in UNKNOWN.lock().iter() {
-        tracing::warn!(variable, value, "an unknown value turns this switch on; use true or false");
-    }
+/// The reasons to reject the variables with an unknown value.
+pub(super) fn rejected() -> Vec<String> {
+    let reason = |(variable, value)| format!("{variable} is {value:?}, so that switch stays off; use true or false");
+    UNKNOWN.lock().iter().map(reason).collect()
 }

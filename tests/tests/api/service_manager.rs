@@ -128,19 +128,44 @@ fn the_reason_for_a_failed_start_has_the_priority_of_an_error_in_the_journal() {
 }
 
 #[tokio::test]
-async fn the_example_daemons_read_the_variables_of_a_unit_and_report_misspelt_ones() {
+async fn the_example_daemons_read_the_variables_of_a_unit_and_reject_misspelt_ones() {
     for name in ["booking", "extendedd", "hypercloudd", "inventoryd", "kvd", "minik8sd"] {
         let dir = tempfile::tempdir().unwrap();
         let (state, log) = (dir.path().join("state"), dir.path().join("log"));
         let mut command = Command::new(binary(name));
         command.env("MICROCLUSTERD_STATE_DIR", &state).env("MICROCLUSTERD_BACKUP_DIR", "");
         // The start then fails after it has created the state directory, and before it listens on a default port.
-        command.env("MICROCLUSTERD_BACKUP_DIRECTORY", "/backup").env("MICROCLUSTERD_AUDIT_LOG", "/proc/missing/a");
+        command.env("MICROCLUSTERD_BACKUP_DIRECTORY", "/backup");
         command.stdin(Stdio::null()).stderr(File::create(&log).unwrap());
         let ended = tokio::process::Command::from(command).kill_on_drop(true).status();
         let status = tokio::time::timeout(DEADLINE, ended).await.unwrap().unwrap();
         let log = fs::read_to_string(log).unwrap();
-        assert!(status.code() == Some(1) && log.contains("/proc/missing/a") && state.is_dir(), "{name}: {log}");
-        assert!(log.contains("MICROCLUSTERD_BACKUP_DIRECTORY"), "{name}: {log}");
+        assert!(status.code() == Some(1) && state.is_dir(), "{name}: {log}");
+        assert!(log.contains("MICROCLUSTERD_BACKUP_DIRECTORY is unknown"), "{name}: {log}");
+    }
+}
+
+#[tokio::test]
+async fn a_member_starts_without_a_rejected_variable_and_fails_the_status_check() {
+    for (variable, value, reason) in [
+        ("MICROCLUSTER_BACKUP_DIR", "/backup", "MICROCLUSTER_BACKUP_DIR is unknown"),
+        ("MICROCLUSTERD_HRANA", "flase", "MICROCLUSTERD_HRANA is \"flase\", so that switch stays off"),
+    ] {
+        let mut daemon = Daemon::new("c1");
+        daemon.environment(variable, value);
+        let log = daemon.fail_to_start().await;
+        assert!(log.contains(reason), "{log}");
+
+        daemon.environment(variable, "");
+        daemon.start_again().await;
+        daemon.bootstrap().await;
+        daemon.kill();
+        daemon.environment(variable, value);
+        daemon.start_again().await;
+        assert_eq!(daemon.sql("SELECT 1").await, [[1]]);
+        let status = cluster_tests::microctl(&daemon, &["status", "--check"]).await;
+        assert!(status.code == Some(1) && status.stdout.contains(reason), "{status:?}");
+        let hrana = daemon.client().query_raw(http::Method::GET, "/v3", Vec::new()).await.unwrap();
+        assert_eq!(hrana.status(), 404);
     }
 }

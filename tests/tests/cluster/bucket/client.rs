@@ -162,9 +162,11 @@ async fn a_key_in_the_wrong_place_is_not_printed_and_a_misspelt_variable_is() {
     let site = Site::new().await;
     let mut daemon: Daemon = site.daemon("c1", &[]);
     daemon.environment("MICROCLUSTERD_BACKUP_KEY", KEY);
-    daemon.environment("MICROCLUSTERD_BACKUP_KEY_FILE", KEY);
-    daemon.environment("MICROCLUSTER_BACKUP_TO", ADDRESS);
     let log = daemon.fail_to_start().await;
+    let mut misspelt = Daemon::new("c2");
+    misspelt.environment("MICROCLUSTERD_BACKUP_KEY_FILE", KEY);
+    misspelt.environment("MICROCLUSTER_BACKUP_TO", ADDRESS);
+    let log = log + &misspelt.fail_to_start().await;
     let expected = ["cannot read the backup key", "MICROCLUSTERD_BACKUP_KEY_FILE", "MICROCLUSTER_BACKUP_TO"];
     assert!(expected.iter().all(|text| log.contains(text)), "{log}");
     let help = daemon.command().arg("--help").stdout(std::process::Stdio::piped()).output().unwrap().stdout;
