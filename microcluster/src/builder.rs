@@ -345,4 +345,21 @@ mod tests {
         }
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
     }
+
+    #[tokio::test]
+    async fn an_ambiguous_endpoint_keeps_a_new_daemon_from_starting() {
+        let host = || crate::Endpoint::new("{zone}/{host}").get(async || ());
+        for (endpoint, named) in [
+            (host().get(async || ()), Some("/m/{zone}/{host} has two actions for GET")),
+            (host().alias("old/{host}/{zone}"), Some("old/{host}/{zone} moves a parameter")),
+            (host().alias("old/{region}/{host}"), None),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let server = crate::Server::core_api().resources(crate::Resources::at("m").endpoint(endpoint));
+            match (Daemon::builder(dir.path()).server("m", server).start().await, named) {
+                (Err(error), Some(named)) => assert!(error.to_string().contains(named), "{error}"),
+                (started, named) => assert!(started.is_ok() && named.is_none(), "{named:?}"),
+            }
+        }
+    }
 }

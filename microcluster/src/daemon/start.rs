@@ -220,6 +220,7 @@ fn complete_settings(
         let checked = server.address.map_or(Ok(()), |address| check_plain_http(server, address, &settings));
         checked.map_err(StartError::invalid)?;
     }
+    settings.rejected.extend(described.rejected.iter().cloned());
     let voters = settings.role_flags.counts().voters;
     if voters.is_multiple_of(2) {
         return Err(StartError::Voters { voters });

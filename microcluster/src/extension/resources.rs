@@ -67,6 +67,8 @@ pub struct Resources {
 pub struct Endpoint {
     paths: Vec<String>,
     actions: Vec<(Method, Action)>,
+    /// The methods whose action was replaced by another.
+    repeated: Vec<Method>,
 }
 
 /// An action for all requests below a path.
@@ -196,6 +198,11 @@ impl Resources {
         Some(full_path(&self.prefix, endpoint.paths.first().map_or("", String::as_str)))
     }
 
+    /// The mistakes with which a request could reach another action or other values than the application means.
+    pub(super) fn ambiguities(&self) -> impl Iterator<Item = String> {
+        self.endpoints.iter().flat_map(|endpoint| endpoint.ambiguities(&self.prefix))
+    }
+
     /// The path of the first mounted service whose path has a variable segment.
     pub(super) fn mounted_at_variable(&self) -> Option<String> {
         self.mounts.iter().map(|mount| full_path(&self.prefix, &mount.path)).find(|path| path.contains('{'))
@@ -203,7 +210,7 @@ impl Resources {
 
     /// The path of the first action that cannot honour idempotency keys as declared, and the reason.
     pub(super) fn tracking_mistake(&self) -> Option<(String, &'static str)> {
-        let of_endpoints = self.endpoints.iter().filter_map(|Endpoint { paths, actions }| {
+        let of_endpoints = self.endpoints.iter().filter_map(|Endpoint { paths, actions, .. }| {
             paths.first().zip(actions.iter().find_map(|(method, action)| action.tracking_mistake(Some(method))))
         });
         let of_mounts = self.mounts.iter().filter_map(|it| Some((&it.path, it.action.tracking_mistake(None)?)));
@@ -288,19 +295,13 @@ impl Endpoint {
     /// Creates an endpoint at a path relative to the prefix of its resources. `{name}` matches one segment, and
     /// `{*name}` the rest of the path.
     pub fn new(path: impl Into<String>) -> Endpoint {
-        Endpoint { paths: vec![path.into()], actions: Vec::new() }
+        Endpoint { paths: vec![path.into()], actions: Vec::new(), repeated: Vec::new() }
     }
 
-    /// Adds another path for this endpoint. The log warns unless it has the same path parameters in the same order.
+    /// Adds another path for this endpoint. A parameter that both paths have must be in the same position, because a
+    /// [`Path`](crate::Path) with a tuple would swap the values. For another order, add a second endpoint.
     pub fn alias(mut self, path: impl Into<String>) -> Endpoint {
-        fn parameters(path: &str) -> impl Iterator<Item = &str> {
-            path.split('{').skip(1).filter_map(|rest| Some(rest.split_once('}')?.0.trim_start_matches('*')))
-        }
-        let alias = path.into();
-        if let Some(path) = self.paths.first().filter(|path| !parameters(path).eq(parameters(&alias))) {
-            tracing::warn!(path, alias, "an alias has other path parameters, so `Path` may fail or swap them");
-        }
-        self.paths.push(alias);
+        self.paths.push(path.into());
         self
     }
 
@@ -331,13 +332,25 @@ impl Endpoint {
 
     fn on<M>(mut self, method: Method, action: impl IntoAction<M>) -> Endpoint {
         if self.actions.extract_if(.., |(other, _)| *other == method).count() > 0 {
-            tracing::warn!(
-                path = self.paths.first(), %method, "an endpoint has two actions for a method; using the last"
-            );
+            self.repeated.push(method.clone());
         }
         let action = action.into_action().for_method(&method);
         self.actions.push((method, action));
         self
+    }
+
+    fn ambiguities(&self, prefix: &str) -> Vec<String> {
+        fn parameters(path: &str) -> Vec<&str> {
+            path.split('{').skip(1).filter_map(|rest| Some(rest.split_once('}')?.0.trim_start_matches('*'))).collect()
+        }
+        let Some((path, aliases)) = self.paths.split_first() else { return Vec::new() };
+        let (own, path) = (parameters(path), full_path(prefix, path));
+        let is_moved = |(place, name): (usize, &&str)| own.contains(name) && own.get(place) != Some(name);
+        let swapped = aliases.iter().filter(|alias| parameters(alias).iter().enumerate().any(is_moved)).map(|alias| {
+            format!("the alias {alias} moves a parameter of the endpoint {path}; make it an endpoint of its own")
+        });
+        let repeated = |method| format!("the endpoint {path} has two actions for {method}; remove one of them");
+        swapped.chain(self.repeated.iter().map(repeated)).collect()
     }
 }
 

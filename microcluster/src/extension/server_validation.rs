@@ -28,6 +28,8 @@ pub(crate) struct Described {
     pub additional: Vec<Additional>,
     /// The address that is open until bootstrap or join.
     pub pre_init: Option<Address>,
+    /// The mistakes with which a member still starts. See `Builder::reject_setting`.
+    pub rejected: Vec<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -131,6 +133,7 @@ pub(crate) fn check(servers: &[(String, Server)], pre_init: Option<&str>) -> Res
             return Err(DescriptionError::NameTwice { name });
         }
         check_resources(&name, server)?;
+        described.rejected.extend(server.resources.iter().flat_map(|resources| resources.ambiguities()));
         match &server.place {
             ServerPlacement::CoreApi { .. } => {
                 for resources in &server.resources {

@@ -91,7 +91,6 @@ fn main() -> ExitCode {
 fn misdeclared_module() -> Module {
     let history =
         |table| History::new(Columns { table, number: "id", time: "at", carried: &[] }, Kept::default(), |_| Ok(()));
-    let swapped = Endpoint::new("{zone}/{host}").alias("old/{host}/{zone}").get(async || ()).get(async || ());
     let ordered = Endpoint::new("list").get(async |state: State, list: List| {
         list.page::<i64>(&state, "SELECT * FROM (SELECT id FROM m_good LIMIT 1)", "id").await?;
         list.page::<i64>(&state, "SELECT id FROM m_bad ORDER BY at", "id").await?;
@@ -117,7 +116,7 @@ fn misdeclared_module() -> Module {
         .credential_table("m_typo")
         .access_query("SELECT id, at FROM m_good")
         .access_query("SELECT id FROM m_bad")
-        .server("m", Server::core_api().serve_unix().resources(Resources::at("m").endpoint(swapped).endpoint(ordered)))
+        .server("m", Server::core_api().serve_unix().resources(Resources::at("m").endpoint(ordered)))
 }
 
 fn schema_update(text: String) -> SchemaUpdate {

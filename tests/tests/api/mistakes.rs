@@ -99,7 +99,6 @@ async fn mistakes_that_cause_no_error_are_logged() {
     for warning in [
         "returned the built-in group viewers",
         "a list cannot filter by its column",
-        "two actions for a method",
         "m_unwatched",
         "in their order of appearance",
         "dropped a transaction",
@@ -111,7 +110,6 @@ async fn mistakes_that_cause_no_error_are_logged() {
         "in_closure",
         "in_read",
         "two columns named",
-        "an alias has other path parameters",
         "NOT NULL constraint failed: m_bad.at",
         "no such column: typo",
         "m_bad has a foreign key",
