@@ -247,11 +247,8 @@ impl CoreShared {
         // Backups start only now, because a bootstrap that is rolled back must not have claimed an S3 prefix.
         supervisor.spawn(tasks, "backups", &context, |it, task| run_backup_schedule(it.state, it.node, task));
         supervisor.spawn(tasks, "replaced tables", node, release_replaced_tables);
-        supervisor.spawn(tasks, "declarations", &context, |it, task| async move {
-            let restores = it.state.components().restores.clone();
-            if let Err(error) = restores.check_declarations(it.node).await {
-                task.warn(&format!("cannot check the application's counters and credential tables: {error}"));
-            }
+        supervisor.spawn(tasks, "declarations", &context, |it, task| {
+            it.state.components().restores.clone().check_declarations(it.node, task)
         });
         let has_migrations = !self.application.schema.is_empty() || !self.state.settings().modules.is_empty();
         supervisor.spawn(tasks, "SQL review", &context, move |it, task| async move {

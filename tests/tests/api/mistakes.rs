@@ -119,6 +119,8 @@ async fn mistakes_that_cause_no_error_are_logged() {
         eventually(warning, async || cluster.any().log().contains(warning).then_some(()).ok_or("not yet")).await;
     }
     assert!(!cluster.any().log().contains("m_good"));
+    let status = microctl(cluster.any(), &["status", "--check"]).await;
+    assert!(status.code == Some(1) && status.stdout.contains("The task \"declarations\" is failing"), "{status:?}");
 
     cluster.any().client().query::<()>(Method::POST, "/1.0/mistakes/wakes", ()).await.unwrap();
     for advice in ["use `watch_rows`", "keeps waking itself"] {

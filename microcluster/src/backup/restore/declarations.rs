@@ -2,12 +2,15 @@
 //! one that its file predates, so it would ignore a misspelt name.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use microcluster_client::Backoff;
 use rusqlite::Connection;
 
 use super::Restores;
 use crate::cluster::Node;
-use crate::db::{self, AsInternal, Statement};
+use crate::db::{AsInternal, Statement};
+use crate::supervisor::{RetryPolicy, Task};
 
 const CREDENTIAL_TABLE_PROBLEM: &str = "SELECT CASE
     WHEN NOT EXISTS (SELECT 1 FROM pragma_table_xinfo(?1)) THEN 'does not exist'
@@ -18,20 +21,29 @@ const CREDENTIAL_TABLE_PROBLEM: &str = "SELECT CASE
     END";
 
 impl Restores {
-    /// Logs the mistakes once the cluster has this release's schema.
-    pub async fn check_declarations(self: Arc<Self>, node: Arc<Node>) -> Result<(), db::Error> {
+    /// Fails `task` for as long as the declarations do not fit the schema of this release.
+    pub async fn check_declarations(self: Arc<Self>, node: Arc<Node>, task: Arc<Task>) {
         if self.counters.is_empty() && self.credentials.tables.is_empty() && self.credentials.access_queries.is_empty()
         {
-            return Ok(());
+            return;
         }
-        node.upgrades.wait_until_upgraded().await;
-        let unchanged = vec![Statement::new("SELECT 1")];
-        let database = node.app_db.internal().accepting_unmigrated();
-        let mistakes = database.internal().try_on_schema(unchanged, move |schema| self.mistakes(schema)).await?;
-        for mistake in mistakes.into_iter().flatten() {
-            tracing::warn!("{mistake}; correct the application before you rely on a restore or a recovery");
+        task.set_policy(RetryPolicy::strict(Backoff::new(Duration::from_secs(1), Duration::from_secs(60))));
+        loop {
+            node.upgrades.wait_until_upgraded().await;
+            let (unchanged, restores) = (vec![Statement::new("SELECT 1")], self.clone());
+            let database = node.app_db.internal().accepting_unmigrated();
+            let mistakes = database.internal().try_on_schema(unchanged, move |schema| restores.mistakes(schema)).await;
+            match mistakes.map(Option::unwrap_or_default) {
+                Ok(mistakes) if mistakes.is_empty() => return task.succeeded(),
+                Ok(mistakes) => task.failed(&format!(
+                    "{}; correct the application, because a restore or a recovery could revive revoked keys or reuse \
+                     numbers",
+                    mistakes.join("; ")
+                )),
+                Err(error) => task.failed(&format!("cannot check the counters and credential tables: {error}")),
+            }
+            task.retry_due().await;
         }
-        Ok(())
     }
 
     /// `schema` is a copy without rows, which this changes.
