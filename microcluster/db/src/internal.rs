@@ -21,7 +21,9 @@ pub use crate::state::disk::condemnation::{LOG_DIVERGENCE_NOTE, condemn_for_corr
 pub use crate::state::disk::free_space::free_bytes;
 pub use crate::state::dump::DUMP_BYTES_MAX;
 pub use crate::state::execution::authorizer::is_reserved;
-pub use crate::state::execution::determinism::{Arities, Declaration, Declarations, SchemaObject, declared_names};
+pub use crate::state::execution::determinism::{
+    Arities, Declaration, Declarations, SchemaObject, declared_names, rounds_as_released,
+};
 pub use crate::state::hook_check::check_hooks;
 pub use crate::state::restore::{
     ApplicationFileError, HeldTable, PreparedFile, SqlFileError, keep_application_tables,

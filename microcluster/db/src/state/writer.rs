@@ -145,7 +145,6 @@ impl Writer {
         // The pointer may be only in the page cache, and the disk may still name a file that is about to be removed.
         disk.open_and_sync(dir)?;
         state_file::remove_others(dir)?;
-        super::execution::determinism::check_build().map_err(ApplyError::from)?;
         state_file::create_missing(&path)?;
         let checksums = PageChecksums::attach(&path, corruption).map_err(|error| match error.raw_os_error() {
             Some(libc::EIO) => WriterError::Unreadable(error.into()),

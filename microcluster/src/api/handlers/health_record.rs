@@ -181,6 +181,8 @@ pub(super) fn uniform_settings(state: &State) -> BTreeMap<String, String> {
         state.components().issuers.as_ref().map(|issuers| issuers.summary()).filter(|summary| !summary.is_empty());
     let mut settings = state.settings().uniform.clone();
     settings.insert("--issuers".to_owned(), issuers.unwrap_or_else(|| "none".to_owned()));
+    let flags = if crate::db::rounds_as_released() { "-ffp-contract=off" } else { "-ffp-contract=fast" };
+    settings.insert("the CFLAGS of SQLite".to_owned(), flags.to_owned());
     settings
 }
 

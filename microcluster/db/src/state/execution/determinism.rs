@@ -150,15 +150,13 @@ pub(crate) fn install(connection: &Connection, environment: &Arc<Environment>, w
     connection.create_scalar_function(c"randomblob", 1, changing, move |context| random_blob(&shared, context))
 }
 
-/// Warns if this build of SQLite can store other values than the released binaries.
-pub(crate) fn check_build() -> Result<()> {
-    if !known_answers::rounds_as_released(&Connection::open_in_memory()?)? {
-        tracing::warn!(
-            "this build of SQLite rounds some times differently than builds for x86-64, so replicas on both can \
-             diverge; build the application with CFLAGS=-ffp-contract=off"
-        );
-    }
-    Ok(())
+/// Whether this build of SQLite stores the same times as the released binaries. Members that differ in this diverge.
+pub fn rounds_as_released() -> bool {
+    static ROUNDS: std::sync::LazyLock<bool> = std::sync::LazyLock::new(|| {
+        // The query can fail only for lack of memory, which says nothing about the build.
+        Connection::open_in_memory().and_then(|it| known_answers::rounds_as_released(&it)).unwrap_or(true)
+    });
+    *ROUNDS
 }
 
 /// Gives a connection that executes no requests the functions that indexes and generated columns may use.
