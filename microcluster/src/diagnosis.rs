@@ -31,7 +31,6 @@ mod shortages;
 mod survey;
 mod waiting_replay;
 
-pub use backups::backup_warnings;
 pub use declaration::{Outage, Writes};
 pub use disks::bytes;
 pub use divergence::repair_warnings;

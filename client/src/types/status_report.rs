@@ -171,16 +171,13 @@ pub struct BackupStatus {
     pub error: Option<String>,
     /// How many files in the directory have the name of this member's backups, but belong to another cluster.
     pub foreign_files: u64,
-    /// Why the backups may be lost although they succeed.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub warning: Option<String>,
 }
 
 impl BackupStatus {
     /// Creates a backup status.
     #[must_use]
     pub fn new(newest: Option<Timestamp>, error: Option<String>) -> Self {
-        BackupStatus { newest, error, foreign_files: 0, warning: None }
+        BackupStatus { newest, error, foreign_files: 0 }
     }
 }
 

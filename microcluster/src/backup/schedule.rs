@@ -60,7 +60,8 @@ struct Scan {
     /// How many backups of other clusters the directory has under this member's name.
     foreign_files: usize,
     missing_mount: Option<String>,
-    warning: Option<String>,
+    /// Why the backups are lost at the next stop.
+    volatile: Option<String>,
 }
 
 /// Why a scheduled backup failed.
@@ -98,11 +99,11 @@ impl Backups {
     pub fn status(&self, state: &State) -> Option<BackupStatus> {
         let schedule = state.settings().backups.as_ref()?;
         let now = state.joined_node().ok()?.now();
-        let LastTry { scan: Scan { newest, foreign_files, missing_mount, warning }, error } = self.last.lock().clone();
-        let error = self.thread.stall().or(missing_mount).or(error);
+        let LastTry { scan: Scan { newest, foreign_files, missing_mount, volatile }, error } = self.last.lock().clone();
+        let error = self.thread.stall().or(missing_mount).or(error).or(volatile);
         let error = error.or_else(|| late(schedule.interval, newest, self.begun.elapsed(), now));
         let mut status = BackupStatus::new(newest, error);
-        (status.foreign_files, status.warning) = (foreign_files as u64, warning);
+        status.foreign_files = foreign_files as u64;
         Some(status)
     }
 
@@ -289,13 +290,13 @@ impl Scan {
         if let missing_mount @ Some(_) = files.missing_mount() {
             return Scan { missing_mount, ..Scan::default() };
         }
-        let warning = is_in_private_tmp(&files.dir).then(|| {
+        let volatile = is_in_private_tmp(&files.dir).then(|| {
             let dir = files.dir.display();
             format!("{dir} is in the unit's private temporary directory, which systemd deletes at every stop; move it")
         });
         // An unreadable directory makes a backup due, which then fails with the reason.
         let newest = files.all(now).ok().and_then(|all| all.last().map(|newest| newest.0));
-        Scan { newest, foreign_files: files.count_foreign().unwrap_or_default(), missing_mount: None, warning }
+        Scan { newest, foreign_files: files.count_foreign().unwrap_or_default(), missing_mount: None, volatile }
     }
 
     fn log_changes(&self, before: &Scan, dir: &Path) {
@@ -306,8 +307,8 @@ impl Scan {
         if let (Some(error), None) = (&self.missing_mount, &before.missing_mount) {
             tracing::error!(error, "scheduled backups wait for their disk");
         }
-        if let (Some(warning), None) = (&self.warning, &before.warning) {
-            tracing::warn!("the backup directory {warning}");
+        if let (Some(error), None) = (&self.volatile, &before.volatile) {
+            tracing::error!(error, "scheduled backups will be lost");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Problems with the backups in S3, and warnings about those in directories.
+//! Problems with the backups in S3.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,14 +12,6 @@ use super::survey::Survey;
 const GAP_REPORTED_FOR: Duration = Duration::from_secs(3600);
 /// The same for lost objects and foreign writers, whose cause the operator has to find.
 const INCIDENT_REPORTED_FOR: Duration = Duration::from_secs(24 * 3600);
-
-/// The members whose scheduled backups succeed, but may be lost.
-pub fn backup_warnings(survey: &Survey) -> impl Iterator<Item = String> {
-    survey.reports().filter_map(|report| {
-        let warning = report.backups.as_ref()?.warning.as_ref()?;
-        Some(format!("Warning: on {}, the backup directory {warning}.", report.status.name))
-    })
-}
 
 /// The leader uploads, so only its status counts. The copies of the other members may be old.
 pub(super) fn of_bucket(survey: &Survey, now: Timestamp) -> Vec<Problem> {

@@ -52,7 +52,6 @@ impl Arguments {
                 // They would distract from an outage.
                 let is_outage = problems.iter().any(Problem::stops_writes);
                 let mut warnings = if is_outage { Vec::new() } else { mismatches::of_cluster(&survey.probes) };
-                warnings.extend(diagnosis::backup_warnings(&survey));
                 warnings.extend(diagnosis::repair_warnings(&survey));
                 let declared = diagnosis::warnings(&survey, now).into_iter().map(|warning| warning.to_string());
                 warnings.extend(declared.map(|warning| format!("Warning: {}", crate::escape::line(&warning))));
