@@ -54,7 +54,7 @@ pub use connect::{Connect, MemberClient};
 pub(crate) use cpu_profiler::CpuProfiler;
 pub(crate) use freshness::{Freshness, RunFreshness};
 pub use job_run::PreviousRun;
-pub(crate) use job_run::{JobRun, LoadedValue};
+pub(crate) use job_run::{JobRun, LoadedValue, WatchingJob};
 pub(crate) use lazy_database::DaemonSlot;
 pub use lazy_database::LazyDatabase;
 pub(crate) use lifecycle::{Lifecycle, LifecycleError};

@@ -24,7 +24,6 @@ mod schema_check;
 mod scripts;
 mod session;
 mod slow_reads;
-mod sql_review;
 mod stats;
 mod submit;
 mod temporary_copy;
@@ -189,7 +188,7 @@ impl Database {
     /// # Errors
     /// Same as [`Database::execute`].
     pub async fn batch(&self, statements: Vec<Statement>) -> Result<Vec<QueryResult>, Error> {
-        self.note_reads_of_job(statements.iter().map(|statement| statement.sql.as_str()));
+        self.note_tables(statements.iter().map(|statement| statement.sql.as_str()));
         self.internal().write(statements, WriteForm::Statements.into()).await
     }
 
@@ -219,10 +218,10 @@ impl Database {
             Scope::Core => reader.in_transaction(|connection| Ok(read(connection)?)),
             Scope::User => reader.lend(|connection| Ok(read(connection)?)),
         };
-        let job = self.caller.job();
+        let tables = self.caller.tables_read();
         let read: ErasedRead = Box::new(move |readers, work_unit| {
-            readers.with_work_unit(work_unit, |reader| match &job {
-                Some(job) => readers.reviews.note_reads(reader, job, || read(reader)),
+            readers.with_work_unit(work_unit, |reader| match &tables {
+                Some(tables) => reader.recording(tables, || read(reader)),
                 None => read(reader),
             })
         });

@@ -32,7 +32,7 @@ pub use crate::state::restore::{
 pub use crate::state::work_unit::without_depth_limit;
 pub use crate::state::{
     Budgets, Condition, Contents, Corruption, DiskSpace, Divergence, DivergenceWatch, Duty, Fact, Findings, Impairment,
-    KEY_PROBE_TABLE, Level, ModuleVersions, Need, RestoreEpoch, Shortage, SnapshotError, WatchingJob, check_space,
+    KEY_PROBE_TABLE, Level, ModuleVersions, Need, RestoreEpoch, Shortage, SnapshotError, TablesRead, check_space,
     level,
 };
 pub use crate::support::disk_health::DiskHealth;

@@ -18,7 +18,7 @@ pub use microcluster_client::sql::tokens::tokens;
 pub(crate) use microcluster_client::sql::tokens::{Tokens, begins_with};
 pub use names::created_tables;
 pub(crate) use names::{
-    Word, contains, implicitly_joined, listed_tables, names_last_write, virtual_table_sources, words,
+    Word, contains, implicitly_joined, listed_tables, names_last_write, used_tables, virtual_table_sources, words, written_table,
 };
 pub(crate) use no_effect::{
     is_bare_vacuum, left_unused, unsupported_setting, unsupported_vacuum, unused_setting, unused_temporary,

@@ -131,6 +131,8 @@ impl Builder {
     /// - **Schedule.** The job runs when the member has started and caught up, after changes of `tables`, the schema or
     ///   the members, and once per interval. Runs never overlap, and changes coalesce. Make the job idempotent, and
     ///   check [`State::previous_run`] before you skip work.
+    /// - **Other tables.** Unless `tables` is empty, the job also runs after changes of the tables that it has read,
+    ///   except those that it writes itself.
     /// - **Failure.** A run fails if it returns an error, panics or times out, or if one of `tables` does not exist. It
     ///   is retried after the next change, or with a backoff of up to a minute. `microctl status` shows the error on
     ///   every member.
@@ -214,16 +216,16 @@ impl Builder {
     /// - **First load.** It starts when the member has caught up, and does not wait for `on_start`. Until it succeeds,
     ///   the check `cache.NAME` of `/readyz` fails, and handlers wait for up to 2 s and then get 503. While the member
     ///   waits for a rolling upgrade, the check `member` fails instead, so the upgrade continues.
-    /// - **Reloads.** Handlers and tasks get the previous value during a reload; jobs, loads and hooks wait for it.
-    ///   Changes coalesce, and continuous ones slow the cache to one reload per second.
+    /// - **Reloads.** A change of `tables`, or of a table that `load` has read, starts a reload. Meanwhile, handlers
+    ///   and tasks get the previous value; jobs, loads and hooks wait. Changes coalesce, and continuous ones slow the
+    ///   cache to one reload per second.
     /// - **Failure.** A load fails like a run of a [`Builder::member_job`], and is retried and reported in the same
     ///   way. Its timeout is [`Builder::hook_timeout`].
     /// - **No stale values.** Handlers get 503 after a failed reload, on a member that has lost its quorum or was
     ///   paused until it has caught up again, and on a member whose replica is unusable. [`Builder::stale_cache`]
     ///   serves the last value instead.
     ///
-    /// Startup fails if two caches have the same type, or if `tables` is empty. The name follows the rules of
-    /// [`Builder::job`].
+    /// Startup fails if two caches have the same type. The name follows the rules of [`Builder::job`].
     pub fn cache<T, F, R>(self, name: &str, tables: impl IntoIterator<Item: AsRef<str>>, load: F) -> Self
     where
         T: Send + Sync + 'static,

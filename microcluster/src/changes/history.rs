@@ -329,7 +329,7 @@ impl<T: Send + Sync + 'static> HistoryState<T> {
         }
         task.set_policy(RetryPolicy { warn_after: Duration::ZERO, ..RetryPolicy::DEFAULT });
         // Before the first read, so that no write is missed between the two.
-        let mut watch = database.watch([&self.table]);
+        let mut watch = database.internal().watch_unchecked([&self.table]);
         let mut after = None;
         loop {
             match with_permit(readers, self.read_page(database, after)).await {

@@ -49,7 +49,7 @@ pub(super) async fn shorten<T>(
     task: &Task,
 ) -> Result<(), Error> {
     let mut status = database.status_watch();
-    let mut watch = database.watch([&history.table]);
+    let mut watch = database.internal().watch_unchecked([&history.table]);
     loop {
         status.wait_for(|status| status.is_leader()).await.map_err(|_| Error::ShuttingDown)?;
         let mut chunks = Chunks::new(history.kept);

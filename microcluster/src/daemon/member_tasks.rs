@@ -251,10 +251,18 @@ impl CoreShared {
             it.state.components().restores.clone().check_declarations(it.node, task)
         });
         let has_migrations = !self.application.schema.is_empty() || !self.state.settings().modules.is_empty();
-        supervisor.spawn(tasks, "SQL review", &context, move |it, task| async move {
-            it.node.upgrades.wait_until_upgraded().await;
-            it.node.system_db.internal().review_sql(has_migrations, &task).await;
-        });
+        if has_migrations {
+            supervisor.spawn(tasks, "foreign keys", &context, |it, task| async move {
+                it.node.upgrades.wait_until_upgraded().await;
+                // This read fails only where the application's reads fail too.
+                for (child, parent) in it.node.system_db.internal().dangling_foreign_keys().await.unwrap_or_default() {
+                    task.warn(&format!(
+                        "a foreign key of {child:?} refers to {parent:?}, which does not exist, so inserts will fail; \
+                         add a migration that creates that table or corrects the key"
+                    ));
+                }
+            });
+        }
         supervisor.spawn(tasks, "comparison results", &node.local, follow_comparisons);
         supervisor
             .spawn(tasks, "rebuild turn", &context, |it, _| rebuild_when_permitted(it.state, it.node, it.control));

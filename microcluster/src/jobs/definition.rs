@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 
 use super::runner_election::ABSENCE_PREFIX;
 use crate::cluster::phase::Phase;
+use crate::db::TablesRead;
 use crate::error::Result;
 use crate::runtimes::WatchedHandler;
 use crate::state::State;
@@ -28,8 +29,10 @@ const INTERVAL_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 pub(crate) struct Job {
     pub name: Arc<str>,
     pub kind: JobKind,
-    /// The tables that a member job or a cache watches.
+    /// The tables that a member job or a cache lists.
     pub tables: Vec<String>,
+    /// The tables that the runs of a member job or a cache have read.
+    pub tables_read: Option<Arc<TablesRead>>,
     pub watched: Arc<WatchedHandler>,
     pub work: Arc<dyn Fn(State) -> BoxFuture<'static, Result<()>> + Send + Sync>,
 }
@@ -83,7 +86,14 @@ impl Job {
         R: Future<Output = Result<()>> + Send + 'static,
     {
         let watched = WatchedHandler::new(format!("job {name}"));
-        Job { name: name.into(), kind, tables: Vec::new(), watched, work: Arc::new(move |state| Box::pin(work(state))) }
+        Job {
+            name: name.into(),
+            kind,
+            tables: Vec::new(),
+            tables_read: None,
+            watched,
+            work: Arc::new(move |state| Box::pin(work(state))),
+        }
     }
 
     /// The job of a presence group.
@@ -97,6 +107,23 @@ impl Job {
 
     pub fn watching(self, tables: impl IntoIterator<Item: AsRef<str>>) -> Job {
         Job { tables: tables.into_iter().map(|table| table.as_ref().to_owned()).collect(), ..self }
+    }
+
+    /// The tables that the job watches because it has read them.
+    pub fn detected_tables(&self) -> Vec<String> {
+        match &self.tables_read {
+            Some(read) if self.cache().is_some() => read.names(),
+            // A job's own writes would trigger it endlessly, and it follows the members without their heartbeats.
+            Some(read) if !self.tables.is_empty() => {
+                read.unwritten_names().into_iter().filter(|name| name != "core_cluster_members").collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// The listed and the detected tables.
+    pub fn dependencies(&self) -> Vec<String> {
+        [self.tables.clone(), self.detected_tables()].concat()
     }
 
     /// `None` for a job that is not periodic.
@@ -161,13 +188,8 @@ pub(crate) fn check(jobs: &[Job]) -> Result<(), String> {
         if !names.insert(name) {
             return Err(format!("duplicate {what} {own_name:?}; rename one of them"));
         }
-        if let Some(cache) = job.cache() {
-            if job.tables.is_empty() {
-                return Err(format!("the cache {name:?} would never be reloaded; list the tables that it reads"));
-            }
-            if let Some(other) = cache_types.insert(cache.value_type, name) {
-                return Err(format!("the caches {other:?} and {name:?} have the same type; wrap one in a struct"));
-            }
+        if let Some(other) = job.cache().and_then(|cache| cache_types.insert(cache.value_type, name)) {
+            return Err(format!("the caches {other:?} and {name:?} have the same type; wrap one in a struct"));
         }
         if let Some(interval) = job.interval()
             && !(INTERVAL_MIN..=INTERVAL_MAX).contains(&interval)

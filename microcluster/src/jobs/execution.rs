@@ -8,11 +8,11 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use tokio_util::sync::CancellationToken;
 
-use super::definition::{Job, JobKind};
+use super::definition::Job;
 use crate::cluster::Node;
-use crate::db::{Fence, Requester, WatchingJob};
+use crate::db::{Fence, Requester, TablesRead};
 use crate::error::Chain;
-use crate::state::{Freshness, JobRun, LoadedValue, PreviousRun, State};
+use crate::state::{Freshness, JobRun, LoadedValue, PreviousRun, State, WatchingJob};
 use crate::tasks::panic_message;
 
 /// How long a cancelled run may take to return before it is dropped. When the daemon stops, it has the drain timeout.
@@ -47,8 +47,8 @@ pub(super) async fn run_once(
     let limit = job.timeout(state.settings().hook_timeout);
     // A task has no timeout, and reads caches as a handler does.
     let (freshness, _running) = limit.map(|_| Freshness::applied_on(node).for_run()).unzip();
-    let watching = watching(job);
-    let job_run = Arc::new(JobRun { previous, watching: watching.clone(), ..JobRun::default() });
+    let watching = job.tables_read.clone().map(|tables_read| WatchingJob { name: job.name.clone(), tables_read });
+    let job_run = Arc::new(JobRun { previous, watching, ..JobRun::default() });
     let job_state = state.for_job(node.clone(), cancelled.clone(), fence, job_run.clone(), freshness);
     // Unwind safe: the future is dropped after a panic. The application has to keep its shared values consistent.
     let requester = Requester::described_as(format!("job {}", job.name));
@@ -56,7 +56,7 @@ pub(super) async fn run_once(
         let mut work = (job.work)(job_state);
         std::future::poll_fn(|context| job.watched.poll(|| work.as_mut().poll(context))).await
     };
-    let run = AssertUnwindSafe(requester.scope(WatchingJob::scope(watching, work))).catch_unwind();
+    let run = AssertUnwindSafe(requester.scope(TablesRead::scope(job.tables_read.clone(), work))).catch_unwind();
     let mut run = std::pin::pin!(run);
     let ended = tokio::select! {
         ended = &mut run => Some(ended),
@@ -89,12 +89,6 @@ pub(super) async fn run_once(
     let is_complete = error.is_none() && !may_have_skipped;
     let loaded = job_run.loaded.lock().take().filter(|_| is_complete);
     Ended { error: error.map(cut), message, is_cut_off, is_complete, loaded }
-}
-
-/// Describes a member job or a cache to the database, which warns of the unwatched tables that it reads.
-fn watching(job: &Job) -> Option<Arc<WatchingJob>> {
-    let kind = job.member_noun().filter(|_| job.kind != JobKind::MemberTask)?;
-    Some(Arc::new(WatchingJob { kind, name: job.name.clone(), tables: job.tables.clone() }))
 }
 
 /// Completes when a cancelled run has to return.

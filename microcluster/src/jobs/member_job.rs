@@ -78,8 +78,9 @@ impl RunProgress {
 
 impl MemberJob {
     pub fn new(job: Job) -> MemberJob {
+        let tables_read = (job.kind != JobKind::MemberTask).then(Arc::default);
         MemberJob {
-            job,
+            job: Job { tables_read, ..job },
             progress: watch::Sender::default(),
             requested: Notify::new(),
             requested_in_pre_remove: Notify::new(),
@@ -189,7 +190,9 @@ impl MemberJob {
                 Some(None) => task.succeeded(),
                 None => {}
             }
-            let mut is_retriggered = tables.changed().now_or_never().is_some();
+            let mut detected = node.app_db.internal().watch_rows_since(self.job.detected_tables(), index);
+            let mut is_retriggered =
+                tables.changed().now_or_never().is_some() || detected.changed().now_or_never().is_some();
             let end_index = node.app_db.seen_index();
             if self.end_run(index, ended).is_none() {
                 return;
@@ -201,10 +204,12 @@ impl MemberJob {
                 if is_retriggered {
                     return;
                 }
+                let mut sources = node.app_db.internal().watch_rows_since(jobs.source_tables(self), index);
                 tokio::select! {
                     // A write of the run may have returned before this replica has applied it.
                     changed = tables.changed() => is_retriggered = changed.is_ok_and(|index| index <= end_index),
-                    () = rows_change_after(node, jobs.source_tables(self), index) => {}
+                    _ = detected.changed() => {}
+                    _ = sources.changed() => {}
                     () = members_differ(node, members.clone()), if !is_cache => {}
                     Ok(()) = trusted.changed(), if !is_cache => {}
                     // After a failed removal, the job restores what `pre_remove` has removed.
@@ -313,35 +318,22 @@ impl MemberJob {
     }
 
     fn watch_tables(&self, node: &Node) -> Watch {
+        let applied = *node.app_db.applied_index_watch().borrow();
         match self.job.cache() {
-            Some(_) => node.app_db.watch_rows(&self.job.tables),
-            None => node.app_db.watch(&self.job.tables),
+            Some(_) => node.app_db.internal().watch_rows_since(&self.job.tables, applied),
+            None => node.app_db.internal().watch_unchecked(&self.job.tables),
         }
     }
 
     async fn check_tables(&self, node: &Node) -> Result<(), String> {
-        let sql = "SELECT 1 FROM sqlite_schema WHERE type = 'table' AND name = ?1 COLLATE NOCASE";
+        let sql = "SELECT 1 FROM sqlite_schema WHERE type IN ('table', 'view') AND name = ?1 COLLATE NOCASE";
         for table in &self.job.tables {
             let found = node.system_db.query_row(Consistency::Local, sql, (table.as_str(),), |_| Ok(())).await;
             found.map_err(|error| error.to_string())?.ok_or_else(|| {
-                format!(
-                    "it watches {table:?}, which is not a table; correct the name, add the migration, \
-                     or list the tables behind a view"
-                )
+                format!("it watches {table:?}, which is not a table or view; correct the name, or add the migration")
             })?;
         }
         Ok(())
-    }
-}
-
-/// Completes when a row of these tables has changed after the log index `index`.
-async fn rows_change_after(node: &Node, tables: Vec<String>, index: u64) {
-    if tables.is_empty() {
-        return std::future::pending().await;
-    }
-    let mut changes = node.app_db.watch_rows(&tables);
-    if node.app_db.internal().last_row_change(&tables, index).await <= index {
-        changes.changed().await.ok();
     }
 }
 

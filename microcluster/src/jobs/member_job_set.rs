@@ -77,7 +77,7 @@ impl MemberJobs {
     pub(super) fn source_tables(&self, reader: &MemberJob) -> Vec<String> {
         let sources = self.sources.of(&reader.job.name);
         let caches = self.all.iter().filter(|cache| sources.contains(&cache.job.name));
-        caches.flat_map(|cache| cache.job.tables.iter().cloned()).collect()
+        caches.flat_map(|cache| cache.job.dependencies()).collect()
     }
 
     /// Makes the readers of a cache run again, because they may have got its stale value.

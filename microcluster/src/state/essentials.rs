@@ -22,7 +22,7 @@ impl State {
         let Some(call) = &self.1 else { return Ok(node.app_db.clone()) };
         Ok(match (&call.fence, self.watching_job()) {
             (Some(fence), _) => node.app_db.internal().fenced(fence.clone()),
-            (None, Some(job)) => node.app_db.internal().for_job(job.clone()),
+            (None, Some(job)) => node.app_db.internal().recording(job.tables_read.clone()),
             (None, None) => node.app_db.clone(),
         })
     }

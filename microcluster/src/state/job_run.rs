@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicBool;
 use parking_lot::Mutex;
 
 use super::State;
-use crate::db::WatchingJob;
+use crate::db::TablesRead;
 
 /// The outcome of a job's previous run, from [`State::previous_run`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -31,8 +31,14 @@ pub(crate) struct JobRun {
     /// The job has called [`State::cancelled`] or [`State::cancellation`], and so may return `Ok` before it is done.
     pub watches_cancellation: AtomicBool,
     /// Set for a member job or a cache.
-    pub watching: Option<Arc<WatchingJob>>,
+    pub watching: Option<WatchingJob>,
     pub loaded: Mutex<Option<LoadedValue>>,
+}
+
+/// A job that runs after changes of the tables that it reads.
+pub(crate) struct WatchingJob {
+    pub name: Arc<str>,
+    pub tables_read: Arc<TablesRead>,
 }
 
 /// # Within jobs
@@ -62,7 +68,7 @@ impl State {
     }
 
     /// The member job or the cache that this state belongs to.
-    pub(crate) fn watching_job(&self) -> Option<&Arc<WatchingJob>> {
+    pub(crate) fn watching_job(&self) -> Option<&WatchingJob> {
         self.job_run()?.watching.as_ref()
     }
 

@@ -266,7 +266,6 @@ async fn mistakes_with_a_cache_are_explained() {
     for (builder, expected) in [
         (builder().cache("again", ["hosts"], load), "\"hosts\" and \"again\" have the same type"),
         (builder().cache("hosts", ["hosts"], async |_| Ok(1)), "duplicate job \"hosts\""),
-        (builder().cache("one", [""; 0], async |_| Ok(1)), "would never be reloaded"),
     ] {
         let error = builder.start().await.unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");

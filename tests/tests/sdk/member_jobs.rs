@@ -190,9 +190,8 @@ async fn periodic_runs_do_not_write_to_the_log() {
 async fn mistakes_in_a_job_are_reported() {
     let mut cluster = Cluster::start(2, |builder| {
         builder
-            .schema([HOSTS, "CREATE VIEW names AS SELECT name FROM hosts"])
+            .schema([HOSTS])
             .member_job("typo", ["HOSTS", "hots"], NEVER, render)
-            .member_job("view", ["names"], NEVER, render)
             .member_job("panic", [""; 0], NEVER, async |_| panic!("on purpose"))
             .member_job("wait", [""; 0], NEVER, async |state| state.wait_for_job("wait", NEVER).await.remove(0).1)
             .member_job("loop", ["hosts"], NEVER, async |state| {
@@ -208,7 +207,6 @@ async fn mistakes_in_a_job_are_reported() {
     .await;
     for member in cluster.members() {
         reports(member, "member job typo", "\"hots\", which is not a table").await;
-        reports(member, "member job view", "\"names\", which is not a table").await;
         reports(member, "member job panic", "it panicked: on purpose").await;
         reports(member, "member job wait", "cannot wait for itself").await;
         reports(member, "member job loop", "triggers itself").await;

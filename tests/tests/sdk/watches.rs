@@ -1,5 +1,6 @@
 //! Which writes wake each form of table watch.
 
+mod dependencies;
 mod search;
 
 use futures_util::FutureExt;

@@ -54,6 +54,7 @@ impl Database {
         consistency: Consistency,
     ) -> Result<Vec<QueryResult>, Error> {
         let sql = without_end(&text)?;
+        self.note_tables([sql]);
         let verb = Verb::of(sql);
         // One statement that changes rows needs neither the checks nor the splitting below.
         if verb.changes_rows() && !parameters.is_empty() && is_single(sql) && !self.internal().is_read_only() {
@@ -65,11 +66,9 @@ impl Database {
         if !parameters.is_empty()
             && let Some(parts) = parts(sql, &parameters)?
         {
-            self.note_reads_of_job([sql]);
             return self.internal().write(parts, WriteForm::Parts.into()).await;
         }
         if !verb.writes() {
-            self.note_reads_of_job([sql]);
             self.reach(consistency).await?;
             let values = parameters.clone();
             let read = if self.internal().is_restricted() {

@@ -137,7 +137,7 @@ impl Session {
         self.state.fail_unfinished_batch();
         match self.is_autocommit() {
             true => {
-                self.database.note_reads_of_job(statements.iter().map(|statement| statement.sql.as_str()));
+                self.database.note_tables(statements.iter().map(|statement| statement.sql.as_str()));
                 self.settings.keep_foreign_keys_off(true);
                 self.batch_alone(statements).await
             }
@@ -244,7 +244,7 @@ impl Session {
                 return Ok(self.counters.note(Verb::None, StatementResult::default()));
             }
         };
-        self.database.note_reads_of_job([statement.sql.as_str()]);
+        self.database.note_tables([statement.sql.as_str()]);
         self.state.forget_failed_commit();
         let substitutions = self.counters.substitute(&mut statement, verb, Counters::FUNCTIONS);
         let change = verb.changes_rows().then(|| (statement.sql.clone(), statement.parameters.len()));

@@ -103,6 +103,33 @@ pub(crate) fn listed_tables(words: &[Word]) -> Vec<&str> {
     names
 }
 
+/// All names that may be tables whose rows a statement uses: the [`listed_tables`], and those after `IN`.
+pub(crate) fn used_tables(words: &[Word]) -> Vec<&str> {
+    let after_in = (0..words.len()).filter_map(|at| match &words[at..] {
+        [keyword, rest @ ..] if keyword.is("in") => first_name(rest).filter(|name| *name != "("),
+        _ => None,
+    });
+    listed_tables(words).into_iter().chain(after_in).collect()
+}
+
+/// The table that an `INSERT`, `UPDATE` or `DELETE` names as its target.
+pub(crate) fn written_table(words: &[Word]) -> Option<&str> {
+    (0..words.len()).find_map(|at| match &words[at..] {
+        [update, or, _, rest @ ..] if update.is("update") && or.is("or") => first_name(rest),
+        [delete, _, rest @ ..] if delete.is("delete") => first_name(rest),
+        [keyword, rest @ ..] if keyword.is("update") || keyword.is("into") => first_name(rest),
+        _ => None,
+    })
+}
+
+/// The name with which the words start, without its schema.
+fn first_name(words: &[Word]) -> Option<&str> {
+    match words {
+        [_, dot, name, ..] if dot.is(".") => Some(&name.text),
+        words => words.first().map(|name| name.text.as_str()),
+    }
+}
+
 /// The tables that the virtual table with this definition reads: the external content of `fts5`, or the index of
 /// `fts5vocab`. `None` if the definition is not understood.
 pub(crate) fn virtual_table_sources(words: &[Word]) -> Option<Vec<&str>> {

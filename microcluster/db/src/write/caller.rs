@@ -7,7 +7,7 @@ use super::authorization::revoked;
 use super::fencing::Fence;
 use super::order::WriteOrder;
 use crate::entry::{Body, Claimant, Error, Permissions, Scope, Terms};
-use crate::state::WatchingJob;
+use crate::state::TablesRead;
 use crate::state::activity::tagged;
 use crate::support::client_key::ClientKey;
 use crate::support::requester::Requester;
@@ -29,7 +29,7 @@ pub(crate) struct Caller {
     /// Set for a session.
     pub order: Option<WriteOrder>,
     /// Set for the handle of a member job or a cache, which may pass it to another task.
-    pub job: Option<Arc<WatchingJob>>,
+    pub tables_read: Option<Arc<TablesRead>>,
     /// Set for the handles that migrate or correct restored tables.
     pub accepts_unmigrated: bool,
 }
@@ -43,7 +43,7 @@ impl Caller {
             fence: None,
             timeouts,
             order: None,
-            job: None,
+            tables_read: None,
             accepts_unmigrated: false,
         }
     }
@@ -53,10 +53,9 @@ impl Caller {
         self.scope == Scope::User && !self.accepts_unmigrated
     }
 
-    /// The member job or the cache whose own SQL this caller runs.
-    pub fn job(&self) -> Option<Arc<WatchingJob>> {
-        let is_own = self.scope == Scope::User && self.permissions.is_none();
-        is_own.then(|| self.job.clone().or_else(WatchingJob::current)).flatten()
+    /// The record of the tables that this caller reads.
+    pub fn tables_read(&self) -> Option<Arc<TablesRead>> {
+        (self.scope == Scope::User).then(|| self.tables_read.clone().or_else(TablesRead::current)).flatten()
     }
 
     /// Waits until each earlier write of the session has committed, or never will.

@@ -40,7 +40,7 @@ use super::forwarder::Forwarder;
 use crate::entry::{Error, Scope};
 use crate::state::activity::ActivityKind;
 use crate::state::work_unit::{CancelOnDrop, Stopped, WorkUnit};
-use crate::state::{Replica, WatchingJob};
+use crate::state::{Replica, TablesRead};
 use crate::support::client_key::ClientKey;
 use crate::support::own_tasks::OwnTasks;
 use crate::support::tasks::{Erased, unerase};
@@ -185,9 +185,9 @@ impl Transactions {
     ) -> BoxFuture<'a, Result<Returned, Error>> {
         // The closure runs on other threads, but its log lines and its reads belong to the caller.
         let span = tracing::Span::current();
-        let job = caller.job();
+        let tables = caller.tables_read();
         let body: Body =
-            Arc::new(move |transaction| span.in_scope(|| WatchingJob::sync_scope(&job, || body(transaction))));
+            Arc::new(move |transaction| span.in_scope(|| TablesRead::sync_scope(&tables, || body(transaction))));
         Box::pin(async move {
             if start != Start::Locked {
                 self.see_own_writes().await;

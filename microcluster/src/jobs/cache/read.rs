@@ -163,7 +163,7 @@ impl Read<'_> {
     async fn extend_coverage(&self) {
         let applied = *self.node.app_db.applied_index_watch().borrow();
         let Some(loaded_at) = self.cache.progress.borrow().run_index() else { return };
-        let tables = [self.cache.job.tables.clone(), self.jobs.source_tables(self.cache)].concat();
+        let tables = [self.cache.job.dependencies(), self.jobs.source_tables(self.cache)].concat();
         if self.node.app_db.internal().last_row_change(&tables, loaded_at).await <= loaded_at {
             // Wakes no other reader, because each does this itself.
             self.cache.progress.send_if_modified(|progress| {

@@ -24,7 +24,7 @@ use permissions::Restriction;
 use pragmas::WRITTEN_PRAGMAS;
 
 pub use catalog::is_reserved;
-pub(crate) use catalog::{covers_whole_schema, feed_of, readable_tables};
+pub(crate) use catalog::{SHADOW_TABLES, covers_whole_schema, feed_of, readable_tables};
 pub(crate) use permissions::denied_directive;
 pub(crate) use visible_schema::may_query_schema;
 

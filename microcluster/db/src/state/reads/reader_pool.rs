@@ -6,7 +6,6 @@ mod permissions;
 mod raw_connection;
 mod read_set;
 mod read_transaction;
-mod review;
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -18,7 +17,9 @@ use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OpenFlags};
 use tokio::sync::{Semaphore, watch};
 
+use super::table_sources::TableSources;
 use super::table_watch::TableClock;
+use super::tables_read::TablesRead;
 use crate::entry::{Error, Scope};
 use crate::sql::Directive;
 use crate::state::disk::corruption::Corruption;
@@ -30,11 +31,8 @@ use crate::state::work_unit::{self, WorkUnit, vfs};
 use cached_view::CachedView;
 use idle::Idle;
 use read_transaction::Pinned;
-use review::ReviewQueue;
 
 pub(crate) use read_transaction::ReadTransaction;
-pub(crate) use review::Subject;
-pub use review::WatchingJob;
 
 /// A running read checks its deadline after this many steps of SQLite's virtual machine. With values of many megabytes,
 /// some steps take more than 10 ms.
@@ -50,6 +48,8 @@ const PAGES_FOR_SORTING_KIB: u32 = 16_000;
 const SORTING_MAX: usize = 2;
 /// A read gets that memory only if its client can spare this much: pages, the rows to sort, and as much again.
 const SORTING_BYTES: usize = (PAGES_FOR_SORTING_KIB as usize * 4) << 10;
+/// How long the read of all names in the schema may take.
+const SCHEMA_READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Provides read-only connections to the present state file.
 pub struct Readers {
@@ -62,7 +62,8 @@ pub struct Readers {
     switched: watch::Sender<PathBuf>,
     /// A place for each read with memory for sorting.
     sorting: Semaphore,
-    pub(crate) reviews: ReviewQueue,
+    /// With the generation of the pool in which they were read.
+    table_sources: Mutex<Option<(u64, Arc<TableSources>)>>,
 }
 
 struct Pool {
@@ -92,8 +93,8 @@ impl Readers {
     pub fn new(path: PathBuf, corruption: Arc<Corruption>) -> Readers {
         let (sorting, switched) = (Semaphore::new(SORTING_MAX), watch::Sender::new(path.clone()));
         let pool = Mutex::new(Pool { path, generation: 0, idle: Idle::default() });
-        let (kept_view, pinned, tables, reviews) = Default::default();
-        Readers { pool, kept_view, pinned, tables, corruption, switched, sorting, reviews }
+        let (kept_view, pinned, tables, table_sources) = Default::default();
+        Readers { pool, kept_view, pinned, tables, corruption, switched, sorting, table_sources }
     }
 
     /// Lets read transactions find out which tables were written since they began.
@@ -142,6 +143,18 @@ impl Readers {
         self.unpin_all();
         self.pool.lock().idle.clear();
         self.kept_view.close();
+    }
+
+    /// The tables behind each name of the schema, read once after each change of it. `None` if that read fails.
+    pub(crate) fn table_sources(&self) -> Option<Arc<TableSources>> {
+        let generation = self.pool.lock().generation;
+        if let Some((_, sources)) = self.table_sources.lock().as_ref().filter(|(known, _)| *known == generation) {
+            return Some(Arc::clone(sources));
+        }
+        let read = self.with(SCHEMA_READ_TIMEOUT, |reader| Ok(reader.engine_query(TableSources::load)?));
+        let sources = Arc::new(read.inspect_err(|error| tracing::debug!(%error, "cannot read the schema")).ok()?);
+        *self.table_sources.lock() = Some((generation, Arc::clone(&sources)));
+        Some(sources)
     }
 
     /// The present state file.
@@ -320,6 +333,16 @@ impl Reader {
         self.engine("BEGIN")?;
         let result = read(&self.connection);
         self.engine("COMMIT")?;
+        result
+    }
+
+    /// Runs `read`, which uses the raw connection, and notes the tables that it reads.
+    pub(crate) fn recording<T>(&self, tables: &TablesRead, read: impl FnOnce() -> T) -> T {
+        // SQLite names the tables only while it compiles.
+        self.connection.flush_prepared_statement_cache();
+        self.guard.take_touched();
+        let result = read();
+        tables.note_names(self.guard.take_touched().reads.iter().map(String::as_str));
         result
     }
 

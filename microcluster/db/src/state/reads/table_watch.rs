@@ -1,13 +1,16 @@
 //! Table change notifications: tracks the last write to each table, and wakes the callers that wait for the next one.
 
 use std::collections::HashMap;
-use std::panic::{Location, RefUnwindSafe};
+use std::fmt::Debug;
+use std::panic::{AssertUnwindSafe, Location, RefUnwindSafe};
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::table_sources::TableSources;
 use super::wake_loop::WakeLoop;
 use crate::entry::{Error, Scope};
 use crate::state::execution::authorizer::{SEQUENCES, is_cluster_table};
@@ -159,7 +162,10 @@ fn latest(indexes: &HashMap<Arc<str>, u64>, any: u64, tables: &[String]) -> u64 
 /// [`Database::watch`](crate::Database::watch).
 #[derive(Debug)]
 pub struct Watch {
+    /// The watched names, and the tables behind them.
     tables: Vec<String>,
+    /// `None` for the daemon's own watches, which name only tables.
+    names: Option<Names>,
     follows_schema: bool,
     skips_empty_writes: bool,
     /// `None` for the daemon's own watches.
@@ -169,6 +175,25 @@ pub struct Watch {
     closed: CancellationToken,
     written: Arc<Notify>,
     seen: u64,
+}
+
+/// What a watch needs from its database to find the tables behind its names.
+pub(crate) trait WatchedSchema: Debug + Send + Sync {
+    /// `None` if the schema cannot be read.
+    fn table_sources(&self) -> Option<Arc<TableSources>>;
+    /// Waits until the replica has all acknowledged changes of the schema, or cannot get them.
+    fn catch_up(&self) -> BoxFuture<'static, ()>;
+}
+
+/// The names that an application watches.
+#[derive(Debug)]
+struct Names {
+    all: Vec<String>,
+    /// Those that must exist, and that no schema has had so far. A rebuild may remove a table for a while.
+    unknown: Vec<String>,
+    schema: AssertUnwindSafe<Box<dyn WatchedSchema>>,
+    /// The schema from which the watch has its tables.
+    sources: Option<Arc<TableSources>>,
 }
 
 impl Watch {
@@ -191,7 +216,26 @@ impl Watch {
         let seen = *applied.borrow();
         let is_own = scope == Scope::Core || tables.iter().all(|it| is_cluster_table(it) || it.starts_with("feed_"));
         let wake_loop = (!is_own).then_some(WakeLoop::new(Location::caller()));
-        Watch { tables, follows_schema, skips_empty_writes: false, wake_loop, clock, applied, closed, written, seen }
+        let (names, skips_empty_writes) = (None, false);
+        Watch { tables, names, follows_schema, skips_empty_writes, wake_loop, clock, applied, closed, written, seen }
+    }
+
+    /// Also watches the tables behind views and shadow tables. With `must_exist`, an unknown name is an error.
+    pub(crate) fn resolving(mut self, schema: impl WatchedSchema + 'static, must_exist: bool) -> Watch {
+        if self.wake_loop.is_some() {
+            let is_checked = |name: &&String| must_exist && !name.is_empty() && !name.starts_with("sqlite_");
+            let unknown = self.tables.iter().filter(is_checked).cloned().collect();
+            let schema: Box<dyn WatchedSchema> = Box::new(schema);
+            let schema = AssertUnwindSafe(schema);
+            self.names = Some(Names { all: self.tables.clone(), unknown, schema, sources: None });
+        }
+        self
+    }
+
+    /// Also reports the writes after this log index that precede the watch.
+    pub(crate) fn since(mut self, index: u64) -> Watch {
+        self.seen = index;
+        self
     }
 
     pub(crate) fn skipping_empty_writes(mut self) -> Watch {
@@ -206,8 +250,10 @@ impl Watch {
     /// trigger a notification. Cancel safe.
     ///
     /// # Errors
-    /// [`Error::ShuttingDown`] if the database was closed.
+    /// [`Error::Sql`] if a watched name is neither a table nor a view. [`Error::ShuttingDown`] if the database was
+    /// closed.
     pub async fn changed(&mut self) -> Result<u64, Error> {
+        self.check_names().await?;
         if let Some(wake_loop) = &mut self.wake_loop {
             wake_loop.begin_wait(&self.tables);
         }
@@ -227,6 +273,44 @@ impl Watch {
                 () = self.closed.cancelled() => return Err(Error::ShuttingDown),
             }
         }
+    }
+
+    async fn check_names(&mut self) -> Result<(), Error> {
+        self.resolve();
+        let Some(names) = self.names.as_ref().filter(|names| names.first_unknown().is_some()) else { return Ok(()) };
+        // Another member may just have created the table.
+        self.closed.run_until_cancelled(names.schema.catch_up()).await.ok_or(Error::ShuttingDown)?;
+        self.resolve();
+        let Some(name) = self.names.as_ref().and_then(Names::first_unknown) else { return Ok(()) };
+        let message =
+            format!("cannot watch {name:?}, which is not a table or view; correct the name, or create it first");
+        Err(Error::Sql { message })
+    }
+
+    /// Finds the tables behind the names. That is due only after a change of the schema, which notifies the watch. The
+    /// clock has the last write to every table, so one that is added late misses nothing.
+    fn resolve(&mut self) {
+        let Some(names) = self.names.as_mut().filter(|_| !self.closed.is_cancelled()) else { return };
+        let sources = names.schema.table_sources();
+        let tables = match &sources {
+            Some(sources) if names.sources.as_ref().is_some_and(|known| Arc::ptr_eq(known, sources)) => return,
+            Some(sources) => {
+                names.unknown.retain(|name| !sources.contains(name));
+                sources.resolve(&names.all)
+            }
+            // In doubt, every write notifies.
+            None => vec![SEQUENCES.to_owned()],
+        };
+        names.sources = sources;
+        self.clock.remove(&self.tables, &self.written);
+        self.clock.add(&tables, &self.written);
+        self.tables = tables;
+    }
+}
+
+impl Names {
+    fn first_unknown(&self) -> Option<&String> {
+        self.unknown.first().filter(|_| self.sources.is_some())
     }
 }
 

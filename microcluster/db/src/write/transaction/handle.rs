@@ -48,7 +48,7 @@ impl Transaction<'_> {
     /// # Errors
     /// See [`Transaction`].
     pub fn execute(&self, sql: &str, parameters: impl Parameters) -> Result<u64, Error> {
-        Ok(affected(&self.run.note_for_review(sql).execute(sql, parameters.into_values(sql)?)?))
+        Ok(affected(&self.run.note_tables(sql).execute(sql, parameters.into_values(sql)?)?))
     }
 
     /// Runs a script of statements without parameters. If one fails, the earlier ones stay in the transaction.
@@ -56,7 +56,7 @@ impl Transaction<'_> {
     /// # Errors
     /// See [`Transaction`].
     pub fn execute_batch(&self, sql: &str) -> Result<(), Error> {
-        self.run.execute_batch(sql)
+        self.run.note_tables(sql).execute_batch(sql)
     }
 
     /// Maps the first row of a query, or of a write with `RETURNING`.
@@ -188,7 +188,7 @@ impl Transaction<'_> {
         rows_max: usize,
         visit: &mut dyn FnMut(&Row<'_>) -> rusqlite::Result<()>,
     ) -> Result<(), Error> {
-        let run = self.run.note_for_review(sql);
+        let run = self.run.note_tables(sql);
         if run.access != Access::ReadOnly {
             return run.copy_rows(sql, values, rows_max)?.for_each(rows_max, visit);
         }

@@ -22,7 +22,7 @@ use super::rows::{Rows, required};
 use super::run::{self, Run, affected, lock_lost};
 use crate::entry::{Error, Parameters, Premises, Statement, from_row, require_returning};
 use crate::sql::Verb;
-use crate::state::WatchingJob;
+use crate::state::TablesRead;
 use crate::state::work_unit::{CancelOnDrop, Stopped, WorkUnit};
 use crate::support::requester::Requester;
 use crate::write::Caller;
@@ -64,7 +64,7 @@ pub struct AsyncTransaction {
     /// Set once a call was dropped before its result, so that its statement may still be running.
     unfinished: Mutex<Option<CancelOnDrop>>,
     open_writes: OpenWrites,
-    job: Option<Arc<WatchingJob>>,
+    tables: Option<Arc<TablesRead>>,
 }
 
 /// Tells the request of writes that end in neither a commit nor a rollback. If it succeeds, it has probably lost them.
@@ -120,8 +120,8 @@ impl AsyncTransaction {
             biased;
             Ok(work_unit) = has_started => {
                 let (last_insert_rowid, unfinished, open_writes) = Default::default();
-                let job = caller.job();
-                Ok(AsyncTransaction { commands, work_unit, queued, last_insert_rowid, unfinished, open_writes, job })
+                let tables = caller.tables_read();
+                Ok(AsyncTransaction { commands, work_unit, queued, last_insert_rowid, unfinished, open_writes, tables })
             }
             outcome = queued.outcome() => Err(outcome.err().unwrap_or_else(lock_lost)),
         }
@@ -156,16 +156,13 @@ impl AsyncTransaction {
     /// See [`Transaction::execute`](super::Transaction::execute).
     pub async fn execute(&self, sql: &str, parameters: impl Parameters) -> Result<u64, Error> {
         let it = Statement::with(sql, parameters)?;
-        self.open_writes.note(sql);
-        self.call(it.size(), move |run| {
-            Ok(affected(&run.note_for_review(&it.sql).execute(&it.sql, it.parameters.clone())?))
-        })
-        .await
+        self.note(sql);
+        self.call(it.size(), move |run| Ok(affected(&run.execute(&it.sql, it.parameters.clone())?))).await
     }
 
     /// See [`Transaction::execute_batch`](super::Transaction::execute_batch).
     pub async fn execute_batch(&self, sql: &str) -> Result<(), Error> {
-        self.open_writes.note(sql);
+        self.note(sql);
         let sql = sql.to_owned();
         self.call(sql.len(), move |run| run.execute_batch(&sql)).await
     }
@@ -253,16 +250,15 @@ impl AsyncTransaction {
 
     async fn rows(&self, sql: &str, parameters: impl Parameters, rows_max: usize) -> Result<Rows, Error> {
         let it = Statement::with(sql, parameters)?;
+        self.note(sql);
+        self.call(it.size(), move |run| run.copy_rows(&it.sql, it.parameters.clone(), rows_max)).await
+    }
+
+    fn note(&self, sql: &str) {
         self.open_writes.note(sql);
-        let job = self.job.clone();
-        self.call(it.size(), move |run| {
-            WatchingJob::sync_scope(&job, || run.note_for_review(&it.sql)).copy_rows(
-                &it.sql,
-                it.parameters.clone(),
-                rows_max,
-            )
-        })
-        .await
+        if let Some(tables) = &self.tables {
+            tables.note(sql);
+        }
     }
 
     /// Runs `work`, which holds `bytes` of SQL and parameters, inside the transaction.

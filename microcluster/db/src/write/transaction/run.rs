@@ -13,7 +13,7 @@ use crate::sql::{Script, TransactionControl, Verb, tokens};
 use crate::state::execution::determinism::Hazard;
 use crate::state::reads::local_queries::Limits;
 use crate::state::work_unit::{Stopped, WorkUnit, allocated_bytes};
-use crate::state::{Analysis, Effects, Executor, Queried, Replica, WatchingJob, run_query};
+use crate::state::{Analysis, Effects, Executor, Queried, Replica, TablesRead, run_query};
 use crate::write::forwarder::Recorded;
 
 /// The size limit of the rows of one query under the write lock.
@@ -47,8 +47,6 @@ pub(super) struct Run {
     pub work_unit: Arc<WorkUnit>,
     pub access: Access,
     scope: Scope,
-    /// Whether the statements run with a client's permissions.
-    is_restricted: bool,
     /// The time in milliseconds, and the random seed.
     pub environment: (i64, Seed),
     /// Set during a call on trial.
@@ -91,7 +89,6 @@ impl Run {
             work_unit: Arc::clone(work_unit),
             access,
             scope,
-            is_restricted: permissions.is_some(),
             environment: (0, Seed::Predictable(0)),
             trial: None,
             digest: Cell::default(),
@@ -185,10 +182,10 @@ impl Run {
         }
     }
 
-    /// Queues a statement of the application for its review. A client's strings must stay out of the log.
-    pub fn note_for_review(&self, sql: &str) -> &Run {
-        if !self.is_restricted {
-            self.shared.readers.reviews.note_statement(self.scope, sql, WatchingJob::current());
+    /// Records the tables of a closure's SQL, if its caller has a [`TablesRead`].
+    pub fn note_tables(&self, sql: &str) -> &Run {
+        if let Some(tables) = TablesRead::current().filter(|_| self.scope == Scope::User) {
+            tables.note(sql);
         }
         self
     }

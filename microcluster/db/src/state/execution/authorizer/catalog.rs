@@ -15,7 +15,7 @@ pub(super) const FEED_PREFIX: &str = "feed_";
 /// The end of the name of the table in which a feed notes replaced rows.
 pub(super) const FEED_NOTES_SUFFIX: &str = ":replaced";
 /// The suffixes of FTS5's shadow tables, each with the start of its columns.
-pub(super) const SHADOW_TABLES: [(&str, &str); 5] = [
+pub(crate) const SHADOW_TABLES: [(&str, &str); 5] = [
     ("_data", "(id INTEGER PRIMARY KEY, block BLOB)"),
     ("_idx", "(segid, term, pgno,"),
     ("_content", "(id INTEGER PRIMARY KEY, c0"),
