@@ -40,7 +40,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::entry::{Error, Parameters, QueryResult, RecoveryId, Scope, Statement};
+use super::entry::{Error, Parameters, QueryResult, RecoveryId, Scope, Statement, check_dollar_order};
 use super::log::LogStore;
 use super::raft::{Consensus, PeerStream, RecoveryGeneration, Status};
 use super::rpc_server::{self, Service};
@@ -188,6 +188,9 @@ impl Database {
     /// # Errors
     /// Same as [`Database::execute`].
     pub async fn batch(&self, statements: Vec<Statement>) -> Result<Vec<QueryResult>, Error> {
+        for statement in statements.iter().filter(|statement| !statement.parameters.is_empty()) {
+            check_dollar_order(&statement.sql)?;
+        }
         self.note_tables(statements.iter().map(|statement| statement.sql.as_str()));
         self.internal().write(statements, WriteForm::Statements.into()).await
     }

@@ -8,14 +8,14 @@ pub use crate::database::{
     ModuleSchemas, PingError, ReplicaCheck, RestoreError, Restored, SchemaCheck, SentKey, StateSize, Upgrade,
     WriteForm, WriteOptions, level_in, written_rows,
 };
-pub use crate::entry::{KeyReused, Permissions, Premise, REQUEST_BYTES_MAX, RestoreParameters};
+pub use crate::entry::{InPlaceOrder, KeyReused, Permissions, Premise, REQUEST_BYTES_MAX, RestoreParameters};
 pub use crate::point_in_time_replay::{Replay, ReplayError};
 pub use crate::pooled_session::{PooledSession, SessionPool};
 pub use crate::raft::{
     Attempt, Lag, LeaderCall, LogHold, NoResponse, NotTrusted, Options, PROTOCOL, PeerConnector, PeerStream,
     RecoveryGeneration, ResponseTimeout, Unfit, call_leader,
 };
-pub use crate::sql::{Pragma, Verb, created_tables, identifier, tokens};
+pub use crate::sql::{MIGRATION_MARKER, Pragma, Verb, created_tables, identifier, tokens};
 pub use crate::state::activity;
 pub use crate::state::disk::condemnation::{LOG_DIVERGENCE_NOTE, condemn_for_corruption, condemned};
 pub use crate::state::disk::free_space::free_bytes;

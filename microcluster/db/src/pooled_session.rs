@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use crate::database::{Database, RemainingRows, Session, SessionError};
-use crate::entry::{Statement, StatementResult, Value};
+use crate::entry::{InPlaceOrder, Statement, StatementResult, Value};
 use crate::sql::{Pragma, Removal, Setting, Verb};
 use crate::support::internal_handle::Internal;
 
@@ -122,7 +122,7 @@ impl PooledSession {
         self.note(sql, self.session.is_autocommit());
         match self.risk(sql) {
             Some(removal) => Box::pin(self.run_guarded(removal, sql, parameters)).await,
-            None => self.session.execute(sql, parameters).await,
+            None => self.session.execute(sql, InPlaceOrder(parameters)).await,
         }
     }
 
@@ -135,7 +135,7 @@ impl PooledSession {
         self.note(sql, self.session.is_autocommit());
         match self.risk(sql) {
             Some(removal) => Ok((Box::pin(self.run_guarded(removal, sql, parameters)).await?, RemainingRows::none())),
-            None => self.session.stream(sql, parameters).await,
+            None => self.session.stream(sql, InPlaceOrder(parameters)).await,
         }
     }
 

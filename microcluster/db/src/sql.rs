@@ -2,6 +2,7 @@
 
 mod control;
 mod directives;
+mod mistakes;
 mod names;
 mod no_effect;
 mod removal;
@@ -16,9 +17,12 @@ pub(crate) use directives::{Directive, UNCHECKED};
 pub use microcluster_client::sql::tokens::identifier;
 pub use microcluster_client::sql::tokens::tokens;
 pub(crate) use microcluster_client::sql::tokens::{Tokens, begins_with};
+pub use mistakes::MIGRATION_MARKER;
+pub(crate) use mistakes::{may_have_mistake, mistake};
 pub use names::created_tables;
 pub(crate) use names::{
-    Word, contains, implicitly_joined, listed_tables, names_last_write, used_tables, virtual_table_sources, words, written_table,
+    Word, contains, implicitly_joined, listed_tables, names_last_write, used_tables, virtual_table_sources, words,
+    written_table,
 };
 pub(crate) use no_effect::{
     is_bare_vacuum, left_unused, unsupported_setting, unsupported_vacuum, unused_setting, unused_temporary,

@@ -232,7 +232,7 @@ impl Connection {
         let (changes_rows, is_query_only) = (Verb::of(&sql).changes_rows(), switch(&sql, "query_only"));
         let result = self.call(move |session| {
             session.set_row_limit(rows_max.and_then(NonZeroUsize::new));
-            Box::pin(async move { session.execute(&sql, values).await })
+            Box::pin(async move { session.execute(&sql, microcluster_db::internal::InPlaceOrder(values)).await })
         })?;
         self.is_query_only.set(is_query_only.unwrap_or(self.is_query_only.get()));
         if changes_rows {

@@ -4,7 +4,7 @@
 //! in one transaction, in which its own transactions become savepoints.
 
 use microcluster::db::TransactionControl;
-use microcluster_db::internal::migration_timeouts;
+use microcluster_db::internal::{MIGRATION_MARKER, migration_timeouts};
 use rusqlite::{Error, Result, ffi};
 
 use crate::connection::Connection;
@@ -63,6 +63,7 @@ pub fn migrate<T, E: From<Error>>(
         session.set_timeouts(migration_timeouts(session.timeouts()));
         Box::pin(session.execute("BEGIN IMMEDIATE", ()))
     })?;
+    locked.0.send(MIGRATION_MARKER.to_owned())?;
     locked.0.set_foreign_keys(has_foreign_keys)?;
     let value = steps(locked.0)?;
     locked.0.check_locked()?;

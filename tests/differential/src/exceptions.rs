@@ -6,7 +6,12 @@ const PAGE: &str = include_str!("../../../doc/sessions.md");
 pub const EXAMPLES: &[(&str, &[&str])] = &[
     ("`FAIL`", &["INSERT OR FAIL INTO t VALUES (1), (1)"]),
     ("`randomblob()`", &["INSERT INTO t VALUES (length(randomblob(16.0)))"]),
+    ("double quotes", &["SELECT \"text\""]),
     ("foreign keys", &["BEGIN", "PRAGMA foreign_keys = OFF", "INSERT INTO child VALUES (1)"]),
+    (
+        "rebuilds",
+        &["INSERT INTO t VALUES (1)", "INSERT INTO child VALUES (1)", "BEGIN", "DROP TABLE t", "CREATE TABLE t (id)"],
+    ),
     ("deferred keys", &["PRAGMA defer_foreign_keys = ON", "SELECT * FROM t", "PRAGMA defer_foreign_keys"]),
     ("temporary objects", &["BEGIN", "CREATE TEMP TABLE x (a)", "COMMIT", "SELECT * FROM x"]),
     (

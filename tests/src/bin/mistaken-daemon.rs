@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::Parser;
 use http::Method;
 use microcluster::changes::{Columns, History, Kept};
-use microcluster::db::{Consistency, Counter};
+use microcluster::db::Counter;
 use microcluster::{
     App, Builder, Daemon, Endpoint, Hooks, List, Module, Name, Once, Path, Resources, Result, SchemaUpdate, Server,
     State, User, action,
@@ -101,10 +101,6 @@ fn misdeclared_module() -> Module {
             std::thread::sleep(Duration::from_secs(3));
             Ok(())
         })
-        .member_job("stale", ["m_good"], HOUR, async |state: State| {
-            let sql = "SELECT count(\"id\") FROM m_good JOIN m_bad USING (id)";
-            Ok(state.database()?.query_as::<i64>(Consistency::Local, sql, ()).await.map(drop)?)
-        })
         .schema(["CREATE TABLE m_good (id INTEGER PRIMARY KEY, at);
                   CREATE TABLE m_orphan (id REFERENCES m_parent);
                   CREATE TABLE m_bad (id INTEGER PRIMARY KEY, at NOT NULL REFERENCES m_good)"])
@@ -149,13 +145,6 @@ async fn mistake(state: State, dir: PathBuf, kind: String) -> Result<()> {
         "relayed" => App::new(dir).local_client().query(Method::GET, "/1.0/mistakes/io", ()).await?,
         "quiet" => {
             let database = state.database()?;
-            let _watch = database.watch(["m_good", "m_unwatched"]);
-            database.execute("UPDATE m_good SET at = $1 WHERE id IN ($2, $1, '$9')", (1, 2)).await?;
-            database.execute("UPDATE m_bad SET at = $2 WHERE id = $1", (1, 2)).await?;
-            database.execute("DELETE FROM m_bad WHERE \"in_write\" = 1", ()).await?;
-            database.try_transaction(|tx| tx.query_as::<String>("SELECT \"in_closure\" FROM m_bad", ())).await?;
-            let twice = "SELECT 1 AS m_good, 1 AS m_good, 1 AS twice, \"in_read\" AS twice";
-            database.query_as::<serde_json::Value>(Consistency::Local, twice, ()).await?;
             database.begin().await?.execute("DELETE FROM m_bad", ()).await?;
         }
         "wakes" => {

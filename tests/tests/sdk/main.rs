@@ -41,6 +41,7 @@ mod responses;
 mod restore;
 mod retries;
 mod shutdown;
+mod sql_mistakes;
 mod sql_permissions;
 mod stale_backups;
 mod stale_reads;

@@ -151,7 +151,9 @@ impl Query {
     ) -> Result<T, Error> {
         readers.with_work_unit(work_unit, |reader| {
             reader.restricted(self.permissions.as_ref(), &self.statement.sql, |sql| {
-                Ok(read(&mut *prepare_one(reader.connection(), sql)?)?)
+                let mut prepared = prepare_one(reader.connection(), sql)?;
+                reader.check_mistakes(&prepared, sql)?;
+                Ok(read(&mut prepared)?)
             })
         })
     }

@@ -6,7 +6,7 @@ use microcluster_client::sql::statements;
 
 use super::submit::check_effect;
 use super::{Consistency, Database, WriteForm};
-use crate::entry::{Body, Error, QueryResult, REQUEST_BYTES_MAX, Statement, Value, places};
+use crate::entry::{Body, Error, Parameters, QueryResult, REQUEST_BYTES_MAX, Statement, Value, places};
 use crate::sql::{Verb, contains, tokens};
 use crate::state::Read;
 use crate::state::reads::local_queries;
@@ -44,7 +44,7 @@ impl Database {
         parameters: Vec<Value>,
         consistency: Consistency,
     ) -> Result<Vec<QueryResult>, Error> {
-        self.run_script(sql.into(), parameters, consistency).await
+        self.run_script(sql.into(), parameters.into_values(sql)?, consistency).await
     }
 
     async fn run_script(

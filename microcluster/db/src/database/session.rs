@@ -19,7 +19,9 @@ use std::num::NonZeroUsize;
 use super::scripts::without_end;
 use super::{Consistency, Database};
 use crate::entry::{Description, Error, Parameters, Statement, StatementResult, Value};
-use crate::sql::{Directive, Pragma, TransactionControl, Verb, is_bare_vacuum, tokens, unsupported_vacuum};
+use crate::sql::{
+    Directive, MIGRATION_MARKER, Pragma, TransactionControl, Verb, is_bare_vacuum, tokens, unsupported_vacuum,
+};
 use crate::state::reads::local_queries::Limits;
 use crate::timeouts::WriteTimeouts;
 use counters::Counters;
@@ -232,6 +234,9 @@ impl Session {
 
     async fn run(&mut self, statement: Statement, limits: Limits) -> Result<StatementResult, SessionError> {
         self.check_may_set(&statement.sql)?;
+        if statement.sql == MIGRATION_MARKER && !self.is_autocommit() {
+            return Box::pin(self.mark_migration()).await.map(|()| StatementResult::default());
+        }
         let step = self.settings.step(statement)?;
         if self.is_autocommit() {
             self.settings.keep_foreign_keys_off(matches!(step, StatementHandling::Control(_)));

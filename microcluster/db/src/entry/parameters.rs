@@ -7,14 +7,14 @@ use rusqlite::{Connection, ParamsFromIter, Row, Statement, ToSql};
 use super::error::Error;
 use super::value::Value;
 use crate::sql::tokens;
-use crate::support::mistakes::warn_once;
 
 /// Values for `?1`, `?2`, …: `()`, an array, a tuple of up to eight values, or a vector of [`Value`]s. Each element
 /// must implement rusqlite's [`ToSql`]. For more values, use [`params!`](crate::params) or
 /// [`params_from_iter`](rusqlite::params_from_iter). For named parameters, use [`Named`](crate::Named), or
 /// `rusqlite::named_params!` in a closure.
 ///
-/// A `u64` or `usize` above `i64::MAX` fails with [`Error::Sql`], because SQLite's integers are signed.
+/// A `u64` or `usize` above `i64::MAX` fails with [`Error::Sql`], because SQLite's integers are signed. So does `$2`
+/// before `$1`, because SQLite would bind them in that order.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be used as the parameters of an SQL statement",
     label = "pass a tuple such as `(name,)`, an array, or `()` for no parameters",
@@ -51,19 +51,23 @@ fn with_echo<T>(sql: &str, run: impl FnOnce(&mut Statement<'_>) -> rusqlite::Res
 }
 
 /// To SQLite, `$2` is a name, which takes the next free position.
-fn check_dollar_order(sql: &str) {
+pub(crate) fn check_dollar_order(sql: &str) -> Result<(), Error> {
     if !sql.contains('$') {
-        return;
+        return Ok(());
     }
     let mut highest = 0;
     for number in tokens(sql).filter_map(|(_, token)| token.strip_prefix('$')?.parse::<usize>().ok()) {
         if number > highest + 1 {
-            return warn_once(format!(
-                "SQLite binds $1, $2, … in their order of appearance, not by number; write ?1, ?2, … in {sql:.200}"
-            ));
+            let message = format!(
+                "${number} appears before ${}, and SQLite binds such parameters in their order of appearance; write ?1, \
+                 ?2, … instead",
+                highest + 1
+            );
+            return Err(Error::Sql { message });
         }
         highest = highest.max(number);
     }
+    Ok(())
 }
 
 fn first_column(row: &Row<'_>) -> rusqlite::Result<Value> {
@@ -77,14 +81,27 @@ impl Parameters for () {
 }
 
 impl Parameters for Vec<Value> {
-    fn into_values(self, _sql: &str) -> Result<Vec<Value>, Error> {
+    fn into_values(self, sql: &str) -> Result<Vec<Value>, Error> {
+        if !self.is_empty() {
+            check_dollar_order(sql)?;
+        }
         Ok(self)
+    }
+}
+
+/// Values that a driver has put in the order of [`Statement::parameter_names`](crate::Statement::parameter_names).
+#[derive(Debug)]
+pub struct InPlaceOrder(pub Vec<Value>);
+
+impl Parameters for InPlaceOrder {
+    fn into_values(self, _sql: &str) -> Result<Vec<Value>, Error> {
+        Ok(self.0)
     }
 }
 
 impl<T: ToSql, const N: usize> Parameters for [T; N] {
     fn into_values(self, sql: &str) -> Result<Vec<Value>, Error> {
-        check_dollar_order(sql);
+        check_dollar_order(sql)?;
         self.iter().map(|each| value(each)).collect()
     }
 }
@@ -92,13 +109,14 @@ impl<T: ToSql, const N: usize> Parameters for [T; N] {
 /// The output of `rusqlite::params!`. Async handlers and hooks cannot use it, because it is not `Send`.
 impl Parameters for &[&dyn ToSql] {
     fn into_values(self, sql: &str) -> Result<Vec<Value>, Error> {
-        check_dollar_order(sql);
+        check_dollar_order(sql)?;
         self.iter().map(|each| value(each)).collect()
     }
 }
 
 impl<I: IntoIterator<Item: ToSql>> Parameters for ParamsFromIter<I> {
     fn into_values(self, sql: &str) -> Result<Vec<Value>, Error> {
+        check_dollar_order(sql)?;
         let echo = match places(sql).len() {
             0 => "SELECT NULL WHERE false".to_owned(),
             count => format!("VALUES (?){}", ", (?)".repeat(count - 1)),
@@ -120,7 +138,7 @@ impl Params {
 
 impl Parameters for Params {
     fn into_values(self, sql: &str) -> Result<Vec<Value>, Error> {
-        check_dollar_order(sql);
+        check_dollar_order(sql)?;
         self.0
     }
 }
@@ -153,7 +171,7 @@ macro_rules! tuple {
         impl<$($name: ToSql),+> Parameters for ($($name,)+) {
             #[allow(non_snake_case)]
             fn into_values(self, sql: &str) -> Result<Vec<Value>, Error> {
-                check_dollar_order(sql);
+                check_dollar_order(sql)?;
                 let ($($name,)+) = self;
                 Ok(vec![$(value(&$name)?),+])
             }

@@ -2,7 +2,7 @@
 
 use super::PooledSession;
 use crate::database::SessionError;
-use crate::entry::{Error, StatementResult, Value};
+use crate::entry::{Error, InPlaceOrder, StatementResult, Value};
 use crate::sql::{CHILDREN, Removal};
 
 /// Another table that refers to the table `?1`, or a view or trigger of the application that has its name as a word.
@@ -33,7 +33,7 @@ impl PooledSession {
             Removal::Table(table) => self.delete(table, false, sql, parameters).await,
             Removal::Rows(table) => self.delete(table, true, sql, parameters).await,
             Removal::Name(table, _) => match self.text(REFERRER, vec![Value::Text(table.clone())]).await? {
-                None => self.session.execute(sql, parameters).await,
+                None => self.session.execute(sql, InPlaceOrder(parameters)).await,
                 Some(other) => {
                     let message = format!(
                         "{other} refers to {table}, so renaming it depends on PRAGMA legacy_alter_table, which was \
@@ -43,7 +43,7 @@ impl PooledSession {
                     Err(Error::Refused { message }.into())
                 }
             },
-            Removal::Trigger(_) | Removal::Column(_) => self.session.execute(sql, parameters).await,
+            Removal::Trigger(_) | Removal::Column(_) => self.session.execute(sql, InPlaceOrder(parameters)).await,
         }
     }
 
@@ -56,17 +56,17 @@ impl PooledSession {
     ) -> Result<StatementResult, SessionError> {
         let arguments = vec![Value::Text(table.to_owned()), Value::Integer(keeps_table.into())];
         let Some(children) = self.text(CHILDREN, arguments).await? else {
-            return self.session.execute(sql, parameters).await;
+            return self.session.execute(sql, InPlaceOrder(parameters)).await;
         };
         if !self.session.is_autocommit() {
             self.protect(&children, table, keeps_table, sql).await?;
-            return self.session.execute(sql, parameters).await;
+            return self.session.execute(sql, InPlaceOrder(parameters)).await;
         }
         // Without a transaction, another client could add a child row after the check.
         let own = OwnTransaction(self);
         own.0.session.execute("BEGIN IMMEDIATE", ()).await?;
         own.0.protect(&children, table, keeps_table, sql).await?;
-        let result = own.0.session.execute(sql, parameters).await?;
+        let result = own.0.session.execute(sql, InPlaceOrder(parameters)).await?;
         own.0.session.execute("COMMIT", ()).await?;
         Ok(result)
     }
@@ -93,9 +93,9 @@ impl PooledSession {
         Err(Error::Constraint { unique: false, message }.into())
     }
 
-    /// The value of a query with one row and column. A single row is within every row limit of the session.
+    /// A value of a query with one column, if it has a row. One row is within every row limit of the session.
     async fn text(&mut self, sql: &str, parameters: Vec<Value>) -> Result<Option<String>, SessionError> {
-        let value = self.session.execute(sql, parameters).await?.rows.pop().and_then(|mut row| row.pop());
+        let value = self.session.execute(sql, InPlaceOrder(parameters)).await?.rows.pop().and_then(|mut row| row.pop());
         Ok(if let Some(Value::Text(text)) = value { Some(text) } else { None })
     }
 }

@@ -7,11 +7,11 @@ use super::Verb;
 /// Bounds the memory for a long statement, whose name comes much earlier.
 const TOKENS_MAX: usize = 10_000;
 
-/// Builds a query for a table whose rows a foreign key would delete or change with those of the table `?1`. NULL if
+/// Builds a query for the tables whose rows a foreign key would delete or change with those of the table `?1`. NULL if
 /// there is no such key. `?2` says whether the table's keys to itself count.
 pub(crate) const CHILDREN: &str = r#"
-    SELECT 'SELECT CASE ' || group_concat(test, ' ') || ' END' FROM (
-        SELECT format('WHEN EXISTS (SELECT 1 FROM "%w" WHERE %s) AND EXISTS (SELECT 1 FROM "%w") THEN %Q',
+    SELECT 'SELECT column1 FROM (VALUES ' || group_concat(test) || ') WHERE column1 NOT NULL' FROM (
+        SELECT format('(CASE WHEN EXISTS (SELECT 1 FROM "%w" WHERE %s) AND EXISTS (SELECT 1 FROM "%w") THEN %Q END)',
             child.name, group_concat(format('"%w" IS NOT NULL', link."from"), ' AND '), parent.name, child.name) AS test
         FROM sqlite_schema parent, sqlite_schema child, pragma_foreign_key_list(child.name) link
         WHERE parent.type = 'table' AND parent.name = ?1 COLLATE NOCASE

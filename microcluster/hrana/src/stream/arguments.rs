@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use microcluster::client::sql::tokens::begins_with;
-use microcluster::db::{Statement, Value};
+use microcluster::db::{Parameters, Statement, Value};
 
 use crate::error::{Code, Error};
 use crate::request::Stmt;
@@ -16,7 +16,7 @@ pub(super) fn bind(sql: &str, Stmt { positional, named, .. }: &Stmt) -> Result<V
     }
     if named.is_empty() {
         // The session checks their number.
-        return Ok(positional.clone());
+        return positional.clone().into_values(sql).map_err(|error| Error::new(Code::ArgsInvalid, error.to_string()));
     }
     let invalid = |message| Error::new(Code::ArgsInvalid, message);
     let parameters = Statement::parameter_names(sql);

@@ -144,7 +144,7 @@ pub(super) async fn run(
         Consistency::Linearizable => db::Consistency::Linearizable,
         Consistency::Local => db::Consistency::Local,
     };
-    let text = Statement { sql: request.query, parameters: values(request.parameters)? };
+    let text = Statement::with(request.query, values(request.parameters)?).map_err(of_given_sql)?;
     database.internal().check_schema_change(std::slice::from_ref(&text)).await.map_err(of_given_sql)?;
     let database = with_timeout(database, flags)?;
     match key.filter(|_| !database.internal().is_read_only()) {
@@ -168,7 +168,7 @@ fn with_timeout(database: Database, flags: &Flags) -> Result<Database> {
 }
 
 fn part(statement: SqlStatement) -> Result<Statement> {
-    Ok(Statement { sql: statement.query, parameters: values(statement.parameters.unwrap_or_default())? })
+    Statement::with(statement.query, values(statement.parameters.unwrap_or_default())?).map_err(of_given_sql)
 }
 
 /// GET `/core/internal/sql`: the database as SQL, or with `schema=1` only its schema. With `stream=1` the response is

@@ -115,6 +115,12 @@ impl Session {
         self.checked(ran).await
     }
 
+    /// Makes the rest of the transaction a migration.
+    pub(super) async fn mark_migration(&mut self) -> Result<(), SessionError> {
+        let marked = async { Ok(self.lock().await?.execute(crate::sql::MIGRATION_MARKER, ()).await.map(drop)?) }.await;
+        self.checked(marked).await
+    }
+
     pub(super) async fn describe_in_transaction(&mut self, sql: String) -> Result<Description, SessionError> {
         let has_keys = self.settings.is_on(Setting::ForeignKeys);
         let described = match &mut self.state.open()?.access {

@@ -9,6 +9,7 @@ mod error_classification;
 mod footprint;
 mod foreign_keys;
 mod hazards;
+mod mistakes;
 mod permissions;
 mod progress_handler;
 mod rebuilds;
@@ -67,6 +68,7 @@ pub(crate) struct Executor {
     scope: Cell<Scope>,
     /// The permissions of a restricted client whose SQL is running.
     permissions: RefCell<Option<Arc<Permissions>>>,
+    accepts_mistakes: bool,
     rowids: Arc<Rowids>,
     /// The worst hazard since [`Executor::take_hazard`].
     hazard: RefCell<Option<Hazard>>,
@@ -153,6 +155,7 @@ impl Executor {
             work,
             scope: Cell::new(Scope::User),
             permissions: RefCell::default(),
+            accepts_mistakes: false,
             rowids,
             hazard: RefCell::default(),
             unlisted,

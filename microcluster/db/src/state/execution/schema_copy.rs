@@ -20,7 +20,8 @@ pub(crate) struct SchemaCopy(Executor);
 impl SchemaCopy {
     /// Copies the schema behind `connection`.
     pub fn of(connection: &Connection) -> rusqlite::Result<SchemaCopy> {
-        let copy = Executor::open(":memory:".as_ref())?;
+        let mut copy = Executor::open(":memory:".as_ref())?;
+        copy.accept_mistakes();
         copy.set_rules(Rules::of(connection)?)?;
         copy_definitions(connection, copy.engine())?;
         copy.engine_execute("BEGIN", [])?;

@@ -55,6 +55,7 @@ pub(crate) fn select(
         if writes(&prepared) {
             return Ok(None);
         }
+        reader.check_mistakes(&prepared, sql)?;
         collect(&mut prepared, &statement.parameters, limits)?.map(Some)
     })
 }
@@ -111,6 +112,7 @@ fn read_statement(reader: &Reader, sql: &str, parameters: &[Value]) -> Result<Re
         statement.discard();
         return Err(no_last_write());
     }
+    reader.check_mistakes(&statement, sql)?;
     Ok(Read::Results(vec![read_rows(&mut statement, parameters, 0)?]))
 }
 
@@ -123,6 +125,7 @@ fn read_script(reader: &Reader, sql: &str) -> Result<Read, Error> {
                 return Err(no_last_write());
             }
             Ok(mut statement) if !writes(&statement) && statement.column_count() > 0 => {
+                reader.check_mistakes(&statement, sql)?;
                 return Ok(Read::Results(vec![read_rows(&mut statement, &[], 0)?]));
             }
             Ok(statement) if writes(&statement) => return Ok(Read::Writes),
@@ -207,6 +210,7 @@ fn read_each(
             }
             _ => {}
         }
+        reader.check_mistakes(&statement, script.sql()).map_err(Unread::Ran)?;
         let result = read_rows(&mut statement, &[], size).map_err(Unread::Ran)?;
         size += result.size();
         results.push(result);

@@ -14,14 +14,14 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rusqlite::config::DbConfig;
-use rusqlite::{Connection, OpenFlags};
+use rusqlite::{Connection, OpenFlags, Statement, StatementStatus};
 use tokio::sync::{Semaphore, watch};
 
 use super::table_sources::TableSources;
 use super::table_watch::TableClock;
 use super::tables_read::TablesRead;
 use crate::entry::{Error, Scope};
-use crate::sql::Directive;
+use crate::sql::{Directive, may_have_mistake, mistake};
 use crate::state::disk::corruption::Corruption;
 use crate::state::execution::authorizer::{Guard, Mode};
 use crate::state::execution::determinism::{self, Deadline};
@@ -326,6 +326,15 @@ impl Reader {
     /// The connection, for SQL that only reads.
     pub fn connection(&self) -> &Connection {
         &self.connection
+    }
+
+    /// Fails if `sql`, from which `prepared` was compiled, has a [`mistake`]. A statement that has run has passed
+    /// before, because a connection does not outlast its schema.
+    pub(crate) fn check_mistakes(&self, prepared: &Statement<'_>, sql: &str) -> Result<(), Error> {
+        if prepared.get_status(StatementStatus::Run) > 0 || !may_have_mistake(sql) {
+            return Ok(());
+        }
+        self.engine_query(|connection| mistake(connection, sql))?.map_or(Ok(()), |message| Err(Error::Sql { message }))
     }
 
     /// Runs `read` in one transaction, so that all its statements see the same state.

@@ -5,8 +5,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::{BoxFuture, ok};
 use microcluster::client::sql::statements;
 use microcluster::db::{Consistency, SchemaUpdate, TransactionControl};
-use microcluster_db::internal::Pragma;
-use microcluster_db::internal::{AsInternal, Internal};
+use microcluster_db::internal::{AsInternal, Internal, MIGRATION_MARKER, Pragma};
 use sqlx_core::Error;
 use sqlx_core::connection::Connection;
 use sqlx_core::executor::Executor;
@@ -31,11 +30,12 @@ impl SqliteConnection {
         if !self.session.is_autocommit() {
             let mut savepoint = self.begin().await?;
             let sql = Internal::<SchemaUpdate>::admit_time_zones(migration.sql.as_str());
+            savepoint.execute(MIGRATION_MARKER).await?;
             savepoint.execute(AssertSqlSafe(record + &sql)).await?;
             return savepoint.commit().await.map(|()| started.elapsed());
         }
         // One request, because the other members' writes would cut a transaction short.
-        let mut script = String::new();
+        let mut script = format!("{MIGRATION_MARKER}; ");
         for name in ["legacy_alter_table", "ignore_check_constraints", "query_only"] {
             if self.is_on(name).await? {
                 script += &format!("PRAGMA {name} = ON; ");

@@ -303,6 +303,9 @@ impl Executor {
         self.guard.take_suspects();
         let description =
             prepared.or_else(|error| self.sort(error).map_err(Error::from).and_then(|failure| Err(failure.into())))?;
+        if let Some(message) = self.find_mistake(sql)? {
+            return Err(Error::Sql { message });
+        }
         let is_reading = description.is_read_only || description.is_explain;
         // The authorizer sees the pragma behind such a table only when it runs, and hides where tables are in the file.
         let reads_file = touched.reads.iter().any(|table| table.starts_with("pragma_") || table == "sqlite_master");

@@ -28,6 +28,8 @@ pub(super) struct RequestState {
     pub is_script: bool,
     /// The statements come from a closure, one at a time.
     pub is_closure: bool,
+    /// The statements so far include the [marker](crate::sql::MIGRATION_MARKER) of a migration.
+    pub is_migration: bool,
     pub savepoints: Vec<Savepoint>,
     /// The request has created temporary objects.
     pub has_temporary: bool,
@@ -37,7 +39,7 @@ pub(super) struct RequestState {
     orphans: Option<Orphans>,
     /// The violations from before a table was dropped with deferred foreign keys.
     old_orphans: Option<Orphans>,
-    /// Set in the first run of an upgrade that may drop tables.
+    /// Set for an upgrade that may drop tables, and in the first run of any other definition.
     pub rebuilds: Option<Rebuilds>,
     has_legacy_alter_table: bool,
     has_ignored_checks: bool,
@@ -219,6 +221,7 @@ impl Executor {
         if is_unfinished {
             return Err(Stop::refused(self.rules.get().transactions()));
         }
+        self.check_dropped_parents()?;
         self.drop_temporary()?;
         self.put_virtual_tables()?;
         self.reset_sequences(scope)?;

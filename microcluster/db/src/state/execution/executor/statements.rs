@@ -139,7 +139,7 @@ impl Executor {
     ) -> Result<bool, Stop> {
         let is_planned_by_time = self.environment.is_time_read();
         let verb = Verb::of(&statement.sql);
-        let next = match self.before_run(&statement.sql, verb) {
+        let next = match self.before_run(&statement.sql, verb, &prepared) {
             Ok(next) => next,
             Err(stop) => {
                 // A cached statement would not be rejected again.
@@ -155,7 +155,7 @@ impl Executor {
             self.run_one(&mut prepared, &statement.parameters, collected)
                 .and_then(|()| self.check_temporary(&prepared, verb))
                 .and_then(|()| self.check_new_vocabulary_keys(&statement.sql, verb))
-                .map(|()| self.check_rebuild(&statement.sql))
+                .map(|()| self.check_rebuild(&statement.sql, verb))
         };
         // SQLite may have compiled the statement again before it ran.
         let is_planned_again = self.environment.is_time_read() && prepared.get_status(StatementStatus::RePrepare) > 0;
@@ -227,7 +227,7 @@ impl Executor {
             Err(error) => return Err(error.into()),
         };
         let verb = Verb::of(script.sql());
-        if matches!(self.before_run(script.sql(), verb)?, Next::Done) {
+        if matches!(self.before_run(script.sql(), verb, &prepared)?, Next::Done) {
             collected.add(NOTHING);
             return Ok(true);
         }
@@ -238,7 +238,7 @@ impl Executor {
         ran?;
         self.check_temporary(&prepared, verb)?;
         self.check_new_vocabulary_keys(script.sql(), verb)?;
-        self.check_rebuild(script.sql());
+        self.check_rebuild(script.sql(), verb);
         self.request_state.borrow_mut().has_written |= !prepared.readonly();
         let touched = self.end_without_change(version)?.unwrap_or_else(|| self.end_compiling());
         self.note_written(&touched);
@@ -253,21 +253,24 @@ impl Executor {
     }
 
     /// Checks a compiled statement before it runs, and carries out a directive.
-    fn before_run(&self, sql: &str, verb: Verb) -> Result<Next, Stop> {
+    fn before_run(&self, sql: &str, verb: Verb, prepared: &rusqlite::Statement<'_>) -> Result<Next, Stop> {
         self.check_text(sql)?;
         if self.rules.get() == Rules::First {
             return Ok(Next::Run);
         }
         if let Some(directive) = self.guard.take_directive() {
-            self.note_rebuild_marker(sql);
+            self.note_marker(sql);
             self.carry_out(directive, sql)?;
             return Ok(Next::Done);
         }
         if verb == Verb::Define {
             time_zones::check_definition(sql)?;
         }
+        if prepared.get_status(StatementStatus::Run) == 0 {
+            self.check_mistakes(sql)?;
+        }
         self.note_old_orphans(sql)?;
-        self.find_cascade(sql);
+        self.find_cascade(sql, verb);
         if self.request_state.borrow().is_unordered && is_replacing(sql) {
             return Err(Stop::refused("what replaces rows has to follow the foreign keys"));
         }

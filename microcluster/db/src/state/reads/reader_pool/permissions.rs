@@ -42,6 +42,7 @@ impl Reader {
                     if !statement.readonly() {
                         return Err(Permissions::read_only());
                     }
+                    self.check_mistakes(&statement, script.sql())?;
                     let result = read_rows(&mut statement, parameters, size)?;
                     size += result.size();
                     results.push(result);
