@@ -33,6 +33,7 @@ pub async fn start(daemon: Builder) -> Result<(Handle, SqlitePool), RunError> {
 ///
 /// A connection that returns to the pool is reset: a transaction from `BEGIN` in SQL is rolled back, and pragmas get
 /// the values of the options again. A statement fails if it would delete rows because such a pragma has ended.
+/// `BEGIN` on the pool itself fails.
 ///
 /// The pool connects on first use, so it can be created before the daemon starts. For other pool settings, use
 /// [`SqlitePoolOptions::connect_lazy_with`](sqlx_core::pool::PoolOptions::connect_lazy_with).

@@ -100,7 +100,7 @@ async fn a_released_connection_is_reset() {
     let pool = sqlx::cluster::pool(SqliteConnectOptions::from(database.clone()).pragma("legacy_alter_table", "ON"));
     let left = ["SELECT 1", "PRAGMA query_only = ON; PRAGMA legacy_alter_table = OFF", OFF, "BEGIN; DELETE FROM ports"];
     for (resets, sql) in (0..).zip(left) {
-        pool.execute(sql).await.unwrap();
+        pool.acquire().await.unwrap().execute(sql).await.unwrap();
         eventually("the connection is idle", async || (pool.num_idle() == 1).then_some(()).ok_or(sql)).await;
         assert_eq!((pool.size(), database.internal().session_resets()), (1, resets), "{sql}");
         let mut connection = pool.acquire().await.unwrap();
@@ -112,4 +112,34 @@ async fn a_released_connection_is_reset() {
         connection.return_to_pool().await;
     }
     assert_eq!(log::lines_with("with PRAGMA legacy_alter_table and PRAGMA query_only, which was undone").len(), 1);
+}
+
+#[tokio::test]
+async fn the_pool_rejects_a_transaction_that_would_end_with_its_query() {
+    let (_cluster, pool) = start(1).await;
+    pool.execute(FAMILY).await.unwrap();
+    for sql in ["BEGIN", "DELETE FROM child; BEGIN IMMEDIATE", "SAVEPOINT a; ROLLBACK TO a", "PRAGMA query_only = ON"] {
+        for error in [sqlx::query(sql).execute(&pool).await.err(), pool.fetch_optional(sql).await.err()] {
+            assert!(error.expect(sql).to_string().contains("use begin()"), "{sql}");
+        }
+    }
+    pool.execute("BEGIN; DELETE FROM child; ROLLBACK; SAVEPOINT a; SAVEPOINT b; RELEASE A").await.unwrap();
+    let mut connection = pool.acquire().await.unwrap();
+    for sql in ["BEGIN", "DELETE FROM child", "ROLLBACK"] {
+        sqlx::query(sql).execute(&mut *connection).await.unwrap();
+    }
+    assert_eq!(count(&pool, "child").await, 1);
+}
+
+#[tokio::test]
+async fn only_a_migration_may_have_a_double_quoted_string() {
+    let (_cluster, pool) = start(1).await;
+    let insert = r#"INSERT INTO notes VALUES ("text")"#;
+    let files = [(1, "CREATE TABLE notes (a)"), (2, insert), (3, insert)];
+    folder(&files[..2]).run(&pool).await.unwrap();
+    let mut transaction = pool.begin().await.unwrap();
+    folder(&files).run(&mut *transaction).await.unwrap();
+    transaction.commit().await.unwrap();
+    assert!(pool.execute(insert).await.unwrap_err().to_string().contains("single quotes"));
+    assert_eq!(count(&pool, "notes").await, 2);
 }

@@ -58,7 +58,8 @@ async fn an_abandoned_transaction_releases_the_lock() {
     assert!(!connection.is_in_transaction());
 
     // A large pool rolls back a transaction that SQL has left open.
-    pool.execute("BEGIN IMMEDIATE; INSERT INTO hosts (name) VALUES ('left open')").await.unwrap();
+    let left_open = "BEGIN IMMEDIATE; INSERT INTO hosts (name) VALUES ('left open')";
+    pool.acquire().await.unwrap().execute(left_open).await.unwrap();
 
     // As with sqlx's own driver, a pool of one connection continues a transaction that SQL has started.
     let database = cluster.member(0).state().database().unwrap();

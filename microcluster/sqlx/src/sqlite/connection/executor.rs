@@ -1,6 +1,7 @@
 //! Runs queries on a connection.
 
 use std::num::NonZeroUsize;
+use std::panic::Location;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
@@ -13,6 +14,7 @@ use sqlx_core::sql_str::SqlStr;
 use sqlx_core::{Either, Error};
 
 use super::SqliteConnection;
+use super::pool_query::check_lasting;
 use crate::sqlite::{Sqlite, SqliteColumn, SqliteError, SqliteQueryResult, SqliteRow, SqliteStatement, SqliteTypeInfo};
 
 /// An item of `fetch_many`: a row, or the end of a statement.
@@ -22,6 +24,7 @@ struct Query {
     sql: SqlStr,
     values: Result<Vec<Value>, Error>,
     row_limit: Option<NonZeroUsize>,
+    caller: &'static Location<'static>,
 }
 
 /// The results of a query's statements, and how the last one ended.
@@ -32,9 +35,10 @@ struct Output {
 }
 
 impl Query {
+    #[track_caller]
     fn of<'q>(mut query: impl Execute<'q, Sqlite>) -> Query {
         let values = query.take_arguments().map(|arguments| arguments.unwrap_or_default().0.0).map_err(Error::Encode);
-        Query { sql: query.sql(), values, row_limit: None }
+        Query { sql: query.sql(), values, row_limit: None, caller: Location::caller() }
     }
 }
 
@@ -44,7 +48,11 @@ impl SqliteConnection {
         let (mut results, mut logger) = (Vec::new(), QueryLogger::new(query.sql, self.options.log.clone()));
         self.session.set_row_limit(query.row_limit);
         let all = async {
-            for statement in Statement::split(logger.sql().as_str(), query.values?).map_err(SqliteError::wrap)? {
+            let statements = Statement::split(logger.sql().as_str(), query.values?).map_err(SqliteError::wrap)?;
+            if self.options.pool.is_some() {
+                check_lasting(&statements, query.caller)?;
+            }
+            for statement in statements {
                 self.make_ready().await?;
                 let streamed = self.session.stream(&statement.sql, statement.parameters).await;
                 let (result, remaining) = streamed.map_err(SqliteError::wrap)?;
@@ -67,6 +75,7 @@ impl SqliteConnection {
 impl<'c> Executor<'c> for &'c mut SqliteConnection {
     type Database = Sqlite;
 
+    #[track_caller]
     fn fetch_many<'e, 'q: 'e, E>(self, query: E) -> BoxStream<'e, Result<Step, Error>>
     where
         'c: 'e,
@@ -91,6 +100,7 @@ impl<'c> Executor<'c> for &'c mut SqliteConnection {
         }))
     }
 
+    #[track_caller]
     fn fetch_optional<'e, 'q: 'e, E>(self, query: E) -> BoxFuture<'e, Result<Option<SqliteRow>, Error>>
     where
         'c: 'e,
