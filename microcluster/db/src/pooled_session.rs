@@ -6,8 +6,6 @@
 
 mod guard;
 
-use std::collections::VecDeque;
-use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -22,10 +20,8 @@ use crate::support::internal_handle::Internal;
 
 const FOREIGN_KEYS: u8 = Setting::ForeignKeys.bit();
 const LEGACY_ALTER_TABLE: u8 = Setting::LegacyAlterTable.bit();
-/// For how long and for how many clients a remote pool remembers an unused `PRAGMA foreign_keys=OFF`. Their addresses
-/// are reused.
+/// For how long a remote pool remembers an unused `PRAGMA foreign_keys=OFF`. It cannot tell when its sender has exited.
 const REMEMBERED_FOR: Duration = Duration::from_secs(600);
-const REMEMBERED_MAX: usize = 64;
 
 /// The settings that the clients of some sessions have asked for.
 #[derive(Debug)]
@@ -35,8 +31,8 @@ pub struct SessionPool {
     /// Requested, but no statement has followed on the same session. So they are meant for another one.
     unused: AtomicU8,
     is_remote: bool,
-    /// The remote clients for which foreign keys are among the unused settings, oldest first.
-    without_keys: Mutex<VecDeque<(Option<SocketAddr>, Instant)>>,
+    /// When foreign keys became one of the unused settings of a remote pool.
+    without_keys: Mutex<Option<Instant>>,
     /// Tells the client how to keep a setting.
     advice: &'static str,
 }
@@ -49,7 +45,6 @@ pub struct PooledSession {
     pool: Option<Arc<SessionPool>>,
     /// The settings that differed from their defaults when the session joined the pool.
     initial: u8,
-    client: Option<SocketAddr>,
 }
 
 /// Counts the resets of pooled sessions.
@@ -68,53 +63,40 @@ impl SessionPool {
     }
 
     /// For the sessions of one user. Another member may have received a pragma, so every `DROP TABLE` is checked.
-    /// Unrelated programs may share the user, so changes of rows are checked only for the client that sent it.
     pub fn remote(advice: &'static str) -> SessionPool {
         SessionPool { is_remote: true, ..SessionPool::local(advice) }
     }
 
     /// Whether a new pool would reject the same statements.
     pub fn is_unchanged(&self) -> bool {
-        self.expected(Verb::Define, None) == if self.is_remote { FOREIGN_KEYS } else { 0 }
-            && self.without_keys.lock().iter().all(|(_, since)| since.elapsed() > REMEMBERED_FOR)
+        self.expected(Verb::Define) == if self.is_remote { FOREIGN_KEYS } else { 0 } && !self.is_without_keys()
     }
 
     /// The changed settings on which a statement with this verb may rely.
-    fn expected(&self, verb: Verb, client: Option<SocketAddr>) -> u8 {
+    fn expected(&self, verb: Verb) -> u8 {
         let unused = self.unused.load(Ordering::Relaxed);
         match (verb, self.is_remote) {
             (Verb::Define, false) => self.requested.load(Ordering::Relaxed),
             (Verb::Define, true) => unused | FOREIGN_KEYS,
             (Verb::Insert | Verb::Change, false) => unused & FOREIGN_KEYS,
-            (Verb::Insert | Verb::Change, true) if self.is_without_keys(client) => FOREIGN_KEYS,
+            (Verb::Insert | Verb::Change, true) if self.is_without_keys() => FOREIGN_KEYS,
             _ => 0,
         }
     }
 
-    fn is_without_keys(&self, client: Option<SocketAddr>) -> bool {
-        self.without_keys.lock().iter().any(|(known, since)| *known == client && since.elapsed() <= REMEMBERED_FOR)
+    fn is_without_keys(&self) -> bool {
+        self.without_keys.lock().is_some_and(|since| since.elapsed() <= REMEMBERED_FOR)
     }
 
-    fn note_keys(&self, client: Option<SocketAddr>, are_off_and_unused: bool) {
-        let mut clients = self.without_keys.lock();
-        clients.retain(|(known, _)| *known != client);
-        if are_off_and_unused && self.is_remote {
-            let excess = (clients.len() + 1).saturating_sub(REMEMBERED_MAX);
-            clients.drain(..excess);
-            clients.push_back((client, Instant::now()));
-        }
+    fn note_keys(&self, are_off_and_unused: bool) {
+        *self.without_keys.lock() = (are_off_and_unused && self.is_remote).then(Instant::now);
     }
 }
 
 impl PooledSession {
     /// Adds a session to a pool. Its present settings are those that [`PooledSession::reset`] restores.
     pub fn new(session: Session, pool: Option<Arc<SessionPool>>) -> PooledSession {
-        PooledSession { initial: session.changed_settings(), session, pool, client: None }
-    }
-
-    /// Names the network connection from which the statements come. All clients without an address count as one.
-    pub fn set_client(&mut self, client: Option<SocketAddr>) {
-        self.client = client;
+        PooledSession { initial: session.changed_settings(), session, pool }
     }
 
     /// Like [`Session::execute`].
@@ -188,7 +170,7 @@ impl PooledSession {
                 pool.unused.fetch_and(!self.changed(), Ordering::Relaxed);
             }
             if self.changed() & FOREIGN_KEYS != 0 {
-                pool.note_keys(self.client, false);
+                pool.note_keys(false);
             }
             return;
         }
@@ -196,7 +178,7 @@ impl PooledSession {
         let Some((setting, is_on)) = switch else { return };
         let bit = setting.bit() & (FOREIGN_KEYS | LEGACY_ALTER_TABLE);
         if setting == Setting::ForeignKeys {
-            pool.note_keys(self.client, !is_on && is_alone);
+            pool.note_keys(!is_on && is_alone);
         }
         if (is_on != setting.is_on_by_default()) == (self.initial & bit != 0) {
             pool.requested.fetch_and(!bit, Ordering::Relaxed);
@@ -209,7 +191,7 @@ impl PooledSession {
 
     /// What the statement removes, if that may depend on a setting which this session lacks.
     fn risk(&self, sql: &str) -> Option<Removal> {
-        let missing = self.pool.as_ref()?.expected(Verb::of(sql), self.client) & !self.changed();
+        let missing = self.pool.as_ref()?.expected(Verb::of(sql)) & !self.changed();
         if missing == 0 {
             return None;
         }

@@ -4,9 +4,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Instant;
 
-use microcluster::authentication::ClientAddress;
 use microcluster::axum::body::Body;
-use microcluster::axum::extract::{FromRequest, FromRequestParts, Request};
+use microcluster::axum::extract::{FromRequest, Request};
 use microcluster::axum::http::StatusCode;
 use microcluster::axum::response::Response;
 use microcluster::client::Timestamp;
@@ -90,8 +89,7 @@ async fn serve(
     request: Request,
 ) -> Result<Response, Failure> {
     let (owner, database) = (Owner::of(&caller), caller.database(&state).await?);
-    let (mut head, body) = request.into_parts();
-    let client = ClientAddress::from_request_parts(&mut head, &()).await?;
+    let (head, body) = request.into_parts();
     let Json(body) = Json::<Box<RawValue>>::from_request(Request::from_parts(head.clone(), body), &()).await?;
     let pipeline = (route.parse)(body.get())?;
     let baton = pipeline.baton.as_deref().map(|text| Baton::decode(text, &owner)).transpose()?;
@@ -111,7 +109,6 @@ async fn serve(
 
     let (call, is_new) = (Call { state, streams, owner, database, revocation }, baton.is_none());
     let mut open = call.open(baton, pipeline.closes())?;
-    open.stream.set_client(client);
     if !route.has_foreign_keys && (is_new || open.stream.is_lost) {
         open.stream.disable_foreign_keys().await?;
     }

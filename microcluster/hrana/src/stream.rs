@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use microcluster::MemoryReservation;
-use microcluster::authentication::ClientAddress;
 use microcluster::db::{Database, SessionError, Statement};
 use microcluster_db::internal::{PooledSession, SessionPool};
 use tokio::task::coop::consume_budget;
@@ -75,11 +74,6 @@ impl Stream {
         }
     }
 
-    /// Names the network connection of the current request.
-    pub fn set_client(&mut self, ClientAddress(address): ClientAddress) {
-        self.session.set_client(address);
-    }
-
     /// Switches to the caller's current permissions, unless a transaction is open. Returns whether it did.
     pub fn renew_permissions(&mut self, database: &Database) -> bool {
         let is_autocommit = self.session.is_autocommit();
@@ -90,7 +84,9 @@ impl Stream {
     }
 
     pub async fn disable_foreign_keys(&mut self) -> Result<(), Error> {
-        self.run_sql("PRAGMA foreign_keys=OFF").await
+        // Past the pool, because the user's other streams do not rely on it.
+        let session = &mut *self.session;
+        Box::pin(session.execute("PRAGMA foreign_keys=OFF", ())).await.map(drop).map_err(|error| self.failed(error))
     }
 
     pub fn is_closed(&self) -> bool {

@@ -13,7 +13,7 @@ async fn state_takes_effect_or_its_statement_fails() {
     a_cascade_after_a_forgotten_pragma_fails(&driver, &Driver::new(&cluster, 0, &token(&cluster, "ann").await)).await;
 }
 
-/// `other` is an unrelated program of the same user.
+/// `other` is another HTTP connection of the same user.
 async fn a_cascade_after_a_forgotten_pragma_fails(driver: &Driver, other: &Driver) {
     let alone = async |driver: &Driver, sql: &str| {
         codes(&driver.send(&Value::Null, json!([execute(sql), {"type": "close"}])).await).remove(0)
@@ -30,7 +30,7 @@ async fn a_cascade_after_a_forgotten_pragma_fails(driver: &Driver, other: &Drive
         assert_eq!(alone(driver, sql).await, "SQLITE_CONSTRAINT", "{sql}");
     }
     assert_eq!(alone(driver, "INSERT INTO teams VALUES (3)").await, "ok");
-    assert_eq!(alone(other, "DELETE FROM teams WHERE id = 1").await, "ok");
+    assert_eq!(alone(other, "DELETE FROM teams WHERE id = 1").await, "SQLITE_CONSTRAINT");
     assert_eq!(alone(driver, "PRAGMA foreign_keys=ON").await, "ok");
     assert_eq!(alone(driver, "DELETE FROM teams").await, "ok");
 }
