@@ -133,3 +133,22 @@ async fn positional_values_are_not_bound_to_dollar_parameters_out_of_order() {
     let ordered = "UPDATE users SET name = $1 WHERE id IN ($2, $1, '$9')";
     assert_eq!(database.execute(ordered, ("c", 1)).await.unwrap(), 1);
 }
+
+#[tokio::test]
+async fn a_row_never_silently_loses_a_column() {
+    #[derive(Debug, serde::Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Task {
+        due_at: Option<i64>,
+    }
+    let cluster = Cluster::start(1, |builder| builder).await;
+    let database = cluster.member(0).state().database().unwrap();
+    let task = async |sql| database.query_as::<Task>(Linearizable, sql, ()).await.map(|tasks| tasks[0].due_at);
+    assert!(task("SELECT 7 AS due_at").await.unwrap_err().to_string().contains("select it AS \"dueAt\""));
+    assert_eq!(task("SELECT 1 AS due_at, 7 AS dueAt").await.unwrap(), Some(7));
+    assert_eq!(task("SELECT 7 AS other").await.unwrap(), None);
+
+    let map = async |sql| database.query_as::<serde_json::Value>(Linearizable, sql, ()).await;
+    assert!(map("SELECT 1 AS id, 2 AS id").await.unwrap_err().to_string().contains("two columns named \"id\""));
+    assert_eq!(map("SELECT 1 AS id, 1 AS id").await.unwrap(), [json!({"id": 1})]);
+}

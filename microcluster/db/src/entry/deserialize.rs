@@ -14,7 +14,6 @@ use serde::forward_to_deserialize_any;
 use super::error::Error;
 use super::value::Value;
 use crate::sql::{Verb, tokens};
-use crate::support::mistakes::warn_once;
 
 /// Deserializes a row into any type that implements `Deserialize`. Use it with [`read`](crate::Database::read) and
 /// prepared statements.
@@ -23,8 +22,8 @@ use crate::support::mistakes::warn_once;
 /// a variant name), or any type that deserializes from a string, such as a timestamp. Sequences, maps and structs are
 /// parsed from JSON in the column.
 ///
-/// Columns match the names that serde gives the fields. An optional field without a column is `None`. If an unused
-/// column differs from it only in spelling, as `due_at` does from `dueAt`, the log has one warning.
+/// Columns match the names that serde gives the fields. An optional field without a column is `None`, unless an unused
+/// column differs from it only in spelling, as `due_at` does from `dueAt`. That is an error.
 ///
 /// ```
 /// # mod microcluster { pub use microcluster_db as db; }
@@ -36,7 +35,8 @@ use crate::support::mistakes::warn_once;
 /// ```
 ///
 /// # Errors
-/// If a column cannot be converted, or a field has no matching column. The error names the column or field.
+/// If a column cannot be converted, a field has no matching column, or two columns with one name would lose a value.
+/// The error names the column or field.
 pub fn from_row<T: DeserializeOwned>(row: &Row<'_>) -> rusqlite::Result<T> {
     // Of the errors of rusqlite, this one shows the cause without words of its own.
     T::deserialize(RowReader::Queried(row)).map_err(|e| rusqlite::Error::UserFunctionError(Box::new(e)))
@@ -113,11 +113,11 @@ impl<'a> RowReader<'a> {
     }
 
     /// A map keeps only the last of several columns with one name. The columns of a join's condition lose nothing.
-    fn warn_of_equal_names(self) -> Result<(), RowError> {
+    fn check_equal_names(self) -> Result<(), RowError> {
         let mut columns: Vec<_> = (0..self.column_count()).map(|index| self.column(index)).collect::<Result<_, _>>()?;
         while let Some(RowValue { name, value, .. }) = columns.pop() {
             if columns.iter().any(|other| other.name == name && other.value != value) {
-                warn_once(format!("a query has two columns named {name:?}, but a map keeps one; rename one with AS"));
+                return Err(RowError(format!("the query has two columns named {name:?}: rename one of them with AS")));
             }
         }
         Ok(())
@@ -153,7 +153,7 @@ impl<'de> de::Deserializer<'de> for RowReader<'_> {
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, RowError> {
-        self.warn_of_equal_names()?;
+        self.check_equal_names()?;
         visitor.visit_map(Columns { row: self, next: 0, target: None })
     }
 
@@ -211,20 +211,22 @@ struct Struct<'a> {
 }
 
 impl Struct<'_> {
-    /// Warns once for each field. It is no error, because the application may want the field's default.
-    fn warn_if_misspelled(&self, unused_column: &str) {
+    /// Fails if a field would silently get its default instead of this column.
+    fn check_spelling(&self, unused_column: &str) -> Result<(), RowError> {
         fn letters(name: &str) -> impl Iterator<Item = u8> {
             name.bytes().filter(|byte| !b"_- ".contains(byte)).map(|byte| byte.to_ascii_lowercase())
         }
-        let Some(&field) = self.fields.iter().find(|field| letters(field).eq(letters(unused_column))) else { return };
+        let Some(&field) = self.fields.iter().find(|field| letters(field).eq(letters(unused_column))) else {
+            return Ok(());
+        };
         if (0..self.row.column_count()).any(|index| self.row.column(index).is_ok_and(|column| column.name == field)) {
-            return;
+            return Ok(());
         }
-        warn_once(format!(
-            "the column {unused_column:?} is not read into the field {field:?} of {}, because their spelling differs; \
-             select it AS {field:?}, or add #[serde(alias = {unused_column:?})] to the field",
+        Err(RowError(format!(
+            "its spelling differs from the field {field:?} of {}; select it AS {field:?}, or add \
+             #[serde(alias = {unused_column:?})] to the field",
             self.name
-        ));
+        )))
     }
 }
 
@@ -365,7 +367,7 @@ impl<'de> de::Deserializer<'de> for RowValue<'_> {
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, RowError> {
         if let Some(target) = self.target {
-            target.warn_if_misspelled(self.name);
+            target.check_spelling(self.name)?;
         }
         self.deserialize_any(visitor)
     }
