@@ -50,11 +50,15 @@ async fn a_table_rebuild_never_deletes_child_rows() {
     let error = database.execute_batch("DROP TABLE users; DROP TABLE carts").await.unwrap_err().to_string();
     assert!(error.contains("DROP TABLE users would delete or change rows of orders"), "{error}");
     let (client, prompt) = (cluster.member(1).client(), json!({"query": "DROP TABLE users"}));
-    let error = client.query::<serde_json::Value>(Method::POST, "/core/internal/sql/session", prompt).await.unwrap_err();
+    let error =
+        client.query::<serde_json::Value>(Method::POST, "/core/internal/sql/session", prompt).await.unwrap_err();
     assert!(error.code() == Some(400) && error.to_string().contains("DROP TABLE users would"), "{error}");
 
     database.execute_batch(&format!("PRAGMA foreign_keys = OFF; {REBUILD}")).await.unwrap();
-    database.execute_batch("SAVEPOINT s; DROP TABLE users; ROLLBACK TO s; RELEASE s; CREATE TABLE t (a)").await.unwrap();
+    database
+        .execute_batch("SAVEPOINT s; DROP TABLE users; ROLLBACK TO s; RELEASE s; CREATE TABLE t (a)")
+        .await
+        .unwrap();
     assert_eq!(number(&database, "SELECT count(*) FROM orders").await, 3);
     database.execute_batch("DROP TABLE users; DROP TABLE orders; DROP TABLE carts").await.unwrap();
 }
@@ -151,4 +155,63 @@ async fn a_row_never_silently_loses_a_column() {
     let map = async |sql| database.query_as::<serde_json::Value>(Linearizable, sql, ()).await;
     assert!(map("SELECT 1 AS id, 2 AS id").await.unwrap_err().to_string().contains("two columns named \"id\""));
     assert_eq!(map("SELECT 1 AS id, 1 AS id").await.unwrap(), [json!({"id": 1})]);
+}
+
+#[tokio::test]
+async fn a_field_is_read_back_as_it_was_stored_or_is_rejected() {
+    use serde::{Deserialize, Serialize};
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Cell<T> {
+        value: T,
+    }
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Hosts {
+        One(String),
+        Many(Vec<String>),
+        Range { first: u8 },
+    }
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(tag = "kind")]
+    enum Shape {
+        Circle { radius: u32 },
+    }
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Flattened<T> {
+        #[serde(flatten)]
+        cell: Cell<T>,
+    }
+    /// Whether the row is accepted.
+    async fn stores<T>(database: &Database, row: T) -> bool
+    where
+        T: Serialize + serde::de::DeserializeOwned + PartialEq + std::fmt::Debug + Send + 'static,
+    {
+        let sql = "SELECT :value AS value";
+        match async { database.query_as::<T>(Linearizable, sql, Named::of(&row)?).await }.await {
+            Ok(read) => assert_eq!(read, [row]),
+            Err(error) if error.to_string().contains("the field \"value\" cannot be bound") => return false,
+            Err(error) => panic!("{row:?}: {error}"),
+        }
+        true
+    }
+    let cluster = Cluster::start(1, |builder| builder).await;
+    let db = &cluster.member(0).state().database().unwrap();
+    for (value, is_stored) in
+        [(json!({"rack": 7}), false), (json!(true), false), (json!("[1]"), true), (json!(1), true)]
+    {
+        assert_eq!(stores(db, Cell { value: Some(value) }).await, is_stored);
+    }
+    assert!(stores(db, Cell { value: Hosts::One("a".into()) }).await);
+    assert!(!stores(db, Cell { value: Hosts::Many(vec!["a".into()]) }).await);
+    assert!(!stores(db, Cell { value: Hosts::Range { first: 1 } }).await);
+    assert!(!stores(db, Cell { value: Shape::Circle { radius: 2 } }).await);
+    assert!(!stores(db, Cell { value: f64::NAN }).await);
+    assert!(!stores(db, Flattened { cell: Cell { value: true } }).await);
+    assert!(stores(db, Flattened { cell: Cell { value: 7 } }).await);
+    assert!(stores(db, Cell { value: Some(true) }).await);
+    assert!(stores(db, Cell { value: [1_u8, 2] }).await);
+    assert!(stores(db, Cell { value: Cell { value: vec![json!({"a": true})] } }).await);
+    let replaced = Named::of(&Cell { value: json!([1]) }).unwrap().bind(":value", "[1]").unwrap();
+    assert_eq!(db.query_as::<String>(Linearizable, "SELECT :value", replaced).await.unwrap(), ["[1]"]);
 }

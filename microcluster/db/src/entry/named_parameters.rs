@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 
 use rusqlite::ToSql;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::error::Error;
 use super::parameters::{Parameters, places, value};
+use super::round_trip::changed_fields;
 use super::serialize::to_fields;
 use super::value::Value;
 
@@ -30,6 +32,8 @@ pub struct Named {
     bound: BTreeMap<String, Value>,
     /// By name, without a prefix character.
     fields: BTreeMap<String, Value>,
+    /// The fields that the statement must not use, because a query would not read them back.
+    changed: Vec<String>,
 }
 
 impl Named {
@@ -43,13 +47,13 @@ impl Named {
     ///
     /// The values are stored so that [`from_row`](crate::from_row) reads them back: `None` as NULL, a `bool` as 0 or 1,
     /// an enum as its variant's name, a `Vec<u8>` as a blob, and other sequences, maps and structs as JSON. A field
-    /// that serde skips supplies no value. A few types [are exceptions](#types-that-do-not-return-as-they-were-stored).
+    /// that serde skips supplies no value.
     ///
     /// ```
     /// # mod microcluster { pub use microcluster_db as db; }
     /// use microcluster::db::{Database, Error, Named};
     ///
-    /// #[derive(serde::Serialize)]
+    /// #[derive(serde::Serialize, serde::Deserialize)]
     /// struct Host {
     ///     name: String,
     ///     labels: Vec<String>,
@@ -60,26 +64,21 @@ impl Named {
     /// }
     /// ```
     ///
-    /// # Types that do not return as they were stored
-    /// A column does not say whether its text is JSON, so only a field's type can. These types give no such hint, or
-    /// lose a distinction in the column:
-    ///
-    /// | type | is read back as |
-    /// |---|---|
-    /// | `serde_json::Value` | a string for an object or an array, and a number for a `bool` |
-    /// | an untagged enum | the first variant that accepts a string or number, which may be another one |
-    /// | an internally or adjacently tagged enum | an error |
-    /// | a `bool`, sequence, map or struct inside a `#[serde(flatten)]` field | an error |
-    /// | `Some(None)`, `Some(())`, a NaN | NULL, which only an `Option` accepts |
-    ///
-    /// Store the first three in a `String` with `serde_json::to_string`, and move the fields of a flattened struct into
-    /// its parent. A `[u8; N]` returns unchanged, but is stored as JSON. To match a blob, use a `Vec<u8>`.
+    /// A `[u8; N]` is stored as JSON; to match a blob, use a `Vec<u8>`. As in JSON, `Some(None)` is stored as NULL.
     ///
     /// # Errors
-    /// If `row` is no struct or map, if an integer exceeds SQLite's range, or if a field is an enum variant with data.
+    /// If `row` is no struct or map, or a field is a NaN, an integer beyond SQLite's range, or an enum variant with
+    /// data.
+    ///
+    /// A column does not say whether its text is JSON or its integer a `bool`, so the field's type has to. A statement
+    /// therefore fails if it uses a `bool`, sequence, map or struct inside a `serde_json::Value`, an untagged or
+    /// internally tagged enum, or a `#[serde(flatten)]` field. Store such a value in a `String`.
     #[doc(alias("serde", "serialize"))]
-    pub fn of(row: &(impl Serialize + ?Sized)) -> Result<Named, Error> {
-        Ok(Named { bound: BTreeMap::new(), fields: to_fields(row)? })
+    pub fn of<T: Serialize + DeserializeOwned>(row: &T) -> Result<Named, Error> {
+        let fields = to_fields(row)?;
+        let changed = changed_fields::<T>(&fields);
+        let fields = fields.into_iter().map(|(name, field)| (name, field.value)).collect();
+        Ok(Named { bound: BTreeMap::new(), fields, changed })
     }
 
     /// Binds a value to a parameter name.
@@ -98,8 +97,17 @@ impl Parameters for Named {
         let values = places(sql).into_iter().enumerate().map(|(index, name)| {
             let name =
                 name.ok_or_else(|| wrong(format!("the parameter {} of the statement has no name", index + 1)))?;
-            let value = self.bound.remove(name).or_else(|| self.fields.get(&name[1..]).cloned());
-            value.ok_or_else(|| wrong(format!("there is no value for the parameter {name}")))
+            if let Some(value) = self.bound.remove(name) {
+                return Ok(value);
+            }
+            let field = &name[1..];
+            if self.changed.iter().any(|changed| changed == field) {
+                return Err(wrong(format!(
+                    "the field {field:?} cannot be bound: its type would not read the stored value back; store it in a \
+                     String with serde_json::to_string, or move it out of a flattened struct"
+                )));
+            }
+            self.fields.get(field).cloned().ok_or_else(|| wrong(format!("there is no value for the parameter {name}")))
         });
         let values = values.collect::<Result<_, _>>()?;
         match self.bound.into_keys().next() {
@@ -113,7 +121,7 @@ impl Parameters for Named {
 impl Parameters for &[(&str, &dyn ToSql)] {
     fn into_values(self, sql: &str) -> Result<Vec<Value>, Error> {
         let named = self.iter().map(|(name, parameter)| Ok(((*name).to_owned(), value(parameter)?)));
-        Named { bound: named.collect::<Result<_, Error>>()?, fields: BTreeMap::new() }.into_values(sql)
+        Named { bound: named.collect::<Result<_, Error>>()?, ..Named::default() }.into_values(sql)
     }
 }
 
@@ -213,44 +221,6 @@ mod tests {
         let host = Host { cores: 1, status: Status::Since(7), ..host };
         assert!(Named::of(&host).unwrap_err().to_string().contains("Status::Since has data"));
         assert!(Named::of(&[1, 2]).unwrap_err().to_string().contains("a struct or a map"));
-    }
-
-    #[test]
-    fn the_documented_exceptions_do_not_return_as_they_were_stored() {
-        use serde::Deserialize;
-        use serde_json::json;
-
-        #[derive(Debug, PartialEq, Serialize, Deserialize)]
-        struct Cell<T> {
-            value: T,
-        }
-        #[derive(Debug, PartialEq, Serialize, Deserialize)]
-        #[serde(untagged)]
-        enum Untagged {
-            One(String),
-            Many(Vec<u16>),
-        }
-        #[derive(Debug, Serialize, Deserialize)]
-        #[serde(tag = "type")]
-        enum Tagged {
-            Email { to: String },
-        }
-        #[derive(Debug, Serialize, Deserialize)]
-        struct Flattened {
-            #[serde(flatten)]
-            cell: Cell<bool>,
-        }
-        fn read_back<T: Serialize + serde::de::DeserializeOwned>(row: T) -> Option<T> {
-            let values = Named::of(&row).unwrap().into_values("SELECT :value").unwrap();
-            crate::entry::deserialize::from_values(&["value".to_owned()], &values).ok()
-        }
-        assert_eq!(read_back(Cell { value: json!([1]) }).unwrap().value, json!("[1]"));
-        assert_eq!(read_back(Cell { value: json!(true) }).unwrap().value, json!(1));
-        assert_eq!(read_back(Cell { value: Untagged::Many(vec![1]) }).unwrap().value, Untagged::One("[1]".into()));
-        assert!(read_back(Cell { value: Tagged::Email { to: String::new() } }).is_none());
-        assert!(read_back(Flattened { cell: Cell { value: true } }).is_none());
-        assert_eq!(read_back(Cell { value: Some(None::<i64>) }).unwrap().value, None);
-        assert_eq!(read_back(Cell { value: [1_u8, 2] }).unwrap().value, [1, 2]);
     }
 
     #[test]

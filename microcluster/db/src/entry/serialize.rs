@@ -9,21 +9,32 @@ use serde::ser::{self, Impossible, Serialize, SerializeMap, SerializeStruct, Ser
 use super::error::Error;
 use super::value::Value;
 
+/// A field as its column stores it.
+pub(super) struct Field {
+    pub value: Value,
+    /// The value stands for another type, such as a `bool` or a list, which only the field's type can tell.
+    pub is_encoded: bool,
+}
+
 /// The values of a struct's fields, or of a map's entries.
-pub(super) fn to_fields(row: &(impl Serialize + ?Sized)) -> Result<BTreeMap<String, Value>, Error> {
+pub(super) fn to_fields(row: &impl Serialize) -> Result<BTreeMap<String, Field>, Error> {
     let message = match row.serialize(Converter::Row) {
         Ok(Converted::Fields(fields)) => return Ok(fields),
-        Ok(Converted::Value(_)) | Err(Stop::NeedsJson) => "named parameters need a struct or a map".to_owned(),
+        Ok(Converted::Value(_) | Converted::Encoded(_)) | Err(Stop::NeedsJson) => {
+            "named parameters need a struct or a map".to_owned()
+        }
         Err(Stop::Failed(message)) => message,
     };
     Err(Error::Sql { message })
 }
 
-fn to_value(field: &(impl Serialize + ?Sized)) -> Result<Value, Stop> {
+fn to_field(field: &(impl Serialize + ?Sized)) -> Result<Field, Stop> {
     match field.serialize(Converter::Field) {
-        Ok(Converted::Value(value)) => Ok(value),
+        Ok(Converted::Value(value)) => Ok(Field { value, is_encoded: false }),
+        Ok(Converted::Encoded(value)) => Ok(Field { value, is_encoded: true }),
         Ok(Converted::Fields(_)) | Err(Stop::NeedsJson) => {
-            serde_json::to_string(field).map(Value::Text).map_err(ser::Error::custom)
+            let json = serde_json::to_string(field).map_err(|error| Stop::Failed(error.to_string()))?;
+            Ok(Field { value: Value::Text(json), is_encoded: true })
         }
         Err(failure) => Err(failure),
     }
@@ -37,7 +48,8 @@ enum Converter {
 
 enum Converted {
     Value(Value),
-    Fields(BTreeMap<String, Value>),
+    Encoded(Value),
+    Fields(BTreeMap<String, Field>),
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -68,6 +80,10 @@ fn integer(number: impl TryInto<i64>) -> Result<Value, Stop> {
     number.try_into().map(Value::Integer).map_err(too_large)
 }
 
+fn real(number: f64) -> Result<Value, Stop> {
+    if number.is_nan() { Err(Stop::Failed("SQLite would store a NaN as NULL".to_owned())) } else { plain(number) }
+}
+
 fn plain(value: impl Into<Value>) -> Result<Value, Stop> {
     Ok(value.into())
 }
@@ -93,8 +109,12 @@ impl Serializer for Converter {
         serialize_i8 i8 => integer, serialize_i16 i16 => integer, serialize_i32 i32 => integer,
         serialize_i64 i64 => integer, serialize_i128 i128 => integer, serialize_u8 u8 => integer,
         serialize_u16 u16 => integer, serialize_u32 u32 => integer, serialize_u64 u64 => integer,
-        serialize_u128 u128 => integer, serialize_bool bool => plain, serialize_f64 f64 => plain,
+        serialize_u128 u128 => integer, serialize_f64 f64 => real,
         serialize_str &str => plain, serialize_bytes &[u8] => plain,
+    }
+
+    fn serialize_bool(self, flag: bool) -> Result<Converted, Stop> {
+        Ok(Converted::Encoded(flag.into()))
     }
 
     fn serialize_f32(self, number: f32) -> Result<Converted, Stop> {
@@ -134,11 +154,11 @@ impl Serializer for Converter {
         if type_name::<I::Item>() != type_name::<&u8>() {
             return Err(Stop::NeedsJson);
         }
-        let byte = |item: I::Item| match to_value(&item)? {
+        let byte = |item: I::Item| match to_field(&item)?.value {
             Value::Integer(number) => u8::try_from(number).map_err(ser::Error::custom),
             _ => Err(Stop::NeedsJson),
         };
-        items.into_iter().map(byte).collect::<Result<_, _>>().map(Value::Blob).map(Converted::Value)
+        items.into_iter().map(byte).collect::<Result<_, _>>().map(Value::Blob).map(Converted::Encoded)
     }
 
     fn serialize_seq(self, _: Option<usize>) -> Result<Unused, Stop> {
@@ -195,14 +215,14 @@ impl Serializer for Converter {
 /// The fields of a row so far.
 #[derive(Default)]
 struct Fields {
-    values: BTreeMap<String, Value>,
+    values: BTreeMap<String, Field>,
     /// The key of a map, until its value follows.
     key: String,
 }
 
 impl Fields {
     fn add(&mut self, name: String, field: &(impl Serialize + ?Sized)) -> Result<(), Stop> {
-        let value = to_value(field).map_err(|e| Stop::Failed(format!("the field {name:?} cannot be bound: {e}")))?;
+        let value = to_field(field).map_err(|e| Stop::Failed(format!("the field {name:?} cannot be bound: {e}")))?;
         if self.values.contains_key(&name) {
             return Err(Stop::Failed(format!("two fields are named {name:?}; rename one")));
         }
@@ -229,7 +249,7 @@ impl SerializeMap for Fields {
     type Error = Stop;
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Stop> {
-        let Value::Text(key) = to_value(key)? else {
+        let Value::Text(key) = to_field(key)?.value else {
             return Err(Stop::Failed("the keys of named parameters must be strings".to_owned()));
         };
         self.key = key;
