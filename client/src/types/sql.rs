@@ -11,9 +11,8 @@ use super::lenient;
 pub struct SqlRequest {
     /// One or more statements.
     pub query: String,
-    /// Values for `?1`, `?2`, …: null, a boolean, a number or a string. Pass a blob as the string
-    /// `x'…'`, as in results, or as `{"blob": "…"}` with hexadecimal digits. Pass a string that looks
-    /// like a blob as `{"text": "x'…'"}`.
+    /// Values for `?1`, `?2`, …: null, a boolean, a number or a string. Pass a blob as `{"blob": "…"}` with hexadecimal
+    /// digits. A string of the form `x'…'` is rejected as ambiguous; `{"text": "…"}` passes any string.
     #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "lenient::null_default")]
     pub parameters: Vec<Value>,
     /// The read consistency level.

@@ -110,13 +110,17 @@ async fn each_mistake_gets_its_status_and_is_named() {
 }
 
 #[tokio::test]
-async fn values_from_a_result_can_be_written_back() {
+async fn a_parameter_says_whether_it_is_a_blob_or_text() {
     let cluster = TestCluster::start(1).await;
     let target = Target::new(&cluster.members[0], Caller::Socket);
     run(&target, json!({"query": "CREATE TABLE t (b BLOB); INSERT INTO t VALUES (x'00ff')"})).await;
     let read = run(&target, json!({"query": "SELECT b FROM t"})).await[0]["rows"][0][0].clone();
     let update = "UPDATE t SET b = ?1 RETURNING b, typeof(b), length(b)";
-    let written = run(&target, json!({"query": update, "parameters": [read]})).await;
+    let ambiguous = microcluster_client::SqlRequest::new(update).with_parameters(vec![read]);
+    let error = cluster.members[0].client().sql(&ambiguous).await.unwrap_err();
+    let names_both_forms = ["{\"text\"", "{\"blob\""].iter().all(|form| error.to_string().contains(form));
+    assert!(error.code() == Some(400) && names_both_forms, "{error}");
+    let written = run(&target, json!({"query": update, "parameters": [{"blob": "00ff"}]})).await;
     assert_eq!(written[0]["rows"], json!([["x'00ff'", "blob", 2]]));
     assert_eq!(written[0]["rows_affected"], json!(1));
     let text = run(&target, json!({"query": update, "parameters": [{"text": "x'00ff'"}]})).await;

@@ -193,7 +193,7 @@ pub(super) fn routes() -> Vec<Route> {
             .untraced()
             .details(
                 "All statements of a request run in one atomic transaction. Integers keep their full 64-bit \
-                 precision, and a blob is encoded as the string `x'…'`. With the header `Idempotency-Key`, \
+                 precision, and results have a blob as the string `x'…'`. With the header `Idempotency-Key`, \
                  a UUID or `CLIENT:NUMBER`, a retried request returns its first response and does not run again. \
                  A write continues if its client disconnects, unless the request has the header \
                  `Microcluster-Cancel-On-Disconnect`.",

@@ -24,7 +24,7 @@ pub(super) fn values(parameters: Vec<Parameter>) -> Result<Vec<Value>, Error> {
         value.map_err(|what| {
             Error::bad_request(format!(
                 "parameter ?{} is {what}; a parameter must be null, true, false, a number, a string, {{\"text\": …}} \
-                 or {{\"blob\": …}} with hexadecimal digits",
+                 for any string, or {{\"blob\": …}} with hexadecimal digits",
                 index + 1
             ))
         })
@@ -32,7 +32,7 @@ pub(super) fn values(parameters: Vec<Parameter>) -> Result<Vec<Value>, Error> {
     parameters.into_iter().enumerate().map(value).collect()
 }
 
-/// Accepts blobs in the form that results use, so that clients can write back what they read.
+/// Rejects a string in the form that results use for blobs, because its sender may mean either.
 impl From<Json> for Parameter {
     fn from(json: Json) -> Parameter {
         Parameter(match json {
@@ -40,7 +40,10 @@ impl From<Json> for Parameter {
             Json::Bool(flag) => Ok(Value::Integer(flag.into())),
             Json::String(text) => {
                 let digits = text.strip_prefix("x'").and_then(|rest| rest.strip_suffix('\''));
-                Ok(digits.and_then(bytes).map_or(Value::Text(text), Value::Blob))
+                match digits.and_then(bytes) {
+                    Some(_) => Err("a string of the form x'…', which could mean text or a blob"),
+                    None => Ok(Value::Text(text)),
+                }
             }
             Json::Number(number) => match (number.as_i64(), number.is_u64(), number.as_f64()) {
                 (Some(integer), _, _) => Ok(Value::Integer(integer)),
@@ -141,8 +144,6 @@ mod tests {
             (json!(i64::MAX), Value::Integer(i64::MAX)),
             (json!(1.5), Value::Real(1.5)),
             (json!("x"), Value::Text("x".into())),
-            (json!("x'00ff'"), Value::Blob(vec![0, 255])),
-            (json!("x''"), Value::Blob(vec![])),
             (json!("x'0'"), Value::Text("x'0'".into())),
             (json!("x'FF'"), Value::Text("x'FF'".into())),
             (json!({"text": "x'00ff'"}), Value::Text("x'00ff'".into())),
@@ -152,6 +153,8 @@ mod tests {
             assert_eq!(value(&json).unwrap(), expected);
         }
         for json in [
+            json!("x'00ff'"),
+            json!("x''"),
             json!(u64::MAX),
             json!([1]),
             json!({"a": 1}),
