@@ -38,7 +38,14 @@ async fn link_follow(State(pool): State<SqlitePool>, Path(name): Path<String>) -
     let url: String = find.fetch_one(&mut *tx).await?;
     sqlx::query("INSERT INTO visits (link) VALUES (?)").bind(&name).execute(&mut *tx).await?;
     tx.commit().await?;
-    Ok(Redirect::temporary(&url))
+    Ok(Redirect::temporary(&to_ascii(&url)))
+}
+
+/// Percent-encodes the characters that a URL may contain, but a header may not.
+fn to_ascii(url: &str) -> String {
+    url.bytes()
+        .map(|byte| if byte.is_ascii() { char::from(byte).to_string() } else { format!("%{byte:02X}") })
+        .collect()
 }
 
 struct Error(sqlx::Error);

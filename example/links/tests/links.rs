@@ -36,12 +36,18 @@ impl Linksd {
         .await;
     }
 
-    /// Returns the status and the body of the response.
-    fn call(&self, request: &str, body: &str) -> io::Result<(u16, String)> {
+    /// Returns the whole response.
+    fn send(&self, request: &str, body: &str) -> io::Result<String> {
         let (mut stream, mut response) = (TcpStream::connect(&self.listen)?, String::new());
         let headers = format!("host: {}\r\nconnection: close\r\ncontent-length: {}", self.listen, body.len());
         stream.write_all(format!("{request} HTTP/1.1\r\n{headers}\r\n\r\n{body}").as_bytes())?;
         stream.read_to_string(&mut response)?;
+        Ok(response)
+    }
+
+    /// Returns the status and the body of the response.
+    fn call(&self, request: &str, body: &str) -> io::Result<(u16, String)> {
+        let response = self.send(request, body)?;
         let (head, body) = response.split_once("\r\n\r\n").ok_or(io::ErrorKind::UnexpectedEof)?;
         Ok((head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned()))
     }
@@ -95,4 +101,8 @@ async fn the_service_keeps_its_data_and_survives_the_loss_of_a_member() {
     let links = r#"[{"name":"new","url":"https://example.com/new","visits":0},"#.to_owned()
         + r#"{"name":"old","url":"https://example.com/old","visits":2}]"#;
     assert_eq!(second.call("GET /", "").unwrap(), (200, links));
+
+    assert_eq!(second.call("PUT /city", "https://example.com/Köln").unwrap().0, 201);
+    let redirect = third.send("GET /city", "").unwrap();
+    assert!(redirect.contains("location: https://example.com/K%C3%B6ln\r\n"), "{redirect}");
 }
