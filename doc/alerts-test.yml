@@ -265,3 +265,18 @@ tests:
             exp_annotations:
               summary: The members of db have different data
               description: "`microctl cluster verify` shows them, and `microctl cluster repair` makes them equal."
+  # Service discovery drops all targets.
+  - interval: 1m
+    input_series:
+      - series: up{job="db", instance="a"}
+        values: 1x5 stale
+      - series: microcluster_build_info{job="db", instance="a"}
+        values: 1x5 stale
+    promql_expr_test:
+      - expr: ALERTS
+        eval_time: 5m
+      - expr: ALERTS
+        eval_time: 30m
+        exp_samples:
+          - labels: ALERTS{alertname="MicroclusterDown", alertstate="firing", job="db", severity="critical"}
+            value: 1

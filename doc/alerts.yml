@@ -6,9 +6,10 @@
 groups:
   - name: microcluster
     rules:
-      # A failed scrape marks a member's other series as stale, so these two rules look back in time.
+      # A failed scrape marks a member's other series as stale, so these two rules look back in time. A target that
+      # service discovery drops does not even have `up`.
       - alert: MicroclusterDown
-        expr: max by (job) (up) == 0 and on (job) group by (job) (last_over_time(microcluster_build_info[7d]))
+        expr: group by (job) (last_over_time(microcluster_build_info[7d])) unless on (job) up == 1
         for: 1m
         labels:
           severity: critical
