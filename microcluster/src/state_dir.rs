@@ -8,7 +8,6 @@ mod kept_keys;
 mod reset;
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::io;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::{Path, PathBuf};
@@ -46,7 +45,7 @@ const BACKUP: &str = "tar.gz";
 pub(crate) struct StateDir {
     path: Arc<PathBuf>,
     /// Locked while the daemon runs.
-    lock: Arc<File>,
+    lock: Arc<exclusive_lock::Lock>,
     /// Locked while a key pair is read or replaced.
     key_pairs: Arc<Mutex<()>>,
 }
@@ -266,6 +265,9 @@ mod tests {
         let rejected = StateDir::open(&path).unwrap_err();
         assert!(matches!(rejected, OpenError::Held { .. }));
         assert!(rejected.to_string().contains("state"), "{rejected}");
+        fs::remove_file(path.join(state_files::LOCK)).unwrap();
+        assert!(matches!(StateDir::open(&path), Err(OpenError::Held { .. })), "also without the lock file");
+        assert!(is_marked_running(&path), "the second daemon does not wait for a stop");
         drop(held);
         StateDir::open(&path).expect("the lock is gone with its holder");
     }

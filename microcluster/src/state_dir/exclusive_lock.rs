@@ -1,12 +1,13 @@
 //! One process at a time uses a state directory: a daemon, or an offline recovery or repair.
 
-use std::fs::{self, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustix::fs::FlockOperation;
+use rustix::io::Errno;
 
 use super::StateDir;
 use super::files::{MODE_SECRET, create_directory, remove_temporary_files};
@@ -32,6 +33,13 @@ pub(crate) enum OpenError {
     Io { path: PathBuf, source: io::Error },
 }
 
+/// The two locked descriptors. Closing them releases the state directory.
+#[derive(Debug)]
+pub(super) struct Lock {
+    file: File,
+    _directory: File,
+}
+
 impl StateDir {
     /// Creates the directory if it is missing, locks it, and removes files that a crash has left half written.
     pub fn open(path: &Path) -> Result<StateDir, OpenError> {
@@ -41,6 +49,12 @@ impl StateDir {
         // Absolute, because the working directory may change.
         let path = fs::canonicalize(path).map_err(io)?;
         let io = |source| OpenError::Io { path: path.clone(), source };
+        // The lock file can be deleted while it is held, and the directory cannot. Some network file systems cannot
+        // lock a directory, so other errors leave the decision to the file.
+        let directory = File::open(&path).map_err(io)?;
+        if rustix::fs::flock(&directory, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK) {
+            return Err(OpenError::Held { path });
+        }
         let lock = OpenOptions::new()
             .write(true)
             .create(true)
@@ -50,7 +64,7 @@ impl StateDir {
             .map_err(io)?;
         match rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => {}
-            Err(rustix::io::Errno::WOULDBLOCK) => return Err(OpenError::Held { path }),
+            Err(Errno::WOULDBLOCK) => return Err(OpenError::Held { path }),
             Err(errno) => return Err(io(errno.into())),
         }
         let directories = ["truststore", "certificates"].map(|name| path.join(name));
@@ -60,21 +74,23 @@ impl StateDir {
         for directory in directories.iter().chain([&path]) {
             remove_temporary_files(directory).map_err(io)?;
         }
-        Ok(StateDir { path: Arc::new(path), lock: Arc::new(lock), key_pairs: Arc::default() })
+        let lock = Arc::new(Lock { file: lock, _directory: directory });
+        Ok(StateDir { path: Arc::new(path), lock, key_pairs: Arc::default() })
     }
 
     /// Records whether a daemon is running, and returns the previous mark. The mark is the length of the lock file,
     /// which needs no disk space.
     pub fn mark_running(&self, is_running: bool) -> io::Result<bool> {
-        let was_running = self.lock.metadata()?.len() > 0;
-        self.lock.set_len(is_running.into())?;
+        let was_running = self.lock.file.metadata()?.len() > 0;
+        self.lock.file.set_len(is_running.into())?;
         Ok(was_running)
     }
 }
 
 /// Whether the process that holds a state directory is a daemon that has started, and has not been asked to stop.
+/// Without the lock file, nothing shows that it will stop.
 pub(crate) fn is_marked_running(path: &Path) -> bool {
-    fs::metadata(path.join(state_files::LOCK)).is_ok_and(|lock| lock.len() > 0)
+    fs::metadata(path.join(state_files::LOCK)).ok().is_none_or(|lock| lock.len() > 0)
 }
 
 /// Fails for the state directory of a Go daemon. Its keys have the same file names, so a reset would delete them.
