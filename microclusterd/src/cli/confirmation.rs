@@ -13,6 +13,15 @@ pub(super) fn is_asking(yes: bool) -> bool {
     !yes && io::stdin().is_terminal()
 }
 
+/// For a step that can lose data: asks on a terminal, and fails in a script that lacks `--yes`.
+pub(super) async fn require_consent(yes: bool, what: &str) -> anyhow::Result<()> {
+    if is_asking(yes) {
+        return confirm(what).await;
+    }
+    ensure!(yes, "nothing was changed. {what} To accept that, add --yes");
+    Ok(())
+}
+
 /// Fails unless the user agrees. Signals are handled meanwhile.
 pub(super) async fn confirm(what: &str) -> anyhow::Result<()> {
     prompt(&format!("{what} Continue? [y/N] "));

@@ -15,8 +15,9 @@ use super::global_flags::{has_same_long, takes_value};
 
 pub(super) type CaAlone = YieldingSwitch<0>;
 pub(super) type DryRun = YieldingSwitch<1>;
+pub(super) type Yes = YieldingSwitch<2>;
 
-const DEFINITIONS: [Definition; 2] = [
+const DEFINITIONS: [Definition; 3] = [
     Definition {
         long: "ca",
         shared_id: "ca",
@@ -30,6 +31,13 @@ const DEFINITIONS: [Definition; 2] = [
         own_id: "own_dry_run_switch",
         group: "DryRun",
         help: "Only show which clients the change would affect",
+    },
+    Definition {
+        long: "yes",
+        shared_id: "yes",
+        own_id: "own_yes_switch",
+        group: "Yes",
+        help: "Do not ask for confirmation; required without a terminal",
     },
 ];
 

@@ -30,7 +30,7 @@ async fn verify_succeeds_only_after_comparing_every_member() {
     cluster.members[down].kill();
     let (name, verified) = (cluster.members[down].name(), microctl(cluster.any(), &VERIFY).await);
     assert!(verified.code == Some(1) && verified.stderr.contains(&format!("not compared: {name}")), "{verified:?}");
-    let repair = ["cluster", "repair", "--from", cluster.any().name().as_str(), "--timeout", "1s"];
+    let repair = ["cluster", "repair", "--yes", "--from", cluster.any().name().as_str(), "--timeout", "1s"];
     let failed = microctl(cluster.any(), &repair).await;
     assert!(failed.code == Some(1) && failed.stderr.contains(&format!("Error: cannot compare {name}")), "{failed:?}");
 }
@@ -60,9 +60,9 @@ async fn members_without_a_majority_are_repaired_from_a_named_one() {
 
     // The command runs on the leader, which is one of the members to rebuild.
     let (leader, source) = (&cluster.members[cluster.leader().await], &cluster.members[cluster.follower().await]);
-    let unknown = microctl(leader, &["cluster", "repair", "--from", "nobody"]).await.failed();
+    let unknown = microctl(leader, &["cluster", "repair", "--yes", "--from", "nobody"]).await.failed();
     assert!(unknown.contains("no member named nobody"), "{unknown}");
-    microctl(leader, &["cluster", "repair", "--from", source.name().as_str()]).await.done();
+    microctl(leader, &["cluster", "repair", "--yes", "--from", source.name().as_str()]).await.done();
     cluster.settled(&names).await;
     for member in &cluster.members {
         assert_eq!(member.sql("SELECT a FROM t").await, [[source.name().as_str()]]);
@@ -74,7 +74,7 @@ async fn members_without_a_majority_are_repaired_from_a_named_one() {
         }
     }
     // The numbers jump once, because the discarded replicas may have issued higher ones.
-    microctl(leader, &["cluster", "repair", "--from", source.name().as_str()]).await.done();
+    microctl(leader, &["cluster", "repair", "--yes", "--from", source.name().as_str()]).await.done();
     assert_eq!(source.sql("INSERT INTO ids DEFAULT VALUES RETURNING id").await, [[1_000_002]]);
     eventually("the numbers of the events jump", async || {
         let newest = source.sql("SELECT max(number) FROM core_cluster_events").await[0][0].as_i64().unwrap();

@@ -171,7 +171,7 @@ async fn members_that_have_all_diverged_serve_until_an_operator_accepts_their_da
     join(&mut cluster, None).await;
     status_says(cluster.any(), "The data of c4 has diverged").await;
     assert_eq!(microctl(cluster.any(), &VERIFY).await.code, Some(1));
-    let said = microctl(cluster.any(), &["cluster", "repair", "--from", "c2"]).await.stderr;
+    let said = microctl(cluster.any(), &["cluster", "repair", "--yes", "--from", "c2"]).await.stderr;
     assert!(said.contains("acknowledged rows may be missing") && !said.contains("database.damaged"), "{said}");
     status_says(cluster.any(), "is healthy").await;
     assert!(cluster.members.iter().all(|member| !member.dir().join("database.damaged").exists()));
@@ -189,6 +189,6 @@ async fn non_voters_replace_the_data_of_all_voters_only_if_an_operator_says_so()
     status_says(&cluster.members[2], "The last comparison found different data on c1 (in t), c2").await;
     assert!(microctl(voter, &["events", "-f", "csv"]).await.done().contains("replicas differ: c1, c2, c3"));
     assert_eq!(sum(voter).await, 1);
-    microctl(voter, &["cluster", "repair", "--from", "c2"]).await.done();
+    microctl(voter, &["cluster", "repair", "--yes", "--from", "c2"]).await.done();
     assert_eq!(sum(voter).await, 11);
 }

@@ -29,7 +29,7 @@ async fn members_wait_after_a_power_loss_until_one_has_the_right_release() {
 
     cluster.members[2].spawn();
     status_says(&cluster.members[0], "Install the release that wrote the entry on: c1, c2, c3.").await;
-    let repair = microctl(&cluster.members[0], &["cluster", "repair", "--from", "c1"]).await.failed();
+    let repair = microctl(&cluster.members[0], &["cluster", "repair", "--yes", "--from", "c1"]).await.failed();
     assert_has(&repair, &["c1 waits before log entry", "Nothing was changed"]);
     install(&mut cluster.members[1], Some(0)).await;
     for member in &cluster.members {
@@ -68,7 +68,7 @@ async fn a_recovery_on_a_diverged_member_warns_marks_all_and_keeps_the_correct_r
     let status = status_says(member, "all voters have diverged, so acknowledged rows may be missing").await;
     assert_has(&status, &["The data of c1 has diverged: the cluster was recovered from c3"]);
     member.sql("CREATE TABLE ids (id INTEGER PRIMARY KEY AUTOINCREMENT); INSERT INTO ids VALUES (1)").await;
-    microctl(member, &["cluster", "repair", "--from", "c1"]).await.done();
+    microctl(member, &["cluster", "repair", "--yes", "--from", "c1"]).await.done();
     assert_eq!(member.sql("INSERT INTO ids DEFAULT VALUES RETURNING id").await, [[1_000_002]]);
 
     let files = fs::read_dir(member.dir()).unwrap().map(|file| file.unwrap().path());
@@ -84,7 +84,7 @@ async fn a_repair_names_its_loss_first_and_then_an_old_database_that_can_be_rest
     let cluster = cluster(&[Some(0), Some(10)]).await;
     let member = &cluster.members[0];
     member.sql(INSERT).await;
-    let said = microctl(member, &["cluster", "repair", "--from", "c1"]).await.stderr;
+    let said = microctl(member, &["cluster", "repair", "--yes", "--from", "c1"]).await.stderr;
     assert!(said.starts_with("Warning: the repair discards the rows that only members other than c1 have"), "{said}");
     let kept = cluster.members[1].dir().join("database.damaged");
     assert_has(&said, &[&format!("c2 keeps an old database in {}.", kept.display())]);

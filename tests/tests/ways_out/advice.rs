@@ -170,7 +170,8 @@ impl Site {
     async fn repair(&mut self, at: usize, source: &str, advice: &str) -> bool {
         let source = self.find(source).unwrap_or_else(|| self.any());
         self.members.iter_mut().for_each(|member| member.rebuilds_max += 1);
-        let result = self.run("operator: repair", at, &["cluster", "repair", "--from", &self.name(source)]).await;
+        let result =
+            self.run("operator: repair", at, &["cluster", "repair", "--yes", "--from", &self.name(source)]).await;
         let is_done = result.code == Some(0);
         assert!(!is_done || result.stderr.contains("the repair discards"), "an unannounced repair: {result:?}");
         if [advice, &result.stderr].iter().any(|text| text.contains("acknowledged rows may be missing")) {

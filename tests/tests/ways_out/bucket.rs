@@ -50,7 +50,7 @@ impl Site {
     pub async fn take_over(&mut self, at: usize) -> bool {
         let Ok(rows) = rows_in(&self.members[at].daemon, false).await else { return false };
         let displaced = &self.uploaded.keys - &BTreeSet::from_iter(rows);
-        let result = self.run("operator: take over the backups", at, &["backup", "take-over"]).await;
+        let result = self.run("operator: take over the backups", at, &["backup", "take-over", "--yes"]).await;
         // Even a takeover that fails may have had its effect.
         self.uploaded.keys.retain(|key| !displaced.contains(key));
         if result.code == Some(0) && !displaced.is_empty() {

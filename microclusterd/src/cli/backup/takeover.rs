@@ -1,19 +1,18 @@
 //! `microctl backup take-over`: says what a takeover displaces, and then asks the leader for it.
 
+use anyhow::Context as _;
 use microcluster_client::{BucketStatus, Client};
 
-use crate::cli::confirmation::{confirm, is_asking};
+use crate::cli::confirmation::require_consent;
 use crate::cli::output::{note, print};
 use crate::cli::progress::with_steps;
 
 pub(super) async fn run(client: &Client, yes: bool) -> anyhow::Result<()> {
-    let bucket = current_status(client).await?;
-    let announced = bucket.as_ref().and_then(|bucket| bucket.takeover_warning.clone());
+    let missing = "the leader has no S3 bucket; start all members with --backup-to";
+    let BucketStatus { address, takeover_warning: announced, .. } = current_status(client).await?.context(missing)?;
     announced.iter().for_each(|warning| note(&format!("Warning: {warning}.")));
-    if let Some(bucket) = bucket.filter(|_| is_asking(yes)) {
-        let effect = "and its retention will delete the existing backups there as they age";
-        confirm(&format!("This cluster will become the owner of {}, {effect}.", bucket.address)).await?;
-    }
+    let effect = "and its retention will delete the existing backups there as they age";
+    require_consent(yes, &format!("This cluster will become the owner of {address}, {effect}.")).await?;
     let bucket = with_steps(client, client.take_over_backups()).await?;
     // The previous owner may have written meanwhile.
     if let Some(warning) = bucket.takeover_warning.filter(|warning| Some(warning) != announced.as_ref()) {

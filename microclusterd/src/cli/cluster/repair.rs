@@ -5,16 +5,20 @@ use std::time::Duration;
 use anyhow::bail;
 use clap::Args;
 use microcluster::diagnosis::Survey;
-use microcluster_client::{Client, Name};
+use microcluster_client::{BucketStatus, Client, Error, Name};
 use tokio::time::Instant;
 
+use crate::cli::confirmation::require_consent;
 use crate::cli::output::note;
 use crate::cli::parse_duration;
 use crate::cli::progress::with_steps;
+use crate::cli::yielding_switch::Yes;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a repair retries transient errors, which elections and restarting members cause.
 const RETRY_TIME: Duration = Duration::from_secs(30);
+/// How long a repair waits for the upload of the latest writes to S3.
+const UPLOAD_TIME: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -30,16 +34,23 @@ pub struct Repair {
     /// How long to wait for the repair to finish
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_duration)]
     timeout: Duration,
+    #[command(flatten)]
+    yes: Yes,
 }
 
 impl Repair {
     pub(super) async fn run(self, client: &Client) -> anyhow::Result<()> {
-        let Repair { from: Some(from), timeout, dismiss: false } = self else {
+        let Repair { from: Some(from), timeout, yes, dismiss: false } = self else {
             client.dismiss_repair_warnings().await?;
             note("dismissed the warnings about earlier repairs");
             return Ok(());
         };
-        announce_loss(survey(client).await.as_ref(), &from)?;
+        let before = survey(client).await;
+        announce_loss(before.as_ref(), &from)?;
+        require_consent(yes.is_set, &format!("All members will get the data of {from}.")).await?;
+        if let Some(bucket) = bucket(before.as_ref()) {
+            save_point_in_time(client, bucket).await;
+        }
         let started_at = Instant::now();
         let (mut step, mut progressed_at) = (String::new(), started_at);
         loop {
@@ -104,18 +115,53 @@ fn announce_loss(survey: Option<&Survey>, source: &Name) -> anyhow::Result<()> {
         Some(None) => {}
         None => note(&format!("Warning: it is unknown whether the data of {source} has diverged, {loss}.")),
     }
-    let leader = survey.and_then(|survey| survey.probes.get(&survey.report.status.leader.as_ref()?.name));
-    if let Some(bucket) = leader.and_then(|record| record.report.as_ref()?.bucket.as_ref()) {
+    if let Some(bucket) = bucket(survey) {
         note(&format!("The next upload to {} makes the data of {source} its newest state.", bucket.address));
-        if let Some(until) = bucket.restorable_until {
-            note(&format!(
-                "Earlier points in time stay there until retention deletes them, and may have the missing rows. To get \
-                 the last one, run: microctl backup fetch {} FILE --at {until}",
-                bucket.address
-            ));
-        }
     }
     Ok(())
+}
+
+/// The leader's view of the backups in S3.
+fn bucket(survey: Option<&Survey>) -> Option<&BucketStatus> {
+    let survey = survey?;
+    survey.probes.get(&survey.report.status.leader.as_ref()?.name)?.report.as_ref()?.bucket.as_ref()
+}
+
+/// Uploads the latest writes, and prints the point in time that has them. A cluster needs its repair also while S3 is
+/// failing, and the rebuilt members keep their old databases, so the wait is bounded.
+async fn save_point_in_time(client: &Client, bucket: &BucketStatus) {
+    let mut failure = format!("no response within {UPLOAD_TIME:?}");
+    let upload = async {
+        loop {
+            match flush_past_this_second(client).await {
+                Ok(flushed) => return flushed,
+                Err(error) => failure = error.to_string(),
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    let flushed = tokio::time::timeout(UPLOAD_TIME, upload).await.ok();
+    if flushed.is_none() {
+        note(&format!("Warning: {} may lack the latest writes before the repair: {failure}.", bucket.address));
+    }
+    if let Some(until) = flushed.as_ref().unwrap_or(bucket).restorable_until {
+        let is_encrypted = bucket.settings.as_ref().is_some_and(|settings| settings.key_id.is_some());
+        let key = if is_encrypted { " --backup-key KEY" } else { "" };
+        let which = if flushed.is_some() { "the state before the repair" } else { "the last one" };
+        note(&format!(
+            "Earlier points in time stay there until retention deletes them, and may have the missing rows. To get \
+             {which}, run: microctl backup fetch {} FILE{key} --at {until}",
+            bucket.address
+        ));
+    }
+}
+
+/// Returns a status whose restorable time is after this call, although that time is rounded down to a second.
+async fn flush_past_this_second(client: &Client) -> Result<BucketStatus, Error> {
+    // The first flush may have to wait for a full backup, and then reports the time of that.
+    let (flushed, ()) = tokio::join!(client.flush_backups(), tokio::time::sleep(Duration::from_secs(1)));
+    flushed?;
+    client.flush_backups().await
 }
 
 /// Names the old databases that exist. A member that had the same rows as the source has none.

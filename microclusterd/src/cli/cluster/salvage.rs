@@ -1,10 +1,9 @@
 //! `microctl cluster salvage`: accepts the corrupt database of a stopped member as it is.
 
-use anyhow::ensure;
 use clap::Args;
 use microcluster::App;
 
-use crate::cli::confirmation::{confirm, is_asking};
+use crate::cli::confirmation::require_consent;
 use crate::cli::output::{advise, print};
 
 #[derive(Debug, Args)]
@@ -44,11 +43,7 @@ impl Arguments {
                 report.applied_index
             ))?;
         }
-        if is_asking(self.yes) {
-            confirm("This member will serve its database as it is.").await?;
-        } else {
-            ensure!(self.yes, "nothing was changed; to accept the database as it is, add --yes");
-        }
+        require_consent(self.yes, "This member will serve its database as it is.").await?;
         app.salvage_database().await?;
         advise("The database is accepted. Start the daemon, run `microctl cluster verify`, and check your data.\n")
     }

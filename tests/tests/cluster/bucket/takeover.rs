@@ -47,7 +47,7 @@ async fn status_advises_a_restore_first_and_no_longer_after_it() {
     site.microctl(&survivor, &["restore", ADDRESS]).await.done();
     let said = status_says(&survivor, "or run `microctl backup take-over`").await;
     assert!(!said.contains("ahead"), "{said}");
-    let takeover = microctl(&survivor, &["backup", "take-over"]).await;
+    let takeover = microctl(&survivor, &["backup", "take-over", "--yes"]).await;
     assert!(!takeover.stderr.contains("Warning"), "{takeover:?}");
     takeover.done();
     assert_eq!(site.restorable_notes(&[]).await, ["early", "late"]);
@@ -68,7 +68,10 @@ async fn a_takeover_says_what_it_displaces_and_keeps_it() {
     let content = site.s3.store().objects.remove(&name).unwrap();
     site.s3.store().objects.insert(overdue.clone(), content);
     survivor.start_again().await;
-    let takeover = microctl(&survivor, &["backup", "take-over"]).await;
+    let before = site.s3.store().objects.clone();
+    let said = microctl(&survivor, &["backup", "take-over"]).await.failed();
+    assert!(said.contains("add --yes") && site.s3.store().objects == before, "{said}");
+    let takeover = microctl(&survivor, &["backup", "take-over", "--yes"]).await;
     let warning = takeover.stderr.clone();
     takeover.done();
     assert!(warning.contains("the bucket is ahead") && warning.contains("for at least 1 h"), "{warning}");
@@ -117,7 +120,7 @@ async fn a_rollback_is_remembered_by_leaders_that_cannot_compare_the_logs() {
     daemon.start_again().await;
     status_says(&daemon, "another incarnation").await;
     assert_eq!(site.restorable_notes(&["--backup-key", &site.path("key")]).await, ["lost"]);
-    microctl(&daemon, &["backup", "take-over"]).await.done();
+    microctl(&daemon, &["backup", "take-over", "--yes"]).await.done();
     assert!(daemon.stop().await.success());
     daemon.start_again().await;
     microctl(&daemon, &["backup", "flush"]).await.done();
