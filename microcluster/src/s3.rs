@@ -1,26 +1,31 @@
 //! An S3 client for the objects under one prefix.
 //!
-//! `object_store` builds the requests, parses the responses, retries with backoff, and obtains role credentials.
+//! `object_store` builds the requests, parses most responses, retries with backoff, and obtains role credentials.
 //! [`signing_and_retries`] signs and sends each attempt through the daemon's own HTTP client.
 
 mod address;
+mod byte_range;
 mod clock_skew;
 mod credentials;
+mod credentials_file;
 mod endpoint_and_region;
 mod error;
+mod listing;
+mod page;
 mod retries;
 mod settings;
 mod signing_and_retries;
 
-use std::ops::{ControlFlow, Range};
+use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use object_store::aws::{AmazonS3, AmazonS3Builder};
-use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt, PutMode};
+use object_store::{GetOptions, ObjectStore, ObjectStoreExt, PutMode};
 
+use listing::Expected;
 use retries::{FAIL_FAST, RETRY_TRANSIENT};
 use settings::S3Settings;
 use signing_and_retries::Transport;
@@ -28,9 +33,6 @@ use signing_and_retries::Transport;
 pub(crate) use address::{AddressError, S3Address};
 pub(crate) use endpoint_and_region::SettingsError;
 pub(crate) use error::{Rejection, S3Error};
-
-/// The most pages in one listing, in case a server never sends the last one.
-const PAGES_MAX: usize = 100_000;
 
 /// A client for the objects under one address. Names are relative to that address.
 #[derive(Clone, Debug)]
@@ -42,6 +44,7 @@ pub(crate) struct S3 {
     store: AmazonS3,
     retrying: AmazonS3,
     failing_fast: AmazonS3,
+    expected: Arc<Expected>,
 }
 
 /// An entry of a listing.
@@ -78,7 +81,7 @@ impl S3 {
         let builder = builder.with_http_connector(Transport::new(&address, settings));
         let retrying = builder.clone().with_retry(RETRY_TRANSIENT).build()?;
         let failing_fast = builder.with_retry(FAIL_FAST).build()?;
-        Ok(S3 { address, server, store: retrying.clone(), retrying, failing_fast })
+        Ok(S3 { address, server, store: retrying.clone(), retrying, failing_fast, expected: Arc::default() })
     }
 
     /// Returns a client that gives up after a few seconds, except in the middle of a multipart upload.
@@ -86,53 +89,17 @@ impl S3 {
         S3 { store: self.failing_fast.clone(), ..self.clone() }
     }
 
-    /// Lists up to one page of the objects whose names start with `prefix` and sort after `after`. `token` continues a
-    /// listing, and is replaced by the token of the next page.
-    async fn page(
-        &self,
-        prefix: &str,
-        after: Option<&str>,
-        token: &mut Option<String>,
-    ) -> Result<Vec<Object>, S3Error> {
-        let offset = after.filter(|_| token.is_none()).map(|after| self.address.key(after));
-        let options = PaginatedListOptions { offset, page_token: token.clone(), ..Default::default() };
-        let page = self.store.list_paginated(Some(&self.address.key(prefix)), options).await;
-        let page = page.map_err(|error| self.error(&error))?;
-        let next = page.page_token.filter(|next| !next.is_empty());
-        if next.is_some() && next == *token {
-            return Err(S3Error::NotS3 { server: self.server.clone() });
-        }
-        *token = next;
-        let root = self.address.key("");
-        let objects = page.result.objects.into_iter().filter_map(|object| {
-            Some(Object { name: object.location.as_ref().strip_prefix(&root)?.to_owned(), bytes: object.size })
-        });
-        let mut objects: Vec<Object> = objects.collect();
-        objects.sort_by(|one, other| one.name.cmp(&other.name));
-        Ok(objects)
-    }
-
-    /// Visits the objects whose names start with `prefix` and sort after `after`, in the order of their names. Only one
-    /// page of the listing is in memory at a time.
-    pub async fn visit(
-        &self,
-        prefix: &str,
-        after: Option<&str>,
-        mut visit: impl FnMut(Object) -> ControlFlow<()>,
-    ) -> Result<(), S3Error> {
-        let mut token = None;
-        for _ in 0..PAGES_MAX {
-            let page = self.page(prefix, after, &mut token).await?;
-            if page.into_iter().try_for_each(&mut visit).is_break() || token.is_none() {
-                return Ok(());
-            }
-        }
-        Err(S3Error::NotS3 { server: self.server.clone() })
-    }
-
-    /// Returns the object with this name, if it exists.
-    pub async fn find(&self, name: &str) -> Result<Option<Object>, S3Error> {
-        Ok(self.page(name, None, &mut None).await?.into_iter().find(|object| object.name == name))
+    /// Looks an object up by reading its first byte, which also finds one that is not listed yet.
+    async fn probe(&self, name: &str) -> Result<Option<Object>, S3Error> {
+        let options = GetOptions { range: Some((0..1_u64).into()), ..Default::default() };
+        let bytes = match self.store.get_opts(&self.path(name)?, options).await.map_err(|error| self.error(&error)) {
+            Ok(start) => start.meta.size,
+            Err(error) if error.is(Rejection::OutOfRange) => 0,
+            // Some servers deny access to a missing key if the policy limits listings to a prefix.
+            Err(error) if error.is(Rejection::NoSuchKey) || error.is(Rejection::Forbidden) => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        Ok(Some(Object { name: name.to_owned(), bytes }))
     }
 
     /// Reads a byte range of an object. The result is shorter if the object ends within the range.
@@ -144,7 +111,9 @@ impl S3 {
     }
 
     pub async fn write(&self, name: &str, body: Bytes) -> Result<(), S3Error> {
-        self.store.put(&self.path(name)?, body.into()).await.map(drop).map_err(|error| self.error(&error))
+        self.store.put(&self.path(name)?, body.into()).await.map_err(|error| self.error(&error))?;
+        self.expect_listed(name);
+        Ok(())
     }
 
     /// Writes an object unless it exists. A server without conditional writes overwrites it, so the caller reads it
@@ -159,6 +128,7 @@ impl S3 {
     }
 
     pub async fn delete(&self, name: &str) -> Result<(), S3Error> {
+        self.expected.forget(name);
         match self.store.delete(&self.path(name)?).await.map_err(|error| self.error(&error)) {
             Err(error) if error.is(Rejection::NoSuchKey) => Ok(()),
             deleted => deleted,
@@ -189,10 +159,13 @@ impl S3 {
             Err(S3Error::NotS3 { .. }) => return Err(S3Error::NotStored { url: self.address.url(&upload.name) }),
             Err(error) => return Err(error),
         }
-        match self.find(&upload.name).await? {
-            Some(object) if object.bytes == upload.bytes => Ok(()),
-            _ => Err(S3Error::NotStored { url: self.address.url(&upload.name) }),
+        // A listing may still have the size of the object that the upload has replaced.
+        let is_stored = |object: Option<Object>| object.is_some_and(|object| object.bytes == upload.bytes);
+        if !is_stored(self.find(&upload.name).await?) && !is_stored(self.probe(&upload.name).await?) {
+            return Err(S3Error::NotStored { url: self.address.url(&upload.name) });
         }
+        self.expect_listed(&upload.name);
+        Ok(())
     }
 
     /// Deletes the parts of a failed upload.

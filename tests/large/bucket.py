@@ -38,7 +38,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
                     for name, content in sorted(OBJECTS.items())
                     if name.startswith(query["prefix"]) and name > query.get("start-after", "")
                 )
-                return 200, f"<ListBucketResult>{entries}</ListBucketResult>".encode()
+                return 200, f"<ListBucketResult><IsTruncated>false</IsTruncated>{entries}</ListBucketResult>".encode()
             case "GET", _:
                 first, last = self.headers["Range"].removeprefix("bytes=").split("-")
                 return (206, OBJECTS[key][int(first) : int(last) + 1]) if key in OBJECTS else (404, b"")

@@ -3,7 +3,7 @@
 //! It checks the time and the access key of a signature, but not its value. Like a bucket with Object Lock it requires
 //! a checksum, and like R2 it requires equal parts.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -60,14 +60,34 @@ pub struct Store {
     pub corrupts_next_upload: bool,
     /// The response to CompleteMultipartUpload ends after its status, and no object is created.
     pub aborts_completions: bool,
-    /// Objects can be neither deleted nor overwritten.
-    pub is_append_only: bool,
+    /// The status and the code with which the server refuses to delete or overwrite an object.
+    pub lock: Option<(u16, &'static str)>,
+    /// How listings are split into pages.
+    pub paging: Paging,
+    /// While this is `Some`, it collects the keys of new objects, and listings omit them.
+    pub unlisted: Option<BTreeSet<String>>,
+    /// A read gets the whole object, with the status 200.
+    pub ignores_ranges: bool,
     /// Reading a missing key is denied, as in Ceph if listings are limited to a prefix.
     pub hides_missing_keys: bool,
-    /// Omits `LastModified` and `Content-Range`.
+    /// Omits `IsTruncated`, `LastModified` and `Content-Range`.
     pub is_minimal: bool,
     /// The session token of the last request.
     pub session_token: Option<String>,
+}
+
+/// The ways in which servers split a listing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Paging {
+    /// ListObjectsV2.
+    #[default]
+    Tokens,
+    /// The same, with an empty first page.
+    EmptyFirstPage,
+    /// The first version of ListObjects, which has `marker` instead of tokens and `start-after`.
+    Markers,
+    /// Every request gets the first page, without a token.
+    FirstPageOnly,
 }
 
 impl S3Server {
@@ -129,16 +149,26 @@ async fn respond(
 
 impl Store {
     fn list(&self, query: &Parameters) -> String {
-        let after = query.get("continuation-token").or(query.get("start-after"));
-        let objects = self.objects.iter().filter(|(key, _)| key.starts_with(&query["prefix"]) && Some(*key) > after);
-        let page: Vec<_> = objects.take(PAGE_OBJECTS).collect();
+        let after = match self.paging {
+            Paging::Tokens | Paging::EmptyFirstPage => query.get("continuation-token").or(query.get("start-after")),
+            Paging::Markers => query.get("marker"),
+            Paging::FirstPageOnly => None,
+        };
+        let is_listed = |key: &String| self.unlisted.as_ref().is_none_or(|unlisted| !unlisted.contains(key));
+        let is_due = |key: &String| key.starts_with(&query["prefix"]) && Some(key) > after && is_listed(key);
+        let is_empty = self.paging == Paging::EmptyFirstPage && !query.contains_key("continuation-token");
+        let mut objects = self.objects.iter().filter(|(key, _)| is_due(key));
+        let page: Vec<_> = objects.by_ref().take(if is_empty { 0 } else { PAGE_OBJECTS }).collect();
+        let is_truncated = objects.next().is_some();
         let time = if self.is_minimal { "" } else { "<LastModified>2026-01-01T00:00:00.000Z</LastModified>" };
         let entry = |(key, bytes): &(&String, &Bytes)| {
             format!("<Contents><Key>{key}</Key>{time}<Size>{}</Size></Contents>", bytes.len())
         };
-        let last = page.get(PAGE_OBJECTS - 1);
-        let next = last.map(|(key, _)| format!("<NextContinuationToken>{key}</NextContinuationToken>"));
-        let entries: String = page.iter().map(entry).chain(next).collect();
+        let last = page.last().map(|(key, _)| *key).or(after).map_or("0", String::as_str);
+        let has_token = is_truncated && matches!(self.paging, Paging::Tokens | Paging::EmptyFirstPage);
+        let next = has_token.then(|| format!("<NextContinuationToken>{last}</NextContinuationToken>"));
+        let flag = (!self.is_minimal).then(|| format!("<IsTruncated>{is_truncated}</IsTruncated>"));
+        let entries: String = page.iter().map(entry).chain(next).chain(flag).collect();
         format!("<ListBucketResult {NAMESPACE}>{entries}</ListBucketResult>")
     }
 
@@ -149,6 +179,9 @@ impl Store {
         let Some(object) = self.objects.get(key) else {
             return if self.hides_missing_keys { error(403, "AccessDenied") } else { error(404, "NoSuchKey") };
         };
+        if self.ignores_ranges {
+            return object.clone().into_response();
+        }
         let (first, last) = range["bytes=".len()..].split_once('-').unwrap();
         let (first, last) = (first.parse::<usize>().unwrap(), last.parse::<usize>().unwrap().min(object.len() - 1));
         let range = (!self.is_minimal).then(|| [("content-range", format!("bytes {first}-{last}/{}", object.len()))]);
@@ -167,14 +200,25 @@ impl Store {
             }
             _ if self.writes_left == Some(0) => return error(403, "QuotaExceeded"),
             _ if exists && headers.contains_key("if-none-match") => return error(412, "PreconditionFailed"),
-            _ if exists && self.is_append_only => return error(403, "AccessDenied"),
+            _ if exists && self.lock.is_some() => return self.locked(),
             _ => self.writes_left = self.writes_left.map(|left| left - 1),
         }
         match query.contains_key("uploadId") {
             true => self.uploads.get_mut(key).unwrap().push(body),
-            false => drop(self.objects.insert(key.to_owned(), body)),
+            false => self.insert(key, body),
         }
         [("etag", "\"1\"")].into_response()
+    }
+
+    fn insert(&mut self, key: &str, body: Bytes) {
+        if let (None, Some(unlisted)) = (self.objects.insert(key.to_owned(), body), &mut self.unlisted) {
+            unlisted.insert(key.to_owned());
+        }
+    }
+
+    fn locked(&self) -> Response {
+        let (status, code) = self.lock.unwrap();
+        error(status, code)
     }
 
     fn change(&mut self, method: &Method, key: &str, query: &Parameters) -> Response {
@@ -191,11 +235,11 @@ impl Store {
                 if others.iter().any(|part| part.len() != parts[0].len() || part.len() < last.len()) {
                     return error(400, "InvalidPart");
                 }
-                self.objects.insert(key.to_owned(), parts.concat().into());
+                self.insert(key, parts.concat().into());
                 return result("CompleteMultipartUploadResult", "<ETag>1</ETag>");
             }
             (_, true) => drop(self.uploads.remove(key)),
-            _ if self.is_append_only => return error(403, "AccessDenied"),
+            _ if self.lock.is_some() => return self.locked(),
             _ => drop(self.objects.remove(key)),
         }
         StatusCode::NO_CONTENT.into_response()

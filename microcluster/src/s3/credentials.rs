@@ -4,18 +4,17 @@
 //! role, the instance role. `object_store` falls back to the instance metadata service whenever no other source is
 //! complete, so this module gives it only the settings of one complete source.
 
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use http::Request;
 use http_body_util::BodyExt;
-use microcluster_client::text;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredential, AwsCredentialProvider};
 use object_store::client::{HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService};
-use object_store::{ClientOptions, CredentialProvider, StaticCredentialProvider};
+use object_store::{ClientOptions, StaticCredentialProvider};
 
+use super::credentials_file::CredentialsFile;
 use super::endpoint_and_region::{SettingsError, Variable, amazon_domain, endpoint, is_set_to};
 use super::error::{Rejection, S3Error, element};
 use super::retries::{FAIL_FAST, http_error};
@@ -128,51 +127,6 @@ fn readable(path: String) -> Result<String, SettingsError> {
     }
 }
 
-/// A profile in a credentials file. It is read for each request, because other tools renew temporary credentials there.
-#[derive(Debug, PartialEq)]
-struct CredentialsFile {
-    path: PathBuf,
-    profile: String,
-}
-
-impl CredentialsFile {
-    fn open(path: PathBuf, profile: String) -> Result<CredentialsFile, SettingsError> {
-        let file = CredentialsFile { path, profile };
-        file.parse(text::read_file(&file.path))?;
-        Ok(file)
-    }
-
-    fn parse(&self, text: io::Result<String>) -> Result<AwsCredential, SettingsError> {
-        let text = text.map_err(|source| SettingsError::File { path: printable_path(&self.path), source })?;
-        let heading = format!("[{}]", self.profile);
-        let value = |name: &str| {
-            let lines = text.lines().map(str::trim);
-            let section = lines.skip_while(|line| *line != heading).skip(1).take_while(|line| !line.starts_with('['));
-            let mut pairs = section.filter_map(|line| line.split_once('='));
-            pairs.find(|(key, _)| key.trim().eq_ignore_ascii_case(name)).map(|(_, value)| value.trim().to_owned())
-        };
-        match value("aws_access_key_id").zip(value("aws_secret_access_key")) {
-            Some((key_id, secret_key)) => Ok(AwsCredential { key_id, secret_key, token: value("aws_session_token") }),
-            None => Err(SettingsError::Profile { path: self.path.clone(), profile: self.profile.clone() }),
-        }
-    }
-}
-
-#[async_trait]
-impl CredentialProvider for CredentialsFile {
-    type Credential = AwsCredential;
-
-    async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
-        let saved = tokio::fs::read(&self.path).await;
-        let text = saved.and_then(|saved| text::read_to_string(saved.as_slice(), usize::MAX));
-        self.parse(text).map(Arc::new).map_err(|error| {
-            // Another tool may be in the middle of rewriting the file.
-            let error = S3Error::Credentials { reason: Chain(&error).to_string(), is_transient: true };
-            object_store::Error::Generic { store: "S3", source: Box::new(error) }
-        })
-    }
-}
-
 /// Sends the library's requests for temporary credentials. Its errors quote neither the request nor a message.
 #[derive(Clone, Debug)]
 struct TokenTransport(Web);
@@ -198,7 +152,8 @@ impl HttpService for TokenTransport {
                     element(response.body(), "Code").filter(|code| code.bytes().all(|b| b.is_ascii_alphabetic()));
                 let is_transient = Rejection::of(code.as_deref(), response.status()) == Rejection::Transient;
                 let code = code.map(|code| format!(" ({code})")).unwrap_or_default();
-                (format!("{host} responded with {}{code}; check the role", response.status()), is_transient)
+                let advice = if is_transient { "try again later" } else { "check the role" };
+                (format!("{host} responded with {}{code}; {advice}", response.status()), is_transient)
             }
             Err(error) => (Chain(&error).to_string(), true),
         };
@@ -230,15 +185,5 @@ mod tests {
         }
         let expected = CredentialSource::LocalService(vec![(Key::MetadataEndpoint, mock.1.to_owned())]);
         assert_eq!(source_of(&[mock, enabled]).unwrap(), expected);
-    }
-
-    #[test]
-    fn a_file_has_several_profiles() {
-        let text = "[default]\r\naws_access_key_id=a\r\n[other]\r\naws_access_key_id = b\r\n\
-                    aws_secret_access_key = c=\r\n";
-        let read =
-            |profile: &str| CredentialsFile { path: "file".into(), profile: profile.into() }.parse(Ok(text.into()));
-        assert_eq!(read("other").unwrap(), AwsCredential { key_id: "b".into(), secret_key: "c=".into(), token: None });
-        assert!(matches!(read("default"), Err(SettingsError::Profile { .. })));
     }
 }

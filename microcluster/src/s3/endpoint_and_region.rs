@@ -36,6 +36,8 @@ pub(crate) enum SettingsError {
     File { path: String, source: io::Error },
     #[error("{} has no aws_access_key_id and aws_secret_access_key in the section [{profile}]", .path.display())]
     Profile { path: PathBuf, profile: String },
+    #[error("{name} has no value in the section [{profile}] of {}", .path.display())]
+    EmptyValue { path: PathBuf, profile: String, name: &'static str },
     #[error(transparent)]
     Authorities(#[from] WebError),
     #[error("cannot configure the S3 client")]
@@ -67,7 +69,11 @@ pub(super) fn locate(address: &S3Address, variable: Variable<'_>) -> Result<(Url
 }
 
 pub(super) fn amazon_domain(region: &str) -> &'static str {
-    if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" }
+    match region.split_once('-') {
+        Some(("cn", _)) => "amazonaws.com.cn",
+        Some(("eusc", _)) => "amazonaws.eu",
+        _ => "amazonaws.com",
+    }
 }
 
 /// The URL in the first of these variables that is set, without a trailing slash.
@@ -100,6 +106,8 @@ mod tests {
         let amazon = [("AWS_REGION", "eu-west-1")];
         assert_eq!(url("s3://abc", &amazon).unwrap(), "https://abc.s3.eu-west-1.amazonaws.com/");
         assert_eq!(url("s3://a.c", &amazon).unwrap(), "https://s3.eu-west-1.amazonaws.com/a.c");
+        let sovereign = [("AWS_REGION", "eusc-de-east-1")];
+        assert_eq!(url("s3://abc", &sovereign).unwrap(), "https://abc.s3.eusc-de-east-1.amazonaws.eu/");
         let custom = ("AWS_ENDPOINT_URL", "http://store:9/");
         assert_eq!(url("s3://abc", &[custom]).unwrap(), "http://store:9/abc");
         let virtual_hosted = [custom, ("AWS_VIRTUAL_HOSTED_STYLE_REQUEST", "true")];

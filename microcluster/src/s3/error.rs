@@ -17,6 +17,10 @@ pub(crate) enum S3Error {
     NoResponse { reason: String },
     #[error("{server} does not respond like an S3 server; check AWS_ENDPOINT_URL")]
     NotS3 { server: String },
+    #[error("cannot list all of {address}: {reason}; use a server or a proxy that supports ListObjectsV2")]
+    IncompleteListing { address: String, reason: &'static str },
+    #[error("{server} sends a whole object instead of a byte range; let it, and any proxy, accept the header Range")]
+    IgnoresRanges { server: String },
     #[error("S3 did not store {url}, although it accepted all parts; try again")]
     NotStored { url: String },
     #[error("S3 rejected the request to {action} {url} ({reason}): {advice}")]
@@ -66,9 +70,13 @@ impl Rejection {
             (Some("NoSuchUpload"), _) => Rejection::NoSuchUpload,
             (Some("NotImplemented"), _) | (_, 501) => Rejection::Unsupported,
             (Some("RequestTimeout" | "BadDigest" | "IncompleteBody" | "ConditionalRequestConflict"), _)
-            | (Some("InternalError" | "SlowDown"), _)
-            | (_, 408 | 429 | 500 | 502..=504) => Rejection::Transient,
-            (_, 403) => Rejection::Forbidden,
+            | (Some("InternalError" | "SlowDown" | "OperationAborted"), _)
+            // STS sends these with the status 400.
+            | (Some("Throttling" | "ThrottlingException" | "RequestLimitExceeded" | "IDPCommunicationError"), _)
+            // From 520, Cloudflare has failed to reach the server behind it.
+            | (_, 408 | 429 | 500 | 502..=504 | 520..=524) => Rejection::Transient,
+            // R2 documents 403 for this code, but also sends 409.
+            (Some("ObjectLockedByBucketPolicy"), _) | (_, 403) => Rejection::Forbidden,
             (_, 412) => Rejection::Exists,
             (_, 416) => Rejection::OutOfRange,
             _ => Rejection::Other,
@@ -96,6 +104,7 @@ fn advice(code: Option<&str>, status: StatusCode, kind: Rejection, action: &str)
         Some("RequestTimeTooSkewed") => "correct the clock of this machine or of the server",
         Some("AuthorizationHeaderMalformed") => "set AWS_REGION to the region of the bucket",
         Some("InvalidObjectState") => "restore the object from its archive storage class first",
+        Some("ObjectLockedByBucketPolicy") => "a lock rule of the bucket protects the object; shorten or remove it",
         Some("BadDigest") => "the data was corrupted in transit; check the network and any proxy",
         _ if status.is_redirection() => "set AWS_REGION to the region of the bucket",
         _ if kind == Rejection::Transient => "the server is failing or overloaded; try again later",

@@ -10,9 +10,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
-use http::header::{CONTENT_LENGTH, CONTENT_RANGE, RANGE};
+use http::header::{CONTENT_LENGTH, RANGE};
 use http::request::Parts;
-use http::{HeaderValue, Method, Request, Response, StatusCode};
+use http::{HeaderValue, Method, Request, Response};
 use http_body_util::BodyExt;
 use md5::{Digest, Md5};
 use microcluster_client::internal::QueryString;
@@ -24,11 +24,13 @@ use object_store::client::{
 
 use super::address::S3Address;
 use super::clock_skew::ClockSkew;
-use super::credentials;
 use super::error::{Rejection, S3Error, element};
+use super::page::{Marker, Page};
 use super::retries::http_error;
 use super::settings::S3Settings;
+use super::{byte_range, credentials};
 use crate::error::Chain;
+use crate::http_client::WebError;
 use crate::tasks::blocking;
 
 /// The largest response: a page of a listing, or a range of an object.
@@ -85,8 +87,8 @@ impl HttpService for Transport {
 impl BucketLink {
     async fn exchange(&self, mut head: Parts, body: Bytes) -> Result<Response<Bytes>, S3Error> {
         let credential = credentials::current(&self.settings.credentials).await?;
-        if is_listing(&head) && !head.uri.path().ends_with('/') {
-            let uri = format!("{}/?{}", self.settings.bucket_url, head.uri.query().unwrap_or_default());
+        if is_listing(&head) {
+            let uri = format!("{}/?{}", self.settings.bucket_url, listing_query(&head));
             head.uri = uri.parse().map_err(|_| self.not_s3())?;
         }
         if head.method == Method::PUT {
@@ -99,12 +101,16 @@ impl BucketLink {
         if response.status().is_client_error() && self.skew.learn(&response) {
             response = self.send(&head, &body, &credential).await?;
         }
+        if let Some(range) = byte_range::requested(&head.headers).filter(|_| response.status().is_success()) {
+            let reason = format!("{} has sent an incomplete part of an object", self.settings.server);
+            response = byte_range::normalise(range, response).ok_or(S3Error::NoResponse { reason })?;
+        }
         // A multipart upload can fail after the status 200.
         let has_error = head.method == Method::POST && element(response.body(), "Code").is_some();
         if !response.status().is_success() || has_error {
             return Err(self.rejected(&head, &response, &credential));
         }
-        self.normalise(&head, response)
+        if is_listing(&head) { self.with_page(response) } else { Ok(response) }
     }
 
     async fn send(&self, head: &Parts, body: &Bytes, credential: &AwsCredential) -> Result<Response<Bytes>, S3Error> {
@@ -116,7 +122,10 @@ impl BucketLink {
         let mut request = request.map(|_| body.clone());
         self.skew.adjust(&mut request, credential, region);
         let response = self.settings.web.send_patiently(request, RESPONSE_BYTES_MAX, extra_time(head)).await;
-        let response = response.map_err(|error| S3Error::NoResponse { reason: Chain(&error).to_string() })?;
+        let response = response.map_err(|error| match error {
+            WebError::TooLarge { server, .. } if head.headers.contains_key(RANGE) => S3Error::IgnoresRanges { server },
+            error => S3Error::NoResponse { reason: Chain(&error).to_string() },
+        })?;
         self.has_responded.store(true, Ordering::Relaxed);
         Ok(response)
     }
@@ -131,24 +140,11 @@ impl BucketLink {
         }
     }
 
-    /// Rejects a listing that is none, which the library would read as an empty bucket. Also adds two fields that the
-    /// library requires and backups do not use, so that servers without them keep working as they do with 0.1.2.
-    fn normalise(&self, request: &Parts, mut response: Response<Bytes>) -> Result<Response<Bytes>, S3Error> {
-        if is_listing(request) {
-            let listing = String::from_utf8_lossy(response.body());
-            if !listing.contains("ListBucketResult") {
-                return Err(self.not_s3());
-            }
-            if !listing.contains("<LastModified>") {
-                let dated =
-                    listing.replace("<Contents>", "<Contents><LastModified>1970-01-01T00:00:00Z</LastModified>");
-                *response.body_mut() = dated.into();
-            }
-        } else if response.status() == StatusCode::PARTIAL_CONTENT && !response.headers().contains_key(CONTENT_RANGE) {
-            let range = content_range(request, response.body().len() as u64).ok_or_else(|| self.not_s3())?;
-            response.headers_mut().insert(CONTENT_RANGE, range);
-        }
-        Ok(response)
+    /// Attaches the parsed listing to the response, and leaves an empty one for the library.
+    fn with_page(&self, mut response: Response<Bytes>) -> Result<Response<Bytes>, S3Error> {
+        let page = Page::parse(response.body()).ok_or_else(|| self.not_s3())?;
+        response.extensions_mut().insert(page);
+        Ok(response.map(|_| Bytes::from_static(b"<ListBucketResult/>")))
     }
 
     fn rejected(&self, request: &Parts, response: &Response<Bytes>, credential: &AwsCredential) -> S3Error {
@@ -183,11 +179,12 @@ fn is_listing(request: &Parts) -> bool {
     QueryString::of(&request.uri).value("list-type").as_deref() == Some("2")
 }
 
-/// The `Content-Range` of a response with `bytes` bytes to a request for a range.
-fn content_range(request: &Parts, bytes: u64) -> Option<HeaderValue> {
-    let (first, _) = request.headers.get(RANGE)?.to_str().ok()?.strip_prefix("bytes=")?.split_once('-')?;
-    let end = first.parse::<u64>().ok()? + bytes;
-    format!("bytes {first}-{}/{end}", end.checked_sub(1)?).parse().ok()
+fn listing_query(request: &Parts) -> String {
+    let query = request.uri.query().unwrap_or_default();
+    match query.split('&').find_map(|parameter| parameter.strip_prefix("start-after=")) {
+        Some(key) if request.extensions.get::<Marker>().is_some() => format!("{query}&marker={key}"),
+        _ => query.to_owned(),
+    }
 }
 
 async fn content_md5(body: Bytes) -> Result<HeaderValue, S3Error> {

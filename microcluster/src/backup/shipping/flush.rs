@@ -108,7 +108,8 @@ impl Shipping {
             return Ok(true);
         }
         let Some(identity) = ClusterIdentity::local(node).await else { return Ok(false) };
-        let (ledger, survey) = (Ledger::load(node, &self.bucket, &identity).await?, self.survey(node).await?);
+        let ledger = Ledger::load(node, &self.bucket, &identity).await?;
+        let survey = self.survey(node, &ledger).await?;
         self.check_ownership(node, &identity, &ledger, &survey)?;
         let has_other_key = self.check_key(&survey).await? == Encryption::OtherKey;
         let (Fit::Follows(run, index), false) = (survey.fit, has_other_key) else { return Ok(false) };

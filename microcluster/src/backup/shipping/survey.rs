@@ -1,9 +1,13 @@
 //! Reads what a prefix contains, and how this member's log relates to it.
 
+use super::ledger::Ledger;
 use super::{ShipError, Shipping};
 use crate::backup::bucket::{BucketOwner, Full, Part, Run};
 use crate::cluster::Node;
 use crate::db::AsInternal;
+
+/// How many of the previous leader's full backups may be too recent to be listed.
+const UNLISTED_FULLS_MAX: usize = 16;
 
 /// What a prefix contains.
 pub(super) struct Survey {
@@ -48,7 +52,8 @@ impl Fit {
 
 impl Shipping {
     /// Reads the prefix, and changes nothing.
-    pub(super) async fn survey(&self, node: &Node) -> Result<Survey, ShipError> {
+    pub(super) async fn survey(&self, node: &Node, ledger: &Ledger) -> Result<Survey, ShipError> {
+        ledger.fulls.iter().rev().take(UNLISTED_FULLS_MAX).for_each(|name| self.bucket.s3.expect_listed(name));
         let owner = self.bucket.owner().await?;
         let Some((run, full)) = self.bucket.fulls().await?.pop().and_then(|full| Some((full.run?, full))) else {
             return Ok(Survey { owner, newest: self.bucket.manuals().await?.pop(), fit: Fit::Unknown, until_ms: None });

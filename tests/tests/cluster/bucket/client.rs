@@ -30,6 +30,8 @@ async fn transient_faults_are_retried_and_a_replaced_object_is_rejected() {
         [(503, "SlowDown"), (400, "RequestTimeout"), (408, ""), (500, "InternalError")].into();
     site.run(&check).await.done();
     assert!(site.s3.store().read_errors.is_empty());
+    site.s3.store().read_errors = [(409, "OperationAborted"), (520, "")].into();
+    site.run(&check).await.done();
     site.s3.store().is_minimal = true;
     site.run(&check).await.done();
 
@@ -41,15 +43,24 @@ async fn transient_faults_are_retried_and_a_replaced_object_is_rejected() {
     };
     pass_off_as_newer("production/");
     assert!(site.run(&check).await.failed().contains("has been renamed or replaced"));
-    site.microctl(daemon, &["backup", "s3://backups/plain"]).await.done();
+    site.microctl(daemon, &["backup", "s3://backups/plain", "--backup-key", "none"]).await.done();
     pass_off_as_newer("plain/");
     assert!(site.run(&["backup", "check", "s3://backups/plain"]).await.failed().contains("does not match its name"));
 }
 
 #[tokio::test]
 async fn a_bucket_that_forbids_deletion_and_hides_missing_keys_is_no_failure() {
+    back_up_to_a_locked_bucket(403, "AccessDenied").await;
+}
+
+#[tokio::test]
+async fn a_bucket_lock_that_responds_with_409_is_no_failure() {
+    back_up_to_a_locked_bucket(409, "ObjectLockedByBucketPolicy").await;
+}
+
+async fn back_up_to_a_locked_bucket(http_status: u16, code: &'static str) {
     let site = Site::new().await;
-    site.s3.store().is_append_only = true;
+    site.s3.store().lock = Some((http_status, code));
     site.s3.store().hides_missing_keys = true;
     let mut cluster = TestCluster::of(vec![site.daemon("c1", &["--backup-every", "1s", "--backup-keep", "1"])]).await;
     let daemon = &mut cluster.members[0];
@@ -58,7 +69,7 @@ async fn a_bucket_that_forbids_deletion_and_hides_missing_keys_is_no_failure() {
     daemon.kill();
     daemon.start_again().await;
     let denied = eventually("retention is denied", async || status(daemon).await.deletion_error.ok_or("not yet")).await;
-    assert!(denied.contains("AccessDenied"), "{denied}");
+    assert!(denied.contains(code), "{denied}");
     daemon.sql("INSERT INTO notes (text) VALUES ('locked')").await;
     microctl(daemon, &["backup", "flush"]).await.done();
     assert_eq!(site.restorable_notes(&[]).await, ["locked"]);
@@ -69,7 +80,7 @@ async fn a_bucket_that_forbids_deletion_and_hides_missing_keys_is_no_failure() {
 /// STS, the instance metadata service and a container's agent on loopback. Returns their URL, and counts the requests.
 async fn credential_services(tasks: &mut JoinSet<()>, requests: Arc<AtomicUsize>) -> String {
     let respond = move |uri: Uri, headers: HeaderMap| async move {
-        requests.fetch_add(1, Ordering::Relaxed);
+        let is_even = requests.fetch_add(1, Ordering::Relaxed).is_multiple_of(2);
         let expiry = "2999-01-01T00:00:00Z";
         let json = |token: &str| {
             format!(
@@ -82,6 +93,9 @@ async fn credential_services(tasks: &mut JoinSet<()>, requests: Arc<AtomicUsize>
             "/latest/meta-data/iam/security-credentials/" => Ok("role".to_owned()),
             "/latest/meta-data/iam/security-credentials/role" => Ok(json("of-instance")),
             "/container" if headers["authorization"] == KEY => Ok(json("of-container")),
+            _ if query.contains("RoleArn=backups-busy") && is_even => {
+                Err((StatusCode::BAD_REQUEST, "<Code>Throttling</Code>".to_owned()))
+            }
             _ if query.contains("RoleArn=backups") && query.contains(KEY) => Ok(format!(
                 "<R><AssumeRoleWithWebIdentityResult><Credentials><SessionToken>of-sts</SessionToken><SecretAccessKey>s\
                  </SecretAccessKey><AccessKeyId>{ACCESS_KEY}</AccessKeyId><Expiration>{expiry}</Expiration>\
@@ -128,6 +142,9 @@ async fn role_credentials_come_only_from_the_configured_service() {
         assert!(said.contains("has no backup"), "{said}");
         assert_eq!(site.s3.store().session_token.as_deref(), Some(expected));
     }
+    requests.store(0, Ordering::Relaxed);
+    let said = list(&[&servers[..], &[web_identity, ("AWS_ROLE_ARN", "backups-busy")]].concat()).await;
+    assert!(said.contains("has no backup") && requests.load(Ordering::Relaxed) == 2, "{said}");
     let said = list(&[&servers[..], &[web_identity, ("AWS_ROLE_ARN", "other")]].concat()).await;
     assert!(said.contains("AccessDenied") && !said.contains(KEY), "{said}");
 }
