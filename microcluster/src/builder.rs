@@ -176,9 +176,14 @@ impl Builder {
     /// Enables scheduled backups to S3, with log archiving between them for point-in-time recovery. See
     /// [`BackupBucket`]. The leader uploads them, so configure this on all members. The schedule's directory is
     /// ignored.
+    ///
+    /// The bucket must be [encrypted](BackupBucket::encrypted), or explicitly [unencrypted](BackupBucket::unencrypted).
+    /// Otherwise a daemon without a cluster fails to start. A member starts, fails `status --check`, and uploads only
+    /// to a prefix that is already unencrypted.
     #[cfg(feature = "s3")]
     #[doc(alias("pitr", "s3"))]
     pub fn backups_to(mut self, bucket: BackupBucket, schedule: BackupSchedule) -> Self {
+        self.application.settings.rejected.extend(bucket.missing_choice());
         self.application.optional.shipping = Some(Arc::new(Shipping::new(bucket, schedule)));
         self
     }

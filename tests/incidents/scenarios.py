@@ -326,7 +326,8 @@ def brief_fault(cluster: Cluster, setting: Setting) -> None:
 
 def form_with_bucket(cluster: Cluster) -> list[Member]:
     cluster.environment |= bucket.serve()
-    return cluster.form("--backup-to", f"s3://backups/{cluster.root.name}", "--backup-log-every", "2s")
+    prefix = f"s3://backups/{cluster.root.name}"
+    return cluster.form("--backup-to", prefix, "--backup-key", "none", "--backup-log-every", "2s")
 
 
 def add_module(cluster: Cluster, member: Member) -> None:

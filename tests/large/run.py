@@ -164,7 +164,7 @@ class Drill:
         """Times the download and the replay. The step `restore` then loads and checks the result."""
         self.first.sql("UPDATE mark SET value = 'too early'")
         try:
-            self.restart_all("--backup-to", BUCKET)
+            self.restart_all("--backup-to", BUCKET, "--backup-key", "none")
             self.first.microctl("backup", "flush")
             self.first.sql("UPDATE mark SET value = 'kept'")
             time.sleep(1)

@@ -38,7 +38,9 @@ SAMPLE_SECONDS = 20
 DETAILS_SECONDS = 600
 FAILOVER_SECONDS = 120
 SUBSCRIPTION_SECONDS = 45
-BACKUP_FLAGS = ["--backup-to", "s3://backups/soak", "--backup-every", "10m", "--backup-keep", "2"]
+BACKUP_FLAGS = [
+    "--backup-to", "s3://backups/soak", "--backup-key", "none", "--backup-every", "10m", "--backup-keep", "2",
+]
 CREATE_NOTES = "CREATE TABLE IF NOT EXISTS notes (id INTEGER PRIMARY KEY, text)"
 # By how much the median of the last sixth of the run may exceed that of the sixth before it.
 GROWTH_MAX = {"private_kib": 2048, "heap_used_kib": 1024, "descriptors": 8, "threads": 4}

@@ -40,6 +40,9 @@ pub use point_in_time_selection::Restorable;
 /// `AWS_ENDPOINT_URL`, `AWS_REGION`, `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. The handbook's `doc/s3.md` lists
 /// all of them. Transient errors are retried for two minutes.
 ///
+/// A backup contains all rows and the cluster's private keys, so uploads need either [`BackupBucket::encrypted`] or
+/// [`BackupBucket::unencrypted`].
+///
 /// ```no_run
 /// use std::time::Duration;
 ///
@@ -57,6 +60,8 @@ pub struct BackupBucket {
     /// The name of the single backup that the address refers to.
     file: Option<String>,
     key: Option<OperatorKey>,
+    /// Whether the operator has chosen to upload without a key.
+    allows_plaintext: bool,
     /// Whether a manual backup may be stored among those of another cluster.
     is_forced: bool,
     /// The log entries whose failing writes a fetch drops.
@@ -78,8 +83,10 @@ pub(super) enum BucketError {
     Incomplete(#[source] io::Error),
     #[error("the backups at {address} are encrypted; pass their key file in --backup-key, or use another prefix")]
     NeedsKey { address: String },
-    #[error("the backups at {address} are encrypted with another key; pass that key, or --force to use this one")]
-    OtherKey { address: String },
+    #[error("{0}")]
+    NeedsChoice(String),
+    #[error("the backups at {address} are encrypted with another key; pass that key, or --force to use this one{hint}")]
+    OtherKey { address: String, hint: &'static str },
     #[error(
         "{address} belongs to another cluster, or to this one before it was copied or recovered; use another address, \
          or pass --force to make this backup the one that a restore finds there"
@@ -134,7 +141,14 @@ impl BackupBucket {
         let mut address = address.parse::<S3Address>().map_err(BucketError::from)?;
         let file = address.split_off_file(object_names::ARCHIVE);
         let s3 = S3::from_environment(address).map_err(BucketError::from)?;
-        Ok(BackupBucket { s3: Arc::new(s3), file, key: None, is_forced: false, skip: Vec::new() })
+        Ok(BackupBucket {
+            s3: Arc::new(s3),
+            file,
+            key: None,
+            allows_plaintext: false,
+            is_forced: false,
+            skip: Vec::new(),
+        })
     }
 
     /// Encrypts and decrypts all objects with the key in a file: at least 32 random characters, for example from
@@ -144,6 +158,27 @@ impl BackupBucket {
     /// If the file cannot be read, or the key is too short.
     pub fn encrypted(self, key_file: impl AsRef<Path>) -> Result<BackupBucket, BackupError> {
         Ok(BackupBucket { key: Some(OperatorKey::read(key_file.as_ref()).map_err(BucketError::from)?), ..self })
+    }
+
+    /// Uploads without encryption, for a bucket that is protected in another way, such as server-side encryption.
+    /// Anyone who can read the objects has all rows and the cluster's private keys. A prefix that is already encrypted
+    /// still accepts no plaintext.
+    #[must_use]
+    pub fn unencrypted(self) -> BackupBucket {
+        BackupBucket { key: None, allows_plaintext: true, ..self }
+    }
+
+    /// Applies the value of `--backup-key`: a key file, or `none`.
+    ///
+    /// # Errors
+    /// As for [`BackupBucket::encrypted`].
+    #[doc(hidden)]
+    pub fn with_key_flag(self, value: Option<&Path>) -> Result<BackupBucket, BackupError> {
+        match value {
+            Some(value) if value.as_os_str() == "none" => Ok(self.unencrypted()),
+            Some(key_file) => self.encrypted(key_file),
+            None => Ok(self),
+        }
     }
 
     /// Lets [`BackupBucket::store`] write where the backups belong to another cluster or have another key. It still
@@ -171,6 +206,28 @@ impl BackupBucket {
     /// The same location with few retries, for the leader, which reports each failure and then retries by itself.
     pub(super) fn failing_fast(self) -> BackupBucket {
         BackupBucket { s3: Arc::new(self.s3.failing_fast()), ..self }
+    }
+
+    /// The cause and the next step, if there is neither a key nor the choice to upload without one.
+    pub(crate) fn missing_choice(&self) -> Option<String> {
+        (self.key.is_none() && !self.allows_plaintext).then(|| {
+            format!(
+                "backups to {self} need a key, because they contain all rows and the cluster's private keys; create \
+                 one with `openssl rand -hex 32` and pass its file in --backup-key, or pass --backup-key none to \
+                 upload them unencrypted (in Rust, call `BackupBucket::encrypted` or `unencrypted`)"
+            )
+        })
+    }
+
+    /// Fails if an upload would put the first plaintext into a location without the operator's choice. Existing
+    /// unencrypted backups continue, because a cluster without backups is worse off.
+    pub(super) fn check_choice(&self, has_plaintext: bool) -> Result<(), BucketError> {
+        self.missing_choice().filter(|_| !has_plaintext).map_or(Ok(()), |reason| Err(BucketError::NeedsChoice(reason)))
+    }
+
+    /// What to add to an error about another key.
+    pub(super) fn key_hint(&self) -> &'static str {
+        self.key.as_ref().map_or("", OperatorKey::mismatch_hint)
     }
 
     /// Identifies the key without revealing it. Empty without a key.

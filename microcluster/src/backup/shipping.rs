@@ -86,9 +86,9 @@ enum ShipError {
     Ahead { address: String, owner: &'static str, advice: String },
     #[error(
         "{address} is encrypted with another key than this member's; a new key takes effect once all members run \
-         with it, or after `microctl backup take-over`"
+         with it, or after `microctl backup take-over`{hint}"
     )]
-    OtherKey { address: String },
+    OtherKey { address: String, hint: &'static str },
     #[error("{address} is a single backup; pass a prefix such as s3://BUCKET/production")]
     OneFile { address: String },
     #[error(transparent)]

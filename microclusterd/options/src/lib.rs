@@ -188,10 +188,12 @@ pub struct Options {
     /// from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
     #[arg(long, value_name = "s3://BUCKET/PREFIX", env = "MICROCLUSTERD_BACKUP_TO", help_heading = BACKUPS)]
     backup_to: Option<String>,
-    /// Encrypt the backups in S3 with the key in this file; create one with `openssl rand -hex 32`
+    /// Encrypt the backups in S3 with the key in this file; required with --backup-to
+    ///
+    /// Create a key with `openssl rand -hex 32`. The value `none` uploads all rows and the cluster's keys unencrypted.
     #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_BACKUP_KEY", requires = "backup_to")]
     // The variable may contain the key itself by mistake.
-    #[arg(hide_env_values = true, help_heading = BACKUPS, hide_short_help = true)]
+    #[arg(hide_env_values = true, help_heading = BACKUPS)]
     backup_key: Option<PathBuf>,
     /// Interval between Raft log uploads to S3, which sets the data loss (RPO) if all members are lost [default: 5s]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_BACKUP_LOG_EVERY", requires = "backup_to")]
@@ -304,15 +306,12 @@ impl Options {
             schedule = schedule.log_every(interval);
         }
         if let Some(address) = &self.backup_to {
-            let mut bucket = BackupBucket::open(address).context("cannot use --backup-to")?;
+            let bucket = BackupBucket::open(address).context("cannot use --backup-to")?;
             anyhow::ensure!(
                 !bucket.is_file(),
                 "--backup-to points to a single backup; use a prefix such as s3://BUCKET/production"
             );
-            if let Some(key) = &self.backup_key {
-                bucket = bucket.encrypted(key)?;
-            }
-            builder = builder.backups_to(bucket, schedule.clone());
+            builder = builder.backups_to(bucket.with_key_flag(self.backup_key.as_deref())?, schedule.clone());
         }
         Ok(match &self.backup_dir {
             Some(dir) => builder.backups(schedule.dir(dir)),

@@ -49,7 +49,7 @@ pub struct Backup {
     /// Back up this member's local state, even without a quorum; the latest writes may be missing
     #[arg(long)]
     local: bool,
-    /// Encrypt the backup with the key in this file (S3 only)
+    /// Encrypt the backup with the key in this file, or `none` to upload it unencrypted (S3 only)
     #[arg(long, value_name = "FILE")]
     backup_key: Option<PathBuf>,
     /// Overwrite an existing file without confirmation
@@ -103,7 +103,7 @@ enum Command {
     /// The previous owner stops writing to the prefix. A restore from it then returns this cluster's data, and this
     /// cluster's retention deletes the existing backups as they age. Never run this on a test copy.
     TakeOver {
-        /// Do not ask for confirmation
+        /// Do not ask for confirmation; required without a terminal
         #[arg(short, long)]
         yes: bool,
     },

@@ -14,7 +14,10 @@
 
 mod client;
 mod clock_steps;
+mod key_choice;
 mod ownership;
+mod repair;
+mod servers;
 mod takeover;
 
 use std::fs;
@@ -55,6 +58,8 @@ impl Site {
 
     fn configure(&self, daemon: &mut Daemon, arguments: &[&str]) {
         daemon.arguments([&["--backup-to", ADDRESS, "--backup-log-every", "100ms"], arguments].concat());
+        // A key among the arguments wins.
+        daemon.environment("MICROCLUSTERD_BACKUP_KEY", "none");
         self.s3.environment().into_iter().for_each(|(name, value)| daemon.environment(name, value));
     }
 
@@ -276,6 +281,8 @@ async fn a_large_backup_is_sent_whole_or_not_at_all() {
     assert!(site.microctl(daemon, &back_up).await.failed().contains("S3 did not store"));
     assert!(site.s3.keys("").is_empty() && site.s3.store().uploads.is_empty());
     site.s3.store().aborts_completions = false;
+    // The object exists, although no listing has it yet.
+    site.s3.store().unlisted = Some([].into());
     let object = site.microctl(daemon, &back_up).await.done();
     assert!(object.starts_with("s3://backups/production/manual/20"), "{object}");
     site.microctl(daemon, &["backup", "check", object.trim(), "--backup-key", &key]).await.done();

@@ -61,6 +61,7 @@ impl Site {
     async fn back_up(&self) -> String {
         let mut daemon = Daemon::new("c1");
         daemon.arguments(["--backup-to", "s3://backups/production", "--backup-log-every", "100ms"]);
+        daemon.add_arguments(["--backup-key", "none"]);
         self.s3.environment().into_iter().for_each(|(name, value)| daemon.environment(name, value));
         daemon.start_again().await;
         daemon.bootstrap().await;

@@ -92,6 +92,7 @@ impl Site {
             Activity::ScheduledBackup => daemon.arguments(["--backup-every", "1s", "--backup-keep", "2"]),
             Activity::LogShipping => {
                 daemon.arguments(["--backup-to", BUCKET, "--backup-every", "1s", "--backup-log-every", "100ms"]);
+                daemon.add_arguments(["--backup-key", "none"]);
             }
             _ => {}
         }

@@ -26,6 +26,7 @@ async fn cluster_with_bucket(size: usize) -> (TestCluster, S3Server) {
         assert!(member.stop().await.success());
         s3.environment().into_iter().for_each(|(name, value)| member.environment(name, value));
         member.environment("MICROCLUSTERD_BACKUP_TO", BUCKET);
+        member.environment("MICROCLUSTERD_BACKUP_KEY", "none");
         member.environment("MICROCLUSTERD_BACKUP_KEEP", "1");
     }
     cluster.start_all().await;
@@ -168,7 +169,7 @@ async fn point_in_time_recovery_passes_the_entry_on_request_and_need_not_after_a
     assert_eq!(sum(&restored).await, 15);
     assert_has(&status_says(&restored, "Warning: skipped a write").await, &[BUCKET]);
 
-    let repaired = microctl(member, &["cluster", "repair", "--from", "c2"]).await;
+    let repaired = microctl(member, &["cluster", "repair", "--yes", "--from", "c2"]).await;
     let moment = repaired.stderr.split("FILE --at ").nth(1).and_then(|rest| rest.lines().next()).unwrap().to_owned();
     repaired.done();
     flush(member).await;

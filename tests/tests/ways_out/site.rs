@@ -183,6 +183,7 @@ impl Site {
         source.release().install(&mut daemon);
         self.s3.environment().into_iter().for_each(|(name, value)| daemon.environment(name, value));
         daemon.environment("MICROCLUSTERD_BACKUP_TO", &self.prefix());
+        daemon.environment("MICROCLUSTERD_BACKUP_KEY", "none");
         daemon.environment("MICROCLUSTERD_BACKUP_LOG_EVERY", "1s");
         daemon.environment("MICROCLUSTERD_BACKUP_KEEP", "1000");
         daemon.environment(shop::DIR_VARIABLE, self.dir.path().to_str().unwrap());

@@ -56,7 +56,7 @@ pub(super) fn routes() -> Vec<Route> {
                  backups. Returns once the bucket has a full backup of this cluster.",
             )
             .fails(409, "The leader has no bucket.")
-            .fails(502, "S3 fails, or the prefix is encrypted and the leader has no key."),
+            .fails(502, "S3 fails, or the leader lacks the key that the prefix needs."),
         // Phase::Member, because a restore can fix an application that waits for an upgrade.
         post("/core/1.0/restore", "Restore the application's tables", backup::backup_restore)
             .target()

@@ -16,7 +16,6 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::{fmt, mem};
 
-use microcluster_client::text;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce};
 use ring::hkdf::{HKDF_SHA256, Prk, Salt};
 use ring::hmac;
@@ -42,8 +41,9 @@ pub(super) struct OperatorKey {
     id: [u8; ID_BYTES],
     /// Marks objects in [`Format::Named`].
     named_id: [u8; ID_BYTES],
-    /// For a UTF-16 file, the key that its text is. It only decrypts: the stored format treats such a file as binary.
-    as_text: Option<Box<OperatorKey>>,
+    /// The keys that the file is if it is UTF-16. They only decrypt: the stored format treats such a file as binary.
+    as_utf16: Vec<OperatorKey>,
+    has_nul: bool,
 }
 
 /// The format of an encrypted object.
@@ -82,8 +82,10 @@ pub(in crate::backup) enum KeyError {
 pub(in crate::backup) enum DecryptError {
     #[error("it is encrypted; pass its key file in --backup-key")]
     NeedsKey,
-    #[error("it is encrypted with another key; pass the key file that the cluster had at that time in --backup-key")]
-    OtherKey,
+    #[error(
+        "it is encrypted with another key; pass the key file that the cluster had at that time in --backup-key{hint}"
+    )]
+    OtherKey { hint: &'static str },
     #[error("it is not encrypted; if the cluster had no key at that time, omit --backup-key")]
     Plain,
     #[error("it was stored as {name:?}, and has been renamed or replaced; only that name is valid for it")]
@@ -98,19 +100,31 @@ impl OperatorKey {
         let mut bytes = Zeroizing::new(Vec::with_capacity(FILE_BYTES_MAX + 1));
         let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
         let length = read.map_err(|source| KeyError::File { path: printable_path(path), source })?;
-        let without_whitespace =
-            |text: &str| Zeroizing::new(text.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect::<Vec<u8>>());
-        let mut as_text = None;
+        let (has_nul, as_utf16) = (bytes.contains(&0), OperatorKey::from_utf16(&bytes));
         if let Ok(text) = std::str::from_utf8(&bytes) {
-            bytes = without_whitespace(text.trim_start_matches('\u{feff}'));
-        } else if let Ok(text) = text::read_to_string(bytes.as_slice(), FILE_BYTES_MAX).map(Zeroizing::new) {
-            let secret = Some(without_whitespace(&text)).filter(|secret| secret.len() >= KEY_BYTES_MIN);
-            as_text = secret.map(|secret| Box::new(OperatorKey::derive(&secret)));
+            bytes = without_whitespace(text);
         }
         if bytes.len() < KEY_BYTES_MIN || length > FILE_BYTES_MAX {
             return Err(KeyError::Length { path: path.to_owned() });
         }
-        Ok(OperatorKey { as_text, ..OperatorKey::derive(&bytes) })
+        Ok(OperatorKey { as_utf16, has_nul, ..OperatorKey::derive(&bytes) })
+    }
+
+    /// The keys that these bytes are as UTF-16 text, in both byte orders. The key ID of an object selects among them.
+    fn from_utf16(bytes: &[u8]) -> Vec<OperatorKey> {
+        let (pairs, []) = bytes.as_chunks::<2>() else { return Vec::new() };
+        let decode = |unit: fn([u8; 2]) -> u16| {
+            let units = Zeroizing::new(pairs.iter().copied().map(unit).collect::<Vec<u16>>());
+            let text = Zeroizing::new(String::from_utf16(&units).ok()?);
+            let secret = without_whitespace(&text);
+            (secret.len() >= KEY_BYTES_MIN).then(|| OperatorKey::derive(&secret))
+        };
+        decode(u16::from_le_bytes).into_iter().chain(decode(u16::from_be_bytes)).collect()
+    }
+
+    /// What to add to an error that says that an object has another key.
+    pub fn mismatch_hint(&self) -> &'static str {
+        if self.has_nul { " (this key file contains NUL bytes; if it is UTF-16, save it as UTF-8)" } else { "" }
     }
 
     fn derive(bytes: &[u8]) -> OperatorKey {
@@ -119,7 +133,7 @@ impl OperatorKey {
             std::array::from_fn(|index| tag.as_ref()[index])
         };
         let secret = Salt::new(HKDF_SHA256, MAGIC).extract(bytes);
-        OperatorKey { secret, id: id(b"id"), named_id: id(b"named id"), as_text: None }
+        OperatorKey { secret, id: id(b"id"), named_id: id(b"named id"), as_utf16: Vec::new(), has_nul: false }
     }
 
     pub fn id(&self) -> &[u8] {
@@ -148,6 +162,11 @@ impl Encryption {
         let format = key.zip(start.get(MAGIC.len()..ID_END)).and_then(|(key, id)| key.format(id));
         if format.is_some() { Encryption::ThisKey } else { Encryption::OtherKey }
     }
+}
+
+/// The secret in the text of a key file.
+fn without_whitespace(text: &str) -> Zeroizing<Vec<u8>> {
+    Zeroizing::new(text.trim_start_matches('\u{feff}').bytes().filter(|byte| !byte.is_ascii_whitespace()).collect())
 }
 
 /// The authenticated part of a name. It omits the prefix, so that backups can be copied to another one, and the
@@ -248,9 +267,9 @@ impl Decrypter {
         };
         let split = |bytes: &'a [u8], at| bytes.split_at_checked(at).ok_or(DecryptError::Corrupt);
         let (id, header) = split(header, ID_BYTES)?;
-        let key = key.as_text.as_deref().filter(|key| key.format(id).is_some()).unwrap_or(key);
+        let key = key.as_utf16.iter().find(|key| key.format(id).is_some()).unwrap_or(key);
         let mut context_bytes = SALT_BYTES;
-        if key.format(id).ok_or(DecryptError::OtherKey)? == Format::Named {
+        if key.format(id).ok_or(DecryptError::OtherKey { hint: key.mismatch_hint() })? == Format::Named {
             let (length, rest) = split(split(header, SALT_BYTES)?.1, 2)?;
             let (stored, _) = split(rest, usize::from(u16::from_be_bytes([length[0], length[1]])))?;
             if stored != authenticated(name).as_bytes() {
@@ -294,7 +313,7 @@ mod tests {
     const NAME: &str = "log/run/1.gz";
     const HEADER_BYTES: usize = ID_END + SALT_BYTES + 2 + NAME.len();
 
-    fn key(content: &str) -> Result<OperatorKey, KeyError> {
+    fn key(content: impl AsRef<[u8]>) -> Result<OperatorKey, KeyError> {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), content).unwrap();
         OperatorKey::read(file.path())
@@ -345,16 +364,30 @@ mod tests {
     #[test]
     fn whitespace_does_not_change_a_key() {
         let object = encrypted(Some(&key(TEXT).unwrap()), b"rows");
-        assert_eq!(decrypted(Some(&key(&format!("\u{feff}{TEXT}\r\n")).unwrap()), &object).unwrap(), b"rows");
-        assert_eq!(decrypted(Some(&key(&format!("{TEXT}0")).unwrap()), &object), Err(DecryptError::OtherKey));
-        let file = tempfile::NamedTempFile::new().unwrap();
-        let utf16: Vec<u8> = format!("\u{feff}{TEXT}\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
-        std::fs::write(file.path(), utf16).unwrap();
-        let utf16 = OperatorKey::read(file.path()).unwrap();
-        assert_eq!(decrypted(Some(&utf16), &object).unwrap(), b"rows");
-        assert_eq!(decrypted(Some(&utf16), &encrypted(Some(&utf16), b"rows")).unwrap(), b"rows");
+        assert_eq!(decrypted(Some(&key(format!("\u{feff}{TEXT}\r\n")).unwrap()), &object).unwrap(), b"rows");
+        assert_eq!(
+            decrypted(Some(&key(format!("{TEXT}0")).unwrap()), &object),
+            Err(DecryptError::OtherKey { hint: "" })
+        );
         assert_eq!(decrypted(None, &object), Err(DecryptError::NeedsKey));
         assert_eq!(decrypted(Some(&key(TEXT).unwrap()), &encrypted(None, b"rows")), Err(DecryptError::Plain));
         assert!(matches!(key("password\n"), Err(KeyError::Length { .. })));
+    }
+
+    #[test]
+    fn a_utf16_key_decrypts_or_its_error_names_the_encoding() {
+        let (object, other) = (encrypted(Some(&key(TEXT).unwrap()), b"rows"), key(TEXT.replace('0', "x")).unwrap());
+        for (mark, unit) in [("\u{feff}", u16::to_le_bytes as fn(u16) -> [u8; 2]), ("", u16::to_be_bytes)] {
+            let saved: Vec<u8> = format!("{mark}{TEXT}\r\n").encode_utf16().flat_map(unit).collect();
+            let utf16 = key(&saved).unwrap();
+            assert_eq!(decrypted(Some(&utf16), &object).unwrap(), b"rows");
+            // The secret with which such a file encrypts is part of the stored format.
+            let secret: Vec<u8> =
+                saved.into_iter().filter(|it| !mark.is_empty() || !it.is_ascii_whitespace()).collect();
+            assert_eq!(utf16.id(), OperatorKey::derive(&secret).id());
+            assert_eq!(decrypted(Some(&utf16), &encrypted(Some(&utf16), b"rows")).unwrap(), b"rows");
+            let error = decrypted(Some(&utf16), &encrypted(Some(&other), b"rows")).unwrap_err().to_string();
+            assert!(error.contains("another key") && error.contains("UTF-16"), "{error}");
+        }
     }
 }

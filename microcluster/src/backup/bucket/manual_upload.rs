@@ -1,6 +1,7 @@
 //! Stores a manual backup, after checking that the location belongs to its cluster.
 
 use std::io;
+use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -23,10 +24,12 @@ impl BackupBucket {
     /// # Errors
     /// If S3 does not respond, or rejects the request.
     pub async fn is_taken(&self) -> Result<bool, BackupError> {
-        // Also for a prefix, so that wrong settings fail before a member copies its database.
-        let object =
-            self.s3.find(self.file.as_deref().unwrap_or(object_names::MANUAL)).await.map_err(BucketError::from)?;
-        Ok(self.is_file() && object.is_some())
+        let is_taken = match &self.file {
+            Some(name) => self.s3.find(name).await.map(|object| object.is_some()),
+            // Wrong settings should fail before a member copies its database.
+            None => self.s3.visit(object_names::MANUAL, None, |_| ControlFlow::Break(())).await.map(|()| false),
+        };
+        Ok(is_taken.map_err(BucketError::from)?)
     }
 
     /// Stores a backup from [`Client::backup`](crate::client::Client::backup), and returns its address. Retention
@@ -34,7 +37,8 @@ impl BackupBucket {
     ///
     /// # Errors
     /// If the backup is incomplete, S3 fails, or the location has the backups of another cluster or key: see
-    /// [`BackupBucket::forced`]. The bucket is then unchanged.
+    /// [`BackupBucket::forced`]. Also without [`BackupBucket::encrypted`] or [`BackupBucket::unencrypted`], unless the
+    /// location already has unencrypted backups. The bucket is then unchanged.
     pub async fn store(&self, backup: BackupStream) -> Result<String, BackupError> {
         self.store_with_progress(backup, |_| {}).await
     }
@@ -73,10 +77,16 @@ impl BackupBucket {
         let owner = if self.s3.find(OWNER).await?.is_some() { self.owner().await? } else { None };
         let (full, manual) = (self.fulls().await?.pop(), self.manuals().await?.pop());
         let mut encryption = self.check_encryption(owner.as_ref(), full.as_ref().or(manual.as_ref())).await?;
+        let replaced = match &self.file {
+            Some(name) => self.s3.find(name).await?,
+            None => None,
+        };
+        // Without a key, the checks above and below fail unless these objects are plaintext.
+        self.check_choice(owner.is_some() || full.is_some() || manual.is_some() || replaced.is_some())?;
         let identity = backup.owner.as_deref().and_then(ClusterIdentity::parse);
         let is_own = match (&self.file, owner, full) {
             // A restore from the prefix ignores a named backup, so only the object that it replaces matters.
-            (Some(name), ..) => match self.s3.find(name).await? {
+            (Some(_), ..) => match replaced {
                 Some(replaced) => {
                     let replaced_encryption = self.encryption_of(&replaced).await?;
                     if replaced_encryption == Encryption::OtherKey && self.key.is_none() {
@@ -94,7 +104,7 @@ impl BackupBucket {
         };
         match (self.is_forced, is_own, encryption) {
             (false, false, _) => Err(BucketError::OtherOwner { address }),
-            (false, true, Encryption::OtherKey) => Err(BucketError::OtherKey { address }),
+            (false, true, Encryption::OtherKey) => Err(BucketError::OtherKey { address, hint: self.key_hint() }),
             _ => Ok(()),
         }
     }

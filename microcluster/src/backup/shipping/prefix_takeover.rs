@@ -49,7 +49,7 @@ impl Shipping {
         let mut ledger = Ledger::load(node, &self.bucket, &identity).await?;
         self.show_incidents(&ledger);
         let is_forced = self.known.borrow().wants_takeover;
-        let mut survey = self.survey(node).await?;
+        let mut survey = self.survey(node, &ledger).await?;
         let is_own = survey.owner.as_ref().is_some_and(|owner| owner.is(&identity));
         if survey.fit == Fit::LogDiverged && is_own && !ledger.is_rolled_back && !is_forced {
             survey = self.record_rollback(node, &mut ledger).await?;
@@ -69,7 +69,7 @@ impl Shipping {
             && !is_forced
             && !self.compare_members(node).await.has_one_key
         {
-            return Err(ShipError::OtherKey { address: self.bucket.to_string() });
+            return Err(ShipError::OtherKey { address: self.bucket.to_string(), hint: self.bucket.key_hint() });
         }
 
         let stored = survey.owner.clone().unwrap_or_default();
@@ -117,7 +117,7 @@ impl Shipping {
     async fn record_rollback(&self, node: &Node, ledger: &mut Ledger) -> Result<Survey, ShipError> {
         let term = node.system_db.status().term;
         node.system_db.linearize().await?;
-        let survey = self.survey(node).await?;
+        let survey = self.survey(node, ledger).await?;
         node.system_db.linearize().await?;
         let status = node.system_db.status();
         if survey.fit == Fit::LogDiverged && status.is_leader() && status.term == term {
@@ -178,8 +178,9 @@ impl Shipping {
     }
 
     /// Compares this member's key with that of the prefix. Fails if this member would write plaintext among encrypted
-    /// backups.
+    /// backups, or into an unused prefix without the operator's choice.
     pub(super) async fn check_key(&self, survey: &Survey) -> Result<Encryption, ShipError> {
+        self.bucket.check_choice(survey.owner.is_some() || survey.newest.is_some())?;
         Ok(self.bucket.check_encryption(survey.owner.as_ref(), survey.newest.as_ref()).await?)
     }
 }

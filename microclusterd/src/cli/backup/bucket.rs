@@ -96,11 +96,7 @@ pub(super) fn open(place: &Path, key: Option<&Path>) -> anyhow::Result<Option<Ba
         }
         return Ok(None);
     };
-    let bucket = BackupBucket::open(address)?;
-    Ok(Some(match key {
-        Some(key) => bucket.encrypted(key)?,
-        None => bucket,
-    }))
+    Ok(Some(BackupBucket::open(address)?.with_key_flag(key)?))
 }
 
 pub(super) fn listing(times: &[Restorable]) -> Listing {

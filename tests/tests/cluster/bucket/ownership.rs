@@ -43,7 +43,8 @@ async fn a_test_copy_writes_nothing_until_the_operator_transfers_the_prefix() {
     ship(original, "order 1").await;
     let (named, file) = (format!("{ADDRESS}/latest.tar.gz"), site.path("latest.tar.gz"));
     for place in ["s3://backups/manual-only", &named, &file] {
-        site.microctl(original, &["backup", place]).await.done();
+        let key: &[&str] = if *place == file { &[] } else { &["--backup-key", "none"] };
+        site.microctl(original, &[&["backup", place], key].concat()).await.done();
     }
     original.stop().await;
     let mut copy = copy_of(&site, original);

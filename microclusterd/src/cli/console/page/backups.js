@@ -16,7 +16,7 @@ function summary({ backups: { bucket, local }, contact }, problems, newest) {
   if (problems.length > 0) return verdict("Backups need attention:", problems, "warning");
   if (newest) return verdict("Backups are up to date.", [], "good");
   if (bucket || local) return verdict("The first backup is in progress.", [], "accent");
-  const advice = "Start the daemons with --backup-to s3://BUCKET/PREFIX, or with --backup-dir DIR.";
+  const advice = "Start the daemons with --backup-to s3://BUCKET/PREFIX and --backup-key, or with --backup-dir DIR.";
   return verdict(`No backups are scheduled on ${contact}.`, [advice], "warning");
 }
 

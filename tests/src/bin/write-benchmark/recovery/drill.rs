@@ -129,7 +129,7 @@ impl Drill {
         daemon.run_program(&self.program);
         if let Some(bucket) = bucket {
             bucket.environment().into_iter().for_each(|(name, value)| daemon.environment(name, value));
-            daemon.arguments(["--backup-to", BUCKET]);
+            daemon.arguments(["--backup-to", BUCKET, "--backup-key", "none"]);
         }
         daemon.start_again().await;
         daemon
