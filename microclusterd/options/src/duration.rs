@@ -14,20 +14,10 @@ pub enum DurationError {
     TooLong,
 }
 
-/// Nanoseconds of each unit. Programs in Go write the small ones, with either of two letters for "micro".
-const UNITS: [(&str, u128); 9] = [
-    ("ns", 1),
-    ("us", 1_000),
-    ("\u{b5}s", 1_000),
-    ("\u{3bc}s", 1_000),
-    ("ms", 1_000_000),
-    ("s", 1_000_000_000),
-    ("m", 60_000_000_000),
-    ("h", 3_600_000_000_000),
-    ("d", 86_400_000_000_000),
-];
-/// The decimals that count. Even for days, further decimals are less than a nanosecond.
-const DECIMALS_MAX: usize = 18;
+/// The library knows more units, but would read `1M` as a month. Programs in Go write the small ones.
+const UNITS: [&str; 8] = ["ns", "us", "\u{b5}s", "ms", "s", "m", "h", "d"];
+/// The API counts nanoseconds in 64 bits.
+const DURATION_MAX: Duration = Duration::from_nanos(i64::MAX.unsigned_abs());
 
 /// Parses a duration such as `3h`, `30m`, `90s`, `250ms`, `2d` or `1.5h`, or a combination such as `1h30m`. `0` needs
 /// no unit.
@@ -38,35 +28,36 @@ pub fn parse_duration(text: &str) -> Result<Duration, DurationError> {
     if text == "0" {
         return Ok(Duration::ZERO);
     }
-    if text.is_empty() {
-        return Err(DurationError::Form);
-    }
-    let is_number = |c: char| c.is_ascii_digit() || c == '.';
-    let mut rest = text;
-    let mut total: u128 = 0;
-    while !rest.is_empty() {
-        let (number, after) = rest.split_at(rest.find(|c| !is_number(c)).ok_or(DurationError::Form)?);
-        let (unit, after) = after.split_at(after.find(is_number).unwrap_or(after.len()));
-        let nanoseconds = UNITS.iter().find(|(name, _)| *name == unit).ok_or(DurationError::Form)?.1;
-        total = part(number, nanoseconds)?.checked_add(total).ok_or(DurationError::TooLong)?;
+    // Go accepts the Greek letter as well as the micro sign.
+    let text = text.replace('\u{3bc}', "\u{b5}");
+    let (mut rest, mut total) = (text.as_str(), Duration::ZERO);
+    loop {
+        let after = rest.trim_start_matches(is_number).trim_start_matches(|c| !is_number(c));
+        total = total.saturating_add(parse_term(&rest[..rest.len() - after.len()])?);
+        if after.is_empty() {
+            return if total <= DURATION_MAX { Ok(total) } else { Err(DurationError::TooLong) };
+        }
         rest = after;
     }
-    // The API counts nanoseconds in 64 bits.
-    i64::try_from(total).map(|total| Duration::from_nanos(total.unsigned_abs())).map_err(|_| DurationError::TooLong)
 }
 
-/// A number such as `3` or `1.5` of a unit, in nanoseconds.
-fn part(number: &str, unit: u128) -> Result<u128, DurationError> {
-    let (whole, decimals) = number.split_once('.').unwrap_or((number, "0"));
-    let is_digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    if !is_digits(whole) || !is_digits(decimals) {
-        return Err(DurationError::Form);
+/// One number with its unit.
+fn parse_term(term: &str) -> Result<Duration, DurationError> {
+    let (number, unit) = term.split_at(term.find(|c| !is_number(c)).unwrap_or(term.len()));
+    match humantime::parse_duration(term) {
+        Ok(duration) if UNITS.contains(&unit) => Ok(duration),
+        // The library also reports this for a fraction that it would have to round, as in `0.333h`.
+        Err(humantime::DurationError::NumberOverflow) if UNITS.contains(&unit) => {
+            let unit = humantime::parse_duration(&format!("1{unit}")).map_err(|_| DurationError::Form)?;
+            let number: f64 = number.parse().map_err(|_| DurationError::Form)?;
+            Duration::try_from_secs_f64(number * unit.as_secs_f64()).map_err(|_| DurationError::TooLong)
+        }
+        _ => Err(DurationError::Form),
     }
-    let decimals = &decimals[..decimals.len().min(DECIMALS_MAX)];
-    let whole = whole.parse::<u64>().map_err(|_| DurationError::TooLong)?;
-    let fraction = decimals.parse::<u64>().map_err(|_| DurationError::Form)?;
-    let scale = 10_u128.pow(decimals.len() as u32);
-    Ok(u128::from(whole) * unit + u128::from(fraction) * unit / scale)
+}
+
+fn is_number(character: char) -> bool {
+    character.is_ascii_digit() || character == '.'
 }
 
 #[cfg(test)]
@@ -88,6 +79,11 @@ mod tests {
             ("90m", 5_400_000),
             ("1.5h", 5_400_000),
             ("0.5s", 500),
+            ("0.333h", 1_198_800),
+            ("0.00001d", 864),
+            ("30m1h", 5_400_000),
+            ("2000\u{3bc}s", 2),
+            ("9223372036s", 9_223_372_036_000),
             ("1.25m30.5s", 105_500),
             ("0.1000000000000000000000000000001s", 100),
         ] {
@@ -104,7 +100,12 @@ mod tests {
         {
             assert_eq!(parse_duration(text), Err(DurationError::Form), "{text}");
         }
-        for text in ["99999999999999999999s", "999999999999d", "300000000000h", "9223372037s"] {
+        for text in ["1M", "1w", "1min", "1H", "1 5m", "1h 30m", " 1h", "1h "] {
+            assert_eq!(parse_duration(text), Err(DurationError::Form), "{text}");
+        }
+        for text in
+            ["18446744073709551615s1000ms", "99999999999999999999s", "999999999999d", "300000000000h", "9223372037s"]
+        {
             assert_eq!(parse_duration(text), Err(DurationError::TooLong), "{text}");
         }
     }
