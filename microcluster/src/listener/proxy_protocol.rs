@@ -5,24 +5,25 @@
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
-use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
-use parking_lot::Mutex;
+use ppp::{v1, v2};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::net::TcpStream;
 
-const SIGNATURE_V2: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
+use super::warning_limit::WarningLimit;
+
+const SIGNATURE_V2: &[u8] = v2::PROTOCOL_PREFIX;
+/// The byte after that signature in a connection of the proxy itself.
+const LOCAL_V2: u8 = 0x20;
 /// The longest header of version 1.
 const LINE_BYTES_MAX: usize = 107;
-/// The shortest time between two warnings, because any client can cause one.
-const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The proxies whose headers are trusted.
 #[derive(Debug, Default)]
 pub(crate) struct Proxies {
     networks: Vec<IpNet>,
-    warned_at: Mutex<Option<Instant>>,
+    warnings: WarningLimit,
 }
 
 impl Proxies {
@@ -33,7 +34,7 @@ impl Proxies {
             network
                 .ok_or_else(|| format!("the proxy {text:?} is neither an IP address nor a range such as 10.0.0.0/24"))
         };
-        Ok(Proxies { networks: given.iter().map(parse).collect::<Result<_, _>>()?, warned_at: Mutex::default() })
+        Ok(Proxies { networks: given.iter().map(parse).collect::<Result<_, _>>()?, warnings: WarningLimit::default() })
     }
 
     /// Consumes the header if the connection has one, and returns the address of the client. Bound it with a timeout.
@@ -57,9 +58,7 @@ impl Proxies {
     }
 
     fn warn(&self, peer: SocketAddr, reason: &str) {
-        let mut warned_at = self.warned_at.lock();
-        if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
-            *warned_at = Some(Instant::now());
+        if self.warnings.allows() {
             tracing::warn!(proxy = %peer.ip(), reason, "rejected a connection with a PROXY protocol header");
         }
     }
@@ -72,36 +71,29 @@ async fn read_header(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option
     let mut header = vec![0; SIGNATURE_V2.len()];
     stream.read_exact(&mut header).await?;
     if header == SIGNATURE_V2 {
-        let (command, family) = (stream.read_u8().await?, stream.read_u8().await?);
-        let mut body = vec![0; usize::from(stream.read_u16().await?)];
+        let fields @ [command, _, high, low] = stream.read_u32().await?.to_be_bytes();
+        let mut body = vec![0; usize::from(u16::from_be_bytes([high, low]))];
         stream.read_exact(&mut body).await?;
-        return match (command, family) {
-            (0x21, 0x11) => source::<4>(&body).map(Some).ok_or_else(invalid),
-            (0x21, 0x21) => source::<16>(&body).map(Some).ok_or_else(invalid),
-            (0x20 | 0x21, _) => Ok(None),
-            _ => Err(invalid()),
-        };
+        // The specification says to ignore the addresses of such a header, but the parser checks them.
+        if command == LOCAL_V2 {
+            return Ok(None);
+        }
+        header.extend(fields.into_iter().chain(body));
+        let parsed = v2::Header::try_from(header.as_slice()).map_err(|_| invalid())?;
+        return Ok(match (parsed.protocol, parsed.addresses) {
+            (v2::Protocol::Stream, v2::Addresses::IPv4(tcp)) => Some((tcp.source_address, tcp.source_port).into()),
+            (v2::Protocol::Stream, v2::Addresses::IPv6(tcp)) => Some((tcp.source_address, tcp.source_port).into()),
+            _ => None,
+        });
     }
     while !header.ends_with(b"\r\n") && header.len() < LINE_BYTES_MAX {
         header.push(stream.read_u8().await?);
     }
-    let line = str::from_utf8(&header).ok().and_then(|line| line.strip_suffix("\r\n")).ok_or_else(invalid)?;
-    match line.split(' ').collect::<Vec<_>>()[..] {
-        ["PROXY", "UNKNOWN", ..] => Ok(None),
-        ["PROXY", "TCP4" | "TCP6", ip, _, port, _] => {
-            ip.parse().ok().zip(port.parse().ok()).map(|(ip, port)| Some(SocketAddr::new(ip, port))).ok_or_else(invalid)
-        }
-        _ => Err(invalid()),
-    }
-}
-
-/// The source in a body of version 2, which starts with both IP addresses and then both ports.
-fn source<const IP_BYTES: usize>(body: &[u8]) -> Option<SocketAddr>
-where
-    IpAddr: From<[u8; IP_BYTES]>,
-{
-    let ports: &[u8; 4] = body.get(2 * IP_BYTES..)?.first_chunk()?;
-    Some(SocketAddr::new(IpAddr::from(*body.first_chunk::<IP_BYTES>()?), u16::from_be_bytes([ports[0], ports[1]])))
+    Ok(match v1::Header::try_from(header.as_slice()).map_err(|_| invalid())?.addresses {
+        v1::Addresses::Tcp4(tcp) => Some((tcp.source_address, tcp.source_port).into()),
+        v1::Addresses::Tcp6(tcp) => Some((tcp.source_address, tcp.source_port).into()),
+        v1::Addresses::Unknown => None,
+    })
 }
 
 #[cfg(test)]
@@ -109,7 +101,7 @@ mod tests {
     use super::*;
 
     fn version_2(command: u8, family: u8, body: &[u8]) -> Vec<u8> {
-        [&SIGNATURE_V2[..], &[command, family, 0, u8::try_from(body.len()).unwrap()], body].concat()
+        [SIGNATURE_V2, &[command, family, 0, u8::try_from(body.len()).unwrap()], body].concat()
     }
 
     #[tokio::test]
@@ -122,6 +114,8 @@ mod tests {
             (version_2(0x21, 0x11, &[10, 0, 0, 7, 10, 0, 0, 1, 1, 0, 0, 1, 4, 0, 0]), Some("10.0.0.7:256")),
             (version_2(0x21, 0x21, &ipv6), Some("[fdfd:fdfd:fdfd:fdfd:fdfd:fdfd:fdfd:fdfd]:80")),
             (version_2(0x20, 0, &[]), None),
+            (version_2(0x20, 0x11, &[]), None),
+            (version_2(0x21, 0x12, &[0; 12]), None),
         ] {
             let bytes = [&header[..], b"rest"].concat();
             let mut stream = &bytes[..];
