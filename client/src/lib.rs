@@ -46,10 +46,11 @@ mod call_scope;
 mod client;
 mod error;
 mod invitation;
-mod key_formats;
 mod key_headers;
 mod names;
 mod outcome;
+#[doc(hidden)]
+pub mod pem;
 mod query_string;
 #[cfg(feature = "schema")]
 mod schema;
@@ -91,8 +92,6 @@ pub use client::{
 pub use client::{Message, WebSocket};
 pub use error::{Error, NOT_INITIALIZED, Server};
 pub use invitation::{Invitation, InvitationError};
-#[doc(hidden)]
-pub use key_formats::key_format_advice;
 pub use names::{
     Address, AddressError, CertificateName, CertificateNameError, ClusterName, ClusterNameError, Fingerprint,
     FingerprintError, HostAddress, HostAddressError, LabelError, LabelText, Name, NameError, TablePattern,

@@ -8,10 +8,12 @@
 //! assert_eq!(found, [(2, "INSERT INTO t VALUES (';');"), (3, "SELECT * FROM t")]);
 //! ```
 
+mod script_reader;
 mod splitter;
 #[doc(hidden)]
 pub mod tokens;
 
+pub use script_reader::ScriptReader;
 pub use splitter::{Span, Splitter};
 
 /// One statement of an SQL script.

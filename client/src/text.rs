@@ -1,5 +1,5 @@
-//! Reads text files as editors and shells save them: UTF-8 or UTF-16, with or without a byte-order mark, and with LF,
-//! CRLF or CR line endings. The daemon and `microctl` read configuration, PEM, tokens, SQL and CSV through this module.
+//! Reads text files as editors and shells save them: UTF-8, or UTF-16 with a byte-order mark, and with LF, CRLF or CR
+//! line endings. The daemon and `microctl` read configuration, PEM, tokens, SQL and CSV through this module.
 //!
 //! ```
 //! use microcluster_client::text;
@@ -9,19 +9,15 @@
 //! # Ok::<(), std::io::Error>(())
 //! ```
 
-mod encoding;
-mod line_endings;
-
 use std::fmt;
 use std::fs::File;
-use std::io::{self, BufRead, ErrorKind, Read};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read};
 use std::path::Path;
 
-use encoding::Encoding;
-use line_endings::{LineEndings, Script};
+use encoding_rs::{DecoderResult, UTF_8};
 
 const CHUNK_BYTES: usize = 64 << 10;
-const FILE_BYTES_MAX: usize = 16 << 20;
+pub(crate) const FILE_BYTES_MAX: usize = 16 << 20;
 
 /// Reads a text file of at most 16 MiB, with LF line endings.
 ///
@@ -38,98 +34,97 @@ pub fn read_file(path: impl AsRef<Path>) -> io::Result<String> {
 /// [`ErrorKind::FileTooLarge`] if the text exceeds `bytes_max`. The messages never quote the text.
 pub fn read_to_string(source: impl Read, bytes_max: usize) -> io::Result<String> {
     let mut bytes = Vec::new();
-    Reader::new(source).take((bytes_max as u64).saturating_add(1)).read_to_end(&mut bytes)?;
+    Decoder::new(source).take((bytes_max as u64).saturating_add(1)).read_to_end(&mut bytes)?;
     if bytes.len() > bytes_max {
         return Err(io::Error::new(ErrorKind::FileTooLarge, format!("the input is larger than {bytes_max} bytes")));
     }
-    String::from_utf8(bytes).map_err(io::Error::other)
+    Ok(String::from_utf8(bytes).map_err(io::Error::other)?.replace("\r\n", "\n").replace('\r', "\n"))
 }
 
-/// Decodes a stream of any length to valid UTF-8 without a byte-order mark.
+/// Decodes a stream of any length to valid UTF-8 without a byte-order mark, and keeps its line endings.
 ///
-/// At the first invalid byte, reading fails with [`ErrorKind::InvalidData`] and a message that names the line.
-pub struct Reader<R> {
-    source: R,
-    /// `None` before the first read.
-    encoding: Option<Encoding>,
-    line_endings: LineEndings,
-    /// The start of a character whose remaining bytes are in the next chunk.
-    undecoded: Vec<u8>,
-    /// The last chunk ended with a CR, which is withheld because an LF may follow.
-    has_pending_cr: bool,
+/// At the first invalid byte, reading fails with [`ErrorKind::InvalidData`] and a message that names the line. So does
+/// a NUL in the first line that is not empty, because UTF-16 without a byte-order mark can also be valid UTF-8.
+pub struct Decoder<R> {
+    source: BufReader<R>,
+    decoder: encoding_rs::Decoder,
     text: String,
     /// How many bytes of `text` the caller has read.
     consumed: usize,
-    /// The line on which `text` ends.
-    line: usize,
     after_text: Next,
+    /// The line on which `text` ends, and its last byte.
+    line: usize,
+    last_byte: u8,
+    is_past_first_line: bool,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy)]
 enum Next {
     Chunk,
     End,
-    InvalidByte(Encoding),
+    InvalidByte,
 }
 
-impl<R: Read> Reader<R> {
-    /// Converts all line endings to LF. For YAML, JSON, PEM and similar formats.
+impl<R: Read> Decoder<R> {
+    /// Reads nothing yet.
     pub fn new(source: R) -> Self {
-        Reader::with(source, LineEndings::Normalised)
-    }
-
-    /// For an SQL script. SQLite ends a `--` comment only at LF, so CR line endings become LF. Strings and quoted names
-    /// do not change.
-    pub fn sql(source: R) -> Self {
-        Reader::with(source, LineEndings::Sql(Script::default()))
-    }
-
-    /// Keeps all line endings. For CSV, where only the parser knows which of them belong to a value.
-    pub fn keeping_line_endings(source: R) -> Self {
-        Reader::with(source, LineEndings::Kept)
-    }
-
-    fn with(source: R, line_endings: LineEndings) -> Self {
-        Reader {
-            source,
-            encoding: None,
-            line_endings,
-            undecoded: Vec::new(),
-            has_pending_cr: false,
-            text: String::new(),
+        Decoder {
+            source: BufReader::with_capacity(CHUNK_BYTES, source),
+            decoder: UTF_8.new_decoder(),
+            text: String::with_capacity(CHUNK_BYTES),
             consumed: 0,
-            line: 1,
             after_text: Next::Chunk,
+            line: 1,
+            last_byte: b'\n',
+            is_past_first_line: false,
         }
     }
 
     fn decode_chunk(&mut self) -> io::Result<()> {
-        let is_last = self.source.by_ref().take(CHUNK_BYTES as u64).read_to_end(&mut self.undecoded)? < CHUNK_BYTES;
-        let is_first = self.encoding.is_none();
-        let encoding = *self.encoding.get_or_insert_with(|| Encoding::detect(&self.undecoded));
-        let mut text = String::from(if self.has_pending_cr { "\r" } else { "" });
-        let is_valid = encoding.decode(&mut self.undecoded, &mut text);
-        if !is_valid || is_last && !self.undecoded.is_empty() {
-            self.after_text = Next::InvalidByte(encoding);
-        } else if is_last {
-            self.after_text = Next::End;
-        }
-        self.has_pending_cr = self.after_text == Next::Chunk && text.ends_with('\r');
-        let text = &text[..text.len() - usize::from(self.has_pending_cr)];
-        self.text = self.line_endings.convert(if is_first { text.trim_start_matches('\u{feff}') } else { text });
-        self.line += self.line_endings.count(&self.text);
+        let bytes = self.source.fill_buf()?;
+        let is_last = bytes.is_empty();
+        self.text.clear();
         self.consumed = 0;
+        let (result, length) = self.decoder.decode_to_string_without_replacement(bytes, &mut self.text, is_last);
+        self.source.consume(length);
+        self.after_text = match result {
+            DecoderResult::Malformed(..) => Next::InvalidByte,
+            DecoderResult::InputEmpty if is_last => Next::End,
+            DecoderResult::InputEmpty | DecoderResult::OutputFull => Next::Chunk,
+        };
+        if let Some(nul) = self.count_lines() {
+            self.text.truncate(nul);
+            self.after_text = Next::InvalidByte;
+        }
         Ok(())
+    }
+
+    /// Stops at a NUL in the first line, and returns its position in `text`.
+    fn count_lines(&mut self) -> Option<usize> {
+        for (position, byte) in self.text.bytes().enumerate() {
+            match (self.last_byte, byte) {
+                (_, 0) if !self.is_past_first_line => return Some(position),
+                (b'\r', b'\n') => {}
+                (b'\r' | b'\n', b'\r' | b'\n') => self.line += 1,
+                (_, b'\r' | b'\n') => (self.line, self.is_past_first_line) = (self.line + 1, true),
+                _ => {}
+            }
+            self.last_byte = byte;
+        }
+        None
     }
 }
 
-impl<R: Read> BufRead for Reader<R> {
+impl<R: Read> BufRead for Decoder<R> {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        const INVALID: &str = "the input is not UTF-8, or UTF-16 with a byte-order mark; save it as UTF-8";
         while self.consumed == self.text.len() {
             match self.after_text {
                 Next::Chunk => self.decode_chunk()?,
                 Next::End => break,
-                Next::InvalidByte(encoding) => return Err(encoding.error(self.line)),
+                Next::InvalidByte => {
+                    return Err(io::Error::new(ErrorKind::InvalidData, format!("line {}: {INVALID}", self.line)));
+                }
             }
         }
         Ok(&self.text.as_bytes()[self.consumed..])
@@ -140,7 +135,7 @@ impl<R: Read> BufRead for Reader<R> {
     }
 }
 
-impl<R: Read> Read for Reader<R> {
+impl<R: Read> Read for Decoder<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let length = self.fill_buf()?.read(buffer)?;
         self.consume(length);
@@ -149,11 +144,11 @@ impl<R: Read> Read for Reader<R> {
 }
 
 /// Omits the text, which may be a key.
-impl<R> fmt::Debug for Reader<R> {
+impl<R> fmt::Debug for Decoder<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Reader").field("encoding", &self.encoding).field("line", &self.line).finish_non_exhaustive()
+        f.debug_struct("Decoder").field("line", &self.line).finish_non_exhaustive()
     }
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

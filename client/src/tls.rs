@@ -10,11 +10,10 @@ use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 
-use crate::{ClusterAuthority, Fingerprint, FingerprintError, Secret, key_format_advice};
+use crate::{ClusterAuthority, Fingerprint, FingerprintError, Secret, pem};
 
 pub use ca_verification::{verify_client_certificate, verify_server_certificate};
 pub use certificate_forms::as_version_3;
@@ -135,7 +134,7 @@ impl ServerTrust {
     /// # Errors
     /// Fails if the string contains no certificate.
     pub fn pinned_pem(certificate: &str) -> Result<Self, FingerprintError> {
-        let mut all = CertificateDer::pem_slice_iter(certificate.as_bytes()).map_while(Result::ok);
+        let mut all = pem::stored_certificates(certificate).unwrap_or_default().into_iter();
         let is_built_in_ca = |der: CertificateDer<'_>| {
             webpki::anchor_from_trusted_cert(&der).is_ok_and(|ca| ca.subject.ends_with(BUILT_IN_CA_NAME.as_bytes()))
         };
@@ -178,22 +177,13 @@ pub fn client_config_with_verifier(
     let Some(identity) = identity else {
         return Ok(builder.with_no_client_auth());
     };
-    let pem = |what| move |e: rustls::pki_types::pem::Error| TlsError::Pem { what, reason: e.to_string() };
-    let chain = CertificateDer::pem_slice_iter(identity.cert_pem.as_bytes())
-        .collect::<Result<Vec<_>, _>>()
-        .map_err(pem("certificate"))?;
-    if chain.is_empty() {
-        let reason = "there is no certificate in it".into();
-        return Err(TlsError::Pem { what: "certificate", reason });
-    }
-    // The error omits the parser's message, which may quote the key.
-    let key = PrivateKeyDer::from_pem_slice(identity.key_pem.expose().as_bytes()).map_err(|_| TlsError::Pem {
-        what: "private key",
-        reason: key_format_advice(identity.key_pem.expose())
-            .unwrap_or("there is no private key in it that can be read without a password")
-            .into(),
-    })?;
+    let chain = pem::stored_certificates(&identity.cert_pem).map_err(unreadable("certificate"))?;
+    let key = pem::private_key(identity.key_pem.expose()).map_err(unreadable("private key"))?;
     builder.with_client_auth_cert(chain, key).map_err(TlsError::Rustls)
+}
+
+fn unreadable(what: &'static str) -> impl Fn(pem::PemError) -> TlsError {
+    move |error| TlsError::Pem { what, reason: error.to_string() }
 }
 
 /// Accepts certificates that an authority signed for one name, at any address.
@@ -207,14 +197,9 @@ struct AuthorityVerifier {
 
 impl AuthorityVerifier {
     fn new(certificate: &str, name: &str) -> Result<Self, TlsError> {
-        let pem = |reason: String| TlsError::Pem { what: "authority", reason };
         let mut roots = RootCertStore::empty();
-        for certificate in CertificateDer::pem_slice_iter(certificate.as_bytes()) {
-            let certificate = certificate.map_err(|e| pem(e.to_string()))?;
+        for certificate in pem::stored_certificates(certificate).map_err(unreadable("authority"))? {
             roots.add(certificate).map_err(TlsError::Rustls)?;
-        }
-        if roots.is_empty() {
-            return Err(pem("there is no certificate in it".into()));
         }
         let name = ServerName::try_from(name.to_owned()).map_err(|_| TlsError::Name { name: name.into() })?;
         Ok(AuthorityVerifier { roots, name, pinned: None })

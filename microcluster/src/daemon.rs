@@ -14,6 +14,7 @@ mod join;
 mod member_tasks;
 mod modules;
 mod outdated_member;
+mod pem_files;
 mod phases;
 mod pre_init_listener;
 mod previous_daemon;

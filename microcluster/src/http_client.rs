@@ -19,9 +19,9 @@ use hyper_rustls::{FixedServerNameResolver, HttpsConnector};
 use hyper_util::client::legacy::{self, Client, ResponseFuture};
 use hyper_util::client::proxy::matcher::Matcher;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
+use microcluster_client::pem;
 use microcluster_db::internal::support::progress::unless_stalled;
 use rustls::CertificateError;
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio::time::timeout;
 
@@ -197,11 +197,8 @@ fn time_for(bytes: usize) -> Duration {
 }
 
 fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let text = microcluster_client::text::read_file(path).map_err(|error| error.to_string())?;
-    match CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>() {
-        Ok(certificates) if !certificates.is_empty() => Ok(certificates),
-        _ => Err("the file must contain PEM certificates, which begin with -----BEGIN CERTIFICATE-----".to_owned()),
-    }
+    let text = pem::read_file(path).map_err(|error| error.to_string())?;
+    pem::stored_certificates(&text).map_err(|error| error.to_string())
 }
 
 /// The causes of an error, without the words of the HTTP library for its kind.

@@ -3,6 +3,7 @@
 mod jobs;
 
 use std::future::Future;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use microcluster_client::Name;
@@ -66,6 +67,7 @@ pub struct Module {
     pub(crate) jobs: Vec<Job>,
     pub(crate) values: SharedValues,
     pub(crate) checks: Vec<Check>,
+    pub(crate) pem_files: Vec<PathBuf>,
     pub(crate) measurements: Vec<Measurement>,
 }
 
@@ -88,6 +90,7 @@ impl Module {
             jobs: Vec::new(),
             values: SharedValues::default(),
             checks: Vec::new(),
+            pem_files: Vec::new(),
             measurements: Vec::new(),
         }
     }
@@ -182,6 +185,13 @@ impl Module {
     /// Adds a server, like [`Builder::server`](crate::Builder::server). Server names must be unique within a daemon.
     pub fn server(mut self, name: impl Into<String>, server: impl Into<Server>) -> Module {
         self.servers.push((name.into(), server.into()));
+        self
+    }
+
+    /// Names files with certificates. One that can be read only in part is a rejected setting of the daemon.
+    #[doc(hidden)]
+    pub fn pem_files(mut self, paths: impl IntoIterator<Item = PathBuf>) -> Module {
+        self.pem_files.extend(paths);
         self
     }
 

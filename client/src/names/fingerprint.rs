@@ -4,10 +4,9 @@ use std::fmt;
 use std::str::FromStr;
 
 use ring::digest::{SHA256, digest};
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 
 use crate::names::serde_as_text;
+use crate::pem;
 
 /// The SHA-256 hash of a DER-encoded certificate, written as 64 hexadecimal digits. It identifies a
 /// certificate, and clients pin it.
@@ -53,7 +52,7 @@ impl Fingerprint {
     /// # Errors
     /// [`FingerprintError::Pem`] if the string contains no certificate.
     pub fn of_pem(certificate: &str) -> Result<Self, FingerprintError> {
-        CertificateDer::from_pem_slice(certificate.as_bytes())
+        pem::first_certificate(certificate)
             .map(|der| Fingerprint::of_der(&der))
             .map_err(|e| FingerprintError::Pem { reason: e.to_string() })
     }

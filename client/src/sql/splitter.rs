@@ -130,7 +130,7 @@ impl Splitter {
     }
 
     /// Whether the input so far ends inside a string, a blob or a quoted name.
-    pub(crate) fn is_quoted(&self) -> bool {
+    pub(super) fn is_quoted(&self) -> bool {
         matches!(self.token, Token::Quoted(_))
     }
 

@@ -3,77 +3,64 @@
 
 use super::*;
 
-/// Returns a few bytes at a time, as a slow pipe does.
-struct Slow<'a>(&'a [u8]);
+/// Returns one byte at a time, as a slow pipe may.
+pub(crate) struct Slow<'a>(pub &'a [u8]);
 
 impl Read for Slow<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let length = buffer.len().min(333);
-        self.0.read(&mut buffer[..length])
+        self.0.by_ref().take(1).read(buffer)
     }
 }
 
-fn encodings(text: &str) -> Vec<Vec<u8>> {
-    let forms = |text: String| {
-        let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
-        [text.clone().into_bytes(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)]
-    };
-    [text.to_owned(), format!("\u{feff}{text}")].into_iter().flat_map(forms).collect()
+fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+    text.encode_utf16().flat_map(bytes).collect()
 }
 
-fn sql(script: &str) -> String {
-    io::read_to_string(Reader::sql(script.as_bytes())).unwrap()
+fn encodings(text: &str) -> [Vec<u8>; 4] {
+    let marked = format!("\u{feff}{text}");
+    [text.into(), utf16(&marked, u16::to_le_bytes), utf16(&marked, u16::to_be_bytes), marked.into()]
 }
 
 #[test]
 fn all_encodings_and_line_endings_give_the_same_text() {
-    let text = "name: é\u{1f600}\n\nlast\u{feff}\n";
+    let text = "name: é\u{1f600}\n\n\0last\u{feff}\u{fffd}\n";
     for ending in ["\n", "\r\n", "\r"] {
         let saved = text.replace('\n', ending);
         for bytes in encodings(&saved) {
             assert_eq!(read_to_string(bytes.as_slice(), 100).unwrap(), text, "{bytes:?}");
-            assert_eq!(io::read_to_string(Reader::keeping_line_endings(bytes.as_slice())).unwrap(), saved);
+            assert_eq!(io::read_to_string(Decoder::new(Slow(&bytes))).unwrap(), saved);
         }
     }
     assert!(encodings("").iter().all(|bytes| read_to_string(bytes.as_slice(), 0).unwrap().is_empty()));
 }
 
 #[test]
-fn characters_and_line_endings_can_span_chunks() {
-    for padding in (1..8).flat_map(|before| [CHUNK_BYTES - before, CHUNK_BYTES / 2 - before]) {
-        let text = format!("{}\u{1f600}\n\nz", "a".repeat(padding));
-        for bytes in &encodings(&text.replace('\n', "\r\n"))[..2] {
-            assert!(read_to_string(Slow(bytes), usize::MAX).unwrap() == text, "{padding}");
-        }
-    }
+fn text_that_grows_when_it_is_decoded_is_read_whole() {
+    let text = "№\u{1f600}№№\n".repeat(CHUNK_BYTES / 4);
+    assert!(encodings(&text).iter().all(|bytes| read_to_string(bytes.as_slice(), usize::MAX).unwrap() == text));
 }
 
 #[test]
 fn other_encodings_are_rejected_with_the_line() {
-    for (bytes, expected) in [
-        (&b"a;\r\nb;\rM\xfcller"[..], "line 3: the input is not UTF-8"),
-        (b"a\n\xc3", "line 2: the input is not UTF-8"),
-        (b"\xff\xfeS\0\n\0E", "line 2: the input starts as UTF-16"),
-        (b"\xff\xfeS\0\x00\xd8", "line 1: the input starts as UTF-16"),
-        (b"\xff\xfe\x00\xdcS\0", "line 1: the input starts as UTF-16"),
-        (b"\xff\xfe\0\0a\0\0\0", "the input is UTF-32"),
+    for (bytes, line) in [
+        (&b"a;\r\nb;\rM\xfcller"[..], 3),
+        (b"\xef\xbb\xbfa\n\xfc", 2),
+        (b"a\n\xc3", 2),
+        (b"\xff\xfeS\0\n\0E", 2),
+        (b"\xff\xfeS\0\x00\xd8", 1),
+        (b"\xff\xfe\x00\xdcS\0", 1),
+        (b"\xff\xfe\0\0a\0\0\0", 1),
+        (b"\0\0\xfe\xff\0\0\0a", 1),
+        (&utf16("№,name\n", u16::to_le_bytes), 1),
+        (&utf16("name\n", u16::to_be_bytes), 1),
+        (&utf16("\r\nname\r\n", u16::to_le_bytes), 2),
     ] {
-        for reader in [Reader::new(bytes), Reader::sql(bytes), Reader::keeping_line_endings(bytes)] {
-            let error = io::read_to_string(reader).unwrap_err();
-            assert!(error.kind() == ErrorKind::InvalidData && error.to_string().starts_with(expected), "{error}");
+        for read in [read_to_string(bytes, 100), read_to_string(Slow(bytes), 100)] {
+            let error = read.unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::InvalidData);
+            let advice = "the input is not UTF-8, or UTF-16 with a byte-order mark; save it as UTF-8";
+            assert_eq!(error.to_string(), format!("line {line}: {advice}"), "{bytes:?}");
         }
     }
     assert_eq!(read_to_string(io::repeat(b'a'), 10).unwrap_err().kind(), ErrorKind::FileTooLarge);
-}
-
-#[test]
-fn a_cr_ends_a_line_of_sql_except_in_quotes() {
-    assert_eq!(
-        sql("-- it's\rSELECT 'a\rb\nc''\r', -- \"\r[d\r];\rSELECT 2;\r"),
-        "-- it's\nSELECT 'a\rb\nc''\r', -- \"\n[d\r];\nSELECT 2;\n"
-    );
-    assert_eq!(sql("SELECT 1;\n-- appended\rSELECT 2;"), "SELECT 1;\n-- appended\nSELECT 2;");
-    for unchanged in ["SELECT 'a\r\nb',\r\n2;\r\n", "BEGIN;\nCREATE TABLE t (a -- \r); DROP TABLE u; --\n);\n"] {
-        assert_eq!(sql(unchanged), unchanged);
-    }
 }

@@ -48,6 +48,8 @@ pub(crate) struct Application {
     pub measurements: Vec<Measurement>,
     /// Where `/livez` and `/readyz` are served over plain HTTP. Parsed at startup.
     pub health_listen: Option<String>,
+    /// The certificate files of modules, which the start checks.
+    pub pem_files: Vec<PathBuf>,
     /// The file of the audit log.
     pub audit_log: Option<PathBuf>,
     /// The schema updates, oldest first.

@@ -82,6 +82,7 @@ impl Application {
         }
         self.values.append(values).map_err(|value| ModuleError::ValueTwice { name: name.clone(), value })?;
         self.counters.extend(module.counters);
+        self.pem_files.extend(module.pem_files);
         let kind = if schema.is_empty() { "external".to_owned() } else { ModuleVersions::kind(&name) };
         for name in credential_tables {
             if !self.credentials.tables.iter().any(|table| table.name.eq_ignore_ascii_case(&name)) {

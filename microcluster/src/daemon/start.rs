@@ -68,6 +68,7 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
     let application = application.with_modules()?;
     jobs::check(&application.jobs).map_err(StartError::invalid)?;
     Feeds::check(&application.feeds, &application.all_updates()).map_err(StartError::invalid)?;
+    let mut pem_files = super::pem_files::configured(&application);
     let Application { settings, values, mut checks, jobs, credentials, module_schemas, .. } = application;
     let no_threads = |source| StartError::File { action: "start", path: "threads".into(), source };
     let supervisor = Supervisor::default();
@@ -79,13 +80,17 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
     let readiness = Health::new(checks).map_err(StartError::invalid)?;
     let described = extension::check(&application.servers, application.pre_init_listen.as_deref());
     let described = described.map_err(StartError::invalid)?;
-    let settings = complete_settings(settings, &described, application.listen.as_deref())?;
+    let mut settings = complete_settings(settings, &described, application.listen.as_deref())?;
     let health = application.health_listen.map(|text| parse_listen(&text, "for health checks")).transpose()?;
     let fallbacks =
         described.additional.iter().filter(|server| server.pre_init && !server.dedicated && !server.without_tls);
     let pre_init_listeners: Vec<Address> =
         fallbacks.filter_map(|server| server.address).chain(described.pre_init).collect();
     let dir = lock_state_dir(&settings).await.map_err(with_remedy)?;
+    let named_pairs = described.additional.iter().flat_map(|server| &server.named);
+    pem_files.extend(named_pairs.map(|pair| pair.certificate.clone()));
+    let checked = dir.clone();
+    settings.rejected.extend(blocking("PEM files", move || super::pem_files::rejections(&checked, pem_files)).await?);
     let (dir, server, stored) =
         blocking("state directory", move || load(dir, &pre_init_listeners).map_err(with_remedy)).await??;
     check_rejected(&settings, &stored)?;

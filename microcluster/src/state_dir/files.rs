@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use microcluster_client::text;
+use microcluster_client::{pem, text};
 
 /// Mode of a file with a key or another secret.
 pub(crate) const MODE_SECRET: u32 = 0o600;
@@ -106,9 +106,23 @@ pub(super) fn check_replaceable(path: &Path) -> Result<(), FileError> {
 
 /// The file's text with LF line endings, `None` when there is no such file. An operator may have saved it.
 pub(crate) fn read_file(path: &Path) -> Result<Option<String>, FileError> {
-    match text::read_file(path) {
+    optional(text::read_file(path), path)
+}
+
+/// Like [`read_file`], for a certificate or a key. The error for a binary format says how to convert it.
+pub(crate) fn read_pem_file(path: &Path) -> Result<Option<String>, FileError> {
+    optional(pem::read_file(path), path)
+}
+
+fn optional(read: io::Result<String>, path: &Path) -> Result<Option<String>, FileError> {
+    match read {
         Ok(text) => Ok(Some(text)),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
+        // A corrupt file system can leave only zeros. Each caller decides what corrupt content means for its file.
+        Err(e) if e.kind() == io::ErrorKind::InvalidData => match fs::read_to_string(path) {
+            Ok(zeros) if zeros.bytes().all(|byte| byte == 0) => Ok(Some(zeros)),
+            _ => Err(failed("read", path)(e)),
+        },
         Err(e) => Err(failed("read", path)(e)),
     }
 }
@@ -212,6 +226,8 @@ mod tests {
         assert_eq!(fs::read_dir(parent.path()).unwrap().count(), 1);
         fs::write(&path, "\u{feff}name: c1\r\n").unwrap();
         assert_eq!(read_file(&path).unwrap().unwrap(), "name: c1\n");
+        fs::write(&path, [0; 2]).unwrap();
+        assert_eq!(read_file(&path).unwrap().unwrap(), "\0\0");
         assert_eq!(read_file(&parent.path().join("absent")).unwrap(), None);
     }
 }

@@ -7,7 +7,7 @@
 //! Clients keep that certificate for years: no release may change the derivation, the subject or the key identifier.
 //! None of them may rest on a default of rcgen, because an application resolves its own version of that crate.
 
-use microcluster_client::{BUILT_IN_CA_NAME, CertificateName, Fingerprint, Timestamp};
+use microcluster_client::{BUILT_IN_CA_NAME, CertificateName, Fingerprint, Timestamp, pem};
 use p256::ecdsa::signature::Signer;
 use p256::ecdsa::{Signature, SigningKey};
 use rcgen::{
@@ -15,8 +15,6 @@ use rcgen::{
     IsCa, KeyIdMethod, KeyUsagePurpose, PublicKeyData, SignatureAlgorithm, SubjectPublicKeyInfo,
 };
 use ring::{digest, hmac};
-use rustls::pki_types::PrivateKeyDer;
-use rustls::pki_types::pem::PemObject;
 use rustls::server::ParsedCertificate;
 use time::OffsetDateTime;
 
@@ -68,8 +66,7 @@ impl Lifetime {
 
 impl Authority {
     pub fn derive(cluster: KeyPair) -> Result<Authority, KeyPairError> {
-        let key =
-            PrivateKeyDer::from_pem_slice(cluster.key_pem().expose().as_bytes()).map_err(|_| KeyPairError::Key)?;
+        let key = pem::private_key(cluster.key_pem().expose()).map_err(|_| KeyPairError::Key)?;
         let mut params = parameters(&cluster, BUILT_IN_CA_NAME, &[], Lifetime::of(&cluster.certificate))?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];

@@ -1,8 +1,6 @@
 //! Finds the CA whose certificate expires before a certificate that depends on it.
 
-use microcluster_client::Timestamp;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
+use microcluster_client::{Timestamp, pem};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::key_pair::Certificate;
@@ -18,7 +16,7 @@ pub(crate) struct LimitingCa {
 /// The CA above `certificate` that expires first, if that is before the certificate itself. The candidates are the rest
 /// of its PEM text, and `authority`, which is empty if the CA is unknown.
 pub(crate) fn limiting_ca(certificate: &Certificate, authority: &str) -> Option<LimitingCa> {
-    let read = |pem: &str| CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().collect::<Vec<_>>();
+    let read = |text: &str| pem::stored_certificates(text).unwrap_or_default();
     let all = [read(&certificate.pem), read(authority)].concat();
     let parsed: Vec<_> = all.iter().filter_map(|der| Some(X509Certificate::from_der(der).ok()?.1)).collect();
     let (leaf, candidates) = parsed.split_first()?;

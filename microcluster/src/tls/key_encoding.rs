@@ -1,9 +1,7 @@
 //! Converts a cluster key back to the encoding in which a daemon has generated it, because the built-in CA is derived
 //! from that encoding.
 
-use microcluster_client::Secret;
-use rustls::pki_types::PrivateKeyDer;
-use rustls::pki_types::pem::PemObject;
+use microcluster_client::{Secret, pem};
 
 use super::key_pair::KeyPair;
 
@@ -40,7 +38,7 @@ pub(crate) fn with_generated_encoding(pair: KeyPair) -> KeyPair {
 
 impl Encoding {
     fn encode(&self, pair: &KeyPair) -> Option<KeyPair> {
-        let key = PrivateKeyDer::from_pem_slice(pair.key_pem().expose().as_bytes()).ok()?;
+        let key = pem::private_key(pair.key_pem().expose()).ok()?;
         let mut windows = key.secret_der().windows(self.before_scalar.len() + self.scalar_bytes);
         let scalar = windows.find_map(|window| window.strip_prefix(self.before_scalar))?;
         let (_, certificate) = x509_parser::parse_x509_certificate(pair.chain().first()?).ok()?;

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use microcluster_client::{CertificateName, Fingerprint, Identity, Secret, Timestamp, key_format_advice};
+use microcluster_client::pem::{self, PemError};
+use microcluster_client::{CertificateName, Fingerprint, Identity, Secret, Timestamp};
 use rcgen::{CertificateParams, CustomExtension, DnType, DnValue, ExtendedKeyUsagePurpose, KeyUsagePurpose, SanType};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::sign::CertifiedKey;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
@@ -62,8 +62,8 @@ pub(crate) struct Generate<'a> {
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CertificateError {
-    #[error("there is no certificate in the PEM text: {0}")]
-    Pem(String),
+    #[error("the PEM text of the certificate cannot be read: {0}")]
+    Pem(PemError),
     #[error("the certificate is not a valid X.509 certificate: {0}")]
     X509(String),
     /// Says what else the text contains, and does not quote it: it may be a private key.
@@ -143,11 +143,11 @@ impl KeyPair {
     /// Reads a key pair and checks that the two belong together.
     pub fn parse(cert_pem: &str, key_pem: &Secret) -> Result<KeyPair, KeyPairError> {
         let certificate = Certificate::parse(cert_pem)?;
-        let chain = CertificateDer::pem_slice_iter(cert_pem.as_bytes())
-            .collect::<Result<Vec<_>, _>>()
-            .map_err(|e| CertificateError::Pem(e.to_string()))?;
-        let key = PrivateKeyDer::from_pem_slice(key_pem.expose().as_bytes())
-            .map_err(|_| key_format_advice(key_pem.expose()).map_or(KeyPairError::Key, KeyPairError::KeyFormat))?;
+        let chain = pem::stored_certificates(cert_pem).map_err(CertificateError::Pem)?;
+        let key = pem::private_key(key_pem.expose()).map_err(|error| match error {
+            PemError::KeyFormat(advice) => KeyPairError::KeyFormat(advice),
+            _ => KeyPairError::Key,
+        })?;
         let provider = microcluster_client::crypto_provider();
         let certified = CertifiedKey::from_der(chain, key, &provider).map_err(KeyPairError::Mismatch)?;
         Ok(KeyPair { certificate, key_pem: key_pem.clone(), certified: Arc::new(certified) })
@@ -188,7 +188,7 @@ impl Certificate {
     /// it to members and clients.
     pub fn parse(pem: &str) -> Result<Certificate, CertificateError> {
         only_certificates(pem)?;
-        let der = CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|e| CertificateError::Pem(e.to_string()))?;
+        let der = pem::first_certificate(pem).map_err(CertificateError::Pem)?;
         let x509 = |e: &dyn std::fmt::Display| CertificateError::X509(e.to_string());
         let (rest, parsed) = X509Certificate::from_der(&der).map_err(|e| x509(&e))?;
         if !rest.is_empty() {
@@ -296,16 +296,17 @@ fn identify_key(params: &mut CertificateParams, key: &rcgen::KeyPair) {
 /// because a parser skips broken sections, and these may hold a key, too.
 pub(super) fn only_certificates(pem: &str) -> Result<(), CertificateError> {
     const BEGIN: &str = "-----BEGIN ";
-    const OTHER_FORMATS: [(&str, &str); 4] = [
+    const OTHER_FORMATS: [(&str, &str); 2] = [
         ("PRIVATE KEY-----", "a private key; check whether the certificate and the key are swapped"),
         ("CERTIFICATE REQUEST-----", "a signing request (CSR); give the certificate that your CA has issued for it"),
-        ("BEGIN PKCS7", "a PKCS #7 bundle; convert it with `openssl pkcs7 -in FILE -print_certs -out cert.pem`"),
-        ("BEGIN TRUSTED", "OpenSSL's trust format; convert it with `openssl x509 -in FILE -out cert.pem`"),
     ];
-    if !pem.contains("BEGIN CERTIFICATE-----")
-        && let Some((_, advice)) = OTHER_FORMATS.into_iter().find(|(marker, _)| pem.contains(marker))
-    {
-        return Err(CertificateError::Format(advice));
+    if !pem.contains("BEGIN CERTIFICATE-----") {
+        if let Some((_, advice)) = OTHER_FORMATS.into_iter().find(|(marker, _)| pem.contains(marker)) {
+            return Err(CertificateError::Format(advice));
+        }
+        if let Err(PemError::CertificateFormat(advice)) = pem::certificates(pem) {
+            return Err(CertificateError::Format(advice));
+        }
     }
     if pem.to_ascii_uppercase().contains("PRIVATE KEY") {
         return Err(CertificateError::NotAlone("a private key"));

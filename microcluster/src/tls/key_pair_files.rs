@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::key_pair::{KeyPair, KeyPairError, SharedPair};
 use crate::state_dir::{
-    FileError, KeyPairPaths, Links, MODE_PUBLIC, MODE_SECRET, StagedFile, StateDir, failed, read_file, remove_file,
-    sync_directory,
+    FileError, KeyPairPaths, Links, MODE_PUBLIC, MODE_SECRET, StagedFile, StateDir, failed, read_file, read_pem_file,
+    remove_file, sync_directory,
 };
 
 /// A key pair cannot be read.
@@ -53,7 +53,7 @@ pub(crate) fn load_with_origin(dir: &StateDir, name: &str) -> Result<(Option<Key
 }
 
 fn read(KeyPairPaths { certificate, key, .. }: KeyPairPaths) -> Result<Option<KeyPair>, LoadError> {
-    match (read_file(&certificate)?, read_file(&key)?) {
+    match (read_pem_file(&certificate)?, read_pem_file(&key)?) {
         (None, None) => Ok(None),
         (Some(cert_pem), Some(key_pem)) => {
             KeyPair::parse(&cert_pem, &Secret::new(key_pem)).map(Some).map_err(|source| {

@@ -1,13 +1,12 @@
 //! Validates an operator's key pair: the certificate and key are readable and match, and the
 //! certificate is currently valid and signed by the given CA.
 
-use microcluster_client::{Secret, Timestamp, verify_server_certificate};
+use microcluster_client::{Secret, Timestamp, pem, verify_server_certificate};
 use rustls::RootCertStore;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::pki_types::UnixTime;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::key_pair::{DateError, KeyPair, KeyPairError, SharedPair, only_certificates};
+use super::key_pair::{CertificateError, DateError, KeyPair, KeyPairError, SharedPair, only_certificates};
 
 /// Why a key pair cannot be used. No message quotes the key.
 #[derive(Debug, thiserror::Error)]
@@ -36,18 +35,33 @@ pub(crate) fn check(certificate: &str, key: &Secret, authority: &str, now: Times
             return Err(PairError::Missing { what });
         }
     }
-    let pair = KeyPair::parse(certificate, key)?;
+    // Other programs read the stored texts too.
+    let (certificate, authority) = (pem::normalise(certificate), pem::normalise(authority));
+    let key = &Secret::new(pem::normalise(key.expose()).into_owned());
+    let pair = KeyPair::parse(&certificate, key)?;
+    check_complete(&certificate).map_err(KeyPairError::from)?;
     pair.certificate.check_dates(now)?;
     let authority = authority.trim();
     if authority.is_empty() {
         return Ok(SharedPair { pair, authority: String::new() });
     }
+    check_complete(authority).map_err(|error| PairError::Authority { reason: error.to_string() })?;
     verify(&pair, authority, now)?;
     let pair = match missing_intermediates(&pair, authority).join("\n") {
         missing if missing.is_empty() => pair,
         missing => KeyPair::parse(&format!("{}\n{missing}\n", certificate.trim_end()), key)?,
     };
     Ok(SharedPair { pair, authority: format!("{authority}\n") })
+}
+
+/// Rejects a text with a truncated certificate, which [`KeyPair::parse`] tolerates in stored chains.
+fn check_complete(text: &str) -> Result<(), CertificateError> {
+    only_certificates(text)?;
+    for (index, der) in pem::certificates(text).map_err(CertificateError::Pem)?.iter().enumerate() {
+        let corrupt = |_| CertificateError::X509(format!("section {} is corrupt; copy it again", index + 1));
+        X509Certificate::from_der(der).map_err(corrupt)?;
+    }
+    Ok(())
 }
 
 /// Why a server's certificate cannot be used.
@@ -71,7 +85,7 @@ pub(crate) fn client_rejection(pair: &KeyPair, authority: &str, now: Timestamp) 
         Err(early) => return Some(Rejection { reason: early.to_string(), is_premature: true }),
         Ok(()) => {}
     }
-    let trusted: Vec<_> = CertificateDer::pem_slice_iter(authority.as_bytes()).flatten().collect();
+    let trusted = pem::stored_certificates(authority).unwrap_or_default();
     let parsed = pair.chain().iter().chain(&trusted).filter_map(|der| Some(X509Certificate::from_der(der).ok()?.1));
     let parsed: Vec<_> = parsed.collect();
     let (mut current, candidates) = parsed.split_first()?;
@@ -107,7 +121,7 @@ fn missing_intermediates<'a>(pair: &KeyPair, authority: &'a str) -> Vec<&'a str>
         Some((parsed.subject().to_string(), parsed.issuer().to_string())).filter(|_| parsed.validity().is_valid())
     };
     let intermediate = |pem: &'a str| {
-        let der = CertificateDer::from_pem_slice(pem.as_bytes()).ok().filter(|der| !pair.chain().contains(der))?;
+        let der = pem::first_certificate(pem).ok().filter(|der| !pair.chain().contains(der))?;
         let (subject, issuer) = names(&der)?;
         (subject != issuer).then_some((subject, issuer, pem.trim()))
     };
@@ -126,11 +140,8 @@ fn verify(pair: &KeyPair, authority: &str, now: Timestamp) -> Result<(), PairErr
     let unusable = |e: &dyn std::fmt::Display| PairError::Authority { reason: e.to_string() };
     only_certificates(authority).map_err(|e| unusable(&e))?;
     let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_slice_iter(authority.as_bytes()) {
-        roots.add(certificate.map_err(|e| unusable(&e))?).map_err(|e| unusable(&e))?;
-    }
-    if roots.is_empty() {
-        return Err(unusable(&"there is no certificate in the PEM text"));
+    for certificate in pem::stored_certificates(authority).map_err(|e| unusable(&e))? {
+        roots.add(certificate).map_err(|e| unusable(&e))?;
     }
     let seconds = u64::try_from(now.unix_seconds()).unwrap_or_default();
     let now = UnixTime::since_unix_epoch(std::time::Duration::from_secs(seconds));
@@ -280,7 +291,7 @@ mod tests {
         /// Changes the DER of a certificate inside valid PEM.
         #[test]
         fn a_certificate_with_changed_der_is_accepted_or_rejected(
-            der in almost(Just(CertificateDer::from_pem_slice(three()[0].as_bytes()).unwrap().to_vec())),
+            der in almost(Just(pem::first_certificate(&three()[0]).unwrap().to_vec())),
         ) {
             use base64::Engine;
             let base64 = base64::engine::general_purpose::STANDARD.encode(der);

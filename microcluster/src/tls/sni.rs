@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use microcluster_client::{Secret, text};
+use microcluster_client::{Secret, pem};
 
 use super::key_pair::{KeyPair, KeyPairError};
 
@@ -38,7 +38,7 @@ impl PairFiles {
     /// Blocks.
     pub fn load(&self) -> Result<KeyPair, PairFilesError> {
         let read =
-            |path: &Path| text::read_file(path).map_err(|source| PairFilesError::Read { path: path.into(), source });
+            |path: &Path| pem::read_file(path).map_err(|source| PairFilesError::Read { path: path.into(), source });
         let (certificate, key) = (read(&self.certificate)?, Secret::new(read(&self.key)?));
         let path = self.certificate.clone();
         match KeyPair::parse(&certificate, &key) {

@@ -4,7 +4,6 @@ pub(super) mod built_in_ca;
 pub(super) mod mismatches;
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
@@ -12,7 +11,7 @@ use clap::Subcommand;
 use microcluster::axum::http::Method;
 use microcluster_client::{
     CertificateKind, CertificateName, CertificateRenewal, Client, Fingerprint, KeyPair, Name, RenewedCertificate,
-    Secret, TokenRecord, text,
+    Secret, TokenRecord, pem,
 };
 
 use super::exit_code::Usage;
@@ -309,8 +308,15 @@ fn listed(names: &[impl ToString]) -> String {
 
 /// Reads a file with a certificate or a key.
 pub(super) fn read(path: &Path) -> anyhow::Result<String> {
-    let text = File::open(path).and_then(|file| text::read_to_string(file, FILE_BYTES_MAX));
-    text.with_context(|| format!("cannot read the PEM file {}", path.display()))
+    let context = || format!("cannot read the PEM file {}", path.display());
+    let text = pem::read_file(path).with_context(context)?;
+    ensure!(text.len() <= FILE_BYTES_MAX, "{}: it is larger than {FILE_BYTES_MAX} bytes", context());
+    if let Err(error @ pem::PemError::Incomplete { .. }) = pem::certificates(&text)
+        && text.contains("CERTIFICATE")
+    {
+        return Err(error).with_context(context);
+    }
+    Ok(pem::normalise(&text).into_owned())
 }
 
 #[cfg(test)]

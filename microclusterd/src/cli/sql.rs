@@ -23,7 +23,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use clap::Args;
 use microcluster::axum::http::{HeaderName, HeaderValue};
-use microcluster_client::text::Reader;
+use microcluster_client::sql::ScriptReader;
 use microcluster_client::{Client, Consistency, SqlRequest, SqlResultType, SqlResults};
 
 use super::exit_code::Usage;
@@ -172,7 +172,7 @@ impl Arguments {
             Some("-") => load::load(client, form, in_chunks, from_line).await,
             Some(command) if command.starts_with('.') => run_with(client, command, form, consistency).await,
             Some(query) => {
-                let query = io::read_to_string(Reader::sql(query.as_bytes()))?;
+                let query = io::read_to_string(ScriptReader::new(query.as_bytes()))?;
                 match unless_interrupted(run_with(client, &query, form, consistency)).await {
                     Some(outcome) => outcome,
                     // The signal ends the process, because only that stops a loop of the shell.

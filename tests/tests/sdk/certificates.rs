@@ -6,6 +6,7 @@ mod chain_expiry;
 mod explanations;
 mod files;
 mod full_ca;
+mod joined_files;
 mod matrix;
 mod remotes;
 mod servers;

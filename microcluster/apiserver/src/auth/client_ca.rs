@@ -4,11 +4,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use microcluster::client::{text, verify_client_certificate};
+use microcluster::client::{pem, verify_client_certificate};
 use microcluster::{BUILT_IN_CA_NAME, ClientCertificates};
 use parking_lot::RwLock;
 use rustls::RootCertStore;
-use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, UnixTime};
 
 use crate::auth::decision_cache::{Cache, DecisionKey};
@@ -77,8 +76,12 @@ impl ClientCaFile {
     /// Reads the file, and keeps the current CAs if it is unusable. Blocks.
     pub fn reload(&self) -> Result<(), String> {
         let unusable = |reason: String| format!("cannot use the client CA file {}: {reason}", self.path.display());
-        let pem = text::read_file(&self.path).map_err(|error| unusable(error.to_string()))?;
+        let pem = pem::read_file(&self.path).map_err(|error| unusable(error.to_string()))?;
         if self.current().is_none_or(|current| current.pem != pem) {
+            // An incomplete file never replaces the current CAs. At the start, the builder reports it.
+            if self.current().is_some() {
+                pem::certificates(&pem).map_err(|error| unusable(error.to_string()))?;
+            }
             *self.current.write() = Some(Arc::new(ClientCa::parse(&pem).map_err(unusable)?));
             tracing::info!(path = %self.path.display(), "loaded the API server's client CAs");
         }
@@ -99,8 +102,5 @@ fn is_built_in_ca(certificate: &[u8]) -> bool {
 
 /// The certificates in a PEM text, of which there must be at least one.
 pub(crate) fn parse_certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, String> {
-    match CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>() {
-        Ok(certificates) if !certificates.is_empty() => Ok(certificates),
-        _ => Err("expected PEM certificates, which begin with -----BEGIN CERTIFICATE-----".to_owned()),
-    }
+    pem::stored_certificates(pem).map_err(|error| error.to_string())
 }

@@ -352,6 +352,7 @@ impl From<ApiServer> for Module {
             .leader_task("apiserver.statuses", |state| with_setup(state, write_statuses))
             .job("apiserver.events", EVENTS_INTERVAL, garbage_collector::expire_events)
             .measure(measure)
+            .pem_files(api.settings.client_ca.clone())
             .server("apiserver.address", Server::core_api().serve_unix().resources(status_routes));
         if api.settings.host.is_some() {
             module =

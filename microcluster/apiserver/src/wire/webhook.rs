@@ -9,6 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use microcluster::axum::body::{Body, Bytes, to_bytes};
 use microcluster::axum::http::header::{ACCEPT, CONTENT_TYPE, LOCATION, RETRY_AFTER};
 use microcluster::axum::http::{HeaderMap, Request, StatusCode, Uri};
+use microcluster::client::pem;
 use microcluster::{FairShare, Web};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -159,7 +160,9 @@ fn url(config: &Value) -> Result<Uri, FieldError> {
 
 fn certificates(bundle: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     let bundle = STANDARD.decode(bundle).map_err(|error| format!("the caBundle is not valid base64: {error}"))?;
-    let certificates: Vec<_> = CertificateDer::pem_slice_iter(&bundle).flatten().collect();
+    // Kubernetes skips the corrupt sections of a bundle too.
+    let text = String::from_utf8_lossy(&bundle);
+    let certificates: Vec<_> = CertificateDer::pem_slice_iter(pem::normalise(&text).as_bytes()).flatten().collect();
     if certificates.is_empty() && !bundle.is_empty() {
         return Err("the caBundle contains no PEM certificate".into());
     }

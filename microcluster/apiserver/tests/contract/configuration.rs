@@ -39,9 +39,9 @@ async fn certificates_come_from_files_that_can_change() {
     let [clients, certificate, key] = ["clients.crt", "sni.crt", "sni.key"].map(|name| dir.path().join(name));
     let install = |authority: &Authority| {
         let pair = authority.sign(&CertificateParams::new(["*.example.org".to_owned()]).expect("a name"));
-        for (path, text) in
-            [(&clients, &*authority.pem()), (&certificate, &pair.cert_pem), (&key, pair.key_pem.expose())]
-        {
+        // As `cat` joins two files, if the first lacks its final newline.
+        let bundle = Authority::new("other").pem().trim_end().to_owned() + &authority.pem();
+        for (path, text) in [(&clients, &*bundle), (&certificate, &pair.cert_pem), (&key, pair.key_pem.expose())] {
             fs::write(path, text).expect("a file");
         }
     };

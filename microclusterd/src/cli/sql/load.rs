@@ -6,7 +6,7 @@ use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail};
-use microcluster_client::text::Reader;
+use microcluster_client::sql::ScriptReader;
 use microcluster_client::{Client, Error, SqlRequest, SqlResult, SqlResultType, SqlResults};
 use microcluster_db::internal::support::tasks::blocking;
 use serde_json::Value;
@@ -33,7 +33,7 @@ pub(super) async fn load(client: &Client, form: Form, in_chunks: bool, from_line
     let position = if stdin.metadata()?.is_file() { Some(stdin.stream_position()?) } else { None };
     let source = stdin.try_clone()?;
     let start = blocking("SQL input", || hints::reject_binary(source)).await??;
-    let mut input = Reader::sql(Cursor::new(start).chain(stdin.try_clone()?));
+    let mut input = ScriptReader::new(Cursor::new(start).chain(stdin.try_clone()?));
     let mut text = Vec::new();
     let mut is_whole = false;
     while !is_whole && text.len() <= REQUEST_BYTES_MAX && (text.is_empty() || !in_chunks) {
@@ -48,7 +48,8 @@ pub(super) async fn load(client: &Client, form: Form, in_chunks: bool, from_line
         let file = checked.await?.map_err(|error| anyhow!("{error:#}; nothing was loaded"))?;
         let load = Load::begin(client.clone(), form, from_line, Some(file.try_clone()?)).await?;
         // The copy of a pipe is decoded already.
-        let input: Box<dyn Read + Send> = if position.is_some() { Box::new(Reader::sql(file)) } else { Box::new(file) };
+        let input: Box<dyn Read + Send> =
+            if position.is_some() { Box::new(ScriptReader::new(file)) } else { Box::new(file) };
         return load.run(input).await;
     }
     let text = String::from_utf8(text)?;

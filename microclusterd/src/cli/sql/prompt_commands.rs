@@ -5,8 +5,8 @@ use std::io::{Cursor, Read};
 use std::path::PathBuf;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
+use microcluster_client::sql::ScriptReader;
 use microcluster_client::sql::tokens::unquoted;
-use microcluster_client::text::Reader;
 use microcluster_db::internal::support::tasks::blocking;
 
 use super::classify::reject_invalid_in;
@@ -71,7 +71,7 @@ pub(super) async fn script(argument: &str) -> anyhow::Result<String> {
     let read = move || {
         let (file, mut bytes) = (File::open(path)?, Vec::new());
         let start = Cursor::new(reject_binary(&file)?);
-        Reader::sql(start.chain(file)).take(REQUEST_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+        ScriptReader::new(start.chain(file)).take(REQUEST_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
         ensure!(bytes.len() <= REQUEST_BYTES_MAX, "it is larger than 16 MiB; load it with `microctl sql - < FILE`");
         let text = String::from_utf8(bytes)?;
         ensure!(!text.trim().is_empty(), "it is empty");

@@ -9,10 +9,10 @@ use base64::engine::general_purpose::STANDARD;
 use microcluster::axum::body::Bytes;
 use microcluster::axum::http::header::AUTHORIZATION;
 use microcluster::axum::http::{self, HeaderValue, Request, Uri};
+use microcluster::client::pem;
 use microcluster::client::text::read_file;
 use microcluster::{Web, WebTls};
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{PrivateKeyDer, ServerName};
+use rustls::pki_types::ServerName;
 use serde_json::Value;
 
 use crate::auth::client_ca::parse_certificates;
@@ -89,7 +89,7 @@ impl Connection {
         tls.identity = match (&settings.certificate, &settings.key) {
             (Some(certificate), Some(key)) => Some((
                 parse_certificates(certificate).map_err(|reason| format!("client-certificate: {reason}"))?,
-                PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| "client-key is not a private key in PEM")?,
+                pem::private_key(key).map_err(|reason| format!("client-key: {reason}"))?,
             )),
             (None, None) if settings.token.is_some() => None,
             _ => return Err("the user needs token, tokenFile, or both client-certificate and client-key".into()),
@@ -186,7 +186,7 @@ fn entry<'a>(config: &'a Value, kind: &str, name: &str) -> Result<&'a Value, Str
 }
 
 fn read(path: &Path) -> Result<String, String> {
-    read_file(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
+    pem::read_file(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
 }
 
 #[cfg(test)]

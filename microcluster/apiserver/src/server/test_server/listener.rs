@@ -11,10 +11,8 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use microcluster::axum::body::Body;
 use microcluster::axum::http::Request;
-use microcluster::client::crypto_provider;
+use microcluster::client::{crypto_provider, pem};
 use microcluster::{Caller, State};
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
 use tokio::net::{TcpListener, TcpStream};
@@ -32,15 +30,15 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// All texts are PEM.
 pub(super) fn tls((certificate, key): &(String, String), client_authorities: &str) -> Result<TlsAcceptor, Cause> {
     let (provider, mut roots) = (crypto_provider(), RootCertStore::empty());
-    for authority in CertificateDer::pem_slice_iter(client_authorities.as_bytes()) {
-        roots.add(authority?)?;
+    for authority in pem::certificates(client_authorities)? {
+        roots.add(authority)?;
     }
     let clients = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone()).allow_unauthenticated();
-    let chain = CertificateDer::pem_slice_iter(certificate.as_bytes()).collect::<Result<_, _>>()?;
+    let chain = pem::certificates(certificate)?;
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(clients.build()?)
-        .with_single_cert(chain, PrivateKeyDer::from_pem_slice(key.as_bytes())?)?;
+        .with_single_cert(chain, pem::private_key(key)?)?;
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(Arc::new(config).into())
 }

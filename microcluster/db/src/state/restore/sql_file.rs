@@ -3,8 +3,7 @@
 use std::io::{self, Read};
 use std::path::Path;
 
-use microcluster_client::sql::{Span, Splitter};
-use microcluster_client::text::Reader;
+use microcluster_client::sql::{ScriptReader, Span, Splitter};
 use rusqlite::Connection;
 use rusqlite::limits::Limit;
 
@@ -36,7 +35,7 @@ pub enum SqlFileError {
 
 /// Runs all statements of `text` on a new SQLite file.
 pub fn load_sql(text: impl Read, file: &Path) -> Result<(), SqlFileError> {
-    let mut text = Reader::sql(text);
+    let mut text = ScriptReader::new(text);
     let connection = connection::open(file)?;
     // The script must not access other files.
     connection.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0)?;

@@ -20,7 +20,7 @@ use crate::cluster::procedures::upgrade::Upgrades;
 use crate::cluster::tables::{members, schema};
 use crate::db::{self, AsInternal, Consistency, Level};
 use crate::error::Chain;
-use crate::state_dir::{FileError, SERVER_TRUSTED, StateDir, read_file, remove_file, sync_directory};
+use crate::state_dir::{FileError, SERVER_TRUSTED, StateDir, read_pem_file, remove_file, sync_directory};
 use crate::state_files;
 use crate::supervisor::{Attempt, Period, Periodic, Schedule, Task};
 use crate::tasks::{TaskLost, blocking};
@@ -255,8 +255,8 @@ impl Certificates {
 /// Reads the next key pair. Returns `None` if its certificate file is missing.
 fn read_next(dir: &StateDir, now: Timestamp) -> Result<Option<SharedPair>, RenewalError> {
     let paths = dir.key_pair(NEXT);
-    let Some(certificate) = read_file(&paths.certificate)? else { return Ok(None) };
-    let (key, authority) = (read_file(&paths.key)?, read_file(&paths.authority)?);
+    let Some(certificate) = read_pem_file(&paths.certificate)? else { return Ok(None) };
+    let (key, authority) = (read_pem_file(&paths.key)?, read_pem_file(&paths.authority)?);
     Ok(Some(check(&certificate, &Secret::new(key.unwrap_or_default()), &authority.unwrap_or_default(), now)?))
 }
 

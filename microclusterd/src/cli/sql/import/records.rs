@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{BufRead, Seek};
 
 use anyhow::bail;
-use microcluster_client::text::Reader;
+use microcluster_client::text::Decoder;
 
 use crate::cli::sql::export::is_blank;
 use crate::cli::sql::script_chunks::REQUEST_BYTES_MAX;
@@ -91,9 +91,9 @@ fn detect_separator(line: &[u8], widths: &[usize]) -> anyhow::Result<u8> {
     Ok(candidates.first().copied().unwrap_or(b','))
 }
 
-fn from_start(mut file: &File) -> anyhow::Result<Reader<File>> {
+fn from_start(mut file: &File) -> anyhow::Result<Decoder<File>> {
     file.rewind()?;
-    Ok(Reader::keeping_line_endings(file.try_clone()?))
+    Ok(Decoder::new(file.try_clone()?))
 }
 
 #[derive(Debug, Clone)]
@@ -119,7 +119,7 @@ pub(super) struct InputRecord {
 
 /// Reads the records of a file from its start.
 pub(super) struct Records {
-    text: Reader<File>,
+    text: Decoder<File>,
     dialect: Dialect,
     line: usize,
     /// The last byte of the previous line ending.

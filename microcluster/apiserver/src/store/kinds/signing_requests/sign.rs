@@ -5,7 +5,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use microcluster::client::Fingerprint;
+use microcluster::client::{Fingerprint, pem};
 use rcgen::{CertificateParams, CertificateSigningRequestParams, DnType, ExtendedKeyUsagePurpose, Issuer, KeyPair};
 use ring::hmac;
 use rustls::pki_types::CertificateSigningRequestDer;
@@ -73,8 +73,12 @@ fn sign(
         return Err(format!("spec.usages must include client auth, and may only include {}", USAGES.join(", ")));
     }
     let unreadable = |error: &dyn std::fmt::Display| format!("spec.request is not a PEM-encoded CSR: {error}");
-    let pem = STANDARD.decode(text(spec, "/request")).map_err(|error| unreadable(&error))?;
-    let der = CertificateSigningRequestDer::from_pem_slice(&pem).map_err(|error| unreadable(&error))?;
+    let request = STANDARD.decode(text(spec, "/request")).map_err(|error| unreadable(&error))?;
+    let der =
+        CertificateSigningRequestDer::from_pem_slice(pem::normalise(&String::from_utf8_lossy(&request)).as_bytes())
+            .map_err(|_| {
+                unreadable(&"it has no complete section that begins with -----BEGIN CERTIFICATE REQUEST-----")
+            })?;
     // This also checks that the requester has the key.
     let request = CertificateSigningRequestParams::from_der(&der).map_err(|error| unreadable(&error))?;
     let user = subject(&der).ok_or("the subject of the request needs a common name, which becomes the user name")?;

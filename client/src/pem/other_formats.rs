@@ -5,7 +5,7 @@ const INTEGER: u8 = 0x02;
 const OBJECT_IDENTIFIER: u8 = 0x06;
 
 /// Names the binary format of a file that starts with these bytes, with the command that converts it to PEM.
-pub(crate) fn binary_format_advice(start: &[u8]) -> Option<&'static str> {
+pub(super) fn binary_format_advice(start: &[u8]) -> Option<&'static str> {
     if start.starts_with(&[0xfe, 0xed, 0xfe, 0xed]) {
         return Some(
             "a Java keystore, not PEM; convert it with `keytool -importkeystore -deststoretype PKCS12`, and then \
@@ -30,9 +30,18 @@ pub(crate) fn binary_format_advice(start: &[u8]) -> Option<&'static str> {
     })
 }
 
+/// Names a PEM section that holds certificates in an unsupported format, with the command that converts it.
+pub(super) fn certificate_format_advice(text: &str) -> Option<&'static str> {
+    const ADVICE: [(&str, &str); 3] = [
+        ("BEGIN PKCS7", "a PKCS #7 bundle; convert it with `openssl pkcs7 -in FILE -print_certs -out cert.pem`"),
+        ("BEGIN TRUSTED", "OpenSSL's trust format; convert it with `openssl x509 -in FILE -out cert.pem`"),
+        ("BEGIN X509 CERTIFICATE", "an obsolete label; convert it with `openssl x509 -in FILE -out cert.pem`"),
+    ];
+    ADVICE.into_iter().find(|(marker, _)| text.contains(marker)).map(|(_, advice)| advice)
+}
+
 /// Says what a string without a readable private key contains instead, and what to do.
-#[must_use]
-pub fn key_format_advice(text: &str) -> Option<&'static str> {
+pub(super) fn key_format_advice(text: &str) -> Option<&'static str> {
     const ADVICE: [(&str, &str); 6] = [
         ("ENCRYPTED", "it is protected by a password; decrypt it with `openssl pkey -in FILE -out key.pem`"),
         ("BEGIN OPENSSH", "it is an OpenSSH key; convert a copy with `ssh-keygen -p -N '' -m PKCS8 -f FILE`"),
