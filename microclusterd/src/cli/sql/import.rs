@@ -5,10 +5,13 @@
 //! refer to lines of the CSV file, and a file that does not fit into one transaction is loaded like a large script.
 
 mod columns;
+mod dates;
 mod records;
 mod rows;
 mod scan;
 mod statements;
+mod thousands;
+mod title;
 mod type_inference;
 mod values;
 
@@ -55,7 +58,7 @@ pub(super) struct Csv {
     /// With `--import`: read numbers with a decimal comma, such as 1.234,50
     #[arg(long)]
     decimal_comma: bool,
-    /// With `--import`: store a value that does not fit its column's type as SQLite does, as text or rounded
+    /// With `--import`: accept values that are ambiguous or do not fit their column, and store them as SQLite does
     #[arg(long)]
     as_is: bool,
 }

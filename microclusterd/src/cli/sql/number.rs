@@ -53,14 +53,19 @@ impl Number {
 
     /// Parses a number with a decimal comma, and optional points or spaces between the thousands: `1.234,5`.
     pub fn parse_with_comma(text: &str) -> Option<Number> {
+        Number::parse_grouped(text, '.', ',')
+    }
+
+    /// Parses a number with a decimal point, and commas or spaces between the thousands: `1,234.5`.
+    pub fn parse_with_thousands(text: &str) -> Option<Number> {
+        Number::parse_grouped(text, ',', '.')
+    }
+
+    fn parse_grouped(text: &str, thousands: char, decimal: char) -> Option<Number> {
         let text = text.trim_ascii();
-        let (whole, fraction) = text.split_once(',').map_or((text, None), |(whole, rest)| (whole, Some(rest)));
-        let groups: Vec<&str> = whole.split(['.', ' ', '\u{a0}', '\u{202f}']).collect();
-        let leading = groups[0].trim_start_matches(['-', '+']);
-        let is_grouped = (1..=3).contains(&leading.len())
-            && !leading.starts_with('0')
-            && groups[1..].iter().all(|group| group.len() == 3 && group.bytes().all(|byte| byte.is_ascii_digit()));
-        if groups.len() > 1 && !is_grouped {
+        let (whole, fraction) = text.split_once(decimal).map_or((text, None), |(whole, rest)| (whole, Some(rest)));
+        let groups: Vec<&str> = whole.split([thousands, ' ', '\u{a0}', '\u{202f}', '\'', '\u{2019}']).collect();
+        if groups.len() > 1 && !are_thousands(groups[0], &groups[1..]) {
             return None;
         }
         Number::parse(&(groups.concat() + &fraction.map(|fraction| format!(".{fraction}")).unwrap_or_default()))
@@ -79,6 +84,15 @@ impl Number {
     }
 }
 
+impl Numeric {
+    pub fn as_real(self) -> f64 {
+        match self {
+            Numeric::Integer(integer) => integer as f64,
+            Numeric::Real(real) => real,
+        }
+    }
+}
+
 /// The SQL literal.
 impl fmt::Display for Numeric {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -88,6 +102,27 @@ impl fmt::Display for Numeric {
             Numeric::Real(real) => write!(f, "{real:?}"),
         }
     }
+}
+
+/// Whether the only separator in a number could be a decimal one, and also one between thousands: `1.234`.
+pub(super) fn is_one_group(text: &str, separator: char) -> bool {
+    text.trim_ascii().split_once(separator).is_some_and(|(leading, group)| are_thousands(leading, &[group]))
+}
+
+fn are_thousands(leading: &str, groups: &[&str]) -> bool {
+    let is_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
+    let leading = leading.trim_start_matches(['-', '+']);
+    (1..=3).contains(&leading.len())
+        && is_digits(leading)
+        && !leading.starts_with('0')
+        && groups.iter().all(|group| group.len() == 3 && is_digits(group))
+}
+
+/// Whether this is how a spreadsheet shortens a whole number of 12 to 20 digits, such as an ID: `1.79917E+15`.
+pub(super) fn is_shortened(text: &str) -> bool {
+    let Some((mantissa, exponent)) = text.trim_ascii().split_once("E+") else { return false };
+    let digits = mantissa.bytes().filter(u8::is_ascii_digit).count();
+    exponent.parse().is_ok_and(|exponent: usize| (11..20).contains(&exponent) && digits <= exponent)
 }
 
 /// How `-f csv` writes a real number.

@@ -93,14 +93,14 @@ impl TargetTable<'_> {
                     let names: Vec<&str> = existing.iter().map(|column| column.name.as_str()).collect();
                     bail!(
                         "line {line}: the table {} has no column {name:?}, only {}; if this line is data, add \
-                         --no-header",
+                         --no-header, and if it is a title, remove it",
                         self.name,
                         names.join(", ")
                     );
                 }
                 (None, None) if !has_index && is_data(cell, profile) => bail!(
-                    "line {line}: {name:?} looks like data; quote it if it is a column name, or create the table {} \
-                     and add --no-header",
+                    "line {line}: {name:?} looks like data; quote it if it is a column name, remove the line if it \
+                     is a title, or create the table {} and add --no-header",
                     self.name
                 ),
                 (None, None) => Some(TargetColumn::new(name, profile.declared_type())),
@@ -115,9 +115,9 @@ impl TargetTable<'_> {
         Ok(columns)
     }
 
-    /// Whether the table has a column for each of these fields, so that their values decide nothing.
-    pub fn has_columns(&self, header: &[Cell]) -> bool {
-        header.iter().all(|cell| self.find(name_of(cell)).is_some())
+    /// Whether the table has a column for this field of the header.
+    pub fn has_column(&self, cell: &Cell) -> bool {
+        self.find(name_of(cell)).is_some()
     }
 
     fn find(&self, name: &str) -> Option<TargetColumn> {

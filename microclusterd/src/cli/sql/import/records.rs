@@ -1,7 +1,7 @@
 //! Parses CSV records. The `csv` crate does not report which fields were quoted, and accepts an unclosed quote.
 
 use std::fs::File;
-use std::io::{BufRead, Seek};
+use std::io::{self, BufRead, Read, Seek};
 
 use anyhow::bail;
 use microcluster_client::text::Decoder;
@@ -11,6 +11,8 @@ use crate::cli::sql::script_chunks::REQUEST_BYTES_MAX;
 
 /// The separators that are detected.
 pub(super) const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
+/// The dialect is detected from this many bytes.
+const START_BYTES: u64 = 64 << 10;
 
 /// The syntax of a file.
 #[derive(Debug, Clone, Copy)]
@@ -18,24 +20,46 @@ pub(super) struct Dialect {
     pub separator: u8,
     /// Spaces after a separator are not part of the next field.
     pub is_padded: bool,
-    /// The first line is `sep=;`, as for Excel.
-    has_separator_line: bool,
+    /// Where the text starts, after a line such as `sep=;` for Excel.
+    text_start: Position,
+    /// Where the records start, after a title.
+    records_start: Position,
     /// The first line ends with LF alone.
     pub has_line_feeds: bool,
 }
 
+#[derive(Debug, Clone, Copy)]
+struct Position {
+    /// In the decoded text.
+    offset: usize,
+    line: usize,
+}
+
+impl Position {
+    fn next_line(self, text: &[u8]) -> Position {
+        let rest = &text[self.offset..];
+        let end = rest.iter().position(|byte| b"\r\n".contains(byte));
+        let length = end.map_or(rest.len(), |end| end + if rest[end..].starts_with(b"\r\n") { 2 } else { 1 });
+        Position { offset: self.offset + length, line: self.line + 1 }
+    }
+}
+
 impl Dialect {
-    /// Detects the dialect from the first line that is not blank. `widths` are the expected field counts, if any.
-    pub fn detect(file: &File, separator: Option<u8>, widths: &[usize]) -> anyhow::Result<Dialect> {
-        let mut text = from_start(file)?;
-        let start = text.fill_buf()?;
-        let declared = match start {
+    /// Detects the dialect from the first line after the title that is not blank. `widths` are the expected field
+    /// counts, if any.
+    pub fn detect(file: &File, separator: Option<u8>, widths: &[usize], title_lines: usize) -> anyhow::Result<Dialect> {
+        let mut start = Vec::new();
+        from_start(file)?.take(START_BYTES).read_to_end(&mut start)?;
+        let declared = match start.as_slice() {
             [b's' | b'S', b'e' | b'E', b'p' | b'P', b'=', byte, b'\r' | b'\n', ..] if is_separator(*byte) => {
                 Some(*byte)
             }
             _ => None,
         };
-        let lines = &start[if declared.is_some() { 5 } else { 0 }..];
+        let first = Position { offset: 0, line: 1 };
+        let text_start = if declared.is_some() { first.next_line(&start) } else { first };
+        let records_start = (0..title_lines).fold(text_start, |position, _| position.next_line(&start));
+        let lines = &start[records_start.offset..];
         let skipped = lines.iter().take_while(|byte| b" \r\n".contains(byte)).count();
         let (line, has_line_feeds) = outside_quotes(&lines[skipped..]);
         let separator = match separator.or(declared) {
@@ -44,7 +68,12 @@ impl Dialect {
         };
         let mut fields = line.split(|byte| *byte == separator).skip(1).filter(|field| !field.is_empty()).peekable();
         let is_padded = fields.peek().is_some() && fields.all(|field| field.starts_with(b" "));
-        Ok(Dialect { separator, is_padded, has_separator_line: declared.is_some(), has_line_feeds })
+        Ok(Dialect { separator, is_padded, text_start, records_start, has_line_feeds })
+    }
+
+    /// The same dialect, with the title lines as its first records.
+    pub fn with_title(self) -> Dialect {
+        Dialect { records_start: self.text_start, ..self }
     }
 }
 
@@ -85,7 +114,7 @@ fn detect_separator(line: &[u8], widths: &[usize]) -> anyhow::Result<u8> {
         let (one, other) = (char::from(one), char::from(other));
         bail!(
             "the first line contains both {one:?} and {other:?}, so the separator is ambiguous: choose one with \
-             --separator"
+             --separator, or remove that line if it is a title"
         );
     }
     Ok(candidates.first().copied().unwrap_or(b','))
@@ -117,7 +146,13 @@ pub(super) struct InputRecord {
     pub cells: Vec<Cell>,
 }
 
-/// Reads the records of a file from its start.
+impl InputRecord {
+    pub fn used_cells(&self) -> impl Iterator<Item = &Cell> {
+        self.cells.iter().filter(|cell| !is_blank(&cell.text))
+    }
+}
+
+/// Reads the records of a file.
 pub(super) struct Records {
     text: Decoder<File>,
     dialect: Dialect,
@@ -129,11 +164,9 @@ pub(super) struct Records {
 
 impl Records {
     pub fn open(file: &File, dialect: Dialect) -> anyhow::Result<Records> {
-        let mut records = Records { text: from_start(file)?, dialect, line: 1, line_ending: '\n', record_bytes: 0 };
-        if dialect.has_separator_line {
-            records.next()?;
-        }
-        Ok(records)
+        let (mut text, Position { offset, line }) = (from_start(file)?, dialect.records_start);
+        io::copy(&mut text.by_ref().take(offset as u64), &mut io::sink())?;
+        Ok(Records { text, dialect, line, line_ending: '\n', record_bytes: 0 })
     }
 
     /// The next record; `None` at the end of the file.
@@ -150,6 +183,16 @@ impl Records {
         self.line_ending = if self.skip(b'\n')? { '\n' } else { '\r' };
         self.line += 1;
         Ok(Some(record))
+    }
+
+    /// The next record that is not blank.
+    pub fn next_with_values(&mut self) -> anyhow::Result<Option<InputRecord>> {
+        while let Some(record) = self.next()? {
+            if !record.cells.iter().all(Cell::is_blank) {
+                return Ok(Some(record));
+            }
+        }
+        Ok(None)
     }
 
     /// Reads a field up to the next separator or line ending.

@@ -3,7 +3,10 @@
 use super::records::Cell;
 use super::values::Rules;
 use crate::cli::sql::export::is_blob;
-use crate::cli::sql::number::{Number, Numeric};
+use crate::cli::sql::number::{Number, Numeric, is_one_group};
+
+/// A total, a footnote or a row of units has at most this many lines.
+const STRAY_LINES_MAX: usize = 3;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Profile {
@@ -20,7 +23,33 @@ pub(super) struct Profile {
     /// The fewest and the most digits after the decimal point.
     decimals: Option<(usize, usize)>,
     /// The first field that is a number only with a decimal comma, and its line.
-    first_comma: Option<(String, usize)>,
+    first_comma: Option<Sample>,
+    /// The first number with thousands separators. A phone number can look the same.
+    first_grouped: Option<Sample>,
+    /// Whether a field shows that such numbers are quantities.
+    has_quantity: bool,
+    /// Whether a number has decimals that cannot be a group of thousands.
+    has_decimals: bool,
+    /// The fields that are neither a number nor a code such as `007`.
+    words: usize,
+    first_word: Option<Sample>,
+    last_word_line: usize,
+    /// The lines of the first and the last number.
+    number_lines: Option<(usize, usize)>,
+}
+
+/// A field and its line.
+pub(super) type Sample = (String, usize);
+
+/// Why a new column would be `TEXT` although it seems to hold numbers.
+pub(super) enum Doubt<'a> {
+    /// All fields are numbers with a decimal comma or with thousands separators.
+    DecimalComma(&'a Sample),
+    Thousands(&'a Sample),
+    /// A few words precede or follow all numbers.
+    StrayLine(&'a Sample),
+    /// Most fields are numbers.
+    Word(&'a Sample),
 }
 
 impl Profile {
@@ -31,7 +60,8 @@ impl Profile {
         }
         if self.comma_numbers == self.values && Number::parse_with_comma(text).is_some() {
             self.comma_numbers += 1;
-            if self.first_comma.is_none() && text.contains(',') {
+            // An IP address has three points.
+            if self.first_comma.is_none() && (text.contains(',') || text.matches('.').count() == 2) {
                 self.first_comma = Some((text.to_owned(), line));
             }
         }
@@ -41,13 +71,28 @@ impl Profile {
         self.years += usize::from(is_year(text));
         // A decimal comma needs quotes in a comma-separated file.
         let is_string = rules.is_string(cell) && !(rules.options.decimal_comma && text.contains(','));
-        if let Some(number) = rules.number(cell).filter(|number| !is_string && number.is_plain && number.is_exact) {
-            self.add_number(number);
+        let is_kept = |number: &Number| number.is_plain && number.is_exact;
+        if let Some(number) = rules.number(cell) {
+            if !is_string && is_kept(&number) {
+                self.has_quantity = true;
+                self.has_decimals |= number.decimals != Some(0) && (rules.options.as_is || !is_one_group(text, '.'));
+                self.add_number(number, line);
+            }
+        } else if let Some(number) = rules.number_with_thousands(cell).filter(is_kept) {
+            self.first_grouped.get_or_insert_with(|| (text.to_owned(), line));
+            // `-f csv` has no way to mark such a field as a string.
+            self.has_quantity |= !rules.may_be_export && text.contains([',', '.']);
+            self.add_number(number, line);
+        } else if !is_blob(text) {
+            self.words += 1;
+            self.first_word.get_or_insert_with(|| (text.chars().take(60).collect(), line));
+            self.last_word_line = line;
         }
     }
 
-    fn add_number(&mut self, number: Number) {
+    fn add_number(&mut self, number: Number, line: usize) {
         self.numbers += 1;
+        self.number_lines.get_or_insert((line, line)).1 = line;
         self.has_reals |= matches!(number.value, Numeric::Real(_));
         self.has_large_integers |= !number.fits_real();
         self.has_trailing_zeros |= number.has_trailing_zero;
@@ -60,8 +105,10 @@ impl Profile {
     /// The type for a new column.
     pub fn declared_type(&self) -> &'static str {
         // Prices have the same number of decimals. Versions such as 1.9 and 1.10 are not numbers.
-        let has_versions = self.has_trailing_zeros && self.decimals.is_some_and(|(fewest, most)| fewest != most);
-        if self.values == 0 || self.blobs + self.numbers < self.values || has_versions {
+        let has_mixed_decimals = self.has_decimals && self.decimals.is_some_and(|(fewest, most)| fewest != most);
+        let has_versions = self.has_trailing_zeros && has_mixed_decimals && self.first_grouped.is_none();
+        let may_be_codes = self.first_grouped.is_some() && !self.has_quantity;
+        if self.values == 0 || self.blobs + self.numbers < self.values || has_versions || may_be_codes {
             "TEXT"
         } else if self.blobs > 0 {
             "BLOB"
@@ -86,9 +133,25 @@ impl Profile {
         self.values > 0 && self.years == self.values
     }
 
-    /// A field with a comma and its line, if all fields are numbers with a decimal comma.
-    pub fn decimal_comma(&self) -> Option<&(String, usize)> {
-        self.first_comma.as_ref().filter(|_| self.comma_numbers == self.values)
+    pub fn doubt(&self, rules: &Rules) -> Option<Doubt<'_>> {
+        if self.declared_type() != "TEXT" || rules.options.as_is {
+            return None;
+        }
+        if let Some(sample) = &self.first_comma
+            && self.comma_numbers == self.values
+            && !rules.options.decimal_comma
+        {
+            return Some(Doubt::DecimalComma(sample));
+        }
+        if self.numbers == self.values {
+            return self.first_grouped.as_ref().map(Doubt::Thousands);
+        }
+        let (word, (first, last)) = self.first_word.as_ref().zip(self.number_lines)?;
+        if self.numbers <= self.words || self.numbers + self.words < self.values {
+            return None;
+        }
+        let is_stray = self.words <= STRAY_LINES_MAX && (word.1 > last || self.last_word_line < first);
+        Some(if is_stray { Doubt::StrayLine(word) } else { Doubt::Word(word) })
     }
 }
 
