@@ -4,7 +4,8 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 
 /// Identifies a request across its repetitions.
 pub const KEY: HeaderName = HeaderName::from_static("idempotency-key");
-/// With this header, a mutating request fails instead of running on a route that would ignore its key.
+/// With this header, a mutating request fails instead of running on a route that does not record its key, even on 0.1.18
+/// and where the handler could read the key itself.
 pub const REQUIRE_KEY: HeaderName = HeaderName::from_static("microcluster-require-key");
 /// The ID of the request's record. Only a final response has this header.
 pub const OPERATION: HeaderName = HeaderName::from_static("microcluster-operation");

@@ -77,8 +77,8 @@ pub(crate) use request_scope::RequestScope;
 pub(crate) use route::Access as CoreAccess;
 pub(crate) use route::{
     AcceptedClient, AccessCheck, BODY_MAX, BodyRules, Capacity, Confirmation, Connection, ErrorForm, Handler, Head,
-    ListenerKind, OnDisconnect, Owner, Peer, Phase, Placement, Route, Tracking, Visibility, WhileStopping, erase,
-    takes_raw_body,
+    ListenerKind, OnDisconnect, OwnInputs, Owner, Peer, Phase, Placement, Route, Tracking, Visibility, WhileStopping,
+    erase, takes_raw_body,
 };
 pub(crate) use route_table::description::Description;
 #[cfg(any(test, feature = "test-util"))]

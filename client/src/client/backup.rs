@@ -156,7 +156,7 @@ impl Client {
         let shared = client.current();
         let mut request = Request::builder()
             .method(Method::POST)
-            .uri(client.uri_with_required_target(path)?)
+            .uri(client.uri(path)?)
             .header(USER_AGENT, HeaderValue::from_static(ORDINARY_USER_AGENT))
             .header(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"))
             .body(Either::Right(body.boxed_unsync()))

@@ -44,7 +44,7 @@ impl Client {
     pub async fn forward(&self, request: Request<Bytes>) -> Result<RawResponse, Error> {
         let (mut head, body) = request.into_parts();
         let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
-        let uri = self.uri_with_required_target(path)?.parse();
+        let uri = self.uri(path)?.parse();
         head.uri = uri.map_err(|e: http::uri::InvalidUri| Error::Request { path: path.into(), source: e.into() })?;
         head.version = http::Version::default();
         head.extensions.clear();

@@ -8,7 +8,8 @@ use super::Client;
 use crate::query_string::QueryString;
 use crate::{Error, Name};
 
-/// With this header, a request fails instead of running on another member than its target.
+/// With this header, a request fails instead of running on another member than its target, even on 0.1.18 and where the
+/// handler could read the parameter itself.
 pub const REQUIRE_TARGET: HeaderName = HeaderName::from_static("microcluster-require-target");
 
 /// Percent-encodes a value as one segment of a path, or as the value of a query parameter.
@@ -33,39 +34,19 @@ impl Client {
         Client { target: Some(name), ..self.header(REQUIRE_TARGET, HeaderValue::from_static("1")) }
     }
 
-    /// Has the daemon forward this client's requests to the member `name`, if their route allows that. Otherwise the
-    /// daemon runs them itself.
-    #[deprecated(since = "0.1.15", note = "can run a request on the wrong member; use `on_member`")]
-    #[doc(hidden)]
-    #[must_use]
-    pub fn target(&self, name: Name) -> Self {
-        Client { target: Some(name), ..self.clone() }
-    }
-
     /// The address of a path, with the target member in the query.
     pub(super) fn uri(&self, path: &str) -> Result<String, Error> {
         let origin = &self.current().origin;
         let Some(target) = &self.target else { return Ok(format!("{origin}{path}")) };
         let query = path.split_once('?').map(|(_, query)| query);
-        if self.headers.contains_key(REQUIRE_TARGET) {
-            let invalid = |reason: String| Err(Error::Request { path: path.into(), source: reason.into() });
-            if path.contains('#') {
-                return invalid("a `#` would cut off the path and its target; encode it with `path_segment`".into());
-            }
-            match QueryString(query.unwrap_or_default()).values("target").next() {
-                Some(named) if named == target.as_str() => return Ok(format!("{origin}{path}")),
-                Some(_) => return invalid(format!("the path has another target than {target}; remove it")),
-                None => {}
-            }
+        let invalid = |reason: String| Err(Error::Request { path: path.into(), source: reason.into() });
+        if path.contains('#') {
+            return invalid("a `#` would cut off the path and its target; encode it with `path_segment`".into());
         }
-        Ok(format!("{origin}{path}{}target={target}", if query.is_some() { '&' } else { '?' }))
-    }
-
-    /// The same for the calls that ignore the deprecated [`Client::target`].
-    pub(super) fn uri_with_required_target(&self, path: &str) -> Result<String, Error> {
-        match self.headers.contains_key(REQUIRE_TARGET) {
-            true => self.uri(path),
-            false => Ok(format!("{}{path}", self.current().origin)),
+        match QueryString(query.unwrap_or_default()).values("target").next() {
+            Some(named) if named == target.as_str() => Ok(format!("{origin}{path}")),
+            Some(_) => invalid(format!("the path has another target than {target}; remove it")),
+            None => Ok(format!("{origin}{path}{}target={target}", if query.is_some() { '&' } else { '?' })),
         }
     }
 }

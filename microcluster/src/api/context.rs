@@ -16,6 +16,7 @@ use super::auth::doubt::Doubt;
 use super::auth::revocation::Revocation;
 use super::caller::{Caller, ClientAddress, ClientCertificates, Notification};
 use super::disconnect::Disconnect;
+use super::forwarding::target_forwarding::IgnoredTarget;
 use super::origin_policy::OriginPolicy;
 use super::release_signal::ReleaseSignal;
 use super::route::{Connection, ListenerKind, Peer};
@@ -63,6 +64,8 @@ pub(crate) struct RequestContext {
     pub body_timeout: Duration,
     /// The URI before the prefix of a mounted service was removed.
     pub full_uri: Option<Arc<Uri>>,
+    /// Set until a `Query` extractor has read the request's target.
+    pub ignored_target: Option<Arc<IgnoredTarget>>,
     /// Whether only the leader runs the route.
     pub is_for_leader: bool,
     /// How long another member may take to respond, if this one forwards the request.

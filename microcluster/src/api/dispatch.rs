@@ -248,6 +248,7 @@ impl Api {
             wants_framed_chunks: false,
             body_max: BodySizeLimit::default(),
             full_uri: None,
+            ignored_target: None,
             is_for_leader: false,
             forward_timeout: Duration::ZERO,
         }

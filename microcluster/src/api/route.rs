@@ -1,6 +1,7 @@
 //! The route type: path, method, listeners, access rules and handler.
 
 pub(super) mod openapi_operation;
+mod own_inputs;
 mod policy;
 
 use std::any::type_name;
@@ -9,7 +10,7 @@ use std::fmt;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Once, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::extract::Request;
@@ -30,6 +31,7 @@ use crate::fair_share::ClientKey;
 use crate::runtimes::WatchedHandler;
 use crate::state::State;
 use openapi_operation::OpenApiOperation;
+pub(crate) use own_inputs::OwnInputs;
 pub(crate) use policy::{BODY_MAX, BodyRules, Capacity, Confirmation, OnDisconnect, Placement, Visibility};
 
 /// The kind of a listener.
@@ -266,8 +268,7 @@ pub(crate) struct Route {
     pub since: Option<u64>,
     pub stop: WhileStopping,
     pub placement: Placement,
-    /// Ensures that the warning about an ignored target is logged only once.
-    pub target_warning: Arc<Once>,
+    pub own_inputs: OwnInputs,
     pub on_disconnect: OnDisconnect,
     pub confirmation: Confirmation,
     pub capacity: Capacity,

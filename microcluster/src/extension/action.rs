@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::convert::Infallible;
 use std::fmt;
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::Request;
@@ -17,7 +17,7 @@ use super::access::Access;
 use super::layers::Layers;
 use crate::api::{
     self, BODY_MAX, BodyRules, Capacity, Confirmation, ErrorForm, ListenerKind, OnDisconnect, OnceEvidence,
-    OpenApiOperation, Owner, Phase, Placement, Route, Tracking, Visibility, WhileStopping, erase,
+    OpenApiOperation, OwnInputs, Owner, Phase, Placement, Route, Tracking, Visibility, WhileStopping, erase,
 };
 use crate::error::Error;
 use crate::state::State;
@@ -56,6 +56,7 @@ pub struct Action {
     pub(super) body_max: Option<usize>,
     body_timeout: Option<Duration>,
     takes_raw_body: bool,
+    own_inputs: OwnInputs,
     has_typed_body: bool,
     traced: bool,
     timeout: Option<Duration>,
@@ -91,7 +92,7 @@ where
     T: 'static,
 {
     fn into_action(self) -> Action {
-        Action::of(api::takes_raw_body(&self), OnceEvidence::of(&self), erase(self))
+        Action::of(api::takes_raw_body(&self), OwnInputs::of(&self), OnceEvidence::of(&self), erase(self))
     }
 }
 
@@ -127,7 +128,7 @@ where
             response.into_response()
         }
     });
-    Action::of(false, OnceEvidence::None, handler)
+    Action::of(false, OwnInputs::ALL, OnceEvidence::None, handler)
 }
 
 impl Action {
@@ -137,7 +138,8 @@ impl Action {
     }
 
     /// Lets clients choose the member that runs the action with `?target=NAME`. Other members forward the request,
-    /// including WebSockets.
+    /// including WebSockets. Without this option, a request for another member receives a 400, unless the handler reads
+    /// the parameter itself.
     pub fn proxy_target(self) -> Action {
         Action { placement: Placement::Target, ..self }
     }
@@ -203,7 +205,8 @@ impl Action {
     }
 
     /// Declares that repeating a request does no harm. A 408, 429 or 503 then keeps its status and `Retry-After`,
-    /// whatever effects the request has had, even with [`side_effects`](Action::side_effects).
+    /// whatever effects the request has had, even with [`side_effects`](Action::side_effects). The action also accepts
+    /// an `Idempotency-Key`, which it does not need.
     pub fn idempotent(self) -> Action {
         Action { is_idempotent: true, ..self }
     }
@@ -301,7 +304,7 @@ impl Action {
         Action { openapi: Some(Arc::new(operation)), ..self }
     }
 
-    pub(super) fn of(takes_raw_body: bool, once: OnceEvidence, handler: api::Handler) -> Action {
+    pub(super) fn of(takes_raw_body: bool, own_inputs: OwnInputs, once: OnceEvidence, handler: api::Handler) -> Action {
         Action {
             handler,
             access: None,
@@ -316,6 +319,7 @@ impl Action {
             body_max: None,
             body_timeout: None,
             takes_raw_body,
+            own_inputs,
             has_typed_body: false,
             traced: true,
             timeout: None,
@@ -361,7 +365,7 @@ impl Action {
             capacity: Capacity::Shared,
             stop: if self.during_shutdown { WhileStopping::Allowed } else { WhileStopping::Rejected },
             placement: self.placement,
-            target_warning: Arc::new(Once::new()),
+            own_inputs: self.own_inputs,
             body: BodyRules {
                 bytes_max: self.body_max.unwrap_or(BODY_MAX),
                 timeout: self.body_timeout,

@@ -28,7 +28,8 @@ pub struct Path<T>(pub T);
 /// Extracts the query string into a struct.
 ///
 /// A `Vec` field collects a repeated key, as in `?name=a&name=b`; add `#[serde(default)]` to make it optional. `target`
-/// selects a member, and is ignored unless the type accepts it, even with `#[serde(deny_unknown_fields)]`.
+/// selects a member, and is skipped unless the type accepts it, even with `#[serde(deny_unknown_fields)]`. On a route
+/// without [`proxy_target`](crate::Action::proxy_target), a type that accepts it makes it an ordinary parameter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Query<T>(pub T);
 
@@ -72,6 +73,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Query<T> {
         if parts.uri.query().is_some() {
             QueryTypes::of(parts).add::<T>();
         }
+        query_string::check_ignored_target::<T>(parts, std::any::type_name::<Self>())?;
         query_string::parse(parts).map(Query)
     }
 }

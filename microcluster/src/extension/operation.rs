@@ -42,7 +42,8 @@ use crate::api::{Describe, IntoOperation, Success, Types};
 #[doc(alias = "openapi")]
 pub fn operation<M>(summary: impl Into<String>, handler: impl IntoOperation<M>) -> Action {
     let described = handler.into_operation(summary.into());
-    Action::of(described.takes_raw_body, described.once, described.handler).described(described.operation)
+    Action::of(described.takes_raw_body, described.own_inputs, described.once, described.handler)
+        .described(described.operation)
 }
 
 impl<T: JsonSchema> Describe for Json<T> {

@@ -86,9 +86,6 @@ async fn a_targeted_request_runs_on_its_member_or_fails() {
     for path in ["/1.0/keys/a#1", "/1.0/keys/a?target=n1"] {
         assert!(matches!(client.query::<String>(Method::GET, path, ()).await, Err(Error::Request { .. })), "{path}");
     }
-    #[expect(deprecated)]
-    let lenient = first.client().target(second.clone());
-    assert_eq!(lenient.query::<String>(Method::POST, "/1.0/keys/a", ()).await.unwrap(), "n1 a");
 }
 
 #[tokio::test]

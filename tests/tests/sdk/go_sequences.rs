@@ -148,7 +148,9 @@ async fn a_group_of_resources_has_defaults_and_errors_name_their_cause() {
     }
     let leader = cluster.leader().await;
     let path = format!("/1.0/leader?target={}", cluster.member(1 - leader).name());
-    assert_eq!(put(&path).await.unwrap(), cluster.member(leader).name().as_str());
+    let error = client.query::<String>(Method::PUT, &path, "x").await.unwrap_err();
+    assert!(error.to_string().contains("always runs on the leader"), "{error}");
+    assert_eq!(put("/1.0/leader").await.unwrap(), cluster.member(leader).name().as_str());
     for path in ["/1.0/small", "/2.0/state"] {
         let error = put(path).await.unwrap_err();
         assert!(error.code() == Some(413) && error.to_string().contains("`body_limit`"), "{error}");

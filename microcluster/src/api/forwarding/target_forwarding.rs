@@ -4,23 +4,36 @@ use std::sync::Arc;
 
 use axum::extract::Request;
 use axum::response::Response;
-use http::Uri;
+use http::{Method, Uri};
 use microcluster_client::internal::{QueryString, REQUIRE_TARGET};
 use microcluster_client::{Address, Name};
 
 use super::proxy::{Proxied, is_forwarded};
+use crate::api::context::RequestContext;
 use crate::api::route::{Outcome, Route};
 use crate::cluster::Node;
 use crate::error::Error;
 use crate::state::State;
 
-/// If the route would ignore the request's target, rejects a request that requires it, and otherwise warns once.
-pub(crate) fn check_ignored(route: &Route, state: &State, request: &Request) -> Result<(), Error> {
-    if route.placement.is_target() || request.uri().query().is_none() {
+/// The Go daemon's routes for the cluster as a whole. Its clients send one target with all their requests, and the
+/// result does not depend on the member.
+const CLUSTER_WIDE_GO_PATHS: [&str; 4] =
+    ["/core/1.0/cluster", "/core/1.0/cluster/{name}", "/core/1.0/tokens/{name}", "/core/control/tokens"];
+
+/// A target that the route does not follow. The request fails unless one of the handler's `Query` types has that field.
+pub(crate) struct IgnoredTarget {
+    /// The type name of the extractor that has the last chance to read it.
+    pub last_query: &'static str,
+    pub rejection: String,
+}
+
+/// Rejects a request whose target neither the route nor its handler would honour.
+pub(crate) fn check_ignored(route: &Route, state: &State, request: &mut Request) -> Result<(), Error> {
+    // A CORS preflight has the URL of the request that follows it.
+    if route.placement.is_target() || request.uri().query().is_none() || request.method() == Method::OPTIONS {
         return Ok(());
     }
-    let is_required = || request.headers().contains_key(REQUIRE_TARGET);
-    let problem = match target(request.uri()) {
+    let rejection = match target(request.uri()) {
         Ok(Some(_)) if route.placement.is_leader() => {
             "this route always runs on the leader; omit the target".to_owned()
         }
@@ -28,13 +41,22 @@ pub(crate) fn check_ignored(route: &Route, state: &State, request: &Request) -> 
             "this route is not forwarded to a target; send the request to {name} itself{}",
             if route.is_core() { "" } else { ", or add `proxy_target()` to the route's action" }
         ),
-        Err(error) if is_required() => return Err(error),
-        _ => return Ok(()),
+        Ok(_) => return Ok(()),
+        Err(error) => error.message().to_owned(),
     };
-    if is_required() {
-        return Err(Error::bad_request(problem));
+    // The client says that it means a member, and not a parameter of the handler.
+    if request.headers().contains_key(REQUIRE_TARGET) {
+        return Err(Error::bad_request(rejection));
     }
-    route.target_warning.call_once(|| tracing::warn!(route = &*route.path, "ignored a request's target: {problem}"));
+    if route.own_inputs.may_read_target || route.is_core() && CLUSTER_WIDE_GO_PATHS.contains(&&*route.path) {
+        return Ok(());
+    }
+    let (Some(last_query), Some(context)) =
+        (route.own_inputs.last_query, request.extensions_mut().get_mut::<RequestContext>())
+    else {
+        return Err(Error::bad_request(rejection));
+    };
+    context.ignored_target = Some(Arc::new(IgnoredTarget { last_query, rejection }));
     Ok(())
 }
 

@@ -8,7 +8,7 @@ use crate::api::caller::{Caller, ClientAddress, ClientCertificates, Notification
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::{Body, BothBodies, Flags, PathName, StrictBody};
 use crate::api::route::openapi_operation::{OpenApiOperation, Success};
-use crate::api::route::{Handler, erase, takes_raw_body};
+use crate::api::route::{Handler, OwnInputs, erase, takes_raw_body};
 use crate::api::tracking::{Once, OnceEvidence};
 use crate::state::State;
 
@@ -36,6 +36,7 @@ pub struct Types(pub(crate) OpenApiOperation);
 /// A handler with its description.
 pub struct Described {
     pub(crate) takes_raw_body: bool,
+    pub(crate) own_inputs: OwnInputs,
     pub(crate) once: OnceEvidence,
     pub(crate) handler: Handler,
     pub(crate) operation: OpenApiOperation,
@@ -76,7 +77,8 @@ macro_rules! handlers {
                 let operation = OpenApiOperation { id: name::<F>(), summary, ..types };
                 let takes_raw_body = takes_raw_body(&self);
                 let once = OnceEvidence::of(&self);
-                Described { takes_raw_body, once, handler: erase(self), operation }
+                let own_inputs = OwnInputs::of(&self);
+                Described { takes_raw_body, own_inputs, once, handler: erase(self), operation }
             }
         }
     )*};

@@ -9,8 +9,8 @@ use http::Method;
 use crate::api::openapi::{IntoOperation, Parameter, Success};
 use crate::api::rbac::Users;
 use crate::api::route::{
-    Access, BodyRules, Capacity, Confirmation, Forwarder, Handler, ListenerKind, OnDisconnect, Owner, Phase, Placement,
-    Route, Tracking, UNIX, UNIX_AND_TLS, Visibility, WhileStopping, erase,
+    Access, BodyRules, Capacity, Confirmation, Forwarder, Handler, ListenerKind, OnDisconnect, OwnInputs, Owner, Phase,
+    Placement, Route, Tracking, UNIX, UNIX_AND_TLS, Visibility, WhileStopping, erase,
 };
 use crate::state::State;
 
@@ -50,7 +50,7 @@ fn usual(method: Method, path: &'static str, handler: Handler) -> Route {
         since: None,
         stop: WhileStopping::UntilClosed,
         placement: Placement::Here,
-        target_warning: std::sync::Once::new().into(),
+        own_inputs: OwnInputs::default(),
         capacity: Capacity::Exempt,
         body: BodyRules::default(),
         timeout: None,

@@ -11,7 +11,6 @@ use crate::api::route::{Placement, Tracking};
 use crate::api::tracking::key::RequestKey;
 use crate::api::tracking::locks::HeldLocks;
 use crate::error::Error;
-use crate::mistakes::warn_once;
 
 /// Whether a request still needs its member.
 #[derive(PartialEq, Eq)]
@@ -33,26 +32,26 @@ pub(super) async fn identify(call: &mut Call) -> Result<Identified, Error> {
     if request.method().is_safe() || route.is_idempotent {
         return Ok(Identified::MayRun);
     }
-    let has_key = || rare_headers::contains(request.headers(), &KEY);
-    if !rare_headers::contains(request.headers(), &REQUIRE_KEY) {
-        if !route.is_core() && has_key() {
-            warn_once(format!(
-                "a request to {} has an Idempotency-Key, which that route ignores, so a repetition runs again; give \
-                 the route `tracked()`, the extractor `Once` or `idempotent()`",
-                route.path
-            ));
-        }
+    let has_key = rare_headers::contains(request.headers(), &KEY);
+    // The client says that it means the daemon's guarantee, and not one that the handler may give.
+    let is_required = rare_headers::contains(request.headers(), &REQUIRE_KEY);
+    if route.tracking == Tracking::Sql {
+        return if is_required && !has_key { Err(key_missing()) } else { Ok(Identified::MayRun) };
+    }
+    if !is_required && (!has_key || route.own_inputs.may_read_key) {
         return Ok(Identified::MayRun);
     }
-    if route.tracking == Tracking::Sql {
-        return if has_key() { Ok(Identified::MayRun) } else { Err(key_missing()) };
-    }
-    Err(match is_forwarded(request) {
-        true => Error::unavailable("the member that has to run the request does not track this route yet; upgrade it"),
-        false => Error::bad_request(
-            "this route is not tracked, so a repetition could run twice; send a plain request, or give the route \
-             `tracked()`, the extractor `Once` or `idempotent()`",
-        ),
+    Err(if is_required && is_forwarded(request) {
+        Error::unavailable("the member that has to run the request does not track this route yet; upgrade it")
+    } else {
+        Error::bad_request(format!(
+            "this route is not tracked, so a repetition could run twice; send the request without an Idempotency-Key{}",
+            if route.is_core() {
+                ""
+            } else {
+                ", or give the route `tracked()`, the extractor `Once` or `idempotent()`"
+            }
+        ))
     })
 }
 

@@ -14,8 +14,8 @@ pub(super) enum Placed {
     Elsewhere(Response),
 }
 
-pub(super) async fn place(call: Call) -> Result<Placed, Error> {
-    check_ignored(&call.route, &call.state, &call.request)?;
+pub(super) async fn place(mut call: Call) -> Result<Placed, Error> {
+    check_ignored(&call.route, &call.state, &mut call.request)?;
     let forwarded = match call.route.placement {
         Placement::Leader(Some(forward)) => forward(&call.state, call.request),
         Placement::Leader(None) => Box::pin(to_leader(&call.state, call.request)),

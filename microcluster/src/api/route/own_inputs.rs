@@ -1,0 +1,71 @@
+//! Whether a handler can read `?target=` or `Idempotency-Key` itself, judged by the types of its extractors.
+//!
+//! The daemon rejects a request whose target or key nothing would honour, and has to know that before the handler runs.
+//! The types are compared by name, because a bound on the extractors would exclude those of other crates.
+
+use std::any::type_name;
+
+use crate::state::State;
+
+/// What a handler can do with the two inputs. The default is a handler that sees neither.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct OwnInputs {
+    pub may_read_key: bool,
+    pub may_read_target: bool,
+    /// The type name of the handler's last [`Query`](crate::Query). Only such an extractor knows its fields.
+    pub last_query: Option<&'static str>,
+}
+
+impl OwnInputs {
+    /// A service, which receives the whole request.
+    pub const ALL: OwnInputs = OwnInputs { may_read_key: true, may_read_target: true, last_query: None };
+
+    /// `T` is a tuple of axum's marker and the extractors.
+    pub fn of<H: axum::handler::Handler<T, State>, T>(_handler: &H) -> OwnInputs {
+        let mut inputs = OwnInputs::default();
+        arguments(type_name::<T>()).into_iter().skip(1).for_each(|extractor| inputs.add(extractor, false));
+        inputs
+    }
+
+    /// An extractor that `is_optional` cannot reject the request.
+    fn add(&mut self, extractor: &'static str, is_optional: bool) {
+        let path = extractor.split('<').next().unwrap_or_default();
+        let (package, name) = (path.split("::").next(), path.rsplit("::").next());
+        match (package.unwrap_or_default(), name.unwrap_or_default()) {
+            ("core", "Option" | "Result") => arguments(extractor).into_iter().take(1).for_each(|it| self.add(it, true)),
+            ("microcluster", "Query") if !is_optional => self.last_query = Some(extractor),
+            ("microcluster" | "axum", "Query") | ("axum", "RawQuery" | "OriginalUri") | ("http", "Uri") => {
+                self.may_read_target = true;
+            }
+            ("http", "HeaderMap") => self.may_read_key = true,
+            ("microcluster" | "microcluster_apiserver", _)
+            | ("axum", "Json" | "Path" | "State" | "Multipart" | "WebSocketUpgrade" | "ConnectInfo" | "MatchedPath")
+            | ("axum_core", "Body")
+            | ("alloc", "String")
+            | ("bytes", "Bytes")
+            | ("http", "Method") => {}
+            _ => (self.may_read_key, self.may_read_target) = (true, true),
+        }
+    }
+}
+
+/// The elements of a tuple type, or the arguments of a generic type.
+fn arguments(name: &str) -> Vec<&str> {
+    let (mut found, mut depth, mut start) = (Vec::new(), 0, 0);
+    for (at, mark) in name.match_indices(['(', '<', '[', ')', '>', ']', ',']) {
+        let is_closing = matches!(mark, ")" | ">" | "]");
+        // The arrow of a function type.
+        if is_closing && name[..at].ends_with('-') {
+            continue;
+        }
+        if depth == 1 && (is_closing || mark == ",") {
+            found.push(name[start..at].trim());
+            start = at + 1;
+        } else if depth == 0 {
+            start = at + 1;
+        }
+        depth += i32::from(!is_closing && mark != ",") - i32::from(is_closing);
+    }
+    found.retain(|argument| !argument.is_empty());
+    found
+}
