@@ -27,7 +27,7 @@ use crate::cluster::User;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Caller {
-    /// A local user of the control socket, who has all permissions.
+    /// A local user of the control socket, who has all permissions. A request with a token runs as that token's user.
     Socket,
     /// A member of the cluster.
     Member(Name),

@@ -12,6 +12,7 @@ use http::{Extensions, HeaderValue, Method, Uri};
 use microcluster_client::internal::CallScope;
 use microcluster_client::{NOTIFICATION_USER_AGENT, Name};
 
+use super::auth::access_checks::is_on_socket;
 use super::auth::doubt::Doubt;
 use super::auth::revocation::Revocation;
 use super::caller::{Caller, ClientAddress, ClientCertificates, Notification};
@@ -19,7 +20,7 @@ use super::disconnect::Disconnect;
 use super::forwarding::target_forwarding::IgnoredTarget;
 use super::origin_policy::OriginPolicy;
 use super::release_signal::ReleaseSignal;
-use super::route::{Connection, ListenerKind, Peer};
+use super::route::{Connection, Peer};
 use crate::cluster::Credential;
 use crate::error::Error;
 use crate::fair_share::ClientKey;
@@ -40,6 +41,8 @@ pub(crate) struct RequestContext {
     pub node: u64,
     /// The member or joiner that sent the request to this member.
     pub member: Option<(Name, TrustedAs)>,
+    /// See [`RequestContext::disregard_connection`].
+    pub is_connection_disregarded: bool,
     /// Set if the caller may be a member or a user, although it was not recognised.
     pub doubt: Option<Doubt>,
     /// Set where the route needs the caller, and where a member forwarded the request.
@@ -155,9 +158,17 @@ impl RequestContext {
             (Some(credential), _) => Caller::User(credential.user.clone()),
             // A joiner counts as a member only after its join.
             (None, Some((name, TrustedAs::Member))) => Caller::Member(name.clone()),
-            _ if self.connection.listener == ListenerKind::Unix => Caller::Socket,
+            _ if is_on_socket(self) => Caller::Socket,
             _ => self.connection.certificate.map_or(Caller::Anonymous, Caller::Certificate),
         }
+    }
+
+    /// Treats a request from a member or the control socket like one of a client without a certificate.
+    pub(super) fn disregard_connection(&mut self) {
+        (self.member, self.is_connection_disregarded) = (None, true);
+        let connection = Arc::make_mut(&mut self.connection);
+        // The connection's limits must not follow the credential of this one request.
+        (connection.certificate, connection.chain, connection.user) = Default::default();
     }
 
     /// Whether the daemon or the application has accepted the caller's credentials.

@@ -236,6 +236,7 @@ impl Api {
             tasks: self.tasks.clone(),
             node: self.state.node_serial(),
             member: None,
+            is_connection_disregarded: false,
             doubt: None,
             caller: None,
             user: None,

@@ -2,7 +2,7 @@
 
 use cluster_tests::{Daemon, TestCluster, eventually, microctl};
 use http::Method;
-use microcluster_client::{Client, UserRequest};
+use microcluster_client::Client;
 
 fn product(name: &str, arguments: &[&str]) -> Daemon {
     let mut daemon = Daemon::new(name);
@@ -165,17 +165,4 @@ async fn a_daemon_without_a_log_says_so() {
         TestCluster::of(vec![product("c1", &["--plain", "--without-log"]), product("c2", &["--plain"])]).await;
     let says = |daemon: &Daemon| daemon.log().contains("log_to_stderr()");
     assert!(says(&cluster.members[0]) && !says(&cluster.members[1]));
-}
-
-#[tokio::test]
-async fn a_token_next_to_a_members_certificate_is_reported() {
-    let cluster = TestCluster::of(vec![product("c1", &[])]).await;
-    let daemon = cluster.any();
-    let token = daemon.client().add_user(&UserRequest::token("ann".parse().unwrap())).await.unwrap();
-    let member = Client::tls(daemon.address(), Some(&daemon.identity()), &daemon.trust()).unwrap();
-    member.cluster_members().await.unwrap();
-    assert!(!daemon.log().contains("runs as the member"));
-    member.bearer(token).cluster_members().await.unwrap();
-    let is_logged = async || daemon.log().contains("runs as the member").then_some(()).ok_or("not yet");
-    eventually("the mistake is logged", is_logged).await;
 }

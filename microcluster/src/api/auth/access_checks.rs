@@ -83,8 +83,7 @@ async fn check_access(route: &Route, context: &RequestContext, headers: &HeaderM
     }
     match route.access {
         Access::Open | Access::Token => Ok(()),
-        // The table serves such routes on the socket alone. This check holds even if the table is wrong.
-        Access::Socket => Err(Error::forbidden("only users of the control socket may do this")),
+        Access::Socket => Err(Error::forbidden("only users of the control socket may do this; send no token")),
         Access::Member | Access::Joiner => {
             if let Some(user) = &context.user {
                 if route.users == Users::WithSql && !user.user.is_admin() {
@@ -101,6 +100,7 @@ async fn check_access(route: &Route, context: &RequestContext, headers: &HeaderM
     }
 }
 
+/// Whether the request has the access of the control socket.
 pub(crate) fn is_on_socket(context: &RequestContext) -> bool {
-    context.connection.listener == ListenerKind::Unix
+    context.connection.listener == ListenerKind::Unix && !context.is_connection_disregarded
 }

@@ -10,9 +10,11 @@ use microcluster_client::{CredentialKind, Fingerprint, Secret};
 use super::session_cookies::{is_same_origin, session_cookie};
 use crate::api::context::RequestContext;
 use crate::api::rbac::Users;
+use crate::api::route::Route;
 use crate::cluster::{Credential, Node, TOKEN_PREFIX};
 use crate::error::Error;
 use crate::oidc::is_jwt;
+use crate::state::State;
 
 /// The credentials of a request that may be a user's. The first valid one is used.
 pub(crate) struct Shown {
@@ -46,6 +48,17 @@ impl Shown {
         let find = |(kind, fingerprint): &(CredentialKind, Fingerprint)| node.users.cache.find(*kind, fingerprint, now);
         self.secret.as_ref().and_then(find).or_else(|| find(certificate.as_ref()?))
     }
+}
+
+/// Whether the request has a bearer token that the cluster, an issuer or the application may accept. Valid or not, it
+/// replaces the access of a member or the control socket, so that a handler which passes a token on lends it nothing.
+pub(crate) fn has_deciding_token(route: &Route, state: &State, headers: &HeaderMap) -> bool {
+    any_bearer_token(headers).is_some_and(|token| {
+        token.starts_with(TOKEN_PREFIX)
+            || state.has_issuers() && is_jwt(token)
+            || state.components().optional.authenticator.is_some()
+            || route.check.is_some()
+    })
 }
 
 /// Makes the owner of this credential the request's user. Returns whether there is one.

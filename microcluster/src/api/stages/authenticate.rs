@@ -11,7 +11,7 @@ use crate::api::auth::access_checks::is_on_socket;
 use crate::api::auth::custom_authenticator::Authenticator;
 use crate::api::auth::doubt::{Doubt, is_rejection};
 use crate::api::auth::member_authentication::{CLIENT_TIMEOUT, MEMBER_TIMEOUT, forwarded_caller};
-use crate::api::auth::user_authentication::{Shown, note_user};
+use crate::api::auth::user_authentication::{Shown, has_deciding_token, note_user};
 use crate::api::caller::{Caller, PASSED_ON};
 use crate::api::connection_user::Acceptance;
 use crate::api::context::RequestContext;
@@ -22,14 +22,11 @@ use crate::api::route::{Access, AccessCheck, Head, Phase, Route};
 use crate::cluster::Node;
 use crate::db::AsInternal;
 use crate::error::Error;
-use crate::mistakes;
 use crate::state::LifecycleError;
 use crate::trust_store::TrustedAs;
 
 const FORMER_MEMBER: &str =
     "the member that has forwarded this request is no longer in the cluster; try again, or use another member";
-const IGNORED_TOKEN: &str = "a request with a member's certificate has a user's token too, and runs as the member; to \
-                             keep the user, pass the request on with State::forward_to";
 
 /// What `authorize` needs in addition to the caller, which is in the request's context.
 #[derive(Default)]
@@ -55,6 +52,9 @@ struct Client<'a> {
 pub(super) async fn authenticate(Exchange { route, context, request, .. }: &mut Exchange<'_>) -> Authenticated {
     let names_caller = is_forwarded(request);
     let mut authenticated = Authenticated::default();
+    if is_on_socket(context) && has_deciding_token(route, &context.state, request.headers()) {
+        context.disregard_connection();
+    }
     if !is_on_socket(context) {
         let shown = Shown::of(context, request);
         let is_forwarding = names_caller && context.connection.certificate.is_some();
@@ -87,12 +87,7 @@ impl Client<'_> {
         let needs_more = self.is_forwarding || self.shown.issued.is_some();
         if let Ok(node) = self.context.state.joined_node() {
             match self.note_member(&node) {
-                Some(TrustedAs::Member) => {
-                    if has_token && !self.is_forwarding && self.shown.certificate.is_none() {
-                        mistakes::warn_once(IGNORED_TOKEN.to_owned());
-                    }
-                    return true;
-                }
+                Some(TrustedAs::Member) => return true,
                 Some(TrustedAs::Joiner) if self.route.access == Access::Joiner => return !self.is_forwarding,
                 None if !needs_more && note_user(self.context, self.shown.find_cached(&node)) => return true,
                 Some(TrustedAs::Joiner) | None => {}
@@ -233,10 +228,18 @@ impl Client<'_> {
         Ok(note_user(self.context, credential))
     }
 
-    /// Notes the node that decides, and the member or joiner that has the client's certificate.
+    /// Notes the node that decides, and the member or joiner that has the client's certificate, unless a token takes
+    /// its place.
     fn note_member(&mut self, node: &Node) -> Option<TrustedAs> {
         self.context.node = node.system_db.internal().serial();
         self.context.member = self.context.connection.certificate.and_then(|it| node.trust.owner(&it));
+        if self.context.member.is_some()
+            && !self.is_forwarding
+            && has_deciding_token(self.route, &self.context.state, self.request.headers())
+        {
+            self.context.disregard_connection();
+            self.shown.certificate = None;
+        }
         self.context.member.as_ref().map(|(_, trusted_as)| *trusted_as)
     }
 
