@@ -1,5 +1,6 @@
 //! The built-in groups for role-based access control (RBAC) of the Core API. The route table assigns routes to them.
 
+use super::route::Route;
 use crate::cluster::Credential;
 use crate::error::Error;
 
@@ -21,7 +22,6 @@ const ADMINS: &str = "admins";
 pub(super) const VIEWERS: &str = "viewers";
 /// May list, approve, reject and label machines.
 pub(super) const APPROVERS: &str = "approvers";
-pub(super) const BUILT_IN_GROUPS: [&str; 3] = [ADMINS, VIEWERS, APPROVERS];
 
 impl Users {
     /// Admins, and the users in `groups`.
@@ -31,9 +31,9 @@ impl Users {
 }
 
 /// Whether a user may use a route.
-pub(super) fn check(users: &Users, credential: &Credential) -> Result<(), Error> {
+pub(super) fn check(route: &Route, credential: &Credential) -> Result<(), Error> {
     let user = &credential.user;
-    match users {
+    match &route.users {
         Users::None => Err(Error::forbidden(
             "only members of the cluster may do this, not users: use a member's control socket; an application admits \
              users with `Access::User` or `Access::group`",
@@ -42,7 +42,14 @@ pub(super) fn check(users: &Users, credential: &Credential) -> Result<(), Error>
         Users::WithSql if user.is_admin() => Ok(()),
         // `check_access` looks up the SQL permissions of other users itself.
         Users::WithSql => Err(Error::forbidden("this is for admins, and for users with SQL permissions")),
-        Users::In(groups) if groups.iter().any(|group| user.is_in(group)) => Ok(()),
+        Users::In(groups) if user.cluster_groups().any(|own| groups.iter().any(|group| group == own)) => Ok(()),
+        Users::In(groups) if groups.iter().any(|group| user.is_in(group)) => match route.is_core() {
+            true => Err(Error::forbidden(
+                "the groups of an application's own user do not count on the Core API; use a user of the cluster, or \
+                 call `Builder::grants_built_in_groups` in the application",
+            )),
+            false => Ok(()),
+        },
         Users::In(groups) => {
             let own: Vec<_> = user.groups.iter().map(|group| group.as_str()).collect();
             let own = if own.is_empty() { "no group".to_owned() } else { own.join(", ") };

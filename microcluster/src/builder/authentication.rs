@@ -35,8 +35,7 @@ impl Builder {
     /// only for such routes, so it can neither open the routes between members nor lock a member out. If it fails, its
     /// error is the response.
     ///
-    /// The groups `admins`, `viewers` and `approvers` are built in, and open the Core API; `admins` includes SQL and
-    /// backups. The daemon warns once if the function returns one, unless you call
+    /// A group named `admins`, `viewers` or `approvers` counts only on the application's own routes, unless you call
     /// [`grants_built_in_groups`](Builder::grants_built_in_groups).
     ///
     /// While a request or its stream is open, the function runs again every 3 seconds. A different result, a 401 or a
@@ -56,8 +55,8 @@ impl Builder {
         self
     }
 
-    /// States that [`authenticate`](Builder::authenticate) returns built-in groups on purpose, which silences the
-    /// warning about them.
+    /// Gives the users of [`authenticate`](Builder::authenticate) the permissions of the built-in groups `admins`,
+    /// `viewers` and `approvers`: on the Core API, in SQL and in the API server. Admins can read the cluster's keys.
     pub fn grants_built_in_groups(mut self) -> Self {
         self.application.optional.grants_built_in_groups = true;
         self

@@ -10,7 +10,7 @@ use microcluster::changes::{Columns, History, Kept};
 use microcluster::db::Counter;
 use microcluster::{
     App, Builder, Daemon, Endpoint, Hooks, List, Module, Name, Once, Path, Resources, Result, SchemaUpdate, Server,
-    State, User, action,
+    State, action,
 };
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -55,8 +55,7 @@ fn main() -> ExitCode {
         let mistake = action(move |state, Path(kind)| mistake(state, dir.clone(), kind)).proxy_target();
         let routes =
             |path: &str| Resources::at("1.0").endpoint(Endpoint::new(path).get(mistake.clone()).post(mistake.clone()));
-        let viewer = async |_, _, _| Ok(Some(User::external("ann", ["viewers".parse()?])));
-        let builder = if misdeclared { builder.module(misdeclared_module()).authenticate(viewer) } else { builder };
+        let builder = if misdeclared { builder.module(misdeclared_module()) } else { builder };
         let endless = |builder: Builder| builder.member_job("endless", [""; 0], HOUR, |_| std::future::pending());
         let builder = if hooks { endless(builder).hooks(EmptyHooks) } else { builder };
         builder

@@ -2,7 +2,6 @@
 
 use cluster_tests::{Daemon, TestCluster, eventually, microctl};
 use http::Method;
-use microcluster_client::Client;
 
 fn product(name: &str, arguments: &[&str]) -> Daemon {
     let mut daemon = Daemon::new(name);
@@ -94,10 +93,7 @@ async fn mistakes_that_cause_no_error_are_logged() {
     let cluster = TestCluster::of(vec![product("c1", &["--misdeclared"])]).await;
     cluster.any().client().query::<()>(Method::POST, "/1.0/mistakes/quiet", ()).await.unwrap();
     cluster.any().client().list::<i64>("/m/list").await.unwrap();
-    let unknown = Client::tls(cluster.any().address(), None, &cluster.any().trust()).unwrap();
-    unknown.query::<serde_json::Value>(Method::GET, "/core/1.0/cluster", ()).await.unwrap();
     for warning in [
-        "returned the built-in group viewers",
         "a list cannot filter by its column",
         "dropped a transaction",
         "ORDER BY has no effect",

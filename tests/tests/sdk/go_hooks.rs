@@ -46,7 +46,8 @@ async fn an_application_authenticates_its_own_users() {
             .endpoint(Endpoint::new("who").get(action(who).access(Access::User).proxy_target()))
             .endpoint(Endpoint::new("wait").get(action(wait).access(Access::User)))
             .endpoint(Endpoint::new("members").get(who));
-        builder.server("app", Server::core_api().resources(resources)).authenticate(move |_, _, request| {
+        let builder = builder.server("app", Server::core_api().resources(resources));
+        builder.grants_built_in_groups().authenticate(move |_, _, request| {
             let key = request.headers.get("x-key").filter(|_| !revoked.load(Ordering::SeqCst));
             std::future::ready(match key.map(HeaderValue::as_bytes) {
                 Some(b"root") => Ok(Some(User::external("root", ["admins".parse().unwrap()]))),

@@ -72,7 +72,7 @@ impl Requester {
         match caller {
             Caller::Socket => Ok(Requester::new("system:admin", [MASTERS])),
             Caller::Member(name) => Ok(Requester::new(format!("system:node:{name}"), [MASTERS])),
-            Caller::User(user) => Ok(Requester::new(user.full_name(), user.all_groups())),
+            Caller::User(user) => Ok(Requester::new(user.full_name(), user.cluster_groups())),
             _ => Err(ApiError::forbidden(
                 "only users and members of the cluster may use the API server: `microctl kubeconfig` writes a file \
                  with a token",

@@ -8,11 +8,9 @@ use futures_util::future::BoxFuture;
 
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
-use crate::api::rbac::BUILT_IN_GROUPS;
 use crate::api::route::{AccessCheck, Head, Route};
 use crate::cluster::{Credential, User};
 use crate::error::Error;
-use crate::mistakes::warn_once;
 use crate::state::State;
 use crate::tasks::panic_message;
 
@@ -42,15 +40,11 @@ impl Authenticator {
             Err(Error::hidden(format!("the authenticator panicked: {}", panic_message(&*panic))))
         });
         let Some(user) = user? else { return Ok(None) };
-        if !context.state.components().optional.grants_built_in_groups
-            && let Some(group) = BUILT_IN_GROUPS.into_iter().find(|group| user.is_in(group))
-        {
-            warn_once(format!(
-                "the application's `authenticate` returned the built-in group {group}, which opens the Core API to its \
-                 user; rename the group, or call `Builder::grants_built_in_groups` if that is intended"
-            ));
-        }
-        context.user = Some(Arc::new(Credential::of_application(user.clone(), context.state.joined_node()?.now())));
+        let admitted = match context.state.components().optional.grants_built_in_groups {
+            true => user.clone().with_built_in_groups(),
+            false => user.clone(),
+        };
+        context.user = Some(Arc::new(Credential::of_application(admitted, context.state.joined_node()?.now())));
         Ok(Some(AccessCheck {
             run: Arc::new(move |state, _, head| {
                 let (current, user) = ((self.0)(state, client.clone(), head), user.clone());

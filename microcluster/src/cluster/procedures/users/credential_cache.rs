@@ -19,6 +19,9 @@ use crate::oidc::Verified;
 /// The maximum number of characters that the [`User::name`] of an issuer's user takes from the full name.
 const READABLE_MAX: usize = 30;
 
+/// The groups that have permissions without a grant.
+const BUILT_IN_GROUPS: [&str; 3] = ["admins", "viewers", "approvers"];
+
 /// How long a request of a user whom the application has authenticated may stay open.
 const EXTERNAL_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 
@@ -31,7 +34,8 @@ pub struct User {
     /// returns the display name.
     pub name: Name,
     /// The user's groups. The application defines what each group may do, except that `admins`,
-    /// `viewers` and `approvers` have built-in permissions on the Core API.
+    /// `viewers` and `approvers` have built-in permissions on the Core API. For an [external](User::external) user, that
+    /// needs [`Builder::grants_built_in_groups`](crate::Builder::grants_built_in_groups).
     pub groups: Vec<Name>,
     /// Boxed, because each request has a user.
     pub(crate) issued: Option<Box<Issued>>,
@@ -42,6 +46,9 @@ pub struct User {
 pub(crate) struct Issued {
     name: String,
     groups: Vec<String>,
+    /// The application has chosen [`User::groups`], and may mean something else by the name of a built-in group.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_own_groups: bool,
 }
 
 /// A credential that is valid on this member.
@@ -78,7 +85,7 @@ impl User {
     /// Creates a user whom the application has [authenticated](crate::Builder::authenticate) itself. Its
     /// [full name](User::full_name) is `app:` followed by `name`, so it cannot be mistaken for a user of the cluster.
     pub fn external(name: &str, groups: impl IntoIterator<Item = Name>) -> User {
-        let issued = Issued { name: format!("app:{name}"), groups: Vec::new() };
+        let issued = Issued { name: format!("app:{name}"), groups: Vec::new(), has_own_groups: true };
         User { name: substitute(&issued.name), groups: groups.into_iter().collect(), issued: Some(Box::new(issued)) }
     }
 
@@ -93,6 +100,19 @@ impl User {
     pub fn all_groups(&self) -> impl Iterator<Item = &str> {
         let at_issuer = self.issued.iter().flat_map(|issued| &issued.groups).map(String::as_str);
         self.groups.iter().map(Name::as_str).chain(at_issuer)
+    }
+
+    /// The groups that count for the Core API, for SQL and for the API server.
+    #[doc(hidden)]
+    pub fn cluster_groups(&self) -> impl Iterator<Item = &str> {
+        let has_own_groups = self.issued.as_ref().is_some_and(|issued| issued.has_own_groups);
+        self.all_groups().filter(move |group| !(has_own_groups && BUILT_IN_GROUPS.contains(group)))
+    }
+
+    /// Gives the built-in groups of an external user their permissions.
+    pub(crate) fn with_built_in_groups(mut self) -> User {
+        self.issued.iter_mut().for_each(|issued| issued.has_own_groups = false);
+        self
     }
 
     /// Whether the user is in one of [`User::all_groups`].
@@ -139,7 +159,7 @@ impl Credential {
     /// Creates the credential for a valid token from an issuer.
     pub fn issued(user: Verified, token: &str, now: Timestamp) -> Credential {
         let Verified { name, claimed_groups, groups, ends_at, warning } = user;
-        let (substitute, issued) = (substitute(&name), Issued { name, groups: claimed_groups });
+        let (substitute, issued) = (substitute(&name), Issued { name, groups: claimed_groups, has_own_groups: false });
         let user = User { name: substitute, groups, issued: Some(Box::new(issued)) };
         let credential = Credential::new(user, CredentialKind::Token, Fingerprint::of_der(token.as_bytes()), ends_at);
         let ends_at = Instant::now().checked_add(ends_at.since(now).unwrap_or_default());

@@ -178,13 +178,13 @@ impl GrantTable {
     }
 
     fn of(&self, user: &User) -> impl Iterator<Item = (&String, &GroupGrant)> {
-        user.all_groups().filter_map(|group| self.grants.get_key_value(group))
+        user.cluster_groups().filter_map(|group| self.grants.get_key_value(group))
     }
 }
 
 impl User {
     pub(crate) fn is_admin(&self) -> bool {
-        self.is_in(ADMINS)
+        self.cluster_groups().any(|group| group == ADMINS)
     }
 }
 
@@ -204,7 +204,7 @@ impl Users {
 
     /// Reads the grants to the groups of `user` from the table.
     pub async fn stored_grants(&self, user: &User, consistency: Consistency) -> Result<Arc<GrantTable>, db::Error> {
-        let groups: Vec<String> = user.all_groups().map(str::to_owned).collect();
+        let groups: Vec<String> = user.cluster_groups().map(str::to_owned).collect();
         // A replica that is far behind may have yet to create the table.
         if consistency == Consistency::Linearizable && !self.has_sql_permissions() {
             self.catch_up().await?;
