@@ -65,7 +65,7 @@ pub(crate) struct Api {
     /// Numbers the requests.
     requests: Arc<AtomicU64>,
     run: u32,
-    /// Which web pages may use this listener. Only additional servers have such rules.
+    /// Which web pages may use this listener. `None` for the default, without CORS.
     origins: Option<Arc<OriginPolicy>>,
     state: State,
     tasks: Tasks,

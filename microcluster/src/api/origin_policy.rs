@@ -1,35 +1,42 @@
-//! Which web pages may use an additional server. A browser lets every page send requests to a loopback address: under
-//! the page's own origin (cross-site request forgery), or under a name that resolves to that address (DNS rebinding).
+//! Which web pages may use a listener. A browser lets every page send requests to a loopback address, or with the
+//! user's client certificate: under the page's own origin (cross-site request forgery), or under a name that resolves
+//! to that address (DNS rebinding).
 
 use std::net::IpAddr;
-use std::sync::Once;
 
 use axum::extract::Request;
 use axum::response::Response;
-use http::header::{HOST, ORIGIN, REFERER, UPGRADE};
+use http::header::{ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HOST, ORIGIN, REFERER, UPGRADE};
 use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use microcluster_client::Name;
 
 use super::cors::{self, AllowedOrigin};
+use super::forwarding::proxy::is_forwarded;
+use super::route::Connection;
 use crate::error::Error;
 
 const SEC_FETCH_SITE: &str = "sec-fetch-site";
 
-#[derive(Debug)]
+/// The default is the policy of the Core API's listeners.
+#[derive(Debug, Default)]
 pub(crate) struct OriginPolicy {
-    pub server: Name,
+    /// The name of an additional server.
+    pub server: Option<Name>,
     /// Without any, responses have no CORS headers.
     pub allowed: Vec<AllowedOrigin>,
     pub foreign: ForeignOrigins,
 }
 
-/// What a server does with the requests of other pages.
-#[derive(Debug)]
+/// Which requests of other pages a listener rejects.
+#[derive(Debug, Default)]
 pub(crate) enum ForeignOrigins {
-    Serve,
-    Warn(Once),
-    /// With the server's DNS names.
+    /// Over TLS: the writes and WebSockets that carry a client certificate, which a browser adds by itself.
+    #[default]
+    RejectCertifiedWrites,
+    /// All writes and WebSockets.
+    RejectWrites,
+    /// All of them, and those for other hosts than these DNS names.
     Reject(Vec<Authority>),
 }
 
@@ -37,13 +44,8 @@ pub(crate) enum ForeignOrigins {
 #[error("{0:?} is not a valid host: use NAME or NAME:PORT, without a scheme, a wildcard or a path")]
 pub(crate) struct HostError(String);
 
-/// What remains to be done for a request once it has a response.
-pub(super) struct CrossOrigin<'a> {
-    policy: &'a OriginPolicy,
-    headers: Option<HeaderMap>,
-    /// The foreign origin of a mutating request.
-    suspect: Option<HeaderValue>,
-}
+/// The CORS headers for the response to a request.
+pub(super) struct CrossOrigin(HeaderMap);
 
 impl ForeignOrigins {
     pub fn rejected(hosts: &[String]) -> Result<ForeignOrigins, HostError> {
@@ -57,15 +59,27 @@ impl ForeignOrigins {
 }
 
 impl OriginPolicy {
-    pub(super) fn check(&self, request: &Request) -> Result<(), Error> {
-        let ForeignOrigins::Reject(hosts) = &self.foreign else { return Ok(()) };
-        let server = &self.server;
-        if let Some(host) = host(request).filter(|host| !is_expected(host, hosts)) {
-            return Err(Error::forbidden(format!(
-                "the server {server} does not serve the host {host:?}; use its IP address, or add the name to its \
-                 allowed hosts"
-            )));
-        }
+    pub(super) fn check(&self, request: &Request, connection: &Connection) -> Result<(), Error> {
+        // A browser names the origin of every request that may write.
+        let may_be_write_of_page = || {
+            request.headers().contains_key(ORIGIN)
+                && (!request.method().is_safe() || request.headers().contains_key(UPGRADE))
+        };
+        // The certificate of a forwarded request is a member's, which has already checked that of its client.
+        let is_certified = || connection.certificate.is_some() && !is_forwarded(request);
+        let hosts: &[Authority] = match &self.foreign {
+            ForeignOrigins::RejectCertifiedWrites if may_be_write_of_page() && is_certified() => &[],
+            ForeignOrigins::RejectWrites if may_be_write_of_page() => &[],
+            ForeignOrigins::RejectCertifiedWrites | ForeignOrigins::RejectWrites => return Ok(()),
+            ForeignOrigins::Reject(hosts) => match host(request).filter(|host| !is_expected(host, hosts)) {
+                None => hosts,
+                Some(host) => {
+                    return Err(self.rejection(&format!(
+                        "does not serve the host {host:?}; use its IP address, or add the name to its allowed hosts"
+                    )));
+                }
+            },
+        };
         let page = match self.foreign_origin(request, hosts) {
             Some(origin) => origin.to_str().ok().filter(|origin| *origin != "null"),
             None if is_embedded_elsewhere(request.headers()) => {
@@ -77,22 +91,24 @@ impl OriginPolicy {
             }
             None => return Ok(()),
         };
-        let advice = match page {
-            Some(_) => "to serve this page, add it to the server's allowed hosts or CORS origins",
-            None => "this page hides its origin, so give it another referrer policy, such as strict-origin",
+        let advice = match (page, &self.server) {
+            (None, _) => "this page hides its origin, so give it another referrer policy, such as strict-origin",
+            (Some(_), Some(_)) => "to serve this page, add it to the server's allowed hosts or CORS origins",
+            (Some(_), None) => "send a token, and no client certificate",
         };
-        Err(Error::forbidden(format!("the server {server} rejects requests from the pages of other sites; {advice}")))
+        Err(self.rejection(&format!("rejects requests from the pages of other sites; {advice}")))
     }
 
-    pub(super) fn begin(&self, request: &Request) -> Option<Box<CrossOrigin<'_>>> {
-        let headers = (!self.allowed.is_empty())
-            .then(|| cors::response_headers(&self.allowed, request.method(), request.headers()));
-        let may_mutate = || !request.method().is_safe() || request.headers().contains_key(UPGRADE);
-        let suspect = match self.foreign {
-            ForeignOrigins::Warn(_) => self.foreign_origin(request, &[]).filter(|_| may_mutate()).cloned(),
-            _ => None,
-        };
-        (headers.is_some() || suspect.is_some()).then(|| Box::new(CrossOrigin { policy: self, headers, suspect }))
+    pub(super) fn begin(&self, request: &Request) -> Option<Box<CrossOrigin>> {
+        let headers = || cors::response_headers(&self.allowed, request.method(), request.headers());
+        (!self.allowed.is_empty()).then(|| Box::new(CrossOrigin(headers())))
+    }
+
+    fn rejection(&self, reason: &str) -> Error {
+        Error::forbidden(match &self.server {
+            Some(server) => format!("the server {server} {reason}"),
+            None => format!("this address {reason}"),
+        })
     }
 
     fn foreign_origin<'a>(&self, request: &'a Request, hosts: &[Authority]) -> Option<&'a HeaderValue> {
@@ -111,22 +127,18 @@ impl OriginPolicy {
     }
 }
 
-impl CrossOrigin<'_> {
+impl CrossOrigin {
     pub fn end(&self, response: &mut Response) {
-        for (name, value) in self.headers.iter().flatten() {
-            response.headers_mut().append(name, value.clone());
+        // The application's own CORS layer has responded. A browser rejects two such headers.
+        if response.headers().contains_key(ACCESS_CONTROL_ALLOW_ORIGIN) {
+            return;
         }
-        if let (Some(origin), ForeignOrigins::Warn(once)) = (&self.suspect, &self.policy.foreign)
-            && response.status() < StatusCode::BAD_REQUEST
-        {
-            once.call_once(|| {
-                tracing::warn!(
-                    server = %self.policy.server,
-                    ?origin,
-                    "a server without TLS has accepted a mutating request from a page of another site; unless its \
-                     handlers authenticate their callers, add `reject_foreign_origins` to the server"
-                );
-            });
+        // A mounted router without such a layer has no route for a preflight.
+        if self.0.contains_key(ACCESS_CONTROL_ALLOW_METHODS) && response.status() == StatusCode::METHOD_NOT_ALLOWED {
+            *response.status_mut() = StatusCode::NO_CONTENT;
+        }
+        for (name, value) in &self.0 {
+            response.headers_mut().append(name, value.clone());
         }
     }
 }

@@ -7,7 +7,7 @@ use axum::extract::DefaultBodyLimit;
 
 use super::Builder;
 use crate::backup::{FileVersion, Import};
-use crate::extension::{Access, Resources, Server, service};
+use crate::extension::{Access, AdditionalServer, Resources, Server, service};
 use crate::state::LazyDatabase;
 
 /// The default body limit of axum's extractors, which the daemon otherwise replaces with its own.
@@ -27,9 +27,29 @@ impl Builder {
     /// 503 while the daemon is not a member or is waiting for an upgrade.
     ///
     /// This adds a [server](Builder::server) named `http`. An address other than loopback needs
-    /// [`Builder::allow_plain_http`]. For TLS or a second router, use [`Resources::mount`].
+    /// [`Builder::allow_plain_http`]. For TLS or a second router, use [`Resources::mount`]. Writes and WebSockets
+    /// from the web pages of other sites receive a 403, unless [`Builder::router_with`] allows their origin.
     #[doc(alias("serve", "axum"))]
     pub fn router(self, address: impl Into<String>, router: Router) -> Self {
+        self.router_with(address, router, |server| server)
+    }
+
+    /// Like [`Builder::router`], with options for its server, such as the origins whose pages may use it.
+    ///
+    /// ```
+    /// use microcluster::Daemon;
+    /// use microcluster::axum::Router;
+    ///
+    /// let daemon = Daemon::builder("/var/lib/myapp")
+    ///     .router_with("127.0.0.1:3000", Router::new(), |server| server.cors_origin("https://ui.example.org"));
+    /// ```
+    #[doc(alias = "cors")]
+    pub fn router_with(
+        self,
+        address: impl Into<String>,
+        router: Router,
+        options: impl FnOnce(AdditionalServer) -> AdditionalServer,
+    ) -> Self {
         let address = address.into();
         let address = match address.split_once(':') {
             Some((host, port)) if host.eq_ignore_ascii_case("localhost") => format!("127.0.0.1:{port}"),
@@ -38,7 +58,7 @@ impl Builder {
         let router = router.layer(DefaultBodyLimit::max(AXUM_BODY_LIMIT));
         let routes = service(router).access(Access::Open).body_limit(usize::MAX);
         let resources = Resources::at("").mount("", routes).allowed_during_shutdown();
-        self.server("http", Server::listen(address).without_tls().pre_init(true).resources(resources))
+        self.server("http", options(Server::listen(address).without_tls().pre_init(true).resources(resources)))
     }
 
     /// Imports this SQLite file when the daemon bootstraps a cluster. `version` is the number of

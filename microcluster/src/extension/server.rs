@@ -239,15 +239,15 @@ impl AdditionalServer {
     /// Lets web pages from this origin use the server (CORS): `https://ui.example.org`, or `https://*.example.org` for
     /// all subdomains. `*` allows every origin, but without the browser's cookies and client certificates.
     ///
-    /// The daemon responds to preflight requests, and adds the CORS headers to all responses, including errors. It does
-    /// not start if an origin is invalid.
+    /// The daemon responds to preflight requests, and adds the CORS headers to all responses that have none, including
+    /// errors. It does not start if an origin is invalid.
     pub fn cors_origin(mut self, origin: impl Into<String>) -> AdditionalServer {
         self.listener.origins.push(origin.into());
         self
     }
 
-    /// Responds with 403 to requests from the web pages of other sites, and to requests for an unexpected `Host`. Use
-    /// this on every server whose callers need no credentials: a browser lets any page reach a loopback address.
+    /// Responds with 403 to requests for an unexpected `Host`, and to all requests from the web pages of other sites,
+    /// not only to their writes and WebSockets. This stops a page that points its own DNS name at the server.
     ///
     /// IP addresses, `localhost` and the [allowed hosts](AdditionalServer::allowed_host) are expected. The server's own
     /// pages, those of a [`cors_origin`](AdditionalServer::cors_origin), and links from other sites still work.
@@ -270,7 +270,10 @@ impl AdditionalServer {
     /// Without certificates the server cannot authenticate members, so each action needs
     /// [`Access::Open`](crate::Access) or a custom check. The server may listen only on loopback, such as
     /// `127.0.0.1:8090`, unless the operator allows other addresses
-    /// ([`Builder::allow_plain_http`](crate::Builder::allow_plain_http)). Loopback keeps no web page out: add
+    /// ([`Builder::allow_plain_http`](crate::Builder::allow_plain_http)).
+    ///
+    /// Writes and WebSockets from the web pages of other sites receive a 403, unless the page is from a
+    /// [`cors_origin`](AdditionalServer::cors_origin). To check the `Host` too, add
     /// [`reject_foreign_origins`](AdditionalServer::reject_foreign_origins).
     ///
     /// ```

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpListener;
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 use std::time::Duration;
 
 use microcluster_client::{Address, AddressError, CertificateName, Name, NameError};
@@ -291,11 +291,11 @@ fn origin_policy(name: &Name, own: &OwnListener) -> Result<OriginPolicy, Descrip
     let foreign = if own.rejects_foreign_origins {
         ForeignOrigins::rejected(&own.hosts).map_err(|source| DescriptionError::Host { name: name.clone(), source })?
     } else if own.without_tls {
-        ForeignOrigins::Warn(Once::new())
+        ForeignOrigins::RejectWrites
     } else {
-        ForeignOrigins::Serve
+        ForeignOrigins::RejectCertifiedWrites
     };
-    Ok(OriginPolicy { server: name.clone(), allowed, foreign })
+    Ok(OriginPolicy { server: Some(name.clone()), allowed, foreign })
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use cluster_tests::reserved_port;
+use microcluster::axum::{Router, routing};
 use microcluster::client::ServerConfig;
 use microcluster::testing::{Cluster, address_free};
 use microcluster::{
@@ -13,10 +14,12 @@ use microcluster::{
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tower_http::cors::CorsLayer;
 
 #[derive(Serialize, Deserialize)]
 struct Host {
     name: String,
+    zone: String,
 }
 
 async fn hosts_list(state: State, list: List) -> Result<Json<Page<Host>>> {
@@ -70,7 +73,10 @@ async fn a_server_without_tls_responds_on_loopback() {
     database.execute("INSERT INTO hosts VALUES ('h1', 'east'), ('h2', 'east'), ('h3', 'west')", ()).await.unwrap();
     let page = get(&address, "/hosts?zone=east&limit=1").await;
     assert!(page.starts_with("HTTP/1.1 200"), "{page}");
-    assert!(page.contains(r#""items":[{"name":"h1"}],"next":"/hosts?zone=east&limit=1&after=h1""#), "{page}");
+    assert!(
+        page.contains(r#""items":[{"name":"h1","zone":"east"}],"next":"/hosts?zone=east&limit=1&after=h1""#),
+        "{page}"
+    );
     let unknown = get(&address, "/hosts?colour=red").await;
     assert!(unknown.starts_with("HTTP/1.1 400") && unknown.contains("it has name, zone"), "{unknown}");
     assert!(get(&address, "/caller").await.contains("Anonymous"));
@@ -102,14 +108,13 @@ async fn a_server_without_tls_beyond_loopback_needs_the_operator() {
 async fn a_server_can_reject_foreign_pages_and_hosts() {
     let resources = Resources::at("").access(Access::Open).endpoint(Endpoint::new("").post(caller_show));
     let server = |address: &str| Server::listen(address).without_tls().resources(resources.clone());
-    let [strict, lenient] = [(); 2].map(|()| address_free().to_string());
+    let strict = address_free().to_string();
     let guarded = server(&strict)
         .reject_foreign_origins()
         .allowed_host("app.example")
         .allowed_host("proxy.example:443")
         .cors_origin("https://ui.example");
-    let plain = server(&lenient);
-    let _cluster = Cluster::start(1, move |it| it.server("a", guarded.clone()).server("b", plain.clone())).await;
+    let _cluster = Cluster::start(1, move |it| it.server("a", guarded.clone())).await;
     for (host, header, status) in [
         ("[::1]:80", "accept: */*", "200"),
         ("APP.example:80", "accept: */*", "200"),
@@ -130,14 +135,41 @@ async fn a_server_can_reject_foreign_pages_and_hosts() {
         ("other.example:80", "origin: http://other.example:80", "403"),
     ] {
         let head = format!("POST / HTTP/1.1\r\nhost: {host}\r\n{header}");
-        assert_eq!(
-            [&send(&strict, &head).await[9..12], &send(&lenient, &head).await[9..12]],
-            [status, "200"],
-            "{head}"
-        );
+        assert_eq!(&send(&strict, &head).await[9..12], status, "{head}");
     }
     let dir = tempfile::tempdir().unwrap();
     let invalid = Daemon::builder(dir.path()).server("a", server("").allowed_host("https://app.example"));
     let error = invalid.start().await.map(drop).unwrap_err().to_string();
     assert!(error.contains("not a valid host"), "{error}");
+}
+
+#[tokio::test]
+async fn a_router_rejects_the_writes_of_other_sites_unless_it_names_them() {
+    let address = address_free().to_string();
+    let own = address.clone();
+    let route = || routing::get(async || ()).post(async || ());
+    let router = Router::new().route("/", route()).route("/layered", route().layer(CorsLayer::permissive()));
+    let _cluster = Cluster::start(1, move |builder| {
+        builder.router_with(&own, router.clone(), |server| server.cors_origin("https://ui.example"))
+    })
+    .await;
+    let ask = async |request: &str, headers: &str| {
+        send(&address, &format!("{request} HTTP/1.1\r\nhost: app.example\r\n{headers}")).await
+    };
+    for (request, headers, status) in [
+        ("POST /", "accept: */*", "200"),
+        ("POST /", "origin: http://app.example", "200"),
+        ("POST /", "origin: https://proxy.example\r\nsec-fetch-site: same-origin", "200"),
+        ("POST /", "origin: https://ui.example", "200"),
+        ("OPTIONS /", "origin: https://ui.example\r\naccess-control-request-method: POST", "204"),
+        ("POST /", "origin: https://other.example", "403"),
+        ("POST /", "origin: null", "403"),
+        ("POST /layered", "origin: https://other.example", "403"),
+        ("GET /", "origin: https://other.example\r\nupgrade: websocket", "403"),
+        ("GET /", "origin: https://other.example", "200"),
+    ] {
+        assert_eq!(&ask(request, headers).await[9..12], status, "{request} {headers}");
+    }
+    let layered = ask("POST /layered", "origin: https://ui.example").await;
+    assert_eq!(layered.matches("access-control-allow-origin").count(), 1, "{layered}");
 }

@@ -5,6 +5,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::exchange::Exchange;
 use crate::api::forwarding::proxy::is_forwarded;
 use crate::api::limits::admission_control::{is_reserved, on_connection};
+use crate::api::origin_policy::OriginPolicy;
 use crate::api::route::WhileStopping;
 use crate::error::Error;
 use crate::state::LifecycleError;
@@ -15,8 +16,9 @@ pub(super) struct ConnectionPermit(pub Option<OwnedSemaphorePermit>);
 pub(super) async fn admit(
     Exchange { route, context, request, .. }: &mut Exchange<'_>,
 ) -> Result<ConnectionPermit, Error> {
-    if let Some(origins) = &context.origins {
-        origins.check(request)?;
+    match &context.origins {
+        Some(origins) => origins.check(request, &context.connection)?,
+        None => OriginPolicy::default().check(request, &context.connection)?,
     }
     let is_reserved = is_reserved(route, &context.state, &context.connection);
     let permit = ConnectionPermit(if is_reserved { None } else { on_connection(context).await? });
