@@ -1,7 +1,9 @@
 //! Filtering and pagination for a list that comes from one `SELECT`.
 
+mod clauses;
 mod cursor;
 mod keyset;
+mod shown_columns;
 
 use std::any::type_name;
 use std::collections::BTreeMap;
@@ -9,7 +11,6 @@ use std::collections::BTreeMap;
 use axum::extract::FromRequestParts;
 use http::request::Parts;
 use microcluster_client::internal::QueryString;
-use microcluster_client::sql::tokens::tokens;
 use rusqlite::Connection;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
@@ -17,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use self::cursor::{AFTER, AFTER_KEY, Cursor};
 use self::keyset::Keyset;
+use self::shown_columns::{is_omitted, may_be_read, shows};
 use super::extract::Json;
 use super::query_string::{QueryTypes, TARGET};
 use crate::api::{RequestContext, ServiceUri};
@@ -51,10 +53,10 @@ const LIMIT_NAME: &str = "limit";
 /// }
 /// ```
 ///
-/// - Each column of the `SELECT` is a filter: `?status=up` returns the rows with that value, and
+/// - Each column that the items show is a filter: `?status=up` returns the rows with that value, and
 ///   `?status=up&status=new` those with either value. An unknown name results in a 400 that lists the filters.
 /// - The fields of the handler's own [`Query`](crate::Query) are accepted too, such as the start of a time range. A
-///   field that has the name of a column still filters.
+///   field that has the name of a column filters, even if the items omit that column.
 /// - `target` always selects a member. To filter by a column of that name, select it under another one.
 /// - `limit` is the page size: 100 by default, 1000 at most.
 /// - `after` continues after the row with this key. [`Page::next`] has the path and query of the next page. It
@@ -111,11 +113,12 @@ impl List {
     /// Index the key to keep long lists fast.
     ///
     /// # Errors
-    /// 400 for an unknown filter or an invalid cursor. 500 if `key` is no column, or if a page would end between two
-    /// rows with the same key. Or any error of [`Database::read`](crate::db::Database::read).
+    /// 400 for an unknown filter or an invalid cursor. 500 if `key` is no column, if `select` has a `LIMIT` or sorts
+    /// otherwise than by the key, or if a page would end between two rows with the same key. Or any error
+    /// of [`Database::read`](crate::db::Database::read).
     pub async fn page<T>(&self, state: &State, select: &str, key: &str) -> Result<Json<Page<T>>>
     where
-        T: DeserializeOwned + Send + 'static,
+        T: Serialize + DeserializeOwned + Send + 'static,
     {
         self.page_with(state, select, (), key).await
     }
@@ -132,7 +135,7 @@ impl List {
         key: &str,
     ) -> Result<Json<Page<T>>>
     where
-        T: DeserializeOwned + Send + 'static,
+        T: Serialize + DeserializeOwned + Send + 'static,
     {
         let (list, select, key) = (self.clone(), select.trim_end_matches([';', ' ', '\n']).to_owned(), key.to_owned());
         let parameters = parameters.into_values(&select)?;
@@ -177,7 +180,7 @@ impl List {
     }
 
     /// Reads a page. The outer error is one of the database, the inner one a mistake in the request or the key.
-    fn read<T: DeserializeOwned>(
+    fn read<T: Serialize + DeserializeOwned>(
         &self,
         connection: &Connection,
         select: &str,
@@ -185,16 +188,20 @@ impl List {
         key: &str,
     ) -> rusqlite::Result<Result<Page<T>>> {
         let columns = columns(connection, select)?;
-        if columns.contains_key(TARGET) {
-            warn_once(format!(
-                "a list cannot filter by its column {TARGET:?}, because ?{TARGET}= selects a member; select the column \
-                 under another name: {select:.200}"
-            ));
+        let pairs = self.pairs();
+        let is_of_query = |name: &str| self.query_types.read(&pairs, name);
+        let is_column = |name: &str| columns.contains_key(name) && may_be_read::<T>(name);
+        if is_column(TARGET) && QueryString(&self.query).value(TARGET).is_some() && !is_of_query(TARGET) {
+            return Ok(Err(Error::bad_request(format!(
+                "?{TARGET}= selects a member, and does not filter this list; omit it, or select the column {TARGET:?} \
+                 under another name"
+            ))));
         }
-        let is_known = |name: &String| columns.contains_key(name) || self.query_types.read(&self.pairs(), name);
-        if let Some(unknown) = self.filters.keys().find(|name| !is_known(name)) {
-            return Ok(Err(unknown_filter(unknown, &columns)));
+        let filters = || self.filters.keys().filter(|name| !is_of_query(name));
+        if let Some(unknown) = filters().find(|name| !is_column(name)) {
+            return Ok(Err(unknown_filter::<T>(unknown, &columns)));
         }
+        let own_count = parameters.len();
         let mut conditions = Vec::new();
         let mut bind = |value: &str| {
             parameters.push(Value::Text(value.to_owned()));
@@ -215,10 +222,23 @@ impl List {
                  List::page, separated by commas, and use List::descending for the reverse order"
             ))));
         };
-        check_clauses(select);
         let is_descending = self.is_descending;
+        if clauses::conflict_with_paging(select, &key_columns, is_descending) {
+            return Ok(Err(Error::internal(format!(
+                "this list is sorted by its key {key:?} and limited per page, so its SELECT cannot have a LIMIT or \
+                 another ORDER BY; put the columns into the key, use List::descending, or limit a subquery"
+            ))));
+        }
         let keyset = Keyset { connection, select, conditions, parameters, key_columns, is_descending };
-        self.read_rows(&keyset, key)
+        let page = self.read_rows::<T>(&keyset, key)?;
+        let first = page.as_ref().ok().and_then(|page| page.items.first());
+        // A single column is the whole item, whatever fields that has.
+        for name in filters().filter(|name| columns.len() > 1 && !first.is_some_and(|item| shows(item, name))) {
+            if is_omitted::<T>(connection, select, &keyset.parameters[..own_count], name)? {
+                return Ok(Err(unknown_filter::<T>(name, &columns)));
+            }
+        }
+        Ok(page)
     }
 
     fn read_rows<T: DeserializeOwned>(&self, keyset: &Keyset<'_>, key: &str) -> rusqlite::Result<Result<Page<T>>> {
@@ -266,8 +286,9 @@ fn columns(connection: &Connection, select: &str) -> rusqlite::Result<BTreeMap<S
     Ok(columns.collect())
 }
 
-fn unknown_filter(name: &str, columns: &BTreeMap<String, String>) -> Error {
-    let known: Vec<&str> = columns.keys().map(String::as_str).filter(|name| *name != TARGET).collect();
+fn unknown_filter<T: DeserializeOwned>(name: &str, columns: &BTreeMap<String, String>) -> Error {
+    let is_known = |column: &&str| ![TARGET, name].contains(column) && may_be_read::<T>(column);
+    let known: Vec<&str> = columns.keys().map(String::as_str).filter(is_known).collect();
     Error::bad_request(format!(
         "this list has no filter {name:?}; it has {}, and {AFTER} and {LIMIT_NAME} for pagination",
         known.join(", ")
@@ -279,20 +300,6 @@ fn not_unique(key: &str) -> String {
         "the key {key:?} of this list is not unique and stable, so pages would lose rows; add a unique column to the \
          key of List::page, as in \"{key}, id\""
     )
-}
-
-/// Warns of clauses that paging overrides or hides. Those of subqueries are the application's own business.
-fn check_clauses(select: &str) {
-    let mut depth = 0;
-    for (_, token) in tokens(select) {
-        depth += i32::from(token == "(") - i32::from(token == ")");
-        if depth == 0 && ["ORDER", "LIMIT"].iter().any(|word| token.eq_ignore_ascii_case(word)) {
-            return warn_once(format!(
-                "a list is sorted by its key and limited per page, so ORDER BY has no effect, and LIMIT ends the whole \
-                 list; use List::descending, or a subquery if that is intended: {select:.200}"
-            ));
-        }
-    }
 }
 
 #[cfg(test)]

@@ -9,8 +9,8 @@ use http::Method;
 use microcluster::changes::{Columns, History, Kept};
 use microcluster::db::Counter;
 use microcluster::{
-    App, Builder, Daemon, Endpoint, Hooks, List, Module, Name, Once, Path, Resources, Result, SchemaUpdate, Server,
-    State, action,
+    App, Builder, Daemon, Endpoint, Hooks, Module, Name, Once, Path, Resources, Result, SchemaUpdate, Server, State,
+    action,
 };
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -90,11 +90,6 @@ fn main() -> ExitCode {
 fn misdeclared_module() -> Module {
     let history =
         |table| History::new(Columns { table, number: "id", time: "at", carried: &[] }, Kept::default(), |_| Ok(()));
-    let ordered = Endpoint::new("list").get(async |state: State, list: List| {
-        list.page::<i64>(&state, "SELECT * FROM (SELECT id FROM m_good LIMIT 1)", "id").await?;
-        list.page::<i64>(&state, "SELECT id FROM m_bad ORDER BY at", "id").await?;
-        list.page::<(i64, i64)>(&state, "SELECT id, at AS target FROM m_bad", "id").await
-    });
     Module::new("m")
         .member_job("slow", [""; 0], HOUR, async |_| {
             std::thread::sleep(Duration::from_secs(3));
@@ -111,7 +106,6 @@ fn misdeclared_module() -> Module {
         .credential_table("m_typo")
         .access_query("SELECT id, at FROM m_good")
         .access_query("SELECT id FROM m_bad")
-        .server("m", Server::core_api().serve_unix().resources(Resources::at("m").endpoint(ordered)))
 }
 
 fn schema_update(text: String) -> SchemaUpdate {

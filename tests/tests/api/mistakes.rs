@@ -92,11 +92,8 @@ async fn missed_hooks_are_explained_once_and_an_overlapping_job_is_named() {
 async fn mistakes_that_cause_no_error_are_logged() {
     let cluster = TestCluster::of(vec![product("c1", &["--misdeclared"])]).await;
     cluster.any().client().query::<()>(Method::POST, "/1.0/mistakes/quiet", ()).await.unwrap();
-    cluster.any().client().list::<i64>("/m/list").await.unwrap();
     for warning in [
-        "a list cannot filter by its column",
         "dropped a transaction",
-        "ORDER BY has no effect",
         "job slow",
         "m_parent",
         "NOT NULL constraint failed: m_bad.at",

@@ -3,7 +3,8 @@
 use microcluster::axum::{Router, routing};
 use microcluster::db::Consistency;
 use microcluster::testing::Cluster;
-use microcluster::{Endpoint, Json, List, Page, Path, Resources, Result, State, service};
+use microcluster::{Endpoint, Json, List, Page, Path, Query, Resources, Result, State, service};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::{assert_fails, get, serve};
@@ -21,7 +22,18 @@ struct Item {
     id: i64,
 }
 
-async fn items_list(state: State, Path((key, order)): Path<(String, String)>, list: List) -> Result<Json<Page<Item>>> {
+#[derive(Deserialize)]
+struct HiddenFilter {
+    #[serde(rename = "zone")]
+    _zone: Option<String>,
+}
+
+async fn items_list(
+    state: State,
+    Path((key, order)): Path<(String, String)>,
+    _: Query<HiddenFilter>,
+    list: List,
+) -> Result<Json<Page<Item>>> {
     let list = if order == "DESC" { list.descending() } else { list };
     list.page_with(&state, &format!("{ROWS} HAVING id > ?1"), [0], &key).await
 }
@@ -85,4 +97,65 @@ async fn a_key_or_a_cursor_that_would_lose_rows_is_an_error() {
     for cursor in ["after=a", "after-key=", "after-key=n", "after-key=n.n.n", "after-key=n.iAA", "after-key=%C3%BC.n"] {
         assert_fails(&cluster, &format!("/by/zone,rack/ASC?{cursor}"), 400, "follow `next`").await;
     }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Skipping {
+    id: i64,
+    #[serde(skip_serializing, rename = "name")]
+    _name: Option<String>,
+    #[serde(skip_serializing_if = "is_usual")]
+    rack: Option<i64>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Flattened {
+    #[serde(flatten)]
+    item: Item,
+}
+
+#[allow(clippy::ref_option, reason = "serde passes a reference")]
+fn is_usual(rack: &Option<i64>) -> bool {
+    matches!(rack, None | Some(1))
+}
+
+fn list_of<T: Serialize + DeserializeOwned + Send + 'static>(path: &str, select: &'static str) -> Endpoint {
+    Endpoint::new(path).get(move |state: State, list: List| async move { list.page::<T>(&state, select, "id").await })
+}
+
+#[tokio::test]
+async fn only_the_columns_that_the_items_show_are_filters() {
+    const SELECT: &str = "SELECT id, name, rack FROM t";
+    let cluster = serve(|| {
+        Resources::at("1.0")
+            .endpoint(list_of::<Item>("plain", SELECT))
+            .endpoint(list_of::<Skipping>("skipping", SELECT))
+            .endpoint(list_of::<Flattened>("flattened", SELECT))
+            .endpoint(list_of::<(i64, Option<String>)>("targets", "SELECT id, name AS target FROM t"))
+    })
+    .await;
+    cluster.member(0).state().database().unwrap().execute_batch(TABLE).await.unwrap();
+    let count = async |path: &str| get(&cluster, path).await.expect(path)["items"].as_array().unwrap().len();
+    for list in ["plain", "skipping", "flattened"] {
+        for value in ["007", "wrong"] {
+            assert_fails(&cluster, &format!("/1.0/{list}?name={value}"), 400, "no filter \"name\"; it has id").await;
+        }
+        assert_eq!((count(&format!("/1.0/{list}?id=2")).await, count(&format!("/1.0/{list}?id=4")).await), (1, 0));
+    }
+    assert_eq!((count("/1.0/skipping?rack=1").await, count("/1.0/skipping?rack=9").await), (2, 0));
+    assert_eq!(count("/1.0/targets").await, 7);
+    assert_fails(&cluster, "/1.0/targets?target=n1", 400, "does not filter this list").await;
+}
+
+#[tokio::test]
+async fn an_order_that_the_pages_would_not_have_is_an_error() {
+    let cluster = serve(|| {
+        Resources::at("1.0")
+            .endpoint(list_of::<Item>("same", "SELECT id FROM t ORDER BY id"))
+            .endpoint(list_of::<Item>("other", "SELECT id FROM t ORDER BY name"))
+    })
+    .await;
+    cluster.member(0).state().database().unwrap().execute_batch(TABLE).await.unwrap();
+    assert_eq!(cluster.member(0).client().list::<Item>("/1.0/same?limit=2").await.unwrap().len(), 7);
+    assert_fails(&cluster, "/1.0/other", 500, "another ORDER BY").await;
 }
