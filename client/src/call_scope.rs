@@ -21,7 +21,6 @@ tokio::task_local! {
 #[derive(Debug, Default)]
 pub struct CallScope {
     effects: AtomicU32,
-    commits: AtomicU32,
     proofs: Mutex<Vec<Proof>>,
     was_throttled: AtomicBool,
     has_dropped_writes: AtomicBool,
@@ -72,19 +71,6 @@ impl CallScope {
             headers.remove(LOCK_GROUP);
             headers.extend(locks.iter().map(|lock| (LOCK_GROUP, lock.clone())));
         }
-    }
-
-    /// Records that the current request has committed a write.
-    pub fn note_commit() {
-        if let Some(scope) = CallScope::current() {
-            scope.commits.fetch_add(1, Ordering::Relaxed);
-        }
-    }
-
-    /// See [`CallScope::note_commit`].
-    #[must_use]
-    pub fn commits(&self) -> u32 {
-        self.commits.load(Ordering::Relaxed)
     }
 
     /// Records that a limit of a daemon has rejected a step of the current request with 429.

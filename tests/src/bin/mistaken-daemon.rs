@@ -123,8 +123,16 @@ async fn keyed_write(state: State, once: Once, Path(kind): Path<String>) -> Resu
     if kind != "instead" {
         once.transaction(|tx| Ok(tx.execute(WRITE, ())?)).await?;
     }
-    if kind != "inside" {
-        state.database()?.execute(WRITE, ()).await?;
+    let database = state.database()?;
+    match kind.as_str() {
+        "inside" => database.begin().await?.commit().await?,
+        "closure" => database.try_transaction(|tx| tx.execute(WRITE, ())).await.map(drop)?,
+        "begin" => {
+            let transaction = database.begin().await?;
+            transaction.execute(WRITE, ()).await?;
+            transaction.commit().await?;
+        }
+        _ => database.execute(WRITE, ()).await.map(drop)?,
     }
     Ok(())
 }

@@ -117,7 +117,7 @@ async fn mistakes_that_cause_no_error_are_logged() {
 }
 
 #[tokio::test]
-async fn a_write_outside_once_and_an_ignored_key_are_logged_once() {
+async fn a_write_outside_once_is_rejected_if_the_request_has_a_key() {
     // The flag overrides the application's limit of one record.
     let flags = [
         "--misdeclared",
@@ -128,27 +128,26 @@ async fn a_write_outside_once_and_an_ignored_key_are_logged_once() {
         "--operation-record-retention",
         "1h",
     ];
-    let cluster = TestCluster::of(vec![product("c1", &flags), product("c2", &flags)]).await;
-    for (daemon, kind) in cluster.members.iter().zip(["after", "instead"]) {
-        let send_twice = async |path: &str| {
-            let client = daemon.client().header("idempotency-key".parse().unwrap(), path.parse().unwrap());
-            for _ in 0..2 {
-                client.query::<()>(Method::POST, &format!("/1.0/{path}"), ()).await.unwrap();
+    let cluster = TestCluster::of(vec![product("c1", &flags)]).await;
+    let client = cluster.any().client();
+    let count = async || cluster.any().sql("SELECT count(*) FROM m_good").await;
+    for (kind, is_accepted, rows) in
+        [("inside", true, 1), ("instead", false, 1), ("after", false, 2), ("closure", false, 3), ("begin", false, 4)]
+    {
+        let keyed = client.header("idempotency-key".parse().unwrap(), kind.parse().unwrap());
+        for _ in 0..2 {
+            match keyed.query::<()>(Method::POST, &format!("/1.0/once/{kind}"), ()).await {
+                Ok(()) => assert!(is_accepted, "{kind}"),
+                Err(error) => {
+                    let is_explained = error.code() == Some(500) && error.to_string().contains("outside its `Once`");
+                    assert!(!is_accepted && is_explained, "{kind}: {error}");
+                }
             }
-        };
-        let logged = async |text: &str| {
-            eventually(text, async || daemon.log().contains(text).then_some(()).ok_or("not yet")).await;
-        };
-        let warnings =
-            ["/1.0/mistakes/{kind} has an Idempotency-Key", "/1.0/once/{kind} has written outside its `Once`"];
-        send_twice("once/inside").await;
-        send_twice("mistakes/none").await;
-        logged(warnings[0]).await;
-        assert!(!daemon.log().contains(warnings[1]));
-        send_twice(&format!("once/{kind}")).await;
-        logged(warnings[1]).await;
-        assert_eq!(warnings.map(|warning| daemon.log().matches(warning).count()), [1, 1]);
+        }
+        assert_eq!(count().await, [[rows]], "{kind}");
     }
+    client.query::<()>(Method::POST, "/1.0/once/after", ()).await.unwrap();
+    assert_eq!(count().await, [[6]]);
     assert_eq!(cluster.any().sql("SELECT DISTINCT retention FROM core_cluster_operations").await, [[3600]]);
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::entry::{Body, CLOSED_FENCE, Error, Statement, Value};
 
 tokio::task_local! {
-    static OF_TASK: Fence;
+    static OF_TASK: Option<Fence>;
 }
 
 /// A condition that has to be true where a write is applied.
@@ -17,6 +17,8 @@ pub struct Fence {
     guard: Arc<Statement>,
     /// The error of a rejected write.
     rejection: Arc<str>,
+    /// A rejected write is a mistake in the application, and no conflict.
+    is_prohibition: bool,
 }
 
 impl Fence {
@@ -25,16 +27,26 @@ impl Fence {
         // Outside of triggers SQL has no RAISE. A wrong JSON path fails too, in a query that writes nothing, and every
         // released member can apply it.
         let sql = format!("SELECT json_type('{{}}', CASE WHEN {condition} THEN '$' ELSE '{CLOSED_FENCE}' END)");
-        Fence { guard: Arc::new(Statement { sql, parameters }), rejection: rejection.into() }
+        Fence { guard: Arc::new(Statement { sql, parameters }), rejection: rejection.into(), is_prohibition: false }
+    }
+
+    /// A fence that rejects every write with [`Error::Refused`]. Transactions that only read still work.
+    pub fn prohibition(rejection: &str) -> Fence {
+        Fence { is_prohibition: true, ..Fence::new("0", Vec::new(), rejection) }
     }
 
     /// Runs `work`, whose writes to the application's tables have this fence unless their handle has its own.
     pub fn scope<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
-        OF_TASK.scope(self, work)
+        OF_TASK.scope(Some(self), work)
+    }
+
+    /// Runs `work` without the fence of the current task.
+    pub fn exempt<F: Future>(work: F) -> impl Future<Output = F::Output> {
+        OF_TASK.scope(None, work)
     }
 
     pub(super) fn of_task() -> Option<Fence> {
-        OF_TASK.try_with(Fence::clone).ok()
+        OF_TASK.try_with(Option::clone).ok().flatten()
     }
 
     /// Like [`Fence::guard`], for a client that may not read the condition's tables. The condition has no result.
@@ -70,7 +82,8 @@ impl Fence {
     pub(super) fn refused(&self, error: Error) -> Error {
         match error {
             Error::Sql { message } if message.contains(CLOSED_FENCE) => {
-                Error::Fenced { message: self.rejection.to_string() }
+                let message = self.rejection.to_string();
+                if self.is_prohibition { Error::Refused { message } } else { Error::Fenced { message } }
             }
             other => other,
         }

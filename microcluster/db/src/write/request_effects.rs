@@ -24,8 +24,7 @@ const CATCH_UP_PAUSE: Duration = Duration::from_millis(2);
 /// `outcome` is whether the write has committed a change, or its error.
 pub(super) fn settle(effect: Effect, outcome: Result<bool, &Error>) {
     match outcome {
-        Ok(true) => CallScope::note_commit(),
-        Err(Error::OutcomeUnknown { .. } | Error::ResultLost | Error::ResultMismatch { .. }) => {}
+        Ok(true) | Err(Error::OutcomeUnknown { .. } | Error::ResultLost | Error::ResultMismatch { .. }) => {}
         Ok(false) => effect.withdraw(),
         Err(_) => {
             Requester::note_failure();
@@ -44,7 +43,6 @@ pub(super) fn to_examine(body: &Body) -> Option<Body> {
 /// Settles the effect of a plain write that was applied at `index`. Empty results alone do not prove that it has
 /// changed nothing, because they do not count the changes of triggers.
 pub(super) fn settle_applied(effect: Effect, sql: Body, index: u64, results: &[QueryResult], replica: &Arc<Replica>) {
-    CallScope::note_commit();
     let is_empty = |result: &QueryResult| match result {
         QueryResult::Changed { rows_affected } => *rows_affected == 0,
         QueryResult::Rows { rows, .. } => rows.is_empty(),

@@ -3,7 +3,7 @@
 use std::any::type_name;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, resume_unwind};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use axum::extract::{FromRequestParts, Request};
 use axum::response::{IntoResponse, Response};
@@ -22,11 +22,18 @@ use crate::api::route::Handler;
 use crate::api::unknown_outcome;
 use crate::cluster::request_records::{Certainty, NewRecord, Obstacle, RecordState, Reply};
 use crate::config::OperationLimits;
-use crate::db::{Database, Transaction, TransactionBehavior};
+use crate::db::{Database, Fence, Transaction, TransactionBehavior};
 use crate::error::{Error, Result};
-use crate::mistakes::warn_once;
 use crate::state::State;
 use crate::tasks::panic_message;
+
+/// Rejects the writes that a repetition would make again.
+static OTHER_WRITES: LazyLock<Fence> = LazyLock::new(|| {
+    Fence::prohibition(
+        "the handler writes outside its `Once`, so a repetition of the request would write again; move all writes into \
+         the closure of `once.transaction`, or use `tracked()` instead",
+    )
+});
 
 /// An extractor for a transaction that takes effect exactly once, however often a client repeats the request with the
 /// same `Idempotency-Key`. The key and the result are stored in that transaction, without another commit.
@@ -44,7 +51,8 @@ use crate::tasks::panic_message;
 /// ```
 ///
 /// **The rest of the handler runs for each repetition.** So put all writes into the closure, and all checks that they
-/// would change. For other effects, use [`Action::tracked`](crate::Action::tracked) instead.
+/// would change. If the request has a key, any other write of the handler fails. For other effects, use
+/// [`Action::tracked`](crate::Action::tracked) instead.
 #[doc(alias("idempotency", "exactly_once"))]
 #[must_use]
 pub struct Once {
@@ -107,7 +115,7 @@ impl Once {
             };
             let shared = Arc::clone(&pending);
             let body = move |tx: &Transaction<'_>| record(tx, &shared.request.record, &closure);
-            match database.transaction_with_behavior(behavior, body).await? {
+            match Fence::exempt(database.transaction_with_behavior(behavior, body)).await? {
                 Recorded::New(provenance, result) => {
                     pending.outcome.get_or_init(|| (provenance, None));
                     result
@@ -165,23 +173,13 @@ pub(super) async fn run(handler: Handler, mut request: Request, state: State) ->
     request.extensions_mut().insert(KeyedWrite(pending.clone()));
     let Some(pending) = pending else { return Ok(handler(request, state).await) };
     let RecordedRequest { key, context, .. } = &pending.request;
-    let commits = || context.calls.as_ref().map_or(0, |calls| calls.commits());
-    let commits_before = commits();
-    let returned = AssertUnwindSafe(handler(request, state)).catch_unwind().await;
+    let returned = AssertUnwindSafe(OTHER_WRITES.clone().scope(handler(request, state))).catch_unwind().await;
     let outcome = pending.outcome.get();
     let mut response = match returned {
         Ok(response) => response,
         Err(panic) if outcome.is_none() => resume_unwind(panic),
         Err(panic) => Error::hidden(format!("the handler panicked: {}", panic_message(&*panic))).into_response(),
     };
-    let own_commits = outcome.is_some_and(|(provenance, _)| !provenance.is_replayed);
-    if commits() > commits_before + u32::from(own_commits) {
-        warn_once(format!(
-            "a handler of {} has written outside its `Once`, so a repetition of the request writes again; move all \
-             writes into the closure of `once.transaction`, or use `tracked()` instead",
-            key.route.path
-        ));
-    }
     let is_stopped = |status| context.revocation.as_ref().is_some_and(|access| access.interruption(status).is_some());
     Ok(match (outcome, response.status()) {
         (Some((provenance, Some(certainty))), _) => {
