@@ -2,6 +2,7 @@
 
 mod descriptions;
 mod error_statuses;
+mod ignored_inputs;
 mod pagination;
 mod queries;
 mod query_strings;
