@@ -23,7 +23,7 @@ pub(crate) use diverged_rebuilds::DivergedRebuild;
 pub(crate) use exclusive_lock::{GO_ADVICE, OpenError, is_marked_running, reject_go_directory};
 pub(crate) use files::{
     FileError, Links, MODE_PUBLIC, MODE_SECRET, StagedFile, failed, ignore_missing, read_file, read_pem_file,
-    remove_directory, remove_file, sync_directory, sync_name, write_file,
+    remove_directory, remove_file, sync_directory, write_file,
 };
 use files::{check_replaceable, stems};
 pub(crate) use reset::kept_database;

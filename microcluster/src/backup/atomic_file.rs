@@ -82,7 +82,7 @@ impl NewFile {
         let Some(Names { temporary, path }) = &self.names else { return self.file.flush() };
         self.file.file()?.sync_all()?;
         fs::rename(temporary, path)?;
-        File::open(folder(path))?.sync_all()?;
+        sync_if_supported(folder(path))?;
         self.names = None;
         Ok(())
     }
@@ -104,6 +104,16 @@ impl Drop for NewFile {
             // Otherwise the next writer of the file removes it.
             let _ = fs::remove_file(temporary);
         }
+    }
+}
+
+/// Syncs a directory, unless its file system cannot, like some SMB mounts, or this user may write it but not read it.
+/// The files in it are complete, and no retry could make their names more durable.
+pub(super) fn sync_if_supported(dir: &Path) -> io::Result<()> {
+    use io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
+    match File::open(dir).and_then(|dir| dir.sync_all()) {
+        Err(error) if matches!(error.kind(), InvalidInput | Unsupported | PermissionDenied) => Ok(()),
+        synced => synced,
     }
 }
 
@@ -205,6 +215,14 @@ mod tests {
         let reader = rustix::fs::open(&path, rustix::fs::OFlags::PATH, Mode::empty()).map(File::from).unwrap();
         write(&path, "new").unwrap();
         assert_eq!(reader.metadata().unwrap().len(), old.len() as u64);
+    }
+
+    #[test]
+    fn a_file_system_need_not_sync_directories() {
+        let unsupported = File::open("/proc").unwrap().sync_all().unwrap_err();
+        assert_eq!(unsupported.raw_os_error(), Some(rustix::io::Errno::INVAL.raw_os_error()));
+        sync_if_supported(Path::new("/proc")).unwrap();
+        sync_if_supported(Path::new("/proc/missing")).unwrap_err();
     }
 
     #[test]

@@ -9,10 +9,10 @@ use std::time::Duration;
 use microcluster_client::{BackupDescription, Fingerprint, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::atomic_file::{part_of, remove_left};
+use super::atomic_file::{part_of, remove_left, sync_if_supported};
 use super::mounts::Mount;
 use super::offline_check::describe_backup;
-use crate::state_dir::{FileError, MODE_PUBLIC, read_file, sync_name, write_file};
+use crate::state_dir::{FileError, MODE_PUBLIC, read_file, write_file};
 
 const SUFFIX: &str = ".tar.gz";
 /// Clocks always differ slightly. A backup that is dated further ahead comes from a wrong clock.
@@ -124,7 +124,7 @@ impl BackupFiles {
         let missing = self.dir.ancestors().take_while(|dir| !dir.as_os_str().is_empty() && !dir.exists()).count();
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir).map_err(error)?;
         // Otherwise a power failure can lose a new directory with its backups.
-        self.dir.ancestors().take(missing).try_for_each(sync_name).map_err(error)
+        self.dir.ancestors().take(missing).try_for_each(|dir| sync_if_supported(&dir.join(".."))).map_err(error)
     }
 
     /// Says so if the last backup was on a disk that is not mounted now.

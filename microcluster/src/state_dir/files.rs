@@ -174,7 +174,7 @@ pub(super) fn create_directory(path: &Path) -> io::Result<()> {
 }
 
 /// Makes the name of a directory durable, unless its parent cannot be read.
-pub(crate) fn sync_name(directory: &Path) -> io::Result<()> {
+fn sync_name(directory: &Path) -> io::Result<()> {
     match File::open(directory.join("..")) {
         Err(e) if e.kind() == io::ErrorKind::PermissionDenied => Ok(()),
         parent => parent?.sync_all(),
