@@ -2,7 +2,7 @@
 //!
 //! Archives are untrusted input. Everything is streamed and bounded, and no path in an archive is ever opened.
 
-use std::io::{self, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::Path;
 
 use flate2::bufread::GzDecoder;
@@ -14,6 +14,8 @@ const TEXT_BYTES_MAX: u64 = 4 << 20;
 /// The size limit of what follows the last file: tar pads its archives.
 const PADDING_BYTES_MAX: u64 = 1 << 20;
 pub(crate) const BUFFER_BYTES: usize = 256 << 10;
+/// The first bytes of a gzip member.
+pub(crate) const GZIP: &[u8] = &[0x1f, 0x8b];
 
 /// Why an archive cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -32,8 +34,11 @@ pub(crate) struct Files<'a, R: Read>(tar::Entries<'a, R>);
 impl<'a, R: Read> Files<'a, R> {
     /// Reads the next file into memory.
     pub fn text(&mut self, name: &str) -> Result<Vec<u8>, ArchiveError> {
-        let mut text = Vec::new();
-        self.open(name)?.take(TEXT_BYTES_MAX).read_to_end(&mut text).map_err(corrupt)?;
+        let (mut file, mut text) = (self.open(name)?, Vec::new());
+        if file.size() > TEXT_BYTES_MAX {
+            return Err(corrupt(format!("{name} exceeds {TEXT_BYTES_MAX} bytes")));
+        }
+        file.read_to_end(&mut text).map_err(corrupt)?;
         Ok(text)
     }
 
@@ -51,9 +56,43 @@ impl<'a, R: Read> Files<'a, R> {
     }
 }
 
-/// The content of a compressed file.
-pub(crate) fn unzipped<R: Read>(from: R) -> GzDecoder<BufReader<R>> {
-    GzDecoder::new(BufReader::with_capacity(BUFFER_BYTES, from))
+/// The content of a compressed file, as `zcat` prints it. Reading it to its end verifies all gzip checksums.
+pub(crate) fn unzipped<R: Read>(from: R) -> Unzipped<R> {
+    Unzipped(Some(GzDecoder::new(BufReader::with_capacity(BUFFER_BYTES, from))))
+}
+
+/// Reads all members of a gzip file. flate2's `MultiGzDecoder` would reject the zeros with which tapes and `dd` pad a
+/// file, and would not name the cause.
+pub(crate) struct Unzipped<R>(Option<GzDecoder<BufReader<R>>>);
+
+impl<R: Read> Read for Unzipped<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while let Some(member) = &mut self.0 {
+            let length = member.read(buffer)?;
+            if length > 0 || buffer.is_empty() {
+                return Ok(length);
+            }
+            self.0 = match skip_zeros(member.get_mut())? {
+                None => None,
+                Some(byte) if byte == GZIP[0] => self.0.take().map(|member| GzDecoder::new(member.into_inner())),
+                Some(_) => return Err(io::Error::new(io::ErrorKind::InvalidData, "other data follows the gzip data")),
+            };
+        }
+        Ok(0)
+    }
+}
+
+/// Skips padding. Returns the byte that follows it, without consuming that.
+pub(crate) fn skip_zeros(from: &mut impl BufRead) -> io::Result<Option<u8>> {
+    loop {
+        let bytes = from.fill_buf()?;
+        let zeros = bytes.iter().take_while(|byte| **byte == 0).count();
+        let next = bytes.get(zeros).copied();
+        from.consume(zeros);
+        if next.is_some() || zeros == 0 {
+            return Ok(next);
+        }
+    }
 }
 
 /// Lets `read` take the files of an archive, and checks that nothing follows them.
@@ -64,14 +103,13 @@ pub(crate) fn read_all<R: Read, T, E: From<ArchiveError>>(
     let mut tar = tar::Archive::new(unzipped);
     let mut files = Files(tar.entries().map_err(corrupt)?);
     let result = read(&mut files)?;
-    if files.0.next().is_some() {
+    if files.0.next().transpose().map_err(corrupt)?.is_some() {
         return Err(corrupt("it has an unexpected file at its end").into());
     }
     // Read up to the gzip checksum, which is at the very end.
-    let mut rest = tar.into_inner().take(PADDING_BYTES_MAX);
-    io::copy(&mut rest, &mut io::sink()).map_err(corrupt)?;
-    if rest.limit() == 0 {
-        return Err(corrupt("unexpected data follows the archive").into());
+    let mut rest = BufReader::new(tar.into_inner().take(PADDING_BYTES_MAX));
+    if skip_zeros(&mut rest).map_err(corrupt)?.is_some() || rest.get_ref().limit() == 0 {
+        return Err(corrupt("other data follows the archive, such as a second archive that was appended").into());
     }
     Ok(result)
 }

@@ -101,6 +101,17 @@ mod tests {
         assert_eq!(read_back(&written(&content)).unwrap(), (description(content.len()), content));
     }
 
+    #[test]
+    fn only_padding_may_follow_a_backup() {
+        let backup = written(b"x");
+        assert_eq!(read_back(&[&backup[..], &[0; 512]].concat()).unwrap().1, b"x");
+        for (rest, cause) in [(&written(b"y")[..], "a second archive"), (b"wrote the backup", "follows the gzip data")]
+        {
+            let error = read_back(&[&backup[..], rest].concat()).unwrap_err().to_string();
+            assert!(error.contains(cause), "{error}");
+        }
+    }
+
     /// An archive with these files, and the error that it gets.
     fn refused(files: &[(&str, &[u8])]) -> String {
         let mut tar = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::fast()));

@@ -119,7 +119,7 @@ fn path_of(source: &Path) -> rusqlite::Result<PathBuf> {
 /// Copies an SQLite database, including the changes in its write-ahead log, to a single new file.
 ///
 /// # Errors
-/// Fails if `from` is not an SQLite database, another process keeps it locked, or it is a member's
+/// Fails if `from` is not a whole SQLite database, another process keeps it locked, or it is a member's
 /// database and has a corrupt page.
 pub fn copy_sqlite_file(from: &Path, to: &Path) -> rusqlite::Result<()> {
     crate::db::offline_recovery::verify_if_state(from).map_err(|error| {
@@ -131,6 +131,12 @@ pub fn copy_sqlite_file(from: &Path, to: &Path) -> rusqlite::Result<()> {
     source.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;
     // A backup reports the errors of its source without their messages.
     source.query_row("PRAGMA schema_version", (), |_| Ok(()))?;
+    // SQLite would read the missing part of the last page as zeros.
+    let page_bytes: u32 = source.query_row("PRAGMA page_size", (), |row| row.get(0))?;
+    if std::fs::metadata(from).is_ok_and(|file| !file.len().is_multiple_of(page_bytes.into())) {
+        let message = "the file is truncated, or other data follows its database".to_owned();
+        return Err(rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_CORRUPT), Some(message)));
+    }
     // All pages at once.
     if Backup::new(&source, &mut target)?.step(-1)? != StepResult::Done {
         let message = "another process keeps the database locked".to_owned();

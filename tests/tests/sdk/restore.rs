@@ -110,3 +110,16 @@ async fn older_tables_get_the_updates_since_then() {
     let rejected = old.member(0).client().restore(Cursor::new(newer), false).await.unwrap_err();
     assert_eq!(rejected.code(), Some(409), "{rejected}");
 }
+
+#[tokio::test]
+async fn all_parts_of_a_compressed_script_are_restored() {
+    let cluster = Cluster::start(1, |builder| builder).await;
+    let mut file = Vec::new();
+    for table in ["a", "b"] {
+        let script = format!("BEGIN; CREATE TABLE {table} (x); INSERT INTO {table} VALUES (1); COMMIT;");
+        let mut part = flate2::read::GzEncoder::new(script.as_bytes(), flate2::Compression::fast());
+        std::io::copy(&mut part, &mut file).unwrap();
+    }
+    cluster.member(0).client().restore(Cursor::new(file), false).await.unwrap();
+    assert_eq!(number(cluster.member(0), "SELECT count(*) FROM a, b").await, 1);
+}

@@ -4,11 +4,11 @@ use std::io::{self, Read};
 use std::sync::Arc;
 
 use axum::Extension;
-use axum::body::Body;
+use axum::body::{Body, BodyDataStream};
 use axum::extract::Request;
 use axum::response::Response;
 use bytes::Bytes;
-use futures_util::StreamExt;
+use futures_util::{FutureExt, StreamExt};
 use http::HeaderValue;
 use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use microcluster_client::{BucketStatus, EventKind, RestoreOptions, RestoreReport};
@@ -22,7 +22,7 @@ use crate::error::{Chain, Error, Result};
 use crate::state::State;
 
 /// How many chunks of an upload may wait for the restore.
-pub(super) const CHUNKS_MAX: usize = 4;
+const CHUNKS_MAX: usize = 4;
 
 /// GET `/core/1.0/backup`: the response is the file. With `local=1` it comes from the local replica, and needs no
 /// quorum.
@@ -84,19 +84,9 @@ pub async fn backup_restore(state: State, flags: Flags, request: Request) -> Res
         return Ok(ApiResponse(restored));
     }
     let options = restore_options(&flags)?;
-    let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
-    let mut body = request.into_body().into_data_stream();
-    let send = async move {
-        while let Some(piece) = body.next().await {
-            if sender.send(piece.map_err(io::Error::other)).await.is_err() {
-                // The restore rejected the file before reading all of it.
-                return;
-            }
-        }
-    };
-    let upload = Upload { chunks, piece: Bytes::new() };
+    let (upload, send) = Upload::of(Bytes::new(), request.into_body().into_data_stream());
     let restore = backup::restore(&state, &node, Source::Stream(Box::new(upload)), options);
-    let ((), restored) = tokio::join!(send, restore);
+    let ((), restored) = tokio::join!(send.map(drop), restore);
     let restored = restored?;
     backup::record_restore(&node, &restored).await;
     Ok(ApiResponse(restored))
@@ -112,20 +102,58 @@ pub(super) fn restore_options(flags: &Flags) -> Result<RestoreOptions> {
 
 /// A blocking reader of a request body.
 pub(super) struct Upload {
-    pub chunks: mpsc::Receiver<io::Result<Bytes>>,
-    pub piece: Bytes,
+    /// `None` marks the end of the body. A channel that closes without it has lost its sender.
+    chunks: mpsc::Receiver<io::Result<Option<Bytes>>>,
+    chunk: Bytes,
+    is_complete: bool,
+}
+
+impl Upload {
+    /// Returns a reader of `start` and `body`, and the future that feeds it. If the reader is dropped early, the future
+    /// returns the rest of the body.
+    pub fn of(start: Bytes, mut body: BodyDataStream) -> (Upload, impl Future<Output = Option<BodyDataStream>>) {
+        let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
+        let send = async move {
+            loop {
+                let chunk = body.next().await.transpose().map_err(io::Error::other);
+                let is_last = !matches!(chunk, Ok(Some(_)));
+                if sender.send(chunk).await.is_err() || is_last {
+                    return (!is_last).then_some(body);
+                }
+            }
+        };
+        (Upload { chunks, chunk: start, is_complete: false }, send)
+    }
 }
 
 impl Read for Upload {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.piece.is_empty() {
-            match self.chunks.blocking_recv() {
-                Some(chunk) => self.piece = chunk?,
-                None => return Ok(0),
-            }
+        while self.chunk.is_empty() && !self.is_complete {
+            let chunk = self.chunks.blocking_recv().ok_or_else(|| io::Error::other("the upload was interrupted"))??;
+            (self.is_complete, self.chunk) = (chunk.is_none(), chunk.unwrap_or_default());
         }
-        let length = buffer.len().min(self.piece.len());
-        buffer[..length].copy_from_slice(&self.piece.split_to(length));
+        let length = buffer.len().min(self.chunk.len());
+        buffer[..length].copy_from_slice(&self.chunk.split_to(length));
         Ok(length)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::stream;
+
+    use super::*;
+
+    #[test]
+    fn only_the_end_of_the_body_ends_an_upload() {
+        let rest = || stream::iter([io::Result::Ok("b")]);
+        let read = |body: Body| {
+            let (mut upload, send) = Upload::of("a".into(), body.into_data_stream());
+            // Cancels a sender that waits.
+            drop(send.now_or_never());
+            io::read_to_string(&mut upload).map_err(|error| error.to_string())
+        };
+        assert_eq!(read(Body::from_stream(rest())).unwrap(), "ab");
+        assert_eq!(read(Body::from_stream(rest().chain(stream::pending()))).unwrap_err(), "the upload was interrupted");
     }
 }

@@ -74,16 +74,21 @@ pub(in crate::cli) async fn described(file: &Path) -> anyhow::Result<Option<Back
     Ok(blocking("restore source", move || describe_backup(&path)).await??)
 }
 
-/// A copy of an SQLite file with the rows that are only in its write-ahead log: an application that runs, or was
-/// killed, has its newest ones there. `None` if the file has all.
+/// A copy of an SQLite file in its last committed state. An application that runs, or was killed, has its newest rows in
+/// the write-ahead log, or half a transaction in the file that only its journal can undo. `None` if there is neither.
 fn with_log(file: &Path) -> anyhow::Result<Option<NamedTempFile>> {
-    let mut log = file.as_os_str().to_owned();
-    log.push("-wal");
-    let log = PathBuf::from(log);
+    // SQLite keeps both next to the target of a link.
+    let file = &fs::canonicalize(file).unwrap_or_else(|_| file.to_owned());
+    let has_content = |suffix: &str| {
+        let mut log = file.as_os_str().to_owned();
+        log.push(suffix);
+        fs::metadata(&log).is_ok_and(|log| log.len() > 0).then(|| PathBuf::from(log))
+    };
+    let log = has_content("-wal").or_else(|| has_content("-journal"));
     // The copy of a member's own database verifies its checksums.
     let is_state = file.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"state-"))
         && file.with_file_name("current").is_file();
-    if fs::metadata(&log).map_or(0, |log| log.len()) == 0 && !is_state || !is_sqlite(file) {
+    if log.is_none() && !is_state || !is_sqlite(file) {
         return Ok(None);
     }
     let copy = || -> anyhow::Result<NamedTempFile> {
@@ -92,14 +97,14 @@ fn with_log(file: &Path) -> anyhow::Result<Option<NamedTempFile>> {
         copy_sqlite_file(file, copy.path())?;
         Ok(copy)
     };
-    let way_out = || {
+    let Some(log) = log.filter(|_| !is_state) else { return copy().map(Some) };
+    copy().map(Some).with_context(|| {
         let (file, log) = (file.display(), log.display());
         format!(
             "{log} contains changes that are not in {file} yet; run `sqlite3 {file} 'PRAGMA wal_checkpoint(TRUNCATE)'` \
              and try again"
         )
-    };
-    if is_state { copy().map(Some) } else { copy().map(Some).with_context(way_out) }
+    })
 }
 
 fn is_sqlite(file: &Path) -> bool {
@@ -132,5 +137,36 @@ impl AsyncRead for Upload {
             progress.show(bytes);
         }
         Poll::Ready(Ok(()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use microcluster::db::rusqlite::Connection;
+
+    use super::*;
+
+    #[test]
+    fn the_copy_has_the_committed_rows_also_behind_a_link() {
+        for (mode, suffix) in [("WAL", "-wal"), ("DELETE", "-journal")] {
+            let dir = tempfile::tempdir().unwrap();
+            let path = |name: &str| dir.path().join(name);
+            let running = Connection::open(path("running.db")).unwrap();
+            // The small cache makes the open transaction write to the file.
+            let script = format!(
+                "PRAGMA journal_mode = {mode}; PRAGMA cache_size = 1;
+                 CREATE TABLE t AS WITH RECURSIVE n (a) AS (SELECT 1 UNION ALL SELECT a + 1 FROM n LIMIT 100)
+                     SELECT 1 AS a, zeroblob(3000) FROM n;
+                 BEGIN; UPDATE t SET a = 2"
+            );
+            running.execute_batch(&script).unwrap();
+            for suffix in ["", suffix] {
+                fs::copy(path(&format!("running.db{suffix}")), path(&format!("killed.db{suffix}"))).unwrap();
+            }
+            std::os::unix::fs::symlink(path("killed.db"), path("link.db")).unwrap();
+            let copy = with_log(&path("link.db")).unwrap().unwrap();
+            let sum = Connection::open(copy.path()).unwrap().query_row("SELECT sum(a) FROM t", [], |row| row.get(0));
+            assert_eq!(sum, Ok(100), "{mode}");
+        }
     }
 }

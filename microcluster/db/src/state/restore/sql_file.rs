@@ -8,7 +8,7 @@ use rusqlite::Connection;
 use rusqlite::limits::Limit;
 
 use super::connection;
-use crate::sql::begins_with;
+use crate::sql::{begins_with, tokens};
 use crate::state::error::SnapshotError;
 use crate::state::execution::determinism::with_clock_in_checks;
 use crate::state::snapshot::check_space;
@@ -79,6 +79,11 @@ fn run(connection: &Connection, statement: &[u8], Span { line, .. }: Span) -> Re
     let statement = std::str::from_utf8(statement).map_err(|error| failed(error.to_string()))?;
     if statement.contains('\0') {
         return Err(failed("the statement contains a NUL character".to_owned()));
+    }
+    if begins_with(statement, &["ROLLBACK"]) && !tokens(statement).any(|(_, word)| word.eq_ignore_ascii_case("TO")) {
+        let cause =
+            "ROLLBACK discards a part of the script, as in a dump whose tool hit an error; dump the database again";
+        return Err(failed(cause.to_owned()));
     }
     let statement = with_clock_in_checks(statement);
     let result = match connection.execute_batch(&statement) {

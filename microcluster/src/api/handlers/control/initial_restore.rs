@@ -1,20 +1,18 @@
 //! A bootstrap that restores a file. Both are one request, so that a failure leaves no empty cluster behind.
 
-use std::io;
-
 use axum::Extension;
 use axum::body::BodyDataStream;
 use axum::extract::Request;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use microcluster_client::{ControlRequest, Empty, RestoreReport};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
 use super::initialise;
 use crate::api::context::RequestContext;
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::{Flags, parse_object};
-use crate::api::handlers::backup::{CHUNKS_MAX, Upload, restore_options};
+use crate::api::handlers::backup::{Upload, restore_options};
 use crate::api::limits::body_limits::CONTROL_BODY_MAX;
 use crate::error::{Error, Result};
 use crate::state::{InitialRestore, State};
@@ -27,17 +25,12 @@ pub async fn daemon_restore(
     request: Request,
 ) -> Result<ApiResponse<RestoreReport>> {
     let mut body = request.into_body().into_data_stream();
-    let (line, piece) = first_line(&mut body).await?;
-    let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
-    // Keep reading after a rejection, because the client could not read the response from a closed connection. A
-    // shutdown cancels the bootstrap before this task, so the file never seems to end early.
+    let (line, start) = first_line(&mut body).await?;
+    let (upload, send) = Upload::of(start, body);
     context.tasks.spawn("upload", async move {
-        while let Some(chunk) = body.next().await {
-            let has_failed = chunk.is_err();
-            sender.send(chunk.map_err(io::Error::other)).await.ok();
-            if has_failed {
-                break;
-            }
+        // Keep reading after a rejection, because the client could not read the response from a closed connection.
+        if let Some(mut rest) = send.await {
+            while let Some(Ok(_)) = rest.next().await {}
         }
     });
     let request: ControlRequest = parse_object(&line)?;
@@ -46,7 +39,7 @@ pub async fn daemon_restore(
     }
     let (report, reported) = oneshot::channel();
     let options = restore_options(&flags)?;
-    let restore = InitialRestore { source: Box::new(Upload { chunks, piece }), options, report };
+    let restore = InitialRestore { source: Box::new(upload), options, report };
     initialise(state, request, parse_object(&line)?, Some(restore)).await?;
     reported.await.map(ApiResponse).map_err(|_| Error::internal("the bootstrap has not restored the file"))
 }
