@@ -19,7 +19,7 @@ use super::import_watch::{note_import, watch_imported_file};
 use super::restore::{RestoreError, Takeover, Versioning, restore, restore_file};
 use super::restore_source::SourceError;
 use crate::cluster::Node;
-use crate::state::{InitialRestore, State};
+use crate::state::{InitError, InitialRestore, State};
 use crate::supervisor::Task;
 use crate::tasks::blocking;
 
@@ -31,14 +31,15 @@ pub(crate) struct Import {
 }
 
 impl Import {
-    /// False, with a warning, if the file does not exist. After any other error, [`Import::run`] reports the cause.
-    pub async fn has_file(&self) -> bool {
-        let Ok(file) = path_of(&self.file) else { return true };
-        let exists = tokio::fs::try_exists(&file).await.unwrap_or(true);
-        if !exists {
-            tracing::warn!(file = %file.display(), "there is no file to import; the cluster starts empty");
+    /// Fails if the file does not exist. After any other error, [`Import::run`] reports the cause.
+    pub async fn check_exists(&self) -> Result<(), InitError> {
+        let Ok(file) = path_of(&self.file) else { return Ok(()) };
+        if tokio::fs::try_exists(&file).await.unwrap_or(true) {
+            return Ok(());
         }
-        exists
+        let reason = "the file does not exist; mount its volume or correct the path, or start without \
+                      Builder::import for an empty cluster";
+        Err(InitError::Import { path: file.display().to_string(), reason: reason.to_owned() })
     }
 
     /// Warns of changes to the file until the daemon stops.

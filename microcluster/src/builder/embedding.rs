@@ -77,8 +77,9 @@ impl Builder {
     ///
     /// The import includes the file's write-ahead log and leaves the file unchanged. It finishes before
     /// [`Hooks::post_bootstrap`](crate::Hooks::post_bootstrap). If it or a migration fails, the bootstrap is rolled
-    /// back. If the file does not exist, the cluster starts empty. A daemon that joins, or is already a member, does
-    /// not read the file. Every member logs a warning if the file changes later.
+    /// back. A missing file fails the bootstrap too, so omit this call for a new installation. A daemon that joins,
+    /// bootstraps from a backup, or is already a member does not read the file. Every member logs a warning if the file
+    /// changes later.
     pub fn import(mut self, file: impl Into<PathBuf>, version: impl Into<FileVersion>) -> Self {
         self.application.import = Some(Import { file: file.into(), version: version.into() });
         self

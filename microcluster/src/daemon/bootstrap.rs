@@ -73,7 +73,7 @@ impl CoreShared {
         request: InitRequest,
         restore: Option<InitialRestore>,
     ) -> Result<(), InitError> {
-        let checks = async { Ok((self.receive(restore).await?, self.listen_for(&request).await?)) };
+        let checks = async { Ok((self.receive(&request, restore).await?, self.listen_for(&request).await?)) };
         let (restore, tcp) = match checks.await {
             Ok(checked) => checked,
             Err(e) => {
@@ -100,8 +100,15 @@ impl CoreShared {
         Ok(())
     }
 
-    /// Runs before any hook, so that a corrupt backup has no effects.
-    async fn receive(&self, restore: Option<InitialRestore>) -> Result<Option<PendingRestore>, InitError> {
+    /// Runs before any hook, so that a corrupt backup or a missing file has no effects.
+    async fn receive(
+        &self,
+        request: &InitRequest,
+        restore: Option<InitialRestore>,
+    ) -> Result<Option<PendingRestore>, InitError> {
+        if let (Some(import), None, None) = (&self.application.import, &request.token, &restore) {
+            import.check_exists().await?;
+        }
         let Some(restore) = restore else { return Ok(None) };
         PendingRestore::receive(&self.state, restore).await.map(Some).map_err(|e| InitError::Restore(e.into()))
     }
@@ -200,10 +207,8 @@ impl CoreShared {
         self.serve(&node, tcp).await?;
         node.system_db.internal().initialise(Peer { name: name.to_string(), address: address.to_string() }).await?;
         self.reached("Raft begun");
-        let import = match &self.application.import {
-            Some(import) if import.has_file().await => Some(import),
-            _ => None,
-        };
+        // A restore would replace the imported tables.
+        let import = self.application.import.as_ref().filter(|_| restore.is_none());
         match import {
             Some(_) => node.upgrades.prepare_import().await?,
             None => node.upgrades.apply_first_migrations().await?,

@@ -148,6 +148,7 @@ async fn a_failed_import_rolls_the_bootstrap_back() {
         assert!(error.contains("old.db") && error.contains(reason), "{error}");
         assert_eq!(member.state().name(), None);
     };
+    fails_with("does not exist").await;
     std::fs::write(&path, "a text file that is long enough for a header".repeat(9)).unwrap();
     fails_with("not a database").await;
     std::fs::remove_file(&path).unwrap();
@@ -160,6 +161,18 @@ async fn a_failed_import_rolls_the_bootstrap_back() {
     old.execute_batch("DELETE FROM hosts WHERE rowid = 2").unwrap();
     bootstrap().await.unwrap();
     assert_eq!(names(&member.state().lazy_database()).await.unwrap(), "h1.example");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_bootstrap_without_a_restore_needs_the_old_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("old.db");
+    let mut cluster = Cluster::start(0, move |builder| builder.schema(SCHEMA).import(&path, 1)).await;
+    let member = &*cluster.add_uninitialised().await;
+    let script = format!("{}; INSERT INTO hosts VALUES ('h1')", SCHEMA[0]);
+    super::restore::bootstrap_from(member, script.as_bytes(), &["--schema-version", "1"]).await;
+    let joiner = cluster.add().await;
+    assert_eq!(names(&joiner.state().lazy_database()).await.unwrap(), "h1.example");
 }
 
 #[tokio::test]

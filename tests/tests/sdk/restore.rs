@@ -16,6 +16,8 @@ use microcluster::{Endpoint, Resources, Server};
 use microcluster_apiserver::ApiServer;
 use microcluster_client::{Change, Client};
 
+pub use application::bootstrap_from;
+
 const HOSTS: &str = "CREATE TABLE hosts (name TEXT PRIMARY KEY) STRICT";
 const ZONES: &str = "ALTER TABLE hosts ADD COLUMN zone TEXT NOT NULL DEFAULT 'east'";
 
