@@ -55,7 +55,7 @@ impl Import {
         let file = from.display().to_string();
         note_import(state, &from).await;
         let copy = move |to: &Path| copy_sqlite_file(&from, to).map(|()| None).map_err(RestoreError::Copy);
-        let versioning = Versioning { version: Some(self.version.clone()), may_assume: false, ..Versioning::default() };
+        let versioning = Versioning { version: Some(self.version.clone()), ..Versioning::default() };
         let report = restore_file(state, node, Takeover::Nothing, versioning, copy).await?;
         node.upgrades.finish_import().await?.map_err(|reason| RestoreError::Migration { reason })?;
         for warning in &report.warnings {

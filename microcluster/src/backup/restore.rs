@@ -126,8 +126,6 @@ pub(super) enum Takeover {
 pub(super) struct Versioning {
     /// Without this, the version is inferred from the file's tables.
     pub version: Option<FileVersion>,
-    /// Whether a file with all columns is restored, with a warning, if its tables fit several versions.
-    pub may_assume: bool,
     pub accepted_changes: Vec<String>,
 }
 
@@ -157,11 +155,7 @@ pub(crate) async fn restore(
     let RestoreOptions { with_users, schema_version: version, accepted_changes, .. } = options;
     let takeover = if with_users { Takeover::Users } else { Takeover::Nothing };
     let of_application = || state.components().optional.file_version.clone();
-    let versioning = Versioning {
-        version: version.map(FileVersion::from).or_else(of_application),
-        may_assume: true,
-        accepted_changes,
-    };
+    let versioning = Versioning { version: version.map(FileVersion::from).or_else(of_application), accepted_changes };
     let fill = move |path: &Path| {
         let backup = source.write_to(path)?;
         version.map_or(Ok(()), |version| check_recorded_version(path, version))?;

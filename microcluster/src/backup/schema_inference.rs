@@ -25,14 +25,6 @@ pub(super) struct Versions {
     newest: u64,
 }
 
-/// The schema version that a file is restored as.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Found {
-    pub version: u64,
-    /// The lowest version that the file could have as well.
-    pub lowest: u64,
-}
-
 /// Why a file does not fit the application's schema.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SchemaError {
@@ -108,23 +100,28 @@ impl Versions {
     }
 
     /// Checks a stated version. The file may have more than that, because migrations can be idempotent.
-    pub fn check(&self, file: &Objects, version: u64) -> Result<Found, SchemaError> {
+    pub fn check(&self, file: &Objects, version: u64) -> Result<u64, SchemaError> {
         if version > self.newest {
             return Err(SchemaError::Unknown { version, newest: self.newest });
         }
         match self.at(version).and_then(|schema| schema.columns.difference(&file.columns).next()) {
             Some(column) => Err(SchemaError::NotAt { version, column: column.clone() }),
-            None => Ok(Found { version, lowest: version }),
+            None => Ok(version),
         }
     }
 
-    /// Finds the versions whose objects the file has, ignoring objects that no migration creates. If several fit, a
-    /// file with all columns gets the cluster's `current` version, or else the highest.
-    pub fn infer(&self, file: &Objects, current: u64) -> Result<Found, SchemaError> {
+    /// Finds the one version whose objects the file has, ignoring objects that no migration creates. `current` is the
+    /// cluster's version.
+    pub fn infer(&self, file: &Objects, current: u64) -> Result<u64, SchemaError> {
         let has_newest = self.has_newest(file);
         if self.at(self.newest).is_none() {
             // The file may also be at the last version that is known here.
-            return Ok(Found { version: current, lowest: current.min(self.schemas.len() as u64 - 1) });
+            let lowest = self.schemas.len() as u64 - 1;
+            return if current <= lowest {
+                Ok(current)
+            } else {
+                Err(SchemaError::Ambiguous { lowest, highest: current })
+            };
         }
         let known = |names: fn(&Objects) -> &BTreeSet<String>| -> BTreeSet<String> {
             let is_known = |name: &&String| self.schemas.iter().any(|schema| names(schema).contains(*name));
@@ -138,29 +135,21 @@ impl Versions {
         if fitting.is_empty() {
             fitting = self.versions_with(|schema| schema.columns == own.columns);
         }
-        match (&fitting[..], has_newest) {
-            (&[version], _) => Ok(Found { version, lowest: version }),
-            (&[lowest, .., highest], Ok(true)) => {
-                Ok(Found { version: if fitting.contains(&current) { current } else { highest }, lowest })
-            }
-            (&[lowest, .., highest], _) => Err(SchemaError::Ambiguous { lowest, highest }),
-            ([], Ok(true)) => Ok(Found { version: current, lowest: current }),
-            ([], Ok(false)) => Err(SchemaError::OtherTables),
-            ([], Err(lacks)) => Err(lacks),
+        if fitting.is_empty() && has_newest? {
+            let newest = self.at(self.newest).map(|schema| &schema.columns);
+            fitting = self.versions_with(|schema| Some(&schema.columns) == newest);
+        }
+        match fitting[..] {
+            [] => Err(SchemaError::OtherTables),
+            [version] => Ok(version),
+            [lowest, .., highest] => Err(SchemaError::Ambiguous { lowest, highest }),
         }
     }
 
-    /// Names the migrations that may be skipped, and the objects that the file lacks for its version.
-    pub fn warnings(&self, file: &Objects, &Found { version, lowest }: &Found) -> Vec<String> {
-        let assumed = (lowest < version).then(|| {
-            format!(
-                "the file was restored as schema version {version}, but its tables do not show whether it has the \
-                 migrations after version {lowest}; if it does not, restore it again with --schema-version"
-            )
-        });
+    /// Names the objects that the file lacks for its version.
+    pub fn warnings(&self, file: &Objects, version: u64) -> Vec<String> {
         let missing = self.at(version).into_iter().flat_map(|schema| schema.others.difference(&file.others));
-        let missing = missing.map(|name| format!("the file lacks the {name}, which schema version {version} has"));
-        assumed.into_iter().chain(missing).collect()
+        missing.map(|name| format!("the file lacks the {name}, which schema version {version} has")).collect()
     }
 
     fn at(&self, version: u64) -> Option<&Objects> {
@@ -198,26 +187,24 @@ mod tests {
     #[test]
     fn the_version_is_inferred_from_columns_and_indexes() {
         let versions = Versions::of(&SCHEMA.map(SchemaUpdate::from));
-        let found = |version, lowest| Ok(Found { version, lowest });
         assert_eq!(versions.infer(&at(0), 6), Err(SchemaError::OtherTables));
         assert_eq!(versions.infer(&at(1), 6), Err(SchemaError::Ambiguous { lowest: 1, highest: 2 }));
-        assert_eq!(versions.infer(&at(3), 6), found(3, 3));
-        assert_eq!(versions.infer(&at(4), 6), found(4, 4));
-        assert_eq!(versions.infer(&at(5), 6), found(6, 5));
-        assert_eq!(versions.infer(&at(5), 5), found(5, 5));
+        assert_eq!(versions.infer(&at(3), 6), Ok(3));
+        assert_eq!(versions.infer(&at(4), 6), Ok(4));
+        assert_eq!(versions.infer(&at(5), 6), Err(SchemaError::Ambiguous { lowest: 5, highest: 6 }));
+        let extended = Versions::of(&[SCHEMA[0], SCHEMA[3], SCHEMA[2], SCHEMA[5]].map(SchemaUpdate::from));
+        assert_eq!(extended.infer(&at(3), 4), Err(SchemaError::Ambiguous { lowest: 3, highest: 4 }));
         let lacks = SchemaError::Lacks { column: "hosts.name".to_owned() };
         assert_eq!(versions.infer(&file("CREATE TABLE Hosts (ZONE)"), 6), Err(lacks));
-        let warnings = versions.warnings(&at(5), &Found { version: 6, lowest: 5 });
-        assert!(warnings.len() == 1 && warnings[0].contains("after version 5"), "{warnings:?}");
-        assert_eq!(Versions::of(&[]).infer(&at(1), 0), found(0, 0));
+        assert_eq!(Versions::of(&[]).infer(&at(1), 0), Ok(0));
     }
 
     #[test]
     #[expect(deprecated, reason = "unnamed functions keep working")]
     fn a_function_hides_the_versions_after_it() {
         let versions = Versions::of(&[SCHEMA[0].into(), SchemaUpdate::function(|_| Ok(())), SCHEMA[2].into()]);
-        assert_eq!(versions.infer(&at(1), 3), Ok(Found { version: 3, lowest: 1 }));
-        assert_eq!(versions.check(&at(1), 2), Ok(Found { version: 2, lowest: 2 }));
+        assert_eq!(versions.infer(&at(1), 3), Err(SchemaError::Ambiguous { lowest: 1, highest: 3 }));
+        assert_eq!(versions.check(&at(1), 2), Ok(2));
     }
 
     #[test]
@@ -225,7 +212,7 @@ mod tests {
         let versions = Versions::of(&SCHEMA.map(SchemaUpdate::from));
         assert_eq!(versions.check(&at(6), 7), Err(SchemaError::Unknown { version: 7, newest: 6 }));
         assert_eq!(versions.check(&at(2), 3), Err(SchemaError::NotAt { version: 3, column: "hosts.zone".to_owned() }));
-        let warnings = versions.warnings(&at(4), &versions.check(&at(4), 5).unwrap());
+        let warnings = versions.warnings(&at(4), versions.check(&at(4), 5).unwrap());
         assert_eq!(warnings, ["the file lacks the index by_zone, which schema version 5 has"]);
     }
 }

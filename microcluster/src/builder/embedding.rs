@@ -94,7 +94,8 @@ impl Builder {
     }
 
     /// Sets how `microctl restore` finds the schema version of an SQLite file or SQL script, unless the operator passes
-    /// `--schema-version`. By default the daemon infers it from the file's tables.
+    /// `--schema-version`. By default the daemon infers it from the file's tables, and rejects a file that fits several
+    /// versions.
     pub fn schema_version_of_file(mut self, version: FileVersion) -> Self {
         self.application.optional.file_version = Some(version);
         self

@@ -205,8 +205,9 @@ async fn a_restore_applies_the_migrations_after_the_files_version() {
     assert_eq!((report.schema_version, names(&database).await.unwrap().as_str()), (Some(1), "a.example"));
     client.restore_at_version(script("('b')"), 2).await.unwrap();
     assert_eq!(names(&database).await.unwrap(), "b");
-    let report = client.restore(script("('c')"), false).await.unwrap();
-    assert!(report.warnings.iter().any(|warning| warning.contains("--schema-version")), "{report:?}");
+    let error = client.restore(script("('c')"), false).await.unwrap_err();
+    assert!(error.code() == Some(400) && error.to_string().contains("--schema-version"), "{error}");
+    assert_eq!(names(&database).await.unwrap(), "b");
     let dir = tempfile::tempdir().unwrap();
     drop(old_file(&dir.path().join("old.db"), "('d')"));
     client.restore(tokio::fs::File::open(dir.path().join("old.db")).await.unwrap(), false).await.unwrap();

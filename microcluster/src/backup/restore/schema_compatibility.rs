@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use rusqlite::{Connection, OpenFlags};
 
 use super::{RestoreError, Versioning};
-use crate::backup::schema_inference::{Found, Objects, SchemaError, Versions};
+use crate::backup::schema_inference::{Objects, SchemaError, Versions};
 use crate::cluster::Node;
 use crate::db::{ApplicationFileError, Level, ModuleVersions, level, without_depth_limit};
 use crate::tasks::blocking;
@@ -42,7 +42,7 @@ pub(super) async fn level_of_tables(
     node: &Node,
     file: PathBuf,
     cluster: Level,
-    Versioning { version, may_assume, .. }: Versioning,
+    Versioning { version, .. }: Versioning,
 ) -> Result<(Level, Vec<String>), RestoreError> {
     let (schema, module_schemas) = (node.upgrades.external_schema.clone(), node.upgrades.module_schemas.clone());
     let compare = move || -> Result<_, RestoreError> {
@@ -50,21 +50,17 @@ pub(super) async fn level_of_tables(
             Connection::open_with_flags(file, OpenFlags::SQLITE_OPEN_READ_ONLY).map_err(ApplicationFileError::from)?;
         let (objects, versions) = (Objects::of(&file).map_err(ApplicationFileError::from)?, Versions::of(&schema));
         let stated = version.map_or(Ok(None), |version| version.read(&file));
-        let found = match stated.map_err(|e| SchemaError::Unreadable { reason: e.to_string() })? {
+        let version = match stated.map_err(|e| SchemaError::Unreadable { reason: e.to_string() })? {
             Some(version) => versions.check(&objects, version)?,
             None => versions.infer(&objects, cluster.external)?,
         };
-        let Found { version, lowest } = found;
-        if lowest < version && !may_assume {
-            return Err(SchemaError::Ambiguous { lowest, highest: version }.into());
-        }
         let mut modules = BTreeMap::new();
         for (module, version) in cluster.modules.versions() {
             if objects.has_module(module_schemas.get(module).map_or(&[][..], Vec::as_slice))? {
                 modules.insert(module.to_owned(), Some(version));
             }
         }
-        Ok((Level { external: version, modules: modules.into(), ..cluster }, versions.warnings(&objects, &found)))
+        Ok((Level { external: version, modules: modules.into(), ..cluster }, versions.warnings(&objects, version)))
     };
     blocking("schema version", move || without_depth_limit(compare)).await?
 }
