@@ -30,7 +30,7 @@ pub(crate) use runner::Runner;
 /// impl Hooks for MyHooks {
 ///     async fn post_bootstrap(&self, state: &State, config: &InitConfig) -> Result<()> {
 ///         let zone = config.get("zone").map_or("default", String::as_str);
-///         state.database()?.execute("INSERT INTO settings (zone) VALUES (?1)", [zone]).await?;
+///         state.database()?.execute("REPLACE INTO settings (id, zone) VALUES (1, ?1)", [zone]).await?;
 ///         Ok(())
 ///     }
 ///
@@ -74,7 +74,8 @@ pub trait Hooks: Send + Sync + 'static {
         async { Ok(()) }
     }
 
-    /// Runs once the cluster has its first member, just before the bootstrap is reported as complete.
+    /// Runs once the cluster has its first member, just before the bootstrap is reported as complete. After an import
+    /// or `init --restore`, the tables already have the file's rows.
     fn post_bootstrap(&self, state: &State, config: &InitConfig) -> impl Future<Output = Result<()>> + Send {
         async { Ok(()) }
     }

@@ -87,9 +87,10 @@ impl Builder {
 
     /// Sets whether `microctl init --bootstrap --restore` restores its file before
     /// [`Hooks::post_bootstrap`](crate::Hooks::post_bootstrap). The hook then sees the restored rows, and its writes
-    /// are kept. Default: `false`, so the hook sees empty tables, which the restore then replaces.
+    /// are kept. Default: `true`. With `false`, the hook sees empty tables, which the restore then replaces; that suits
+    /// a hook that only seeds a new cluster.
     pub fn restore_before_post_bootstrap(mut self, before: bool) -> Self {
-        self.application.restores_first = before;
+        self.application.restores_last = !before;
         self
     }
 

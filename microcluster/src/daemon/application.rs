@@ -72,8 +72,8 @@ pub(crate) struct Application {
     pub skipped_entries: Vec<LogEntries>,
     /// The file that a bootstrap imports.
     pub import: Option<Import>,
-    /// A bootstrap restores its file before `post_bootstrap` instead of after it.
-    pub restores_first: bool,
+    /// A bootstrap restores its file after `post_bootstrap` instead of before it.
+    pub restores_last: bool,
     /// Passes the daemon to the database handles that were made before its start.
     pub slot: DaemonSlot,
     /// The methods of the builder that were called with an append-only list.

@@ -25,8 +25,8 @@ pub(super) struct ApplicationParts {
     pub module_schemas: ModuleSchemas,
     /// The file that a bootstrap imports.
     pub import: Option<Import>,
-    /// A bootstrap restores its file before `post_bootstrap` instead of after it.
-    pub restores_first: bool,
+    /// A bootstrap restores its file after `post_bootstrap` instead of before it.
+    pub restores_last: bool,
     /// Whether the daemon reports to systemd for the whole process.
     pub notifies_systemd: bool,
     pub write_timeouts: crate::db::WriteTimeouts,

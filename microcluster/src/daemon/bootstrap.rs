@@ -226,7 +226,7 @@ impl CoreShared {
             imported.map_err(|e| InitError::Import { path, reason: Chain(&e).to_string() })?;
             self.reached("imported");
         }
-        self.restore_into(&node, restore.take_if(|_| self.application.restores_first)).await?;
+        self.restore_into(&node, restore.take_if(|_| !self.application.restores_last)).await?;
         // The cluster is complete, but the caller was not told yet, so the hook can still reject it.
         self.run_hook(Some(&node), Event::PostBootstrap { config: request.config.clone() }).await?;
         self.restore_into(&node, restore).await?;

@@ -166,7 +166,7 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
             histories: application.histories,
             module_schemas,
             import: application.import,
-            restores_first: application.restores_first,
+            restores_last: application.restores_last,
             notifies_systemd: application.notifies_systemd,
             write_timeouts: application.write_timeouts,
         },

@@ -35,9 +35,10 @@ async fn init(member: &Member, script: &str) -> Finished {
 async fn a_bootstrap_with_a_restore_succeeds_completely_or_not_at_all() {
     // More than the socket buffers, so that a rejection arrives during the upload.
     let padding = "-- padding\n".repeat(500_000);
-    for (restores_first, expected) in [(false, "file"), (true, "file,hook")] {
+    for (is_default, expected) in [(false, "file"), (true, "file,hook")] {
         let mut cluster = Cluster::start(0, move |builder| {
-            builder.schema([TABLE]).hooks(Members).restore_before_post_bootstrap(restores_first)
+            let builder = builder.schema([TABLE]).hooks(Members);
+            if is_default { builder } else { builder.restore_before_post_bootstrap(false) }
         })
         .await;
         let member = &*cluster.add_uninitialised().await;
