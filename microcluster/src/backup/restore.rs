@@ -284,7 +284,7 @@ async fn replace_tables(
             records.as_mut().map_or(Ok(()), |records| records.copy(file))
         })?;
         prepared.rows.extend(successes);
-        Ok((backup, migrations, records, pending, (prepared, access)))
+        Ok((backup, origin, migrations, records, pending, (prepared, access)))
     };
     // The task owns the file, so that it is removed only after the work if the caller is cancelled.
     let db = node.system_db.clone();
@@ -301,7 +301,7 @@ async fn replace_tables(
         (file, corrupt.map_or(prepared, |corrupt| Ok(Err(corrupt.into()))))
     };
     let (file, prepared) = blocking("restore file", prepare_file).await?;
-    let (backup, migrations, records, pending, (prepared, mut access)) = prepared??;
+    let (backup, origin, migrations, records, pending, (prepared, mut access)) = prepared??;
     let PreparedFile { level: file_level, rows: mut then, mut warnings } = prepared;
     let migrations = match file_level {
         Some(_) => migrations.map_err(ApplicationFileError::from)?,
@@ -346,10 +346,12 @@ async fn replace_tables(
         then.push(RestoreEpoch::of_restore(!is_usable || replaced.awaits_migrations));
     }
     then.extend(backup.as_ref().and_then(|backup| skipped_writes::record(&backup.skipped_writes)));
-    let clients = match takeover {
-        Takeover::Users => Clients::Inherited,
-        Takeover::Nothing | Takeover::Dropped if is_bootstrap => Clients::New,
-        Takeover::Nothing | Takeover::Dropped => Clients::Own,
+    let clients = match origin {
+        _ if node.upgrades.awaits_import() => Clients::New,
+        _ if takeover == Takeover::Users => Clients::Inherited,
+        Origin::Predecessor => Clients::Inherited,
+        Origin::Other if backup.is_some() => Clients::Inherited,
+        Origin::Other | Origin::OwnPast => Clients::Own,
     };
     let counters = restores.counters.iter().cloned().chain(node.feeds.counters()).collect();
     let numbers = Numbers { counters, pending, clients, is_upgrading };

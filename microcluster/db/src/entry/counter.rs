@@ -31,11 +31,11 @@ const OFFSET_MAX: u128 = 1 << 40;
 /// | after | the counter continues |
 /// |---|---|
 /// | a restore in place, or its undo | above the values of both the file and the cluster |
-/// | a restore with `--keep users`, a recovery from quorum loss, or `cluster repair --from` | one billion above the newest known value |
-/// | a new cluster from a backup without `--keep users`, or an import | unchanged |
+/// | `init --restore`, a restore of another cluster's backup, a recovery from quorum loss, or `cluster repair --from` | one billion above the newest known value |
+/// | an import | unchanged |
 ///
-/// The last case is a copy, which can issue values that the original issued after the backup. Two attempts at the same
-/// recovery also issue the same values. Feeds and histories avoid that, because they jump to the time in microseconds.
+/// Two attempts at the same recovery issue the same values. Feeds and histories avoid that, because they jump to the time
+/// in microseconds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[must_use]
 pub struct Counter {

@@ -17,7 +17,7 @@ use crate::tasks::blocking;
 /// Whose clients use the restored tables, and so which numbers they may know.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Clients {
-    /// Nobody's yet: the cluster is a new copy.
+    /// Those of a service whose last state is imported, so the file has all numbers that they know.
     New,
     /// This cluster's.
     Own,
@@ -71,7 +71,7 @@ impl Numbers {
             let counter = counter.internal();
             let in_file = counter.newest_in(file)?;
             let pending = pending_jumps::newest(&self.pending, counter);
-            // A history jumps in a copy too, because the bootstrap may have subscribed to it.
+            // A history jumps in an import too, because the bootstrap may have subscribed to it.
             let is_in_use = is_in_cluster && (self.clients != Clients::New || counter.follows_time());
             if self.clients == Clients::New && !is_in_use && pending.is_none() {
                 continue;

@@ -47,6 +47,26 @@ async fn each_attempt_at_a_recovery_issues_higher_numbers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_successor_repeats_no_number_of_the_lost_cluster() {
+    let describe = |builder: Builder| builder.schema([ITEMS, REVISIONS]).counter(revisions()).feed("items", ["items"]);
+    let lost = Cluster::start(1, describe).await;
+    let file = backup(lost.member(0)).await;
+    execute(lost.member(0), "INSERT INTO items VALUES ('lost'), ('lost too')").await;
+    let position = number(lost.member(0), "SELECT max(number) FROM feed_items").await;
+
+    let (mut bootstrapped, running) = (Cluster::start(0, describe).await, Cluster::start(1, describe).await);
+    bootstrap_from(bootstrapped.add_uninitialised().await, file.get_ref(), &[]).await;
+    running.member(0).client().restore(file, false).await.unwrap();
+    for member in [bootstrapped.member(0), running.member(0)] {
+        execute(member, "INSERT INTO items VALUES ('a'), ('b'), ('c')").await;
+        let resumed = async { Ok(member.state().feed_after("items", position).await?.next().await?) };
+        let resumed: microcluster::Result<_> = resumed.await;
+        assert_eq!(resumed.unwrap_err().status(), 410);
+        assert_eq!(number(member, NEXT).await, 1_000_000_000);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_migration_that_creates_a_table_also_runs_its_jump() {
     // The trigger shows the schema version at the time of the jump, which the upgrade's entry raises last.
     let witness = "CREATE TABLE witness (version); CREATE TRIGGER jumped AFTER UPDATE ON next_revision BEGIN
@@ -81,10 +101,10 @@ async fn a_jump_waits_for_a_table_outside_the_migrations_also_in_a_backup() {
     restore_first_version(old.member(0)).await;
     let mut new = Cluster::start(0, describe).await;
     bootstrap_from(new.add_uninitialised().await, backup(old.member(0)).await.get_ref(), &[]).await;
-    for member in [old.member(0), new.member(0)] {
+    for (member, expected) in [(old.member(0), 41), (new.member(0), 1_000_000_040)] {
         member.app().sql(REVISIONS).await.unwrap();
         eventually("the counter jumps", async || match number(member, NEXT).await {
-            41 => Ok(()),
+            next if next == expected => Ok(()),
             next => Err(next),
         })
         .await;
