@@ -106,7 +106,7 @@ impl<S: Into<String>> From<Vec<S>> for Feed {
 /// application that kept changes in its own table preserve their sequence numbers.
 ///
 /// The table's name is `feed_` followed by the feed's name. Its columns are `number`, `at` (Unix time in milliseconds),
-/// `kind` (`put` or `delete`), `table_name`, `key` (JSON) and `row` (a JSON object).
+/// `kind` (`put` or `delete`), `table_name` (one of the feed's tables), `key` (JSON) and `row` (a JSON object).
 ///
 /// ```
 /// use microcluster::changes::feed_table;
@@ -127,6 +127,8 @@ pub fn feed_table(feed: &str) -> String {
 #[derive(Debug)]
 pub struct FeedChange {
     change: Change,
+    /// Its table has left the feed, or has been renamed. Triggers stay until a migration, and changes even longer.
+    is_hidden: bool,
     event: OnceLock<Bytes>,
 }
 
@@ -167,7 +169,7 @@ impl FeedChange {
         let key = json("key")?.unwrap_or_else(|| RawValue::NULL.to_owned());
         let mut change = Change::new(row.get("number")?, at.into(), kind, text("table_name")?.unwrap_or_default(), key);
         change.row = json("row")?;
-        Ok(FeedChange { change, event: OnceLock::new() })
+        Ok(FeedChange { change, is_hidden: false, event: OnceLock::new() })
     }
 }
 
@@ -235,9 +237,11 @@ impl Feeds {
             let Feed { tables, selection, kept } = feed.clone();
             let history = History::new(columns, kept, move |row| {
                 let mut read = FeedChange::read(row)?;
-                selection.apply(&tables, &mut read.change);
+                read.is_hidden = !tables.iter().any(|table| table.eq_ignore_ascii_case(&read.change.table));
+                selection.apply(&mut read.change);
                 Ok(read)
             });
+            let history = history.hiding(|change| change.is_hidden);
             (name.clone(), OwnFeed { tables: feed.tables.clone(), selection: feed.selection.clone(), history })
         };
         Feeds(feeds.iter().map(feed_of).collect())

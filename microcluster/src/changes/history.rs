@@ -6,8 +6,8 @@
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use rusqlite::types::ValueRef;
@@ -92,6 +92,8 @@ pub(super) struct HistoryState<T> {
     pub removal_sql: String,
     pub kept: Kept,
     decode: Box<Decode<T>>,
+    /// Subscribers skip the changes for which this is true.
+    is_hidden: OnceLock<fn(&T) -> bool>,
     pub ring: Ring<T>,
     /// Wakes the reader for the first follower.
     wanted: Notify,
@@ -148,6 +150,16 @@ impl<T> History<T> {
     pub(super) fn inner(&self) -> &HistoryState<T> {
         &self.0
     }
+
+    /// Makes subscribers skip some changes. Only the first call has an effect.
+    pub(super) fn hiding(self, is_hidden: fn(&T) -> bool) -> History<T> {
+        self.0.is_hidden.get_or_init(|| is_hidden);
+        self
+    }
+
+    pub(super) fn hides(&self, change: &T) -> bool {
+        self.0.is_hidden.get().is_some_and(|is_hidden| is_hidden(change))
+    }
 }
 
 impl<T: Send + Sync + 'static> History<T> {
@@ -176,6 +188,7 @@ impl<T: Send + Sync + 'static> History<T> {
             number: columns.number.to_owned(),
             kept,
             decode: Box::new(decode),
+            is_hidden: OnceLock::new(),
             ring: Ring::default(),
             wanted: Notify::new(),
             pages: Semaphore::new(PAGES_MAX),

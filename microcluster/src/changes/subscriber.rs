@@ -76,7 +76,7 @@ impl<T: Send + Sync + 'static> Follower<T> {
         loop {
             if let Some(change) = self.page.pop_front() {
                 self.after += 1;
-                if self.wants(&change) {
+                if self.wants(&change) && !self.history.hides(&change) {
                     return Ok(change);
                 }
             } else if let Some(change) = self.next_in_memory().await? {
@@ -95,6 +95,7 @@ impl<T: Send + Sync + 'static> Follower<T> {
     pub async fn next_in_memory(&mut self) -> Result<Option<Arc<T>>, FollowError> {
         while self.page.is_empty() {
             match self.find().await? {
+                BufferPosition::Next(number, change) if self.history.hides(&change) => self.after = number,
                 BufferPosition::Next(number, change) => {
                     // Another task has read the change.
                     if let Some(check) =

@@ -180,6 +180,28 @@ async fn a_feed_follows_the_columns_of_its_tables() {
 }
 
 #[tokio::test]
+async fn a_table_that_leaves_its_feed_is_not_sent_even_without_a_migration() {
+    static TABLES: AtomicUsize = AtomicUsize::new(2);
+    let mut cluster = Cluster::start(1, |builder| {
+        let tables = ["hosts", "accounts"][..TABLES.load(Ordering::Relaxed)].to_vec();
+        builder.schema([HOSTS, "CREATE TABLE accounts (pin)"]).feed("inventory", tables)
+    })
+    .await;
+    // More than a member keeps in memory, so that the subscriber also reads from the table.
+    let accounts = "WITH RECURSIVE n (a) AS (SELECT 1 UNION ALL SELECT a + 1 FROM n LIMIT 5000)
+        INSERT INTO accounts SELECT a FROM n";
+    cluster.member(0).app().sql(accounts).await.unwrap();
+    TABLES.store(1, Ordering::Relaxed);
+    cluster.member_mut(0).stop().await;
+    cluster.member_mut(0).start().await;
+    cluster.member(0).app().ready(Duration::from_secs(60)).await.unwrap();
+    cluster.member(0).app().sql("INSERT INTO accounts VALUES (4711)").await.unwrap();
+    add(&cluster, 0, "h1").await;
+    let change = cluster.member(0).state().feed_after("inventory", 0).await.unwrap().next().await.unwrap();
+    assert_eq!((change.table.as_str(), change.number), ("hosts", 5002));
+}
+
+#[tokio::test]
 async fn sql_from_outside_may_change_the_columns() {
     let cluster = Cluster::start(1, product).await;
     let state = cluster.member(0).state();
@@ -234,10 +256,11 @@ async fn subscribers_decode_the_named_columns_as_queries_do() {
     // As a migration leaves the changes of a table that it has renamed.
     let renamed = "INSERT INTO feed_checks SELECT 2, at, kind, 'former', key, row FROM feed_checks WHERE number = 1";
     state.database().unwrap().execute(renamed, ()).await.unwrap();
+    state.database().unwrap().execute("DELETE FROM checks", ()).await.unwrap();
 
     let mut changes = state.feed_after("checks", 0).await.unwrap();
     assert_eq!(changes.next().await.unwrap().row::<Check>().unwrap(), Some(check));
-    assert!(changes.next().await.unwrap().row.is_none());
+    assert_eq!(changes.next().await.unwrap().number, 3);
 
     for (columns, mistake) in [(["name", "tag"], "has no column \"tag\""), (["tags", "key"], "add \"name\"")] {
         let dir = tempfile::tempdir().unwrap();

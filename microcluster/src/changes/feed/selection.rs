@@ -58,16 +58,10 @@ impl Selection {
         Ok(())
     }
 
-    /// Removes the other columns from a change of a feed with these tables.
-    pub fn apply(&self, tables: &[String], change: &mut Change) {
-        if self.0.is_empty() {
-            return;
-        }
-        match self.0.get(&change.table.to_ascii_lowercase()) {
-            Some(named) => change.row = change.row.take().and_then(|row| only(named, &row)),
-            None if contains(tables, &change.table) => {}
-            // The table has since been renamed, or has left the feed.
-            None => change.row = None,
+    /// Removes the other columns from a change.
+    pub fn apply(&self, change: &mut Change) {
+        if let Some((_, named)) = self.0.iter().find(|(table, _)| table.eq_ignore_ascii_case(&change.table)) {
+            change.row = change.row.take().and_then(|row| only(named, &row));
         }
     }
 }
