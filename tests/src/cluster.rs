@@ -144,9 +144,9 @@ impl TestCluster {
     pub async fn replicas_agree(&self) {
         eventually("the replicas agree", async || -> Result<(), String> {
             let error = |e: Error| e.to_string();
-            let expected = self.any().dump().await.map_err(error)?;
+            let expected = self.any().content().await.map_err(error)?;
             for member in self.running() {
-                let found = member.dump().await.map_err(error)?;
+                let found = member.content().await.map_err(error)?;
                 if let Some((found, expected)) = difference(&found, &expected) {
                     let (name, other) = (member.name(), self.any().name());
                     return Err(format!("{name} has {found:.300}, {other} has {expected:.300}"));

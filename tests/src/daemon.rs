@@ -474,9 +474,19 @@ impl Daemon {
         self.run(SqlRequest::new(query).with_consistency(Consistency::Local)).await
     }
 
-    /// The content of the database as SQL text.
+    /// The application's tables as an SQL script.
     pub async fn dump(&self) -> Result<String, Error> {
         Ok(self.client().sql_dump(false).await?.text)
+    }
+
+    /// The dump, followed by the rows of the system tables, which it omits.
+    pub async fn content(&self) -> Result<String, Error> {
+        let queries = "SELECT group_concat('SELECT * FROM ' || name, ';' ORDER BY name) FROM sqlite_schema
+            WHERE type = 'table' AND name GLOB 'core_*'";
+        let queries = self.try_sql(queries).await?;
+        let system = self.client().sql(&SqlRequest::new(queries[0][0].as_str().unwrap_or_default())).await?;
+        let rows = system.results.into_iter().flatten().filter_map(|result| result.rows).flatten();
+        Ok(rows.fold(self.dump().await?, |text, row| text + &format!("{row:?}\n")))
     }
 
     /// The daemon's own status.

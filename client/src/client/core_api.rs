@@ -340,7 +340,8 @@ impl Client {
         self.query(Method::POST, &self.sql_path(), request).await
     }
 
-    /// Dumps the database, or only its schema, as an SQL script of at most 1 GiB.
+    /// Dumps the application's tables, or only the schema of all tables, as an SQL script of at most 256 MiB. The
+    /// cluster's keys and tokens are only in a [backup](Client::backup).
     ///
     /// # Errors
     /// See [`Error`].

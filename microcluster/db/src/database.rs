@@ -130,6 +130,7 @@ pub(super) struct Inner {
     reads: ReadScheduler,
     replica_check: Arc<ReplicaCheck>,
     schema_check: OnceLock<SchemaCheck>,
+    credential_tables: OnceLock<Vec<String>>,
     /// Each open transaction of a session holds a clone.
     open_transactions: Arc<()>,
     journals: OnceLock<std::collections::BTreeSet<String>>,

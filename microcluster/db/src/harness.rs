@@ -424,7 +424,7 @@ impl Cluster {
     }
 
     pub async fn dump(&self, id: NodeId) -> String {
-        self.db(id).dump(false).await.unwrap()
+        self.db(id).dump_contents(Default::default()).await.unwrap()
     }
 
     /// Asserts that `cluster verify` finds all members equal.
@@ -443,7 +443,7 @@ impl Cluster {
         until("all members hold the same", || async {
             let mut dumps = BTreeSet::new();
             for db in self.all() {
-                match db.dump(false).await {
+                match db.dump_contents(Default::default()).await {
                     Ok(dump) => dumps.insert(dump),
                     Err(_) => return false,
                 };

@@ -116,6 +116,7 @@ impl CoreShared {
         db.internal().set_clock_compared(false);
         let feeds = Feeds::new(&self.application.feeds);
         feeds.protect(&db);
+        db.internal().set_credential_tables(state.components().restores.credential_tables());
         let local = Arc::new(LocalMember {
             id: config.id,
             name: config.name.clone(),

@@ -4,6 +4,7 @@ mod application;
 mod credentials;
 mod definitions;
 mod deleted_rows;
+mod dumps;
 mod kinds;
 mod migrations;
 mod numbers;

@@ -33,14 +33,23 @@ const ERROR_DELAY: Duration = Duration::from_millis(500);
 type Chunk = Result<Bytes, Error>;
 
 impl Database {
-    /// Dumps the whole database, or only its schema, as an SQL script that recreates it. The read is linearizable.
+    /// Dumps the application's tables as an SQL script that recreates them, or with `schema_only` the schema of all
+    /// tables. The read is linearizable. A dump has no secrets of the cluster, and no rows of credential tables.
     ///
     /// # Errors
     /// [`Error::TooLarge`] if the dump exceeds 256 MiB; otherwise the same as [`Database::read`].
     pub async fn dump(&self, schema_only: bool) -> Result<String, Error> {
+        self.dump_contents(self.without_secrets(Contents { schema_only, ..Contents::default() })).await
+    }
+
+    fn without_secrets(&self, contents: Contents) -> Contents {
+        let without_rows = self.inner.credential_tables.get().cloned().unwrap_or_default();
+        Contents { application_only: contents.application_only || !contents.schema_only, without_rows, ..contents }
+    }
+
+    pub(crate) async fn dump_contents(&self, contents: Contents) -> Result<String, Error> {
         self.linearize().await?;
-        let (contents, permissions) =
-            (Contents { schema_only, ..Contents::default() }, self.caller.permissions.clone());
+        let permissions = self.caller.permissions.clone();
         let shared = Arc::clone(&self.inner.shared);
         self.read_sql_blocking(STATEMENT, move |readers, work_unit| {
             let _hold = shared.wal.hold(Holder::Dump);
@@ -56,12 +65,18 @@ impl Database {
 
 /// Writes the database as SQL.
 impl Internal<Database> {
-    /// The same in chunks, for databases of any size. All chunks show the same state. An error is the last item, and
-    /// follows an SQL comment with its message, because an HTTP response has no other place for it.
+    /// Sets the tables whose rows no dump has. Only the first call has an effect.
+    pub fn set_credential_tables(&self, tables: Vec<String>) {
+        self.inner.credential_tables.get_or_init(|| tables);
+    }
+
+    /// [`Database::dump`] in chunks, for databases of any size. All chunks show the same state. An error is the last
+    /// item, and follows an SQL comment with its message, because an HTTP response has no other place for it.
     ///
     /// # Errors
     /// As [`Database::linearize`].
     pub async fn dump_stream(&self, contents: Contents) -> Result<mpsc::Receiver<Chunk>, Error> {
+        let contents = self.without_secrets(contents);
         self.inner.shared.wal.admit_slow_read().await;
         self.linearize().await?;
         let (sender, receiver) = mpsc::channel(CHUNKS_MAX + 1);

@@ -167,6 +167,7 @@ impl Database {
             replica_check,
             reads: ReadScheduler::default(),
             schema_check: OnceLock::new(),
+            credential_tables: OnceLock::new(),
             open_transactions: Arc::default(),
             journals: OnceLock::new(),
             tasks,

@@ -24,7 +24,6 @@ use crate::db::{
 };
 use crate::error::{Error, Result};
 use crate::memory_budget::MemoryReservation;
-use crate::state::State;
 pub(crate) use held_sessions::HeldSessions;
 pub(in crate::api) use idempotency_key::IdempotencyKey;
 pub(super) use json::sizes;
@@ -171,15 +170,14 @@ fn part(statement: SqlStatement) -> Result<Statement> {
     Statement::with(statement.query, values(statement.parameters.unwrap_or_default())?).map_err(of_given_sql)
 }
 
-/// GET `/core/internal/sql`: the database as SQL, or with `schema=1` only its schema. With `stream=1` the response is
-/// the text itself, of any length, and `product=1` leaves out the cluster's own tables.
-pub async fn database_dump(state: State, CallerDatabase(database): CallerDatabase, flags: Flags) -> Result<Response> {
-    let application_only = flags.has("product");
-    let without_rows = if application_only { state.components().restores.credential_tables() } else { Vec::new() };
-    let contents = Contents { schema_only: flags.has("schema"), application_only, without_rows, only: None };
+/// GET `/core/internal/sql`: the application's tables as SQL, or with `schema=1` the schema of all tables. With `stream=1`
+/// the response is the text itself, of any length, and `product=1` leaves the cluster's own tables out of the schema.
+pub async fn database_dump(CallerDatabase(database): CallerDatabase, flags: Flags) -> Result<Response> {
+    let schema_only = flags.has("schema");
     if !flags.has("stream") {
-        return dump(&database, contents.schema_only).await;
+        return dump(&database, schema_only).await;
     }
+    let contents = Contents { schema_only, application_only: flags.has("product"), ..Contents::default() };
     let chunks = database.internal().dump_stream(contents).await?;
     // An error closes the connection before the end of the response, so that the client sees that it is incomplete.
     let chunks = stream::unfold(chunks, |mut chunks| async { chunks.recv().await.map(|chunk| (chunk, chunks)) });

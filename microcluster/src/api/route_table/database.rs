@@ -164,8 +164,9 @@ pub(super) fn routes() -> Vec<Route> {
             .sql_users()
             .phase(Phase::CurrentOrFailedUpgrade)
             .details(
-                "Returns statements that recreate the database in a new `sqlite3` file or in another cluster. A user \
-                 who is not an admin gets only the tables that they may read.",
+                "Returns statements that recreate the application's tables in a new `sqlite3` file or in another \
+                 cluster. They omit the cluster's system tables and the rows of credential tables, which only a \
+                 backup has. A user who is not an admin gets only the tables that they may read.",
             )
             .flag("schema", "`1` or `true`: dump only the schema.")
             .flag(
@@ -175,7 +176,7 @@ pub(super) fn routes() -> Vec<Route> {
             )
             .flag(
                 "product",
-                "`1` or `true`, with `stream`: omit the cluster's system tables, for import into another cluster.",
+                "`1` or `true`, with `schema` and `stream`: omit the cluster's system tables from the schema.",
             )
             .returns(Success::of::<SqlDump>())
             .or_returns("application/sql", "string")
