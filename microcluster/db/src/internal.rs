@@ -8,7 +8,7 @@ pub use crate::database::{
     ModuleSchemas, PingError, ReplicaCheck, RestoreError, Restored, SchemaCheck, SentKey, StateSize, Upgrade,
     WriteForm, WriteOptions, level_in, written_rows,
 };
-pub use crate::entry::{InPlaceOrder, KeyReused, Permissions, Premise, REQUEST_BYTES_MAX, RestoreParameters};
+pub use crate::entry::{InPlaceOrder, KeyReused, Permissions, Premise, REQUEST_BYTES_MAX, RestoreParameters, Undone};
 pub use crate::point_in_time_replay::{Replay, ReplayError};
 pub use crate::pooled_session::{PooledSession, SessionPool};
 pub use crate::raft::{
@@ -26,7 +26,7 @@ pub use crate::state::execution::determinism::{
 };
 pub use crate::state::hook_check::check_hooks;
 pub use crate::state::restore::{
-    ApplicationFileError, HeldTable, PreparedFile, SqlFileError, keep_application_tables,
+    ApplicationFileError, HeldTable, KeyedWrites, PreparedFile, SqlFileError, keep_application_tables,
     keep_application_tables_after, load_sql,
 };
 pub use crate::state::work_unit::without_depth_limit;

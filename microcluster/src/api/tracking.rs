@@ -21,6 +21,7 @@ use axum::response::IntoResponse;
 pub(crate) use self::executions::{Executions, close_records, expire_records};
 pub use self::once::Once;
 pub(crate) use self::once::OnceEvidence;
+pub(super) use self::replay::undone;
 pub(crate) use self::routes::KeyedRoutes;
 pub(crate) use self::running::RunningHandlers;
 use super::route::{Handler, Tracking};

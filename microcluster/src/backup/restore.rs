@@ -41,7 +41,7 @@ use crate::state_files;
 use crate::tasks::{TaskLost, blocking};
 use credentials::{Access, Replaced, Rows, replace_rows};
 use numbers::{Clients, Numbers};
-use request_records::{Origin, RecordTransfer, id_ranges};
+use request_records::{Origin, RecordTransfer};
 use schema_compatibility::{check_recorded_version, level_of_tables, schema_versions};
 
 pub(crate) use credentials::{CredentialTable, Credentials};
@@ -274,8 +274,9 @@ async fn replace_tables(
         };
         let with_users = takeover == Takeover::Users;
         let has_level = db.internal().has_version(Level::RESTORED_RECORDS);
-        let (mut records, mut successes) = (has_level.then(|| RecordTransfer::new(origin, with_users)), Vec::new());
-        let mut pending = Vec::new();
+        let marks_sql_keys = db.internal().has_version(Level::SAFE_DEFAULTS);
+        let mut records = has_level.then(|| RecordTransfer::new(origin, with_users).with_sql_keys(marks_sql_keys));
+        let (mut pending, mut successes) = (Vec::new(), Vec::new());
         let (mut prepared, access) = prepare(&path, with_users, &mut |file| {
             pending = PendingJump::all(file)?;
             if is_bootstrap {
@@ -335,8 +336,7 @@ async fn replace_tables(
     warnings.extend(replaced.warnings);
     then.extend(replaced.statements);
     if let Some(records) = records {
-        let own = node.system_db.read(Consistency::Local, |db| id_ranges(db, crate::cluster::request_records::TABLE));
-        then.extend(records.statements(&own.await?));
+        then.extend(node.system_db.read(Consistency::Local, move |db| records.statements(db)).await?);
     }
     then.push(record(backup.as_ref()));
     if node.system_db.internal().has_version(Level::RESTORE_EPOCHS) {

@@ -88,8 +88,9 @@ impl Internal<Database> {
     /// Runs `texts` as one transaction. If their key was sent before, returns the results of the first attempt instead.
     ///
     /// # Errors
-    /// As [`Database::sql`]. With a key, also [`KeyReused`](crate::internal::KeyReused) inside an [`Error::Other`],
-    /// and [`Error::Conflict`] if the client has sent a higher number.
+    /// As [`Database::sql`]. With a key, also [`KeyReused`](crate::internal::KeyReused) or
+    /// [`Undone`](crate::internal::Undone) inside an [`Error::Other`], and [`Error::Conflict`] if the client has sent a
+    /// higher number.
     pub fn write<'a>(
         &'a self,
         texts: Vec<Statement>,

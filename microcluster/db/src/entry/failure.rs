@@ -57,6 +57,9 @@ pub enum Failure {
     /// The request has succeeded in its first run, and failed on this member. From
     /// [`Level::OUTCOME_CHECKS`](crate::Level::OUTCOME_CHECKS) on.
     Diverged,
+    /// Replaces the stored outcome of a keyed write that a restore has undone. From
+    /// [`Level::SAFE_DEFAULTS`](crate::Level::SAFE_DEFAULTS) on.
+    Undone(Undone),
 }
 
 impl Failure {
@@ -99,6 +102,7 @@ impl From<Failure> for Error {
             // Other members may have applied the request.
             Failure::Diverged => Error::OutcomeUnknown { waited: Duration::ZERO },
             Failure::KeyReused => Error::other(KeyReused),
+            Failure::Undone(undone) => Error::other(undone),
         }
     }
 }
@@ -116,6 +120,14 @@ impl From<Shortage<'_>> for Failure {
      repeat the effect of that request, so use one only for another write"
 )]
 pub struct KeyReused;
+
+/// A write with an idempotency key was committed, and a later restore has brought tables without a record of it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error("a restore has replaced the tables since the write with this key")]
+pub struct Undone {
+    /// False if the restored file is not from this cluster, and so may have the write anyway.
+    pub is_certain: bool,
+}
 
 #[cfg(test)]
 mod tests {

@@ -13,6 +13,7 @@ mod go_daemon;
 mod held_table;
 mod integrity;
 mod kept_cluster_tables;
+mod keyed_writes;
 mod prepare;
 mod reindex;
 mod sql_file;
@@ -44,6 +45,7 @@ use kept_cluster_tables::take_over;
 
 pub use file_error::ApplicationFileError;
 pub use held_table::HeldTable;
+pub use keyed_writes::KeyedWrites;
 pub use prepare::PreparedFile;
 pub use prepare::{keep_application_tables, keep_application_tables_after};
 pub use sql_file::SqlFileError;

@@ -18,9 +18,10 @@ const TIMEOUT: &str = "How long a write may execute, in milliseconds. The defaul
 
 const SQL_ERRORS: &[(u16, &str)] = &[
     (400, "The SQL is invalid or not allowed, the parameters do not match, or it timed out or was cancelled."),
-    (409, "A unique constraint was violated."),
+    (409, "A unique constraint was violated, or a restore has undone the write with this `Idempotency-Key`."),
     (413, "The result is too large."),
     (422, "An earlier request has used the `Idempotency-Key` for different statements."),
+    (500, "A restore has possibly undone the write with this `Idempotency-Key`, which does not run again."),
     (503, "There is no quorum, or too many requests are queued. Nothing was changed."),
     (504, "The request timed out; whether the statements ran is unknown."),
 ];

@@ -183,7 +183,7 @@ pub(super) async fn run(handler: Handler, mut request: Request, state: State) ->
     let is_stopped = |status| context.revocation.as_ref().is_some_and(|access| access.interruption(status).is_some());
     Ok(match (outcome, response.status()) {
         (Some((provenance, Some(certainty))), _) => {
-            provenance.mark(replay::undone(provenance.id, *certainty).into_response())
+            provenance.mark(replay::undone(&format!("operation {}", provenance.id), *certainty).into_response())
         }
         // The transaction is committed, but the caller has lost its access since. A 400 or a 401 would hide the commit.
         (Some(_), status) if !status.is_success() && is_stopped(status) => {

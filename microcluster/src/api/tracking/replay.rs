@@ -62,7 +62,7 @@ impl StoredResponse {
                 return Err(Error::timeout(format!("operation {id} is still running on {member}; repeat the request")));
             }
             RecordState::Interrupted(cause) => return Err(interrupted(id, &member, &cause)),
-            RecordState::Undone(certainty) => return Err(undone(id, certainty)),
+            RecordState::Undone(certainty) => return Err(undone(&format!("operation {id}"), certainty)),
         };
         // The status alone would look like a response with an empty result.
         let (head, body) = content.ok_or_else(|| {
@@ -129,15 +129,15 @@ pub(super) fn interrupted(id: u64, member: &str, cause: &str) -> Error {
 
 /// The error for a write that a restore has undone: 409 if that is certain, and otherwise 500, as for an interrupted
 /// request. Neither is 410, because clients read that as a success whose body was not stored.
-pub(super) fn undone(id: u64, certainty: Certainty) -> Error {
+pub(in crate::api) fn undone(write: &str, certainty: Certainty) -> Error {
     match certainty {
         Certainty::Certain => Error::conflict(format!(
-            "operation {id} was committed, and then undone by a restore; it does not run again, so send it with a new \
+            "{write} was committed, and then undone by a restore; it does not run again, so send it with a new \
              key if you still need it"
         ))
         .with_outcome(Outcome::Undone),
         Certainty::Possible => Error::internal(format!(
-            "operation {id} was committed, and then possibly undone by a restore; it does not run again, so check for \
+            "{write} was committed, and then possibly undone by a restore; it does not run again, so check for \
              its write before you send it with a new key"
         ))
         .with_outcome(Outcome::PossiblyUndone),

@@ -8,7 +8,7 @@ use rusqlite::{Connection, OptionalExtension};
 use crate::cluster::request_records::{Certainty, TABLE};
 use crate::cluster::schema::has_table;
 use crate::config::OperationLimits;
-use crate::db::Statement;
+use crate::db::{KeyedWrites, Statement, Undone};
 
 /// Keeps each statement far below the step limit of a restore's statements.
 const ROWS_PER_STATEMENT: i64 = if cfg!(test) { 2 } else { 200_000 };
@@ -38,6 +38,8 @@ pub(super) struct RecordTransfer {
     /// The ID ranges of the file's records. `None` until they are copied.
     copied: Option<Vec<(i64, i64)>>,
     has_user_ids: bool,
+    /// The keys of the SQL route, if the cluster's level lets a restore mark them.
+    sql_keys: Option<KeyedWrites>,
 }
 
 impl RecordTransfer {
@@ -45,11 +47,19 @@ impl RecordTransfer {
         // In another running cluster, the same name and ID may have belonged to someone else.
         let keeps_users = with_users && origin != Origin::Other;
         let prefix = format!("restored_{:016x}", rand::random::<u64>());
-        RecordTransfer { origin, keeps_users, prefix, copied: None, has_user_ids: false }
+        RecordTransfer { origin, keeps_users, prefix, copied: None, has_user_ids: false, sql_keys: None }
+    }
+
+    pub fn with_sql_keys(self, has_level: bool) -> RecordTransfer {
+        RecordTransfer { sql_keys: has_level.then(KeyedWrites::default), ..self }
     }
 
     /// Copies the records and the users' IDs in a file that still has the tables of its cluster.
     pub fn copy(&mut self, file: &Connection) -> rusqlite::Result<()> {
+        // A new cluster has no keys to compare them with.
+        if let Some(keys) = self.sql_keys.as_mut().filter(|_| self.origin != Origin::Predecessor) {
+            keys.copy(file)?;
+        }
         if !has_table(file, "core_cluster_user_ids")? {
             return Ok(());
         }
@@ -103,13 +113,16 @@ impl RecordTransfer {
         }
     }
 
-    /// The statements for the restore's entry, after those that add the users. `own` has the [`id_ranges`] of the
-    /// cluster's records.
-    pub fn statements(&self, own: &[(i64, i64)]) -> Vec<Statement> {
+    /// The statements for the restore's entry, after those that add the users.
+    pub fn statements(&self, cluster: &Connection) -> rusqlite::Result<Vec<Statement>> {
         let for_each = |ranges: &[(i64, i64)], sql: String| -> Vec<Statement> {
             ranges.iter().map(|(first, last)| Statement::new(sql.as_str()).bind(*first).bind(*last)).collect()
         };
-        let mut statements = for_each(own, self.marking());
+        let mut statements = for_each(&id_ranges(cluster, TABLE)?, self.marking());
+        if let Some(keys) = &self.sql_keys {
+            let absent = Undone { is_certain: self.origin == Origin::OwnPast };
+            statements.extend(keys.statements(&id_ranges(cluster, KeyedWrites::TABLE)?, absent));
+        }
         let prefix = &self.prefix;
         if let Some(copied) = &self.copied {
             // A record whose ID is taken gets another one.
@@ -121,7 +134,7 @@ impl RecordTransfer {
         if self.has_user_ids {
             statements.extend(user_ids(&format!("{prefix}_users")).map(Statement::new));
         }
-        statements
+        Ok(statements)
     }
 
     /// A write that the file has recorded gets the mark that it has there. That also reverts the marks of a restore
@@ -167,7 +180,7 @@ fn user_ids(users: &str) -> [String; 6] {
 }
 
 /// Ranges that cover all possible IDs, each with a limited number of the table's rows.
-pub(super) fn id_ranges(db: &Connection, table: &str) -> rusqlite::Result<Vec<(i64, i64)>> {
+fn id_ranges(db: &Connection, table: &str) -> rusqlite::Result<Vec<(i64, i64)>> {
     let mut next = db.prepare(&format!("SELECT id FROM {table} WHERE id >= ?1 ORDER BY id LIMIT 1 OFFSET ?2"))?;
     let (mut ranges, mut first) = (Vec::new(), i64::MIN);
     while let Some(after) = next.query_row([first, ROWS_PER_STATEMENT], |row| row.get::<_, i64>(0)).optional()? {
@@ -209,7 +222,7 @@ mod tests {
         if with_users {
             into.execute_batch("REPLACE INTO main.core_cluster_users SELECT * FROM file.core_cluster_users").unwrap();
         }
-        for Statement { sql, parameters } in transfer.statements(&id_ranges(into, TABLE).unwrap()) {
+        for Statement { sql, parameters } in transfer.statements(into).unwrap() {
             into.execute(&sql, rusqlite::params_from_iter(parameters)).unwrap();
         }
         into.execute_batch("DETACH file").unwrap();

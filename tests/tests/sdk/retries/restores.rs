@@ -49,6 +49,38 @@ async fn a_restore_in_place_neither_repeats_nor_confirms_an_undone_write() {
     assert_eq!(count(member, "sqlite_schema WHERE name GLOB 'restored_*'").await, 0);
 }
 
+#[tokio::test]
+async fn keyed_sql_neither_repeats_nor_confirms_an_undone_write() {
+    let (cluster, _) = start(2, |builder| builder).await;
+    let (admin, other) = (cluster.member(0).client(), cluster.member(1).client());
+    let sql = async |key: &str, name: &str| {
+        let body = json!({"query": format!("INSERT INTO items (name) VALUES ({name}) RETURNING name")});
+        with_header(&other, "idempotency-key", key).query::<Value>(Method::POST, "/core/internal/sql", body).await
+    };
+    let large = "hex(zeroblob(5000))";
+    let early = sql("early", "'early'").await.unwrap();
+    sql("client:1", "'first'").await.unwrap();
+    let file = backup(&admin).await;
+    let late = sql("late", "'late'").await.unwrap();
+    sql("client:2", "'second'").await.unwrap();
+    sql("large", large).await.unwrap();
+    assert_fails(sql("rejected", "'late'").await, 409, "UNIQUE");
+
+    admin.restore(file, false).await.unwrap();
+    assert_eq!(sql("early", "'early'").await.unwrap(), early);
+    for (key, name) in [("late", "'late'"), ("late", "'late'"), ("client:2", "'second'"), ("large", large)] {
+        assert_outcome(sql(key, name).await, 409, Outcome::Undone, "undone by a restore");
+    }
+    assert_fails(sql("rejected", "'late'").await, 409, "UNIQUE");
+    assert_eq!(count(cluster.member(1), "items").await, 2);
+
+    admin.restore_replaced().await.unwrap();
+    assert_eq!(sql("late", "'late'").await.unwrap(), late);
+    let script = "CREATE TABLE items (id INTEGER PRIMARY KEY, name TEXT UNIQUE)";
+    admin.restore(Cursor::new(script), false).await.unwrap();
+    assert_outcome(sql("early", "'early'").await, 500, Outcome::PossiblyUndone, "possibly undone");
+}
+
 /// Gives the job's row a name, which shows how often this has run.
 const RENAME: &str = "UPDATE items SET name = coalesce(name, '') || 'order'";
 

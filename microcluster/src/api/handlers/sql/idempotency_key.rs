@@ -10,7 +10,11 @@ use crate::api::context::RequestContext;
 use crate::api::idempotency_key::{Key, KeySyntax};
 use crate::api::internal_error_mapping::of_given_sql;
 use crate::api::openapi::Describe;
-use crate::db::{self, AsInternal, Database, KeyReused, QueryResult, SentKey, Statement, WriteForm, WriteOptions};
+use crate::api::tracking::undone;
+use crate::cluster::request_records::Certainty;
+use crate::db::{
+    self, AsInternal, Database, KeyReused, QueryResult, SentKey, Statement, Undone, WriteForm, WriteOptions,
+};
 use crate::error::Error;
 
 /// A unique string such as a UUID, or `CLIENT:NUMBER`: a name that a client has chosen, and the number of its write.
@@ -38,7 +42,11 @@ impl IdempotencyKey {
                  write is kept; use different client names in Idempotency-Key for concurrent writes"
             )),
             (Err(lost @ db::Error::ResultLost), _) => of_given_sql(lost).with_outcome(Outcome::FinishedWithoutBody),
-            (Err(other), _) => of_given_sql(other),
+            (Err(other), _) => match other.downcast() {
+                Ok(Undone { is_certain: true }) => undone("the write with this key", Certainty::Certain),
+                Ok(Undone { is_certain: false }) => undone("the write with this key", Certainty::Possible),
+                Err(other) => of_given_sql(other),
+            },
         })
     }
 }
