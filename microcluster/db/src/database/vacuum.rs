@@ -6,6 +6,8 @@ use tokio::runtime::Handle;
 
 use super::{Consistency, Database};
 use crate::entry::{Error, IncomingSnapshot};
+use crate::state::disk::deleted_rows::{can_overwrite, is_cleared};
+use crate::state::disk::free_space::free_bytes;
 use crate::state::vacuum::{CopyLost, ReadEntries, catch_up, copy_compactly, finish};
 use crate::state::{Applier, Holder, Need, SnapshotError, WriterError, check_space_for_vacuum};
 use crate::support::internal_handle::Internal;
@@ -68,6 +70,19 @@ impl Internal<Database> {
         };
         let sizes = self.query_row(Consistency::Local, sql, (), size).await?;
         sizes.ok_or_else(|| Error::Fatal("cannot determine the size of the state file".to_owned()))
+    }
+
+    /// Whether the state file may contain deleted rows, and [`shrink`](Self::shrink) has the disk space to clear them
+    /// permanently. `has_foreign_origin` says whether the cluster's data was ever in a file that keeps them.
+    pub async fn needs_clearing(&self, has_foreign_origin: bool) -> bool {
+        let (shared, dir) = (std::sync::Arc::clone(&self.inner.shared), self.state_dir());
+        let check = move || {
+            let bytes = shared.state_bytes();
+            // With less, the copy itself would make deletions stop overwriting, and the next vacuum due.
+            let has_space = free_bytes(&dir).is_ok_and(|free| can_overwrite(free.saturating_sub(bytes), bytes));
+            has_space && !is_cleared(&shared.readers.path()).unwrap_or(!has_foreign_origin)
+        };
+        blocking("deleted rows", check).await.unwrap_or(false)
     }
 
     /// Replaces this member's state file by a copy without the space of deleted rows.

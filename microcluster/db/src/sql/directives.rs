@@ -59,7 +59,7 @@ impl Pragma {
             // SQLite's default limits on 64-bit systems.
             (name @ "mmap_size", _) => (name, 0, 64 << 30),
             (name @ "threads", _) => (name, 0, 8),
-            (name @ "secure_delete", _) => (name, 0, 0),
+            (name @ "secure_delete", _) => (name, 1, 1),
             _ => return None,
         };
         let number = match value?.split_once(['x', 'X']) {

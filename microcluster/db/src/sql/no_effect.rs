@@ -9,10 +9,6 @@ use super::{Directive, Pragma, TransactionControl, Verb, begins_with, tokens};
 pub(crate) fn unsupported_setting(pragma: &Pragma) -> Option<String> {
     let (name, value) = (pragma.name.to_ascii_lowercase(), pragma.value.as_deref()?);
     let advice = match name.as_str() {
-        // It is a directive, because entries of the log have it.
-        "secure_delete" if pragma.is_on()? || value.eq_ignore_ascii_case("fast") => {
-            "the Raft log and backups keep deleted data too; encrypt it, and delete the key"
-        }
         _ if Directive::of_pragma(&name, Some(value)).is_some() => return None,
         "case_sensitive_like" => "all members must compare alike; use GLOB",
         "recursive_triggers" => "triggers never fire themselves; use a recursive query in the trigger",
@@ -100,8 +96,7 @@ mod tests {
             ("PRAGMA foreign_keys=OFF; BEGIN; COMMIT", false),
             ("PRAGMA foreign_keys=OFF; SELECT 1; PRAGMA Foreign_Keys=ON", false),
             ("PRAGMA foreign_keys; PRAGMA synchronous=OFF", false),
-            ("PRAGMA secure_delete=FAST; DELETE FROM t", true),
-            ("PRAGMA secure_delete=OFF; PRAGMA secure_delete; PRAGMA journal_mode=WAL", false),
+            ("PRAGMA secure_delete=ON; PRAGMA secure_delete; PRAGMA journal_mode=WAL", false),
             ("CREATE TEMPORARY TABLE t (a); PRAGMA foreign_keys=ON", true),
             ("CREATE TABLE IF NOT EXISTS temp.t (a)", true),
             ("CREATE TEMP TABLE t (a); SELECT * FROM t", false),

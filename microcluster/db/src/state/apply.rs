@@ -74,6 +74,7 @@ pub(crate) struct Applier {
     /// The request that rolled back its group's transaction, and its failure.
     group_ended_by: Option<(RequestId, Failure)>,
     is_reopened: bool,
+    overwrites_freed_pages: bool,
     /// The last request switched to rules that require a new connection.
     needs_reopening: bool,
     /// The open transaction with the entry that this member has proposed.
@@ -125,6 +126,7 @@ impl Applier {
             savepoints: SavepointPolicy::default(),
             group_ended_by: None,
             is_reopened: false,
+            overwrites_freed_pages: true,
             needs_reopening: false,
             pending: None,
             failure: None,
@@ -152,6 +154,16 @@ impl Applier {
     /// Like [`Applier::connection`], for installing hooks.
     pub fn connection_mut(&mut self) -> &mut Connection {
         self.executor.engine_mut()
+    }
+
+    /// See [`Executor::overwrite_freed_pages`]. Returns whether the setting has changed.
+    pub fn overwrite_freed_pages(&mut self, is_on: bool) -> rusqlite::Result<bool> {
+        if is_on == self.overwrites_freed_pages {
+            return Ok(false);
+        }
+        self.executor.overwrite_freed_pages(is_on)?;
+        self.overwrites_freed_pages = is_on;
+        Ok(true)
     }
 
     /// Whether the connection was reopened since the last call, which drops its hooks.
@@ -423,7 +435,8 @@ impl Applier {
             // Before, because the new connection waits for the lock. An error may be the very reason for this call.
             drop(self.executor.engine_execute("ROLLBACK", []));
         }
-        let opened = Applier::open(&self.path)?;
+        let mut opened = Applier::open(&self.path)?;
+        opened.overwrite_freed_pages(self.overwrites_freed_pages)?;
         // Also those that requests before this one have written.
         opened.executor.note_everything_written();
         let access_index = self.access_index.clone();

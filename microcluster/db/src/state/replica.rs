@@ -4,7 +4,7 @@ pub(super) mod digests;
 pub(super) mod wal_status;
 
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -75,6 +75,8 @@ pub struct Replica {
     pub live_files: LiveFiles,
     /// The free space on the disk of the state.
     pub space: watch::Sender<DiskSpace>,
+    /// Whether that space suffices for deletions that overwrite the pages that they free.
+    pub(crate) can_overwrite: AtomicBool,
     /// What this member lacks in order to apply the next committed entry; `None` while it applies entries.
     pub shortage: watch::Sender<Option<Shortage>>,
     pub wal: Wal,

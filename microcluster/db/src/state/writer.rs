@@ -185,6 +185,7 @@ impl Writer {
             disk,
             live_files: LiveFiles::default(),
             space: watch::Sender::new(DiskSpace::Enough),
+            can_overwrite: true.into(),
             shortage: watch::Sender::new(None),
             wal: Wal::default(),
             pace: Arc::default(),

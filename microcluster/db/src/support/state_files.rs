@@ -57,6 +57,7 @@ names! {
     // In `database/state/`. A start deletes all `snapshot-` files except the two that belong to the live database.
     CURRENT = "current";
     NEW_CURRENT = "current.tmp";
+    CLEARED = "cleared";
     STATE_PREFIX = "state-";
     RESTORE_PREFIX = "restore-";
     SNAPSHOT_PREFIX = "snapshot-";

@@ -16,7 +16,7 @@ fn an_ignored_pragma_returns_the_row_of_sqlite() {
             read_uncommitted synchronous temp_store threads trusted_schema wal_autocheckpoint",
         );
         let others = "wal_checkpoint main.wal_checkpoint(TRUNCATE) mmap_size=268435456 soft_heap_limit=0 optimize \
-            secure_delete=OFF journal_mode=WAL locking_mode=NORMAL shrink_memory";
+            secure_delete=ON journal_mode=WAL locking_mode=NORMAL shrink_memory";
         let assignments =
             names.split(' ').flat_map(|name| ["0", "1000", "-5", "0x10"].map(|it| format!("{name}={it}")));
         for sql in others.split(' ').map(str::to_owned).chain(assignments).map(|pragma| format!("PRAGMA {pragma}")) {

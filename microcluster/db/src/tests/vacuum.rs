@@ -1,6 +1,8 @@
 //! The state file after large deletions, and a full disk.
 
 use std::fs;
+use std::io::Read;
+use std::sync::atomic::Ordering;
 
 use crate::harness::{Cluster, number, script, until};
 use crate::support::internal_handle::AsInternal;
@@ -163,5 +165,36 @@ fn a_backup_on_a_full_disk_is_a_consistent_snapshot() {
                 ["ok", "delete", &expected]
             );
         }
+    });
+}
+
+#[test]
+fn a_member_that_is_short_of_space_leaves_deleted_rows_to_a_vacuum() {
+    super::virtual_time::run(async || {
+        let cluster = Cluster::with_schema(1, "CREATE TABLE t(a)").await;
+        let (db, free) = (cluster.db(1), cluster.dir(1).join("free-bytes"));
+        let has_secret = async || {
+            let (copy, ()) = db.internal().copy(|_| Ok(())).await.unwrap();
+            let mut bytes = Vec::new();
+            copy.reader().unwrap().read_to_end(&mut bytes).unwrap();
+            String::from_utf8_lossy(&bytes).contains("secret")
+        };
+        let insert = "INSERT INTO t VALUES (replace(hex(zeroblob(9000)), '00', 'secret'))";
+        for sql in [insert, "DELETE FROM t"] {
+            db.execute(sql, ()).await.unwrap();
+        }
+        assert!(!has_secret().await && !db.internal().needs_clearing(false).await);
+        assert!(db.internal().needs_clearing(true).await);
+
+        fs::write(&free, (70_u64 << 20).to_string()).unwrap();
+        db.execute(insert, ()).await.unwrap();
+        let can_overwrite = &db.inner.shared.can_overwrite;
+        until("the member measures its disk", || async { !can_overwrite.load(Ordering::Relaxed) }).await;
+        db.execute("DELETE FROM t", ()).await.unwrap();
+        assert!(!db.internal().needs_clearing(false).await, "there is no space for a vacuum");
+        fs::remove_file(&free).unwrap();
+        assert!(has_secret().await && db.internal().needs_clearing(false).await);
+        db.internal().shrink().await.unwrap();
+        assert!(!has_secret().await && !db.internal().needs_clearing(true).await);
     });
 }

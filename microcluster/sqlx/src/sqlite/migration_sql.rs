@@ -37,7 +37,7 @@ pub(crate) fn body(migration: &Migration, has_foreign_keys: bool) -> String {
         let is_vacuum = statement.text.trim_end_matches(';').trim().eq_ignore_ascii_case("VACUUM");
         // SQLite ignores it within sqlx's transaction, and a rebuild after it would delete child rows.
         let is_ignored = !has_foreign_keys && !migration.no_tx && foreign_keys(statement.text) == Some(true);
-        // A request would reject it, but an applied migration cannot be edited.
+        // It has no effect, and clusters have recorded their migrations without it.
         let is_unsupported =
             Pragma::parse(statement.text).is_some_and(|pragma| pragma.name.eq_ignore_ascii_case("secure_delete"));
         if is_vacuum || is_ignored || is_unsupported {

@@ -1,4 +1,5 @@
-//! Returns the space of deleted rows to the file system, on one member at a time.
+//! Returns the space of deleted rows to the file system, on one member at a time. This also clears the deleted rows that
+//! SQLite has not overwritten.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -6,7 +7,8 @@ use std::time::{Duration, SystemTime};
 use microcluster_client::Backoff;
 use tokio::sync::watch;
 
-use crate::db::{AsInternal, Database, DiskSpace, NodeId, StateSize};
+use crate::cluster::schema::has_table;
+use crate::db::{AsInternal, Consistency, Database, DiskSpace, NodeId, StateSize};
 use crate::error::Chain;
 use crate::supervisor::{Attempt, FirstRun, Period, Periodic, RetryPolicy, Schedule, Task};
 
@@ -22,7 +24,8 @@ const URGENT_BYTES_MIN: u64 = 8 << 20;
 /// The name of a vacuum in `status`.
 const VACUUM: &str = "vacuum its database";
 
-/// Vacuums the database when much of the file is unused, and it is this member's slot or its disk is nearly full.
+/// Vacuums the database when much of the file is unused or it may contain deleted rows, and it is this member's slot or
+/// its disk is nearly full.
 pub(crate) async fn vacuum_when_due(system_db: Database, id: NodeId, task: Arc<Task>) {
     task.repeat(Vacuum { space: system_db.internal().space(), system_db, id, task: &task }).await;
 }
@@ -76,7 +79,7 @@ impl Periodic for Vacuum<'_> {
                 return Attempt::Failed(format!("cannot read the size of the database: {}", Chain(&e)));
             }
         };
-        if !is_worth_it(before, is_urgent) {
+        if !is_worth_it(before, is_urgent) && !needs_clearing(system_db).await {
             disk.note_success(VACUUM);
             return Attempt::Succeeded;
         }
@@ -92,6 +95,20 @@ impl Periodic for Vacuum<'_> {
         disk.note_success(VACUUM);
         shrunk.into()
     }
+}
+
+/// After an error, the next run checks again.
+async fn needs_clearing(system_db: &Database) -> bool {
+    let origin = system_db.read(Consistency::Local, has_foreign_origin).await;
+    let Ok(Some(has_foreign_origin)) = origin else { return false };
+    system_db.internal().needs_clearing(has_foreign_origin).await
+}
+
+/// Whether the data comes from an earlier version or from a restored file. `None` while the cluster can still be rolled
+/// back to a version that keeps deleted rows.
+fn has_foreign_origin(db: &rusqlite::Connection) -> rusqlite::Result<Option<bool>> {
+    let sql = "SELECT EXISTS (SELECT 1 FROM core_cluster_uncleared) OR EXISTS (SELECT 1 FROM core_cluster_restores)";
+    has_table(db, "core_cluster_uncleared")?.then(|| db.query_row(sql, (), |row| row.get(0))).transpose()
 }
 
 fn is_worth_it(size: StateSize, is_urgent: bool) -> bool {
@@ -113,6 +130,25 @@ mod tests {
         let slots = |id| (0..6).filter(|slot| is_slot_of(SLOT * *slot, &[1, 4, 7], id)).collect::<Vec<_>>();
         assert_eq!([slots(1), slots(4), slots(7)], [vec![0, 3], vec![1, 4], vec![2, 5]]);
         assert!(is_slot_of(SLOT, &[], 1) && is_slot_of(SLOT, &[1], 1));
+    }
+
+    #[test]
+    fn only_upgraded_and_restored_data_has_a_foreign_origin() {
+        use crate::cluster::schema::INTERNAL;
+        let (earlier, later) = INTERNAL.split_at(crate::db::Level::SAFE_DEFAULTS as usize - 1);
+        let origin = |scripts: &[&[&str]]| {
+            let db = rusqlite::Connection::open_in_memory().unwrap();
+            db.execute_batch("CREATE TABLE core_schema (kind, version)").unwrap();
+            scripts.concat().iter().for_each(|script| db.execute_batch(script).unwrap());
+            has_foreign_origin(&db).unwrap()
+        };
+        let member = ["INSERT INTO core_cluster_members (name, address, certificate, role, schema_internal, \
+            schema_external, extensions, last_heartbeat) VALUES ('c1', '', '', 'voter', 0, 0, '', '')"];
+        let restore = ["INSERT INTO core_cluster_restores (at, source) VALUES (0, '')"];
+        assert_eq!(origin(&[earlier, &member, &restore]), None);
+        assert_eq!(origin(&[earlier, &member, later]), Some(true));
+        assert_eq!(origin(&[earlier, later, &member]), Some(false));
+        assert_eq!(origin(&[earlier, later, &member, &restore]), Some(true));
     }
 
     #[test]

@@ -458,6 +458,9 @@ CREATE TABLE core_cluster_definitions (name TEXT PRIMARY KEY, restore INTEGER NO
 /// [`Level::SAFE_DEFAULTS`](crate::db::Level::SAFE_DEFAULTS): the features of 0.2.0.
 const SAFE_DEFAULTS: &str = "
 -- Members follow the rules of 0.2.0.
+-- A row if an earlier version, which did not overwrite deleted rows, has written the database.
+CREATE TABLE core_cluster_uncleared (unused);
+INSERT INTO core_cluster_uncleared SELECT NULL FROM core_cluster_members LIMIT 1;
 ";
 
 /// The error message for a call that needs an upgrade first.

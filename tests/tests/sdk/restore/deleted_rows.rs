@@ -1,27 +1,27 @@
-//! The handbook's way to a backup without deleted rows.
+//! A backup has no deleted rows.
 
-use microcluster::Builder;
+use std::io::Read;
+
 use microcluster::testing::Cluster;
 
-use super::application::{ITEMS, backup, bootstrap_from};
-use super::{execute, number};
+use super::application::{ITEMS, backup};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_vacuumed_backup_has_no_deleted_rows_and_can_be_restored() {
-    let describe = |builder: Builder| builder.schema([ITEMS]);
-    let old = Cluster::start(1, describe).await;
-    let member = old.member(0);
-    execute(member, "INSERT INTO items VALUES ('kept'), ('the deleted secret'), ('kept too')").await;
-    execute(member, "DELETE FROM items WHERE name GLOB '*secret'").await;
-    let directory = tempfile::tempdir().unwrap();
-    tar::Archive::new(flate2::read::GzDecoder::new(backup(member).await)).unpack(directory.path()).unwrap();
-    let [whole, clean] = ["state.db", "clean.db"].map(|name| directory.path().join(name));
-    rusqlite::Connection::open(&whole).unwrap().execute("VACUUM INTO ?1", [clean.to_str().unwrap()]).unwrap();
-    let [whole, clean] = [whole, clean].map(|path| std::fs::read(path).unwrap());
-    assert_eq!([&whole, &clean].map(|file| String::from_utf8_lossy(file).contains("deleted secret")), [true, false]);
-
-    let mut new = Cluster::start(0, describe).await;
-    let member = &*new.add_uninitialised().await;
-    bootstrap_from(member, &clean, &[]).await;
-    assert_eq!(number(member, "SELECT count(*) FROM items").await, 2);
+async fn a_backup_has_no_deleted_updated_or_dropped_values() {
+    let cluster = Cluster::start(2, |builder| builder.schema([ITEMS])).await;
+    for sql in [
+        "INSERT INTO items VALUES ('still here'), ('secret row'), ('secret value'), (hex(zeroblob(9000)) || 'secret page')",
+        "CREATE TABLE dropped AS SELECT 'secret table'",
+        "UPDATE items SET name = 'a longer new value' WHERE name = 'secret value'",
+        "DELETE FROM items WHERE name GLOB '*secret*'; DROP TABLE dropped",
+    ] {
+        cluster.member(0).app().sql(sql).await.unwrap();
+    }
+    for member in cluster.members() {
+        let mut archive = Vec::new();
+        flate2::read::GzDecoder::new(backup(member).await).read_to_end(&mut archive).unwrap();
+        let archive = String::from_utf8_lossy(&archive);
+        let values = ["still here", "secret row", "secret value", "secret page", "secret table"];
+        assert_eq!(values.map(|value| archive.contains(value)), [true, false, false, false, false]);
+    }
 }

@@ -112,7 +112,16 @@ impl Executor {
 
     /// As [`Executor::open`], for transactions. Their queries may use the application's functions for reads.
     pub fn open_for_transactions(path: &Path) -> rusqlite::Result<Executor> {
-        Executor::open_with(path, ReadNames::install)
+        let executor = Executor::open_with(path, ReadNames::install)?;
+        // Their writes are always rolled back.
+        executor.overwrite_freed_pages(false).map(|()| executor)
+    }
+
+    /// Sets whether a deletion writes zeros over the pages that it frees. Without that, it clears only the pages that it
+    /// writes anyway.
+    pub fn overwrite_freed_pages(&self, is_on: bool) -> rusqlite::Result<()> {
+        let sql = if is_on { "PRAGMA secure_delete = ON" } else { "PRAGMA secure_delete = FAST" };
+        self.as_engine(|connection| connection.execute_batch(sql))
     }
 
     fn open_with(

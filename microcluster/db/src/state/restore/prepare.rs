@@ -65,12 +65,7 @@ fn prepare(
     cluster_schema: &[&str],
     save: &mut dyn FnMut(&Connection) -> rusqlite::Result<()>,
 ) -> Result<PreparedFile, ApplicationFileError> {
-    let open = || {
-        let connection = connection::open(path)?;
-        // The dropped tables contain the private keys of the cluster that wrote the file.
-        connection.execute_batch("PRAGMA secure_delete = ON").map(|()| connection)
-    };
-    let connection = open()?;
+    let connection = connection::open(path)?;
     set_journal_mode(&connection, "delete")?;
     let encoding: String = connection.query_row("PRAGMA encoding", [], |row| row.get(0))?;
     if encoding != "UTF-8" {
@@ -88,7 +83,7 @@ fn prepare(
     drop(connection);
     let mut prepared =
         PreparedFile { warnings: integrity::check(path, &tables, is_from_cluster)?, ..PreparedFile::default() };
-    let connection = open()?;
+    let connection = connection::open(path)?;
     for table in tables.iter().filter(|table| table.stores_rows()) {
         if outcome(has_largest_rowid(&connection, &table.name))? == Ok(true) {
             if !is_from_cluster {

@@ -2,10 +2,12 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::watch;
 
+use crate::state::disk::deleted_rows::can_overwrite;
 use crate::state::disk::free_space::{DiskSpace, ENOUGH_BYTES, LAST_BYTES, RESERVE_BYTES, free_bytes};
 use crate::state::error::SnapshotError;
 use crate::state::replica::Replica;
@@ -76,6 +78,7 @@ impl Periodic for SpaceWatch<'_> {
         let (before, measured) = (*self.shared.space.borrow(), free_bytes(self.dir));
         self.shared.disk.note("measure its free disk space", &measured);
         let Ok(free) = measured else { return measured.into() };
+        self.shared.can_overwrite.store(can_overwrite(free, self.shared.state_bytes()), Ordering::Relaxed);
         if free < ENOUGH_BYTES {
             self.reusable = reusable_bytes(self.shared).await.unwrap_or(self.reusable);
         }

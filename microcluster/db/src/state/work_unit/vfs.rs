@@ -64,7 +64,10 @@ use call;
 
 /// Opens a connection through this VFS. With a `clock`, SQLite takes the time from there.
 pub(crate) fn open(path: &Path, flags: OpenFlags, clock: Option<Clock>) -> rusqlite::Result<Connection> {
-    Connection::open_with_flags_and_vfs(path, flags, &*register(clock)?)
+    let connection = Connection::open_with_flags_and_vfs(path, flags, &*register(clock)?)?;
+    // Backups and snapshots copy whole pages, including their free space.
+    connection.execute_batch("PRAGMA secure_delete = ON")?;
+    Ok(connection)
 }
 
 /// Registers a wrapper of the present default VFS, unless there is one, and returns its name.

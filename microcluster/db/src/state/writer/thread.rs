@@ -15,6 +15,7 @@ use crate::entry::{Entry, NodeId, is_mark, is_restore};
 use crate::state::activity::ActivityKind;
 use crate::state::apply::{Applier, Candidate, OnDivergence};
 use crate::state::disk::corruption::means_corruption;
+use crate::state::disk::deleted_rows;
 use crate::state::disk::page_checksums::{Attached, PageChecksums};
 use crate::state::disk::shortage::Need;
 use crate::state::divergence::Divergence;
@@ -189,6 +190,7 @@ impl WriterThread {
         }
         let mut done = Some(done);
         let executed = self.attempt(|state| {
+            state.follow_disk_space()?;
             let _entered = state.shared.gate.enter_as_writer();
             // The open transaction may start the write-ahead log again, which a kept view would prevent.
             state.shared.readers.pause_view();
@@ -233,6 +235,7 @@ impl WriterThread {
                 continue;
             }
             done += group.len();
+            self.follow_disk_space()?;
             let responded = {
                 let _entered = self.shared.gate.enter_as_writer();
                 self.applier.node_id = self.shared.node_id.get().copied();
@@ -250,6 +253,15 @@ impl WriterThread {
                 self.wal_limit.check(self.applier.connection(), &self.path, false)?;
             }
             self.shared.readers.resume_view();
+        }
+        Ok(())
+    }
+
+    /// Lets deletions overwrite the pages that they free, unless the space for that may be lacking.
+    fn follow_disk_space(&mut self) -> rusqlite::Result<()> {
+        let is_on = self.shared.can_overwrite.load(Ordering::Relaxed) && !self.shared.has_shortage();
+        if self.applier.overwrite_freed_pages(is_on)? && !is_on {
+            deleted_rows::note(&self.path, false);
         }
         Ok(())
     }
@@ -350,7 +362,9 @@ impl WriterThread {
         if let Some(reason) = self.shared.corruption.verdict() {
             return Err(WriterError::Io(std::io::Error::other(reason)));
         }
-        self.attempt(|state| state.replace(file, index))
+        self.attempt(|state| state.replace(file, index))?;
+        deleted_rows::note(&self.path, true);
+        Ok(())
     }
 
     fn install(&mut self, file: &Path, snapshot: u64) -> Result<Position, WriterError> {
