@@ -96,8 +96,8 @@ pub(super) fn unpack_backup(
     checksummed_archive::read(unzipped, file, |description| Ok(check_space(dir, description.database_bytes)?))
 }
 
-/// Copies an SQLite file that is as long as its header says. SQLite itself ignores what follows the last page, and reads
-/// the missing part of that page as zeros.
+/// Copies an SQLite file that is as long as its header says. SQLite itself ignores what follows the last page, and
+/// reads the missing part of that page as zeros.
 fn copy_database(source: impl Read, to: &mut dyn Write) -> Result<(), SourceError> {
     let (header, mut source) = begun(source)?;
     let expected = declared_bytes(&header);

@@ -34,8 +34,8 @@ const OFFSET_MAX: u128 = 1 << 40;
 /// | `init --restore`, a restore of another cluster's backup, a recovery from quorum loss, or `cluster repair --from` | one billion above the newest known value |
 /// | an import | unchanged |
 ///
-/// Two attempts at the same recovery issue the same values. Feeds and histories avoid that, because they jump to the time
-/// in microseconds.
+/// Two attempts at the same recovery issue the same values. Feeds and histories avoid that, because they jump to the
+/// time in microseconds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[must_use]
 pub struct Counter {

@@ -170,8 +170,9 @@ fn part(statement: SqlStatement) -> Result<Statement> {
     Statement::with(statement.query, values(statement.parameters.unwrap_or_default())?).map_err(of_given_sql)
 }
 
-/// GET `/core/internal/sql`: the application's tables as SQL, or with `schema=1` the schema of all tables. With `stream=1`
-/// the response is the text itself, of any length, and `product=1` leaves the cluster's own tables out of the schema.
+/// GET `/core/internal/sql`: the application's tables as SQL, or with `schema=1` the schema of all tables. With
+/// `stream=1` the response is the text itself, of any length, and `product=1` leaves the cluster's own tables out of
+/// the schema.
 pub async fn database_dump(CallerDatabase(database): CallerDatabase, flags: Flags) -> Result<Response> {
     let schema_only = flags.has("schema");
     if !flags.has("stream") {

@@ -1,5 +1,5 @@
-//! Returns the space of deleted rows to the file system, on one member at a time. This also clears the deleted rows that
-//! SQLite has not overwritten.
+//! Returns the space of deleted rows to the file system, on one member at a time. This also clears the deleted rows
+//! that SQLite has not overwritten.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};

@@ -74,8 +74,9 @@ pub(in crate::cli) async fn described(file: &Path) -> anyhow::Result<Option<Back
     Ok(blocking("restore source", move || describe_backup(&path)).await??)
 }
 
-/// A copy of an SQLite file in its last committed state. An application that runs, or was killed, has its newest rows in
-/// the write-ahead log, or half a transaction in the file that only its journal can undo. `None` if there is neither.
+/// A copy of an SQLite file in its last committed state. An application that runs, or was killed, has its newest rows
+/// in the write-ahead log, or half a transaction in the file that only its journal can undo. `None` if there is
+/// neither.
 fn with_log(file: &Path) -> anyhow::Result<Option<NamedTempFile>> {
     // SQLite keeps both next to the target of a link.
     let file = &fs::canonicalize(file).unwrap_or_else(|_| file.to_owned());

@@ -10,7 +10,8 @@ use super::application::{ITEMS, backup};
 async fn a_backup_has_no_deleted_updated_or_dropped_values() {
     let cluster = Cluster::start(2, |builder| builder.schema([ITEMS])).await;
     for sql in [
-        "INSERT INTO items VALUES ('still here'), ('secret row'), ('secret value'), (hex(zeroblob(9000)) || 'secret page')",
+        "INSERT INTO items VALUES ('still here'), ('secret row'), ('secret value')",
+        "INSERT INTO items VALUES (hex(zeroblob(9000)) || 'secret page')",
         "CREATE TABLE dropped AS SELECT 'secret table'",
         "UPDATE items SET name = 'a longer new value' WHERE name = 'secret value'",
         "DELETE FROM items WHERE name GLOB '*secret*'; DROP TABLE dropped",

@@ -1,8 +1,8 @@
 //! Tracks whether the free space of the state file may contain deleted rows.
 //!
-//! SQLite overwrites them, but every page that it overwrites goes through the write-ahead log. A member that is short of
-//! disk space must still be able to drop a large table, so it leaves freed pages as they are. A vacuum clears them later,
-//! as it does for a file that another version or program has written.
+//! SQLite overwrites them, but every page that it overwrites goes through the write-ahead log. A member that is short
+//! of disk space must still be able to drop a large table, so it leaves freed pages as they are. A vacuum clears them
+//! later, as it does for a file that another version or program has written.
 
 use std::fs;
 use std::path::Path;

@@ -117,8 +117,8 @@ impl Executor {
         executor.overwrite_freed_pages(false).map(|()| executor)
     }
 
-    /// Sets whether a deletion writes zeros over the pages that it frees. Without that, it clears only the pages that it
-    /// writes anyway.
+    /// Sets whether a deletion writes zeros over the pages that it frees. Without that, it clears only the pages that
+    /// it writes anyway.
     pub fn overwrite_freed_pages(&self, is_on: bool) -> rusqlite::Result<()> {
         let sql = if is_on { "PRAGMA secure_delete = ON" } else { "PRAGMA secure_delete = FAST" };
         self.as_engine(|connection| connection.execute_batch(sql))

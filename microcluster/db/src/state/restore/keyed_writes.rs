@@ -49,7 +49,8 @@ impl KeyedWrites {
         // The first byte is the variant, and `Outcome::Done` is the first one.
         let was_applied = format!("(outcome < x'01' OR outcome IN ({}, {marks}))", literal(Failure::ResultLost));
         let sql = format!(
-            "UPDATE {table} SET outcome = {outcome} WHERE id BETWEEN ?1 AND ?2 AND {was_applied} AND outcome <> {outcome}"
+            "UPDATE {table} SET outcome = {outcome} WHERE id BETWEEN ?1 AND ?2 AND {was_applied} \
+             AND outcome <> {outcome}"
         );
         let updates = id_ranges.iter().map(|(first, last)| Statement::new(sql.as_str()).bind(*first).bind(*last));
         updates.chain(self.copy.iter().map(|copy| Statement::new(format!("DROP TABLE {copy}")))).collect()
