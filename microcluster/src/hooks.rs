@@ -61,8 +61,8 @@ pub(crate) use runner::Runner;
 ///   `on_start` after the upgrade.
 /// - **Database.** Not available in `pre_init`, `pre_join` and `on_init_failed`, nor in `post_remove` on the removed
 ///   member. In `on_start` and `on_stop` it is available if the daemon is a member.
-/// - **Missed calls.** A member that is down misses `on_new_member` and `post_remove`, unless the application enables
-///   [`Builder::reconcile_hooks`](crate::Builder::reconcile_hooks).
+/// - **Missed calls.** A member that was down runs the `on_new_member` and `post_remove` that it has missed, after
+///   `on_start`. See [`Builder::reconcile_hooks`](crate::Builder::reconcile_hooks).
 #[allow(unused_variables)]
 pub trait Hooks: Send + Sync + 'static {
     /// Runs before a bootstrap or join, after the request is validated and before anything changes. [`State::new_name`]
@@ -86,8 +86,8 @@ pub trait Hooks: Send + Sync + 'static {
     }
 
     /// Runs on a joining daemon once it has the database, before the other members run `on_new_member`, which therefore
-    /// sees its writes. If this hook fails, the join is rolled back, but not the writes. With
-    /// [`Builder::reconcile_hooks`](crate::Builder::reconcile_hooks), the members then run `post_remove` to undo them.
+    /// sees its writes. If this hook fails, the join is rolled back, but not the writes. The members then run
+    /// `post_remove` to undo them.
     #[doc(alias = "PreJoin")]
     fn on_joining(&self, state: &State, config: &InitConfig) -> impl Future<Output = Result<()>> + Send {
         async { Ok(()) }
@@ -134,12 +134,11 @@ pub trait Hooks: Send + Sync + 'static {
         async { Ok(()) }
     }
 
-    /// Runs after a member was removed: on every reachable remaining member, and on the removed member after it has
-    /// left the cluster, where [`State::name`] is `None`. A failure is reported but rolls nothing back.
+    /// Runs after a member was removed: on every remaining member, and on the removed member after it has left the
+    /// cluster, where [`State::name`] is `None`. A failure is reported but rolls nothing back.
     /// [`State::departure`] returns the member that left.
     ///
-    /// A removal does not wait for the removed member's own call. With
-    /// [`Builder::reconcile_hooks`](crate::Builder::reconcile_hooks), that call is repeated until it succeeds, also
+    /// A removal does not wait for the removed member's own call. That call is repeated until it succeeds, also
     /// after a restart, and the daemon cannot bootstrap or join before.
     ///
     /// With [`Builder::restart_hooks`](crate::Builder::restart_hooks), the removed member also runs `on_stop` before it
@@ -149,14 +148,13 @@ pub trait Hooks: Send + Sync + 'static {
     }
 
     /// Runs concurrently on all members when another daemon joins, after that daemon's `pre_join` and before it can
-    /// vote. Simultaneous joins take turns, so each joiner is notified of those after it. Unresponsive members are
-    /// skipped.
+    /// vote. Simultaneous joins take turns, so each joiner is notified of those after it. An unresponsive member runs it
+    /// when it returns.
     fn on_new_member(&self, state: &State, member: &MemberLocal) -> impl Future<Output = Result<()>> + Send {
         async { Ok(()) }
     }
 
-    /// Runs after another member's address or certificate has changed, with
-    /// [`Builder::reconcile_hooks`](crate::Builder::reconcile_hooks). `before` is what the last hook for that member
+    /// Runs after another member's address or certificate has changed. `before` is what the last hook for that member
     /// reported, so one call can cover several changes. A failure rolls nothing back; the call is retried.
     fn on_member_update(
         &self,

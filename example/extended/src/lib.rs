@@ -40,7 +40,6 @@ pub fn product(builder: Builder) -> Builder {
         .schema(SCHEMA)
         .api_extensions(["custom_extension_a_0", "custom_extension_a_1"])
         .hooks(hooks::LoggingHooks)
-        .reconcile_hooks(true)
         .broadcast_config_updates(true)
         .server("extended", Server::core_api().serve_unix().resources(retries::add(resources)))
 }

@@ -54,7 +54,6 @@ pub fn product(builder: Builder, metrics_address: Option<String>) -> Builder {
         .feed("kv", Feed::of(["kv"]).kept(Kept { changes: CHANGES_KEPT, ..Kept::default() }))
         .api_extensions(["kv"])
         .hooks(hooks::KvHooks)
-        .reconcile_hooks(true)
         .measure(store::measure)
         .server("kv", Server::core_api().serve_unix().resources(resources));
     let Some(address) = metrics_address else { return builder };

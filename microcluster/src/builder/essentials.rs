@@ -71,12 +71,10 @@ impl Builder {
     }
 
     /// Sets whether a member that has missed [`Hooks::on_new_member`] or [`Hooks::post_remove`] runs it later, because
-    /// it was down, partitioned or busy, or because a join was rolled back. This also enables
-    /// [`Hooks::on_member_update`], which never runs otherwise.
+    /// it was down, partitioned or busy, or because a join was rolled back. Default: `true`.
     ///
-    /// Enable it in new applications. The default is `false`, because a late call comes after the join or removal has
-    /// completed, which existing hooks may not expect. If an application has hooks and does not call this method, the
-    /// daemon logs one warning when a member misses a call.
+    /// Pass `false` only if the hooks must never run after the join or removal has completed. Missed calls are then
+    /// lost, [`Hooks::on_member_update`] never runs, and [`State::departure`](crate::State::departure) is `None`.
     ///
     /// Each member records whom its application has been notified of. The record starts as
     /// [`State::known_members`](crate::State::known_members) in `post_bootstrap`, `post_join` or `on_start`, without
@@ -86,11 +84,12 @@ impl Builder {
         self
     }
 
-    /// Enables the built-in CA in a cluster that this daemon bootstraps, like `microctl init --built-in-ca`. Clients
-    /// then verify all present and future members with `trust.pem` from the state directory, or with the CA's
-    /// certificate alone. As a CA file, `cluster.crt` then works only for the server name `cluster.microcluster`.
+    /// Selects the full mode of the built-in CA for a cluster that this daemon bootstraps, like `microctl init
+    /// --built-in-ca`. The CA's certificate alone then verifies every member, as Java's and Apple's clients require. As
+    /// a CA file, `cluster.crt` then works only for the server name `cluster.microcluster`.
     ///
-    /// An existing cluster keeps its setting, and so does one that is restored with its users. Default: disabled.
+    /// Default: the partial mode. In both modes, `trust.pem` from the state directory verifies all present and future
+    /// members. An existing cluster keeps its setting, and so does one that is restored with its users.
     #[doc(alias("certificate_authority", "trust.pem"))]
     pub fn built_in_ca(mut self) -> Self {
         self.application.settings.has_built_in_ca = true;

@@ -131,8 +131,6 @@ pub(crate) struct ApplicationHooks {
     all: Vec<Arc<dyn ErasedHooks>>,
     /// Whether missed calls of `on_new_member` and `post_remove` are delivered late, if the application has chosen.
     pub reconciles: Option<bool>,
-    /// The application has hooks of its own, and has not made that choice.
-    pub lacks_choice: bool,
 }
 
 impl ApplicationHooks {
@@ -145,6 +143,11 @@ impl ApplicationHooks {
 
     pub fn is_empty(&self) -> bool {
         self.all.is_empty()
+    }
+
+    /// Whether missed calls are delivered late. A daemon without hooks misses none, so it needs no record.
+    pub fn is_reconciling(&self) -> bool {
+        self.reconciles.unwrap_or(!self.is_empty())
     }
 
     /// Adds hooks after the present ones.
@@ -160,7 +163,6 @@ impl ApplicationHooks {
     /// Adds the application's own hooks after those of its modules.
     pub fn append_own(&mut self, own: ApplicationHooks) {
         self.reconciles = own.reconciles;
-        self.lacks_choice = !own.is_empty() && own.reconciles.is_none();
         self.append(own);
     }
 

@@ -1,7 +1,6 @@
 //! Runs this member's hooks one at a time, with a timeout. A panic counts as an ordinary failure.
 
 use std::panic::AssertUnwindSafe;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -41,7 +40,6 @@ struct HookQueue {
     thread: HookThread,
     /// Held from the check whether this member's own `post_remove` is due until its result is stored.
     own_removal: tokio::sync::Mutex<()>,
-    has_logged_missed_call: AtomicBool,
 }
 
 impl Runner {
@@ -53,7 +51,6 @@ impl Runner {
             latest: Mutex::default(),
             own_removal: tokio::sync::Mutex::default(),
             thread: HookThread::default(),
-            has_logged_missed_call: AtomicBool::new(false),
         }))
     }
 
@@ -98,7 +95,7 @@ impl Runner {
     }
 
     pub fn is_reconciling(&self) -> bool {
-        self.0.hooks.reconciles == Some(true)
+        self.0.hooks.is_reconciling()
     }
 
     pub(super) fn timeout(&self) -> Duration {
@@ -253,7 +250,6 @@ impl NodeHooks for ForNode {
                 }
                 // The application has not started yet. The hook is skipped, as on a member that is down.
                 tracing::warn!(hook = hook.name(), reason = %waits, "skipping a hook");
-                self.note_missed(&hook);
                 return Ok(());
             }
             let event = Event::try_from(hook).map_err(|hook| HookError::Unknown { hook: hook.name().into() })?;
@@ -280,20 +276,6 @@ impl NodeHooks for ForNode {
             };
             self.runner.run(&self.state, Some(node), Event::OnHeartbeat { roles }).await
         })
-    }
-
-    fn note_missed(&self, hook: &Hook) {
-        let queue = &self.runner.0;
-        if matches!(hook, Hook::OnNewMember(_) | Hook::PostRemove(_))
-            && queue.hooks.lacks_choice
-            && !queue.has_logged_missed_call.swap(true, Ordering::Relaxed)
-        {
-            tracing::warn!(
-                hook = hook.name(),
-                "a member has missed a hook, and will never run it; call Builder::reconcile_hooks(true) to run missed \
-                 hooks later, or pass false to silence this warning"
-            );
-        }
     }
 
     fn blocked(&self) -> Option<String> {

@@ -14,8 +14,8 @@ pub(crate) struct OpenForHook(State);
 
 /// # Within hooks
 impl State {
-    /// The member that has left. Set only in `post_remove` on the remaining members, with
-    /// [`Builder::reconcile_hooks`](crate::Builder::reconcile_hooks), once all members run version 0.1.13 or later.
+    /// The member that has left. Set only in `post_remove` on the remaining members, unless
+    /// [`Builder::reconcile_hooks`](crate::Builder::reconcile_hooks) is disabled.
     ///
     /// ```
     /// use microcluster::{Hooks, Result, State};
@@ -37,12 +37,12 @@ impl State {
     }
 
     /// Returns the other members that the application has been notified of, sorted by name. Read it in `post_join` or
-    /// `on_start`: with [`Builder::reconcile_hooks`](crate::Builder::reconcile_hooks), hooks report every later change
-    /// to this list. Without that option, it has the other members that have joined by now. Addresses and
-    /// certificates are the current ones.
+    /// `on_start`: hooks report every later change to this list. Without hooks, or with
+    /// [`Builder::reconcile_hooks`](crate::Builder::reconcile_hooks) disabled, it has the other members that have
+    /// joined by now. Addresses and certificates are the current ones.
     ///
     /// # Errors
-    /// 503 while the daemon is not a cluster member. Without the option, also while it has no quorum.
+    /// 503 while the daemon is not a cluster member. In those two cases, also while it has no quorum.
     pub async fn known_members(&self) -> Result<Vec<MemberLocal>, Error> {
         Ok(self.node()?.known_members.list().await?)
     }

@@ -66,7 +66,6 @@ fn application(builder: Builder) -> Builder {
         ])
         .member_job("motd", ["motd"], Duration::from_secs(60), write_motd)
         .hooks(Welcome)
-        .reconcile_hooks(true)
         .server("demo", Server::core_api().serve_unix().resources(with_peers))
         .server("dedicated", Server::without_address().dedicated_certificate().resources(hello()))
         .server("fallback", Server::without_address().resources(hello()))

@@ -34,7 +34,7 @@ struct Arguments {
     /// Declare tables and paths incorrectly
     #[arg(long)]
     misdeclared: bool,
-    /// Add hooks without `reconcile_hooks`, and a member job that never returns
+    /// Add hooks, and a member job that never returns
     #[arg(long)]
     hooks: bool,
     /// Start as the README's example does

@@ -68,8 +68,8 @@ async fn each_hook_runs_on_its_members_in_order() {
     lines[1..].sort();
     let expected = [
         "n3 pre_remove force=false",
-        "n1 post_remove force=false",
-        "n2 post_remove force=false",
+        "n1 post_remove n3 in_use=false force=false",
+        "n2 post_remove n3 in_use=false force=false",
         "n3 post_remove force=false (no member)",
     ];
     assert_eq!(lines, expected);
@@ -80,7 +80,8 @@ async fn each_hook_runs_on_its_members_in_order() {
     cluster.member_mut(1).stop().await;
     assert_eq!(journal.take(), ["n2 on_stop"]);
     remove(cluster.member(0), cluster.member(1), true).await;
-    assert_eq!(journal.take_sorted(), ["n1 post_remove force=true", "n3 post_remove force=true"]);
+    let expected = ["n1 post_remove n2 in_use=false force=true", "n3 post_remove n2 in_use=false force=true"];
+    assert_eq!(journal.take_sorted(), expected);
 }
 
 #[tokio::test(flavor = "multi_thread")]

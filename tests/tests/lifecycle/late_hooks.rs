@@ -1,4 +1,4 @@
-//! `Builder::reconcile_hooks`: members run the hooks that they have missed, and no others.
+//! By default, members run the hooks that they have missed, and no others.
 
 use std::io::Cursor;
 
@@ -14,7 +14,7 @@ async fn rejoin(cluster: &Cluster, index: usize) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_was_down_is_told_after_on_start() {
     // With one voter, no election postpones the hooks of n1.
-    let (mut cluster, journal) = Journal::cluster_with(4, |_, builder| builder.reconcile_hooks(true).voters(1)).await;
+    let (mut cluster, journal) = Journal::cluster_with(4, |_, builder| builder.voters(1)).await;
     cluster.member_mut(3).stop().await;
     // n2 is replaced under its name, and n5 comes and goes unseen.
     remove(cluster.member(0), cluster.member(1), false).await;
@@ -46,6 +46,18 @@ async fn a_member_that_was_down_is_told_after_on_start() {
         ["n4 on_stop", "n4 on_start", "n4 post_remove n2 in_use=true force=false", "n4 on_new_member n2"]
     );
     eventually("the status is clear", async || failures().await.is_empty().then_some(()).ok_or("no")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_application_can_decline_late_calls() {
+    let (mut cluster, journal) = Journal::cluster_with(2, |_, builder| builder.reconcile_hooks(false).voters(1)).await;
+    cluster.member_mut(1).stop().await;
+    cluster.add().await;
+    cluster.member_mut(1).start().await;
+    journal.wait_for("n2 on_start").await;
+    // A late call would come before the one for this join.
+    cluster.add().await;
+    assert_eq!(journal.lines("n2 on_new_member"), ["n2 on_new_member n4"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -275,7 +275,7 @@ async fn the_data_of_a_go_daemon_moves_with_its_references_to_members() {
         "CREATE TABLE members (id INTEGER PRIMARY KEY, name TEXT NOT NULL UNIQUE, has_joined INTEGER NOT NULL);
         CREATE TABLE disks (id INTEGER PRIMARY KEY AUTOINCREMENT, path TEXT NOT NULL,
             member_id INTEGER NOT NULL REFERENCES members (id) ON DELETE CASCADE)";
-    let cluster = Cluster::start(2, move |builder| builder.schema([schema]).hooks(Members).reconcile_hooks(true)).await;
+    let cluster = Cluster::start(2, move |builder| builder.schema([schema]).hooks(Members)).await;
     let first = cluster.member(0);
     let rejected = first.client().restore(Cursor::new(OLD_DUMP), false).await.unwrap_err().to_string();
     assert!(rejected.contains("disks cannot have a foreign key to core_cluster_members"), "{rejected}");

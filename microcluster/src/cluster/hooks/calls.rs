@@ -36,8 +36,6 @@ pub(crate) trait NodeHooks: Send + Sync {
     fn announce(&self, hook: Hook, join: JoinId) -> BoxFuture<'_, Result<(), HookError>>;
     /// Runs `on_heartbeat`.
     fn heartbeat(&self, roles: RoleChanges) -> BoxFuture<'_, Result<(), HookError>>;
-    /// Notes that a member was skipped for a hook.
-    fn note_missed(&self, hook: &Hook);
     /// Describes the running hook, if it blocks its thread in a way that needs attention.
     fn blocked(&self) -> Option<String>;
     /// Whether the daemon is stopping, so that no further hook starts.
@@ -229,10 +227,6 @@ impl HookCalls {
         };
         match self.run_on(row, hook, join).await {
             Err(_) if has_left().await => Ok(HookCall::Skipped),
-            Ok(HookCall::Skipped) if !has_left().await => {
-                self.runner.note_missed(hook);
-                Ok(HookCall::Skipped)
-            }
             outcome => outcome,
         }
     }
