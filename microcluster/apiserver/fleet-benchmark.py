@@ -198,7 +198,7 @@ def main() -> None:
             ports, token, trust = [server.port], server.token, server.context
         else:
             ports, token = start_members(programs, options.members, root, stack)
-            trust = ssl.create_default_context(cafile=root / "c0/cluster.crt")
+            trust = ssl.create_default_context(cafile=root / "c0/trust.pem")
 
         def kill_leader() -> None:
             if len(ports) > 1:

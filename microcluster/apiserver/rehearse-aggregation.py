@@ -133,7 +133,7 @@ class Rehearsal:
 
     def call(self, path: str, body: Any = None, user: str = "root", member: str = "") -> tuple[int, Any]:
         """A request to the host, or directly to a member. `user` is the name of a certificate, or a token."""
-        context = ssl.create_default_context(cafile=self.root / ("c1/cluster.crt" if member else "host-ca.crt"))
+        context = ssl.create_default_context(cafile=self.root / ("c1/trust.pem" if member else "host-ca.crt"))
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         headers = {"Content-Type": "application/json"}
         if "." in user:

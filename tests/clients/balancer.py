@@ -134,7 +134,7 @@ def main(programs):
         first.microctl("sql", "CREATE TABLE t (a)")
         first.microctl("users", "sql", "grant", "shop", "--write", "t")
         token = first.microctl("users", "token", "shop", "--group", "shop")
-        trust = ssl.create_default_context(cafile=first.state / "cluster.crt")
+        trust = ssl.create_default_context(cafile=first.state / "trust.pem")
         balancer = Balancer(members, directory, stack)
         clients = [Client(balancer.port, trust, token) for _ in range(6)]
         for client in clients:

@@ -25,7 +25,7 @@ class Proxy:
     """A proxy with the handbook's configuration. All its three servers are `address`."""
 
     def __init__(self, program, member, address, stack):
-        self.port, self.trust = free_port(), ssl.create_default_context(cafile=member.state / "cluster.crt")
+        self.port, self.trust = free_port(), ssl.create_default_context(cafile=member.state / "trust.pem")
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         certificate, key = ((member.state / f"cluster.{kind}").read_text() for kind in ("crt", "key"))
         (directory / "trust.pem").write_text((member.state / "trust.pem").read_text())

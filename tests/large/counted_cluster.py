@@ -33,9 +33,7 @@ def connect(member: Member, over_tls: bool = False) -> socket.socket:
     client: socket.socket
     if over_tls:
         host, port = member.address.split(":")
-        context = ssl.create_default_context(cafile=member.state / "cluster.crt")
-        # The certificate has only the first member's address.
-        context.check_hostname = False
+        context = ssl.create_default_context(cafile=member.state / "trust.pem")
         # The default depends on the machine's OpenSSL, and the key exchange is most of a handshake's cost.
         context.set_ecdh_curve("X25519")
         client = context.wrap_socket(socket.create_connection((host, int(port)), member.limit))

@@ -59,8 +59,7 @@ class Client(http.client.HTTPConnection):
 
 class UserClient(http.client.HTTPSConnection):
     def __init__(self, member: Member) -> None:
-        trust = ssl.create_default_context(cafile=member.state / "cluster.crt")
-        trust.check_hostname = False
+        trust = ssl.create_default_context(cafile=member.state / "trust.pem")
         super().__init__(member.address, timeout=120, context=trust)
         self.token = member.microctl("users", "token", f"user-{next(NAMES)}", "--group", "callers")
 

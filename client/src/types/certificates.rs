@@ -27,8 +27,8 @@ pub struct BootstrapOptions {
     /// address. Clients reach the members by these names.
     #[serde(deserialize_with = "lenient::null_default", skip_serializing_if = "Vec::is_empty")]
     pub certificate_names: Vec<CertificateName>,
-    /// Enables the built-in CA in its full mode, in which the CA's certificate alone verifies every member.
-    /// `certificate_names` then become its added names.
+    /// Selects the built-in CA's full mode instead of the partial one, so that the CA's certificate alone verifies
+    /// every member. `certificate_names` then become its added names.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub built_in_ca: bool,
     /// The first admin's certificate as PEM, or empty for none. It is registered as the user `owner`
@@ -62,7 +62,7 @@ impl BootstrapOptions {
         self
     }
 
-    /// Enables the built-in CA in its [full mode](crate::CaMode::Full).
+    /// Selects the built-in CA's [full mode](crate::CaMode::Full) instead of the partial one.
     #[must_use]
     pub fn built_in_ca(mut self) -> Self {
         self.built_in_ca = true;

@@ -181,9 +181,10 @@ impl CoreShared {
         server: &KeyPair,
     ) -> Result<(), InitError> {
         let InitRequest { name, address, host, mut certificate_names, .. } = request.clone();
-        // Unlike the names in the cluster certificate, those of the CA can be removed later.
-        let has_ca = request.has_built_in_ca || self.state.settings().has_built_in_ca;
-        let ca_names = has_ca.then(|| std::mem::take(&mut certificate_names));
+        // Unlike the names in the cluster certificate, those of the CA can be removed later. In the partial mode they
+        // stay in the certificate, so that `cluster.crt` alone verifies them.
+        let is_full_ca = request.has_built_in_ca || self.state.settings().has_built_in_ca;
+        let ca_names = is_full_ca.then(|| std::mem::take(&mut certificate_names));
         certificate_names.extend(listener_names::of_member(address, host.as_ref()));
         certificate_names.extend(self.state.fallback_names());
         let dir = self.state.dir().clone();
@@ -251,7 +252,7 @@ impl CoreShared {
         Ok(())
     }
 
-    /// Writes the settings, the cluster's certificate and the row of the first member.
+    /// Writes the settings, the cluster's certificate with its CA, and the row of the first member.
     async fn first_entries(&self, node: &Node, me: MemberLocal, request: &InitRequest) -> Result<(), InitError> {
         let first = NewMember {
             id: Some(node.id),
@@ -270,7 +271,7 @@ impl CoreShared {
             if let Some(name) = &cluster_name {
                 tx.execute(settings::PUT, (settings::NAME, name.as_str()))?;
             }
-            certificates::put(tx, &cluster)?;
+            certificates::put_first(tx, &cluster)?;
             owner.iter().try_for_each(|owner| owner.insert(tx))?;
             members::set_declarations(tx, members::insert(tx, &first)?, Some(&db::Declarations::of_process()?))
         });

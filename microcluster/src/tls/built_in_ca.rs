@@ -1,9 +1,9 @@
 //! Decides which clients get a certificate from the built-in CA in place of the cluster certificate.
 //!
 //! A client that connects to an IP address sends no server name, so a member cannot tell whether it verifies that
-//! address or expects exactly the cluster certificate. The CA therefore issues nothing until an operator enables it. In
-//! the partial mode, it then serves only the connections for which the cluster certificate is not valid. The full mode
-//! is for clusters whose clients all have the CA.
+//! address or expects exactly the cluster certificate. An upgrade therefore never enables the CA. New clusters have
+//! the partial mode, which serves only the connections for which the cluster certificate is not valid. The full mode is
+//! for clusters whose clients all have the CA.
 //!
 //! A member issues during the handshake, from what it has in memory. A renewal thus needs no quorum and no task.
 

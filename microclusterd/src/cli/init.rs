@@ -53,12 +53,12 @@ pub struct Arguments {
     // Boxed, because applications have these arguments in an enum with much smaller variants.
     #[arg(value_parser = |text: &str| text.parse::<ClusterName>().map(Box::new))]
     cluster_name: Option<Box<ClusterName>>,
-    /// Enable the built-in CA in its full mode, so that clients verify all present and future members with trust.pem,
-    /// or with the CA's certificate alone; recommended unless scripts use cluster.crt as their CA file
+    /// Use the built-in CA's full mode instead of the partial one, so that the CA's certificate alone verifies every
+    /// member, as Java's and Apple's clients require
     #[arg(long, conflicts_with_all = ["token", "token_file"])]
     built_in_ca: bool,
-    /// Additional names for the built-in CA, or else for the cluster certificate: the DNS names (or wildcards such as
-    /// `*.db.example`) and IP addresses that browsers, curl and other clients connect to
+    /// Additional names for the cluster certificate, or with --built-in-ca for the CA: the DNS names (or wildcards such
+    /// as `*.db.example`) and IP addresses that browsers, curl and other clients connect to
     #[arg(long, value_name = "NAME,IP…", value_delimiter = ',', conflicts_with = "token", hide_short_help = true)]
     cert_names: Vec<CertificateName>,
     /// PEM file with the first admin's certificate, whose holder can then connect with `microctl remote add NAME

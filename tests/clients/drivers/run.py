@@ -47,7 +47,7 @@ class Driver:
 def start_balancer(members):
     """Sends each request to the next member that accepts a connection, so that batons arrive at other members."""
     certificate, key = members[0].state / "cluster.crt", members[0].state / "cluster.key"
-    trust, turns = ssl.create_default_context(cafile=certificate), itertools.cycle(members)
+    trust, turns = ssl.create_default_context(cafile=members[0].state / "trust.pem"), itertools.cycle(members)
 
     class Balancer(http.server.BaseHTTPRequestHandler):
         protocol_version = "HTTP/1.1"

@@ -50,7 +50,6 @@ def growth(stack: contextlib.ExitStack, root: Path, binaries: Path) -> None:
     first, mover, *_ = map(stack.enter_context, members)
     moved, moved_api = (f"127.0.0.19:{free_port('127.0.0.19')}" for _ in range(2))
     first.initialise(first)
-    first.microctl("certificates", "ca", "enable")
     clients = Clients(stack, root / "first-day", first.read("trust.pem"), first.microctl("kubeconfig"))
     clients.start_prometheus(metrics_token(first), [moved] + [member.address for member in members])
 

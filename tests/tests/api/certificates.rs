@@ -255,6 +255,10 @@ async fn the_certificate_of_the_cluster_has_the_chosen_names() {
     second.join(&first.token(second.name()).await).await.unwrap();
 
     let certificate = second.read("cluster.crt");
+    for name in ["db.example", "127.0.0.7", "127.0.0.2"] {
+        assert!(is_accepted(second.address(), &first.read("trust.pem"), name).await, "{name}");
+    }
+    first.client().set_built_in_ca(false).await.unwrap();
     for member in &members {
         for name in ["db.example", "a.db.example", "127.0.0.7", "127.0.0.1", "cluster.microcluster"] {
             assert!(is_accepted(member.address(), &certificate, name).await, "{} as {name}", member.name());

@@ -62,9 +62,9 @@ async fn a_kubeconfig_verifies_the_advertised_name_or_warns() {
     daemon.arguments(["--apiserver", &listen, "--apiserver-advertise", "second.example:443"]);
     daemon.start_again().await;
     microctl(&daemon, &["waitready"]).await.done();
-    assert!(!verifies(&daemon, "second.example").await);
-    microctl(&daemon, &["certificates", "ca", "enable"]).await.done();
     assert!(verifies(&daemon, "second.example").await);
+    microctl(&daemon, &["certificates", "ca", "disable"]).await.done();
+    assert!(!verifies(&daemon, "second.example").await);
 }
 
 #[tokio::test]

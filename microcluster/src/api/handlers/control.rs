@@ -115,7 +115,7 @@ fn parse(request: ControlRequest, options: BootstrapOptions) -> Result<InitReque
     }
     if token.is_some() && options.built_in_ca {
         return Err(Error::bad_request(
-            "built_in_ca applies only to a bootstrap; enable it in a cluster with `microctl certificates ca enable`",
+            "built_in_ca applies only to a bootstrap; in a cluster, run `microctl certificates ca enable --ca-mode full`",
         ));
     }
     let cluster_name = options.cluster_name;

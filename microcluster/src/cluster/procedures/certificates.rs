@@ -20,6 +20,7 @@ use rusqlite::types::Type;
 use rusqlite::{Connection, Row};
 use tokio::sync::Notify;
 
+pub(crate) use self::built_in_ca::put_first;
 pub(crate) use self::cluster_rotation::{RenewError, cluster_pair};
 pub(crate) use self::install::install_certificates;
 pub(crate) use self::member_rotation::{RenewalError, SERVER, rotate_member_certificate};
@@ -153,7 +154,7 @@ pub(crate) fn all(db: &Connection) -> rusqlite::Result<Vec<CertificateRow>> {
 }
 
 /// Inserts a row, or replaces the row with the same name.
-pub(crate) fn put(tx: &Transaction<'_>, row: &CertificateRow) -> Result<(), db::Error> {
+fn put(tx: &Transaction<'_>, row: &CertificateRow) -> Result<(), db::Error> {
     let values = (row.name.as_str(), row.certificate.as_str(), row.key.expose(), row.authority.as_str());
     tx.execute(PUT, values).map(|_| ())
 }

@@ -20,7 +20,13 @@ async fn the_first_days_file_verifies_members_that_join_move_and_restart() {
     add(&mut cluster, first).await;
     let [trust, certificate] = ["trust.pem", "cluster.crt"].map(|name| file(cluster.member(0), name));
     add(&mut cluster, second).await;
-    assert!(openssl_accepts(second, "-noservername", &certificate).await, "by default, nothing is issued");
+    assert!(verifies(second, &trust).await, "a new cluster has the partial mode");
+
+    // As in a cluster that was bootstrapped without the CA. A restart does not enable it.
+    microctl(cluster.member(0), "certificates ca disable").await.done();
+    cluster.member_mut(1).stop().await;
+    cluster.member_mut(1).start().await;
+    assert!(openssl_accepts(second, "-noservername", &certificate).await);
     assert!(microctl(cluster.member(0), "status").await.done().contains("certificates ca enable"));
 
     microctl(cluster.member(0), "certificates ca enable").await.done();
@@ -56,7 +62,6 @@ async fn a_renewal_replaces_the_ca_and_an_operators_certificate_suspends_it() {
     let mut cluster = Cluster::start(0, |builder| builder).await;
     let member = add(&mut cluster, first).await;
     let move_to = async |address| microctl(member, &format!("cluster readdress {address}")).await.done();
-    microctl(member, "certificates ca enable").await.done();
     move_to(second).await;
     let old = file(member, "trust.pem");
     assert!(verifies(second, &old).await);
@@ -83,7 +88,6 @@ async fn a_new_cluster_has_the_ca_of_a_backup_only_with_its_users() {
     let ([first, second, third], dir) = (distinct_addresses(), tempfile::tempdir().unwrap());
     let mut cluster = Cluster::start(0, |builder| builder).await;
     let (member, backup) = (add(&mut cluster, first).await, dir.path().join("backup.tar.gz").display().to_string());
-    microctl(member, "certificates ca enable").await.done();
     microctl(member, &format!("backup {backup}")).await.done();
     let trust = file(member, "trust.pem");
     for (address, keep) in [(second, " --keep users --beside"), (third, "")] {

@@ -11,7 +11,7 @@ async fn the_first_days_file_verifies_the_names_of_a_load_balancer() {
     let [first, second, servers @ ..] = distinct_addresses::<4>();
     let mut cluster =
         Cluster::start_each(0, move |index, builder| builder.voters(1).server("web", server(servers[index]))).await;
-    microctl(add(&mut cluster, first).await, "certificates ca enable").await.done();
+    add(&mut cluster, first).await;
     add(&mut cluster, second).await;
     let [trust, certificate] = ["trust.pem", "cluster.crt"].map(|name| file(cluster.member(0), name));
     let added = microctl(cluster.member(1), "certificates ca --add-names lb.example,*.db.example").await;
@@ -54,7 +54,6 @@ async fn only_a_wildcard_listener_gets_the_host_name_and_only_on_request() {
     let member = add(&mut cluster, own).await;
     let (all, trust) = (format!("127.0.0.1:{}", wildcard.port()).parse().unwrap(), file(member, "trust.pem"));
     let host = rustix::system::uname().nodename().to_str().unwrap().to_owned();
-    microctl(member, "certificates ca enable").await.done();
     // The cluster certificate has that name already.
     let is_listed = host == "localhost";
     assert_eq!(verifies_name(all, &host, &trust).await, is_listed);
@@ -70,6 +69,7 @@ async fn only_a_wildcard_listener_gets_the_host_name_and_only_on_request() {
 async fn a_change_without_its_effect_is_rejected_whole() {
     let cluster = Cluster::start(1, |builder| builder).await;
     let member = cluster.member(0);
+    microctl(member, "certificates ca disable").await.done();
     let many: Vec<_> = (0..=100).map(|number| format!("n{number}.example")).collect();
     for (arguments, reason) in [
         ("--add-names a.example", "is disabled"),

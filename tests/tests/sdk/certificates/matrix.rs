@@ -87,6 +87,8 @@ async fn all_events(listener: Listener, source: Source) {
 impl Scenario {
     async fn first_start_and_set(&mut self, address: Address) {
         microctl(self.cluster.member(0), &format!("init n1 {address} --bootstrap")).await.done();
+        // Each certificate has to stand on its own here. `built_in_ca.rs` has the same events with the CA.
+        microctl(self.cluster.member(0), "certificates ca disable").await.done();
         assert!(self.accepts(0, &self.trust(0)).await, "after the first start");
         if self.source != Source::Generated {
             self.replace().await;

@@ -14,6 +14,12 @@ const SELECT: &str = "SELECT * FROM core_certificates WHERE name = ?1";
 const SET_ENABLED: &str = "UPDATE core_certificates SET is_ca_enabled = ?2 WHERE name = ?1";
 const SET_SETTINGS: &str = "UPDATE core_certificates SET is_ca_enabled = ?2, ca_settings = ?3 WHERE name = ?1";
 
+/// Inserts the certificate of a new cluster, and enables its CA in the partial mode.
+pub(crate) fn put_first(tx: &Transaction<'_>, cluster: &CertificateRow) -> Result<(), db::Error> {
+    put(tx, cluster)?;
+    tx.execute(SET_ENABLED, (CLUSTER, 1_i64)).map(drop)
+}
+
 impl Certificates {
     /// What clients have to trust, according to the local replica.
     pub async fn trust(&self) -> Result<ClusterTrust, InstallError> {
