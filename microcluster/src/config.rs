@@ -68,6 +68,11 @@ pub(crate) struct Unattended {
 }
 
 impl Unattended {
+    /// Whether there is a join token, and it is not empty.
+    pub fn has_join_token(&self) -> bool {
+        self.join_token.as_ref().is_some_and(|token| !token.expose().trim().is_empty())
+    }
+
     /// Whether the daemon may bootstrap a cluster without an operator.
     pub fn may_bootstrap(&self) -> bool {
         self.bootstrap.is_some() || self.address.is_some()

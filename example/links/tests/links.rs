@@ -17,12 +17,12 @@ struct Linksd {
 }
 
 impl Linksd {
-    async fn start(dir: &Path, name: &str, join_token: &str) -> Linksd {
+    async fn start(dir: &Path, name: &str, join_token: Option<&str>) -> Linksd {
         let (state_dir, listen) = (dir.join(name), address_free().to_string());
         let mut command = Command::new(env!("CARGO_BIN_EXE_linksd"));
         command.env("STATE_DIR", &state_dir).env("DATABASE_FILE", dir.join("links.db")).env("LISTEN", &listen);
         command.env("CLUSTER_ADDRESS", address_free().to_string()).env("MEMBER_NAME", name);
-        command.env("JOIN_TOKEN", join_token);
+        command.env_remove("JOIN_TOKEN").envs(join_token.map(|token| ("JOIN_TOKEN", token)));
         let linksd = Linksd { process: command.spawn().unwrap(), state_dir, listen };
         linksd.wait_until_it_serves().await;
         linksd
@@ -77,13 +77,13 @@ fn write_old_file(path: &Path) {
 async fn the_service_keeps_its_data_and_survives_the_loss_of_a_member() {
     let dir = tempfile::tempdir().unwrap();
     write_old_file(&dir.path().join("links.db"));
-    let first = Linksd::start(dir.path(), "l1", "").await;
+    let first = Linksd::start(dir.path(), "l1", None).await;
     assert_eq!(first.call("GET /old", "").unwrap().0, 307);
 
     let app = App::new(&first.state_dir);
     let join = async |name: &str| {
         let token = app.new_join_token(name.parse().unwrap(), None).await.unwrap();
-        Linksd::start(dir.path(), name, token.expose()).await
+        Linksd::start(dir.path(), name, Some(token.expose())).await
     };
     let (second, third) = (join("l2").await, join("l3").await);
     eventually("all members vote", async || {

@@ -33,10 +33,11 @@ impl Builder {
     }
 
     /// Makes [`Builder::auto_init`] join the cluster that issued this token, instead of bootstrapping. Create the token
-    /// for this [member's name](Builder::member_name) with `microctl tokens add NAME`. An empty token counts as none.
+    /// for this [member's name](Builder::member_name) with `microctl tokens add NAME`.
+    ///
+    /// Only `None` bootstraps. An empty token, as a failed `tokens add` leaves in a variable, fails the first start.
     pub fn join_token(mut self, token: Option<String>) -> Self {
-        self.application.settings.unattended.join_token =
-            token.filter(|token| !token.trim().is_empty()).map(Secret::new);
+        self.application.settings.unattended.join_token = token.map(Secret::new);
         self
     }
 

@@ -9,12 +9,15 @@ use crate::error::Chain;
 use crate::join_token::JoinToken;
 use crate::state::{InitError, InitRequest, Lifecycle, machine_name};
 
+const EMPTY_TOKEN: &str = "the join token is empty; to join a cluster, create one with `microctl tokens add NAME` on a \
+                           member; to bootstrap a new cluster, pass no token at all, as by unsetting its variable";
+
 /// Returns the cluster address if the daemon initialises itself. Rejects contradictory settings.
 pub(super) fn cluster_address(unattended: &Unattended) -> Result<Option<HostAddress>, StartError> {
     let wrong = |reason: &str| StartError::Description { reason: reason.to_owned() };
-    let Unattended { address, name, join_token, register, bootstrap } = unattended;
+    let Unattended { address, name, register, bootstrap, .. } = unattended;
     let Some(address) = address else {
-        if name.is_some() || join_token.is_some() {
+        if name.is_some() || unattended.has_join_token() {
             return Err(wrong("Builder::member_name and Builder::join_token need Builder::auto_init"));
         }
         return Ok(None);
@@ -31,12 +34,15 @@ impl CoreShared {
     pub(super) async fn auto_init(&self) -> Result<bool, StartError> {
         let unattended = &self.state.settings().unattended;
         let Some(address) = cluster_address(unattended)? else { return Ok(false) };
-        if unattended.join_token.is_none() && registration::was_member(&self.state).await? {
+        if !unattended.has_join_token() && registration::was_member(&self.state).await? {
             tracing::warn!(
                 "this daemon was a member before, so it does not bootstrap another cluster; start it with a join \
                  token, or run `microctl init`"
             );
             return Ok(false);
+        }
+        if unattended.join_token.is_some() && !unattended.has_join_token() {
+            return Err(StartError::Init { reason: EMPTY_TOKEN.to_owned() });
         }
         let name = unattended.name.clone().unwrap_or_else(machine_name);
         let name = name.parse::<Name>().map_err(|e| StartError::Description {

@@ -42,7 +42,8 @@ struct Recorder(usize, Journal);
 impl Journal {
     /// Starts a cluster whose hooks write to a new journal.
     pub async fn cluster(size: usize, reconciles: bool) -> (Cluster, Journal) {
-        Journal::cluster_with(size, move |_, builder| if reconciles { builder } else { builder.reconcile_hooks(false) }).await
+        Journal::cluster_with(size, move |_, builder| if reconciles { builder } else { builder.reconcile_hooks(false) })
+            .await
     }
 
     pub async fn cluster_with(

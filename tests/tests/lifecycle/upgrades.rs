@@ -364,8 +364,12 @@ async fn a_waiting_member_can_be_removed() {
     wait_for_reset(&site[1]).await;
     wait_ready(&site[1]).await;
     let lines = site.journal.take_sorted();
-    let expected =
-        ["n1 post_remove n2 in_use=false force=true", "n2 on_start (no member)", "n2 on_stop", "n2 post_remove force=true (no member)"];
+    let expected = [
+        "n1 post_remove n2 in_use=false force=true",
+        "n2 on_start (no member)",
+        "n2 on_stop",
+        "n2 post_remove force=true (no member)",
+    ];
     assert_eq!(lines, expected);
     // Until the cluster is upgraded, this daemon has the wrong version for it.
     let token = journal::token(&site[0], &site[1]).await;

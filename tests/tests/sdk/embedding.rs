@@ -110,13 +110,14 @@ async fn a_service_starts_alone_with_its_old_file_and_is_joined_later() {
     let first = builder(0);
     let database = first.lazy_database();
     assert_eq!(database.get().unwrap_err().status(), 503);
-    let (waited, first) = tokio::join!(database.wait(), first.join_token(Some(String::new())).start());
+    let (waited, first) = tokio::join!(database.wait(), first.start());
     waited.unwrap().execute("INSERT INTO hosts VALUES ('new')", ()).await.unwrap();
     assert_eq!(names(&database).await.unwrap(), "h1.example h2.example new");
     stop(first.unwrap()).await;
     assert_eq!(database.wait().await.unwrap_err().status(), 503);
 
-    let first = builder(0).start().await.unwrap();
+    // A member ignores the token.
+    let first = builder(0).join_token(Some(String::new())).start().await.unwrap();
     first.state().lazy_database().wait().await.unwrap();
     let app = App::new(first.state().state_dir());
     let token = app.new_join_token("m1".parse().unwrap(), None).await.unwrap();
@@ -126,6 +127,7 @@ async fn a_service_starts_alone_with_its_old_file_and_is_joined_later() {
     app.remove_member(&"m1".parse().unwrap(), false).await.unwrap();
     eventually("the member leaves", async || second.state().name().map_or(Ok(()), Err)).await;
     stop(second).await;
+    stop(builder(1).join_token(Some(String::new())).start().await.unwrap()).await;
     let second = builder(1).start().await.unwrap();
     assert_eq!(second.state().name(), None, "a removed member bootstraps no second cluster");
     stop(second).await;
@@ -184,6 +186,8 @@ async fn a_wrong_setting_fails_the_first_start() {
         (builder().bootstrap("cluster.yaml"), "cannot be combined"),
         (Daemon::builder(dir.path()).member_name("m0"), "need Builder::auto_init"),
         (builder().member_name("my machine"), "cannot be the member's name"),
+        (builder().join_token(Some(String::new())), "the join token is empty"),
+        (builder().join_token(Some(" \n".to_owned())), "pass no token at all"),
         (builder().join_token(Some("?".to_owned())), "m0 cannot join the cluster: the join token is corrupt"),
     ] {
         let database = builder.lazy_database();
