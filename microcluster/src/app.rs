@@ -102,7 +102,8 @@ impl App {
         Ok(self.local_client().control(&request).await?)
     }
 
-    /// Creates a join token for a daemon with this name. Without `expire_after`, the token never expires.
+    /// Creates a join token for a daemon with this name. It expires after `expire_after`, by default 3 hours;
+    /// with [`Duration::ZERO`], it never does.
     ///
     /// # Errors
     /// Fails if the daemon rejects the request: 409 if a token or member with this name already exists.

@@ -431,7 +431,7 @@ impl Daemon {
 
     /// Issues a join token for a name.
     pub async fn token(&self, name: &Name) -> Secret {
-        let request = TokenRequest { name: name.clone(), expire_after: None };
+        let request = TokenRequest { name: name.clone(), expire_after: Some(std::time::Duration::ZERO) };
         let client = self.client().timeout(DEADLINE);
         let replace = || async {
             match client.revoke_token(name).await {

@@ -74,8 +74,8 @@ pub struct TokenRecord {
 pub struct TokenRequest {
     /// The name that the joining member must have.
     pub name: Name,
-    /// The token's lifetime in nanoseconds; 0 means that it never expires.
-    #[serde(default, with = "lenient::nanoseconds")]
+    /// The token's lifetime, in nanoseconds on the wire. Defaults to 3 hours; 0 means that it never expires.
+    #[serde(default, with = "lenient::optional_nanoseconds", skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schemars(schema_with = "crate::schema::nanoseconds"))]
     pub expire_after: Option<Duration>,
 }
@@ -111,7 +111,7 @@ mod tests {
         let three_hours = parsed(r#"{"name":"x","expire_after":10800000000000}"#).unwrap();
         assert_eq!(three_hours.expire_after, Some(Duration::from_secs(3 * 3600)));
         assert_eq!(parsed(r#"{"name":"x"}"#).unwrap().expire_after, None);
-        assert_eq!(parsed(r#"{"name":"x","expire_after":0}"#).unwrap().expire_after, None);
+        assert_eq!(parsed(r#"{"name":"x","expire_after":0}"#).unwrap().expire_after, Some(Duration::ZERO));
         assert!(parsed(r#"{"name":"x","expire_after":-1}"#).is_err());
         assert!(parsed(r#"{"name":5}"#).is_err());
         assert!(parsed(r#"{"expire_after":1}"#).is_err());

@@ -37,11 +37,25 @@ pub(super) mod empty_none {
     }
 }
 
+/// A duration as a whole number of nanoseconds, for fields in which 0 differs from no value.
+pub(super) mod optional_nanoseconds {
+    use std::time::Duration;
+
+    pub use super::nanoseconds::serialize;
+    use super::{Deserialize, Deserializer};
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
+        let negative = |_| serde::de::Error::custom("the duration is negative; give nanoseconds, or 0 for no limit");
+        let nanoseconds = Option::<i64>::deserialize(deserializer)?.map(u64::try_from).transpose().map_err(negative)?;
+        Ok(nanoseconds.map(Duration::from_nanos))
+    }
+}
+
 /// A duration as a whole number of nanoseconds; 0 and `null` mean `None`.
 pub(super) mod nanoseconds {
     use std::time::Duration;
 
-    use super::{Deserialize, Deserializer, Serializer};
+    use super::{Deserializer, Serializer};
 
     pub fn serialize<S: Serializer>(value: &Option<Duration>, serializer: S) -> Result<S::Ok, S::Error> {
         let nanoseconds = value.unwrap_or_default().as_nanos();
@@ -49,11 +63,6 @@ pub(super) mod nanoseconds {
     }
 
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
-        let nanoseconds = Option::<i64>::deserialize(deserializer)?.unwrap_or_default();
-        match u64::try_from(nanoseconds) {
-            Ok(0) => Ok(None),
-            Ok(nanoseconds) => Ok(Some(Duration::from_nanos(nanoseconds))),
-            Err(_) => Err(serde::de::Error::custom("the duration is negative; give nanoseconds, or 0 for no limit")),
-        }
+        Ok(super::optional_nanoseconds::deserialize(deserializer)?.filter(|duration| !duration.is_zero()))
     }
 }

@@ -27,8 +27,8 @@ use crate::{HostAddress, LabelText, Name};
 pub struct TicketRequest {
     /// The name of the ticket.
     pub name: Name,
-    /// The ticket's lifetime, in nanoseconds on the wire. None (0) means that it never expires.
-    #[serde(default, with = "lenient::nanoseconds")]
+    /// The ticket's lifetime, in nanoseconds on the wire. Defaults to 30 days; 0 means that it never expires.
+    #[serde(default, with = "lenient::optional_nanoseconds", skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schemars(schema_with = "crate::schema::nanoseconds"))]
     pub expire_after: Option<Duration>,
     /// The maximum number of machines that can register with it; 0 means unlimited.
@@ -75,14 +75,14 @@ pub struct TicketRecord {
 }
 
 impl TicketRequest {
-    /// Creates a request for a ticket with unlimited uses and no expiry.
+    /// Creates a request for a ticket with unlimited uses that expires after 30 days.
     #[must_use]
     pub fn new(name: Name) -> Self {
         let (labels, addresses) = (Labels::new(), Vec::new());
         TicketRequest { name, expire_after: None, uses: 0, labels, failure_domain: None, addresses, approve: false }
     }
 
-    /// Sets the ticket's lifetime.
+    /// Sets the ticket's lifetime. With [`Duration::ZERO`], it never expires.
     #[must_use]
     pub fn expire_after(mut self, duration: Duration) -> Self {
         self.expire_after = Some(duration);

@@ -52,7 +52,7 @@ async fn typed_calls_send_the_requests_of_the_api() {
         ]
     );
     assert_eq!(seen[0].body, "");
-    assert_eq!(seen[1].body, r#"{"name":"c2","expire_after":0}"#);
+    assert_eq!(seen[1].body, r#"{"name":"c2"}"#);
     assert_eq!(seen[2].body, r#"{"query":"SELECT 1"}"#);
     assert_eq!(server.connections(), 1, "all calls share a connection");
 }

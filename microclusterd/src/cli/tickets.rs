@@ -90,9 +90,7 @@ impl Add {
         let mut request = TicketRequest::new(self.name).uses(self.uses.unwrap_or_default()).addresses(self.address);
         request = self.label.into_iter().fold(request, |request, (key, value)| request.label(key, value));
         request.failure_domain = self.failure_domain;
-        if !self.expire_after.is_zero() {
-            request = request.expire_after(self.expire_after);
-        }
+        request = request.expire_after(self.expire_after);
         if self.approve { request.approve() } else { request }
     }
 }

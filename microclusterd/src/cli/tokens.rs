@@ -31,7 +31,7 @@ impl Command {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         match self {
             Command::Add { name, expire_after } => {
-                let expire_after = (!expire_after.is_zero()).then_some(expire_after);
+                let expire_after = Some(expire_after);
                 match client.add_token(&TokenRequest { name: name.clone(), expire_after }).await {
                     Ok(token) => print(&format!("{}\n", token.expose())),
                     // The daemon calls the member a "remote", which clients of the Go daemon expect.

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use cluster_tests::{
     Caller, Daemon, Payload, Target, TestCluster, address_free, eventually, finished, microctl, microctl_command,
 };
-use microcluster_client::{Secret, TokenRequest};
+use microcluster_client::{Secret, TicketRequest, Timestamp, TokenRequest};
 use serde_json::{Value, json};
 
 #[tokio::test]
@@ -35,7 +35,7 @@ async fn a_token_can_be_issued_listed_and_revoked() {
     let daemon = &cluster.members[1];
     let target = Target::new(daemon, Caller::Socket);
     let add = async |body: Value| target.send("POST /core/control/tokens", Payload::json(&body)).await;
-    let token = add(json!({"name": "new"})).await.metadata();
+    let token = add(json!({"name": "new", "expire_after": 0})).await.metadata();
     let content = content(&Secret::new(token.as_str().unwrap()));
     let addresses: Vec<_> = cluster.members.iter().map(|member| member.address().to_string()).collect();
     let mut named: Vec<_> =
@@ -145,6 +145,34 @@ async fn clients_of_the_go_daemon_can_revoke_tokens() {
     let response = Target::new(first, Caller::Socket).send("DELETE /core/control/tokens/new", Payload::none()).await;
     assert_eq!(response.metadata(), json!({}));
     refused(&joiner, &token, 404, "revoked").await;
+}
+
+#[tokio::test]
+async fn tokens_and_tickets_expire_unless_their_lifetime_is_zero() {
+    let cluster = TestCluster::start(1).await;
+    let (daemon, client) = (&cluster.members[0], cluster.members[0].client());
+    client.add_token(&TokenRequest { name: "rust".parse().unwrap(), expire_after: None }).await.unwrap();
+    client.add_ticket(&TicketRequest::new("rust".parse().unwrap())).await.unwrap();
+    for kind in ["tokens", "tickets"] {
+        let (target, line) = (Target::new(daemon, Caller::Socket), format!("POST /core/1.0/{kind}"));
+        for body in [json!({"name": "absent"}), json!({"name": "zero", "expire_after": 0})] {
+            assert!(target.send(&line, Payload::json(&body)).await.metadata().is_string());
+        }
+        microctl(daemon, &[kind, "add", "zero-flag", "--expire-after", "0"]).await.done();
+    }
+    let hours_left = |end: Timestamp| end.since(Timestamp::now()).map(|left| left.as_secs().div_ceil(3600));
+    let tokens = client.tokens().await.unwrap().into_iter().map(|it| (it.name, it.expires_at, 3));
+    let tickets = client.tickets().await.unwrap().into_iter().map(|it| (it.name, it.expires_at, 30 * 24));
+    let all: Vec<_> = tokens.chain(tickets).collect();
+    assert_eq!(all.len(), 8);
+    for (name, end, hours) in all {
+        match name.as_str().starts_with("zero") {
+            true => assert_eq!(end, Timestamp::ZERO, "{name}"),
+            false => assert_eq!(hours_left(end), Some(hours), "{name}"),
+        }
+    }
+    let endless = TicketRequest::new("auto".parse().unwrap()).uses(1).expire_after(Duration::ZERO).approve();
+    assert_eq!(client.add_ticket(&endless).await.unwrap_err().code(), Some(400));
 }
 
 /// An expired token does not reserve its name. The name of a member cannot get a token.

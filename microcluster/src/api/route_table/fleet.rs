@@ -18,7 +18,7 @@ pub(super) fn routes() -> Vec<Route> {
             .since(Level::FLOOR)
             .details(
                 "Machines register with the ticket and wait for approval. The ticket is shown only once. \
-                 `expire_after` is in nanoseconds; 0 means never.",
+                 `expire_after` is in nanoseconds, and defaults to 30 days; 0 means never.",
             )
             .fails(400, "A ticket with automatic approval needs an expiry and a maximum number of uses.")
             .fails(409, "A ticket of that name already exists."),

@@ -24,8 +24,8 @@ pub(super) fn routes() -> Vec<Route> {
             .on_socket()
             .body_max(CONTROL_BODY_MAX)
             .details(
-                "The token lets one machine join once, under this name. `expire_after` is in nanoseconds; if it is 0 \
-                 or omitted, the token never expires.",
+                "The token lets one machine join once, under this name. `expire_after` is in nanoseconds, and \
+                 defaults to 3 hours; 0 means never.",
             )
             .fails(409, "A token or member of that name already exists."),
         delete(

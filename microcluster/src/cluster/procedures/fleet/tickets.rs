@@ -4,6 +4,8 @@
 //! server name [`TICKET_SERVER_NAME`]. All tickets share it, so a machine with a revoked ticket can
 //! still learn why it is rejected. It is created with the first ticket and deleted with the last.
 
+use std::time::Duration;
+
 use microcluster_client::{Fingerprint, HostAddress, Name, Secret, Ticket, TicketRecord, TicketRequest, Timestamp};
 use rusqlite::{Connection, Row};
 
@@ -16,6 +18,8 @@ use crate::db::{self, AsInternal, Consistency, Level, Transaction};
 use crate::join_token;
 use crate::tls::{Generate, KeyPair, KeyPairError, TICKET_SERVER_NAME};
 
+/// The lifetime of a ticket whose request states none.
+const DEFAULT_LIFETIME: Duration = Duration::from_secs(30 * 24 * 3600);
 /// The maximum number of tickets.
 const TICKETS_MAX: usize = 256;
 /// The table that members watch to keep their copy of the key pair up to date.
@@ -83,7 +87,8 @@ impl Fleet {
 
     /// Creates a ticket, and returns it in encoded form.
     pub async fn add_ticket(&self, request: TicketRequest) -> Result<Secret, TicketError> {
-        if request.approve && (request.expire_after.is_none() || request.uses == 0) {
+        let lifetime = request.expire_after.unwrap_or(DEFAULT_LIFETIME);
+        if request.approve && (lifetime.is_zero() || request.uses == 0) {
             return Err(TicketError::NoLimits);
         }
         if request.labels.len() > LABELS_MAX {
@@ -99,9 +104,9 @@ impl Fleet {
         let too_many = TicketError::TooMany { what: "uses", count: request.uses, max: i64::MAX.unsigned_abs() };
         let uses_max = i64::try_from(request.uses).map_err(|_| too_many)?;
         let now = self.local.now();
-        let expires_at = match request.expire_after {
-            None => Timestamp::ZERO,
-            Some(after) => now.checked_add(after).ok_or(TicketError::ExpiresTooLate)?,
+        let expires_at = match lifetime {
+            Duration::ZERO => Timestamp::ZERO,
+            after => now.checked_add(after).ok_or(TicketError::ExpiresTooLate)?,
         };
         let secret = join_token::new_secret();
         let hash = Fingerprint::of_der(secret.expose().as_bytes());

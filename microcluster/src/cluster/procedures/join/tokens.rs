@@ -10,6 +10,9 @@ use crate::cluster::tables::tokens::{AddError, IS_UNUSED, TokenRow, add, unused}
 use crate::db::{self, Consistency, Database};
 use crate::join_token::{self, JoinToken};
 
+/// A token grants membership, so one that was forgotten must not stay valid.
+const DEFAULT_LIFETIME: Duration = Duration::from_secs(3 * 3600);
+
 /// Why a token was not revoked.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RevokeError {
@@ -32,12 +35,12 @@ impl JoinTokens {
         JoinTokens { system_db: local.system_db.clone(), local }
     }
 
-    /// Creates a join token for a name.
+    /// Creates a join token for a name. With a lifetime of zero, it never expires.
     pub async fn add(&self, name: Name, expire_after: Option<Duration>) -> Result<Secret, AddError> {
         let now = self.local.now();
-        let expires_at = match expire_after {
-            None => Timestamp::ZERO,
-            Some(after) => now.checked_add(after).ok_or(AddError::ExpiresTooLate)?,
+        let expires_at = match expire_after.unwrap_or(DEFAULT_LIFETIME) {
+            Duration::ZERO => Timestamp::ZERO,
+            after => now.checked_add(after).ok_or(AddError::ExpiresTooLate)?,
         };
         let secret = join_token::new_secret();
         let (token_name, key) = (name.clone(), secret.clone());
