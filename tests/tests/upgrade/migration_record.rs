@@ -15,9 +15,24 @@ const NOTES: &str = "CREATE TABLE notes (text TEXT)";
 const WARNING: &str = "migration 2 was edited or replaced";
 
 #[tokio::test]
-async fn a_replaced_migration_stays_a_warning_until_it_is_accepted() {
+async fn an_edit_is_rejected_until_it_is_accepted_unless_it_changes_only_comments() {
+    let mut daemon = bootstrap(&Release::of(&["CREATE TABLE items (name TEXT /* Teh name. */)"])).await;
+    let edited = Release::of(&["CREATE TABLE items (name TEXT UNIQUE)", TAGS]);
+    let error = install(&mut daemon, &edited).await.fail_to_start().await;
+    assert_has(&error, &["another text as migration 1", "accept_change"]);
+    for text in ["CREATE TABLE items (name TEXT /* The name. */)", "CREATE TABLE items (name TEXT)"] {
+        install(&mut daemon, &Release::of(&[text])).await.start_again().await;
+        assert_eq!(daemon.sql("SELECT count(*) FROM sqlite_schema WHERE name = 'tags'").await, [[json!(0)]]);
+    }
+    record_edits(&mut daemon, &edited).await;
+    assert_eq!(daemon.sql("SELECT count(*) FROM tags").await, [[json!(0)]]);
+}
+
+#[tokio::test]
+async fn a_recorded_edit_stays_a_warning_until_it_is_accepted() {
     let mut daemon = bootstrap(&Release::of(&[PRICES, CENTS])).await;
     let mut release = Release::of(&[PRICES, TAGS, NOTES]);
+    record_edits(&mut daemon, &release).await;
     install(&mut daemon, &release).await.start_again().await;
     microctl(&daemon, &["restore", &backup(&daemon).await]).await.done();
     let error = install(&mut daemon, &Release::of(&[PRICES, TAGS, NOTES, CENTS])).await.fail_to_start().await;
@@ -36,12 +51,7 @@ async fn a_replaced_migration_stays_a_warning_until_it_is_accepted() {
 #[tokio::test]
 async fn the_move_of_an_edited_migration_is_recognised_without_an_upgrade_between() {
     let (mut daemon, edited) = (bootstrap(&Release::of(&[PRICES, CENTS])).await, format!("{CENTS} + 0"));
-    install(&mut daemon, &Release::of(&[PRICES, &edited])).await.start_again().await;
-    eventually("the edit is recorded", async || {
-        let rows = daemon.sql("SELECT number FROM core_cluster_migrations WHERE NOT has_run").await;
-        (rows == [[json!(2)]]).then_some(()).ok_or(format!("{rows:?}"))
-    })
-    .await;
+    record_edits(&mut daemon, &Release::of(&[PRICES, &edited])).await;
     let error = install(&mut daemon, &Release::of(&[PRICES, TAGS, &edited])).await.fail_to_start().await;
     assert_has(&error, &["migration 2 is now number 3"]);
 }
@@ -74,6 +84,9 @@ async fn a_new_cluster_restores_the_backups_that_the_running_one_does() {
     for (before, after, needs_flag) in [("-- SPDX-License-Identifier: MIT\n", "", false), ("", " -- Why.\n;", true)] {
         let edited = [PRICES, CENTS].map(|text| format!("{before}{text}{after}"));
         let release = Release::of(&[&edited[0], &edited[1], TAGS]);
+        if needs_flag {
+            record_edits(&mut running, &release).await;
+        }
         install(&mut running, &release).await.start_again().await;
         status_says(&running, WARNING).await;
         eventually("the edits are recorded", async || {
@@ -144,6 +157,18 @@ async fn a_member_that_was_down_catches_up_across_a_squash() {
     }
     late.start_again().await;
     has_cents_and_tags(late).await;
+}
+
+/// Runs a release with the acceptances that its rejection names, until the cluster has recorded its edits.
+async fn record_edits(daemon: &mut Daemon, release: &Release) {
+    let edits =
+        async |daemon: &Daemon| daemon.sql("SELECT * FROM core_cluster_migrations WHERE NOT has_run").await.len();
+    let before = edits(daemon).await;
+    let ids = change_ids(&install(daemon, release).await.fail_to_start().await);
+    let mut accepting = release.clone();
+    accepting.migrations.iter_mut().for_each(|migration| migration.accepted_changes.clone_from(&ids));
+    install(daemon, &accepting).await.start_again().await;
+    eventually("the edits are recorded", async || (edits(daemon).await > before).then_some(()).ok_or("not yet")).await;
 }
 
 fn squashed() -> Release {

@@ -39,7 +39,9 @@ fn way_out(conflict: &Conflict) -> String {
                           --schema-version";
     match conflict {
         Conflict::Moved { .. } => through_a_dump.to_owned(),
-        Conflict::Shortened { .. } => format!("{through_a_dump}. Or correct this release. {}", conflict.remedy()),
+        Conflict::Shortened { .. } | Conflict::Edited { .. } => {
+            format!("{through_a_dump}. Or correct this release. {}", conflict.remedy())
+        }
         Conflict::PartlySquashed { last, .. } => format!(
             "Restore it into a new cluster whose release has the separate migrations up to {last}, and restore a \
              backup of that cluster here"

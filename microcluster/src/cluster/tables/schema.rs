@@ -461,6 +461,8 @@ const SAFE_DEFAULTS: &str = "
 -- A row if an earlier version, which did not overwrite deleted rows, has written the database.
 CREATE TABLE core_cluster_uncleared (unused);
 INSERT INTO core_cluster_uncleared SELECT NULL FROM core_cluster_members LIMIT 1;
+-- For the checksum of a migration's text, the checksum of the same script without its comments.
+CREATE TABLE core_cluster_migration_code (checksum TEXT PRIMARY KEY, code TEXT NOT NULL) WITHOUT ROWID;
 ";
 
 /// The error message for a call that needs an upgrade first.

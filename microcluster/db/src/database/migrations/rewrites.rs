@@ -38,11 +38,11 @@ impl SchemaUpdate {
         SchemaUpdate { span: count, ..self }
     }
 
-    /// Accepts that a cluster has run another text in place of this migration, and so removes the warning from
-    /// `microctl status`. This migration still does not run there.
+    /// Accepts that a cluster has run another text in place of this migration. Without that, the cluster rejects a
+    /// release that changes more than the comments of an applied migration. This migration still does not run there.
     ///
-    /// Copy `id` from the warning. It depends only on the two texts, so it is valid for every cluster with that
-    /// difference, and not for a later edit. Call this once for each text that your clusters have run.
+    /// Copy `id` from the error or warning. It depends only on the two texts, so it is valid for every cluster with
+    /// that difference, and not for a later edit. Call this once for each text that your clusters have run.
     #[must_use]
     pub fn accept_change(mut self, id: impl Into<String>) -> Self {
         self.accepted_changes.push(id.into());

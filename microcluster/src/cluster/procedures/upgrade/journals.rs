@@ -36,7 +36,7 @@ impl Upgrades {
         let check = self.system_db.read(Consistency::Local, move |db| {
             let journals = JournalReport::of_application(db, &external, &modules)?;
             let (level, record) = (level(db)?, MigrationRecord::read(db)?);
-            let Comparison { conflicts, warnings: changes } = Comparison::new(&lists, &record, &level);
+            let Comparison { conflicts, warnings: changes } = Comparison::for_serving(&lists, &record, &level);
             let conflict = conflicts.first().filter(|_| journals.errors.is_empty());
             let may_be_stale = conflict.is_some_and(|conflict| !matches!(conflict, Conflict::Moved { .. }));
             let mismatch = conflict.map(|conflict| format!("{conflict}. No migration was run. {}", conflict.remedy()));

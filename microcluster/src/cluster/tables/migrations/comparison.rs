@@ -10,7 +10,7 @@ use crate::db::Level;
 #[derive(Debug, Default)]
 pub struct Comparison {
     pub conflicts: Vec<Conflict>,
-    /// One for each edited or replaced migration that the application has not accepted.
+    /// One for each edited or replaced migration that is tolerated, but that the application has not accepted.
     pub warnings: Vec<String>,
 }
 
@@ -27,6 +27,8 @@ pub enum Conflict {
         .last - 1
     )]
     Shortened { owner: String, last: u64, acceptance: String },
+    #[error("the cluster has applied another text as {edited}{owner}, so this release's text would never run")]
+    Edited { owner: String, edited: String, acceptance: String },
 }
 
 /// One list, and the record of tables that have its first `version` migrations.
@@ -50,6 +52,18 @@ impl Comparison {
         }
         comparison
     }
+
+    /// As [`Comparison::new`], for a release that is about to serve a cluster. An edit that is new to the cluster is a
+    /// conflict too. A recorded one is not, because the cluster has already run with it or was restored with it.
+    pub fn for_serving(lists: &MigrationLists, record: &MigrationRecord, level: &Level) -> Comparison {
+        let mut comparison = Comparison::new(lists, record, level);
+        if comparison.conflicts.is_empty() && record.has_later_texts {
+            let pairs =
+                lists.0.iter().map(|(module, list)| Pair { module, list, record, version: version(level, module) });
+            comparison.conflicts.extend(pairs.filter_map(|pair| pair.edited()));
+        }
+        comparison
+    }
 }
 
 impl Conflict {
@@ -69,6 +83,10 @@ impl Conflict {
             Conflict::Shortened { last, acceptance, .. } => format!(
                 "Keep the numbers with SchemaUpdate::squashes. If both were only edited, add {acceptance} to migration \
                  {last}"
+            ),
+            Conflict::Edited { acceptance, .. } => format!(
+                "Restore the old text, and append the change as a new migration. To keep the new text, append what \
+                 this cluster lacks, and add {acceptance}"
             ),
         }
     }
@@ -123,14 +141,32 @@ impl Pair<'_> {
         let previous = self.listed(self.version - 1)?;
         let acceptance = self.missing_acceptance(self.version)?;
         let is_changed = previous.is_squash() || self.missing_acceptance(previous.number()).is_some();
-        let is_new = |listed: &ListedMigration| {
-            let texts = self.texts(listed.number());
-            !self.is_recorded(listed) && !listed.checksums_with_fewer_comments().iter().any(|it| texts.contains(it))
-        };
+        let is_new = |listed: &ListedMigration| !self.record.knows(self.module, listed);
         (self.record.has_later_texts && is_changed && is_new(last) && is_new(previous)).then(|| Conflict::Shortened {
             owner: self.owner(),
             last: self.version,
             acceptance,
+        })
+    }
+
+    fn edited(&self) -> Option<Conflict> {
+        let (mut edited, mut acceptances) = (Vec::new(), Vec::new());
+        for listed in self.list.iter().filter(|listed| listed.number() <= self.version) {
+            let number = listed.number();
+            // The first squash of some migrations is not an edit of them.
+            let is_new_squash = listed.is_squash() && self.texts(number).squashes().next().is_none();
+            if let Some(acceptance) = self.missing_acceptance(number)
+                && !is_new_squash
+                && !self.record.knows(self.module, listed)
+            {
+                edited.push(format!("migration {number}"));
+                acceptances.push(format!("{acceptance} to migration {number}"));
+            }
+        }
+        (!edited.is_empty()).then(|| Conflict::Edited {
+            owner: self.owner(),
+            edited: edited.join(" and "),
+            acceptance: acceptances.join(" and "),
         })
     }
 

@@ -86,6 +86,12 @@ impl ListedMigration {
         Some(self.change_id(earlier)).filter(|id| !self.migration.internal().accepted_changes().contains(id))
     }
 
+    /// The checksum of this script's tokens, which no comment affects. `None` for a function.
+    pub fn code_checksum(&self) -> Option<String> {
+        let tokens: Vec<&str> = tokens(self.migration.internal().text()?).map(|(_, token)| token).collect();
+        Some(text_checksum(&tokens.join(" ")))
+    }
+
     /// The checksums that this script may have had before comments were added: without the lines of its header comment,
     /// and without any comments.
     pub fn checksums_with_fewer_comments(&self) -> Vec<String> {

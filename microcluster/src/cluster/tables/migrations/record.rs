@@ -9,12 +9,17 @@ use crate::cluster::tables::schema::has_table;
 use crate::db::{Level, level};
 
 pub const TABLE: &str = "core_cluster_migrations";
+/// Its rows hold for any record, so a restore leaves them.
+const CODE_TABLE: &str = "core_cluster_migration_code";
 
 /// The migration record of one database. The default is that of a file without one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MigrationRecord {
     /// By module and number.
     numbers: BTreeMap<(String, u64), Texts>,
+    /// For the checksum of a text, that of its code. It lacks the texts that no release has had since
+    /// [`Level::SAFE_DEFAULTS`].
+    codes: BTreeMap<String, String>,
     /// False below [`Level::MIGRATION_RUNS`], where an edit may be in use without being recorded.
     pub(super) has_later_texts: bool,
 }
@@ -36,12 +41,42 @@ impl MigrationRecord {
                 record.numbers.entry((module, number.into())).or_default().0.insert(checksum, has_run);
             }
         }
+        if has_table(db, CODE_TABLE)? {
+            let mut select = db.prepare(&format!("SELECT checksum, code FROM {CODE_TABLE}"))?;
+            record.codes = select.query_map([], |row| <(String, String)>::try_from(row))?.collect::<Result<_, _>>()?;
+        }
         Ok(record)
     }
 
-    /// The statement that adds the release's migrations up to `level`, if this record lacks any. A number without a
-    /// record counts as run: either the same log entry runs it, or the tables are older than the record.
+    /// The script that adds the release's migrations up to `level`, if this record lacks any.
     pub fn additions(&self, lists: &MigrationLists, level: &Level) -> Option<String> {
+        let statements = [self.added_texts(lists, level), self.added_codes(lists, level)];
+        statements.into_iter().flatten().reduce(|first, second| format!("{first};\n{second}"))
+    }
+
+    /// Whether the record has this migration's text at its number, or one that differs only in comments.
+    pub(super) fn knows(&self, module: &str, listed: &ListedMigration) -> bool {
+        let texts = self.at(module, listed.number());
+        let has_code = |code: String| texts.0.keys().any(|checksum| self.codes.get(checksum) == Some(&code));
+        texts.contains(&listed.checksum)
+            || listed.code_checksum().is_some_and(has_code)
+            || listed.checksums_with_fewer_comments().iter().any(|checksum| texts.contains(checksum))
+    }
+
+    fn added_codes(&self, lists: &MigrationLists, level: &Level) -> Option<String> {
+        if level.internal < Level::SAFE_DEFAULTS {
+            return None;
+        }
+        let missing = lists.0.values().flatten().filter(|listed| !self.codes.contains_key(&listed.checksum));
+        // The checksum of a script needs no escaping.
+        let row = |listed: &ListedMigration| Some(format!("('{}', '{}')", listed.checksum, listed.code_checksum()?));
+        let rows: Vec<String> = missing.filter_map(row).collect();
+        (!rows.is_empty()).then(|| format!("INSERT OR IGNORE INTO {CODE_TABLE} VALUES {}", rows.join(", ")))
+    }
+
+    /// A number without a record counts as run: either the same log entry runs it, or the tables are older than the
+    /// record.
+    fn added_texts(&self, lists: &MigrationLists, level: &Level) -> Option<String> {
         let mut added = MigrationRecord::default();
         for (module, list) in &lists.0 {
             for listed in list.iter().filter(|listed| listed.number() <= version(level, module)) {
@@ -78,7 +113,7 @@ impl MigrationRecord {
     /// The statements that make this the record of a cluster whose restored tables are at `level`.
     pub fn installation(&self, lists: &MigrationLists, level: &Level) -> Vec<String> {
         let delete = (level.internal >= Level::MIGRATION_CHECKSUMS).then(|| format!("DELETE FROM {TABLE}"));
-        [delete, self.insertion(level), self.additions(lists, level)].into_iter().flatten().collect()
+        [delete, self.insertion(level), self.added_texts(lists, level)].into_iter().flatten().collect()
     }
 
     pub(super) fn at(&self, module: &str, number: u64) -> &Texts {

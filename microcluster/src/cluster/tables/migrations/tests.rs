@@ -69,7 +69,7 @@ fn a_release_that_would_repeat_or_skip_migrations_is_rejected() {
 }
 
 #[test]
-fn edits_only_warn_and_identical_scripts_are_no_move() {
+fn edits_since_a_backup_only_warn_and_identical_scripts_are_no_move() {
     for (releases, list, edits) in [
         ("ab", "abc", 0),
         ("ab", "abab", 0),
@@ -99,6 +99,33 @@ fn edits_only_warn_and_identical_scripts_are_no_move() {
         let comparison = compare(releases, list, "");
         assert_eq!(counts(&comparison), (0, edits), "{releases} to {list}: {comparison:?}");
     }
+}
+
+#[test]
+fn only_an_edit_that_is_new_to_the_cluster_keeps_a_release_from_serving() {
+    let conflicts = |releases: &str, internal: u64, list: &str, accepted: &str| -> String {
+        let (record, level) = after(releases, internal);
+        let comparison = Comparison::for_serving(&lists(list, accepted), &record, &level);
+        comparison.conflicts.iter().map(|conflict| format!("{conflict}. {}", conflict.remedy())).collect()
+    };
+    for (releases, list, edited) in [
+        ("ab", "aB", Some("as migration 2,")),
+        ("abc", "ABcd", Some("as migration 1 and migration 2,")),
+        ("ab aB", "ax", Some("as migration 2,")),
+        ("a1", "a2", Some("as migration 2,")),
+        ("abc _sc", "_Sc", Some("as migration 2,")),
+        ("ab aB", "aBc", None),
+        ("ab aB", "ab", None),
+        ("a?", "a1", None),
+        ("ab aB", "_s", None),
+        ("abc _sc", "__t", None),
+    ] {
+        let found = conflicts(releases, Level::SAFE_DEFAULTS, list, "");
+        assert!(edited.map_or(found.is_empty(), |edited| found.contains(edited)), "{releases} to {list}: {found}");
+    }
+    let rejection = conflicts("ab", Level::MIGRATION_RUNS, "aB", "");
+    assert_eq!(conflicts("ab", Level::MIGRATION_RUNS, "aB", rejection.split('"').nth(1).unwrap()), "");
+    assert_eq!(conflicts("ab aB", Level::MIGRATION_CHECKSUMS, "aB", ""), "", "that level cannot record an edit");
 }
 
 #[test]
