@@ -5,11 +5,15 @@
 //! otherwise another serving member does (`runner_election`). Each takeover is a log entry with a new generation. A
 //! job's writes carry its generation as a fencing token, and every member rejects writes from an older generation when
 //! it applies them (`db::Fence`). A former runner that has not yet learned of its successor therefore cannot write.
+//!
+//! A job that the runner lacks runs on one of the members that have it, under the same generation (`deputy`).
 
+mod active_jobs;
 mod cache;
 mod cache_contact;
 mod cache_sources;
 mod definition;
+mod deputy;
 mod execution;
 mod last_success;
 mod member_job;
@@ -20,6 +24,7 @@ mod retry_backoff;
 mod runner_election;
 mod runner_failover;
 mod scheduler;
+mod tenure;
 
 pub(crate) use cache::cache_job;
 pub(crate) use definition::{Job, JobKind, check};

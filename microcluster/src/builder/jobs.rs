@@ -25,7 +25,8 @@ impl Builder {
     /// let daemon = Daemon::builder("/var/lib/myapp").job("expire", Duration::from_secs(1), expire);
     /// ```
     ///
-    /// - **Placement.** The leader runs the jobs. While it waits for an upgrade, another member runs them.
+    /// - **Placement.** The leader runs the jobs. While it waits for an upgrade, another member runs them. A job that
+    ///   the job runner lacks runs on one of the members that have it.
     /// - **Schedule.** A job runs immediately when a member becomes the job runner, and then once per interval.
     ///   Runs never overlap. The interval must be between 10 ms and 365 days.
     /// - **Timeout.** A run times out after its interval or [`Builder::hook_timeout`], whichever is longer. It is

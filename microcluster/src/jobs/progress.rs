@@ -1,16 +1,18 @@
 //! Tracks the jobs running on this member, for status reports and for the next runner, which waits for them to stop.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use http::Method;
 use microcluster_client::{JobStatus, Name, Timestamp};
-use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+use super::definition::Job;
+use super::tenure::{Claim, Tenure};
 use crate::cluster::Node;
 use crate::db::{AsInternal, Consistency, Database, Error, NodeId, ResponseTimeout};
+use crate::tasks::join_all;
 
 /// The route at which members ask each other.
 const ROUTE: &str = "/core/internal/jobs";
@@ -20,46 +22,66 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The jobs that run on one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RunningJobs {
-    /// This member's generation as the job runner; `None` if it runs no jobs.
+    /// This member's generation as the job runner; `None` if it is not the runner.
     pub generation: Option<u64>,
     #[serde(default)]
     pub jobs: BTreeMap<String, JobStatus>,
+    /// The numbers of its claims, for the jobs that it runs as a deputy.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    claims: BTreeMap<String, u64>,
 }
 
 /// The jobs that run on this member.
 #[derive(Debug, Default)]
-pub(crate) struct JobProgress {
-    jobs: Mutex<BTreeMap<String, JobStatus>>,
-    generation: watch::Sender<Option<u64>>,
+pub(crate) struct JobProgress(watch::Sender<RunningJobs>);
+
+impl RunningJobs {
+    /// Whether the member runs a job under this claim.
+    pub(super) fn has_claim(&self, job: &str, claim: Claim) -> bool {
+        self.claims.get(job) == Some(&claim.number)
+    }
 }
 
 impl JobProgress {
     /// What this member reports.
     pub fn running(&self) -> RunningJobs {
-        let generation = *self.generation.borrow();
-        RunningJobs { generation, jobs: generation.map(|_| self.jobs.lock().clone()).unwrap_or_default() }
+        self.0.borrow().clone()
     }
 
     /// Waits until this member runs no jobs.
     pub async fn has_ended(&self) {
         // The sender lives as long as this does.
-        let _ = self.generation.subscribe().wait_for(Option::is_none).await;
+        let _ = self.0.subscribe().wait_for(|running| running.jobs.is_empty()).await;
     }
 
-    /// This member runs the jobs from now on.
-    pub(super) fn begin(&self, generation: u64) {
-        self.jobs.lock().clear();
-        self.generation.send_replace(Some(generation));
+    /// This member runs these jobs from now on. They are listed immediately, because others run any that it lacks.
+    pub(super) fn begin(&self, tenure: Tenure, jobs: &[Job]) {
+        self.0.send_modify(|running| {
+            let names = jobs.iter().map(|job| job.name.to_string());
+            running.jobs.extend(names.clone().map(|name| (name, JobStatus::default())));
+            match tenure.claim {
+                Some(number) => running.claims.extend(names.map(|name| (name, number))),
+                None => running.generation = Some(tenure.generation),
+            }
+        });
     }
 
-    /// All jobs on this member have stopped.
-    pub(super) fn end(&self) {
-        self.generation.send_replace(None);
+    /// These jobs have stopped.
+    pub(super) fn end(&self, tenure: Tenure, jobs: &[Job]) {
+        self.0.send_modify(|running| {
+            for job in jobs {
+                running.jobs.remove(&*job.name);
+                running.claims.remove(&*job.name);
+            }
+            if tenure.claim.is_none() {
+                running.generation = None;
+            }
+        });
     }
 
-    /// Changes what is known of one job.
+    /// Changes what is known of one job, unless it has stopped.
     pub(super) fn change(&self, job: &str, change: impl FnOnce(&mut JobStatus)) {
-        change(self.jobs.lock().entry(job.to_owned()).or_default());
+        self.0.send_if_modified(|running| running.jobs.get_mut(job).map(change).is_some());
     }
 }
 
@@ -85,13 +107,37 @@ pub(crate) async fn report(node: &Node, progress: &JobProgress) -> Result<BTreeM
         return Ok(BTreeMap::new());
     }
     let mut jobs = recorded(&node.system_db).await?;
-    let running = if part.member == node.id { Some(progress.running()) } else { ask(node, part.member).await };
-    let name = node.system_db.status().nodes.get(&part.member).and_then(|peer| peer.name.parse::<Name>().ok());
-    if let Some(running) = running.filter(|running| running.generation == Some(part.generation)) {
+    let running = running_on(node, progress, part.member).await;
+    if running.generation == Some(part.generation) {
         jobs = running.jobs;
-        jobs.values_mut().for_each(|job| job.member.clone_from(&name));
+    }
+    jobs.extend(of_deputies(node, progress, part.generation).await?);
+    Ok(jobs)
+}
+
+/// The jobs that the deputies of this generation's runner are running.
+pub(super) async fn of_deputies(
+    node: &Node,
+    progress: &JobProgress,
+    generation: u64,
+) -> Result<BTreeMap<String, JobStatus>, Error> {
+    let mut claims = Claim::all(&node.system_db).await?;
+    claims.retain(|_, claim| claim.generation == generation);
+    let members: BTreeSet<NodeId> = claims.values().map(|claim| claim.member).collect();
+    let mut jobs = BTreeMap::new();
+    for running in join_all(members.into_iter().map(|member| running_on(node, progress, member))).await {
+        let claimed = claims.iter().filter(|(job, claim)| running.has_claim(job, **claim));
+        jobs.extend(claimed.filter_map(|(job, _)| Some((job.clone(), running.jobs.get(job)?.clone()))));
     }
     Ok(jobs)
+}
+
+/// The jobs of this or another member, each with that member's name. Empty if the member does not respond.
+async fn running_on(node: &Node, progress: &JobProgress, member: NodeId) -> RunningJobs {
+    let mut running = if member == node.id { progress.running() } else { ask(node, member).await.unwrap_or_default() };
+    let name = node.system_db.status().nodes.get(&member).and_then(|peer| peer.name.parse::<Name>().ok());
+    running.jobs.values_mut().for_each(|job| job.member.clone_from(&name));
+    running
 }
 
 /// The failing jobs in the replicated state.

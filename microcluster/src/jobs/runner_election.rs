@@ -1,9 +1,14 @@
 //! The job runner role: which member holds it, and when another member takes over.
 
-use crate::db::{Consistency, Database, Error, Fence, NodeId, Status};
+use std::time::Duration;
+
+use crate::db::{Consistency, Database, Error, NodeId, Status};
 
 /// The table that records the job runner.
 pub(super) const TABLE: &str = "core_cluster_runner";
+/// How long other members wait for a new leader to become the job runner, and how often they check that a job runs
+/// while the leader does not run it.
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(300);
 /// The job for the absent names of a presence group: this, and the name of the group.
 pub(super) const ABSENCE_PREFIX: &str = "on_absent ";
 
@@ -61,12 +66,6 @@ impl RunnerLease {
         Ok(row.await?.unwrap_or_default())
     }
 
-    /// Whether the runner of this generation is still the cluster's, according to a majority.
-    pub async fn is_current(db: &Database, generation: u64) -> Result<bool, Error> {
-        let sql = "SELECT generation = ?1 FROM core_cluster_runner";
-        Ok(db.query_row_as(Consistency::Linearizable, sql, (generation.cast_signed(),)).await? == Some(true))
-    }
-
     /// Makes a member the job runner, with the next generation. Returns that generation, or `None` if another member
     /// was faster.
     pub async fn take(self, db: &Database, member: NodeId, term: u64) -> Result<Option<u64>, Error> {
@@ -81,27 +80,6 @@ impl RunnerLease {
         let sql = "UPDATE core_cluster_runner SET term = ?1 WHERE generation = ?2";
         db.execute(sql, [term, self.generation].map(u64::cast_signed)).await.map(drop)
     }
-}
-
-/// Open until another member becomes the job runner.
-pub(super) fn fence_of_part(generation: u64) -> Fence {
-    Fence::new(
-        "(SELECT generation FROM core_cluster_runner) = ?1",
-        vec![generation.cast_signed().into()],
-        "the write was refused, because another member runs the jobs by now",
-    )
-}
-
-/// The same for one job. It also closes after a run that was dropped, because a write of that may still be on its way.
-pub(super) fn fence_of_job(generation: u64, job: &str, cut_off: u64) -> Fence {
-    Fence::new(
-        "(SELECT generation FROM core_cluster_runner) = ?1
-         AND coalesce((SELECT cut_off FROM core_cluster_jobs WHERE name = ?2), 0) = ?3",
-        vec![generation.cast_signed().into(), job.into(), cut_off.cast_signed().into()],
-        &format!(
-            "the write of the job {job} was refused, because another run of it has begun, perhaps on another member"
-        ),
-    )
 }
 
 #[cfg(test)]

@@ -3,27 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
-
+use super::active_jobs::{ActiveJobs, JobHost};
 use super::definition::{Job, JobKind};
-use super::execution::GRACE;
-use super::progress::{JobProgress, ask};
-use super::runner_election::{ElectionStep, RunnerLease, TABLE, step};
-use super::scheduler::Runs;
+use super::deputy::Deputy;
+use super::progress::{ask, of_deputies};
+use super::runner_election::{CHECK_INTERVAL, ElectionStep, RunnerLease, TABLE, step};
+use super::tenure::Tenure;
 use crate::cluster::Node;
 use crate::db;
 use crate::state::State;
 use crate::tasks::Tasks;
 
-/// How long other members wait for a new leader to become the job runner, and how often they check that some member
-/// runs the jobs while the leader does not.
-const RUNNER_CHECK_INTERVAL: Duration = Duration::from_millis(300);
-/// How often a runner that is not the leader confirms that it still reaches a quorum, and the timeout for that. Their
-/// sum equals the time for which a leader continues without a quorum.
-const CONFIRM_INTERVAL: Duration = Duration::from_millis(500);
-const CONFIRM_TIMEOUT: Duration = Duration::from_millis(700);
 /// Pause after a failure.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How long the previous runner may take to stop its jobs: a run's grace period, plus time to learn of the takeover.
@@ -32,31 +22,22 @@ const STOP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 struct JobRunner {
     jobs: Vec<Job>,
-    state: State,
-    node: Arc<Node>,
-    progress: Arc<JobProgress>,
-    tasks: Tasks,
-    held: Option<RunnerRole>,
+    host: JobHost,
+    /// The jobs, while this member is the job runner.
+    held: Option<ActiveJobs>,
+    /// While another member is.
+    deputy: Option<Deputy>,
 }
 
-/// The job runner role, while this member has it.
-struct RunnerRole {
-    generation: u64,
-    /// Cancels the jobs.
-    cancelled: CancellationToken,
-    runs: TaskTracker,
-    /// When a quorum was last known to follow the same leader as this member.
-    confirmed: Instant,
-}
-
-/// Runs the jobs whenever this member is the job runner, until its node drains.
+/// Runs the jobs whenever this member is the job runner or a deputy, until its node drains.
 pub(crate) async fn run_jobs(jobs: Vec<Job>, state: State, node: Arc<Node>, tasks: Tasks) {
     tokio::select! {
         () = tasks.stopping() => return,
         may_start = node.phase.wait_for(JobKind::Continuous.phases()) => if !may_start { return },
     }
     let progress = state.components().job_progress.clone();
-    let mut runner = JobRunner { jobs, state, node: node.clone(), progress, tasks: tasks.clone(), held: None };
+    let host = JobHost { state, node: node.clone(), progress, tasks: tasks.clone() };
+    let mut runner = JobRunner { jobs, host, held: None, deputy: None };
     tokio::select! {
         // Everything ends with the tasks.
         () = tasks.stopping() => return,
@@ -64,21 +45,15 @@ pub(crate) async fn run_jobs(jobs: Vec<Job>, state: State, node: Arc<Node>, task
         () = runner.follow_role() => {}
     }
     runner.end().await;
-}
-
-impl Drop for JobRunner {
-    fn drop(&mut self) {
-        if let Some(held) = &self.held {
-            held.cancelled.cancel();
-            self.progress.end();
-        }
-    }
+    runner.end_deputy().await;
 }
 
 impl JobRunner {
     /// Returns when the database is closed.
     async fn follow_role(&mut self) {
-        let (mut raft, mut rows) = (self.node.system_db.status_watch(), self.node.system_db.watch([TABLE]));
+        // Deputies depend on the cluster's level.
+        let mut rows = self.host.node.system_db.watch([TABLE, "core_schema"]);
+        let mut raft = self.host.node.system_db.status_watch();
         let mut is_due = false;
         loop {
             let status = raft.borrow_and_update().clone();
@@ -100,32 +75,39 @@ impl JobRunner {
 
     /// Takes the next step, and returns after which time to look again without a change.
     async fn go_on(&mut self, raft: &db::Status, is_due: bool) -> Result<Option<Duration>, db::Error> {
-        let part = RunnerLease::read(&self.node.system_db).await?;
-        let next = step(part, self.held.as_ref().map(|held| held.generation), raft);
+        let part = RunnerLease::read(&self.host.node.system_db).await?;
+        let next = step(part, self.held.as_ref().map(|held| held.tenure.generation), raft);
         if !matches!(next, ElectionStep::Run | ElectionStep::Record) {
             self.end().await;
+        }
+        if !raft.has_quorum || self.deputy.as_ref().is_some_and(|deputy| deputy.generation() != part.generation) {
+            self.end_deputy().await;
         }
         match next {
             ElectionStep::Run if raft.is_leader() => Ok(None),
             ElectionStep::Run => Ok(Some(self.confirm().await)),
-            ElectionStep::Record => part.record_term(&self.node.system_db, raft.term).await.map(|()| None),
+            ElectionStep::Record => part.record_term(&self.host.node.system_db, raft.term).await.map(|()| None),
             ElectionStep::Take => self.take(part, raft.term).await,
             // First the leader has its time.
-            ElectionStep::TakeIfFree if !is_due => Ok(Some(RUNNER_CHECK_INTERVAL)),
-            ElectionStep::TakeIfFree if self.runs_elsewhere(part).await => Ok(Some(RUNNER_CHECK_INTERVAL)),
+            ElectionStep::TakeIfFree if !is_due => Ok(Some(CHECK_INTERVAL)),
+            ElectionStep::TakeIfFree if self.runs_elsewhere(part).await => {
+                self.deputise(part).await.map(|_| Some(CHECK_INTERVAL))
+            }
             ElectionStep::TakeIfFree => self.take(part, 0).await,
+            ElectionStep::Leave if raft.has_quorum => self.deputise(part).await,
             ElectionStep::Leave => Ok(None),
         }
     }
 
-    /// Becomes the job runner, waits until the previous runner's jobs have stopped, and starts the jobs.
+    /// Becomes the job runner, waits until the jobs have stopped on the other members, and starts them.
     async fn take(&mut self, part: RunnerLease, term: u64) -> Result<Option<Duration>, db::Error> {
-        let Some(generation) = part.take(&self.node.system_db, self.node.id, term).await? else {
+        self.end_deputy().await;
+        let Some(generation) = part.take(&self.host.node.system_db, self.host.node.id, term).await? else {
             // The row of the faster member wakes this one.
-            return Ok(Some(RUNNER_CHECK_INTERVAL));
+            return Ok(Some(CHECK_INTERVAL));
         };
         let has_ended = async {
-            while self.runs_elsewhere(part).await {
+            while self.runs_elsewhere(part).await || self.has_deputies(part).await {
                 tokio::time::sleep(STOP_POLL_INTERVAL).await;
             }
         };
@@ -135,68 +117,54 @@ impl JobRunner {
                 "the previous job runner has not stopped its jobs; their writes are rejected"
             );
         }
-        self.begin(generation);
+        tracing::info!(generation, jobs = self.jobs.len(), "this member is now the job runner");
+        self.held = Some(ActiveJobs::start(&self.host, Tenure { generation, claim: None }, self.jobs.clone()));
         // The state may have changed meanwhile.
         Ok(Some(Duration::ZERO))
     }
 
     /// Whether another member still runs the jobs of this generation.
     async fn runs_elsewhere(&self, part: RunnerLease) -> bool {
-        if part.member == 0 || part.member == self.node.id {
+        if part.member == 0 || part.member == self.host.node.id {
             return false;
         }
-        ask(&self.node, part.member).await.is_some_and(|running| running.generation == Some(part.generation))
+        ask(&self.host.node, part.member).await.is_some_and(|running| running.generation == Some(part.generation))
     }
 
-    fn begin(&mut self, generation: u64) {
-        let (cancelled, runs) = (CancellationToken::new(), TaskTracker::new());
-        tracing::info!(generation, jobs = self.jobs.len(), "this member is now the job runner");
-        self.progress.begin(generation);
-        for job in &self.jobs {
-            let context =
-                (job.clone(), self.state.clone(), self.node.clone(), cancelled.clone(), self.progress.clone());
-            let run =
-                self.state.supervisor().restarting(&format!("job {}", job.name), &context, move |context, task| {
-                    let (job, state, node, cancelled, progress) = context;
-                    Runs { job, state, node, generation, cancelled, progress, task }.run_on_schedule()
-                });
-            self.tasks.spawn("job", runs.track_future(run));
-        }
-        self.held = Some(RunnerRole { generation, cancelled, runs, confirmed: Instant::now() });
+    /// Whether a deputy of this runner still runs a job.
+    async fn has_deputies(&self, part: RunnerLease) -> bool {
+        of_deputies(&self.host.node, &self.host.progress, part.generation).await.is_ok_and(|jobs| !jobs.is_empty())
     }
 
-    /// Cancels the jobs, if this member runs them, and waits for them to stop.
+    /// Runs the jobs that another member lacks as the job runner.
+    async fn deputise(&mut self, part: RunnerLease) -> Result<Option<Duration>, db::Error> {
+        self.deputy.get_or_insert_with(|| Deputy::new(self.host.clone(), part)).check(&self.jobs).await
+    }
+
+    /// Stops the jobs that this member runs as the job runner.
     async fn end(&mut self) {
         let Some(held) = &self.held else { return };
-        held.cancelled.cancel();
-        held.runs.close();
-        let drain = if self.state.stopping().is_cancelled() { self.state.settings().drain_timeout } else { GRACE };
-        // A job that blocks its thread cannot be dropped.
-        if tokio::time::timeout(drain + GRACE, held.runs.wait()).await.is_err() {
-            tracing::error!(
-                jobs = held.runs.len(),
-                "jobs did not stop because a thread is blocked; their writes are rejected"
-            );
-        }
-        tracing::info!(generation = held.generation, "this member is no longer the job runner");
+        held.stop().await;
+        tracing::info!(generation = held.tenure.generation, "this member is no longer the job runner");
         self.held = None;
-        self.progress.end();
     }
 
-    /// Cancels the jobs unless a quorum responds. Heartbeats are not enough, because a follower also receives them from
-    /// a leader that has lost its quorum. Returns when the next check is due.
-    async fn confirm(&mut self) -> Duration {
-        let Some(held) = &mut self.held else { return CONFIRM_INTERVAL };
-        if held.confirmed.elapsed() >= CONFIRM_INTERVAL {
-            let begun = Instant::now();
-            match self.node.linearize_within(CONFIRM_TIMEOUT).await {
-                Ok(Ok(())) => held.confirmed = begun,
-                _ => {
-                    self.end().await;
-                    return RETRY_PAUSE;
-                }
-            }
+    /// Stops the jobs that this member runs as a deputy.
+    async fn end_deputy(&mut self) {
+        if let Some(deputy) = &mut self.deputy {
+            deputy.stop().await;
         }
-        self.held.as_ref().map_or(CONFIRM_INTERVAL, |held| CONFIRM_INTERVAL.saturating_sub(held.confirmed.elapsed()))
+        self.deputy = None;
+    }
+
+    /// Stops the jobs unless a quorum responds. Returns when the next check is due.
+    async fn confirm(&mut self) -> Duration {
+        if let Some(held) = &mut self.held
+            && let Some(pause) = held.confirm().await
+        {
+            return pause;
+        }
+        self.end().await;
+        RETRY_PAUSE
     }
 }

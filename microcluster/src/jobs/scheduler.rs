@@ -1,4 +1,4 @@
-//! Runs one job on the job runner: scheduling, and recording the outcome.
+//! Runs one job on the job runner or a deputy: scheduling, and recording the outcome.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use super::execution::{Ended, GRACE, run_once};
 use super::last_success;
 use super::progress::JobProgress;
 use super::retry_backoff::{pause, recovery_time};
-use super::runner_election::{RunnerLease, fence_of_job, fence_of_part};
+use super::tenure::Tenure;
 use crate::aligned_timers::next_multiple;
 use crate::cluster::Node;
 use crate::db::{AsInternal, Consistency, Database, Error};
@@ -26,12 +26,12 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// For how long a member may assume that it is still the job runner. No election is faster.
 const CONFIRMATION_AGE_MAX: Duration = Duration::from_millis(500);
 
-/// One job on the job runner.
+/// One job on the member that runs it.
 pub(super) struct Runs {
     pub job: Job,
     pub state: State,
     pub node: Arc<Node>,
-    pub generation: u64,
+    pub tenure: Tenure,
     /// Cancelled when the member has to stop its jobs.
     pub cancelled: CancellationToken,
     pub progress: Arc<JobProgress>,
@@ -67,13 +67,13 @@ impl Runs {
             // After a pause of the process, the timer fires before the member learns of its successor.
             if confirmed_at.elapsed() > CONFIRMATION_AGE_MAX {
                 confirmed_at = Instant::now();
-                self.retry(|| RunnerLease::is_current(&self.node.system_db, self.generation)).await?.then_some(())?;
+                self.retry(|| self.tenure.is_current(&self.node.system_db, &self.job.name)).await?.then_some(())?;
             }
             self.progress.change(&self.job.name, |job| {
                 (job.running_since, job.failing_since, job.due_at) = (Some(now()), record.failing_since, None);
             });
             let (started_at, cluster_time, cancelled) = (Instant::now(), self.node.now(), self.cancelled.child_token());
-            let fence = fence_of_job(self.generation, &self.job.name, record.cut_off);
+            let fence = self.tenure.fence_of_run(&self.job.name, record.cut_off);
             let mut is_record_stale = false;
             let Ended { error, is_cut_off, is_complete, .. } = tokio::select! {
                 ended = run_once(&self.job, &self.state, &self.node, cancelled, Some(fence), previous) => ended,
@@ -106,8 +106,7 @@ impl Runs {
             });
             // Before the next run, which must not begin while a write of a dropped one can still be applied.
             if next != record || is_record_stale {
-                self.retry(|| next.write(&self.node.system_db, self.generation, &self.job.name, error.as_deref()))
-                    .await?;
+                self.retry(|| next.write(&self.node.system_db, self.tenure, &self.job.name, error.as_deref())).await?;
             }
             record = next;
             match (error, self.job.kind) {
@@ -170,7 +169,7 @@ impl Runs {
             *is_cleared = true;
             self.progress.change(&self.job.name, |job| (job.failing_since, job.error) = (None, None));
             tracing::info!(job = &*self.job.name, "a job has recovered");
-            self.retry(|| record.clear(&self.node.system_db, self.generation, &self.job.name)).await;
+            self.retry(|| record.clear(&self.node.system_db, self.tenure, &self.job.name)).await;
         }
         std::future::pending().await
     }
@@ -208,21 +207,21 @@ impl JobRecord {
         Ok(row.await?.unwrap_or_default())
     }
 
-    async fn write(&self, db: &Database, generation: u64, job: &str, error: Option<&str>) -> Result<(), Error> {
+    async fn write(&self, db: &Database, tenure: Tenure, job: &str, error: Option<&str>) -> Result<(), Error> {
         let sql = "INSERT INTO core_cluster_jobs (name, cut_off, failing_since, error) VALUES (?1, ?2, ?3, ?4)
             ON CONFLICT (name) DO UPDATE
             SET cut_off = excluded.cut_off, failing_since = excluded.failing_since, error = excluded.error";
         let since = self.failing_since.map(|time| time.to_string());
         let values = (job, self.cut_off.cast_signed(), since, error);
-        db.internal().fenced(fence_of_part(generation)).execute(sql, values).await.map(drop)
+        db.internal().fenced(tenure.fence(job)).execute(sql, values).await.map(drop)
     }
 
     /// Clears the failure, unless a later one was recorded first. It never lowers `cut_off`, which fences writes.
-    async fn clear(&self, db: &Database, generation: u64, job: &str) -> Result<(), Error> {
+    async fn clear(&self, db: &Database, tenure: Tenure, job: &str) -> Result<(), Error> {
         let sql =
             "UPDATE core_cluster_jobs SET failing_since = NULL, error = NULL WHERE name = ?1 AND failing_since = ?2";
         let since = self.failing_since.map(|time| time.to_string());
-        db.internal().fenced(fence_of_part(generation)).execute(sql, (job, since)).await.map(drop)
+        db.internal().fenced(tenure.fence(job)).execute(sql, (job, since)).await.map(drop)
     }
 }
 

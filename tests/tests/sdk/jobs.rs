@@ -175,6 +175,71 @@ async fn another_member_runs_the_jobs_if_the_leader_has_none() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_job_that_the_leader_lacks_runs_on_one_of_the_members_that_have_it() {
+    let leaked = Arc::new(Leaked::default());
+    let shared = leaked.clone();
+    let mut cluster = Cluster::start_each(3, move |index, builder| {
+        // With one voter, n1 stays the leader.
+        let builder = builder.voters(1).schema(SCHEMA).shared(shared.clone()).job("old", INTERVAL, async |_| Ok(()));
+        if index == 0 { builder } else { builder.leader_task("new", leak) }
+    })
+    .await;
+    let writes = async |db: &Database| db.execute("INSERT INTO runs VALUES (NULL, '', 0)", ()).await;
+    let running_on = async |cluster: &Cluster, members: &[usize]| {
+        eventually("a follower runs the job, and the leader's status says so", async || {
+            let name = status(cluster.member(0), "new").await.and_then(|job| job.member).ok_or("no member")?;
+            let index = members.iter().find(|index| *cluster.member(**index).name() == name).ok_or("another member")?;
+            let last = leaked.0.lock().unwrap().last().cloned();
+            let (_, db) = last.filter(|(member, _)| member == name.as_str()).ok_or("it has not started")?;
+            writes(&db).await.map(|_| (*index, db)).map_err(|_| "it cannot write")
+        })
+        .await
+    };
+    let (first, old) = running_on(&cluster, &[1, 2]).await;
+    assert_eq!(status(cluster.member(first), "old").await.unwrap().member.as_ref(), Some(cluster.member(0).name()));
+
+    cluster.partition(&[first]);
+    let (second, _) = running_on(&cluster, &[3 - first]).await;
+    cluster.heal();
+    eventually("the former member is fenced", async || match writes(&old).await {
+        Err(Error::Fenced { .. }) => Ok(()),
+        other => Err(format!("{other:?}")),
+    })
+    .await;
+    cluster.member_mut(second).stop().await;
+    running_on(&cluster, &[first]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_leader_starts_a_job_after_it_has_stopped_on_a_follower() {
+    let cluster = Cluster::start_each(3, |index, builder| {
+        let builder = builder.schema(SCHEMA).job("old", INTERVAL, async |_| Ok(()));
+        if index == 0 { builder } else { builder.leader_task("note", note_slow_end) }
+    })
+    .await;
+    cluster.member(0).client().transfer_leadership(cluster.member(0).name()).await.unwrap();
+    let (name, _) = run_on(&cluster, 0, &[1, 2]).await;
+    let next = if cluster.member(1).name().as_str() == name { 2 } else { 1 };
+    cluster.member(next).client().transfer_leadership(cluster.member(next).name()).await.unwrap();
+    run_on(&cluster, 0, &[next]).await;
+    assert_eq!(OVERLAPS.load(Ordering::Relaxed), 0);
+}
+
+static RUNNING: AtomicUsize = AtomicUsize::new(0);
+static OVERLAPS: AtomicUsize = AtomicUsize::new(0);
+
+/// Counts the runs that begin before the previous one has returned.
+async fn note_slow_end(state: State) -> Result<()> {
+    OVERLAPS.fetch_add(RUNNING.fetch_add(1, Ordering::Relaxed), Ordering::Relaxed);
+    let noted = note(state.clone()).await;
+    state.cancelled().await;
+    // Longer than a takeover takes.
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    RUNNING.fetch_sub(1, Ordering::Relaxed);
+    noted
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_serves_runs_the_jobs_while_an_upgrade_waits() {
     let installed = Arc::new(AtomicUsize::new(1));
     let release = installed.clone();

@@ -463,6 +463,13 @@ CREATE TABLE core_cluster_uncleared (unused);
 INSERT INTO core_cluster_uncleared SELECT NULL FROM core_cluster_members LIMIT 1;
 -- For the checksum of a migration's text, the checksum of the same script without its comments.
 CREATE TABLE core_cluster_migration_code (checksum TEXT PRIMARY KEY, code TEXT NOT NULL) WITHOUT ROWID;
+-- The member that runs a job which the job runner of this generation lacks. The number grows with each claim.
+CREATE TABLE core_cluster_job_claims (
+    job TEXT PRIMARY KEY,
+    member INTEGER NOT NULL,
+    generation INTEGER NOT NULL,
+    number INTEGER NOT NULL
+) WITHOUT ROWID;
 ";
 
 /// The error message for a call that needs an upgrade first.
