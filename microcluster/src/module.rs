@@ -60,6 +60,7 @@ pub struct Module {
     pub(crate) counters: Vec<Counter>,
     pub(crate) credential_tables: Vec<String>,
     pub(crate) access_queries: Vec<String>,
+    pub(crate) rejected_settings: Vec<String>,
     pub(crate) servers: Vec<(String, Server)>,
     pub(crate) feeds: Vec<(String, Feed)>,
     pub(crate) histories: Histories,
@@ -83,6 +84,7 @@ impl Module {
             counters: Vec::new(),
             credential_tables: Vec::new(),
             access_queries: Vec::new(),
+            rejected_settings: Vec::new(),
             servers: Vec::new(),
             feeds: Vec::new(),
             histories: Histories::default(),
@@ -144,9 +146,9 @@ impl Module {
         self
     }
 
-    /// Adds a query for the access that this module's tables grant, so that a restore can list the access that it
-    /// brings back. The query returns two columns: a description for the operator, and a value that changes when the
-    /// grant does. A restore reports the rows that its file has and the cluster did not have.
+    /// Adds a query for the access that this module's tables grant, so that a restore does not bring back revoked
+    /// access unnoticed. The query returns two columns: a description for the operator, and a value that changes when
+    /// the grant does. If a file has rows that the cluster lacks, its restore fails until the operator accepts them.
     ///
     /// ```
     /// let module = microcluster::Module::new("shop")
@@ -160,8 +162,8 @@ impl Module {
     }
 
     /// Adds a function that withdraws the access which this module has granted to a user name, so that a later user of
-    /// that name does not inherit it. It runs on one member before the user is removed, and returns a description of
-    /// each grant for the operator. If it fails, the user stays, and the removal can be retried.
+    /// that name does not inherit it. It runs on one member before the user is removed or evicted, and returns a
+    /// description of each grant for the operator. If it fails, the user stays, and the removal can be retried.
     ///
     /// ```
     /// let module = microcluster::Module::new("shop")
@@ -180,6 +182,13 @@ impl Module {
     {
         let cleanup = UserCleanup(Box::new(move |state, user| Box::pin(withdraw(state, user))));
         self.part(Arc::new(cleanup)).take_parts::<UserCleanup>(|_| Ok(()))
+    }
+
+    /// Like `Builder::reject_setting`.
+    #[doc(hidden)]
+    pub fn reject_setting(mut self, reason: impl Into<String>) -> Module {
+        self.rejected_settings.push(reason.into());
+        self
     }
 
     /// Adds a server, like [`Builder::server`](crate::Builder::server). Server names must be unique within a daemon.

@@ -293,7 +293,9 @@ fn member_config(path: &Path) -> Result<MemberConfig, RecoverError> {
         None => read_file(&path.join(state_files::DATABASE).join(state_files::DAEMON_CONFIG))?,
     };
     let text = text.ok_or_else(|| not_member("there is no daemon.yaml in it".to_owned()))?;
-    crate::yaml::from_str(&text).map_err(|e| not_member(format!("its daemon.yaml cannot be read: {e}")))
+    // Whatever the member starts with must not keep it from a recovery.
+    let read = crate::yaml::from_str_tolerantly(&text).map(|(config, _)| config);
+    read.map_err(|e| not_member(format!("its daemon.yaml cannot be read: {e}")))
 }
 
 /// The fingerprint of this member's certificate, by which the others know it.

@@ -1,4 +1,4 @@
-//! Reads and writes YAML files and output. The options follow `serde_yaml`, whose fork the versions up to 0.1.5 used.
+//! Reads and writes YAML files and output. Scalars follow `serde_yaml`, whose fork the versions up to 0.1.5 used.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -13,8 +13,38 @@ pub struct Error {
     pub line: Option<u64>,
 }
 
-/// Parses one document.
+/// An optional field that tells a missing key from a key without a value, which a template leaves behind if its
+/// variable is unset. It needs `#[serde(default)]`.
+#[derive(Clone, Debug, Default)]
+pub enum Field<T> {
+    /// The key is missing.
+    #[default]
+    Absent,
+    /// The key has no value.
+    Blank,
+    /// The key has this value.
+    Set(T),
+}
+
+/// Parses one document. A repeated key, a second document and trailing text are errors.
 pub fn from_str<T: DeserializeOwned>(text: &str) -> Result<T, Error> {
+    parse(text, DuplicateKeyPolicy::Error, MergeKeyPolicy::Merge)
+}
+
+/// Parses a file that a member needs for its start. If only [`from_str`] rejects it, its error comes with the value,
+/// for the caller to report as a rejected setting. `T` then receives every entry of a repeated key, and a map keeps the
+/// last.
+pub fn from_str_tolerantly<T: DeserializeOwned>(text: &str) -> Result<(T, Option<Error>), Error> {
+    match from_str(text) {
+        Ok(value) => Ok((value, None)),
+        Err(error) => match parse(text, DuplicateKeyPolicy::PassThrough, MergeKeyPolicy::AsOrdinary) {
+            Ok(value) => Ok((value, Some(error))),
+            Err(_) => Err(error),
+        },
+    }
+}
+
+fn parse<T: DeserializeOwned>(text: &str, repeated: DuplicateKeyPolicy, merge: MergeKeyPolicy) -> Result<T, Error> {
     let options = serde_saphyr::options! {
         // The size of the text and the alias limits bound the work.
         budget: serde_saphyr::budget! {
@@ -22,8 +52,8 @@ pub fn from_str<T: DeserializeOwned>(text: &str) -> Result<T, Error> {
             max_nodes: usize::MAX,
             enforce_alias_anchor_ratio: false,
         },
-        duplicate_keys: DuplicateKeyPolicy::PassThrough,
-        merge_keys: MergeKeyPolicy::AsOrdinary,
+        duplicate_keys: repeated,
+        merge_keys: merge,
         // Otherwise an ID such as `12e45678` becomes infinity, and then `null` in a JSON value.
         non_finite_float_policy: NonFiniteFloatPolicy::Reject,
         strict_booleans: true,
@@ -59,6 +89,35 @@ pub fn to_string<T: Serialize + ?Sized>(value: &T) -> Result<String, Error> {
 /// For `deserialize_with`: reads a key without a value, such as a list whose items are commented out, as empty.
 pub fn or_empty<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(deserializer: D) -> Result<T, D::Error> {
     Option::deserialize(deserializer).map(Option::unwrap_or_default)
+}
+
+impl<T> Field<T> {
+    /// Whether the key is there without a value.
+    pub fn is_blank(&self) -> bool {
+        matches!(self, Field::Blank)
+    }
+
+    /// The value, if there is one.
+    pub fn value(&self) -> Option<&T> {
+        match self {
+            Field::Set(value) => Some(value),
+            Field::Absent | Field::Blank => None,
+        }
+    }
+}
+
+#[cfg(feature = "internal")]
+impl<T> Field<Vec<T>> {
+    /// The items of a list; none without a value.
+    pub fn items(&self) -> &[T] {
+        self.value().map(Vec::as_slice).unwrap_or_default()
+    }
+}
+
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Field<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Field<T>, D::Error> {
+        Ok(Option::deserialize(deserializer)?.map_or(Field::Blank, Field::Set))
+    }
 }
 
 #[cfg(test)]
@@ -109,8 +168,8 @@ mod tests {
         for empty in ["", "# nothing\n", "{}", "\u{feff}name:\r\nconfig:\r\n  # a: b\r\n"] {
             assert_eq!(from_str::<File>(empty).unwrap(), File::default(), "{empty:?}");
         }
-        let file: File = from_str("config: {a: 80, b: 1.50, c: null, 1: on, <<: x, d: first, d: last}").unwrap();
-        assert_eq!(json!(file.config), json!({"a": "80", "b": "1.50", "c": "null", "1": "on", "<<": "x", "d": "last"}));
+        let file: File = from_str("config: {a: 80, b: 1.50, c: null, 1: on}").unwrap();
+        assert_eq!(json!(file.config), json!({"a": "80", "b": "1.50", "c": "null", "1": "on"}));
         let large = format!("[{}]", "0,".repeat(260_000));
         assert_eq!(from_str::<Vec<u8>>(&large).unwrap().len(), 260_000);
     }
@@ -129,6 +188,25 @@ mod tests {
         }
         assert_eq!(from_str::<Value>("a: b\ntenant: 12e45678").unwrap_err().line, Some(2));
         assert_eq!(from_str::<File>("name: 12e45678").unwrap().name, "12e45678");
-        assert_eq!(from_str::<File>("name: a\nname: b").unwrap_err().message, "duplicate field `name`");
+    }
+
+    #[test]
+    fn no_part_of_a_file_is_dropped() {
+        for (text, line) in [
+            ("name: a\nname: b", 2),
+            ("config:\n  a: b\nname: a\nconfig:\n  c: d", 4),
+            ("name: a\n---\nname: b", 3),
+            ("name: a\n...\nname: b", 3),
+            ("{\"name\": \"a\"}\n{\"name\": \"b\"}", 2),
+            ("{\"name\": \"a\"} b", 1),
+        ] {
+            assert_eq!(from_str::<Value>(text).unwrap_err().line, Some(line), "{text}");
+            assert!(from_str_tolerantly::<File>(text).is_err(), "{text}");
+        }
+        let (file, error) = from_str_tolerantly::<File>("config:\n  zone: a\n  zone: b").unwrap();
+        assert_eq!(file.config["zone"], "b");
+        assert!(error.unwrap().message.contains("`zone`"));
+        let merged: Value = from_str("a: &shared {x: 1, z: 2}\nb: {<<: *shared, z: 3}").unwrap();
+        assert_eq!(merged["b"], json!({"x": 1, "z": 3}));
     }
 }

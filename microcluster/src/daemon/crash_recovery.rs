@@ -89,6 +89,13 @@ fn remove_interrupted_bootstrap(dir: &StateDir) -> Result<(), FileError> {
     Ok(())
 }
 
+/// The mistake in `daemon.yaml` that [`load`] has tolerated, as a rejected setting.
+pub(super) fn config_mistake(dir: &StateDir) -> Option<String> {
+    let path = dir.daemon_config();
+    let (_, mistake) = yaml::from_str_tolerantly::<MemberConfig>(&read_file(&path).ok()??).ok()?;
+    Some(format!("{}: {}. The last entry applies; remove the other", path.display(), mistake?))
+}
+
 /// Reads from the directory whether this is a member, a joiner, or neither.
 fn find(dir: &StateDir) -> Result<Stored, StartError> {
     let record_path = dir.join_record();
@@ -96,8 +103,8 @@ fn find(dir: &StateDir) -> Result<Stored, StartError> {
     let record = record.map_err(|e| StartError::Content { path: record_path, reason: e.to_string() })?;
     let path = dir.daemon_config();
     if let Some(text) = read_file(&path)? {
-        let config =
-            yaml::from_str::<MemberConfig>(&text).map_err(|e| StartError::Content { path, reason: e.to_string() })?;
+        let (config, _) = yaml::from_str_tolerantly::<MemberConfig>(&text)
+            .map_err(|e| StartError::Content { path, reason: e.to_string() })?;
         // If the record has a different id, this member is being rebuilt. Otherwise the join was complete, and only its
         // record was left.
         if let Some(record) = record.filter(|record| record.id != config.id) {

@@ -90,6 +90,7 @@ impl Application {
             }
         }
         self.credentials.access_queries.extend(access_queries);
+        self.settings.rejected.extend(module.rejected_settings);
         self.servers.extend(module.servers);
         self.feeds.extend(module.feeds);
         self.histories.append(module.histories);

@@ -93,6 +93,9 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
     settings.rejected.extend(blocking("PEM files", move || super::pem_files::rejections(&checked, pem_files)).await?);
     let (dir, server, stored) =
         blocking("state directory", move || load(dir, &pre_init_listeners).map_err(with_remedy)).await??;
+    settings.rejected.extend(values.find::<crate::oidc::Issuers>().iter().flat_map(|issuers| issuers.mistakes.clone()));
+    let loaded = dir.clone();
+    settings.rejected.extend(blocking("daemon.yaml", move || super::crash_recovery::config_mistake(&loaded)).await?);
     check_rejected(&settings, &stored)?;
     if matches!(stored, Stored::Member(_)) && !application.skipped_entries.is_empty() {
         let (dir, entries) = (dir.clone(), application.skipped_entries);

@@ -56,7 +56,7 @@ fn lost_config(dir: &StateDir) -> Result<Option<MemberConfig>, RegenerateError> 
         Err(error) if error.source.kind() == std::io::ErrorKind::InvalidData => None,
         copy => copy?,
     };
-    if let Some(config) = copy.and_then(|text| crate::yaml::from_str::<MemberConfig>(&text).ok()) {
+    if let Some((config, _)) = copy.and_then(|text| crate::yaml::from_str_tolerantly::<MemberConfig>(&text).ok()) {
         return Ok(Some(config));
     }
     // Earlier versions made no copy.

@@ -80,6 +80,12 @@ impl HostCluster {
         HostCluster { cache_time, ..self }
     }
 
+    /// The mistake in the kubeconfig that does not keep a member from starting.
+    pub(crate) fn mistake(&self) -> Option<String> {
+        let ambiguity = self.connection.ambiguity()?;
+        Some(format!("the kubeconfig of the host cluster is ambiguous: {ambiguity}; remove one of the entries"))
+    }
+
     fn open(source: HostConfigSource) -> Result<HostCluster, HostClusterError> {
         let connection = source.connect(None).map_err(HostClusterError)?;
         Ok(HostCluster { source, connection, cache_time: CACHE_TIME })

@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer};
 use crate::cluster::FirstAdminCredential;
 use crate::cluster::dns::Advertised;
 use crate::state::InitRequest;
-use crate::yaml;
+use crate::yaml::{self, Field};
 
 /// What `microctl init --bootstrap` takes as arguments.
 #[derive(Debug, Deserialize)]
@@ -17,13 +17,13 @@ pub(super) struct BootstrapFile {
     pub address: HostAddress,
     /// The certificate of the first admin, PEM.
     #[serde(default)]
-    owner: Option<String>,
+    owner: Field<String>,
     #[serde(default, deserialize_with = "yaml::or_empty")]
     cert_names: Vec<CertificateName>,
     #[serde(default)]
     built_in_ca: bool,
     #[serde(default)]
-    failure_domain: Option<u64>,
+    failure_domain: Field<u64>,
     /// For the application's hooks.
     #[serde(default, deserialize_with = "yaml::or_empty")]
     config: InitConfig,
@@ -35,8 +35,13 @@ impl BootstrapFile {
     /// Parses the YAML. The error says what is wrong.
     pub fn parse(text: &str) -> Result<BootstrapFile, String> {
         let mut file: BootstrapFile = yaml::from_str(text).map_err(|e| e.to_string())?;
-        file.parsed_owner =
-            file.owner.as_deref().map(FirstAdminCredential::parse).transpose().map_err(|e| e.to_string())?;
+        for (key, is_blank) in [("owner", file.owner.is_blank()), ("failure-domain", file.failure_domain.is_blank())] {
+            if is_blank {
+                return Err(format!("`{key}` has no value; give it one, or remove the line"));
+            }
+        }
+        let owner = file.owner.value().map(|pem| FirstAdminCredential::parse(pem));
+        file.parsed_owner = owner.transpose().map_err(|e| e.to_string())?;
         Ok(file)
     }
 
@@ -55,7 +60,7 @@ impl BootstrapFile {
             has_built_in_ca: self.built_in_ca,
             cluster_name: None,
             owner,
-            failure_domain,
+            failure_domain: failure_domain.value().copied(),
             is_unattended,
         }
     }
@@ -86,6 +91,9 @@ mod tests {
             ("name: c1\naddress: 10.0.0.1:0", "port"),
             ("name: c1\naddress: 10.0.0.1:9443\nadress: x", "adress"),
             ("name: c1\naddress: 10.0.0.1:9443\nowner: x", "owner"),
+            ("name: c1\naddress: 10.0.0.1:9443\nowner: # unset", "`owner` has no value"),
+            ("name: c1\naddress: 10.0.0.1:9443\nfailure-domain:", "`failure-domain` has no value"),
+            ("name: c1\naddress: 10.0.0.1:9443\nconfig: {zone: a, zone: b}", "`zone`"),
         ] {
             let rejected = BootstrapFile::parse(wrong).unwrap_err();
             assert!(rejected.contains(named), "{rejected}");

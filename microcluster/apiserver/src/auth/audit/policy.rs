@@ -1,6 +1,6 @@
 //! Parses and evaluates Kubernetes audit policies.
 
-use microcluster::yaml;
+use microcluster::yaml::{self, Field};
 use serde::{Deserialize, Serialize};
 
 use crate::auth::rbac::{Action, On};
@@ -57,6 +57,8 @@ pub struct AuditPolicy {
     omits_managed_fields: bool,
     /// Rejected requests have a line whatever the rules say.
     has_rejections: bool,
+    /// The mistakes in the text that do not keep a member from starting.
+    pub(crate) mistakes: Vec<String>,
 }
 
 /// The text of a policy.
@@ -79,19 +81,19 @@ struct PolicyFile {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct AuditRule {
     level: Level,
-    #[serde(default, deserialize_with = "yaml::or_empty")]
-    users: Vec<String>,
-    #[serde(default, deserialize_with = "yaml::or_empty")]
-    user_groups: Vec<String>,
-    #[serde(default, deserialize_with = "yaml::or_empty")]
-    verbs: Vec<String>,
-    #[serde(default, deserialize_with = "yaml::or_empty")]
-    resources: Vec<Resources>,
+    #[serde(default)]
+    users: Field<Vec<String>>,
+    #[serde(default)]
+    user_groups: Field<Vec<String>>,
+    #[serde(default)]
+    verbs: Field<Vec<String>>,
+    #[serde(default)]
+    resources: Field<Vec<Resources>>,
     /// An empty text stands for objects without a namespace.
-    #[serde(default, deserialize_with = "yaml::or_empty")]
-    namespaces: Vec<String>,
-    #[serde(default, rename = "nonResourceURLs", deserialize_with = "yaml::or_empty")]
-    paths: Vec<String>,
+    #[serde(default)]
+    namespaces: Field<Vec<String>>,
+    #[serde(default, rename = "nonResourceURLs")]
+    paths: Field<Vec<String>>,
     #[serde(default, deserialize_with = "yaml::or_empty")]
     omit_stages: Vec<Stage>,
     omit_managed_fields: Option<bool>,
@@ -102,10 +104,10 @@ struct AuditRule {
 struct Resources {
     #[serde(default)]
     group: String,
-    #[serde(default, deserialize_with = "yaml::or_empty")]
-    resources: Vec<String>,
-    #[serde(default, deserialize_with = "yaml::or_empty")]
-    resource_names: Vec<String>,
+    #[serde(default)]
+    resources: Field<Vec<String>>,
+    #[serde(default)]
+    resource_names: Field<Vec<String>>,
 }
 
 /// The error returned for an invalid audit policy.
@@ -144,7 +146,7 @@ impl Default for AuditPolicy {
     fn default() -> Self {
         let all = |group: &str, resources: &[&str]| Resources {
             group: group.into(),
-            resources: resources.iter().map(|resource| (*resource).into()).collect(),
+            resources: Field::Set(resources.iter().map(|resource| (*resource).into()).collect()),
             ..Resources::default()
         };
         let quiet = vec![
@@ -156,22 +158,31 @@ impl Default for AuditPolicy {
         ];
         let reads = ["get", "head", "list", "watch"].map(Into::into).into();
         let rules = vec![
-            AuditRule { level: Level::Metadata, resources: vec![all("", &["secrets"])], ..AuditRule::default() },
-            AuditRule { verbs: reads, ..AuditRule::default() },
-            AuditRule { resources: quiet, ..AuditRule::default() },
+            AuditRule {
+                level: Level::Metadata,
+                resources: Field::Set(vec![all("", &["secrets"])]),
+                ..AuditRule::default()
+            },
+            AuditRule { verbs: Field::Set(reads), ..AuditRule::default() },
+            AuditRule { resources: Field::Set(quiet), ..AuditRule::default() },
             AuditRule { level: Level::Metadata, ..AuditRule::default() },
         ];
-        AuditPolicy { rules, omitted: vec![Stage::RequestReceived], omits_managed_fields: false, has_rejections: true }
+        let omitted = vec![Stage::RequestReceived];
+        AuditPolicy { rules, omitted, omits_managed_fields: false, has_rejections: true, mistakes: Vec::new() }
     }
 }
 
 impl AuditPolicy {
     /// Parses a policy from YAML or JSON.
     ///
+    /// A key without a value, such as `users:`, would make its rule match every request. A daemon without a cluster
+    /// does not start with such a policy. A member skips the rule, and fails `microctl status --check`.
+    ///
     /// # Errors
     /// Fails if `text` is not an `audit.k8s.io/v1` policy, or has unknown fields.
     pub fn parse(text: &str) -> Result<AuditPolicy, AuditPolicyError> {
-        let file: PolicyFile = yaml::from_str(text).map_err(|error| AuditPolicyError::Text(error.to_string()))?;
+        let (file, mistake) =
+            yaml::from_str_tolerantly::<PolicyFile>(text).map_err(|error| AuditPolicyError::Text(error.to_string()))?;
         if (file.api_version.as_str(), file.kind.as_str()) != ("audit.k8s.io/v1", "Policy") {
             return Err(AuditPolicyError::Kind { api_version: file.api_version, kind: file.kind });
         }
@@ -179,7 +190,18 @@ impl AuditPolicy {
             return Err(AuditPolicyError::Empty);
         }
         let (omitted, omits_managed_fields) = (file.omit_stages, file.omit_managed_fields);
-        Ok(AuditPolicy { rules: file.rules, omitted, omits_managed_fields, has_rejections: false })
+        let mut mistakes = Vec::from_iter(mistake.map(|error| format!("the audit policy: {error}; correct it")));
+        let mut rules = Vec::new();
+        for (number, rule) in (1_usize..).zip(file.rules) {
+            match rule.blank_key() {
+                None => rules.push(rule),
+                Some(key) => mistakes.push(format!(
+                    "rule {number} of the audit policy does not apply, because `{key}` has no value; give it one, or \
+                     remove the key to match all requests"
+                )),
+            }
+        }
+        Ok(AuditPolicy { rules, omitted, omits_managed_fields, has_rejections: false, mistakes })
     }
 
     pub(super) fn decide(&self, user: &Requester, action: &Action) -> Decision {
@@ -196,11 +218,28 @@ impl AuditPolicy {
 }
 
 impl AuditRule {
+    /// The first key that selects requests and has no value.
+    fn blank_key(&self) -> Option<&'static str> {
+        let kinds = self.resources.items();
+        let keys = [
+            ("users", self.users.is_blank()),
+            ("userGroups", self.user_groups.is_blank()),
+            ("verbs", self.verbs.is_blank()),
+            ("namespaces", self.namespaces.is_blank()),
+            ("nonResourceURLs", self.paths.is_blank()),
+            ("resources", self.resources.is_blank() || kinds.iter().any(|kind| kind.resources.is_blank())),
+            ("resourceNames", kinds.iter().any(|kind| kind.resource_names.is_blank())),
+        ];
+        keys.into_iter().find_map(|(key, is_blank)| is_blank.then_some(key))
+    }
+
     fn fits(&self, user: &Requester, action: &Action) -> bool {
         let is_open = |list: &[String], text: &str| list.is_empty() || list.iter().any(|listed| listed == text);
-        if !is_open(&self.users, &user.name)
-            || !is_open(&self.verbs, &action.verb)
-            || !(self.user_groups.is_empty() || self.user_groups.iter().any(|group| user.is_in(group)))
+        let (user_groups, paths) = (self.user_groups.items(), self.paths.items());
+        let (resources, namespaces) = (self.resources.items(), self.namespaces.items());
+        if !is_open(self.users.items(), &user.name)
+            || !is_open(self.verbs.items(), &action.verb)
+            || !(user_groups.is_empty() || user_groups.iter().any(|group| user.is_in(group)))
         {
             return false;
         }
@@ -210,15 +249,15 @@ impl AuditRule {
                     Some(start) => path.starts_with(start),
                     None => listed == path,
                 };
-                let is_for_objects = !self.resources.is_empty() || !self.namespaces.is_empty();
-                !is_for_objects && (self.paths.is_empty() || self.paths.iter().any(fits))
+                let is_for_objects = !resources.is_empty() || !namespaces.is_empty();
+                !is_for_objects && (paths.is_empty() || paths.iter().any(fits))
             }
             On::Resource { group, resource, namespace, name } => {
-                let is_for_paths = !self.paths.is_empty() && self.resources.is_empty() && self.namespaces.is_empty();
+                let is_for_paths = !paths.is_empty() && resources.is_empty() && namespaces.is_empty();
                 !is_for_paths
-                    && is_open(&self.namespaces, namespace.as_deref().unwrap_or_default())
-                    && (self.resources.is_empty()
-                        || self.resources.iter().any(|listed| listed.fits(group, resource, name.as_deref())))
+                    && is_open(namespaces, namespace.as_deref().unwrap_or_default())
+                    && (resources.is_empty()
+                        || resources.iter().any(|listed| listed.fits(group, resource, name.as_deref())))
             }
         }
     }
@@ -234,10 +273,10 @@ impl Resources {
                 || pattern.strip_prefix("*/").is_some_and(|pattern| pattern == part)
                 || pattern.strip_suffix("/*").is_some_and(|pattern| pattern == plural)
         };
+        let (resources, names) = (self.resources.items(), self.resource_names.items());
         self.group == group
-            && (self.resources.is_empty() || self.resources.iter().any(is_resource))
-            && (self.resource_names.is_empty()
-                || name.is_some_and(|name| self.resource_names.iter().any(|listed| listed == name)))
+            && (resources.is_empty() || resources.iter().any(is_resource))
+            && (names.is_empty() || name.is_some_and(|name| names.iter().any(|listed| listed == name)))
     }
 }
 
@@ -291,6 +330,16 @@ rules:
         }
         let path = |path| policy.decide(&Requester::new("ann", []), &Action::on_path("get", path)).level;
         assert_eq!((path("/apis/a.b"), path("/version")), (Level::Metadata, Level::None));
+    }
+
+    #[test]
+    fn a_key_without_a_value_does_not_silence_the_log() {
+        for (selector, key) in [("users:", "`users`"), ("resources: [{resourceNames: }]", "`resourceNames`")] {
+            let rules = format!("rules:\n- level: None\n  {selector}\n- level: Metadata");
+            let policy = AuditPolicy::parse(&format!("apiVersion: audit.k8s.io/v1\nkind: Policy\n{rules}")).unwrap();
+            assert_eq!(level(&policy, "get", "", "secrets", "n"), Level::Metadata);
+            assert!(matches!(&policy.mistakes[..], [only] if only.contains("rule 1") && only.contains(key)));
+        }
     }
 
     #[test]

@@ -11,7 +11,7 @@ use microcluster::axum::http::header::AUTHORIZATION;
 use microcluster::axum::http::{self, HeaderValue, Request, Uri};
 use microcluster::client::pem;
 use microcluster::client::text::read_file;
-use microcluster::{Web, WebTls};
+use microcluster::{Web, WebTls, yaml};
 use rustls::pki_types::ServerName;
 use serde_json::Value;
 
@@ -44,6 +44,8 @@ struct HostSettings {
     certificate: Option<String>,
     key: Option<String>,
     namespace: Option<String>,
+    /// What is ambiguous in the kubeconfig.
+    ambiguity: Option<String>,
 }
 
 impl HostConfigSource {
@@ -59,9 +61,11 @@ impl HostConfigSource {
 
     /// Reads the files. `known` is reused, with its open connections, if nothing has changed. Blocks.
     pub fn connect(&self, known: Option<Arc<Connection>>) -> Result<Arc<Connection>, String> {
-        let connect = |settings: HostSettings| match known.filter(|known| known.settings == settings) {
-            Some(known) => Ok(known),
-            None => Connection::new(settings).map(Arc::new),
+        let connect = |settings: HostSettings| match (known, settings.ambiguity.clone()) {
+            (Some(known), _) if known.settings == settings => Ok(known),
+            // Only a member's start tolerates it.
+            (Some(known), Some(ambiguity)) if known.ambiguity().is_none() => Err(ambiguity),
+            _ => Connection::new(settings).map(Arc::new),
         };
         match self {
             HostConfigSource::Kubeconfig(path) => read_kubeconfig(path)
@@ -115,6 +119,11 @@ impl Connection {
         self.settings.namespace.as_deref().map_or("default", str::trim)
     }
 
+    /// What is ambiguous in the kubeconfig.
+    pub fn ambiguity(&self) -> Option<&str> {
+        self.settings.ambiguity.as_deref()
+    }
+
     pub fn server(&self) -> &str {
         self.settings.server.trim_end_matches('/')
     }
@@ -135,16 +144,24 @@ fn read_account(server: &str, dir: &Path) -> Result<HostSettings, String> {
 fn read_kubeconfig(path: &Path) -> Result<HostSettings, String> {
     let file = read_file(path).map_err(|error| error.to_string())?;
     // Without the parser's message, because it may quote a token.
-    let config: Value = microcluster::yaml::from_str(&file).map_err(|error| match error.line {
-        Some(line) => format!("it is not valid YAML, at line {line}"),
-        None => "it is not valid YAML".to_owned(),
-    })?;
+    let at = |error: yaml::Error| error.line.map(|line| format!(", at line {line}")).unwrap_or_default();
+    let (config, mistake) =
+        yaml::from_str_tolerantly::<Value>(&file).map_err(|error| format!("it is not valid YAML{}", at(error)))?;
+    let mut ambiguity = mistake.map(|error| format!("it repeats a key{}", at(error)));
+    let mut entry = |kind: &str, name: &str| {
+        let mut named = items(&config[format!("{kind}s")]).iter().filter(|entry| entry["name"] == name);
+        let first = named.next().ok_or_else(|| format!("it has no {kind} named {name:?}"))?;
+        if named.any(|other| other != first) {
+            ambiguity = Some(format!("it has more than one {kind} named {name:?}"));
+        }
+        Ok::<_, String>(&first[kind])
+    };
     let context = match text(&config, "/current-context") {
         "" => return Err("it has no current-context; select one with `kubectl config use-context`".into()),
-        name => entry(&config, "context", name)?,
+        name => entry("context", name)?,
     };
-    let cluster = entry(&config, "cluster", text(context, "/cluster"))?;
-    let user = entry(&config, "user", text(context, "/user"))?;
+    let cluster = entry("cluster", text(context, "/cluster"))?;
+    let user = entry("user", text(context, "/user"))?;
     let unsupported = [
         (cluster, "insecure-skip-tls-verify", "set certificate-authority"),
         (cluster, "proxy-url", "connect to the host directly"),
@@ -176,13 +193,8 @@ fn read_kubeconfig(path: &Path) -> Result<HostSettings, String> {
         certificate: pem(user, "client-certificate")?,
         key: pem(user, "client-key")?,
         namespace: string(context, "namespace"),
+        ambiguity,
     })
-}
-
-/// The named cluster, context or user of a kubeconfig.
-fn entry<'a>(config: &'a Value, kind: &str, name: &str) -> Result<&'a Value, String> {
-    let found = items(&config[format!("{kind}s")]).iter().find(|entry| entry["name"] == name);
-    found.map(|entry| &entry[kind]).ok_or_else(|| format!("it has no {kind} named {name:?}"))
 }
 
 fn read(path: &Path) -> Result<String, String> {
@@ -227,6 +239,21 @@ mod tests {
             let second = source.connect(Some(first)).unwrap();
             assert_eq!(second.authorization.as_ref().unwrap(), "Bearer second");
             assert!(!format!("{second:?}").contains("second"));
+        }
+    }
+
+    #[test]
+    fn an_ambiguous_kubeconfig_is_reported_and_never_replaces_a_clear_one() {
+        let dir = directory();
+        for (user, expected) in [
+            ("token: a, token: b", "it repeats a key, at line 4"),
+            ("token: a}}, {name: u, user: {token: b", "it has more than one user named \"u\""),
+        ] {
+            let clear = kubeconfig(dir.path(), CLUSTER, "token: a").connect(None).unwrap();
+            assert_eq!(clear.ambiguity(), None);
+            let source = kubeconfig(dir.path(), CLUSTER, user);
+            assert_eq!(source.connect(None).unwrap().ambiguity(), Some(expected));
+            assert!(source.connect(Some(clear)).unwrap_err().ends_with(expected));
         }
     }
 
