@@ -212,7 +212,7 @@ def failing_backups(cluster: Cluster) -> None:
 @row("an OIDC issuer is unreachable")
 def failing_issuer(cluster: Cluster) -> None:
     file = cluster.root / "issuers.yaml"
-    file.write_text(f"[{{name: corp, url: 'http://127.0.0.1:{free_port()}', audience: db}}]")
+    file.write_text(f"[{{name: corp, url: 'http://127.0.0.1:{free_port()}', audience: db, require: {{}}}}]")
     cluster.add("--issuers", str(file))
     cluster.persist()
 

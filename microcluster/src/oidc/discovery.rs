@@ -49,14 +49,20 @@ impl Discovery {
     pub async fn of(web: &Web, issuer: &str) -> Result<Discovery, DiscoveryError> {
         let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
         let document = read(web, &url).await?;
-        let discovery: Discovery = serde_json::from_slice(&document).map_err(|_| DiscoveryError::Malformed { url })?;
+        let mut discovery: Discovery =
+            serde_json::from_slice(&document).map_err(|_| DiscoveryError::Malformed { url })?;
         if discovery.issuer != issuer {
             return Err(DiscoveryError::OtherIssuer { actual: discovery.issuer });
         }
-        let Discovery { authorization_endpoint, token_endpoint, device_authorization_endpoint, .. } = &discovery;
-        let endpoints = [authorization_endpoint, token_endpoint, device_authorization_endpoint];
-        let unsafe_url = endpoints.into_iter().flatten().find(|url| !is_safe_url(url)).cloned();
-        unsafe_url.map_or(Ok(discovery), |url| Err(DiscoveryError::Unsafe { url }))
+        let Discovery { authorization_endpoint, token_endpoint, device_authorization_endpoint, .. } = &mut discovery;
+        for endpoint in [authorization_endpoint, token_endpoint, device_authorization_endpoint] {
+            // Some issuers list an endpoint that they lack as an empty string.
+            endpoint.take_if(|url| url.is_empty());
+            if let Some(url) = endpoint.take_if(|url| !is_safe_url(url)) {
+                return Err(DiscoveryError::Unsafe { url });
+            }
+        }
+        Ok(discovery)
     }
 }
 

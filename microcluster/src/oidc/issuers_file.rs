@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 
 use http::Uri;
 use microcluster_client::{Issuer, Name, text};
-use serde::de::{self, IntoDeserializer, Visitor};
-use serde::{Deserialize, Deserializer};
+use serde::Deserialize;
 use serde_json::Value;
 
-use crate::yaml;
+use super::entries::{Entries, Several, common_groups};
+use crate::yaml::{self, Field};
 
 /// Kubernetes gives names that begin with `system:` permissions of their own.
 const RESERVED_NAME: &str = "system";
@@ -45,18 +45,19 @@ pub(super) struct IssuerSettings {
     #[serde(default = "groups")]
     pub groups_claim: String,
     /// The groups of the cluster, by a group of the issuer.
-    #[serde(default, deserialize_with = "yaml::or_empty")]
+    #[serde(default, deserialize_with = "common_groups")]
     pub groups: BTreeMap<String, Several<Name>>,
     /// The groups of the cluster, by the name of a user.
-    #[serde(default, deserialize_with = "yaml::or_empty")]
+    #[serde(default, deserialize_with = "common_groups")]
     pub users: BTreeMap<String, Several<Name>>,
-    /// Claims that a token must have, with their values.
-    #[serde(default, deserialize_with = "yaml::or_empty")]
-    pub require: BTreeMap<String, Value>,
+    /// Claims that a token must have, with their values. Without it, only the accounts in `groups` and `users` are
+    /// users.
+    pub require: Option<Entries<Value>>,
     /// The scopes that clients request in addition to `openid`.
     #[serde(default = "scopes")]
     pub scopes: Several<String>,
-    pub ca_file: Option<PathBuf>,
+    #[serde(default)]
+    pub ca_file: Field<PathBuf>,
 }
 
 /// A separate client for the device flow. Google allows only one flow for each client.
@@ -67,9 +68,13 @@ pub(super) struct DeviceClient {
     public_secret: Option<String>,
 }
 
-/// A list, or a single value without brackets.
-#[derive(Debug, Default)]
-pub(super) struct Several<T>(pub Vec<T>);
+/// The content of the file.
+#[derive(Debug)]
+pub(super) struct IssuersFile {
+    pub issuers: Vec<IssuerSettings>,
+    /// The mistakes that do not keep a member from starting. It denies the access that they leave in doubt.
+    pub mistakes: Vec<String>,
+}
 
 impl IssuersError {
     pub(super) fn new(path: &Path, reason: impl fmt::Display) -> IssuersError {
@@ -95,6 +100,16 @@ impl IssuerSettings {
         self.audience.0.iter().chain(of_devices).any(|known| known == client_id)
     }
 
+    /// The claims that a token must have, with their values.
+    pub fn required(&self) -> &[(String, Value)] {
+        self.require.as_ref().map(|entries| entries.0.as_slice()).unwrap_or_default()
+    }
+
+    /// Whether every account of the issuer is a user.
+    pub fn admits_all(&self) -> bool {
+        self.require.is_some() && self.required().is_empty()
+    }
+
     /// The name, and a digest of the fields that decide who is admitted to which groups. Members of different versions
     /// compare it, so a new field may affect it only when that field is set.
     pub fn summary(&self) -> String {
@@ -102,7 +117,8 @@ impl IssuerSettings {
         let [groups, users] = [&self.groups, &self.users]
             .map(|map| map.iter().map(|(key, names)| (key.clone(), sorted(names))).collect::<BTreeMap<_, _>>());
         let clients = [&self.audience, &self.authorized_parties].map(|ids| ids.0.iter().collect::<BTreeSet<_>>());
-        let rules = (&self.url, clients, &self.name_claim, &self.groups_claim, groups, users, &self.require);
+        let require: BTreeMap<_, _> = self.required().iter().cloned().collect();
+        let rules = (&self.url, clients, &self.name_claim, &self.groups_claim, groups, users, require);
         // Strings and maps with string keys always have a JSON form.
         let digest = microcluster_client::Fingerprint::of_der(&serde_json::to_vec(&rules).unwrap_or_default());
         format!("{}:{:.8}", self.name, digest.to_string())
@@ -120,6 +136,34 @@ impl IssuerSettings {
         }
         Ok(())
     }
+
+    fn mistakes(&self) -> Vec<String> {
+        let keys = [
+            ("name-claim", self.name_claim.is_empty()),
+            ("groups-claim", self.groups_claim.is_empty()),
+            ("ca-file", self.ca_file.is_blank()),
+        ];
+        let blank = keys.into_iter().filter(|(_, is_blank)| *is_blank);
+        let mut mistakes: Vec<String> =
+            blank.map(|(key, _)| format!("`{key}` has no value; give it one, or remove the line")).collect();
+        for (claim, value) in self.required() {
+            if is_blank(value) {
+                mistakes.push(format!("`{claim}` under `require` has no value, so nobody is admitted; give it one"));
+            } else if value.is_f64() {
+                mistakes.push(format!("`{claim}` under `require` may have lost digits; put its value in quotes"));
+            }
+        }
+        if self.require.is_none() && self.groups.is_empty() && self.users.is_empty() {
+            let advice = "list its `users` or `groups`, `require` a claim, or admit every account with `require: {}`";
+            mistakes.push(format!("nobody is admitted; {advice}"));
+        }
+        mistakes
+    }
+}
+
+/// Whether a required value is what a template leaves if its variable is unset.
+pub(super) fn is_blank(value: &Value) -> bool {
+    value.is_null() || *value == "" || value.as_array().is_some_and(Vec::is_empty)
 }
 
 /// Whether the network cannot read or change a request to this URL: it has TLS, or stays on this machine.
@@ -133,29 +177,36 @@ pub(super) fn is_safe_url(url: &str) -> bool {
     }
 }
 
-pub(super) fn read(path: &Path) -> Result<Vec<IssuerSettings>, IssuersError> {
+pub(super) fn read(path: &Path) -> Result<IssuersFile, IssuersError> {
     let text = text::read_file(path).map_err(|error| IssuersError::new(path, error))?;
-    let mut issuers = parse(&text).map_err(|reason| IssuersError::new(path, reason))?;
-    for file in issuers.iter_mut().filter_map(|issuer| issuer.ca_file.as_mut()) {
-        *file = path.parent().unwrap_or(Path::new("")).join(&*file);
+    let mut file = parse(&text).map_err(|reason| IssuersError::new(path, reason))?;
+    for issuer in &mut file.issuers {
+        if let Field::Set(ca_file) = &mut issuer.ca_file {
+            *ca_file = path.parent().unwrap_or(Path::new("")).join(&*ca_file);
+        }
     }
-    Ok(issuers)
+    file.mistakes.iter_mut().for_each(|mistake| *mistake = format!("{}: {mistake}", path.display()));
+    Ok(file)
 }
 
-pub(super) fn parse(text: &str) -> Result<Vec<IssuerSettings>, String> {
+pub(super) fn parse(text: &str) -> Result<IssuersFile, String> {
     let form = "the file is a list of issuers, each with name, url and audience, and begins with `- name:`";
-    let issuers = yaml::from_str::<Vec<IssuerSettings>>(text).map_err(|error| format!("{error}; {form}"))?;
+    let (issuers, repetition) =
+        yaml::from_str_tolerantly::<Vec<IssuerSettings>>(text).map_err(|error| format!("{error}; {form}"))?;
     if issuers.is_empty() {
         return Err(format!("it has no issuer; {form}"));
     }
+    let advice = "A repeated key grants only what all of its entries allow; merge them";
+    let mut mistakes = Vec::from_iter(repetition.map(|error| format!("{error}. {advice}")));
     let (mut names, mut urls) = (BTreeSet::new(), BTreeSet::new());
     for issuer in &issuers {
         issuer.check().map_err(|reason| format!("issuer {}: {reason}", issuer.name))?;
         if !names.insert(&issuer.name) || !urls.insert(&issuer.url) {
             return Err(format!("issuer {}: another issuer has the same name or url", issuer.name));
         }
+        mistakes.extend(issuer.mistakes().iter().map(|mistake| format!("issuer {}: {mistake}", issuer.name)));
     }
-    Ok(issuers)
+    Ok(IssuersFile { issuers, mistakes })
 }
 
 fn subject() -> String {
@@ -170,29 +221,6 @@ fn scopes() -> Several<String> {
     Several(vec!["email".to_owned(), "profile".to_owned()])
 }
 
-// By hand, because an untagged enum would hide why a value is wrong.
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for Several<T> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Several<T>, D::Error> {
-        deserializer.deserialize_any(Several(Vec::new()))
-    }
-}
-
-impl<'de, T: Deserialize<'de>> Visitor<'de> for Several<T> {
-    type Value = Several<T>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a string or a list of strings; a number needs quotes")
-    }
-
-    fn visit_str<E: de::Error>(self, text: &str) -> Result<Several<T>, E> {
-        Ok(Several(vec![T::deserialize(text.to_owned().into_deserializer())?]))
-    }
-
-    fn visit_seq<A: de::SeqAccess<'de>>(self, list: A) -> Result<Several<T>, A::Error> {
-        Vec::deserialize(de::value::SeqAccessDeserializer::new(list)).map(Several)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -200,7 +228,7 @@ mod tests {
     #[test]
     fn a_mistake_in_the_file_is_named() {
         let corp = "- name: corp\r\n  url: https://login.example\r\n  audience: [a, b]\r\n";
-        assert_eq!(parse(corp).unwrap()[0].public().client_id, "a");
+        assert_eq!(parse(corp).unwrap().issuers[0].public().client_id, "a");
         assert!(!parse("a-secret\n").unwrap_err().contains("a-secret"));
         for (text, reason) in [
             (String::new(), "list of issuers"),
@@ -215,6 +243,31 @@ mod tests {
         ] {
             let error = parse(&text).unwrap_err();
             assert!(error.contains(reason), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_mistake_that_a_member_starts_with_is_named() {
+        let mistakes = |rules: &str| {
+            parse(&format!("- name: corp\n  url: https://login.example\n  audience: a\n  {rules}")).unwrap().mistakes
+        };
+        for rules in ["require: {}", "require: {id: 7}", "users: {ann: []}\n  require:\n  groups:"] {
+            assert_eq!(mistakes(rules), [""; 0], "{rules}");
+        }
+        for (rules, reason) in [
+            ("", "nobody is admitted"),
+            ("require:", "nobody is admitted"),
+            ("require:\n    hd:", "`hd` under `require` has no value"),
+            ("require: {hd: ''}", "`hd` under `require` has no value"),
+            ("require: {ver: 2.10}", "in quotes"),
+            ("require: {sub: 110169484474386276334}", "in quotes"),
+            ("require: {hd: a, hd: b}", "`hd`"),
+            ("groups: {ops: admins, ops: viewers}", "`ops`"),
+            ("require: {}\n  groups-claim:", "`groups-claim` has no value"),
+            ("require: {}\n  ca-file:", "`ca-file` has no value"),
+        ] {
+            let mistakes = mistakes(rules);
+            assert!(matches!(&mistakes[..], [only] if only.contains(reason)), "{rules}: {mistakes:?}");
         }
     }
 }

@@ -4,14 +4,20 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use p521::ecdsa::signature::Verifier;
 use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm};
+use serde::Deserialize;
 use serde_json::Value;
 
-/// A token without the id of its key is tried with each key, so their number has a bound.
-const KEYS_MAX: usize = 64;
+/// A token without the id of its key is tried with each key, and any client can send one.
+const ATTEMPTS_MAX: usize = 64;
 
 /// The keys for signatures.
 #[derive(Debug, Default)]
 pub(super) struct Keys(Vec<SigningKey>);
+
+#[derive(Deserialize)]
+struct KeySet {
+    keys: Vec<Value>,
+}
 
 #[derive(Debug)]
 struct SigningKey {
@@ -32,10 +38,15 @@ pub(super) const ALGORITHMS: [&str; 11] =
     ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA", "Ed25519"];
 
 impl Keys {
-    /// Reads a set of keys, and leaves out those of other kinds and for other uses.
-    pub fn parse(document: &[u8]) -> Keys {
-        let set: Value = serde_json::from_slice(document).unwrap_or_default();
-        Keys(set["keys"].as_array().into_iter().flatten().filter_map(SigningKey::parse).take(KEYS_MAX).collect())
+    /// Reads a set of keys, and leaves out those of other kinds and for other uses. `None` for another document.
+    pub fn parse(document: &[u8]) -> Option<Keys> {
+        let set: KeySet = serde_json::from_slice(document).ok()?;
+        Some(Keys(set.keys.iter().filter_map(SigningKey::parse).collect()))
+    }
+
+    /// Whether a token has to name its key, because there are too many to try.
+    pub fn need_id(&self) -> bool {
+        self.0.len() > ATTEMPTS_MAX
     }
 
     pub fn is_empty(&self) -> bool {
@@ -48,7 +59,11 @@ impl Keys {
             let has_id = key_id.zip(key.id.as_deref()).is_none_or(|(wanted, id)| wanted == id);
             has_id && key.algorithm.as_deref().is_none_or(|allowed| allowed == algorithm)
         };
-        self.0.iter().filter(is_meant).any(|key| key.public.has_signed(algorithm, message, signature))
+        self.0
+            .iter()
+            .filter(is_meant)
+            .take(ATTEMPTS_MAX)
+            .any(|key| key.public.has_signed(algorithm, message, signature))
     }
 }
 
@@ -115,9 +130,17 @@ mod tests {
             AVNogWmP9y9jAlv586R-07nohsfObWtnrgHsJ91JQjUIVr8DhufD5_6wLr7h37CMguFBDXg6aFHtkhb1RxflEORZ";
         let document = serde_json::json!({"keys": [{"kty": "EC", "crv": "P-521", "x": x, "y": y}]});
         let (keys, signature) =
-            (Keys::parse(document.to_string().as_bytes()), URL_SAFE_NO_PAD.decode(signature).unwrap());
+            (Keys::parse(document.to_string().as_bytes()).unwrap(), URL_SAFE_NO_PAD.decode(signature).unwrap());
         assert!(keys.have_signed(None, "ES512", b"text", &signature));
         assert!(!keys.have_signed(None, "ES512", b"test", &signature));
         assert!(!keys.have_signed(None, "ES384", b"text", &signature));
+    }
+
+    #[test]
+    fn a_document_that_is_not_one_whole_set_has_no_keys() {
+        assert!(Keys::parse(br#"{"keys": []}"#).unwrap().is_empty());
+        for document in ["", "{}", r#"{"keys": null}"#, r#"{"keys": [], "keys": []}"#, r#"{"keys": []} {}"#] {
+            assert!(Keys::parse(document.as_bytes()).is_none(), "{document}");
+        }
     }
 }

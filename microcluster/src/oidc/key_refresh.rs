@@ -45,6 +45,8 @@ struct KnownKeys {
     asked_at: Option<Instant>,
     /// Why that attempt has failed.
     failure: Option<String>,
+    /// Whether that attempt has read the issuer's set of keys, which may be empty.
+    is_current: bool,
 }
 
 impl KeyRefresher {
@@ -67,9 +69,12 @@ impl KeyRefresher {
         let (now, mut known) = (Instant::now(), self.known.subscribe());
         self.wanted.notify_one();
         let attempt = timeout(WAIT_MAX, known.wait_for(|known| known.asked_at >= Some(now))).await;
-        let has_responded = matches!(attempt, Ok(Ok(known)) if known.failure.is_none());
+        let has_responded = matches!(attempt, Ok(Ok(known)) if known.is_current);
         match (token.is_signed_by(&self.keys()), has_responded) {
             (true, _) => Ok(()),
+            (false, true) if token.key_id().is_none() && self.keys().need_id() => {
+                Err(TokenError::KeyId { issuer: self.name.clone() })
+            }
             (false, true) => Err(TokenError::Signature { issuer: self.name.clone() }),
             (false, false) => Err(TokenError::NoKeys { issuer: self.name.clone() }),
         }
@@ -84,7 +89,7 @@ impl KeyRefresher {
             Fingerprint::of_der(self.url.as_bytes()).to_string()
         ));
         let stored = Bytes::from(tokio::fs::read(&path).await.unwrap_or_default());
-        self.known.send_modify(|known| known.keys = Arc::new(Keys::parse(&stored)));
+        self.known.send_modify(|known| known.keys = Arc::new(Keys::parse(&stored).unwrap_or_default()));
         task.repeat(KeyFetch { issuer: self, path, stored }).await;
     }
 
@@ -95,8 +100,7 @@ impl KeyRefresher {
     async fn read(&self) -> Result<(Keys, Bytes), DiscoveryError> {
         let url = Discovery::of(&self.web, &self.url).await?.jwks_uri;
         let document = discovery::read(&self.web, &url).await?;
-        let keys = Keys::parse(&document);
-        if keys.is_empty() { Err(DiscoveryError::NoKeys { url }) } else { Ok((keys, document)) }
+        Ok((Keys::parse(&document).ok_or(DiscoveryError::Malformed { url })?, document))
     }
 }
 
@@ -136,12 +140,16 @@ impl Periodic for KeyFetch<'_> {
 
     async fn run(&mut self) -> Attempt {
         let (issuer, asked_at) = (self.issuer, Some(Instant::now()));
-        let (keys, failure) = match issuer.read().await {
+        let read = issuer.read().await;
+        let is_current = read.is_ok();
+        let (keys, failure) = match read {
             Ok((keys, document)) => {
                 if document != self.stored && store(&self.path, document.clone()).await {
                     self.stored = document;
                 }
-                (Arc::new(keys), None)
+                // The issuer has withdrawn all keys, which also keeps everybody from signing in.
+                let failure = keys.is_empty().then(|| DiscoveryError::NoKeys { url: issuer.url.clone() }.to_string());
+                (Arc::new(keys), failure)
             }
             Err(error) => (issuer.keys(), Some(Chain(&error).to_string())),
         };
@@ -150,7 +158,7 @@ impl Periodic for KeyFetch<'_> {
             (Some(_), None) => tracing::info!(issuer = %issuer.name, "an issuer is responding again"),
             _ => {}
         }
-        issuer.known.send_replace(KnownKeys { keys, asked_at, failure: failure.clone() });
+        issuer.known.send_replace(KnownKeys { keys, asked_at, failure: failure.clone(), is_current });
         failure.map_or(Attempt::Succeeded, |error| Attempt::Failed(format!("{}: {error}", issuer.name)))
     }
 }

@@ -1,12 +1,14 @@
 //! Parses a signed JSON Web Token (JWT, RFC 7519), and checks its signature, audience and lifetime.
 
+use std::borrow::Cow;
+
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::StatusCode;
 use microcluster_client::{Name, Timestamp};
 use serde_json::Value;
 
-use super::issuers_file::IssuerSettings;
+use super::issuers_file::{IssuerSettings, is_blank};
 use super::jwks::Keys;
 use crate::error::Error;
 
@@ -62,6 +64,17 @@ pub(crate) enum TokenError {
     Required { claim: String },
     #[error("the issuer has not verified the email address of the user")]
     Unverified,
+    #[error(
+        "this account is not a user of the cluster; an admin can add it to `users` or `groups` of the issuer {issuer}"
+    )]
+    Unlisted { issuer: Name },
+    /// The account may be in a listed group that the token lacks.
+    #[error("{0}")]
+    Omitted(&'static str),
+    #[error(
+        "the token names no key (`kid`), and the issuer {issuer} has too many to try; configure it to name the key"
+    )]
+    KeyId { issuer: Name },
 }
 
 /// Whether a bearer token has the form of a signed JSON Web Token.
@@ -86,10 +99,14 @@ impl<'a> Token<'a> {
         self.header["alg"].as_str().unwrap_or_default()
     }
 
+    pub fn key_id(&self) -> Option<&str> {
+        self.header["kid"].as_str()
+    }
+
     pub fn is_signed_by(&self, keys: &Keys) -> bool {
         // `crit` names extensions that change what the signature means.
         self.header["crit"].is_null()
-            && keys.have_signed(self.header["kid"].as_str(), self.algorithm(), self.signed.as_bytes(), &self.signature)
+            && keys.have_signed(self.key_id(), self.algorithm(), self.signed.as_bytes(), &self.signature)
     }
 
     /// Checks the claims of a token whose signature is right, and returns when it expires.
@@ -102,9 +119,8 @@ impl<'a> Token<'a> {
         }
         self.check_audience(issuer)?;
         let ends_at = self.check_times(now)?;
-        for (claim, required) in &issuer.require {
-            let value = self.claim(claim);
-            if value != required && !value.as_array().is_some_and(|values| values.contains(required)) {
+        for (claim, required) in issuer.required() {
+            if !satisfies(self.claim(claim), required) {
                 return Err(TokenError::Required { claim: claim.clone() });
             }
         }
@@ -121,7 +137,7 @@ impl<'a> Token<'a> {
     }
 
     fn check_audience(&self, issuer: &IssuerSettings) -> Result<(), TokenError> {
-        let audiences = || texts(&self.claims["aud"]);
+        let audiences = || items(&self.claims["aud"]).iter().filter_map(Value::as_str);
         if !audiences().any(|audience| issuer.has_audience(audience)) {
             return Err(TokenError::Audience { audience: issuer.public().client_id });
         }
@@ -159,9 +175,25 @@ impl<'a> Token<'a> {
     }
 }
 
-/// The texts of a claim that is a list or a single text.
-pub(super) fn texts(claim: &Value) -> impl Iterator<Item = &str> {
-    claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice).iter().filter_map(Value::as_str)
+/// Whether a claim has the required value, or is a list that contains it.
+fn satisfies(claim: &Value, required: &Value) -> bool {
+    let text = scalar_text(required);
+    let is_equal = |value: &Value| value == required || text.is_some() && scalar_text(value) == text;
+    !is_blank(required) && (claim == required || items(claim).iter().any(is_equal))
+}
+
+/// The items of a claim that is a list or a single value.
+pub(super) fn items(claim: &Value) -> &[Value] {
+    claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice)
+}
+
+/// The text of a string, an integer or a boolean. Issuers and operators differ in which of them they quote.
+pub(super) fn scalar_text(value: &Value) -> Option<Cow<'_, str>> {
+    match value {
+        Value::String(text) => Some(Cow::Borrowed(text)),
+        Value::Bool(_) | Value::Number(_) if !value.is_f64() => Some(Cow::Owned(value.to_string())),
+        _ => None,
+    }
 }
 
 impl From<TokenError> for Error {
@@ -195,17 +227,27 @@ mod tests {
         json!({"aud": ["other", "db"], "exp": NOW + 300, "email": "a@x", "hd": "x", "access": access})
     }
 
-    fn user(claims: &[u8]) -> Option<Result<Verified, TokenError>> {
+    fn user(file: &str, claims: &[u8]) -> Option<Result<Verified, TokenError>> {
         let text = format!("e30.{}.", URL_SAFE_NO_PAD.encode(claims));
         let now = Timestamp::from_unix_seconds(NOW).unwrap();
-        Some(claim_mapping::user(&Token::parse(&text)?, &issuers_file::parse(FILE).unwrap()[0], now))
+        Some(claim_mapping::user(&Token::parse(&text)?, &issuers_file::parse(file).unwrap().issuers[0], now))
     }
 
     /// The groups of the cluster for the usual claims with these changes.
     fn groups(changes: Value) -> Result<String, TokenError> {
+        groups_by(FILE, changes)
+    }
+
+    /// The same for an issuer with only these rules.
+    fn groups_with(rules: &str, changes: Value) -> Result<String, TokenError> {
+        let issuer = "name: corp, url: 'https://login.example', audience: db, name-claim: email";
+        groups_by(&format!("[{{{issuer}, {rules}}}]"), changes)
+    }
+
+    fn groups_by(file: &str, changes: Value) -> Result<String, TokenError> {
         let mut claims = claims();
         claims.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
-        let user = user(claims.to_string().as_bytes()).unwrap()?;
+        let user = user(file, claims.to_string().as_bytes()).unwrap()?;
         Ok(user.groups.iter().map(Name::as_str).collect::<Vec<_>>().join(" "))
     }
 
@@ -214,6 +256,49 @@ mod tests {
         assert_eq!(groups(json!({})).unwrap(), "a admins");
         assert_eq!(groups(json!({"access": {"roles": "admins"}})).unwrap(), "");
         assert_eq!(groups(json!({"access": 1, "email": "b@x"})).unwrap(), "viewers");
+    }
+
+    #[test]
+    fn only_the_accounts_that_the_file_describes_are_users() {
+        let claims = || json!({"groups": ["ops"]});
+        for rules in ["users: {a@x: []}", "groups: {ops: []}", "require: {hd: x}", "require: {}"] {
+            assert_eq!(groups_with(rules, claims()).as_deref(), Ok(""), "{rules}");
+        }
+        for rules in ["users: {b@x: admins}", "groups: {dev: admins}", "require: ", "scopes: email"] {
+            assert!(matches!(groups_with(rules, claims()), Err(TokenError::Unlisted { .. })), "{rules}");
+        }
+        assert!(matches!(groups_with("groups: {ops: a}", json!({"hasgroups": true})), Err(TokenError::Omitted(_))));
+    }
+
+    #[test]
+    fn a_mistake_in_the_file_denies_the_access_in_doubt() {
+        for rules in ["require: {org: }", "require: {org: ''}", "require: {org: a, org: b}"] {
+            for org in [json!(null), json!(""), json!("a"), json!("b")] {
+                assert!(matches!(groups_with(rules, json!({"org": org})), Err(TokenError::Required { .. })), "{rules}");
+            }
+        }
+        assert_eq!(groups_with("users: {a@x: [a, b], a@x: [b, admins]}", json!({})).as_deref(), Ok("b"));
+    }
+
+    #[test]
+    fn a_required_value_matches_with_and_without_quotes() {
+        for (required, claim, is_admitted) in [
+            ("12345", json!("12345"), true),
+            ("'12345'", json!([1, 12345]), true),
+            ("true", json!("true"), true),
+            ("12345", json!("012345"), false),
+            ("2.10", json!("2.1"), false),
+        ] {
+            let admitted = groups_with(&format!("require: {{id: {required}}}"), json!({"id": claim}));
+            assert_eq!(admitted.is_ok(), is_admitted, "{required} {claim}");
+        }
+    }
+
+    #[test]
+    fn groups_may_be_the_keys_of_an_object_or_numbers() {
+        let groups = |claim: Value| groups_with("groups: {ops: a, dev: b, 7: c}", json!({"groups": claim})).unwrap();
+        assert_eq!(groups(json!({"ops": {"281": "corp.example"}, "dev": false})), "a");
+        assert_eq!(groups(json!(["dev", 7])), "b c");
     }
 
     #[test]
@@ -274,9 +359,9 @@ mod tests {
             claims in almost(Just(claims().to_string().into_bytes())),
             keys in almost(Just(KEYS.to_vec())),
         ) {
-            drop(user(&claims));
+            drop(user(FILE, &claims));
             for algorithm in crate::oidc::jwks::ALGORITHMS {
-                prop_assert!(!Keys::parse(&keys).have_signed(None, algorithm, b"text", &claims));
+                prop_assert!(!Keys::parse(&keys).unwrap_or_default().have_signed(None, algorithm, b"text", &claims));
             }
         }
     }

@@ -36,6 +36,7 @@ use endpoints::Endpoints;
 use login::LoginFlags;
 use token_refresh::{Account, Tokens};
 
+pub(super) use oauth::needs_consent;
 pub(super) use oidc::chosen_issuer;
 
 const FILE: &str = "remote.json";

@@ -1,5 +1,6 @@
 //! Single sign-on with an OpenID Connect (OIDC) issuer.
 
+mod mistakes;
 mod proxy;
 pub mod server;
 
@@ -36,8 +37,9 @@ impl Site {
         let (corp, partner) = tokio::join!(IssuerServer::start(), IssuerServer::start());
         let folder = tempfile::tempdir().unwrap();
         let text = format!(
-            "- {{name: corp, url: '{}', audience: cluster, name-claim: email, groups: {{platform team: admins}}}}\r\n\
-             - {{name: partner, url: '{}', audience: cluster, name-claim: email}}\r\n",
+            "- {{name: corp, url: '{}', audience: cluster, name-claim: email, groups: {{platform team: admins}}, \
+             users: {{alice@example.com: []}}, scopes: offline_access}}\r\n\
+             - {{name: partner, url: '{}', audience: cluster, name-claim: email, require: {{}}}}\r\n",
             corp.issuer().url,
             partner.issuer().url
         );
@@ -109,7 +111,9 @@ async fn a_token_gives_the_rights_of_its_groups_until_it_ends() {
     let logout =
         site.corp.issuer().token(json!({"events": {"http://schemas.openid.net/event/backchannel-logout": {}}}));
     let too_large = site.corp.issuer().token(json!({"padding": "x".repeat(30_000)}));
+    let stranger = site.corp.issuer().token(json!({"email": "eve@example.com", "groups": ["admins"]}));
     for (token, reason) in [
+        (&stranger, "not a user of the cluster"),
         (&logout, "logout or security event token"),
         (&too_large, "larger than 32 KiB"),
         (&expired, "has expired"),
@@ -207,6 +211,13 @@ async fn keys_change_and_an_issuer_that_is_down_stops_no_other_user() {
     assert!(daemon.client().metrics().await.unwrap().contains("microcluster_issuer_failed{issuer=\"corp\"} 1"));
     site.corp.issuer().is_down = false;
     assert_eq!(status(daemon, &third).await, 200);
+
+    site.corp.issuer().other_keys = 100;
+    let fourth = token_of_next_key();
+    assert_eq!(status(daemon, &fourth).await, 200, "the last of many keys");
+    site.corp.issuer().has_no_keys = true;
+    assert_eq!([status(daemon, &token_of_next_key()).await, status(daemon, &fourth).await], [401, 401]);
+    assert!(microctl(daemon, &["status"]).await.stdout.contains("New sign-ins with the issuer corp are failing"));
 }
 
 #[tokio::test]
@@ -224,6 +235,7 @@ async fn microctl_signs_in_and_renews_its_token() {
     lines.next_line().await.unwrap();
     let (link, web) = (lines.next_line().await.unwrap().unwrap(), Web::new(None).unwrap());
     let browse = async |link: &str| web.send(Request::get(link).body(Bytes::new()).unwrap(), 1000).await.unwrap();
+    assert!(link.contains("offline_access") && link.contains("&prompt=consent"), "{link}");
     let redirect = browse(link.trim()).await;
     let back = redirect.headers()["location"].to_str().unwrap();
     assert_eq!(browse(&format!("{back}0")).await.status(), 400, "another state");
@@ -249,6 +261,7 @@ async fn microctl_signs_in_and_renews_its_token() {
 
     let config = microctl(daemon, &["kubeconfig", "--issuer", "corp"]).await.done();
     assert!(config.contains("--oidc-client-id=cluster") && !config.contains("token:"), "{config}");
+    assert!(config.contains("prompt=consent"), "{config}");
 }
 
 #[tokio::test]

@@ -142,7 +142,10 @@ async fn the_tasks_of_optional_features_restart_after_a_panic() {
         .import(imported, 1)
         .bootstrap(file("bootstrap.yaml", format!("name: n1\naddress: localhost:{port}")))
         .backups(BackupSchedule::every(Duration::from_secs(3600)))
-        .issuers(Issuers::read(file("issuers.yaml", format!("- name: a\n  url: {url}\n  audience: a"))).unwrap())
+        .issuers(
+            Issuers::read(file("issuers.yaml", format!("- name: a\n  url: {url}\n  audience: a\n  require: {{}}")))
+                .unwrap(),
+        )
         .module(api_server);
     let daemon = timeout(DEADLINE, builder.start_ready()).await.unwrap().unwrap();
     let names = [

@@ -183,6 +183,9 @@ pub(super) fn uniform_settings(state: &State) -> BTreeMap<String, String> {
     settings.insert("--issuers".to_owned(), issuers.unwrap_or_else(|| "none".to_owned()));
     let flags = if crate::db::rounds_as_released() { "-ffp-contract=off" } else { "-ffp-contract=fast" };
     settings.insert("the CFLAGS of SQLite".to_owned(), flags.to_owned());
+    if let Some(issuers) = &state.components().issuers {
+        settings.insert("issuers with `require: {}`".to_owned(), issuers.open_to_all());
+    }
     settings
 }
 

@@ -15,12 +15,13 @@ use microcluster::axum::http::StatusCode;
 use microcluster::axum::routing::get;
 use microcluster::axum::{Router, serve};
 use serde::Deserialize;
+use serde_json::Value;
 use sha2::{Digest, Sha256};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
-use super::oauth::{Flow, OAuthClient, OAuthError, Rejection, form};
+use super::oauth::{Flow, OAuthClient, OAuthError, Rejection, form, non_empty};
 use super::token_refresh::{Account, Tokens};
 use crate::cli::console::has_desktop;
 use crate::cli::exit_code::one_line;
@@ -52,11 +53,15 @@ pub(super) struct LoginFlags {
 struct DeviceCode {
     device_code: String,
     user_code: String,
+    #[serde(default, deserialize_with = "non_empty")]
     verification_uri: Option<String>,
     /// Google's name for `verification_uri`.
     verification_url: Option<String>,
+    #[serde(default, deserialize_with = "non_empty")]
     verification_uri_complete: Option<String>,
-    interval: Option<u64>,
+    /// Entra ID can send it as a string.
+    #[serde(default)]
+    interval: Value,
 }
 
 /// The same port on both addresses of `localhost`, because the browser may try either one.
@@ -139,7 +144,8 @@ async fn with_browser(
         ("code_challenge", &URL_SAFE_NO_PAD.encode(Sha256::digest(&verifier))),
         ("code_challenge_method", "S256"),
     ]);
-    let link = format!("{endpoint}{}{query}", if endpoint.contains('?') { '&' } else { '?' });
+    let prompt = if client.needs_consent { "&prompt=consent" } else { "" };
+    let link = format!("{endpoint}{}{query}{prompt}", if endpoint.contains('?') { '&' } else { '?' });
     note(&format!("Open this link in a browser on this machine to sign in (or use --device-code):\n  {link}"));
     if io::stderr().is_terminal() && has_desktop() {
         // The link is on the screen anyway.
@@ -194,7 +200,8 @@ async fn with_code(client: &OAuthClient, endpoint: &str, token_endpoint: &str) -
         ("device_code", &begun.device_code),
         ("code_verifier", &verifier),
     ];
-    let mut seconds = begun.interval.unwrap_or(POLL_SECONDS).clamp(1, 60);
+    let interval = begun.interval.as_u64().or_else(|| begun.interval.as_str()?.parse().ok());
+    let mut seconds = interval.unwrap_or(POLL_SECONDS).clamp(1, 60);
     let mut failures = 0;
     loop {
         // RFC 8628 asks for exponential backoff.

@@ -3,15 +3,24 @@
 use std::fmt;
 
 use microcluster::axum::http::header::{ACCEPT, CONTENT_TYPE};
-use microcluster::axum::http::{Request, StatusCode};
+use microcluster::axum::http::{Request, StatusCode, Uri};
 use microcluster::{Web, WebError};
 use microcluster_client::{Issuer, Secret};
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::escape;
 
 const RESPONSE_BYTES_MAX: usize = 256 << 10;
+/// The domains of Entra ID.
+const ENTRA_DOMAINS: [&str; 6] = [
+    ".microsoftonline.com",
+    ".microsoftonline.us",
+    ".microsoftonline.cn",
+    ".windows.net",
+    ".ciamlogin.com",
+    ".b2clogin.com",
+];
 
 /// How the user signs in.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -29,12 +38,15 @@ pub(super) struct OAuthClient {
     pub id: String,
     secret: Option<String>,
     pub scope: String,
+    pub needs_consent: bool,
 }
 
 /// The response of a token endpoint.
 #[derive(Deserialize)]
 pub(super) struct Granted {
+    #[serde(default, deserialize_with = "non_empty")]
     pub id_token: Option<Secret>,
+    #[serde(default, deserialize_with = "non_empty")]
     pub refresh_token: Option<Secret>,
 }
 
@@ -64,7 +76,7 @@ impl OAuthClient {
         };
         let others = issuer.scopes.iter().filter(|scope| *scope != "openid");
         let scope = others.fold("openid".to_owned(), |all, scope| format!("{all} {scope}"));
-        OAuthClient { web, flow, id: id.clone(), secret: secret.clone(), scope }
+        OAuthClient { web, flow, id: id.clone(), secret: secret.clone(), scope, needs_consent: needs_consent(issuer) }
     }
 
     /// Sends a form to an endpoint of the issuer. A failed exchange is an [`OAuthError`].
@@ -78,10 +90,12 @@ impl OAuthClient {
         let response = self.web.send(request, RESPONSE_BYTES_MAX).await.map_err(OAuthError::from)?;
         let status = response.status();
         let malformed = |_| OAuthError::Malformed { endpoint: endpoint.to_owned(), status };
-        if status.is_success() {
+        let rejection = serde_json::from_slice::<Rejection>(response.body());
+        // Some issuers send their errors with the status 200.
+        if status.is_success() && rejection.as_ref().ok().is_none_or(|rejection| rejection.error.is_empty()) {
             return Ok(serde_json::from_slice(response.body()).map_err(malformed)?);
         }
-        let rejection = serde_json::from_slice(response.body()).map_err(malformed)?;
+        let rejection = rejection.map_err(malformed)?;
         Err(OAuthError::Rejected { status, rejection }.into())
     }
 }
@@ -105,6 +119,43 @@ impl fmt::Display for Rejection {
     }
 }
 
+/// Whether a sign-in in a browser needs `prompt=consent`. Without it, an issuer ignores the scope `offline_access`
+/// (OpenID Connect Core, section 11). Entra ID does not, and with it would block the users who may not consent
+/// themselves.
+pub(in crate::cli) fn needs_consent(issuer: &Issuer) -> bool {
+    let is_entra = |url: Uri| ENTRA_DOMAINS.iter().any(|domain| url.host().is_some_and(|host| host.ends_with(domain)));
+    let mut scopes = issuer.scopes.iter().flat_map(|scopes| scopes.split(' '));
+    scopes.any(|scope| scope == "offline_access") && !issuer.url.parse::<Uri>().is_ok_and(is_entra)
+}
+
+/// For `deserialize_with`: reads an empty string as a missing field.
+pub(super) fn non_empty<'de, D: Deserializer<'de>, T: From<String>>(deserializer: D) -> Result<Option<T>, D::Error> {
+    Ok(Option::<String>::deserialize(deserializer)?.filter(|text| !text.is_empty()).map(T::from))
+}
+
 pub(super) fn form(fields: &[(&str, &str)]) -> String {
     form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn offline_access_needs_consent_except_at_entra_id() {
+        for (url, scope, expected) in [
+            ("https://login.example", "offline_access", true),
+            ("https://login.example", "email", false),
+            ("https://login.microsoftonline.com/tenant/v2.0", "offline_access", false),
+        ] {
+            let issuer = Issuer::new("corp".parse().unwrap(), url.into(), "id".into(), vec![scope.into()]);
+            assert_eq!(needs_consent(&issuer), expected, "{url} {scope}");
+        }
+    }
+
+    #[test]
+    fn an_empty_refresh_token_does_not_replace_the_stored_one() {
+        let granted: Granted = serde_json::from_str(r#"{"id_token": "a", "refresh_token": ""}"#).unwrap();
+        assert!(granted.id_token.is_some() && granted.refresh_token.is_none());
+    }
 }

@@ -28,6 +28,10 @@ pub struct Issuer {
     pub url: String,
     /// Chooses the key.
     pub key: u8,
+    /// How many other keys come before it in the set.
+    pub other_keys: usize,
+    /// The set is empty.
+    pub has_no_keys: bool,
     pub is_down: bool,
     /// Alice cannot renew her token.
     pub has_left: bool,
@@ -127,10 +131,13 @@ async fn reply(State(issuer): State<Arc<Mutex<Issuer>>>, uri: Uri, body: String)
         "/device" if issuer.is_google => {
             json!({"device_code": "1", "user_code": "ABCD", "verification_url": url, "interval": 1})
         }
-        "/device" => json!({"device_code": "1", "user_code": "ABCD", "verification_uri": url, "interval": 1}),
+        "/device" => json!({"device_code": "1", "user_code": "ABCD", "verification_uri": url, "interval": "1"}),
+        "/keys" if issuer.has_no_keys => json!({"keys": []}),
         "/keys" => {
             let public = URL_SAFE_NO_PAD.encode(issuer.key_pair().public_key());
-            json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": issuer.key.to_string(), "x": public}]})
+            let key = |id: String| json!({"kty": "OKP", "crv": "Ed25519", "kid": id, "x": public});
+            let ids = (0..issuer.other_keys).map(|number| format!("other-{number}")).chain([issuer.key.to_string()]);
+            json!({"keys": ids.map(key).collect::<Vec<_>>()})
         }
         _ => json!({
             "issuer": url, "jwks_uri": format!("{url}/keys"), "authorization_endpoint": format!("{url}/authorize"),
