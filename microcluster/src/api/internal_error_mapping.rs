@@ -280,9 +280,10 @@ impl From<UserError> for Error {
             | UserError::TooManyGroups { .. }
             | UserError::TooLong
             | UserError::NoCertificate => Error::bad_request(message),
-            UserError::OtherGroups { .. } | UserError::TooMany { .. } | UserError::MemberCertificate => {
-                Error::conflict(message)
-            }
+            UserError::OtherGroups { .. }
+            | UserError::TooMany { .. }
+            | UserError::Evicts { .. }
+            | UserError::MemberCertificate => Error::conflict(message),
             UserError::NotFound { .. } | UserError::NoCredential { .. } => Error::not_found(message),
             UserError::Invitation => Error::forbidden(message),
             UserError::Database(source) => source.into(),

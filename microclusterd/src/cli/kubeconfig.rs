@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
@@ -17,10 +17,11 @@ use super::Context;
 use super::api_server_endpoint::Endpoint;
 use super::certificates::built_in_ca::is_ca_enabled;
 use super::output::{note, print};
-use super::remote::chosen_issuer;
+use super::remote::{chosen_issuer, needs_consent};
 
 /// How long another member may take to tell its address.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
+const DEFAULT_USER: &str = "kubectl";
 const TOKEN_TIME: Duration = Duration::from_secs(30 * 24 * 3600);
 /// How many valid credentials the cluster allows a user.
 const CREDENTIALS_MAX: usize = 32;
@@ -34,9 +35,9 @@ pub struct Arguments {
     /// Address at which clients reach the API server, if it differs from the advertised address
     #[arg(long, value_name = "HOST:PORT", value_parser = without_scheme)]
     server: Option<String>,
-    /// User to issue the token for; a user that does not exist is created in the admins group
-    #[arg(long, value_name = "NAME", default_value = "kubectl")]
-    user: Name,
+    /// Existing user to issue the token for [default: kubectl, which is created in the admins group]
+    #[arg(long, value_name = "NAME")]
+    user: Option<Name>,
     /// Authenticate with OpenID Connect (kubectl's oidc-login plugin) instead of a token; NAME selects the issuer if
     /// there are several
     #[arg(long, value_name = "NAME", conflicts_with = "user")]
@@ -84,16 +85,25 @@ impl Arguments {
                 let issuer = chosen_issuer(&client, name.as_ref()).await?;
                 (issuer.name.clone(), oidc_credential(&issuer))
             }
-            None => (self.user.clone(), json!({"token": new_token(&client, &self.user).await?.expose()})),
+            None => {
+                let (user, token) = new_token(&client, self.user.clone()).await?;
+                (user, json!({"token": token.expose()}))
+            }
         };
         print(&microcluster::yaml::to_string(&config(&servers, &user, &credential))?)
     }
 }
 
-async fn new_token(client: &Client, name: &Name) -> anyhow::Result<Secret> {
+/// Creates only the default user, so that a misspelt name never becomes an admin.
+async fn new_token(client: &Client, named: Option<Name>) -> anyhow::Result<(Name, Secret)> {
+    let is_named = named.is_some();
+    let name: Name = named.map_or_else(|| DEFAULT_USER.parse(), Ok)?;
     let users = client.users().await?;
     let mut request = UserRequest::token(name.clone()).expire_after(TOKEN_TIME);
-    match users.iter().find(|user| user.name == *name) {
+    match users.iter().find(|user| user.name == name) {
+        None if is_named => bail!(
+            "there is no user {name}; `microctl users list` shows the users, and `microctl users add {name}` adds one"
+        ),
         None => {
             request = request.groups(["admins".parse()?]);
             note(&format!("created the user {name} in the admins group, with full permissions"));
@@ -101,7 +111,7 @@ async fn new_token(client: &Client, name: &Name) -> anyhow::Result<Secret> {
         Some(user) if user.credentials.len() >= CREDENTIALS_MAX => revoke_oldest_token(client, user).await?,
         Some(_) => {}
     }
-    Ok(client.add_user(&request).await?)
+    Ok((name, client.add_user(&request).await?))
 }
 
 /// Revokes the oldest token that this command has issued, so that a user at the limit can get a new one. The command
@@ -130,7 +140,8 @@ fn oidc_credential(issuer: &Issuer) -> Value {
     let scopes = issuer.scopes.iter().map(|scope| format!("--oidc-extra-scope={scope}"));
     let arguments = ["oidc-login".to_owned(), "get-token".to_owned(), url, client];
     let secret = issuer.client_secret.iter().map(|secret| format!("--oidc-client-secret={secret}"));
-    let arguments: Vec<String> = arguments.into_iter().chain(secret).chain(scopes).collect();
+    let consent = needs_consent(issuer).then(|| "--oidc-auth-request-extra-params=prompt=consent".to_owned());
+    let arguments: Vec<String> = arguments.into_iter().chain(secret).chain(scopes).chain(consent).collect();
     json!({"exec": {
         "apiVersion": "client.authentication.k8s.io/v1",
         "interactiveMode": "IfAvailable",

@@ -271,6 +271,10 @@ async fn kubeconfig_replaces_its_oldest_token_and_a_removal_says_what_it_did() {
     let credentials = daemon.client().users().await.unwrap().remove(0).credentials;
     let is_valid = |token| credentials.iter().any(|credential| credential.fingerprint == fingerprint(token));
     assert_eq!((credentials.len(), is_valid(&other), is_valid(&oldest)), (32, true, false));
+    assert!(microctl(daemon, &["kubeconfig", "--user", "kubectl"]).await.done().contains("mcu_"));
+    let misspelt = microctl(daemon, &["kubeconfig", "--user", "kubctl"]).await.failed();
+    assert!(misspelt.contains("there is no user kubctl"), "{misspelt}");
+    assert_eq!(daemon.client().users().await.unwrap().len(), 1);
     let removed = microctl(daemon, &["users", "remove", "kubectl"]).await;
     assert!(removed.stderr.contains("removed the user kubectl"), "{}", removed.stderr);
 }

@@ -131,7 +131,10 @@ async fn the_examples_of_remote_add_work() {
     let (mut daemon, issuers) = (Daemon::new("c1"), site.dir.path().join("issuers.yaml"));
     fs::write(
         &issuers,
-        format!("- {{name: corp, url: '{}', audience: cluster, name-claim: email}}", server.issuer().url),
+        format!(
+            "- {{name: corp, url: '{}', audience: cluster, name-claim: email, require: {{}}}}",
+            server.issuer().url
+        ),
     )
     .unwrap();
     daemon.arguments(["--issuers", issuers.to_str().unwrap()]);

@@ -59,7 +59,7 @@ pub async fn users_list(state: State) -> Result<ApiResponse<Vec<UserRecord>>> {
 
 /// POST `/core/1.0/users`
 pub async fn user_add(state: State, StrictBody(request): StrictBody<UserRequest>) -> Result<ApiResponse<Secret>> {
-    Ok(ApiResponse(state.node()?.users.add(request).await?))
+    Ok(ApiResponse(state.add_user(request).await?))
 }
 
 /// DELETE `/core/1.0/users/{name}`

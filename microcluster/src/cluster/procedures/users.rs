@@ -69,6 +69,8 @@ pub(crate) enum UserError {
     NoCredential { name: Name, fingerprint: Fingerprint },
     #[error("there are already {max} {what}, which is the maximum; revoke some first")]
     TooMany { what: &'static str, max: i64 },
+    #[error("the limit of users is reached, and other requests have taken the places of expired users; try again")]
+    Evicts { name: Name },
     #[error("a user can be in at most {max} groups, and {count} were given; give fewer")]
     TooManyGroups { count: usize, max: usize },
     #[error("access cannot last longer than ten years; give a shorter time")]
@@ -126,7 +128,10 @@ impl Users {
     }
 
     /// Creates a user, or adds a credential to an existing one. Returns an invitation or a bearer token.
-    pub async fn add(&self, request: UserRequest) -> Result<Secret, UserError> {
+    ///
+    /// At the limit of users, it evicts only `evictable`, whose access the caller has withdrawn. If another user is
+    /// due, it changes nothing, and fails with [`UserError::Evicts`].
+    pub async fn add(&self, request: UserRequest, evictable: Option<Name>) -> Result<Secret, UserError> {
         let UserRequest { name, groups, token: is_token, expire_after, .. } = request;
         if RESERVED.contains(&name.as_str()) {
             return Err(UserError::Reserved { name });
@@ -143,7 +148,11 @@ impl Users {
             CredentialRow { access_until: Some(access_until), ..invitation }
         };
         let grant = CredentialGrant { user: name.clone(), groups, credential };
-        self.system_db.local_transaction(move |tx| table::grant(tx, &grant, now)).await?;
+        let write = self.system_db.local_transaction(move |tx| match table::grant(tx, &grant, now)? {
+            Some(name) if Some(&name) != evictable.as_ref() => Err(db::Error::other(UserError::Evicts { name })),
+            _ => Ok(()),
+        });
+        write.await?;
         tracing::info!(user = %name, is_token, "a user was granted access");
         self.notify_members().await;
         if is_token {

@@ -46,6 +46,6 @@ impl FirstAdminCredential {
         let (Ok(name), Ok(group)) = (OWNER.parse::<Name>(), ADMINS.parse::<Name>()) else { return Ok(()) };
         let now = Timestamp::now();
         let credential = CredentialRow::new(CredentialKind::Certificate, self.fingerprint, now, self.expires_at);
-        table::grant(tx, &CredentialGrant { user: name, groups: vec![group], credential }, now)
+        table::grant(tx, &CredentialGrant { user: name, groups: vec![group], credential }, now).map(drop)
     }
 }

@@ -22,7 +22,7 @@ pub(super) fn check_count(count: i64, max: i64, what: &'static str) -> Result<()
 }
 
 /// Checks that another user can be added. At the limit, returns the user to evict: the one who has had no valid
-/// credential for the longest time. Access that modules have granted to the name stays, as it does for an expired user.
+/// credential for the longest time.
 pub(super) fn admit_user(tx: &Transaction<'_>, now: Timestamp) -> Result<Option<Name>, db::Error> {
     let users: i64 = tx.query_row("SELECT count(*) FROM core_cluster_users", (), |row| row.get(0))?;
     if users < USERS_MAX {

@@ -57,8 +57,9 @@ pub(super) fn all(db: &Connection) -> rusqlite::Result<Rows> {
     Ok((users, credentials.collect::<rusqlite::Result<_>>()?))
 }
 
-/// Inserts a credential, and its user if there is none of that name.
-pub(super) fn grant(tx: &Transaction<'_>, grant: &CredentialGrant, now: Timestamp) -> Result<(), db::Error> {
+/// Inserts a credential, and its user if there is none of that name. Returns the user that it has evicted for that.
+pub(super) fn grant(tx: &Transaction<'_>, grant: &CredentialGrant, now: Timestamp) -> Result<Option<Name>, db::Error> {
+    let mut evicted = None;
     delete_expired(tx, &grant.user, now)?;
     let mut wanted = grant.groups.clone();
     wanted.sort();
@@ -73,8 +74,9 @@ pub(super) fn grant(tx: &Transaction<'_>, grant: &CredentialGrant, now: Timestam
             return Err(db::Error::other(UserError::TooManyGroups { count: wanted.len(), max: GROUPS_MAX }));
         }
         None => {
-            if let Some(evicted) = limits::admit_user(tx, now)? {
-                remove(tx, &evicted)?;
+            evicted = limits::admit_user(tx, now)?;
+            if let Some(evicted) = &evicted {
+                remove(tx, evicted)?;
             }
             let values = (grant.user.as_str(), joined(&wanted));
             tx.execute("INSERT INTO core_cluster_users (name, member_of) VALUES (?1, ?2)", values)?;
@@ -87,7 +89,8 @@ pub(super) fn grant(tx: &Transaction<'_>, grant: &CredentialGrant, now: Timestam
     check_count(of_user, OWN_CREDENTIALS_MAX, "credentials of this user")?;
     check_count(all, CREDENTIALS_MAX, "credentials")?;
     limits::evict_credentials(tx, now)?;
-    insert(tx, &grant.user, &grant.credential)
+    insert(tx, &grant.user, &grant.credential)?;
+    Ok(evicted)
 }
 
 /// Inserts a session, if its token is still valid. Evicts the user's oldest sessions if there are too many.
@@ -106,7 +109,7 @@ pub(super) fn begin_session(tx: &Transaction<'_>, session: &CredentialGrant, now
          WHERE user = ?1 AND kind = 'session' ORDER BY created_at DESC, rowid DESC LIMIT -1 OFFSET ?2)",
         (session.user.as_str(), OWN_CREDENTIALS_MAX / 2 - 1),
     )?;
-    grant(tx, session, now)
+    grant(tx, session, now).map(drop)
 }
 
 pub(super) fn remove(tx: &Transaction<'_>, name: &Name) -> Result<(), db::Error> {
@@ -276,7 +279,7 @@ mod tests {
     async fn granted(db: &Database, user: &str, groups: &[&str], credential: CredentialRow) -> Result<(), String> {
         let groups = groups.iter().map(|group| name(group)).collect();
         let wanted = CredentialGrant { user: name(user), groups, credential };
-        db.local_transaction(move |tx| grant(tx, &wanted, Timestamp::now())).await.map_err(|e| e.to_string())
+        db.local_transaction(move |tx| grant(tx, &wanted, Timestamp::now()).map(drop)).await.map_err(|e| e.to_string())
     }
 
     async fn rows(db: &Database) -> Rows {
