@@ -100,10 +100,9 @@ impl Service {
         self.places.hold(method, user, tokio::time::timeout(time, work)).await?.map_err(late)
     }
 
-    /// Whether webhooks, policies, quotas and signed certificates are in force.
+    /// Whether webhooks, policies and quotas are in force.
     pub fn has_admission(&self, state: &State) -> bool {
-        self.registry.builtin == Builtin::Kubernetes
-            && state.module_schema_version(ApiServer::MODULE) >= ADMISSION_SINCE
+        state.module_schema_version(ApiServer::MODULE) >= ADMISSION_SINCE
     }
 
     /// Whether the path is that of a kind with messages in protobuf.
@@ -343,6 +342,10 @@ impl Request<'_> {
         let Service { registry, configurations, is_bare, .. } = self.service;
         let admission = self.store.admission.clone().filter(|_| self.service.has_admission(self.state));
         let Some(admission) = admission else { return Ok(None) };
+        // A member that does not serve these kinds still enforces the objects that other members have stored.
+        if registry.builtin != Builtin::Kubernetes && !self.store.has_admission_objects().await? {
+            return Ok(None);
+        }
         let configuration = configurations.current(&self.store).await?;
         let (registry, options) = (registry.clone(), self.parameters.for_admission());
         Ok(Some(Arc::new(Admitter { configuration, registry, admission, options, is_bare: *is_bare })))

@@ -127,3 +127,24 @@ async fn a_policy_that_rejects_everything_can_be_corrected() {
     assert_eq!(patch(&api, &path, MERGE, json!({"spec": {"failurePolicy": "Ignore"}})).await.0, 200);
     api.create(MAPS, map("m")).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_without_the_kinds_of_kubernetes_enforces_policies_and_quotas() {
+    let addresses = [address_free(), address_free()];
+    let cluster = Cluster::start_each(2, move |index, builder| {
+        let module = ApiServer::new().listen(addresses[index].to_string());
+        builder.module(if index == 0 { module.kubernetes_kinds() } else { module })
+    })
+    .await;
+    let [full, plain] = [0, 1].map(|index| Api::new(cluster.member(index), addresses[index]));
+    let spec = json!({"validations": [{"expression": "object.metadata.name != 'bad'"}]});
+    bind(&full, "validating", policy("", "configmaps", spec), json!({"validationActions": ["Deny"]})).await;
+    let quota = json!({"metadata": {"name": "q"}, "spec": {"hard": {"secrets": "0"}}});
+    full.create("/api/v1/namespaces/a/resourcequotas", quota).await;
+    cluster.member(1).state().database().expect("a database").linearize().await.expect("a quorum");
+
+    let named = |name: &str| json!({"metadata": {"name": name}});
+    plain.expect_failure("POST", MAPS, named("bad"), (422, "ValidatingAdmissionPolicy 'p'")).await;
+    plain.expect_failure("POST", "/api/v1/namespaces/a/secrets", named("s"), (403, "exceeded quota")).await;
+    plain.create(MAPS, named("good")).await;
+}

@@ -10,6 +10,17 @@ use crate::wire::api_error::Result;
 const OF_KINDS: &str = "FROM apiserver_objects WHERE resource IN (SELECT value FROM json_each(?1))";
 
 impl Store {
+    /// Whether there is a webhook, a bound policy or a quota.
+    pub async fn has_admission_objects(&self) -> Result<bool> {
+        let sql = "SELECT 1 FROM apiserver_objects WHERE resource IN ('resourcequotas', \
+                   'mutatingadmissionpolicybindings.admissionregistration.k8s.io', \
+                   'mutatingwebhookconfigurations.admissionregistration.k8s.io', \
+                   'validatingadmissionpolicybindings.admissionregistration.k8s.io', \
+                   'validatingwebhookconfigurations.admissionregistration.k8s.io') LIMIT 1";
+        let consistency = self.reach(Freshness::Own).await?;
+        Ok(self.database.query_row(consistency, sql, (), |_| Ok(())).await?.is_some())
+    }
+
     /// The newest version and the number of the objects of some kinds, and the last jump. Each change alters one of the
     /// first two, and a restore the third.
     pub async fn stamp(&self, resources: &[&str]) -> Result<(i64, i64, i64)> {
