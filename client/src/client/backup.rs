@@ -49,8 +49,8 @@ impl Client {
     /// trust. The default timeout is one day.
     ///
     /// # Errors
-    /// See [`Error`]; 400 if the file cannot be restored, 409 if it is newer than the cluster. In both
-    /// cases nothing is changed.
+    /// See [`Error`]; 400 if the file cannot be restored, 409 if it is newer than the cluster or
+    /// [brings back access](RestoreOptions::accepts_access). In both cases nothing is changed.
     pub async fn restore(&self, file: impl AsyncRead + Send + 'static, users: bool) -> Result<RestoreReport, Error> {
         self.restore_at(if users { "/core/1.0/restore?users=1" } else { "/core/1.0/restore" }, file).await
     }
@@ -123,9 +123,19 @@ impl Client {
     /// tables until the next restore, or until it needs the disk space.
     ///
     /// # Errors
-    /// See [`Error`]; 404 if this member has no replaced tables.
+    /// See [`Error`]; 404 if this member has no replaced tables, 409 if they have access that was revoked after the
+    /// restore.
     pub async fn restore_replaced(&self) -> Result<RestoreReport, Error> {
-        self.restore_at("/core/1.0/restore?replaced=1", tokio::io::empty()).await
+        self.restore_replaced_with(&RestoreOptions::default()).await
+    }
+
+    /// Like [`Client::restore_replaced`]. Of the options, only [`RestoreOptions::accepts_access`] applies.
+    ///
+    /// # Errors
+    /// Same as [`Client::restore_replaced`].
+    pub async fn restore_replaced_with(&self, options: &RestoreOptions) -> Result<RestoreReport, Error> {
+        let access = if options.accepts_access { "&accept_access=1" } else { "" };
+        self.restore_at(&format!("/core/1.0/restore?replaced=1{access}"), tokio::io::empty()).await
     }
 
     /// Uploads the remaining log to S3, and returns once the bucket can restore all writes that were acknowledged

@@ -80,6 +80,9 @@ pub struct RestoreOptions {
     /// The IDs of the migrations that the release has only edited since the backup, from the error of an earlier
     /// attempt. Daemons before 0.1.17 ignore them.
     pub accepted_changes: Vec<String>,
+    /// Whether access may return that the cluster does not grant now, such as a deleted service account or role
+    /// binding. Otherwise such a restore fails with 409, and the error names the access.
+    pub accepts_access: bool,
 }
 
 impl RestoreOptions {
@@ -87,6 +90,7 @@ impl RestoreOptions {
     pub(crate) fn query(&self) -> String {
         let mut query = format!("users={}", u8::from(self.with_users));
         query.extend(self.schema_version.map(|version| format!("&schema_version={version}")));
+        query.extend(self.accepts_access.then_some("&accept_access=1"));
         if !self.accepted_changes.is_empty() {
             let encode = |byte: u8| match byte.is_ascii_alphanumeric() {
                 true => char::from(byte).to_string(),

@@ -5,6 +5,7 @@ mod declarations;
 mod migration_record;
 mod numbers;
 mod request_records;
+mod revived_access;
 mod schema_compatibility;
 #[cfg(feature = "internal")]
 mod setup;
@@ -39,9 +40,10 @@ use crate::jobs::last_successes;
 use crate::state::State;
 use crate::state_files;
 use crate::tasks::{TaskLost, blocking};
-use credentials::{Access, Replaced, Rows, replace_rows};
+use credentials::{Replaced, Rows, replace_rows};
 use numbers::{Clients, Numbers};
 use request_records::{Origin, RecordTransfer};
+use revived_access::{Access, RevivedAccess};
 use schema_compatibility::{check_recorded_version, level_of_tables, schema_versions};
 
 pub(crate) use credentials::{CredentialTable, Credentials};
@@ -55,7 +57,8 @@ const USER_ACCESS: &[&str] = &[
     "SELECT kind || ' of user ' || user, fingerprint FROM core_cluster_credentials ORDER BY user",
     "SELECT 'SQL permissions of group ' || group_name, permissions FROM core_cluster_sql_grants ORDER BY 1",
 ];
-/// A file next to the replaced state, with the credential tables that the last restore has dropped, one per line.
+/// A file next to the replaced state, with the credential tables that the last restore has dropped, one per line, and
+/// the [digests](Access::digests) of the access that it has removed.
 const DROPPED_CREDENTIALS: &str = state_files::REPLACED_CREDENTIALS;
 /// The most entries in each list of a report.
 const REPORTED_MAX: usize = 10_000;
@@ -96,6 +99,8 @@ pub(crate) enum RestoreError {
          it (microclusterd: --apiserver), and try again"
     )]
     Module { modules: String },
+    #[error(transparent)]
+    Access(#[from] RevivedAccess),
     #[error("the file has {found}, and the cluster has {cluster}: upgrade the cluster first")]
     TooNew { found: Level, cluster: Level },
     #[error("this member keeps no tables that a restore has replaced{}", asked(.member.as_deref()))]
@@ -127,6 +132,8 @@ pub(super) struct Versioning {
     /// Without this, the version is inferred from the file's tables.
     pub version: Option<FileVersion>,
     pub accepted_changes: Vec<String>,
+    /// Whether the operator also accepts the access that the file brings back.
+    pub accepts_access: bool,
 }
 
 impl Restores {
@@ -155,7 +162,11 @@ pub(crate) async fn restore(
     let RestoreOptions { with_users, schema_version: version, accepted_changes, .. } = options;
     let takeover = if with_users { Takeover::Users } else { Takeover::Nothing };
     let of_application = || state.components().optional.file_version.clone();
-    let versioning = Versioning { version: version.map(FileVersion::from).or_else(of_application), accepted_changes };
+    let versioning = Versioning {
+        version: version.map(FileVersion::from).or_else(of_application),
+        accepted_changes,
+        accepts_access: options.accepts_access,
+    };
     let fill = move |path: &Path| {
         let backup = source.write_to(path)?;
         version.map_or(Ok(()), |version| check_recorded_version(path, version))?;
@@ -169,7 +180,7 @@ pub(crate) async fn restore(
     }
     match tokio::time::timeout(MIGRATIONS_TIMEOUT, node.upgrades.due_migrations()).await {
         Ok(Ok(Err(reason))) if report.is_kept && report.schema_version.is_some() => {
-            restore_replaced(state, node).await?;
+            restore_replaced(state, node, true).await?;
             // Until this member has compared the versions again, it rejects requests.
             node.upgrades.refresh().await?;
             Err(RestoreError::Migration { reason })
@@ -186,10 +197,15 @@ pub(crate) async fn restore(
 }
 
 /// Brings back the tables that the cluster's last restore has replaced, if this member has run it.
-pub(crate) async fn restore_replaced(state: &State, node: &Node) -> Result<RestoreReport, RestoreError> {
+pub(crate) async fn restore_replaced(
+    state: &State,
+    node: &Node,
+    accepts_access: bool,
+) -> Result<RestoreReport, RestoreError> {
     let db = node.system_db.clone();
     let last = db.read(Consistency::Linearizable, last_restore_number).await?;
-    let restored = restore_file(state, node, Takeover::Dropped, Versioning::default(), move |path| {
+    let versioning = Versioning { accepts_access, ..Versioning::default() };
+    let restored = restore_file(state, node, Takeover::Dropped, versioning, move |path| {
         let before = || Connection::open(path).and_then(|file| last_restore_number(&file)).map_err(RestoreError::Copy);
         // Another member may have run a restore since this one has kept its tables.
         match db.internal().copy_replaced(path)? && before()? + 1 >= last {
@@ -315,6 +331,8 @@ async fn replace_tables(
         false => node.system_db.read(Consistency::Local, level).await?,
     };
     let accepted_changes = versioning.accepted_changes.clone();
+    // A new cluster has revoked nothing.
+    let accepts_access = versioning.accepts_access || is_bootstrap || node.upgrades.awaits_import();
     let (file_level, schema_version) = match file_level {
         // The cluster's own tables stay, and so do their versions.
         Some(Level { external, modules, .. }) => (Level { external, modules, ..cluster }, None),
@@ -333,6 +351,13 @@ async fn replace_tables(
     let (replaced, granted, current) =
         keep_credentials(node, restores, file.path(), &file_level, takes_credentials).await?;
     access.append(granted);
+    let (revived, removed) = (access.beyond(&current), current.beyond(&access).digests());
+    if !accepts_access {
+        // Nobody has revoked what only the undone restore has removed.
+        let record = file.path().with_file_name(DROPPED_CREDENTIALS);
+        let undone = if takeover == Takeover::Dropped { tokio::fs::read_to_string(record).await.ok() } else { None };
+        revived.reject_except(&undone.unwrap_or_default())?;
+    }
     warnings.extend(replaced.warnings);
     then.extend(replaced.statements);
     if let Some(records) = records {
@@ -384,13 +409,13 @@ async fn replace_tables(
     let mut report = RestoreReport::default();
     (report.log_index, report.late_members) = (index, without_file);
     (report.backup, report.is_upgrading, report.schema_version) = (backup, is_upgrading, schema_version);
-    (report.warnings, report.restored_access) = (bounded(warnings), bounded(access.beyond(&current)));
+    (report.warnings, report.restored_access) = (bounded(warnings), bounded(revived.descriptions()));
     let db = node.system_db.clone();
     let keep = move || {
         // First, so that no error leaves the tables of an earlier restore to be brought back.
         db.internal().forget_replaced()?;
         let Some(held) = held.into_inner().transpose()? else { return Ok(false) };
-        std::fs::write(&dropped, replaced.dropped.join("\n"))?;
+        std::fs::write(&dropped, [replaced.dropped, removed].concat().join("\n"))?;
         db.internal().keep_replaced(held, index)
     };
     report.is_kept = blocking("replaced tables", keep).await?.unwrap_or_else(|error| {
@@ -476,7 +501,7 @@ impl From<RestoreError> for Error {
     fn from(error: RestoreError) -> Error {
         let message = error.to_string();
         match error {
-            RestoreError::Running => Error::conflict(message),
+            RestoreError::Running | RestoreError::Access(_) => Error::conflict(message),
             RestoreError::Source(error) if is_disk_full(&error) => {
                 Error::new(StatusCode::INSUFFICIENT_STORAGE, message)
             }

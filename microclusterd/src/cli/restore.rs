@@ -42,6 +42,10 @@ pub struct Restore {
     schema_version: Option<u64>,
     #[command(flatten)]
     accepted: Box<AcceptedChanges>,
+    /// Restore although that brings back access, such as deleted service accounts and role bindings; the error of a
+    /// restore names it
+    #[arg(long, conflicts_with = "check")]
+    accept_access: bool,
     /// Undo the last restore
     ///
     /// The member that ran the restore keeps the replaced tables until the next restore, or until it needs the disk
@@ -87,7 +91,9 @@ fn change_id(text: &str) -> Result<String, &'static str> {
 impl Restore {
     /// Runs the command. `client` is called only if a daemon is needed.
     pub async fn run(self, client: impl FnOnce() -> Result<Client, Usage>) -> anyhow::Result<()> {
-        let Restore { file, moment, schema_version, accepted, undo, check, yes, target } = self;
+        let Restore { file, moment, schema_version, accepted, accept_access, undo, check, yes, target } = self;
+        let mut options = accepted.options(schema_version);
+        options.accepts_access = accept_access;
         let asks = is_asking(yes);
         let Some(file) = file else {
             debug_assert!(undo, "clap demands one of the two");
@@ -96,7 +102,7 @@ impl Restore {
                 let effect = "All members will revert the application's tables to their state before the last restore.";
                 confirm(effect).await?;
             }
-            let report = client.restore_replaced().await?;
+            let report = client.restore_replaced_with(&options).await?;
             note("reverted the tables to their state before the last restore");
             tell_rest(&report);
             show_restored_access(&report);
@@ -118,7 +124,7 @@ impl Restore {
             let effect = "It will replace the application's tables on all members.";
             confirm(&format!("{} is {source}. {effect}", file.display())).await?;
         }
-        let report = send(&target.pinned(&client).await?, &local.path, &accepted.options(schema_version), None).await?;
+        let report = send(&target.pinned(&client).await?, &local.path, &options, None).await?;
         tell_of(&report, &members(&client).await);
         Ok(())
     }

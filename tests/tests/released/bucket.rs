@@ -93,7 +93,7 @@ async fn restore_each_point_in_time(commit: &str) {
     for PointInTime { at, rows } in moments {
         let mut restore = microctl_command();
         restore.envs(s3.environment()).arg("--state-dir").arg(cluster.any().dir());
-        restore.args(["restore", "s3://backups/released", "--at", &at, "--yes"]);
+        restore.args(["restore", "s3://backups/released", "--at", &at, "--yes", "--accept-access"]);
         finished(restore.arg("--backup-key").arg(released.join("test-bucket.key"))).await.done();
         microctl(cluster.any(), &["waitready"]).await.done();
         let restored = microctl(cluster.any(), &["sql", "SELECT * FROM moments", "-f", "csv"]).await.done();

@@ -5,6 +5,7 @@ mod credentials;
 mod definitions;
 mod deleted_rows;
 mod dumps;
+mod granted_kinds;
 mod kinds;
 mod migrations;
 mod numbers;

@@ -13,7 +13,7 @@ use crate::tenants::{ask, bind, create, get, with_tenants};
 async fn the_roles_in_a_namespace_decide_who_sees_its_usage() {
     let cluster = with_tenants().await;
     let member = cluster.member(0);
-    bind(member, Some("alice-trial"), "User", "alice", "view").await;
+    bind(member, Some("alice-trial"), "User", "alice", "namespace-owner").await;
     let samples = ["alice-trial", "bob-trial"].map(|name| json!({"namespace": name, "cpu": 1.5, "memory": 4 << 20}));
     assert_eq!(ask(&member.client(), "POST", "/metering", &json!(samples).to_string()).await.0, 200);
 

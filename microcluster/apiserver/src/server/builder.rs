@@ -23,6 +23,7 @@ use tower::{Layer, Service as TowerService};
 use crate::auth::admission_rules::Admit;
 use crate::auth::audit::AuditPolicy;
 use crate::auth::custom_auth::{Authenticate, Authorize, Question, SignIn, Verdict};
+use crate::auth::host_cluster::HostCluster;
 #[cfg(feature = "kube")]
 use crate::auth::object_action::Invocation;
 use crate::auth::requester;
@@ -326,16 +327,18 @@ impl From<ApiServer> for Module {
         paths.retain(|path| !path.ends_with('/'));
         let mut service = Service::new(api.limits, api.builtin, paths.clone(), api.is_bare, api.settings.clone());
         service.features = api.features;
+        let mistakes =
+            api.audit.mistakes.iter().cloned().chain(api.settings.host.iter().filter_map(HostCluster::mistake));
+        let module = mistakes.fold(Module::new(ApiServer::MODULE), Module::reject_setting);
+        let module = objects::access_queries().into_iter().fold(module, Module::access_query);
         let auth_filter = Arc::new(AuthFilter::new(service, api.audit, api.authenticate, api.authorize));
         let rejected = api.limits.body_bytes.saturating_mul(REJECTED_FACTOR);
-        let mut module = member_tasks::add(Module::new(ApiServer::MODULE), &auth_filter)
+        let mut module = member_tasks::add(module, &auth_filter)
             .schema(objects::schema())
             // So that a restored backup of 0.1.1 or later is served while it is migrated.
             .serves_schema_since(4)
             .credential_table("apiserver_keys")
             .credential_table("apiserver_certificates")
-            .access_query(objects::ACCESS)
-            .access_query(objects::CERTIFICATE_ACCESS)
             .on_user_removal(user_removal::withdraw)
             .history(&auth_filter.service.history.recent)
             .shared(auth_filter.clone())

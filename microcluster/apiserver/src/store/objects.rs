@@ -28,12 +28,12 @@ use time::OffsetDateTime;
 use tokio::time::{Instant, timeout_at};
 
 use crate::auth::admission_rules::Admission;
-use crate::auth::rbac::migrated_roles;
+use crate::auth::rbac::{built_in_roles, migrated_roles};
 use crate::kind::crd::DEFINITIONS;
 use crate::wire::api_error::{ApiError, Result};
 use crate::wire::nesting_limit::readable;
-use crate::wire::offload;
 use crate::wire::waiting_client::WaitingClient;
+use crate::wire::{object, offload};
 
 pub(crate) use certificates::SignedCertificate;
 pub(crate) use computed::{Computed, Writer};
@@ -47,7 +47,7 @@ pub(crate) use watch_history::{ObjectEvent, ObjectHistory, follow_topics, histor
 pub(crate) use watch_source::Changes;
 
 /// The schema updates of the tables, oldest first. Append only.
-pub(crate) fn schema() -> [String; 7] {
+pub(crate) fn schema() -> [String; 8] {
     let roles = serde_json::json!(migrated_roles()).to_string();
     [
         include_str!("objects/schema.sql").into(),
@@ -58,16 +58,22 @@ pub(crate) fn schema() -> [String; 7] {
         include_str!("objects/admission.sql").into(),
         // A later change of the built-in rules needs its own migration for the clusters that have run this one.
         include_str!("objects/roles.sql").replace("{built_in_roles}", &roles),
+        include_str!("objects/granted_kinds.sql").into(),
     ]
 }
 
 /// The schema version from which on webhooks, policies and quotas are in force. All members enforce them then.
 pub(crate) const ADMISSION_SINCE: u64 = 6;
 
-/// The queries by which a restore lists the access that it brings back.
-pub(crate) const ACCESS: &str = include_str!("objects/access.sql");
-pub(crate) const CERTIFICATE_ACCESS: &str =
-    "SELECT 'client certificate of ' || name, fingerprint FROM apiserver_certificates ORDER BY name";
+/// The queries by which a restore finds the access that it would bring back.
+pub(crate) fn access_queries() -> [String; 3] {
+    let built_in: Vec<String> = built_in_roles().iter().map(|role| format!("'{}'", object::name(role))).collect();
+    [
+        include_str!("objects/role_access.sql").replace("{built_in_roles}", &built_in.join(", ")),
+        include_str!("objects/token_access.sql").into(),
+        "SELECT 'client certificate of ' || name, fingerprint FROM apiserver_certificates ORDER BY name".into(),
+    ]
+}
 
 /// How long a read waits until this member has the version that the client knows.
 const VERSION_WAIT: Duration = Duration::from_secs(3);

@@ -6,6 +6,7 @@ use microcluster::axum::http::Method;
 use microcluster::client::{ServerTrust, UserRequest};
 use microcluster::testing::{Cluster, address_free};
 use microcluster_apiserver::{ApiServer, Limits};
+use microcluster_db::internal::AsInternal as _;
 use rcgen::KeyPair;
 use serde_json::{Value, json};
 
@@ -64,6 +65,22 @@ async fn a_permission_for_one_name_creates_no_other_object() {
         assert_eq!(ann.call("POST", &format!("{path}/mine"), other).await.0, status, "{path}");
         assert_eq!(site.admin.call("GET", &format!("{path}/other"), Value::Null).await.0, 404, "{path}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_user_inherits_nothing_from_an_evicted_one() {
+    let site = Site::start(ApiServer::new()).await;
+    site.bind("clusterrolebindings", "view", json!([{"kind": "User", "name": "u1"}, {"kind": "User", "name": "u2"}]))
+        .await;
+    // Users without a credential, up to the limit.
+    let fill = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 10000) \
+                INSERT INTO core_cluster_users (name, member_of) SELECT 'u' || i, '' FROM n";
+    let database = site.cluster.member(0).state().database().expect("a database");
+    database.internal().core().execute(fill, ()).await.expect("users");
+
+    site.user("evicts-u1").await;
+    assert_eq!(site.user("u1").await.call("GET", MAPS, Value::Null).await.0, 403);
+    assert_eq!(site.user("u2").await.call("GET", MAPS, Value::Null).await.0, 200);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,7 +3,7 @@
 use std::io::Cursor;
 
 use microcluster::axum::http::Method;
-use microcluster::client::{Address, Identity, RestoreReport};
+use microcluster::client::{Address, Identity, RestoreOptions, RestoreReport};
 use microcluster::testing::{Cluster, address_free, eventually};
 use microcluster_apiserver::ApiServer;
 use rcgen::KeyPair;
@@ -68,6 +68,12 @@ impl Site {
         self.cluster.member(0).client().restore(Cursor::new(file.to_vec()), users).await.expect("a restore")
     }
 
+    async fn restore_accepting_access(&self, file: &[u8], users: bool) -> RestoreReport {
+        let mut options = accepting_access();
+        options.with_users = users;
+        self.cluster.member(0).client().restore_with(Cursor::new(file.to_vec()), &options).await.expect("a restore")
+    }
+
     async fn accepts(&self, token: &str) {
         eventually("the token is accepted", async || match self.status_with_token(token).await {
             200 => Ok(()),
@@ -77,19 +83,25 @@ impl Site {
     }
 }
 
+fn accepting_access() -> RestoreOptions {
+    let mut options = RestoreOptions::default();
+    options.accepts_access = true;
+    options
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_shares_no_tokens_with_the_original_unless_it_takes_over_the_users() {
     let (production, drill) = tokio::join!(Site::with_access(), Site::start());
     let token = production.token().await;
     let backup = production.backup().await;
-    let report = drill.restore(&backup, false).await;
+    let report = drill.restore_accepting_access(&backup, false).await;
     assert!(report.warnings.iter().any(|warning| warning.contains("apiserver_keys")), "{report:?}");
     let drill_token = drill.token().await;
     drill.accepts(&drill_token).await;
     assert_eq!(production.status_with_token(&drill_token).await, 401);
     assert_eq!(drill.status_with_token(&token).await, 401);
 
-    drill.restore(&backup, true).await;
+    drill.restore_accepting_access(&backup, true).await;
     eventually("the copy has the certificate of the original", async || {
         let certificate = |site: &Site| site.cluster.member(0).state().cluster_certificate();
         (certificate(&drill) == certificate(&production)).then_some(()).ok_or("not yet")
@@ -121,22 +133,50 @@ async fn the_signing_key_is_not_in_a_dump_and_can_be_rotated() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restore_keeps_certificates_revoked_and_lists_the_access_that_returns() {
+async fn a_restore_keeps_certificates_revoked_and_brings_back_other_access_only_if_that_is_accepted() {
     let site = Site::with_access().await;
     let (admin, member) = (site.admin(), site.cluster.member(0));
     let revoked = signed(&admin, &KeyPair::generate().expect("a key"), "before").await;
     assert_eq!(site.status_with_certificate(&revoked).await, 200);
-    let backup = site.backup().await;
+    let (token, backup) = (site.token().await, site.backup().await);
     member.app().sql("DELETE FROM apiserver_certificates").await.expect("a revocation");
     let later = signed(&admin, &KeyPair::generate().expect("a key"), "after").await;
     for path in [format!("{ACCOUNTS}/bot"), format!("{BINDINGS}/b")] {
         assert_eq!(admin.call("DELETE", &path, Value::Null).await.0, 200);
     }
 
-    let report = site.restore(&backup, false).await;
+    let error = member.client().restore(Cursor::new(backup.clone()), false).await.expect_err("a rejection");
+    let expected =
+        "ClusterRoleBinding b, ServiceAccount default/bot. Nothing was changed. Repeat it with --accept-access";
+    assert!(error.code() == Some(409) && error.to_string().contains(expected), "{error}");
+    assert_eq!(site.status_with_token(&token).await, 401);
+
+    let report = site.restore_accepting_access(&backup, false).await;
     assert_eq!(report.restored_access, ["ClusterRoleBinding b", "ServiceAccount default/bot"]);
-    site.accepts(&site.token().await).await;
+    site.accepts(&token).await;
     assert_eq!([site.status_with_certificate(&revoked).await, site.status_with_certificate(&later).await], [403, 200]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_access_that_was_taken_away_stops_a_restore_or_its_undoing() {
+    let site = Site::with_access().await;
+    let (admin, client, backup) = (site.admin(), site.cluster.member(0).client(), site.backup().await);
+    let path = format!("{BINDINGS}/b");
+    let (_, mut binding) = admin.call("GET", &path, Value::Null).await;
+    binding["subjects"].as_array_mut().expect("subjects").push(json!({"kind": "User", "name": "bob"}));
+    assert_eq!(admin.call("PUT", &path, binding).await.0, 200);
+    let built_in = "/apis/rbac.authorization.k8s.io/v1/clusterroles/system:aggregate-to-admin";
+    let (_, mut role) = admin.call("GET", built_in, Value::Null).await;
+    role["rules"] = json!([]);
+    assert_eq!(admin.call("PUT", built_in, role).await.0, 200);
+    site.restore(&backup, false).await;
+    assert_eq!(client.restore_replaced().await.expect("an undo").restored_access, ["ClusterRoleBinding b"]);
+
+    site.restore(&backup, false).await;
+    assert_eq!(admin.call("DELETE", &path, Value::Null).await.0, 200);
+    assert_eq!(client.restore_replaced().await.expect_err("a rejection").code(), Some(409));
+    client.restore_replaced_with(&accepting_access()).await.expect("an undo");
+    assert_eq!(admin.call("GET", &path, Value::Null).await.0, 200);
 }
 
 /// Such a restore drops the module's tables, and with them the key.

@@ -79,7 +79,7 @@ fn shipping(state: &State) -> Result<Arc<Shipping>> {
 pub async fn backup_restore(state: State, flags: Flags, request: Request) -> Result<ApiResponse<RestoreReport>> {
     let node = state.node()?;
     if flags.has("replaced") {
-        let restored = backup::restore_replaced(&state, &node).await?;
+        let restored = backup::restore_replaced(&state, &node, flags.has("accept_access")).await?;
         backup::record_restore(&node, &restored).await;
         return Ok(ApiResponse(restored));
     }
@@ -95,6 +95,7 @@ pub async fn backup_restore(state: State, flags: Flags, request: Request) -> Res
 pub(super) fn restore_options(flags: &Flags) -> Result<RestoreOptions> {
     let mut options = RestoreOptions::default();
     (options.with_users, options.schema_version) = (flags.has("users"), flags.number("schema_version")?);
+    options.accepts_access = flags.has("accept_access");
     let ids = flags.text("accept_change").unwrap_or_default();
     options.accepted_changes = ids.split(',').filter(|id| !id.is_empty()).map(str::to_owned).collect();
     Ok(options)

@@ -78,6 +78,7 @@ pub(super) fn routes() -> Vec<Route> {
                  rest. By default the number is inferred from the file.",
             )
             .query("accept_change", "The IDs of edited migrations that the error of a restore names, with commas.")
+            .flag("accept_access", "`1` or `true`: accept that access returns which the cluster does not grant now.")
             .flag(
                 "replaced",
                 "`1` or `true`, without a body: undo the last restore on this member by bringing back the tables that \
@@ -85,7 +86,7 @@ pub(super) fn routes() -> Vec<Route> {
             )
             .fails(400, "The file cannot be restored; the message says why. Nothing was changed.")
             .fails(404, "This member has no replaced tables.")
-            .fails(409, "The tables are newer than the cluster, or another restore is running on this member.")
+            .fails(409, "The tables are too new or bring back access, or another restore is running on this member.")
             .fails(503, "Too few members are reachable.")
             .fails(507, "The member has too little free disk space for the file."),
         post("/core/1.0/database/verify", "Verify that the members' replicas match", database::database_verify)

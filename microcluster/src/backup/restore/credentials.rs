@@ -1,4 +1,4 @@
-//! Keeps a module's credentials with their cluster during a restore, and reports the access that a restore brings back.
+//! Keeps a module's credentials with their cluster during a restore.
 //!
 //! The member that runs the restore writes the cluster's current rows into the file before it distributes the file.
 //! They can change after that, so the log entry carries them over again, as a [`HeldTable`].
@@ -32,10 +32,6 @@ pub(crate) struct CredentialTable {
     pub kind: String,
 }
 
-/// Rows of access queries: a description, and a value that changes with the access.
-#[derive(Debug, Default)]
-pub(in crate::backup) struct Access(Vec<(String, String)>);
-
 /// The rows of a credential table.
 #[derive(Debug)]
 pub(super) struct Rows {
@@ -64,34 +60,6 @@ pub(super) struct Replaced {
 impl Credentials {
     pub fn table_names(&self) -> Vec<String> {
         self.tables.iter().map(|table| table.name.clone()).collect()
-    }
-}
-
-impl Access {
-    /// Runs the queries. A query whose tables do not exist in this database has no rows.
-    pub fn read(db: &Connection, queries: &[impl AsRef<str>]) -> rusqlite::Result<Access> {
-        let mut access = Vec::new();
-        for query in queries {
-            let mut query = match db.prepare(query.as_ref()) {
-                Ok(query) => query,
-                Err(rusqlite::Error::SqlInputError { .. }) => continue,
-                Err(error) if error.sqlite_error_code() == Some(rusqlite::ErrorCode::Unknown) => continue,
-                Err(error) => return Err(error),
-            };
-            let row = |row: &rusqlite::Row<'_>| Ok((row.get(0)?, format!("{:?}", row.get_ref(1)?)));
-            access.extend(query.query_map([], row)?.collect::<rusqlite::Result<Vec<_>>>()?);
-        }
-        Ok(Access(access))
-    }
-
-    pub fn append(&mut self, other: Access) {
-        self.0.extend(other.0);
-    }
-
-    /// The descriptions of the rows that `current` does not have.
-    pub fn beyond(self, current: &Access) -> Vec<String> {
-        let current: BTreeSet<_> = current.0.iter().collect();
-        self.0.into_iter().filter(|row| !current.contains(row)).map(|(description, _)| description).collect()
     }
 }
 

@@ -470,6 +470,9 @@ CREATE TABLE core_cluster_job_claims (
     generation INTEGER NOT NULL,
     number INTEGER NOT NULL
 ) WITHOUT ROWID;
+-- The application's kinds that the built-in roles keep covering, also after the restore of a backup that lacks them.
+CREATE TABLE core_cluster_granted_kinds (name TEXT PRIMARY KEY) WITHOUT ROWID;
+INSERT INTO core_cluster_granted_kinds SELECT name FROM core_cluster_definitions;
 ";
 
 /// The error message for a call that needs an upgrade first.

@@ -22,7 +22,8 @@ pub(super) const READ_WRITE: &[&str] =
 
 /// Each of these roles aggregates the rules for itself and for the roles before it.
 const LEVELS: [&str; 3] = ["view", "edit", "admin"];
-/// The generated roles for the namespaced custom kinds: the name, the role that aggregates it, and the verbs.
+/// The generated roles for the namespaced custom kinds that a cluster had before 0.2.0: the name, the role that
+/// aggregates it, and the verbs.
 const GENERATED: [(&str, &str, &[&str]); 2] =
     [("system:aggregate-to-view:custom-kinds", "view", READ), ("system:aggregate-to-edit:custom-kinds", "edit", WRITE)];
 

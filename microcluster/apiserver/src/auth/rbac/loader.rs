@@ -1,7 +1,7 @@
 //! Reads the roles, the bindings and the custom kinds from one snapshot of the database. After the first read, it
 //! reads only the objects that the history lists as changed.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use microcluster::db::rusqlite::{self, Connection, OptionalExtension as _, Row};
@@ -27,7 +27,7 @@ const OBJECTS: &str = "SELECT resource, namespace, name, version, body FROM apis
 #[derive(Debug, Default)]
 pub(super) struct Loader {
     builtin: Builtin,
-    /// The application's namespaced kinds. They count before their CRDs are stored, which a first request causes.
+    /// The application's namespaced kinds. They can count before their CRDs are stored again after a restore.
     own_kinds: Mutex<Arc<CustomKinds>>,
     /// Whether each CRD is namespaced, by uid. The scope is immutable, and CRDs are too large to read every time.
     scopes: Mutex<HashMap<String, bool>>,
@@ -98,6 +98,7 @@ impl Loader {
         Ok((roles, position))
     }
 
+    /// The custom kinds that the built-in roles cover.
     fn custom_kinds(&self, connection: &Connection) -> rusqlite::Result<CustomKinds> {
         let (mut kinds, known) = (CustomKinds::clone(&self.own_kinds.lock()), self.scopes.lock().clone());
         let mut definitions =
@@ -112,9 +113,10 @@ impl Loader {
             }
         }
         *self.scopes.lock() = scopes;
+        let granted = granted_kinds(connection)?;
         // A CRD with the name of a built-in kind must not open that kind.
         let is_review = |name: &str| REVIEWS.iter().any(|kind| name.split_once('.') == Some((kind.plural, kind.group)));
-        kinds.retain(|name, _| !self.builtin.has(name) && !is_review(name));
+        kinds.retain(|name, _| granted.contains(name) && !self.builtin.has(name) && !is_review(name));
         Ok(kinds)
     }
 }
@@ -168,6 +170,21 @@ fn add(roles: &mut Roles, row: &Row<'_>) -> rusqlite::Result<()> {
     let (resource, version, body) = (row.get_ref(0)?.as_str()?, row.get::<_, i64>(3)?, row.get_ref(4)?.as_str()?);
     roles.add(resource, (row.get(1)?, row.get(2)?), version as u64, body);
     Ok(())
+}
+
+/// The CRDs that existed when the built-in roles stopped covering every custom kind, or all of them before that
+/// migration. The module's record travels with a backup, and the cluster's outlasts a restore.
+fn granted_kinds(connection: &Connection) -> rusqlite::Result<HashSet<String>> {
+    let has_table =
+        |name: &str| connection.prepare_cached("SELECT 1 FROM sqlite_schema WHERE name = ?1")?.exists([name]);
+    let mut sql = match has_table("apiserver_granted_kinds")? {
+        true => "SELECT name FROM apiserver_granted_kinds".to_owned(),
+        false => format!("SELECT name FROM apiserver_objects WHERE resource = '{DEFINITIONS}'"),
+    };
+    if has_table("core_cluster_granted_kinds")? {
+        sql += " UNION SELECT name FROM core_cluster_granted_kinds";
+    }
+    connection.prepare_cached(&sql)?.query_map((), |row| row.get(0))?.collect()
 }
 
 /// Whether a CRD is namespaced.

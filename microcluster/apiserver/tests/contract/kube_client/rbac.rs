@@ -51,6 +51,14 @@ pub fn role(kind: &str, name: &str, rules: Value) -> Value {
     json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": kind, "metadata": {"name": name}, "rules": rules})
 }
 
+/// A cluster role whose rule a built-in role aggregates.
+pub fn aggregated_to(level: &str, verbs: &[&str], group: &str, resources: &[&str]) -> Value {
+    let rules = json!([{"verbs": verbs, "apiGroups": [group], "resources": resources}]);
+    let mut role = role("ClusterRole", &format!("{group}:{level}"), rules);
+    role["metadata"]["labels"] = json!({format!("rbac.authorization.k8s.io/aggregate-to-{level}"): "true"});
+    role
+}
+
 pub fn binding(kind: &str, name: &str, role: &str, subject: &str) -> Value {
     let (role_kind, role) = role.split_once('/').expect("a kind and a name");
     let (subject_kind, subject) = subject.split_once('/').expect("a kind and a name");
@@ -68,6 +76,7 @@ async fn users(cluster: &Cluster) -> Users {
         "verbs": ["get", "patch"]}]);
     let access = json!([{"nonResourceURLs": ["/metrics"], "verbs": ["get"]}]);
     for (path, object) in [
+        (format!("{ROLES}/clusterroles"), aggregated_to("edit", &["*"], "fleet.example", &["hosts", "hosts/status"])),
         (format!("{ROLES}/clusterroles"), role("ClusterRole", "hosts:read", hosts)),
         (format!("{ROLES}/clusterroles"), role("ClusterRole", "metrics", access)),
         (format!("{ROLES}/namespaces/a/roles"), role("Role", "one-host", one)),

@@ -14,7 +14,7 @@ use microcluster_apiserver::{ApiServer, Kube as _};
 use serde_json::{Value, json};
 
 use super::host::Host;
-use super::rbac::{ROLES, Users, binding, role};
+use super::rbac::{ROLES, Users, aggregated_to, binding, role};
 
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 const LEVELS: [&str; 3] = ["view", "edit", "admin"];
@@ -184,7 +184,21 @@ async fn an_auth_delegator_reviews_tokens_and_access() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn generated_rules_cover_the_namespaced_custom_kinds() {
+async fn the_built_in_roles_cover_a_custom_kind_only_with_a_labelled_role() {
+    let cluster = Cluster::start(1, |builder| builder.module(ApiServer::new().definition(Host::crd()))).await;
+    let server = client(cluster.member(0));
+    for role in LEVELS {
+        server.bind(None, role, role).await;
+    }
+    server.add(DEFINITIONS, definition("logins", "a.example", "Namespaced")).await;
+    let readers = async |resource: &str| join_all(LEVELS.map(|user| server.can(user, "get", resource))).await;
+    assert_eq!([readers("logins.a.example").await, readers("hosts.fleet.example").await], [[false; 3]; 2]);
+    server.add(&format!("{ROLES}/clusterroles"), aggregated_to("edit", &["get"], "a.example", &["logins"])).await;
+    assert_eq!(readers("logins.a.example").await, [false, true, true]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn generated_rules_cover_the_namespaced_kinds_from_before_the_upgrade() {
     let reboot = |_: microcluster_apiserver::Invocation<Host>| async { Ok(Value::Null) };
     let module = ApiServer::new().definition(Host::crd()).action("reboot", reboot);
     let cluster = Cluster::start(1, move |builder| builder.module(module.clone())).await;
@@ -192,6 +206,9 @@ async fn generated_rules_cover_the_namespaced_custom_kinds() {
     for role in LEVELS {
         server.bind(None, role, role).await;
     }
+    let upgrade = "INSERT INTO apiserver_granted_kinds \
+                   VALUES ('hosts.fleet.example'), ('notes.a.example'), ('regions.a.example')";
+    cluster.member(0).app().sql(upgrade).await.expect("a record");
     server.add(DEFINITIONS, definition("regions", "a.example", "Cluster")).await;
     server.add(DEFINITIONS, definition("notes", "a.example", "Namespaced")).await;
     for (verb, resource, expected) in [
