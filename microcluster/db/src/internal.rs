@@ -41,7 +41,8 @@ pub use crate::support::progress;
 pub use crate::support::requester::{Requester, RevocableWrites};
 pub use crate::timeouts::{Timings, migration_timeouts};
 pub use crate::write::{
-    AccessCheck, Authorization, Denial, Fence, LockMetrics, Requirement, Review, Revocable, SystemTables, periodic,
+    AccessCheck, Authorization, Denial, Fence, LockMetrics, RepeatedCheck, Requirement, Review, Revocable,
+    SystemTables, periodic,
 };
 
 #[cfg(feature = "bench")]

@@ -9,6 +9,7 @@ mod fencing;
 mod forwarder;
 mod lock_metrics;
 mod order;
+mod repeated_check;
 mod request_effects;
 mod sequencer;
 mod transaction;
@@ -20,6 +21,7 @@ pub use fencing::Fence;
 pub use forwarder::AccessCheck;
 pub(crate) use forwarder::{Forwarder, IN_FLIGHT_MAX};
 pub use lock_metrics::LockMetrics;
+pub use repeated_check::RepeatedCheck;
 pub(crate) use sequencer::Sequencer;
 pub use transaction::{
     AsyncPrepared, AsyncSavepoint, AsyncTransaction, OptionalExtension, Prepared, Savepoint, SystemTables, Transaction,

@@ -1,6 +1,7 @@
 //! Authenticates callers, decides what they may do, and stops their requests when their access is revoked.
 
 pub(super) mod access_checks;
+pub(super) mod application_check;
 pub(super) mod custom_authenticator;
 pub(super) mod doubt;
 pub(super) mod member_authentication;

@@ -38,9 +38,9 @@ impl Builder {
     /// A group named `admins`, `viewers` or `approvers` counts only on the application's own routes, unless you call
     /// [`grants_built_in_groups`](Builder::grants_built_in_groups).
     ///
-    /// While a request or its stream is open, the function runs again every 3 seconds. A different result, a 401 or a
-    /// 403 [revokes](crate::Revocation) the request, and so does a duration of 24 hours. Until that run, the request
-    /// can still read and write, so a handler that waits, such as a long poll, has to check the key again itself.
+    /// While a request or its stream is open, the function runs again every 3 seconds, and at the next read or write
+    /// after a table that it has read has changed. A different result, a 401 or a 403 [revokes](crate::Revocation) the
+    /// request, and so does a duration of 24 hours.
     ///
     /// While the member starts, moves or is rebuilt, the function does not run, and its clients get 503.
     #[doc(alias = "OnAuthenticate")]

@@ -131,8 +131,9 @@ impl Access {
     /// Authorizes callers with a custom check. If the check returns an error, usually [`Error::forbidden`], that error
     /// is the response.
     ///
-    /// The check runs again every 3 seconds while the request, its stream or its WebSocket is open. A 401 or 403 then
-    /// [revokes](crate::Revocation) the request. [`Access::once`] turns this off.
+    /// While the request, its stream or its WebSocket is open, the check runs again every 3 seconds, and at the next
+    /// read or write after a table that it has read has changed. A 401 or 403 then [revokes](crate::Revocation) the
+    /// request. [`Access::once`] turns this off.
     ///
     /// ```
     /// use microcluster::{Access, Caller, Error};

@@ -163,7 +163,7 @@ async fn a_member_starts_without_a_rejected_variable_and_fails_the_status_check(
         daemon.environment(variable, value);
         daemon.start_again().await;
         assert_eq!(daemon.sql("SELECT 1").await, [[1]]);
-        let status = cluster_tests::microctl(&daemon, &["status", "--check"]).await;
+        let status = microctl(&daemon, &["status", "--check"]).await;
         assert!(status.code == Some(1) && status.stdout.contains(reason), "{status:?}");
         let hrana = daemon.client().query_raw(http::Method::GET, "/v3", Vec::new()).await.unwrap();
         assert_eq!(hrana.status(), 404);

@@ -2,7 +2,6 @@
 
 mod cache;
 mod divided_work;
-mod long_poll;
 mod outbox;
 mod retention;
 mod scale;
@@ -32,35 +31,12 @@ fn the_handbook_shows_these_patterns() {
     for pattern in [
         include_str!("patterns/cache.rs"),
         include_str!("patterns/divided_work.rs"),
-        include_str!("patterns/long_poll.rs"),
         include_str!("patterns/outbox.rs"),
         include_str!("patterns/retention.rs"),
         include_str!("patterns/work_queue.rs"),
     ] {
         assert!(include_str!("../../../doc/patterns.md").contains(pattern), "doc/patterns.md lacks:\n{pattern}");
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_long_poll_with_a_revoked_key_does_not_receive_the_next_secret() {
-    let cluster = start(1, long_poll::application).await;
-    let member = cluster.member(0);
-    let app = member.app();
-    app.sql("INSERT INTO keys VALUES ('leaked', 'a'), ('kept', 'b')").await.unwrap();
-    let poll = async |key: &str| {
-        let certificate = member.state().cluster_certificate().unwrap();
-        let client = app.remote_client_with_certificate(member.address(), None, &certificate).unwrap();
-        let client = client.header("x-api-key".parse().unwrap(), key.parse().unwrap());
-        client.query::<String>(Method::GET, "/1.0/secrets/db/after/0", ()).await.map_err(|error| error.to_string())
-    };
-    let replace = async {
-        // Both polls wait by then, and `authenticate` has yet to run again.
-        appends_nothing(member).await;
-        app.sql("DELETE FROM keys WHERE key = 'leaked'; INSERT INTO secrets VALUES ('db', 1, 'new')").await.unwrap();
-    };
-    let (leaked, kept, ()) = tokio::join!(poll("leaked"), poll("kept"), replace);
-    assert!(leaked.is_err(), "{leaked:?}");
-    assert_eq!(kept.as_deref(), Ok("new"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,6 +4,7 @@ mod forwarders;
 mod lent_access;
 mod member_states;
 mod next_cluster;
+mod own_keys;
 mod signing_key;
 
 use std::convert::Infallible;

@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 
+use super::repeated_check::RepeatedCheck;
 use crate::entry::{Error, Premise, Premises, Scope};
 use crate::support::requester::Requester;
 
@@ -18,6 +19,9 @@ use crate::support::requester::Requester;
 #[derive(Default)]
 pub struct Authorization {
     pub(super) requirements: Mutex<Vec<Requirement>>,
+    pub(super) checks: Mutex<Vec<Arc<RepeatedCheck>>>,
+    /// A log index that covers the request's last write.
+    pub(super) written_at: AtomicU64,
     /// The serial number of the database in which the premises were evaluated; 0 until one is used.
     database: AtomicU64,
     /// The requests within which this one runs. Their requirements apply too.
@@ -125,9 +129,22 @@ impl Authorization {
         }
     }
 
+    /// Adds a check for all later reads and writes.
+    pub fn repeat(&self, check: RepeatedCheck) {
+        self.checks.lock().push(Arc::new(check));
+    }
+
+    /// Whether no [`RepeatedCheck`] can be due on a replica that shows the log up to `last_index`.
+    pub(super) fn has_current_checks(&self, last_index: u64) -> bool {
+        self.checks.lock().iter().all(|check| check.is_known(last_index))
+            && self.enclosing.iter().all(|outer| outer.has_current_checks(last_index))
+    }
+
     /// Whether nothing in the database can revoke the request.
     pub fn is_unconditional(&self) -> bool {
-        self.requirements.lock().is_empty() && self.enclosing.iter().all(|outer| outer.is_unconditional())
+        self.requirements.lock().is_empty()
+            && self.checks.lock().is_empty()
+            && self.enclosing.iter().all(|outer| outer.is_unconditional())
     }
 
     /// Fails all later reads and writes, and stops the request. The first cause counts.
@@ -197,6 +214,7 @@ impl Authorization {
                 return true;
             }
             requirements.iter_mut().for_each(|it| it.premise = it.premise.unevaluated());
+            self.checks.lock().iter().for_each(|check| check.forget());
         }
         self.database.store(database, Ordering::Release);
         true

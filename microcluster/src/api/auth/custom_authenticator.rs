@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
+use super::application_check::{PassedCheck, Reads};
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
 use crate::api::route::{AccessCheck, Head, Route};
@@ -32,10 +33,11 @@ impl Authenticator {
         self: Arc<Self>,
         context: &mut RequestContext,
         head: Head<'_>,
-    ) -> Result<Option<AccessCheck>, Error> {
+    ) -> Result<Option<PassedCheck>, Error> {
         let client = context.connected();
         let call = AssertUnwindSafe(async { (self.0)(context.state.clone(), client.clone(), head).await });
-        let user = call.catch_unwind().await.unwrap_or_else(|panic| {
+        let (user, reads) = Reads::of(&context.state, call.catch_unwind()).await;
+        let user = user.unwrap_or_else(|panic| {
             tracing::error!(panic = panic_message(&*panic), "the application's authenticator panicked");
             Err(Error::hidden(format!("the authenticator panicked: {}", panic_message(&*panic))))
         });
@@ -45,7 +47,7 @@ impl Authenticator {
             false => user.clone(),
         };
         context.user = Some(Arc::new(Credential::of_application(admitted, context.state.joined_node()?.now())));
-        Ok(Some(AccessCheck {
+        let check = AccessCheck {
             run: Arc::new(move |state, _, head| {
                 let (current, user) = ((self.0)(state, client.clone(), head), user.clone());
                 Box::pin(async move {
@@ -54,6 +56,7 @@ impl Authenticator {
                 })
             }),
             is_repeated: true,
-        }))
+        };
+        Ok(Some(PassedCheck { check, reads }))
     }
 }

@@ -8,6 +8,7 @@ use microcluster_client::{CredentialKind, Fingerprint};
 
 use super::exchange::Exchange;
 use crate::api::auth::access_checks::is_on_socket;
+use crate::api::auth::application_check::PassedCheck;
 use crate::api::auth::custom_authenticator::Authenticator;
 use crate::api::auth::doubt::{Doubt, is_rejection};
 use crate::api::auth::member_authentication::{CLIENT_TIMEOUT, MEMBER_TIMEOUT, forwarded_caller};
@@ -18,7 +19,7 @@ use crate::api::context::RequestContext;
 use crate::api::forwarding::origin;
 use crate::api::forwarding::proxy::is_forwarded;
 use crate::api::lifecycle_checks::wait_for_start;
-use crate::api::route::{Access, AccessCheck, Head, Phase, Route};
+use crate::api::route::{Access, Head, Phase, Route};
 use crate::cluster::Node;
 use crate::db::AsInternal;
 use crate::error::Error;
@@ -35,7 +36,7 @@ pub(super) struct Authenticated {
     /// that belongs to nobody is left to the route's rule.
     pub failure: Option<Error>,
     /// Repeats the application's own authentication.
-    pub recheck: Option<AccessCheck>,
+    pub recheck: Option<PassedCheck>,
     pub acceptance: Option<Acceptance>,
 }
 
@@ -115,7 +116,7 @@ impl Client<'_> {
     }
 
     /// Returns the application's check if that has authenticated the client.
-    async fn evaluate(&mut self) -> Result<Option<AccessCheck>, Error> {
+    async fn evaluate(&mut self) -> Result<Option<PassedCheck>, Error> {
         let waits = self.route.phase != Phase::Always || !self.route.is_core() && self.needs_caller();
         if waits && self.context.state.is_starting() {
             wait_for_start(&self.context.state).await;

@@ -8,7 +8,8 @@ use microcluster_client::internal::CallScope;
 use super::admit::ConnectionPermit;
 use super::authenticate::Authenticated;
 use super::exchange::Exchange;
-use crate::api::auth::access_checks::{check, is_on_socket, repeat_check};
+use crate::api::auth::access_checks::{check, is_on_socket};
+use crate::api::auth::application_check::PassedCheck;
 use crate::api::auth::doubt::{Doubt, is_rejection};
 use crate::api::auth::revocation::{CancelOnDisconnect, ForwardedCredential, Revocation};
 use crate::api::caller::Caller;
@@ -42,10 +43,15 @@ pub(super) async fn authorize(
     Authenticated { failure, recheck, mut acceptance }: Authenticated,
     permit: &mut ConnectionPermit,
 ) -> Result<Authorized, Error> {
-    if let Err(error) = apply_rule(exchange, failure).await {
+    let passed = match apply_rule(exchange, failure).await {
+        Ok(passed) => passed,
         // A browser sends its preflight without credentials.
-        exchange.route = exchange.route.preflight.as_ref().filter(|_| is_preflight(exchange.request)).ok_or(error)?;
-    }
+        Err(error) => {
+            let preflight = exchange.route.preflight.as_ref().filter(|_| is_preflight(exchange.request));
+            exchange.route = preflight.ok_or(error)?;
+            None
+        }
+    };
     let Exchange { route, context, request, .. } = exchange;
     if context.accepted.is_some() && !is_forwarded(request) {
         acceptance = Some(context.connection.user.accept());
@@ -63,8 +69,8 @@ pub(super) async fn authorize(
     }
     context.disconnect = (route.on_disconnect == OnDisconnect::Continue).then(Disconnect::default);
     let revocation = Revocation::of(route, context, request.headers(), forwarded_user, acceptance)?;
-    for check in route.check.iter().chain(&recheck) {
-        repeat_check(check, context, Head::of(request, &context.connection), &revocation);
+    for check in passed.into_iter().chain(recheck) {
+        check.repeat(context, Head::of(request, &context.connection), &revocation);
     }
     context.revocation = Some(revocation.clone());
     let is_mutating = !request.method().is_safe();
@@ -81,7 +87,7 @@ pub(super) async fn authorize(
     })
 }
 
-async fn apply_rule(exchange: &mut Exchange<'_>, failure: Option<Error>) -> Result<(), Error> {
+async fn apply_rule(exchange: &mut Exchange<'_>, failure: Option<Error>) -> Result<Option<PassedCheck>, Error> {
     let Exchange { route, context, request, .. } = exchange;
     let accepted = route.check.as_ref().map(|_| Arc::default());
     let head = Head { accepted: accepted.as_ref(), ..Head::of(request, &context.connection) };
@@ -89,16 +95,14 @@ async fn apply_rule(exchange: &mut Exchange<'_>, failure: Option<Error>) -> Resu
         Some(failure) => Err(failure),
         None => check(route, context, head).await,
     };
-    if let Err(error) = checked {
-        if is_rejection(error.status()) {
-            Box::pin(context.confirm_rejection()).await?;
-            // The route's own rule has done this, but not an application's check.
-            if route.check.is_some() {
-                Box::pin(context.confirm_groups()).await?;
-            }
+    if checked.as_ref().is_err_and(|error| is_rejection(error.status())) {
+        Box::pin(context.confirm_rejection()).await?;
+        // The route's own rule has done this, but not an application's check.
+        if route.check.is_some() {
+            Box::pin(context.confirm_groups()).await?;
         }
-        return Err(error);
     }
+    let passed = checked?;
     let accepted = accepted.as_ref().and_then(|client| client.get());
     context.accepted = accepted.map(|client| client.key);
     if context.doubt.is_some() && route.check.is_some() {
@@ -108,5 +112,5 @@ async fn apply_rule(exchange: &mut Exchange<'_>, failure: Option<Error>) -> Resu
     if let Some(client) = accepted.filter(|_| route.tracking.has_records()) {
         request.extensions_mut().insert(AcceptedName(Fingerprint::of_der(&client.name)));
     }
-    Ok(())
+    Ok(passed)
 }

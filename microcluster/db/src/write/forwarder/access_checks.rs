@@ -13,7 +13,7 @@ use crate::entry::{AccessChanged, Error, Failure, Premise, Premises, Scope};
 use crate::support::requester::Requester;
 use crate::support::tasks;
 use crate::write::Caller;
-use crate::write::authorization::{Authorization, Requirement, revoked};
+use crate::write::authorization::{Authorization, Denial, Requirement, revoked};
 use crate::write::durations::RETRY_DELAY;
 
 /// A premise that takes longer is evaluated on a blocking thread.
@@ -30,7 +30,9 @@ impl Forwarder {
     }
 
     pub fn check_read_of(self: &Arc<Self>, authorization: &Arc<Authorization>, scope: Scope) -> Option<AccessCheck> {
-        if authorization.is_current(self.serial(), scope, |premise| self.is_known(premise)) {
+        if authorization.is_current(self.serial(), scope, |premise| self.is_known(premise))
+            && authorization.has_current_checks(self.shared.visible.load(Ordering::Acquire))
+        {
             return None;
         }
         let (this, authorization) = (Arc::clone(self), Arc::clone(authorization));
@@ -49,19 +51,39 @@ impl Forwarder {
         let mut rejected_at = None;
         loop {
             self.await_migrations(caller).await?;
+            self.check_write(authorization.as_deref(), caller.scope).await?;
             let premises = authorization.as_ref().map(|it| it.begin_write(self.serial(), caller.scope)).transpose()?;
             let premises = premises.unwrap_or_default();
             self.learn(&premises);
             let result = start(premises).await;
             authorization.iter().for_each(|it| it.end_write(caller.scope, result.as_ref().err()));
             match result {
-                Ok(value) => return Ok(value),
+                Ok(value) => {
+                    self.note_write(caller.scope);
+                    return Ok(value);
+                }
                 Err(error) => error.downcast::<AccessChanged>()?,
             };
             if let Some(authorization) = &authorization {
                 self.reauthorize(authorization, caller, &mut rejected_at).await?;
             }
         }
+    }
+
+    /// Repeats the application's checks that are due before a write. The leader cannot do that.
+    pub(super) async fn check_write(&self, authorization: Option<&Authorization>, scope: Scope) -> Result<(), Error> {
+        let last_index = self.shared.visible.load(Ordering::Acquire);
+        match authorization.filter(|authorization| !authorization.has_current_checks(last_index)) {
+            Some(authorization) => Box::pin(self.confirm(authorization, scope)).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Notes that a write of the current task has completed.
+    pub(in crate::write) fn note_write(&self, scope: Scope) {
+        let Some(authorization) = Authorization::current() else { return };
+        let index = self.completed_index();
+        authorization.for_each(scope, &mut |one| _ = one.written_at.fetch_max(index, Ordering::Relaxed));
     }
 
     /// Evaluates a write's premises about the cluster's tables, unless they are known. The leader's own result does not
@@ -117,6 +139,17 @@ impl Forwarder {
                 match renewed.inspect_err(|_| one.is_unconfirmed.store(true, Ordering::Relaxed))? {
                     Some(premise) => one.renew(self.serial(), position, premise),
                     None => one.deny(requirement.denial),
+                }
+            }
+            let checks = one.checks.lock().clone();
+            for check in checks {
+                if one.denial().is_some() {
+                    break;
+                }
+                let passes = check.passes(&self.shared, one.written_at.load(Ordering::Relaxed));
+                let passes = timeout(self.timeout, passes).await.unwrap_or(Err(LATE));
+                if !passes.inspect_err(|_| one.is_unconfirmed.store(true, Ordering::Relaxed))? {
+                    one.deny(Denial::Permission);
                 }
             }
             if one.denial().is_some() {

@@ -61,6 +61,7 @@ impl Forwarder {
                 return Err(Error::ShuttingDown);
             }
             self.await_migrations(caller).await?;
+            self.check_write(authorization.as_deref(), caller.scope).await?;
             if let Some(authorization) = &authorization {
                 terms.premises = authorization.begin_write(self.serial(), caller.scope)?;
                 self.learn(&terms.premises);
@@ -104,6 +105,7 @@ impl Forwarder {
             caller.check_access()?;
             terms.queue = caller.timeouts.queue.checked_sub(started.elapsed()).ok_or(BUSY)?;
         };
+        self.note_write(caller.scope);
         if is_guarded {
             results.pop();
         }

@@ -6,8 +6,8 @@ mod commands;
 mod session;
 
 use std::ops::Deref;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::{Arc, Weak};
 
 use microcluster_client::internal::CallScope;
 use parking_lot::Mutex;
@@ -20,12 +20,12 @@ use super::prepared::{as_results, expect_one_row};
 use super::queue::{Queued, Work};
 use super::rows::{Rows, required};
 use super::run::{self, Run, affected, lock_lost};
-use crate::entry::{Error, Parameters, Premises, Statement, from_row, require_returning};
+use crate::entry::{Error, Parameters, Premises, Scope, Statement, from_row, require_returning};
 use crate::sql::Verb;
 use crate::state::TablesRead;
 use crate::state::work_unit::{CancelOnDrop, Stopped, WorkUnit};
 use crate::support::requester::Requester;
-use crate::write::Caller;
+use crate::write::{Caller, Forwarder};
 
 pub(super) use commands::{Call, Command, Commands};
 
@@ -65,6 +65,8 @@ pub struct AsyncTransaction {
     unfinished: Mutex<Option<CancelOnDrop>>,
     open_writes: OpenWrites,
     tables: Option<Arc<TablesRead>>,
+    /// For the request's authorization, which has to learn of the commit.
+    committer: (Weak<Forwarder>, Scope),
 }
 
 /// Tells the request of writes that end in neither a commit nor a rollback. If it succeeds, it has probably lost them.
@@ -120,8 +122,10 @@ impl AsyncTransaction {
             biased;
             Ok(work_unit) = has_started => {
                 let (last_insert_rowid, unfinished, open_writes) = Default::default();
-                let tables = caller.tables_read();
-                Ok(AsyncTransaction { commands, work_unit, queued, last_insert_rowid, unfinished, open_writes, tables })
+                let (tables, committer) = (caller.tables_read(), (Arc::downgrade(&transactions.forwarder), caller.scope));
+                Ok(AsyncTransaction {
+                    commands, work_unit, queued, last_insert_rowid, unfinished, open_writes, tables, committer
+                })
             }
             outcome = queued.outcome() => Err(outcome.err().unwrap_or_else(lock_lost)),
         }
@@ -138,7 +142,12 @@ impl AsyncTransaction {
         self.queued.note_commit();
         // If the transaction is already over, the outcome says why.
         drop(self.commands.send(Command::Commit));
-        if self.queued.commit_outcome().await?.is_ok { Ok(()) } else { Err(lock_lost()) }
+        if !self.queued.commit_outcome().await?.is_ok {
+            return Err(lock_lost());
+        }
+        let (forwarder, scope) = &self.committer;
+        forwarder.upgrade().inspect(|forwarder| forwarder.note_write(*scope));
+        Ok(())
     }
 
     /// Rolls the transaction back, like dropping it, and waits until that is done.
