@@ -17,7 +17,7 @@ use super::disk::corruption::{Corruption, ReadFailure};
 use super::disk::free_space::DiskSpace;
 use super::disk::page_checksums::PageChecksums;
 use super::divergence::DivergenceWatch;
-use super::error::{ApplyError, WriterError};
+use super::error::WriterError;
 use super::execution::executor::vocabulary_keys;
 use super::inherited_entries::InheritedEntries;
 use super::outcomes::waiters::Waiters;
