@@ -85,7 +85,7 @@ async fn a_revoked_key_neither_reads_the_next_secret_nor_writes() {
                 app.sql(change).await.unwrap();
                 barrier.wait().await;
             });
-            let response = response.map_err(|error| error.status().unwrap().as_u16());
+            let response = response.map_err(|error| error.code().unwrap());
             assert_eq!(response, expected.map(str::to_owned), "{steps}");
             let stored = db.query_row_as::<String>(Linearizable, "SELECT value FROM secrets", ()).await.unwrap();
             assert_eq!(stored.as_deref(), Some("new"), "{steps}");
