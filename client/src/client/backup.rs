@@ -162,8 +162,6 @@ impl Client {
 
     async fn upload(&self, path: &str, body: Upload<impl AsyncRead + Send + 'static>) -> Result<RestoreReport, Error> {
         let client = self.timeout(self.timeout.unwrap_or(RESTORE_TIMEOUT));
-        // One member gets the whole file.
-        let shared = client.current();
         let mut request = Request::builder()
             .method(Method::POST)
             .uri(client.uri(path)?)
@@ -173,7 +171,7 @@ impl Client {
             .map_err(|e| Error::Request { path: path.into(), source: e.into() })?;
         client.put_headers(request.headers_mut());
         let response = async {
-            let response = shared.request(request).await?;
+            let response = client.ask_current(request).await?;
             client.content(response).await
         };
         let body = client.within_timeout(response).await?;

@@ -10,11 +10,11 @@ use http::uri::PathAndQuery;
 use http::{Request, StatusCode};
 use rustls::pki_types::ServerName;
 
-use super::timeouts::request_body;
+use super::timeouts::{note_member, request_body};
 #[cfg(feature = "websocket")]
 use super::transport::Stream;
 use super::transport::{Connector, server_of};
-use super::{Client, ConnectionPool, RawResponse};
+use super::{Client, ConnectionPool, RawResponse, RequestBody};
 use crate::tls::client_config;
 use crate::{Address, Error, HostAddress, Identity, ServerTrust};
 
@@ -25,8 +25,18 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(super) struct Servers {
     all: Vec<Arc<ConnectionPool>>,
-    /// The member that responded last. The next request goes there first.
+    /// The member that the next request goes to first.
     current: AtomicUsize,
+    /// The list that this one is a [copy](Client::with_own_cursor) of. It also leaves a member that this one leaves.
+    original: Option<Arc<Servers>>,
+}
+
+/// The wait for one member. Unless it is [accepted](Attempt::accept), the client leaves that member. That happens at
+/// the drop, because a timeout, including the caller's own, cancels the call.
+struct Attempt<'a> {
+    servers: &'a Servers,
+    index: usize,
+    is_accepted: bool,
 }
 
 impl Client {
@@ -34,7 +44,8 @@ impl Client {
     ///
     /// Each request goes to the member that responded last. If that member is unreachable or responds
     /// with 503, the client tries the next one. A mutating request is retried only if it was certainly
-    /// not executed, so failover never applies a write twice.
+    /// not executed, so failover never applies a write twice. After a call that times out, loses its
+    /// connection or is cancelled before its response, the next call starts at the next member.
     ///
     /// An address is `IP:PORT` or `HOST:PORT`. A DNS name counts as one member: each new connection
     /// resolves it, and uses the first of its addresses that accepts.
@@ -83,7 +94,8 @@ impl Client {
             let origin = format!("https://{host}");
             ConnectionPool::new(Connector::tls(host, name, config.clone(), CONNECT_TIMEOUT), origin)
         };
-        let servers = Servers { all: hosts.into_iter().map(pool).collect(), current: AtomicUsize::new(0) };
+        let servers =
+            Servers { all: hosts.into_iter().map(pool).collect(), current: AtomicUsize::new(0), original: None };
         Ok(Client { servers: Some(Arc::new(servers)), ..Client::new(pool(first)) })
     }
 
@@ -92,13 +104,16 @@ impl Client {
         let is_safe = request.method().is_safe();
         let mut first: Option<Result<RawResponse, Error>> = None;
         for (index, shared) in servers.in_turn() {
+            let attempt = servers.attempt(index);
             let reply = ask(shared, request.clone()).await;
             let is_undone = match &reply {
                 Ok(response) => response.status() == StatusCode::SERVICE_UNAVAILABLE,
                 Err(error) => is_safe || !error.outcome_unknown(),
             };
             if !is_undone {
-                servers.current.store(index, Ordering::Relaxed);
+                if reply.is_ok() {
+                    attempt.accept();
+                }
                 return reply;
             }
             // The response of a member says more than a failed connection.
@@ -119,15 +134,24 @@ impl Client {
         let Some(servers) = &self.servers else { return connect(&self.shared).await };
         let mut first = None;
         for (index, shared) in servers.in_turn() {
+            let attempt = servers.attempt(index);
             match connect(shared).await {
                 Ok(stream) => {
-                    servers.current.store(index, Ordering::Relaxed);
+                    attempt.accept();
                     return Ok(stream);
                 }
                 Err(error) => drop(first.get_or_insert(error)),
             }
         }
         Err(first.unwrap_or_else(|| self.no_server()))
+    }
+
+    /// Sends a request whose body cannot be repeated to the current member only.
+    pub(super) async fn ask_current(&self, request: Request<RequestBody>) -> Result<RawResponse, Error> {
+        let Some(servers) = &self.servers else { return self.shared.request(request).await };
+        let Some((index, shared)) = servers.in_turn().next() else { return Err(self.no_server()) };
+        let attempt = servers.attempt(index);
+        shared.request(addressed_to(shared, request)?).await.inspect(|_| attempt.accept())
     }
 
     /// The member that the next request goes to first.
@@ -140,13 +164,18 @@ impl Client {
 
     /// A copy with its own cursor in the list of members, so that other requests do not change its current member.
     pub(super) fn with_own_cursor(&self) -> Client {
-        let own = |it: &Servers| Servers { all: it.all.clone(), current: it.current.load(Ordering::Relaxed).into() };
-        Client { servers: self.servers.as_deref().map(own).map(Arc::new), ..self.clone() }
+        let own = |it: &Arc<Servers>| Servers {
+            all: it.all.clone(),
+            current: it.current.load(Ordering::Relaxed).into(),
+            original: Some(Arc::clone(it)),
+        };
+        Client { servers: self.servers.as_ref().map(own).map(Arc::new), ..self.clone() }
     }
 
+    /// Leaves the current member, although it has responded.
     pub(super) fn skip_member(&self) {
         if let Some(servers) = &self.servers {
-            servers.current.fetch_add(1, Ordering::Relaxed);
+            servers.current.store(servers.after(servers.current.load(Ordering::Relaxed)), Ordering::Relaxed);
         }
     }
 
@@ -166,9 +195,43 @@ impl Client {
 impl Servers {
     /// All members with their indexes, the current one first.
     fn in_turn(&self) -> impl Iterator<Item = (usize, &Arc<ConnectionPool>)> {
-        let begin = self.current.load(Ordering::Relaxed) % self.all.len().max(1);
+        let begin = self.current.load(Ordering::Relaxed);
         let all = self.all.iter().enumerate();
         all.clone().skip(begin).chain(all.take(begin))
+    }
+
+    fn attempt(&self, index: usize) -> Attempt<'_> {
+        self.all.get(index).into_iter().for_each(note_member);
+        Attempt { servers: self, index, is_accepted: false }
+    }
+
+    fn after(&self, index: usize) -> usize {
+        (index + 1) % self.all.len().max(1)
+    }
+
+    /// Moves on only from `index`, so that concurrent calls to one hung member do not skip the healthy ones.
+    fn leave(&self, index: usize) {
+        self.current.compare_exchange(index, self.after(index), Ordering::Relaxed, Ordering::Relaxed).ok();
+        if let Some(original) = &self.original {
+            original.leave(index);
+        }
+    }
+}
+
+impl Attempt<'_> {
+    /// The member has responded, so the next request goes there too.
+    fn accept(mut self) {
+        self.is_accepted = true;
+    }
+}
+
+impl Drop for Attempt<'_> {
+    fn drop(&mut self) {
+        if self.is_accepted {
+            self.servers.current.store(self.index, Ordering::Relaxed);
+        } else {
+            self.servers.leave(self.index);
+        }
     }
 }
 
@@ -181,9 +244,13 @@ fn parse(text: String) -> Result<(HostAddress, ServerName<'static>), Error> {
     })
 }
 
-async fn ask(member: &ConnectionPool, mut request: Request<Bytes>) -> Result<RawResponse, Error> {
+async fn ask(member: &ConnectionPool, request: Request<Bytes>) -> Result<RawResponse, Error> {
+    member.request(addressed_to(member, request)?.map(request_body)).await
+}
+
+fn addressed_to<B>(member: &ConnectionPool, mut request: Request<B>) -> Result<Request<B>, Error> {
     let path = request.uri().path_and_query().map_or("/", PathAndQuery::as_str).to_owned();
     let uri = format!("{}{path}", member.origin).parse();
     *request.uri_mut() = uri.map_err(|e: http::uri::InvalidUri| Error::Request { path, source: e.into() })?;
-    member.request(request.map(request_body)).await
+    Ok(request)
 }

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout};
 
 use super::query::json_body;
-use super::{Call, Client};
+use super::{Call, Client, RawResponse};
 use crate::key_headers::{EXECUTED_BY, KEY, REJECTION_BY_OLD_DAEMON, REPLAYED, REQUIRE_KEY, random_key};
 use crate::{Backoff, Error, Outcome};
 
@@ -127,6 +127,7 @@ impl OnceRequest {
             let deadline = self.deadline_on(path);
             let left = || deadline.saturating_sub(started_at.elapsed());
             loop {
+                let server = client.server().clone();
                 let attempt = client.within_timeout(attempt(&client, method.clone(), path, body.clone()));
                 let error = match timeout(left(), attempt).await {
                     Ok(Ok(response)) => {
@@ -134,7 +135,7 @@ impl OnceRequest {
                         return Ok(response);
                     }
                     Ok(Err(error)) => error,
-                    Err(_) => Error::Timeout { server: client.server().clone(), after: deadline },
+                    Err(_) => Error::Timeout { server, after: deadline },
                 };
                 may_have_run |= error.outcome_unknown();
                 // Stop if the next attempt would have too little time for its response, because its timeout would turn
@@ -144,7 +145,6 @@ impl OnceRequest {
                     None if may_have_run => return Err(unknown(&error, &key)),
                     None => return Err(error),
                 }
-                client.skip_member();
             }
         })
     }
@@ -152,7 +152,12 @@ impl OnceRequest {
 
 /// An error concerns only this attempt.
 async fn attempt(client: &Client, method: Method, path: &str, body: Bytes) -> Result<OnceResponse<Bytes>, Error> {
+    // The client leaves a member that does not respond by itself.
     let response = client.send(method, path, body).await?;
+    final_response(client, response).await.inspect_err(|_| client.skip_member())
+}
+
+async fn final_response(client: &Client, response: RawResponse) -> Result<OnceResponse<Bytes>, Error> {
     let headers = response.headers();
     let (outcome, is_replayed) = (Outcome::of(response.status(), headers), headers.contains_key(REPLAYED));
     let member = headers.get(EXECUTED_BY).and_then(|name| name.to_str().ok()).map(str::to_owned);

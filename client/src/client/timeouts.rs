@@ -2,6 +2,7 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Either, Full};
 use hyper::body::{Body, Frame, SizeHint};
 
-use super::{Client, RequestBody};
+use super::{Client, ConnectionPool, RequestBody};
 use crate::Error;
 use crate::activity::Activity;
 
@@ -17,6 +18,8 @@ const CHUNK_BYTES: usize = 16 << 10;
 
 tokio::task_local! {
     static CURRENT: Activity;
+    /// The member that the call of a client with failover has asked last.
+    static MEMBER: Arc<Mutex<Option<Arc<ConnectionPool>>>>;
 }
 
 /// A request body that records how the connection accepts it.
@@ -41,12 +44,14 @@ impl Client {
     }
 
     pub(super) async fn within_timeout<T>(&self, call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-        let activity = Activity::default();
-        tokio::select! {
+        let (activity, member) = (Activity::default(), Arc::new(Mutex::new(None)));
+        let after = tokio::select! {
             biased;
-            result = CURRENT.scope(activity.clone(), call) => result,
-            after = self.expired(&activity) => Err(Error::Timeout { server: self.server().clone(), after }),
-        }
+            result = MEMBER.scope(Arc::clone(&member), CURRENT.scope(activity.clone(), call)) => return result,
+            after = self.expired(&activity) => after,
+        };
+        let member = member.lock().unwrap_or_else(PoisonError::into_inner).take();
+        Err(Error::Timeout { server: member.as_deref().unwrap_or_else(|| self.current()).server().clone(), after })
     }
 
     async fn expired(&self, activity: &Activity) -> Duration {
@@ -61,6 +66,11 @@ impl Client {
 /// Restarts the idle timeout of the current call.
 pub(super) fn note_progress() {
     CURRENT.try_with(Activity::note).ok();
+}
+
+/// Records the member that a timeout of the current call names.
+pub(super) fn note_member(member: &Arc<ConnectionPool>) {
+    MEMBER.try_with(|noted| *noted.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(member))).ok();
 }
 
 /// A body whose progress restarts the idle timeout of the current call.

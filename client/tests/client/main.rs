@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod contract;
+mod failover;
 mod parsers;
 mod requests;
 mod server;
