@@ -49,7 +49,6 @@ mod top;
 mod unresponsive;
 mod users;
 mod waiting;
-mod yielding_switch;
 
 use std::pin::Pin;
 use std::process::ExitCode;

@@ -18,7 +18,6 @@ use super::exit_code::Usage;
 use super::member_selection::Target;
 use super::output::{advise, note, print, tell};
 use super::servers;
-use super::yielding_switch::CaAlone;
 
 /// The limit for the bytes of a certificate file.
 const FILE_BYTES_MAX: usize = 128 << 10;
@@ -37,8 +36,9 @@ pub enum Command {
     ///
     /// Do not add it to a system's or browser's trust store: every member can sign a certificate for any name.
     Trust {
-        #[command(flatten)]
-        ca: CaAlone,
+        /// Print only the built-in CA's certificate, which verifies every member in the full mode
+        #[arg(long)]
+        ca: bool,
     },
     #[command(flatten)]
     Change(Change),
@@ -101,7 +101,7 @@ impl Command {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         match self {
             Command::Ca(arguments) => arguments.run(client).await,
-            Command::Trust { ca } => built_in_ca::print_trust(client, ca.is_set).await,
+            Command::Trust { ca } => built_in_ca::print_trust(client, ca).await,
             Command::Change(change) => change.run(client).await,
         }
     }

@@ -4,21 +4,12 @@
 //! build also panics if two arguments have the same long or short name.
 
 #[cfg(test)]
-mod released_flags;
-
-use std::ffi::OsString;
+mod collision_tests;
 
 use clap::builder::ValueParser;
-use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use clap::{Arg, ArgAction, Command, value_parser};
 
-use super::{member_selection, yielding_switch};
-
-/// Parses a command line without collisions. If it is invalid, a switch that has yielded to the application's flag gets
-/// its turn, because that flag may only lack its value.
-pub(super) fn matches_of(tool: impl Fn() -> Command, arguments: &[OsString]) -> Result<ArgMatches, clap::Error> {
-    let parse = |command: Command| command.without_collisions().try_get_matches_from(arguments);
-    parse(tool()).or_else(|error| parse(yielding_switch::without_yielding(tool())).or(Err(error)))
-}
+use super::member_selection;
 
 pub(super) trait GlobalFlags {
     /// Replaces each embedded `--target` with the application's global one, so that both see the same value. The
@@ -111,11 +102,7 @@ fn has_same_type(one: &Arg, other: &Arg) -> bool {
     value_type(one) == value_type(other)
 }
 
-pub(super) fn takes_value(argument: &Arg) -> bool {
-    argument.get_action().takes_values() && argument.get_num_args().is_none_or(|count| count.takes_values())
-}
-
-pub(super) fn has_same_long(one: &Arg, other: &Arg) -> bool {
+fn has_same_long(one: &Arg, other: &Arg) -> bool {
     longs(one).any(|long| longs(other).any(|it| it == long))
 }
 
@@ -226,6 +213,16 @@ mod tests {
             let remove = matches.subcommand_matches("cluster").and_then(|it| it.subcommand_matches("remove"));
             assert!(matches.get_flag("force") && remove.unwrap().get_flag("force"), "{line}");
         }
+    }
+
+    #[test]
+    fn a_dry_run_stays_one_next_to_a_global_flag_with_a_value() {
+        let flag = Arg::new("dry_run").long("dry-run");
+        let matches = parse(&flag, "tool --dry-run server certificates ca --dry-run");
+        let ca = matches.subcommand_matches("certificates").and_then(|it| it.subcommand_matches("ca"));
+        assert!(matches.get_one::<String>("dry_run").unwrap() == "server" && ca.unwrap().get_flag("dry_run"));
+        let tool = Microctl::command().arg(flag.global(true)).without_collisions();
+        assert!(tool.try_get_matches_from(["tool", "certificates", "ca", "--dry-run", "server"]).is_err());
     }
 
     /// The flag takes each ID, and each long name, of the embedded commands in turn.

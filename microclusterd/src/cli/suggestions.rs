@@ -8,7 +8,7 @@ use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, Parser};
 
-use super::global_flags::{GlobalFlags, matches_of};
+use super::global_flags::GlobalFlags;
 use super::program_name;
 
 /// Commands that stop or replace something. Those in [`REMOVALS`] are destructive too.
@@ -48,8 +48,7 @@ const SYNONYMS: [&[&str]; 7] = [
 /// Help and messages then use the name of the running binary instead of `microctl` for the commands that it includes.
 ///
 /// A global flag of the application may have the name of an argument of those commands. After such a command, the name
-/// means the command's argument. Only a global `--ca` or `--dry-run` with a value also wins after `certificates trust`
-/// and `certificates ca`.
+/// means the command's argument.
 #[must_use]
 pub fn parse<P: Parser>() -> P {
     let arguments: Vec<OsString> = std::env::args_os().collect();
@@ -61,7 +60,7 @@ pub fn parse<P: Parser>() -> P {
 
 /// `with_help` prepares the help, which only a command line that does not run needs.
 pub(super) fn parse_from<P: Parser>(arguments: &[OsString], with_help: fn(Command) -> Command) -> P {
-    let matches = matches_of(P::command, arguments);
+    let matches = P::command().without_collisions().try_get_matches_from(arguments);
     let parse = |mut matches| P::from_arg_matches_mut(&mut matches).map_err(|it| it.format(&mut P::command()));
     matches.and_then(parse).unwrap_or_else(|error| {
         let command = with_help(P::command().without_collisions());

@@ -7,7 +7,6 @@ use microcluster_client::{CaMode, CaUpdate, CertificateName, Client, ClusterTrus
 
 use super::listed;
 use crate::cli::output::{advise, note, print};
-use crate::cli::yielding_switch::DryRun;
 
 /// `ServerTrust::pinned_pem` of 0.1.16 reads only the first certificate of a file.
 const FIRST_CERTIFICATE: &str = "in the full mode, trust.pem starts with the CA. Rust clients of 0.1.16 that pin this \
@@ -38,8 +37,9 @@ pub struct Arguments {
     /// `full` at all names, so that the CA's certificate alone verifies every member
     #[arg(long, value_name = "MODE", value_parser = PossibleValuesParser::new(["partial", "full"]).map(|it| mode(&it)))]
     ca_mode: Option<CaMode>,
-    #[command(flatten)]
-    dry_run: DryRun,
+    /// Only show which clients the change would affect
+    #[arg(long)]
+    dry_run: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -56,7 +56,7 @@ impl Arguments {
     pub(super) async fn run(self, client: &Client) -> anyhow::Result<()> {
         let mut update = CaUpdate::default().add_names(self.add_names).remove_names(self.remove_names);
         (update.mode, update.has_machine_names) = (self.ca_mode, self.machine_names);
-        let is_only_switch = update == CaUpdate::default() && !self.dry_run.is_set;
+        let is_only_switch = update == CaUpdate::default() && !self.dry_run;
         update.is_enabled = self.switch.map(|switch| switch == Switch::Enable);
         let current = cluster_trust(client).await?;
         // Use the older route for a plain enable or disable, because members with 0.1.16 have only that one. Warnings
@@ -75,7 +75,7 @@ impl Arguments {
         for warning in warnings(&current, &planned) {
             note(&warning);
         }
-        if self.dry_run.is_set {
+        if self.dry_run {
             return advise(&format!("Nothing was changed. The result would be:\n\n{}", state(&planned)));
         }
         update.is_dry_run = false;

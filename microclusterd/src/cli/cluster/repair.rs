@@ -12,7 +12,6 @@ use crate::cli::confirmation::require_consent;
 use crate::cli::output::note;
 use crate::cli::parse_duration;
 use crate::cli::progress::with_steps;
-use crate::cli::yielding_switch::Yes;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a repair retries transient errors, which elections and restarting members cause.
@@ -34,8 +33,9 @@ pub struct Repair {
     /// How long to wait for the repair to finish
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_duration)]
     timeout: Duration,
-    #[command(flatten)]
-    yes: Yes,
+    /// Do not ask for confirmation; required without a terminal
+    #[arg(long)]
+    yes: bool,
 }
 
 impl Repair {
@@ -47,7 +47,7 @@ impl Repair {
         };
         let before = survey(client).await;
         announce_loss(before.as_ref(), &from)?;
-        require_consent(yes.is_set, &format!("All members will get the data of {from}.")).await?;
+        require_consent(yes, &format!("All members will get the data of {from}.")).await?;
         if let Some(bucket) = bucket(before.as_ref()) {
             save_point_in_time(client, bucket).await;
         }

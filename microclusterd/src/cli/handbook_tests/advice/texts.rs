@@ -33,7 +33,7 @@ pub(super) fn all(root: &Path) -> Vec<Text> {
 
 fn files(path: PathBuf) -> Vec<PathBuf> {
     let name = path.file_stem().unwrap().to_string_lossy();
-    if name.ends_with("tests") || matches!(&*name, "target" | "released_flags") {
+    if name.ends_with("tests") || name == "target" {
         return Vec::new();
     }
     match path.is_dir() {

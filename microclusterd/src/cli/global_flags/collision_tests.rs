@@ -1,7 +1,6 @@
-//! Makes each new flag of the embedded commands a decision, because an application may have a global flag of that name.
+//! Gives an application a global flag with the name of each flag of the embedded commands.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, Command, CommandFactory};
@@ -9,25 +8,8 @@ use clap::{Arg, ArgAction, Command, CommandFactory};
 use super::{GlobalFlags, longs, shorts};
 use crate::cli::Microctl;
 
-const LIST: &str = "microclusterd/src/cli/global_flags/released_flags.txt";
 /// Applications cannot embed these commands.
 const NOT_EMBEDDED: [&str; 4] = ["demo", "demo-daemon", "envtest", "help"];
-
-#[test]
-fn every_flag_of_the_embedded_commands_is_listed() {
-    let text = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(LIST)).unwrap();
-    let listed: BTreeSet<_> = text.lines().filter(|line| !line.starts_with('#')).map(str::to_owned).collect();
-    let present = embedded_flags();
-    let added: String = present.difference(&listed).flat_map(|flag| [flag, "\n"]).collect();
-    assert!(
-        added.is_empty(),
-        "With clap's own parser, a new flag of a released command breaks each application that has a global flag of \
-         that name. Choose a name that applications are unlikely to have, or use a `YieldingSwitch`. Then add these \
-         lines to {LIST}:\n{added}"
-    );
-    let removed: String = listed.difference(&present).flat_map(|flag| [flag, "\n"]).collect();
-    assert!(removed.is_empty(), "scripts may use these flags of {LIST}; keep them, at least as aliases:\n{removed}");
-}
 
 /// With `cli::parse`, nothing panics, and the application's flag works before the command's name.
 #[test]
