@@ -202,7 +202,7 @@ pub use backup::{NewFile, copy_sqlite_file};
 pub use http_client::{Web, WebError, WebTls};
 #[doc(hidden)]
 #[cfg(feature = "internal")]
-pub use logging::{escape, escaped::Escaped, renamed_targets::with_current_targets};
+pub use logging::{escape, escaped::Escaped, with_database_target};
 #[doc(hidden)]
 #[cfg(feature = "internal")]
 pub use microcluster_client::BUILT_IN_CA_NAME;

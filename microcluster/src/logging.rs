@@ -2,7 +2,6 @@
 
 pub mod escape;
 pub mod escaped;
-pub mod renamed_targets;
 
 use std::io::{self, Write as _};
 
@@ -11,7 +10,6 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
 use escaped::Escaped;
-use renamed_targets::with_current_targets;
 
 /// `RUST_LOG` overrides these. openraft logs errors on healthy members, and the daemon reports what matters of them.
 const BASE_LEVELS: &str = "warn,openraft=off";
@@ -24,7 +22,7 @@ const DEFAULT_LEVELS: &str = "info,microcluster=warn";
 /// logs waits for standard error. `microclusterd_options::Options` instead sets up a log that never blocks, with flags
 /// for files and formats.
 pub fn log_to_stderr() {
-    let parse = |levels: &str| with_current_targets(&format!("{BASE_LEVELS},{levels}")).parse::<Targets>();
+    let parse = |levels: &str| with_database_target(&format!("{BASE_LEVELS},{levels}")).parse::<Targets>();
     let chosen = std::env::var("RUST_LOG").ok().filter(|levels| !levels.trim().is_empty());
     let (levels, invalid) = match parse(chosen.as_deref().unwrap_or(DEFAULT_LEVELS).trim()) {
         Ok(levels) => (levels, None),
@@ -37,6 +35,13 @@ pub fn log_to_stderr() {
     {
         tracing::warn!(%error, "RUST_LOG is ignored; use levels such as `info` or `microcluster=debug`");
     }
+}
+
+/// Translates the target `microcluster::db` in a filter. Applications know the database by that name, but it logs as a
+/// crate of its own.
+#[must_use]
+pub fn with_database_target(filter: &str) -> String {
+    filter.replace("microcluster::db", "microcluster_db")
 }
 
 /// Writes a line to standard error if the process has no log, in which its reader could otherwise find it.

@@ -11,9 +11,10 @@ const SECOND: &str = "ALTER TABLE notes ADD COLUMN author TEXT; CREATE TABLE tag
 const THIRD: &str = "ALTER TABLE notes DROP COLUMN draft; CREATE UNIQUE INDEX authors ON notes (author)";
 
 /// Release 2 adds authors, tags and a module, 3 drops a column, and 4 has an update that is a function.
-#[expect(deprecated, reason = "unnamed functions keep working")]
 pub fn describe(builder: Builder, release: usize) -> Builder {
-    let fourth = SchemaUpdate::function(|tx| tx.execute("ALTER TABLE notes ADD COLUMN title TEXT", ()).map(drop));
+    let fourth = SchemaUpdate::named_function("add titles", |tx| {
+        tx.execute("ALTER TABLE notes ADD COLUMN title TEXT", ()).map(drop)
+    });
     let schema = [FIRST.into(), SECOND.into(), THIRD.into(), fourth];
     let mut builder = builder
         .version(format!("{release}.0"))

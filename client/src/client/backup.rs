@@ -68,21 +68,6 @@ impl Client {
         self.restore_at(&format!("/core/1.0/restore?{}", options.query()), file).await
     }
 
-    /// [`Client::restore_with`], with only a schema version.
-    ///
-    /// # Errors
-    /// Same as [`Client::restore_with`].
-    #[deprecated(since = "0.1.18", note = "use `restore_with`, and set `RestoreOptions::schema_version`")]
-    #[doc(hidden)]
-    pub async fn restore_at_version(
-        &self,
-        file: impl AsyncRead + Send + 'static,
-        schema_version: u64,
-    ) -> Result<RestoreReport, Error> {
-        let options = RestoreOptions { schema_version: Some(schema_version), ..RestoreOptions::default() };
-        self.restore_with(file, &options).await
-    }
-
     /// Bootstraps a cluster and restores `file` into it, as one operation on the control socket.
     ///
     /// # Errors
@@ -99,24 +84,6 @@ impl Client {
         let line = serde_json::to_string(&Bootstrap { request, options });
         let line = line.map_err(|e| Error::Request { path: path.clone(), source: e.into() })? + "\n";
         self.upload(&path, Upload { first: Some(line.into()), file: Box::pin(file) }).await
-    }
-
-    /// [`Client::bootstrap_and_restore_with`], with two of the options of a restore.
-    ///
-    /// # Errors
-    /// Same as [`Client::bootstrap_and_restore_with`].
-    #[deprecated(since = "0.1.18", note = "use `bootstrap_and_restore_with`")]
-    #[doc(hidden)]
-    pub async fn bootstrap_and_restore(
-        &self,
-        request: &ControlRequest,
-        options: &BootstrapOptions,
-        file: impl AsyncRead + Send + 'static,
-        users: bool,
-        schema_version: Option<u64>,
-    ) -> Result<RestoreReport, Error> {
-        let restore = RestoreOptions { with_users: users, schema_version, ..RestoreOptions::default() };
-        self.bootstrap_and_restore_with(request, options, file, &restore).await
     }
 
     /// Atomically undoes the last restore. The member that handled that restore keeps the replaced

@@ -198,17 +198,6 @@ impl Client {
         self.remove_cluster_member_with_warnings(name, force, false).await.map(drop)
     }
 
-    /// [Removes a member](Client::remove_cluster_member) and deletes its data. An unreachable member
-    /// keeps its data.
-    ///
-    /// # Errors
-    /// See [`Error`]; 404 when no member has this name.
-    #[deprecated(since = "0.1.18", note = "use `remove_cluster_member_with_warnings`, with `delete_data`")]
-    #[doc(hidden)]
-    pub async fn remove_cluster_member_and_data(&self, name: &Name, force: bool) -> Result<(), Error> {
-        self.remove_cluster_member_with_warnings(name, force, true).await.map(drop)
-    }
-
     /// [Removes a member](Client::remove_cluster_member), and returns a warning for each of the application's requests
     /// that has outlasted the member's drain timeout. A forced removal does not wait for them, and returns none. With
     /// `delete_data`, the member deletes its data, unless it is unreachable.

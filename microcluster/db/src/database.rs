@@ -264,16 +264,6 @@ impl Database {
         self.inner.shared.applied.subscribe()
     }
 
-    /// The former name of [`Database::applied_index_watch`].
-    #[deprecated(
-        since = "0.1.9",
-        note = "use `watch_rows` for changes of tables, or `applied_index_watch`, its new name"
-    )]
-    #[doc(hidden)]
-    pub fn changes(&self) -> watch::Receiver<u64> {
-        self.applied_index_watch()
-    }
-
     /// The index of the last entry that log compaction has purged.
     #[cfg(test)]
     pub(crate) fn purged_index(&self) -> u64 {

@@ -200,9 +200,9 @@ mod tests {
     }
 
     #[test]
-    #[expect(deprecated, reason = "unnamed functions keep working")]
     fn a_function_hides_the_versions_after_it() {
-        let versions = Versions::of(&[SCHEMA[0].into(), SchemaUpdate::function(|_| Ok(())), SCHEMA[2].into()]);
+        let versions =
+            Versions::of(&[SCHEMA[0].into(), SchemaUpdate::named_function("fill", |_| Ok(())), SCHEMA[2].into()]);
         assert_eq!(versions.infer(&at(1), 3), Err(SchemaError::Ambiguous { lowest: 1, highest: 3 }));
         assert_eq!(versions.check(&at(1), 2), Ok(2));
     }

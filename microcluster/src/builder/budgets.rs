@@ -55,13 +55,6 @@ impl Builder {
         self
     }
 
-    /// Sets both [`Builder::operation_records_max`] and [`Builder::operation_bytes_max`].
-    #[deprecated(since = "0.1.18", note = "use `operation_records_max` and `operation_bytes_max`")]
-    #[doc(hidden)]
-    pub fn operation_limits(self, records: u64, bytes: u64) -> Self {
-        self.operation_records_max(records).operation_bytes_max(bytes)
-    }
-
     /// Sets how long such a record stays after its request has ended. A later repetition runs again. Default: one day.
     /// Stored records keep the retention that they started with. Startup fails below one second, and above 365 days.
     pub fn operation_retention(mut self, retention: std::time::Duration) -> Self {

@@ -46,14 +46,6 @@ impl Builder {
         self
     }
 
-    /// Like [`Builder::serves_sqlite_since_version`], with SQLite's version number: 3_054_001 means 3.54.1.
-    #[deprecated(since = "0.1.18", note = "use `serves_sqlite_since_version`")]
-    #[doc(hidden)]
-    pub fn serves_sqlite_since(mut self, number: u64) -> Self {
-        self.application.settings.serves_since.sqlite = Some(number);
-        self
-    }
-
     /// Sets the names of the features added to the application's API since its first version, oldest first. Like the
     /// schema, this is a single append-only list. A member with new entries serves requests immediately, but reports
     /// them ([`State::has_extension`](crate::State::has_extension)) only once all members have them.

@@ -86,13 +86,6 @@ pub enum StartError {
         /// Which setting, and how to correct it.
         reason: String,
     },
-    /// No longer returned. Earlier versions failed with this when an additional server could not be
-    /// opened; the daemon now starts without that server and retries.
-    #[error("{reason}")]
-    Server {
-        /// Which server, and why.
-        reason: String,
-    },
     /// TLS cannot be set up.
     #[error("cannot set up TLS: {reason}")]
     Tls {

@@ -162,31 +162,6 @@ impl Connect {
         Ok(results)
     }
 
-    /// With `concurrent`, the same as [`Connect::fan_out`]. Otherwise it calls one member after the other, and
-    /// continues after a failure.
-    #[deprecated(since = "0.1.15", note = "use `fan_out`, or `fan_out_in_order`, which stops at the first failure")]
-    #[doc(hidden)]
-    pub async fn query_all<T, F, R>(
-        &self,
-        concurrent: bool,
-        timeout: Duration,
-        query: F,
-    ) -> Vec<(Name, Result<T, microcluster_client::Error>)>
-    where
-        F: Fn(MemberClient) -> R,
-        R: Future<Output = Result<T, microcluster_client::Error>>,
-    {
-        let calls = self.cluster().into_iter().map(|member| self.notify(member, timeout, &query));
-        if concurrent {
-            return join_all(calls).await;
-        }
-        let mut responses = Vec::new();
-        for calls in calls {
-            responses.push(calls.await);
-        }
-        responses
-    }
-
     fn client(&self, name: Name, address: Address) -> MemberClient {
         MemberClient { name, address, client: self.detecting_loops(self.node.client(address), PeerCall::Single) }
     }

@@ -77,10 +77,12 @@ fn define_unrepeatable() -> Result<(), db::Error> {
     })
 }
 
-#[expect(deprecated, reason = "unnamed functions keep working")]
 fn schema_update(Migration { sql, span, accepted_changes }: Migration, is_function: bool) -> SchemaUpdate {
-    let update =
-        if is_function { SchemaUpdate::function(move |tx| tx.execute_batch(&sql)) } else { SchemaUpdate::sql(sql) };
+    let update = if is_function {
+        SchemaUpdate::named_function("", move |tx| tx.execute_batch(&sql))
+    } else {
+        SchemaUpdate::sql(sql)
+    };
     accepted_changes.into_iter().fold(update.squashes(span), SchemaUpdate::accept_change)
 }
 

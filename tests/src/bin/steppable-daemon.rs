@@ -40,7 +40,6 @@ struct SteppableDaemon {
     options: Options,
 }
 
-#[expect(deprecated, reason = "the flag has a version number")]
 fn main() -> ExitCode {
     let SteppableDaemon {
         state_dir,
@@ -61,7 +60,8 @@ fn main() -> ExitCode {
             builder = builder.sqlite_version(number);
         }
         if let Some(number) = serves_sqlite_since {
-            builder = builder.serves_sqlite_since(number);
+            let part = |unit: u64| u8::try_from(number / unit % 1_000).expect("a version of SQLite");
+            builder = builder.serves_sqlite_since_version(part(1_000_000), part(1_000), part(1));
         }
         if let Some(release) = release {
             builder = cluster_tests::notes::describe(builder, release);

@@ -55,12 +55,11 @@ async fn removed_leaders_and_followers_can_retry_join() {
 }
 
 #[tokio::test]
-#[expect(deprecated, reason = "the former method keeps working")]
 async fn a_removal_with_its_data_deletes_the_data() {
     let cluster = TestCluster::start(2).await;
     let [one, gone] = &cluster.members[..] else { panic!("two members") };
-    eventually("the member is removed", async || one.client().remove_cluster_member_and_data(gone.name(), false).await)
-        .await;
+    let remove = async || one.client().remove_cluster_member_with_warnings(gone.name(), false, true).await;
+    eventually("the member is removed", remove).await;
     gone.wait_uninitialised().await;
     assert!(["database", "database.removed"].iter().all(|folder| !gone.dir().join(folder).exists()));
 }

@@ -515,10 +515,9 @@ async fn a_failed_update_changes_nothing_and_can_be_replaced() {
 /// Functions and SQL texts can alternate in a schema, at the bootstrap and in an upgrade. All
 /// updates are applied together.
 #[tokio::test(flavor = "multi_thread")]
-#[expect(deprecated, reason = "unnamed functions keep working")]
 async fn an_update_can_be_a_function() {
-    let number = || {
-        SchemaUpdate::function(|tx| {
+    let number = |name: &str| {
+        SchemaUpdate::named_function(name, |tx| {
             for id in tx.query("SELECT id FROM notes ORDER BY id", (), |row| row.get::<_, i64>(0))? {
                 tx.execute("UPDATE notes SET text = ?2 WHERE id = ?1", (id, format!("note {id}")))?;
             }
@@ -527,8 +526,9 @@ async fn an_update_can_be_a_function() {
     };
     let two = "-- two statements\nCREATE TABLE a (x); CREATE TRIGGER t AFTER INSERT ON notes BEGIN \
                INSERT INTO a VALUES (new.id); INSERT INTO a VALUES (';'); END;";
-    let first = [SchemaUpdate::sql(SCHEMA[0]), number()];
-    let second = [first[0].clone(), first[1].clone(), SchemaUpdate::sql(two), number(), "DROP TRIGGER t ;;".into()];
+    let first = [SchemaUpdate::sql(SCHEMA[0]), number("number")];
+    let second =
+        [first[0].clone(), first[1].clone(), SchemaUpdate::sql(two), number("renumber"), "DROP TRIGGER t ;;".into()];
     let mut site = Site::start(2, &first).await;
     assert_eq!(sql(&site[1], "SELECT text FROM notes").await, [["by a function"]]);
     for index in 0..2 {

@@ -10,12 +10,13 @@ use microcluster::{Daemon, Module, SchemaUpdate};
 
 /// The released cluster has no column for modules yet: the upgrade first adds that, then the tables of the module.
 #[tokio::test]
-#[expect(deprecated, reason = "unnamed functions keep working")]
 async fn a_cluster_of_4ca4af6_gets_a_module() {
     let unpacked = tempfile::tempdir().unwrap();
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("released/4ca4af6/state.tar.gz");
     tar::Archive::new(flate2::read::GzDecoder::new(File::open(archive).unwrap())).unpack(unpacked.path()).unwrap();
-    let fill = SchemaUpdate::function(|tx| tx.execute("INSERT INTO labels VALUES ('by a function')", ()).map(drop));
+    let fill = SchemaUpdate::named_function("fill", |tx| {
+        tx.execute("INSERT INTO labels VALUES ('by a function')", ()).map(drop)
+    });
     let labels = Module::new("labels").schema([SchemaUpdate::sql("CREATE TABLE labels (name TEXT)"), fill]);
     let handle = Daemon::builder(unpacked.path().join("state/kv"))
         // The address in the archive may be taken.

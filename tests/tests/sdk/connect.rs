@@ -1,7 +1,6 @@
 //! Requests from a handler to other members.
 
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use cluster_tests::DEADLINE;
 use http::Method;
@@ -30,8 +29,7 @@ async fn names(state: State, Notification(is_fan_out): Notification) -> Result<J
 async fn reload(state: State, Json((round, step)): Json<(u32, u32)>) -> Result<Json<Vec<String>>> {
     let call =
         |peer: MemberClient| async move { peer.client.query(Method::POST, "/1.0/reload", (round + step, step)).await };
-    #[expect(deprecated)]
-    let results = state.connect()?.query_all(true, DEADLINE, call).await;
+    let results = state.connect()?.fan_out(DEADLINE, call).await;
     Ok(Json(results.into_iter().flat_map(|(_, it)| it.unwrap_or_else(|e| vec![e.to_string()])).collect()))
 }
 
@@ -101,35 +99,17 @@ async fn a_fan_out_reaches_every_member_once() {
     assert!(responses[2].starts_with("n3: "), "{responses:?}");
 }
 
-/// Members are asked one after the other in the order of their names. A member that hangs costs its
-/// timeout and no more.
 #[tokio::test]
-async fn members_can_be_queried_in_sequence() {
+async fn a_member_that_hangs_costs_a_fan_out_only_its_timeout() {
     let mut cluster = Cluster::start(3, product).await;
     cluster.member_mut(1).pause();
-    let connect = cluster.member(0).state().connect().unwrap();
-    let asked = Arc::new(Mutex::new(Vec::new()));
-    let (timeout, begun) = (Duration::from_millis(500), Instant::now());
-    let query = |member: MemberClient| {
-        let asked = asked.clone();
-        async move {
-            asked.lock().unwrap().push(format!("{} begins", member.name));
-            let response = member.client.query::<Vec<String>>(Method::GET, "/1.0/names", ()).await;
-            asked.lock().unwrap().push(format!("{} ends", member.name));
-            response
-        }
-    };
-    #[expect(deprecated)]
-    let responses = connect.query_all(false, timeout, query).await;
-    assert!(begun.elapsed() < Duration::from_secs(20), "{:?}", begun.elapsed());
+    let (connect, timeout) = (cluster.member(0).state().connect().unwrap(), Duration::from_secs(2));
+    let query =
+        |peer: MemberClient| async move { peer.client.query::<Vec<String>>(Method::GET, "/1.0/names", ()).await };
+    let responses = connect.fan_out(timeout, query).await;
     assert_eq!(responses.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>(), ["n2", "n3"]);
     assert!(matches!(&responses[0].1, Err(Error::Timeout { after, .. }) if *after == timeout), "{:?}", responses[0].1);
     assert_eq!(*responses[1].1.as_ref().unwrap(), ["n3"], "the query was not marked as a fan-out");
-    let asked = asked.lock().unwrap();
-    let index = |line: &str| asked.iter().position(|asked| asked == line);
-    assert_eq!(index("n2 begins"), Some(0));
-    assert!(index("n3 begins") > index("n2 begins") && index("n3 ends") == Some(asked.len() - 1), "{asked:?}");
-    drop(asked);
     cluster.member_mut(1).resume();
 }
 

@@ -198,16 +198,20 @@ async fn a_wrong_setting_fails_the_first_start() {
 }
 
 #[tokio::test]
-#[expect(deprecated, reason = "the former method keeps working")]
 async fn a_restore_applies_the_migrations_after_the_files_version() {
     let describe = |builder: Builder| builder.schema(SCHEMA).schema_version_of_file(FileVersion::user_version());
     let cluster = Cluster::start(2, describe).await;
     let (client, database) = (cluster.member(1).client(), cluster.member(1).state().lazy_database());
     let script = |rest: &str| std::io::Cursor::new(format!("{}; INSERT INTO hosts VALUES {rest};", SCHEMA[0]));
+    let at = |version| {
+        let mut options = microcluster::client::RestoreOptions::default();
+        options.schema_version = Some(version);
+        options
+    };
 
-    let report = client.restore_at_version(script("('a')"), 1).await.unwrap();
+    let report = client.restore_with(script("('a')"), &at(1)).await.unwrap();
     assert_eq!((report.schema_version, names(&database).await.unwrap().as_str()), (Some(1), "a.example"));
-    client.restore_at_version(script("('b')"), 2).await.unwrap();
+    client.restore_with(script("('b')"), &at(2)).await.unwrap();
     assert_eq!(names(&database).await.unwrap(), "b");
     let error = client.restore(script("('c')"), false).await.unwrap_err();
     assert!(error.code() == Some(400) && error.to_string().contains("--schema-version"), "{error}");
@@ -218,7 +222,7 @@ async fn a_restore_applies_the_migrations_after_the_files_version() {
     assert_eq!(names(&database).await.unwrap(), "d.example");
 
     for (version, reason) in [(4, "only 3 migrations"), (1, "UNIQUE constraint failed")] {
-        let error = client.restore_at_version(script("('e'), ('e')"), version).await.unwrap_err();
+        let error = client.restore_with(script("('e'), ('e')"), &at(version)).await.unwrap_err();
         assert!(error.code() == Some(400) && error.to_string().contains(reason), "{error}");
         assert_eq!(names(&database).await.unwrap(), "d.example");
     }

@@ -90,19 +90,13 @@ impl SchemaUpdate {
     /// timeout](crate::WriteTimeouts::migration) applies. A panic fails the upgrade like an error.
     ///
     /// The name must never change. The cluster records it in place of a checksum, and can then tell this function from
-    /// others if it moves in the list.
+    /// others if it moves in the list. An empty name counts as none.
     pub fn named_function(
         name: impl Into<String>,
         update: impl Fn(&Transaction<'_>) -> Result<(), Error> + Send + Sync + 'static,
     ) -> Self {
-        SchemaUpdate { update: Update::Function(Arc::new(update)), name: Some(name.into()), ..Self::sql("") }
-    }
-
-    /// Like [`SchemaUpdate::named_function`], but the cluster cannot tell this function from other unnamed ones.
-    #[deprecated(since = "0.1.18", note = "use `named_function`; an applied function can get a name")]
-    #[doc(hidden)]
-    pub fn function(update: impl Fn(&Transaction<'_>) -> Result<(), Error> + Send + Sync + 'static) -> Self {
-        SchemaUpdate { name: None, ..Self::named_function("", update) }
+        let name = Some(name.into()).filter(|name| !name.is_empty());
+        SchemaUpdate { update: Update::Function(Arc::new(update)), name, ..Self::sql("") }
     }
 
     /// Sets what happens to child rows if this migration drops a table in order to rebuild it. By default, the upgrade

@@ -92,23 +92,6 @@ impl Database {
         self.inner.transactions.run(&self.caller, Start::Local, body).await
     }
 
-    /// The former name of [`Database::local_transaction`].
-    ///
-    /// # Errors
-    /// As [`Database::try_transaction`].
-    #[deprecated(
-        since = "0.1.9",
-        note = "can return stale reads; use `try_transaction`, or `local_transaction` to keep this behaviour"
-    )]
-    #[doc(hidden)]
-    pub async fn transaction<T, F>(&self, body: F) -> Result<T, Error>
-    where
-        T: Send + 'static,
-        F: Fn(&Transaction<'_>) -> Result<T, Error> + Send + Sync + 'static,
-    {
-        self.local_transaction(body).await
-    }
-
     /// Waits for the cluster's write lock and starts a transaction, like `BEGIN IMMEDIATE`.
     ///
     /// Nothing runs twice, so the caller may await between statements. But all other writes of the cluster wait until

@@ -32,12 +32,11 @@ async fn migrate(db: &Database, added: impl IntoIterator<Item = SchemaUpdate>) -
 }
 
 #[test]
-#[expect(deprecated, reason = "unnamed functions keep working")]
 fn a_rebuild_fails_keeps_the_rows_or_cascades() {
     virtual_time::run(async || {
         let cluster = Cluster::new(2).await;
         let (db, whole) = (cluster.db(1), format!("{COPY}; {RENAME}"));
-        let function = |sql: &'static str| SchemaUpdate::function(move |tx| tx.execute_batch(sql));
+        let function = |sql: &'static str| SchemaUpdate::named_function("", move |tx| tx.execute_batch(sql));
         let forms: [Vec<SchemaUpdate>; 7] = [
             vec![whole.as_str().into()],
             vec![format!("PRAGMA foreign_keys = ON; {whole}").into()],

@@ -36,7 +36,6 @@ async fn release(cluster: &Cluster, schema: Vec<SchemaUpdate>, sql: &'static str
 }
 
 #[tokio::test]
-#[expect(deprecated, reason = "unnamed functions keep working")]
 async fn the_start_fails_and_names_the_migration() {
     let cluster = installed(schema(&[A, C])).await;
     let then = |more: SchemaUpdate| [schema(&[A, C]), vec![more]].concat();
@@ -48,7 +47,10 @@ async fn the_start_fails_and_names_the_migration() {
         (sqlx::cluster::schema(folder(&[C, D]).set_ignore_missing(true)), "migration 40 is not applied"),
         (schema(&[A, C, D, broken]), "migration 50 (step), line 2: no such table: missing"),
         (then("DROP TABLE missing".into()), "migration 3, line 1: no such table"),
-        (then(SchemaUpdate::function(|tx| tx.execute_batch("DROP TABLE missing"))), "migration 3: no such table"),
+        (
+            then(SchemaUpdate::named_function("drop", |tx| tx.execute_batch("DROP TABLE missing"))),
+            "migration drop: no such table",
+        ),
     ] {
         let error = release(&cluster, schema, "SELECT 1").await.unwrap_err();
         assert!(error.contains(expected), "{expected}: {error}");

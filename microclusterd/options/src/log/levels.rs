@@ -36,7 +36,7 @@ impl Levels {
         if !parts.iter().any(|part| part.parse::<LevelFilter>().is_ok()) {
             parts.insert(0, DEFAULT);
         }
-        let targets = microcluster::with_current_targets(&parts.join(",")).parse().with_context(invalid)?;
+        let targets = microcluster::with_database_target(&parts.join(",")).parse().with_context(invalid)?;
         Ok(Levels { targets, text: text.to_owned() })
     }
 
@@ -118,19 +118,6 @@ mod tests {
         assert!(rejected.contains("microcluster=loud"), "{rejected}");
         let rejected = format!("{:#}", Levels::parse("[member]=debug").unwrap_err());
         assert!(rejected.contains("spans"), "{rejected}");
-    }
-
-    #[test]
-    fn a_renamed_target_still_selects_its_lines() {
-        for (old, target) in [
-            ("microcluster::cluster::operations", "microcluster::cluster::procedures::join"),
-            ("microcluster::cluster::operations::join", "microcluster::cluster::procedures::join::admission"),
-            ("microcluster::db::state::operation", "microcluster_db::state::work_unit::stopped"),
-        ] {
-            let targets = Levels::parse(&format!("{old}=info")).unwrap().targets;
-            assert!(targets.would_enable(target, &Level::INFO), "{old}");
-            assert!(!targets.would_enable("microcluster::daemon", &Level::INFO), "{old}");
-        }
     }
 
     #[test]

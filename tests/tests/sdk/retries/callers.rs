@@ -47,9 +47,8 @@ async fn a_key_belongs_to_an_identity_that_still_has_access() {
 }
 
 #[tokio::test]
-#[expect(deprecated, reason = "the former method keeps working")]
 async fn a_caller_at_its_bound_keeps_its_records() {
-    let (cluster, workshop) = start(1, |builder| builder.operation_limits(3, 128 << 10)).await;
+    let (cluster, workshop) = start(1, |builder| builder.operation_records_max(3).operation_bytes_max(128 << 10)).await;
     for (name, order, keys) in [("many", "x", &["a", "b", "c"][..]), ("large", "medium", &["a", "b"])] {
         let client = user(cluster.member(0), name).await;
         for key in keys {

@@ -8,11 +8,10 @@ use crate::db::{Internal, Level, ModuleSchemas, SchemaUpdate};
 
 /// Each letter is a script, each digit a named function, and `?` a function without a name. A script that follows
 /// underscores is a squash, which takes one number for each underscore and one for itself.
-#[expect(deprecated, reason = "unnamed functions keep working")]
 fn lists(list: &str, accepted: &str) -> MigrationLists {
     let migrations = list.split_inclusive(|name| name != '_').map(|part| {
         let migration = match part.chars().next_back().unwrap() {
-            '?' => SchemaUpdate::function(|_| Ok(())),
+            '?' => SchemaUpdate::named_function("", |_| Ok(())),
             name @ '0'..='9' => SchemaUpdate::named_function(format!("it's {name}"), |_| Ok(())),
             name => SchemaUpdate::sql(name),
         };
