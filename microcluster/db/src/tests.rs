@@ -233,7 +233,7 @@ async fn a_watch_wakes_up_when_its_tables_are_written() {
          CREATE TRIGGER tr AFTER INSERT ON t BEGIN INSERT INTO log VALUES (new.a); END";
     one.sql(schema, vec![], Consistency::Linearizable).await.unwrap();
     two.linearize().await.unwrap();
-    let mut watch = two.watch(["LOG"]);
+    let mut watch = two.watch_rows(["LOG"]);
     for turn in 0..5 {
         one.execute("INSERT INTO other VALUES (?1)", [turn]).await.unwrap();
         two.linearize().await.unwrap();
@@ -246,10 +246,10 @@ async fn a_watch_wakes_up_when_its_tables_are_written() {
     }
     one.execute("CREATE TABLE numbered(id INTEGER PRIMARY KEY AUTOINCREMENT)", ()).await.unwrap();
     two.linearize().await.unwrap();
-    let mut numbers = two.watch(["sqlite_sequence"]);
+    let mut numbers = two.watch_rows(["sqlite_sequence"]);
     one.execute("INSERT INTO numbered DEFAULT VALUES", ()).await.unwrap();
     tokio::time::timeout(Duration::from_secs(60), numbers.changed()).await.unwrap().unwrap();
-    let mut closed = two.watch(["t"]);
+    let mut closed = two.watch_rows(["t"]);
     two.internal().shutdown().await;
     assert!(matches!(closed.changed().await, Err(Error::ShuttingDown)));
 }

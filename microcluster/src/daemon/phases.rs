@@ -22,7 +22,7 @@ pub(super) async fn advance_phases(state: State, node: Arc<Node>, task: Arc<Task
             never = notice_isolation(&node) => match never {},
         }
         state.has_started().await;
-        let reservations = node.system_db.watch(["core_cluster_settings"]);
+        let reservations = node.system_db.watch_rows(["core_cluster_settings"]);
         task.repeat(RemovalWatch { node: &node, reservations, phase: node.phase.changes() }).await;
     };
     state.stopping().run_until_cancelled(advance).await;

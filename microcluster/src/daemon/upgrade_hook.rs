@@ -16,7 +16,7 @@ const INTERVAL: Duration = Duration::from_secs(60);
 /// Watches the versions of the other members until this one stops.
 pub(super) async fn watch_versions(hooks: Runner, state: State, node: Arc<Node>, task: Arc<Task>) {
     state.has_started().await;
-    let changes = node.system_db.watch(["core_cluster_members"]);
+    let changes = node.system_db.watch_rows(["core_cluster_members"]);
     task.repeat(VersionCheck { hook: UpgradeHook { hooks, state }, node, changes, is_behind: false }).await;
 }
 

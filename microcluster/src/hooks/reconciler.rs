@@ -45,7 +45,7 @@ impl Runner {
         }
         state.has_started().await;
         task.set_policy(RetryPolicy::reported_elsewhere(BACKOFF));
-        let mut changes = node.system_db.watch(TABLES);
+        let mut changes = node.system_db.watch_rows(TABLES);
         loop {
             node.upgrades.wait_until_serving().await;
             let retries = !task.is_backing_off();

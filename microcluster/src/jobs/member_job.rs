@@ -27,7 +27,7 @@ use crate::aligned_timers::due;
 use crate::cluster::Node;
 use crate::cluster::members::{self, MemberRow};
 use crate::cluster::phase::Phase;
-use crate::db::{AsInternal, Consistency, Watch};
+use crate::db::{AsInternal, Consistency};
 use crate::state::{LoadedValue, PreviousRun, State};
 use crate::supervisor::{RetryPolicy, Task};
 
@@ -166,7 +166,7 @@ impl MemberJob {
                 node.trust_refresher.refresh().await.ok();
             }
             // All subscriptions precede the run, so that it misses no change.
-            let mut tables = self.watch_tables(node);
+            let mut tables = node.app_db.internal().watch_unchecked(&self.job.tables);
             let mut trusted = node.trust.watch();
             let mut phase = node.phase.changes();
             let is_upgrading = node.upgrades.coming().is_some();
@@ -276,7 +276,7 @@ impl MemberJob {
         let _attempt = EndAttemptOnDrop(task);
         if is_periodic {
             task.set_running_attempt(Some((started_at, timeout.max(self.job.interval().unwrap_or_default()))));
-            let mut tables = self.watch_tables(node);
+            let mut tables = node.app_db.internal().watch_unchecked(&self.job.tables);
             tokio::select! {
                 _ = tables.changed() => {}
                 () = members_differ(node, members) => {}
@@ -317,14 +317,6 @@ impl MemberJob {
         None
     }
 
-    fn watch_tables(&self, node: &Node) -> Watch {
-        let applied = *node.app_db.applied_index_watch().borrow();
-        match self.job.cache() {
-            Some(_) => node.app_db.internal().watch_rows_since(&self.job.tables, applied),
-            None => node.app_db.internal().watch_unchecked(&self.job.tables),
-        }
-    }
-
     async fn check_tables(&self, node: &Node) -> Result<(), String> {
         let sql = "SELECT 1 FROM sqlite_schema WHERE type IN ('table', 'view') AND name = ?1 COLLATE NOCASE";
         for table in &self.job.tables {
@@ -345,7 +337,7 @@ async fn member_rows(node: &Node) -> Option<Vec<MemberRow>> {
 }
 
 async fn members_differ(node: &Node, known: Option<Vec<MemberRow>>) {
-    let mut changes = node.system_db.watch(["core_cluster_members"]);
+    let mut changes = node.system_db.watch_rows(["core_cluster_members"]);
     while member_rows(node).await == known && changes.changed().await.is_ok() {}
 }
 

@@ -52,7 +52,7 @@ impl JobRunner {
     /// Returns when the database is closed.
     async fn follow_role(&mut self) {
         // Deputies depend on the cluster's level.
-        let mut rows = self.host.node.system_db.watch([TABLE, "core_schema"]);
+        let mut rows = self.host.node.system_db.watch_rows([TABLE, "core_schema"]);
         let mut raft = self.host.node.system_db.status_watch();
         let mut is_due = false;
         loop {

@@ -51,7 +51,7 @@ struct Deadline {
 /// the handler. The absent name stays in the table, so the next call handles it again.
 pub(crate) async fn watch(state: State, group: &str, handler: &Handler) -> Result<()> {
     let db = state.database()?.internal().core();
-    let mut changes = db.watch(["core_cluster_presence"]);
+    let mut changes = db.watch_rows(["core_cluster_presence"]);
     let cancellation = state.cancellation();
     let mut watcher = Watcher { state: &state, db, group, deadlines: HashMap::new() };
     // At first ask for all names, to learn from the members which are there.

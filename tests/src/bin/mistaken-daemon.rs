@@ -151,11 +151,7 @@ async fn mistake(state: State, dir: PathBuf, kind: String) -> Result<()> {
         "wakes" => {
             let database = state.database()?;
             database.execute("CREATE TABLE counts AS SELECT 0 AS n", ()).await?;
-            let (mut empty, mut counting) = (database.watch(["counts"]), database.watch_rows(["counts"]));
-            for _ in 0..60 {
-                database.try_transaction(|tx| tx.execute("DELETE FROM counts WHERE n < 0", ())).await?;
-                empty.changed().await?;
-            }
+            let mut counting = database.watch_rows(["counts"]);
             for _ in 0..60 {
                 database.execute("UPDATE counts SET n = n + 1", ()).await?;
                 counting.changed().await?;

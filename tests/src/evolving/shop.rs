@@ -127,7 +127,7 @@ async fn echo(state: &State, job: &'static str) -> Result<()> {
 }
 
 async fn echo_changes(state: State) -> Result<()> {
-    let mut changes = state.database()?.watch(["pings"]);
+    let mut changes = state.database()?.watch_rows(["pings"]);
     loop {
         echo(&state, "watching").await?;
         tokio::select! {

@@ -104,11 +104,9 @@ async fn mistakes_that_cause_no_error_are_logged() {
     assert!(status.code == Some(1) && status.stdout.contains("The task \"declarations\" is failing"), "{status:?}");
 
     cluster.any().client().query::<()>(Method::POST, "/1.0/mistakes/wakes", ()).await.unwrap();
-    for advice in ["use `watch_rows`", "keeps waking itself"] {
-        let watch = "the watch of counts at tests/src/bin/mistaken-daemon.rs:";
-        let names = |line: &str| line.contains(watch) && line.contains(advice);
-        eventually(advice, async || cluster.any().log().lines().any(names).then_some(()).ok_or("not yet")).await;
-    }
+    let watch = "the watch of counts at tests/src/bin/mistaken-daemon.rs:";
+    let names = |line: &str| line.contains(watch) && line.contains("keeps waking itself");
+    eventually(watch, async || cluster.any().log().lines().any(names).then_some(()).ok_or("not yet")).await;
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Which writes wake each form of table watch.
+//! Which writes wake a table watch.
 
 mod dependencies;
 mod search;
@@ -51,17 +51,16 @@ async fn only_a_changed_row_wakes_a_watch_of_rows() {
             let mut watches = Vec::new();
             for member in cluster.members() {
                 let replica = settled(member).await;
-                watches.push((replica.watch_rows(["T", "texts"]), replica.watch(["t", "texts"])));
+                watches.push(replica.watch_rows(["T", "texts"]));
             }
             match form {
                 "statement" => drop(database.execute(sql, ()).await.unwrap()),
                 "script" => drop(database.sql(sql, vec![], Consistency::Linearizable).await.unwrap()),
                 _ => drop(database.try_transaction(move |tx| tx.execute(sql, ())).await.unwrap()),
             }
-            for (member, (rows, all)) in cluster.members().zip(&mut watches) {
+            for (member, rows) in cluster.members().zip(&mut watches) {
                 settled(member).await;
                 assert_eq!(has_woken(rows), changes_rows, "{form} on {}: {sql}", member.name());
-                assert!(has_woken(all) || sql.starts_with("INSERT INTO parents"), "{form}: {sql}");
             }
         }
     }

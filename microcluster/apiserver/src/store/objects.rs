@@ -364,7 +364,7 @@ impl Store {
         };
         let deadline = Instant::now() + VERSION_WAIT;
         // Before the first read, so that no write is missed between the two.
-        let mut watch = self.database.watch(["apiserver_changes"]);
+        let mut watch = self.database.watch_rows(["apiserver_changes"]);
         loop {
             let present = self.version().await?;
             if present >= asked {

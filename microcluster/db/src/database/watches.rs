@@ -38,13 +38,6 @@ impl Database {
     /// another table whose triggers or foreign keys could have changed a watched one, and by a schema change.
     #[track_caller]
     pub fn watch_rows<T: AsRef<str>>(&self, tables: impl IntoIterator<Item = T>) -> Watch {
-        self.watch(tables).skipping_empty_writes()
-    }
-
-    /// Like [`Database::watch_rows`], but a write that changes no row also notifies the watch. A task that sends such a
-    /// write after each notification therefore wakes itself in an endless loop. The log warns of such a watch.
-    #[track_caller]
-    pub fn watch<T: AsRef<str>>(&self, tables: impl IntoIterator<Item = T>) -> Watch {
         self.new_watch(tables, true)
     }
 
@@ -79,7 +72,7 @@ impl Internal<Database> {
         database
     }
 
-    /// Like [`Database::watch`], for tables that a pending migration may create.
+    /// Like [`Database::watch_rows`], for tables that a pending migration may create.
     #[track_caller]
     pub fn watch_unchecked<T: AsRef<str>>(&self, tables: impl IntoIterator<Item = T>) -> Watch {
         self.new_watch(tables, false)
@@ -88,7 +81,7 @@ impl Internal<Database> {
     /// Like [`Database::watch_rows`], for all changes after the applied index `read_at` of this process.
     #[track_caller]
     pub fn watch_rows_since<T: AsRef<str>>(&self, tables: impl IntoIterator<Item = T>, read_at: u64) -> Watch {
-        self.new_watch(tables, false).skipping_empty_writes().since(read_at)
+        self.new_watch(tables, false).since(read_at)
     }
 
     /// The index that a read of `tables` must have seen to include all applied changes of their rows. `read_at` is the

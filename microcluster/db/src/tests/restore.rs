@@ -46,7 +46,7 @@ fn a_restore_is_one_change_of_all_members() {
         DROP INDEX i; CREATE TABLE other(a)";
         db.internal().script(later.to_owned()).await.unwrap();
         db.internal().core().execute("UPDATE core_cluster_example SET a = 'new'", ()).await.unwrap();
-        let mut watch = cluster.db(3).watch(["t"]);
+        let mut watch = cluster.db(3).watch_rows(["t"]);
 
         let counters = vec![
             Counter::new("SELECT max(number) FROM history", ["INSERT INTO history(number) VALUES (?1)"]),

@@ -41,7 +41,7 @@ async fn a_leader_that_cannot_apply_gives_way_and_catches_up() {
     let cluster = Cluster::with_schema(3, "CREATE TABLE t(a)").await;
     let leader = cluster.leader().await;
     let (short, other) = (cluster.db(leader), cluster.db(leader % 3 + 1));
-    let mut watch = short.watch(["t"]);
+    let mut watch = short.watch_rows(["t"]);
     on_file(&cluster, leader, BLOCK);
     other.execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
     until_needs(&short, Some(Need::EndOfFault)).await;

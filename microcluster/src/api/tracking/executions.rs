@@ -122,7 +122,8 @@ impl Drop for Execution<'_> {
 
 /// Closes this member's records whose handlers are over, including those from before a restart.
 pub(crate) async fn close_records(state: State, node: Arc<Node>, task: Arc<Task>) {
-    let (executions, mut changes) = (&state.components().executions, node.system_db.watch([request_records::TABLE]));
+    let (executions, mut changes) =
+        (&state.components().executions, node.system_db.watch_rows([request_records::TABLE]));
     // Close no records during a shutdown. A dropped handler's threads can run until the process exits, so its lock must
     // stay held.
     while !state.stopping().is_cancelled() {

@@ -182,7 +182,7 @@ impl RecordedRequest {
     /// Waits until the record has an outcome. `None` if it is deleted instead.
     async fn ended(&self, id: u64) -> Result<Option<KeyRecord>> {
         let state = &self.context.state;
-        let mut changes = state.node()?.system_db.watch([request_records::TABLE]);
+        let mut changes = state.node()?.system_db.watch_rows([request_records::TABLE]);
         loop {
             let Some(found) = self.key.find(state).await?.filter(|found| found.record.id == id) else {
                 return Ok(None);

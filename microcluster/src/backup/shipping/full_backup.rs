@@ -127,7 +127,7 @@ impl Shipper<'_> {
 
     /// Returns after a repair, or when the level of the cluster changes.
     async fn other_basis(&self, known: Option<Basis>) {
-        let mut changes = self.node.system_db.watch(["core_schema", "core_cluster_settings"]);
+        let mut changes = self.node.system_db.watch_rows(["core_schema", "core_cluster_settings"]);
         let mut divergence = self.node.system_db.internal().divergence().subscribe();
         while self.basis().await.ok() == known {
             let is_open = tokio::select! {

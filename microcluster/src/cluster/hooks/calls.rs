@@ -200,7 +200,7 @@ impl HookCalls {
     /// Waits while a member that responds is finishing its own join, because it runs no other hook until then.
     async fn wait_for_post_join(&self, row: &MemberRow) {
         let finished = async {
-            let mut changes = self.system_db.watch(["core_cluster_members", "core_token_records"]);
+            let mut changes = self.system_db.watch_rows(["core_cluster_members", "core_token_records"]);
             while let Ok(roster) = self.system_db.read(Consistency::Local, Roster::read).await
                 && roster.unfinished.contains(&row.id)
                 && roster.find(row.join).is_some_and(|row| row.role.is_full())

@@ -134,7 +134,7 @@ impl Events {
 
     /// Waits until the cluster's schema supports events.
     async fn wait_until_enabled(&self) -> Result<(), db::Error> {
-        let mut versions = self.system_db.watch(["core_schema"]);
+        let mut versions = self.system_db.watch_rows(["core_schema"]);
         while !self.is_enabled() {
             versions.changed().await?;
         }

@@ -38,7 +38,7 @@ pub(crate) async fn record_recovery_counters(
     let mut status = system_db.status_watch();
     let mut jumps = system_db.watch_rows([pending_jumps::TABLE]);
     // A watch on no tables wakes only for schema changes.
-    let mut schema = system_db.watch([""; 0]);
+    let mut schema = system_db.watch_rows([""; 0]);
     loop {
         upgrades.wait_until_upgraded().await;
         let is_leader = status.borrow_and_update().is_leader();

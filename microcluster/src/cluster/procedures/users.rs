@@ -331,7 +331,7 @@ fn records((users, credentials): table::Rows, filter: impl Fn(&CredentialRow) ->
 
 /// Keeps the cached users in sync with the tables, and invalidates credentials when they expire.
 pub(crate) async fn refresh_users(users: Arc<Users>, liveness: Arc<Liveness>, task: Arc<Task>) {
-    task.repeat(UserRefresh { changes: users.system_db.watch(table::TABLES), users, liveness }).await;
+    task.repeat(UserRefresh { changes: users.system_db.watch_rows(table::TABLES), users, liveness }).await;
 }
 
 struct UserRefresh {

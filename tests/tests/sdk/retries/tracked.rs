@@ -16,7 +16,7 @@ async fn a_repetition_gets_the_first_response_on_any_member() {
     let (cluster, workshop) = start(2, |builder| builder).await;
     let [one, two] = [0, 1].map(|index| cluster.member(index).client());
     workshop.hold(true);
-    let mut records = cluster.member(1).state().database().unwrap().watch(["core_cluster_operations"]);
+    let mut records = cluster.member(1).state().database().unwrap().watch_rows(["core_cluster_operations"]);
     let first = spawn(one.clone(), ["exclusive", "a", "x"]);
     // A restarted member relies on this for a claim that it applies late.
     tokio::time::timeout(cluster_tests::DEADLINE, records.changed()).await.unwrap().unwrap();

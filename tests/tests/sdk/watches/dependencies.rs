@@ -40,7 +40,7 @@ async fn a_watch_follows_the_tables_behind_a_name_and_rejects_an_unknown_one() {
     }
 
     let (database, other) = (settled(member).await, cluster.member(0).state().database().unwrap());
-    let error = timeout(DEADLINE, database.watch(["keys", "kyes"]).changed()).await.unwrap().unwrap_err();
+    let error = timeout(DEADLINE, database.watch_rows(["keys", "kyes"]).changed()).await.unwrap().unwrap_err();
     assert!(matches!(&error, Error::Sql { message } if message.contains("\"kyes\"")), "{error}");
 
     // The replica may not have the new table yet.

@@ -167,7 +167,7 @@ impl Admitted {
         };
         topics.sort_unstable();
         topics.dedup();
-        let credentials = table.map(|table| database.watch([table]));
+        let credentials = table.map(|table| database.watch_rows([table]));
         let objects = follow_topics(&Store::new(database), &self.checks.history, topics).await?;
         Ok(Subscription { objects, credentials })
     }

@@ -52,7 +52,7 @@ pub(crate) struct Left {
 impl Store {
     /// Wakes up when there is something to collect.
     pub fn watch_collectable(&self) -> Watch {
-        self.database.watch(["apiserver_collectable"])
+        self.database.watch_rows(["apiserver_collectable"])
     }
 
     /// Some of the objects to look at, except for some uids and namespaces. Namespaces take turns in the result.

@@ -75,7 +75,7 @@ impl Store {
 
     /// Wakes up with every change of an object.
     pub fn watch_objects(&self) -> Watch {
-        self.database.watch(["apiserver_objects"])
+        self.database.watch_rows(["apiserver_objects"])
     }
 
     /// Of these namespaces, or of all, those in which an object is missing or does not have this text.

@@ -141,7 +141,7 @@ impl Source<Zone> for Zones {
     }
 
     async fn changed(&self, state: &State) -> microcluster::Result<()> {
-        state.database()?.watch(["zones"]).changed().await?;
+        state.database()?.watch_rows(["zones"]).changed().await?;
         Ok(())
     }
 

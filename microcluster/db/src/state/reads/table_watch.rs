@@ -25,12 +25,9 @@ pub struct TableClock(Mutex<Times>);
 
 #[derive(Debug, Default)]
 struct Times {
-    tables: HashMap<Arc<str>, u64>,
     /// The last write to each table that may have changed a row.
     changed: HashMap<Arc<str>, u64>,
     everything: u64,
-    /// The last write to unknown tables that has changed no row.
-    unknown_empty_write: u64,
     /// The last change of the schema.
     schema: u64,
     /// The last write to any table.
@@ -64,27 +61,20 @@ impl TableClock {
         // Dropping the senders wakes their receivers.
         times.awaiting_note.clear();
         let wake = |waiting: &Vec<Arc<Notify>>| waiting.iter().for_each(|one| one.notify_one());
-        if written.everything || times.tables.len() > TABLES_MAX {
+        if written.everything || times.changed.len() > TABLES_MAX {
             times.everything = index;
-            times.tables.clear();
             times.changed.clear();
             times.waiting.values().for_each(wake);
             return;
         }
         if written.schema {
             times.schema = index;
-        }
-        if written.has_unknown_empty_write {
-            times.unknown_empty_write = index;
-        }
-        if is_general {
             times.waiting.values().for_each(wake);
         }
         // SQLite does not report when AUTOINCREMENT writes to this table.
         let sequences = writes.then_some(SEQUENCES);
-        let tables = written.tables.iter().map(|table| &**table).chain(sequences);
+        let tables = written.changed.iter().map(|table| &**table).chain(sequences);
         tables.filter_map(|table| times.waiting.get(table)).for_each(wake);
-        times.tables.extend(written.tables.into_iter().map(|table| (table, index)));
         times.changed.extend(written.changed.into_iter().map(|table| (table, index)));
     }
 
@@ -116,13 +106,6 @@ impl TableClock {
             };
             noted.await.ok();
         }
-    }
-
-    /// The last write to these tables, and the last one that may have changed a row.
-    fn last(&self, tables: &[String], follows_schema: bool) -> (u64, u64) {
-        let times = self.0.lock();
-        let changed = times.last_change(tables, follows_schema);
-        (latest(&times.tables, times.any, tables).max(times.unknown_empty_write).max(changed), changed)
     }
 
     fn add(&self, tables: &[String], one: &Arc<Notify>) {
@@ -158,8 +141,7 @@ fn latest(indexes: &HashMap<Arc<str>, u64>, any: u64, tables: &[String]) -> u64 
     tables.iter().filter_map(index).max().unwrap_or(0)
 }
 
-/// A subscription to changes in a set of tables. Created by [`Database::watch_rows`](crate::Database::watch_rows) or
-/// [`Database::watch`](crate::Database::watch).
+/// A subscription to changes in a set of tables. Created by [`Database::watch_rows`](crate::Database::watch_rows).
 #[derive(Debug)]
 pub struct Watch {
     /// The watched names, and the tables behind them.
@@ -167,7 +149,6 @@ pub struct Watch {
     /// `None` for the daemon's own watches, which name only tables.
     names: Option<Names>,
     follows_schema: bool,
-    skips_empty_writes: bool,
     /// `None` for the daemon's own watches.
     wake_loop: Option<WakeLoop>,
     clock: Arc<TableClock>,
@@ -216,8 +197,7 @@ impl Watch {
         let seen = *applied.borrow();
         let is_own = scope == Scope::Core || tables.iter().all(|it| is_cluster_table(it) || it.starts_with("feed_"));
         let wake_loop = (!is_own).then_some(WakeLoop::new(Location::caller()));
-        let (names, skips_empty_writes) = (None, false);
-        Watch { tables, names, follows_schema, skips_empty_writes, wake_loop, clock, applied, closed, written, seen }
+        Watch { tables, names: None, follows_schema, wake_loop, clock, applied, closed, written, seen }
     }
 
     /// Also watches the tables behind views and shadow tables. With `must_exist`, an unknown name is an error.
@@ -238,12 +218,7 @@ impl Watch {
         self
     }
 
-    pub(crate) fn skipping_empty_writes(mut self) -> Watch {
-        self.skips_empty_writes = true;
-        self
-    }
-
-    /// Waits until a write to one of the tables has been committed since the last call, or since the watch was created.
+    /// Waits until a change of a watched table has been committed since the last call, or since the watch was created.
     /// Returns a log index; a subsequent read sees all writes up to that index.
     ///
     /// Several writes may be coalesced into one notification, but none is missed. Schema changes and restores also
@@ -260,10 +235,10 @@ impl Watch {
         loop {
             // Reads the applied index first, so that later writes count for the next call.
             let applied = *self.applied.borrow();
-            let (written, changed) = self.clock.last(&self.tables, self.follows_schema);
-            if changed > self.seen || written > self.seen && !self.skips_empty_writes {
+            let changed = self.clock.0.lock().last_change(&self.tables, self.follows_schema);
+            if changed > self.seen {
                 if let Some(wake_loop) = &mut self.wake_loop {
-                    wake_loop.end_wait(&self.tables, changed > self.seen);
+                    wake_loop.end_wait(&self.tables);
                 }
                 self.seen = applied;
                 return Ok(applied);
@@ -330,7 +305,7 @@ mod tests {
         let applied = watch::Sender::new(5);
         let write = |index, tables: &[&str]| {
             let written = Written {
-                tables: tables.iter().map(|table| Arc::from(*table)).collect(),
+                changed: tables.iter().map(|table| Arc::from(*table)).collect(),
                 everything: tables.is_empty(),
                 ..Written::default()
             };

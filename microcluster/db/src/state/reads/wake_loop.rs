@@ -52,7 +52,7 @@ impl WriteTarget {
     }
 }
 
-/// Counts the consecutive wake-ups of a watch that followed a change by its own task, or no change at all.
+/// Counts the consecutive wake-ups of a watch that followed a change by its own task.
 #[derive(Debug)]
 pub(crate) struct WakeLoop {
     created_at: &'static Location<'static>,
@@ -77,19 +77,13 @@ impl WakeLoop {
         });
     }
 
-    pub fn end_wait(&mut self, tables: &[String], has_changed_rows: bool) {
+    pub fn end_wait(&mut self, tables: &[String]) {
         let now = Instant::now();
         let is_quick = self.woken_at.replace(now).is_none_or(|previous| now - previous <= ROUND_TIME_MAX);
-        let is_round = is_quick && (self.follows_own_change || !has_changed_rows);
+        let is_round = is_quick && self.follows_own_change;
         (self.is_waiting, self.rounds) = (false, if is_round { self.rounds.saturating_add(1) } else { 0 });
         if self.rounds == ROUNDS_MAX {
-            let advice = match has_changed_rows {
-                true => "keeps waking itself, and each round writes to the Raft log; write only when a row differs",
-                false => {
-                    "keeps waking for writes that change no row; if it is waking itself, each round writes to the Raft \
-                     log: use `watch_rows`"
-                }
-            };
+            let advice = "keeps waking itself, and each round writes to the Raft log; write only when a row differs";
             warn_once(format!("the watch of {} at {} {advice}", tables.join(", "), self.created_at));
         }
     }
@@ -100,7 +94,7 @@ mod tests {
     use super::*;
 
     /// The count after three rounds, in each of which the task runs `sql` and then waits.
-    async fn rounds(sql: &str, rows_affected: u64, has_changed_rows: bool, pause: Duration, waits: usize) -> u32 {
+    async fn rounds(sql: &str, rows_affected: u64, pause: Duration, waits: usize) -> u32 {
         let (mut wake_loop, tables) = (WakeLoop::new(Location::caller()), ["tasks".to_owned()]);
         for _ in 0..3 {
             tokio::time::sleep(pause).await;
@@ -108,19 +102,18 @@ mod tests {
                 WriteTarget::of(sql).unwrap().note(&QueryResult::Changed { rows_affected });
                 wake_loop.begin_wait(&tables);
             }
-            wake_loop.end_wait(&tables, has_changed_rows);
+            wake_loop.end_wait(&tables);
         }
         wake_loop.rounds
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_quick_rounds_without_a_change_by_others_are_a_loop() {
+    async fn only_quick_rounds_after_a_change_by_the_same_task_are_a_loop() {
         let (own, quick, slow) = ("update or ignore \"Tasks\" SET a = 1", Duration::ZERO, ROUND_TIME_MAX * 2);
-        assert_eq!(rounds(own, 1, true, quick, 1).await, 3);
-        assert_eq!(rounds(own, 0, false, quick, 1).await, 3);
-        assert_eq!(rounds(own, 0, true, quick, 1).await, 0, "another task has changed the table");
-        assert_eq!(rounds("INSERT INTO totals SELECT * FROM tasks", 1, true, quick, 1).await, 0, "another table");
-        assert_eq!(rounds(own, 1, true, slow, 1).await, 0);
-        assert_eq!(rounds(own, 1, true, quick, 2).await, 1, "a timer has interrupted each wait");
+        assert_eq!(rounds(own, 1, quick, 1).await, 3);
+        assert_eq!(rounds(own, 0, quick, 1).await, 0, "another task has changed the table");
+        assert_eq!(rounds("INSERT INTO totals SELECT * FROM tasks", 1, quick, 1).await, 0, "another table");
+        assert_eq!(rounds(own, 1, slow, 1).await, 0);
+        assert_eq!(rounds(own, 1, quick, 2).await, 1, "a timer has interrupted each wait");
     }
 }

@@ -37,7 +37,7 @@ const LIST_BYTES_MAX: usize = 64 << 20;
 
 /// Follows the member table until the tasks are stopped.
 pub(crate) async fn refresh_trust_store(refresher: Arc<TrustRefresher>, task: Arc<Task>) {
-    let changes = refresher.system_db.watch(["core_cluster_members"]);
+    let changes = refresher.system_db.watch_rows(["core_cluster_members"]);
     let mut trusted = refresher.local.trust.watch();
     // The members that are trusted at the start may not be on disk yet.
     trusted.mark_changed();

@@ -17,7 +17,8 @@ const MACHINE_NAMES_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Installs the certificates whenever the table changes, until the tasks are stopped.
 pub(crate) async fn install_certificates(certificates: Arc<Certificates>, task: Arc<Task>) {
-    let (changes, dates) = (certificates.system_db.watch(["core_certificates"]), tokio::time::interval(DATES_INTERVAL));
+    let (changes, dates) =
+        (certificates.system_db.watch_rows(["core_certificates"]), tokio::time::interval(DATES_INTERVAL));
     task.repeat(Installation { certificates, changes, dates, are_dates_due: false, has_machine_names: false }).await;
 }
 

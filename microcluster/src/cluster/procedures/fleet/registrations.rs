@@ -342,7 +342,7 @@ fn approve(
 
 /// Keeps the ticket key up to date.
 pub(crate) async fn track_registrations(fleet: Arc<Fleet>, task: Arc<Task>) {
-    task.repeat(TicketKeyRefresh { changes: fleet.system_db.watch([tickets::TABLE]), fleet }).await;
+    task.repeat(TicketKeyRefresh { changes: fleet.system_db.watch_rows([tickets::TABLE]), fleet }).await;
 }
 
 struct TicketKeyRefresh {

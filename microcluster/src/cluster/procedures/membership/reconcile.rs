@@ -65,7 +65,7 @@ struct MembershipView<'a> {
 
 /// Reconciles the membership while this member leads, until the tasks are stopped.
 pub(crate) async fn reconcile_membership(membership: Arc<MembershipChanges>, tasks: Tasks, task: Arc<Task>) {
-    let (changes, raft) = (membership.system_db.watch(DECIDING_TABLES), membership.system_db.status_watch());
+    let (changes, raft) = (membership.system_db.watch_rows(DECIDING_TABLES), membership.system_db.status_watch());
     let (pending_since, remarks) = (HashMap::new(), Remarks::default());
     task.repeat(Reconciliation { membership, tasks, changes, raft, pending_since, remarks, term: 0 }).await;
 }

@@ -185,7 +185,7 @@ async fn note_repair(local: &LocalMember, index: u64) -> Result<(), db::Error> {
 
 /// Adopts each stored comparison, and adds an event when this member diverges.
 pub(crate) async fn follow_comparisons(local: Arc<LocalMember>, task: Arc<Task>) {
-    let mut settings = local.system_db.watch(["core_cluster_settings"]);
+    let mut settings = local.system_db.watch_rows(["core_cluster_settings"]);
     let (mut divergence, mut reported) = (local.system_db.internal().divergence().subscribe(), None);
     loop {
         let followed = async {

@@ -66,9 +66,9 @@ struct Postponed {
 /// Runs until the member stops. Once the member has the versions of its cluster, they change only with a restore.
 pub(crate) async fn coordinate_upgrades(upgrades: Arc<Upgrades>, task: Arc<Task>) -> Result<(), TooOld> {
     let (mut changes, mut restores) =
-        (upgrades.system_db.applied_index_watch(), upgrades.system_db.watch([TABLE, migrations::TABLE]));
-    let (mut deciding, mut raft) = (upgrades.system_db.watch(DECIDING_TABLES), upgrades.system_db.status_watch());
-    let mut rows = upgrades.system_db.watch(["core_cluster_members"]);
+        (upgrades.system_db.applied_index_watch(), upgrades.system_db.watch_rows([TABLE, migrations::TABLE]));
+    let (mut deciding, mut raft) = (upgrades.system_db.watch_rows(DECIDING_TABLES), upgrades.system_db.status_watch());
+    let mut rows = upgrades.system_db.watch_rows(["core_cluster_members"]);
     let mut published = upgrades.standing.subscribe();
     let mut coordinator = Coordinator {
         upgrades: upgrades.clone(),

@@ -100,7 +100,7 @@ impl Upgrades {
     /// Recreates the triggers when SQL outside the schema migrations has altered a table.
     async fn follow_schema(&self, task: &Task) -> Result<(), db::Error> {
         // A watch on no tables wakes only for schema changes.
-        let mut watch = self.system_db.watch([""; 0]);
+        let mut watch = self.system_db.watch_rows([""; 0]);
         loop {
             tokio::select! {
                 changed = watch.changed() => drop(changed?),
