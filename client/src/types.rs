@@ -45,10 +45,10 @@ pub use backup::{
 pub use built_in_ca::{CaMode, CaUpdate, ClusterTrust, ClusterTrustUpdate};
 pub use certificates::{BootstrapOptions, CertificateRenewal, ClusterAuthority, RenewedCertificate};
 pub use change::{Change, ChangeKind};
-pub use cluster::{HeartbeatInfo, Member, MemberLocal, MemberReport, MemberStatus, Role};
+pub use cluster::{HeartbeatInfo, Member, MemberLocal, MemberStatus, Role};
 pub use control::{ControlRequest, TokenRecord, TokenRequest};
 pub use daemon::{
-    CertificateExpiry, DaemonConfig, DaemonConfigUpdate, DaemonStatus, DatabaseStatus, KeyPair, Leader, MemberVerdict,
+    CertificateExpiry, DaemonConfig, DaemonConfigUpdate, DatabaseStatus, KeyPair, Leader, MemberVerdict,
     RepairProgress, ServerConfig, ServerStatus, Verdict, Verification,
 };
 pub use divergence::{DivergenceReport, ReplacedReplica, SkippedWrite};
@@ -65,12 +65,12 @@ pub use operations::{OperationList, OperationRecord, OperationState, RunningRequ
 pub use probe::{DiskStatus, MemberProbe, ProbeResult};
 pub use progress::StepProgress;
 pub use registrations::{Approval, RegistrationRecord, RegistrationState};
-pub use reset_and_address::{AddressRequest, HostRequest, ResetRequest};
+pub use reset_and_address::{AddressRequest, ResetRequest};
 pub use servers::{CertificateKind, CertificateMismatch, ServerReport};
 pub use settings::{ClusterSettings, ClusterSettingsUpdate};
 pub use sql::{Consistency, SqlBatch, SqlDump, SqlRequest, SqlResult, SqlResultType, SqlResults, SqlStatement};
 pub use sql_permissions::{SqlGrant, SqlPermissions};
-pub use status_report::{BackupStatus, ClosedServer, DaemonReport, OtherSideMember, UpgradeStatus};
+pub use status_report::{BackupStatus, ClosedServer, DaemonStatus, OtherSideMember, UpgradeStatus};
 pub use tickets::{TicketRecord, TicketRequest};
 pub use timestamp::{Timestamp, TimestampError};
 pub use upgrade::{DeclarationDifference, UpgradeMember, UpgradeReport, UpgradeRequest};

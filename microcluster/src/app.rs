@@ -209,27 +209,20 @@ impl App {
         Ok(self.offline(recovery::salvage_database).await?)
     }
 
-    /// Changes the member's cluster address. A stopped daemon notifies the cluster at its next start.
+    /// Changes the member's cluster address. With a DNS name, the member follows that name whenever its IP address
+    /// changes. A stopped daemon resolves the name and notifies the cluster at its next start.
     ///
     /// # Errors
     /// Fails if the address cannot be used. The member then keeps its old address.
     #[doc(alias = "change_address")]
-    pub async fn readdress(&self, address: Address) -> Result<Readdressed, AppError> {
-        self.readdress_to_host(address.into()).await
-    }
-
-    /// Like [`App::readdress`], but also accepts a DNS name. The member then follows that name whenever its IP address
-    /// changes.
-    ///
-    /// # Errors
-    /// Same as [`App::readdress`]. A stopped daemon resolves the name only at its next start.
-    pub async fn readdress_to_host(&self, address: HostAddress) -> Result<Readdressed, AppError> {
+    pub async fn readdress(&self, address: impl Into<HostAddress>) -> Result<Readdressed, AppError> {
+        let address = address.into();
         if !self.is_running().await? {
             return Ok(self.offline(move |path| recovery::readdress(path, address)).await?);
         }
         let client = self.local_client();
         let DaemonConfig { name, address: before, .. } = client.daemon_config().await?;
-        client.set_host(address).await?;
+        client.set_address(address).await?;
         Ok(Readdressed { name, before, is_running: true })
     }
 

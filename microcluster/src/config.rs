@@ -182,12 +182,9 @@ impl MemberConfig {
 
     /// The part that the API shows.
     pub fn public(&self) -> DaemonConfig {
-        DaemonConfig {
-            name: self.name.clone(),
-            address: self.address,
-            servers: self.servers.clone(),
-            failure_domain: self.failure_domain,
-        }
+        let mut config = DaemonConfig::new(self.name.clone(), self.address);
+        (config.servers, config.failure_domain) = (self.servers.clone(), self.failure_domain);
+        config
     }
 }
 

@@ -46,6 +46,7 @@ pub(crate) use two_members::without;
 
 /// A position in the Raft log. Positions are ordered by term, then by index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
+#[non_exhaustive]
 pub struct LogPosition {
     /// The term of the entry.
     pub term: u64,
@@ -55,6 +56,7 @@ pub struct LogPosition {
 
 /// The cluster's membership as recorded in a state directory.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct LocalMembers {
     /// The members, by name.
     pub members: Vec<RaftMember>,

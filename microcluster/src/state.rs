@@ -502,13 +502,13 @@ impl State {
             Lifecycle::LeftBehind { name, address } => Some((name, address)),
             _ => node.as_ref().map(|node| (node.name.clone(), node.address)),
         };
-        ServerStatus {
-            name: member.as_ref().map_or_else(machine_name, |(name, _)| name.to_string()),
-            address: member.map(|(_, address)| address),
-            version: self.settings().version.clone(),
-            ready: self.is_member() && self.is_started() && !self.stopping().is_cancelled(),
-            extensions: self.extensions(),
-        }
+        let mut status = ServerStatus::default();
+        status.name = member.as_ref().map_or_else(machine_name, |(name, _)| name.to_string());
+        status.address = member.map(|(_, address)| address);
+        status.version.clone_from(&self.settings().version);
+        status.ready = self.is_member() && self.is_started() && !self.stopping().is_cancelled();
+        status.extensions = self.extensions();
+        status
     }
 }
 

@@ -65,7 +65,7 @@ pub(crate) struct Trust(Arc<watch::Sender<Arc<TrustSet>>>);
 impl TrustedMember {
     pub fn new(member: MemberLocal) -> Result<Self, FingerprintError> {
         let fingerprint = Fingerprint::of_pem(&member.certificate)?;
-        let MemberLocal { name, address, certificate } = member;
+        let MemberLocal { name, address, certificate, .. } = member;
         let trusted_as = TrustedAs::Member;
         Ok(TrustedMember {
             name,
@@ -86,7 +86,7 @@ impl TrustedMember {
     }
 
     pub fn public(&self) -> MemberLocal {
-        MemberLocal { name: self.name.clone(), address: self.address, certificate: self.certificate.clone() }
+        MemberLocal::new(self.name.clone(), self.address, self.certificate.clone())
     }
 
     fn stored(&self) -> StoredMember {
@@ -95,7 +95,7 @@ impl TrustedMember {
     }
 
     fn from_stored(StoredMember { name, address, host, certificate }: StoredMember) -> Result<Self, FingerprintError> {
-        Ok(TrustedMember { host, ..TrustedMember::new(MemberLocal { name, address, certificate })? })
+        Ok(TrustedMember { host, ..TrustedMember::new(MemberLocal::new(name, address, certificate))? })
     }
 }
 
@@ -254,11 +254,11 @@ mod tests {
 
     fn member(name: &str) -> TrustedMember {
         let pair = KeyPair::generate(&Generate { name, addresses: &[] }).unwrap();
-        TrustedMember::new(MemberLocal {
-            name: name.parse().unwrap(),
-            address: "127.0.0.1:9001".parse().unwrap(),
-            certificate: pair.certificate.pem,
-        })
+        TrustedMember::new(MemberLocal::new(
+            name.parse().unwrap(),
+            "127.0.0.1:9001".parse().unwrap(),
+            pair.certificate.pem,
+        ))
         .unwrap()
     }
 

@@ -59,7 +59,7 @@ use self::global_flags::GlobalFlags;
 use crate::daemon::DemoDaemon;
 
 pub use apiservice::Arguments as ApiService;
-pub use application_output::{Format, Output, print, print_escaped};
+pub use application_output::{print, print_escaped};
 pub use completions::{Completions, ShellCommand};
 pub use debug::Arguments as DebugArchive;
 pub use exit_code::{AlreadyMember, Usage, block_on};
@@ -67,7 +67,7 @@ pub use kubeconfig::Arguments as Kubeconfig;
 #[doc(inline)]
 pub use microclusterd_options::{DurationError, parse_duration};
 pub use operations::Arguments as Operations;
-pub use output::ClosedPipe;
+pub use output::{ClosedPipe, Format, Output};
 pub use query::Arguments as Query;
 pub use suggestions::parse;
 pub use target_selection::Context;

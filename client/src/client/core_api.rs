@@ -7,10 +7,9 @@ use http::Method;
 
 use super::{Client, TIMEOUT_DEFAULT, TIMEOUT_INIT};
 use crate::{
-    Backoff, ClusterSettings, ClusterSettingsUpdate, ControlRequest, DaemonConfig, DaemonConfigUpdate, DaemonReport,
-    DaemonStatus, Empty, Error, Hook, Member, MemberReport, Name, RepairProgress, Secret, Server, ServerConfig,
-    ServerStatus, ShutdownReport, ShutdownRequest, SqlDump, SqlRequest, SqlResults, TokenRecord, TokenRequest,
-    Verification,
+    Backoff, ClusterSettings, ClusterSettingsUpdate, ControlRequest, DaemonConfig, DaemonConfigUpdate, DaemonStatus,
+    Empty, Error, Hook, Member, Name, RepairProgress, Secret, Server, ServerConfig, ServerStatus, ShutdownReport,
+    ShutdownRequest, SqlDump, SqlRequest, SqlResults, TokenRecord, TokenRequest, Verification,
 };
 
 /// The size limit of a dump, which holds the whole database in one response.
@@ -60,20 +59,11 @@ impl Client {
         }
     }
 
-    /// Returns the member's status: role, leader, quorum, database and certificates.
+    /// Returns the member's status: role, leader, quorum, database, certificates, pending upgrade and more.
     ///
     /// # Errors
     /// See [`Error`].
     pub async fn daemon_status(&self) -> Result<DaemonStatus, Error> {
-        self.query(Method::GET, "/core/1.0/daemon/status", ()).await
-    }
-
-    /// Like [`Client::daemon_status`], with additional fields such as a pending upgrade, the SQLite
-    /// version and the additional servers that are not listening.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn daemon_report(&self) -> Result<DaemonReport, Error> {
         self.query(Method::GET, "/core/1.0/daemon/status", ()).await
     }
 }
@@ -156,19 +146,11 @@ impl Client {
 
 /// # Members and cluster settings
 impl Client {
-    /// Lists the cluster's members with their live status.
+    /// Lists the cluster's members with their live status, and with diagnostics such as clock skew.
     ///
     /// # Errors
     /// See [`Error`].
     pub async fn cluster_members(&self) -> Result<Vec<Member>, Error> {
-        self.query(Method::GET, "/core/1.0/cluster", ()).await
-    }
-
-    /// Like [`Client::cluster_members`], with diagnostics for each member, such as clock skew.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn cluster_report(&self) -> Result<Vec<MemberReport>, Error> {
         self.query(Method::GET, "/core/1.0/cluster", ()).await
     }
 
@@ -177,14 +159,6 @@ impl Client {
     /// # Errors
     /// See [`Error`]; 404 when no member has this name.
     pub async fn cluster_member(&self, name: &Name) -> Result<Member, Error> {
-        self.query(Method::GET, &format!("/core/1.0/cluster/{name}"), ()).await
-    }
-
-    /// Like [`Client::cluster_member`], with diagnostics such as clock skew.
-    ///
-    /// # Errors
-    /// See [`Error`]; 404 when no member has this name.
-    pub async fn cluster_member_report(&self, name: &Name) -> Result<MemberReport, Error> {
         self.query(Method::GET, &format!("/core/1.0/cluster/{name}"), ()).await
     }
 

@@ -4,19 +4,19 @@ use http::Method;
 
 use super::Client;
 use crate::{
-    Approval, Error, Fingerprint, MemberReport, MemberUpdate, Name, RegistrationRecord, RoleWish, Secret, TicketRecord,
+    Approval, Error, Fingerprint, Member, MemberUpdate, Name, RegistrationRecord, RoleWish, Secret, TicketRecord,
     TicketRequest, path_segment,
 };
 
 /// # Fleet provisioning
 impl Client {
     /// Lists the members that match a filter. The filter is a CEL expression over `member`, which has
-    /// the fields of a [`MemberReport`], and `time_since_heartbeat`.
+    /// the fields of a [`Member`], and `time_since_heartbeat`.
     ///
     /// ```no_run
     /// # async fn example(client: microcluster_client::Client) -> Result<(), microcluster_client::Error> {
     /// for member in client.cluster_members_where("member.labels['rack'] == 'a1'").await? {
-    ///     println!("{}", member.member.name);
+    ///     println!("{}", member.name);
     /// }
     /// # Ok(())
     /// # }
@@ -24,7 +24,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`]; 400 for an invalid filter, 501 if the daemon was built without filters.
-    pub async fn cluster_members_where(&self, filter: &str) -> Result<Vec<MemberReport>, Error> {
+    pub async fn cluster_members_where(&self, filter: &str) -> Result<Vec<Member>, Error> {
         self.query(Method::GET, &filtered("/core/1.0/cluster", filter), ()).await
     }
 
@@ -32,7 +32,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`]; 404 when no member has this name, 503 while some members run an earlier version.
-    pub async fn update_cluster_member(&self, name: &Name, update: &MemberUpdate) -> Result<MemberReport, Error> {
+    pub async fn update_cluster_member(&self, name: &Name, update: &MemberUpdate) -> Result<Member, Error> {
         self.query(Method::PATCH, &format!("/core/1.0/cluster/{name}"), update).await
     }
 

@@ -3,7 +3,7 @@
 use http::Method;
 
 use super::Client;
-use crate::{Address, AddressRequest, Error, HostAddress, HostRequest, ResetRequest};
+use crate::{AddressRequest, Error, HostAddress, ResetRequest};
 
 /// # Reset and address changes
 impl Client {
@@ -19,18 +19,13 @@ impl Client {
     /// Changes the member's cluster address, and returns once the cluster has recorded it. The default
     /// timeout is [`TIMEOUT_INIT`](crate::TIMEOUT_INIT). Unix socket only.
     ///
-    /// # Errors
-    /// See [`Error`]. On failure the member keeps its address.
-    pub async fn set_address(&self, address: Address) -> Result<(), Error> {
-        self.with_hook_timeout().empty(Method::POST, "/core/control/address", AddressRequest { address }).await
-    }
-
-    /// Like [`Client::set_address`], but also accepts a DNS name. The member then follows that name whenever its IP
-    /// address changes.
+    /// With a DNS name, the member follows that name whenever its IP address changes.
     ///
     /// # Errors
-    /// As for [`Client::set_address`]; 400 if the name does not resolve to an address that the member can use.
-    pub async fn set_host(&self, address: HostAddress) -> Result<(), Error> {
-        self.with_hook_timeout().empty(Method::POST, "/core/control/address", HostRequest { address }).await
+    /// See [`Error`]; 400 if a name does not resolve to an address that the member can use. On failure the member keeps
+    /// its address.
+    pub async fn set_address(&self, address: impl Into<HostAddress>) -> Result<(), Error> {
+        let address = address.into();
+        self.with_hook_timeout().empty(Method::POST, "/core/control/address", AddressRequest { address }).await
     }
 }

@@ -13,6 +13,7 @@ use crate::{Address, HostAddress, Name, Secret};
 /// One member of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
 pub struct Member {
     /// Its name.
     pub name: Name,
@@ -41,16 +42,6 @@ pub struct Member {
     /// Always empty in responses.
     #[serde(default)]
     pub secret: Secret,
-}
-
-/// A cluster member with diagnostics.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
-pub struct MemberReport {
-    /// The member.
-    #[serde(flatten)]
-    pub member: Member,
     /// Its DNS name and port, from which its `address` is resolved. Omitted if it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<HostAddress>,
@@ -86,10 +77,21 @@ pub struct MemberReport {
     pub is_left_behind: bool,
 }
 
-impl From<Member> for MemberReport {
-    fn from(member: Member) -> Self {
-        MemberReport {
-            member,
+impl Member {
+    /// Creates a member about which only its identity is known.
+    #[must_use]
+    pub fn new(MemberLocal { name, address, certificate }: MemberLocal) -> Self {
+        Member {
+            name,
+            address,
+            certificate,
+            role: Role::Unset,
+            schema_internal_version: 0,
+            schema_external_version: 0,
+            last_heartbeat: Timestamp::ZERO,
+            status: MemberStatus::Unset,
+            extensions: Vec::new(),
+            secret: Secret::default(),
             host: None,
             clock_ahead_ms: None,
             failure_domain: None,
@@ -107,6 +109,7 @@ impl From<Member> for MemberReport {
 /// The details needed to reach and authenticate a member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
 pub struct MemberLocal {
     /// Its name.
     pub name: Name,
@@ -114,6 +117,14 @@ pub struct MemberLocal {
     pub address: Address,
     /// Its certificate, PEM.
     pub certificate: String,
+}
+
+impl MemberLocal {
+    /// Creates a member's identity.
+    #[must_use]
+    pub fn new(name: Name, address: Address, certificate: String) -> Self {
+        MemberLocal { name, address, certificate }
+    }
 }
 
 /// Makes an enum of texts: serde names, `as_str`, `Display`.

@@ -58,6 +58,7 @@ impl ControlRequest {
 /// An unused join token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
 pub struct TokenRecord {
     /// The name that the joining member must have.
     pub name: Name,
@@ -66,6 +67,14 @@ pub struct TokenRecord {
     /// When the token expires; `0001-01-01T00:00:00Z` means never.
     #[serde(default)]
     pub expires_at: Timestamp,
+}
+
+impl TokenRecord {
+    /// Creates the entry of a token.
+    #[must_use]
+    pub fn new(name: Name, token: Secret, expires_at: Timestamp) -> Self {
+        TokenRecord { name, token, expires_at }
+    }
 }
 
 /// A request to create a join token.

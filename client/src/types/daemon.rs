@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::cluster::Role;
 use super::lenient;
 use super::timestamp::Timestamp;
 use crate::{Address, Name, Secret};
@@ -13,6 +12,7 @@ use crate::{Address, Name, Secret};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
+#[non_exhaustive]
 pub struct ServerStatus {
     /// The member's name, or the host name before initialisation.
     pub name: String,
@@ -29,37 +29,10 @@ pub struct ServerStatus {
     pub extensions: Vec<String>,
 }
 
-/// The status of a member, available to other members and to local callers.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct DaemonStatus {
-    /// The member's name.
-    pub name: Name,
-    /// Its cluster address.
-    pub address: Address,
-    /// The application version.
-    pub version: String,
-    /// Whether the member has started, has a quorum, keeps up with the leader, and can apply writes. False while its
-    /// database is unusable, or has diverged and another member serves in its place.
-    pub ready: bool,
-    /// The member's role in Raft.
-    pub role: Role,
-    /// The leader, if this member knows it.
-    pub leader: Option<Leader>,
-    /// Whether a quorum is reachable.
-    pub quorum: bool,
-    /// This member's copy of the replicated database.
-    pub database: DatabaseStatus,
-    /// The number of members in the cluster.
-    pub members: u64,
-    /// When the certificates of this member expire.
-    #[serde(default, deserialize_with = "lenient::null_default")]
-    pub certificates: Vec<CertificateExpiry>,
-}
-
 /// The leader of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
 pub struct Leader {
     /// Its name.
     pub name: Name,
@@ -67,9 +40,18 @@ pub struct Leader {
     pub address: Address,
 }
 
+impl Leader {
+    /// Creates the entry of a leader.
+    #[must_use]
+    pub fn new(name: Name, address: Address) -> Self {
+        Leader { name, address }
+    }
+}
+
 /// The replicated database of one member.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
 pub struct DatabaseStatus {
     /// The member's state in Raft: leader, follower, candidate, learner or shutdown.
     pub state: String,
@@ -84,6 +66,7 @@ pub struct DatabaseStatus {
 /// The expiry time of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
 pub struct CertificateExpiry {
     /// `cluster`, `server`, or the name of an additional server.
     pub name: String,
@@ -91,9 +74,18 @@ pub struct CertificateExpiry {
     pub expires_at: Timestamp,
 }
 
+impl CertificateExpiry {
+    /// Creates the entry of a certificate.
+    #[must_use]
+    pub fn new(name: String, expires_at: Timestamp) -> Self {
+        CertificateExpiry { name, expires_at }
+    }
+}
+
 /// The configuration of a daemon.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
 pub struct DaemonConfig {
     /// The member's name. Read-only.
     pub name: Name,
@@ -105,6 +97,14 @@ pub struct DaemonConfig {
     /// Members of one failure domain are expected to fail together; 0 means no domain.
     #[serde(default, rename = "failure-domain")]
     pub failure_domain: u64,
+}
+
+impl DaemonConfig {
+    /// Creates a configuration without additional servers and without a failure domain.
+    #[must_use]
+    pub fn new(name: Name, address: Address) -> Self {
+        DaemonConfig { name, address, servers: BTreeMap::new(), failure_domain: 0 }
+    }
 }
 
 /// An update to a daemon's configuration. `PATCH` keeps omitted fields; `PUT` clears them.
@@ -153,6 +153,7 @@ pub struct KeyPair {
 /// A comparison of the members' databases at one log index.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
 pub struct Verification {
     /// The log index at which the members were compared.
     pub index: u64,
@@ -161,6 +162,14 @@ pub struct Verification {
     pub digest: String,
     /// The result for each member.
     pub members: Vec<MemberVerdict>,
+}
+
+impl Verification {
+    /// Creates the result of a comparison.
+    #[must_use]
+    pub fn new(index: u64, digest: String, members: Vec<MemberVerdict>) -> Self {
+        Verification { index, digest, members }
+    }
 }
 
 /// The state of a repair after one step.
@@ -192,6 +201,7 @@ impl RepairProgress {
 /// The result of a comparison for one member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
 pub struct MemberVerdict {
     /// The member's name.
     pub name: String,
@@ -204,10 +214,19 @@ pub struct MemberVerdict {
     pub detail: String,
 }
 
+impl MemberVerdict {
+    /// Creates the result for one member.
+    #[must_use]
+    pub fn new(name: String, address: String, verdict: Verdict, detail: String) -> Self {
+        MemberVerdict { name, address, verdict, detail }
+    }
+}
+
 /// How a member's database compares with the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
+#[non_exhaustive]
 pub enum Verdict {
     /// The database matches the majority.
     Same,

@@ -63,7 +63,7 @@ pub struct MemberProbe {
     pub tasks: BTreeMap<String, crate::TaskStatus>,
     /// The member's status, with only its own slow writes.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub report: Option<Box<crate::DaemonReport>>,
+    pub report: Option<Box<crate::DaemonStatus>>,
     /// The disk that holds the member's database.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk: Option<DiskStatus>,

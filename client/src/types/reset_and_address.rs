@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Address, HostAddress};
+use crate::HostAddress;
 
 /// A request to reset a daemon to the uninitialised state, so that it can join or bootstrap a cluster
 /// again. The other members are not consulted.
@@ -34,18 +34,10 @@ impl ResetRequest {
 }
 
 /// A request to change a member's cluster address.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct AddressRequest {
-    /// The new address, at which the other members reach this one.
-    pub address: Address,
-}
-
-/// Like [`AddressRequest`], but the address may have a DNS name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
-pub struct HostRequest {
+pub struct AddressRequest {
     /// The new address, at which the other members reach this one, as `IP:PORT` or `HOST:PORT`.
     pub address: HostAddress,
 }

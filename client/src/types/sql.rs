@@ -123,10 +123,17 @@ impl Consistency {
 /// The results of a request, one for each statement.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
 pub struct SqlResults {
     /// The results; `null` for a request without statements.
     #[serde(rename = "Results")]
     pub results: Option<Vec<SqlResult>>,
+}
+
+impl From<Vec<SqlResult>> for SqlResults {
+    fn from(results: Vec<SqlResult>) -> Self {
+        SqlResults { results: (!results.is_empty()).then_some(results) }
+    }
 }
 
 impl IntoIterator for SqlResults {
@@ -141,6 +148,7 @@ impl IntoIterator for SqlResults {
 /// The result of one statement.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
 pub struct SqlResult {
     /// Whether the statement returns rows.
     #[serde(rename = "type")]
@@ -182,6 +190,7 @@ impl SqlResult {
 /// An SQL dump of the database.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
 pub struct SqlDump {
     /// The statements that recreate the database.
     pub text: String,

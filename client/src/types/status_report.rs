@@ -1,4 +1,4 @@
-//! The extensible status of a member. New fields go here, because [`DaemonStatus`] cannot gain any.
+//! The status of a member.
 
 use std::collections::BTreeMap;
 
@@ -6,21 +6,41 @@ use serde::{Deserialize, Serialize};
 
 use super::activity::RunningStatement;
 use super::backup::BucketStatus;
-use super::daemon::DaemonStatus;
+use super::cluster::Role;
+use super::daemon::{CertificateExpiry, DatabaseStatus, Leader};
 use super::event::ClusterEvent;
 use super::jobs::{JobStatus, TaskStatus};
 use super::lenient;
 use super::timestamp::Timestamp;
 use crate::{Address, ClusterName, Name};
 
-/// The full response of `/core/1.0/daemon/status`. Daemons of earlier versions omit the newer fields.
+/// The status of a member, available to other members and to local callers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
-pub struct DaemonReport {
-    /// The fields that every version reports.
-    #[serde(flatten)]
-    pub status: DaemonStatus,
+pub struct DaemonStatus {
+    /// The member's name.
+    pub name: Name,
+    /// Its cluster address.
+    pub address: Address,
+    /// The application version.
+    pub version: String,
+    /// Whether the member has started, has a quorum, keeps up with the leader, and can apply writes. False while its
+    /// database is unusable, or has diverged and another member serves in its place.
+    pub ready: bool,
+    /// The member's role in Raft.
+    pub role: Role,
+    /// The leader, if this member knows it.
+    pub leader: Option<Leader>,
+    /// Whether a quorum is reachable.
+    pub quorum: bool,
+    /// This member's copy of the replicated database.
+    pub database: DatabaseStatus,
+    /// The number of members in the cluster.
+    pub members: u64,
+    /// When the certificates of this member expire.
+    #[serde(default, deserialize_with = "lenient::null_default")]
+    pub certificates: Vec<CertificateExpiry>,
     /// The upgrade that this member is waiting for. Omitted while its database serves requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upgrade: Option<UpgradeStatus>,
@@ -214,12 +234,21 @@ pub struct ClosedServer {
     pub reason: String,
 }
 
-impl DaemonReport {
-    /// Creates a report with only the fields that every version has.
+impl DaemonStatus {
+    /// Creates the status of a member about which nothing else is known.
     #[must_use]
-    pub fn new(status: DaemonStatus) -> Self {
-        DaemonReport {
-            status,
+    pub fn new(name: Name, address: Address) -> Self {
+        DaemonStatus {
+            name,
+            address,
+            version: String::new(),
+            ready: false,
+            role: Role::Unset,
+            leader: None,
+            quorum: false,
+            database: DatabaseStatus::default(),
+            members: 0,
+            certificates: Vec::new(),
             upgrade: None,
             coming_upgrade: None,
             declaration_differences: Vec::new(),
@@ -265,22 +294,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn earlier_daemons_and_clients_leave_out_the_new_fields() {
-        let old = json!({
+    fn optional_fields_are_omitted_while_they_are_empty() {
+        let brief = json!({
             "name": "c1", "address": "127.0.0.1:9001", "version": "1", "ready": true, "role": "voter", "leader": null, "quorum": true,
             "database": {"state": "leader", "term": 1, "last_log_index": u64::MAX, "applied_index": 4}, "members": 1, "certificates": [],
         });
-        let mut report: DaemonReport = serde_json::from_value(old.clone()).unwrap();
-        assert_eq!(serde_json::to_value(&report).unwrap(), old);
+        let mut report: DaemonStatus = serde_json::from_value(brief.clone()).unwrap();
+        assert_eq!(serde_json::to_value(&report).unwrap(), brief);
         let closed = ClosedServer::new("127.0.0.1:9443".parse().unwrap(), "its port is taken");
         report.closed_servers.insert("metrics".parse().unwrap(), closed);
-        let new = serde_json::to_value(&report).unwrap();
-        assert_eq!(new["closed_servers"]["metrics"]["reason"], "its port is taken");
-        assert_eq!(serde_json::from_value::<DaemonReport>(new.clone()).unwrap(), report);
-        assert_eq!(
-            serde_json::from_value::<DaemonStatus>(new).unwrap(),
-            report.status,
-            "an earlier client reads the new answer"
-        );
+        let full = serde_json::to_value(&report).unwrap();
+        assert_eq!(full["closed_servers"]["metrics"]["reason"], "its port is taken");
+        assert_eq!(serde_json::from_value::<DaemonStatus>(full).unwrap(), report);
     }
 }

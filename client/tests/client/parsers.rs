@@ -62,18 +62,11 @@ fn member() -> impl Strategy<Value = Member> {
     let status = prop_oneof![Just(MemberStatus::Online), Just(MemberStatus::NotTrusted), Just(MemberStatus::Unset)];
     (name(), address(), any::<String>(), role, any::<(u64, u64)>(), timestamp(), status, vec(any::<String>(), 0..3))
         .prop_map(|(name, address, certificate, role, (internal, external), last_heartbeat, status, extensions)| {
-            Member {
-                name,
-                address,
-                certificate,
-                role,
-                schema_internal_version: internal,
-                schema_external_version: external,
-                last_heartbeat,
-                status,
-                extensions,
-                secret: Secret::default(),
-            }
+            let mut member = Member::new(MemberLocal::new(name, address, certificate));
+            (member.schema_internal_version, member.schema_external_version) = (internal, external);
+            (member.role, member.status, member.extensions) = (role, status, extensions);
+            member.last_heartbeat = last_heartbeat;
+            member
         })
 }
 

@@ -195,7 +195,7 @@ impl CoreShared {
         })
         .await??;
         self.reached("certificate made");
-        let me = MemberLocal { name: name.clone(), address, certificate: server.certificate.pem.clone() };
+        let me = MemberLocal::new(name.clone(), address, server.certificate.pem.clone());
         let trusted = TrustedMember::new(me.clone()).map_err(|e| InitError::BadResponse { reason: e.to_string() })?;
         let trust = Trust::new([trusted].into_iter().collect());
         let failure_domain = request.failure_domain.unwrap_or(self.application.failure_domain);

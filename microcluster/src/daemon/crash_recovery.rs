@@ -255,7 +255,7 @@ mod tests {
                 config: settings.into_iter().collect(),
                 secret: secret.into(),
                 cluster_cert: certificate.clone(),
-                members: vec![microcluster_client::MemberLocal { name: "c1".parse().unwrap(), address, certificate }],
+                members: vec![microcluster_client::MemberLocal::new("c1".parse().unwrap(), address, certificate)],
                 ..record()
             };
             let json = serde_json::to_string(&record).unwrap();

@@ -427,11 +427,11 @@ impl Joining<'_> {
 
     /// The members from the admission, and this node.
     fn trusted(&self) -> Result<TrustSet, InitError> {
-        let local = MemberLocal {
-            name: self.record.name.clone(),
-            address: self.record.address,
-            certificate: self.core.state.server_certificate().current().certificate.pem,
-        };
+        let local = MemberLocal::new(
+            self.record.name.clone(),
+            self.record.address,
+            self.core.state.server_certificate().current().certificate.pem,
+        );
         let all = self.record.members.iter().cloned().chain([local]);
         all.map(|member| TrustedMember::new(member).map_err(|e| InitError::BadResponse { reason: e.to_string() }))
             .collect()

@@ -16,9 +16,9 @@ const INCIDENT_REPORTED_FOR: Duration = Duration::from_secs(24 * 3600);
 /// The leader uploads, so only its status counts. The copies of the other members may be old.
 pub(super) fn of_bucket(survey: &Survey, now: Timestamp) -> Vec<Problem> {
     let Some(leader) = survey.leader().and_then(|leader| survey.report_of(leader)) else { return Vec::new() };
-    let mut copies = survey.reports().filter(|report| report.status.quorum).filter_map(|report| report.bucket.as_ref());
+    let mut copies = survey.reports().filter(|report| report.quorum).filter_map(|report| report.bucket.as_ref());
     let Some(bucket) = &leader.bucket else {
-        let reason = format!("the leader {} has no --backup-to; start all members with it", leader.status.name);
+        let reason = format!("the leader {} has no --backup-to; start all members with it", leader.name);
         return Vec::from_iter(copies.next().map(|_| Problem::Bucket { reason }));
     };
     // A member may notice its own difference before the leader does.

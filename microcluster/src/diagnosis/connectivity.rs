@@ -1,6 +1,6 @@
 //! Problems with the quorum, and with members that cannot reach each other.
 
-use microcluster_client::{MemberReport, MemberStatus, Name, Role};
+use microcluster_client::{Member, MemberStatus, Name, Role};
 
 use super::other_side::OtherSide;
 use super::problem::Problem;
@@ -8,9 +8,9 @@ use super::survey::Survey;
 
 /// Whether the contacted member has a quorum. For a moment after its loss, only the list of members shows it.
 pub(super) fn has_quorum(survey: &Survey) -> bool {
-    let status = &survey.report.status;
+    let status = &survey.report;
     let leads = |name: &Name| status.leader.as_ref().is_some_and(|leader| leader.name == *name);
-    let is_leader_affected = leads(&status.name) || unreachable(survey).any(|report| leads(&report.member.name));
+    let is_leader_affected = leads(&status.name) || unreachable(survey).any(|report| leads(&report.name));
     status.quorum && !(lacks_majority(survey) && is_leader_affected)
 }
 
@@ -22,32 +22,32 @@ pub(super) fn of_quorum(survey: &Survey) -> Vec<Problem> {
         return vec![problem];
     }
     if report.has_unknown_leader {
-        return vec![Problem::UnknownLeader { member: report.status.name.to_string() }];
+        return vec![Problem::UnknownLeader { member: report.name.to_string() }];
     }
     let is_not_reached = !report.not_reached_by.is_empty();
     if is_not_reached {
-        let (by, address) = (list(&report.not_reached_by), report.status.address.to_string());
+        let (by, address) = (list(&report.not_reached_by), report.address.to_string());
         problems.push(Problem::NotReached { by, address });
     }
     let without_data = || survey.members.iter().filter(|report| report.lacks_data);
     if blocks_majority(survey, without_data()) && !has_quorum(survey) {
-        problems.push(Problem::MajorityWithoutData { members: list(without_data().map(|report| &report.member.name)) });
+        problems.push(Problem::MajorityWithoutData { members: list(without_data().map(|report| &report.name)) });
     } else if let Some(members) = failing_disks(survey).filter(|_| !has_quorum(survey)) {
         problems.push(Problem::NoQuorumOfDisks { members });
     } else if !has_quorum(survey) && (!is_not_reached || unreachable(survey).next().is_some()) {
-        let names = unreachable(survey).filter(|report| !report.lacks_data).map(|report| &report.member.name);
+        let names = unreachable(survey).filter(|report| !report.lacks_data).map(|report| &report.name);
         let (running, down): (Vec<&Name>, Vec<&Name>) = names.partition(|name| is_reached(survey, name));
         let others_write =
-            survey.probes.iter().any(|(name, probe)| *name != report.status.name && probe.write.error.is_none());
+            survey.probes.iter().any(|(name, probe)| *name != report.name && probe.write.error.is_none());
         let is_cut_off = others_write && !running.is_empty();
-        let down = || unreachable(survey).filter(|report| down.contains(&&report.member.name));
+        let down = || unreachable(survey).filter(|report| down.contains(&&report.name));
         let startable = || down().filter(|listed| other_side.is_safe_to_start(listed));
-        let is_voter = |it: &&MemberReport| it.member.role == Role::Voter;
-        let voters = list(startable().filter(is_voter).map(|it| &it.member.name).chain(&report.unlisted_voters));
-        let may_vote = |it: &&MemberReport| !matches!(it.member.role, Role::Voter | Role::Pending) && !it.never_votes;
-        let members = list(startable().filter(may_vote).map(|it| &it.member.name));
+        let is_voter = |it: &&Member| it.role == Role::Voter;
+        let voters = list(startable().filter(is_voter).map(|it| &it.name).chain(&report.unlisted_voters));
+        let may_vote = |it: &&Member| !matches!(it.role, Role::Voter | Role::Pending) && !it.never_votes;
+        let members = list(startable().filter(may_vote).map(|it| &it.name));
         let missed = down().filter(is_voter).filter(|listed| other_side.may_have_missed_recovery(listed));
-        let missed = list(missed.map(|it| &it.member.name));
+        let missed = list(missed.map(|it| &it.name));
         if is_cut_off {
             problems.push(Problem::CutOff);
             return problems;
@@ -66,23 +66,23 @@ pub(super) fn of_quorum(survey: &Survey) -> Vec<Problem> {
 pub(super) fn of_member(
     survey: &Survey,
     other_side: &OtherSide<'_>,
-    report: &MemberReport,
+    report: &Member,
     is_upgrading: bool,
 ) -> Option<Problem> {
-    let (contact, name) = (&survey.report.status.name, &report.member.name);
+    let (contact, name) = (&survey.report.name, &report.name);
     let mut failing: Vec<&Name> = pings(survey, name).filter(|(_, is_up)| !is_up).map(|(from, _)| from).collect();
-    let is_unreachable = report.member.status == MemberStatus::Unreachable;
+    let is_unreachable = report.status == MemberStatus::Unreachable;
     if is_unreachable && !failing.contains(&contact) {
         failing.insert(0, contact);
     }
-    let is_leader_failing = survey.report.status.leader.as_ref().is_some_and(|leader| failing.contains(&&leader.name));
+    let is_leader_failing = survey.report.leader.as_ref().is_some_and(|leader| failing.contains(&&leader.name));
     let member = name.to_string();
-    if let Some(is_running) = other_side.is_running(name).filter(|_| !report.member.status.is_online()) {
+    if let Some(is_running) = other_side.is_running(name).filter(|_| !report.status.is_online()) {
         // While that side runs, its own problem has the advice.
         let is_settled = !is_running && has_quorum(survey) && !other_side.has_quorum();
         return is_settled.then_some(Problem::StoppedStray { member });
     }
-    match report.member.status {
+    match report.status {
         // The list of members is outdated.
         _ if survey.report.has_unknown_leader => None,
         MemberStatus::NotTrusted => Some(Problem::NotTrusted { member }),
@@ -110,21 +110,21 @@ pub(super) fn list<'a>(names: impl IntoIterator<Item = &'a Name>) -> String {
     names.into_iter().map(Name::as_str).collect::<Vec<_>>().join(", ")
 }
 
-fn unreachable(survey: &Survey) -> impl Iterator<Item = &MemberReport> {
-    survey.members.iter().filter(|report| report.member.status == MemberStatus::Unreachable)
+fn unreachable(survey: &Survey) -> impl Iterator<Item = &Member> {
+    survey.members.iter().filter(|report| report.status == MemberStatus::Unreachable)
 }
 
 /// The voters with storage errors, if a majority responds but is none without them.
 fn failing_disks(survey: &Survey) -> Option<String> {
-    let is_failing = |report: &&MemberReport| {
-        let record = survey.probes.get(&report.member.name).filter(|_| report.member.role == Role::Voter);
+    let is_failing = |report: &&Member| {
+        let record = survey.probes.get(&report.name).filter(|_| report.role == Role::Voter);
         record.is_some_and(|record| {
             !record.storage_errors.is_empty() || record.disk.is_some_and(|disk| disk.is_full_for_log)
         })
     };
     let failing = || survey.members.iter().filter(is_failing);
     (!lacks_majority(survey) && blocks_majority(survey, failing().chain(unreachable(survey))))
-        .then(|| list(failing().map(|report| &report.member.name)))
+        .then(|| list(failing().map(|report| &report.name)))
 }
 
 fn lacks_majority(survey: &Survey) -> bool {
@@ -132,8 +132,8 @@ fn lacks_majority(survey: &Survey) -> bool {
 }
 
 /// Whether the other voters are no majority without these members.
-fn blocks_majority<'a>(survey: &Survey, members: impl Iterator<Item = &'a MemberReport>) -> bool {
-    let votes = |report: &&MemberReport| report.member.role == Role::Voter;
+fn blocks_majority<'a>(survey: &Survey, members: impl Iterator<Item = &'a Member>) -> bool {
+    let votes = |report: &&Member| report.role == Role::Voter;
     let missing = members.filter(votes).count();
     missing > 0 && 2 * missing >= survey.members.iter().filter(votes).count()
 }
@@ -191,7 +191,7 @@ mod tests {
     fn storage_errors_explain_a_lost_quorum_only_if_a_majority_responds() {
         let cause = |statuses: [&str; 3], failing: &[&str]| {
             let mut survey = Survey::example("c1", &statuses);
-            survey.report.status.quorum = false;
+            survey.report.quorum = false;
             failing.iter().for_each(|name| survey.probe_mut(name).storage_errors.push("write its Raft log".into()));
             of_quorum(&survey).remove(0)
         };
@@ -213,7 +213,7 @@ mod tests {
     #[test]
     fn a_member_that_only_lacks_its_link_to_the_leader_does_not_advise_to_start_it() {
         let mut survey = Survey::example("c3", &["ONLINE", "ONLINE", "UNREACHABLE"]);
-        survey.report.status.quorum = false;
+        survey.report.quorum = false;
         survey.probe_mut("c1").write = ProbeResult::failed("no leader");
         set_link(&mut survey, "c2", "c3", true);
         assert_eq!(diagnosis::of(&survey, Timestamp::now()), [Problem::CutOff, link("c1", "c3")]);

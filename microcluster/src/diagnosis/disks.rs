@@ -18,7 +18,7 @@ const INODES_FREE_ENOUGH: f64 = 10_000.0;
 /// Writes need space on the disk of the leader, and for the log on those of a majority of the voters.
 pub(super) fn of_cluster(survey: &Survey) -> Option<Problem> {
     let disk = |name: &Name| survey.probes.get(name).and_then(|record| record.disk).unwrap_or_default();
-    let voters = || survey.members.iter().map(|report| &report.member).filter(|member| member.role == Role::Voter);
+    let voters = || survey.members.iter().filter(|member| member.role == Role::Voter);
     let full = voters().filter(|voter| disk(&voter.name).is_full_for_log).count();
     let unresponsive = voters().filter(|voter| voter.status == MemberStatus::Unreachable).count();
     let lacks_majority = full > 0 && 2 * (full + unresponsive) >= voters().count();

@@ -19,7 +19,7 @@ pub(super) fn of_member(survey: &Survey, name: &Name, record: &MemberProbe) -> O
 /// The way out if no running voter has correct rows. A member that may still have them comes before a repair.
 fn missing_source(survey: &Survey) -> Option<String> {
     let waits_before = |(name, record): (_, &MemberProbe)| Some((name, record.divergence.waits_before_index?));
-    let voters = survey.members.iter().map(|report| &report.member).filter(|member| member.role == Role::Voter);
+    let voters = survey.members.iter().filter(|member| member.role == Role::Voter);
     let (running, absent): (Vec<&Name>, Vec<&Name>) =
         voters.map(|member| &member.name).partition(|name| survey.probes.contains_key(*name));
     let mut reports = running.iter().map(|name| &survey.probes[*name].divergence);
@@ -37,7 +37,7 @@ fn missing_source(survey: &Survey) -> Option<String> {
             .then(|| format!("no running voter has the correct data. Start the daemons on: {safe}"));
     }
     let bucket = if survey.report.bucket.is_some() { " The log in S3 may still have them." } else { "" };
-    let names = survey.members.iter().map(|report| &report.member.name);
+    let names = survey.members.iter().map(|report| &report.name);
     let down = list(names.filter(|name| !survey.probes.contains_key(*name)));
     let choice = match (suggested_source(survey), &running[..]) {
         _ if !down.is_empty() => format!("A repair needs all members, so it has to wait for: {down}"),
@@ -56,7 +56,7 @@ fn missing_source(survey: &Survey) -> Option<String> {
 /// If failed writes have marked all voters: an intact member that has repeated the most of the log, preferably a voter.
 fn suggested_source(survey: &Survey) -> Option<&Name> {
     let mut members = Vec::new();
-    for member in survey.members.iter().map(|report| &report.member) {
+    for member in &survey.members {
         let (record, is_voter) = (survey.probes.get(&member.name), member.role == Role::Voter);
         let repeated_until = match record {
             Some(record) if record.divergence.reason.is_some() => record.divergence.failed_write_index,
@@ -79,7 +79,7 @@ fn suggested_source(survey: &Survey) -> Option<&Name> {
 /// The members that differed in the last comparison, except those that report it themselves.
 pub(super) fn of_cluster(survey: &Survey) -> Option<Problem> {
     let leader = survey.leader().and_then(|leader| survey.probes.get(leader));
-    let differing = &leader.or(survey.probes.get(&survey.report.status.name))?.divergence.differing;
+    let differing = &leader.or(survey.probes.get(&survey.report.name))?.divergence.differing;
     let is_reported = |member: &str| {
         survey.probes.iter().any(|(name, record)| name.as_str() == member && record.divergence.reason.is_some())
     };
@@ -101,7 +101,7 @@ pub fn repair_warnings(survey: &Survey) -> Vec<String> {
             ));
         }
     }
-    for write in survey.probes.get(&survey.report.status.name).iter().flat_map(|record| &record.divergence.skipped) {
+    for write in survey.probes.get(&survey.report.name).iter().flat_map(|record| &record.divergence.skipped) {
         warnings.push(format!("Warning: {write}. After checking the data, run: microctl cluster repair --dismiss"));
     }
     warnings
@@ -136,7 +136,7 @@ mod tests {
     #[test]
     fn a_repair_is_advised_only_after_the_start_of_all_members() {
         let mut survey = Survey::example("c1", &["ONLINE", "ONLINE", "UNREACHABLE"]);
-        survey.members[2].member.role = Role::Spare;
+        survey.members[2].role = Role::Spare;
         survey.probe_mut("c1").divergence.differing.insert("c2".to_owned(), Vec::new());
         let problems = crate::diagnosis::of(&survey, microcluster_client::Timestamp::now());
         assert!(
@@ -174,7 +174,7 @@ mod tests {
         assert_eq!(suggestion(|survey| survey.probe_mut("c1").divergence.reason = None), "");
         assert_eq!(suggestion(|survey| drop(survey.probes.pop_last())), "");
         let unmarked_spare = |survey: &mut Survey| {
-            survey.members[0].member.role = Role::Spare;
+            survey.members[0].role = Role::Spare;
             survey.probe_mut("c1").divergence = Default::default();
         };
         assert_eq!(suggestion(unmarked_spare), "c1");

@@ -33,7 +33,7 @@ pub(super) fn of_record(name: &Name, record: &MemberProbe) -> Vec<Problem> {
 pub(super) fn of_survey(survey: &Survey) -> Vec<Problem> {
     let mut problems = Vec::new();
     if survey.members.is_empty() {
-        problems.push(incomplete(&survey.report.status.name, "the list of members", survey.members_error.as_deref()));
+        problems.push(incomplete(&survey.report.name, "the list of members", survey.members_error.as_deref()));
     }
     for name in survey.online().filter(|name| !survey.has_record(name) && !survey.not_serving.contains(name)) {
         let reason = survey.probes.get(name).and_then(|record| record.write.error.as_deref());

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use microcluster_client::{DaemonReport, MemberProbe, Name, Timestamp};
+use microcluster_client::{DaemonStatus, MemberProbe, Name, Timestamp};
 
 use super::connectivity::list;
 use super::problem::Problem;
@@ -49,8 +49,8 @@ fn unusable(member: &Name, record: &MemberProbe, certificate: &str, reason: &str
 }
 
 /// The certificates that need a replacement, with a remark if a CA is the cause, and the time that is left.
-fn due(report: &DaemonReport, now: Timestamp) -> impl Iterator<Item = (&str, String, Option<String>)> {
-    let all = report.status.certificates.iter();
+fn due(report: &DaemonStatus, now: Timestamp) -> impl Iterator<Item = (&str, String, Option<String>)> {
+    let all = report.certificates.iter();
     let due = all.filter(move |expiry| expiry.is_due(report.certificates_valid_from.get(&expiry.name).copied(), now));
     due.map(move |expiry| {
         let cause = report.certificates_limited_by.get(&expiry.name).map(|ca| format!(" (through its CA, {ca})"));
@@ -78,7 +78,7 @@ mod tests {
         let left = |from: Option<i64>, until| {
             let mut survey = Survey::example("c1", &["ONLINE", "ONLINE"]);
             let report = survey.probe_mut("c2").report.as_mut().unwrap();
-            report.status.certificates.push(CertificateExpiry { name: "server".into(), expires_at: hour(until) });
+            report.certificates.push(CertificateExpiry::new("server".into(), hour(until)));
             report.certificates_valid_from.extend(from.map(|from| ("server".to_owned(), hour(from))));
             crate::diagnosis::of(&survey, hour(0)).pop().map(|problem| problem.to_string())
         };

@@ -22,7 +22,7 @@ pub(super) fn of_member(survey: &Survey, name: &Name) -> Vec<Explanation> {
     let Some(record) = survey.probes.get(name) else { return Vec::new() };
     let report = survey.report_of(name);
     present([
-        (Explanation::NoQuorum, report.is_some_and(|report| !report.status.quorum)),
+        (Explanation::NoQuorum, report.is_some_and(|report| !report.quorum)),
         (Explanation::Corruption, record.damage.is_some() || record.corruption.is_some()),
         (Explanation::Divergence, record.divergence.reason.is_some()),
         (Explanation::Shortage, record.shortage.is_some()),

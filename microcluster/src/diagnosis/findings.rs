@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use microcluster_client::{DaemonReport, Member, MemberReport, MemberStatus, Name, Role, Timestamp, UpgradeStatus};
+use microcluster_client::{DaemonStatus, Member, MemberStatus, Name, Role, Timestamp, UpgradeStatus};
 
 use super::declaration::Severity;
 use super::other_side::OtherSide;
@@ -38,7 +38,7 @@ fn with_severity(survey: &Survey, now: Timestamp, severity: Severity) -> Vec<Pro
 
 /// The problems of which the contacted member is the author, without the warnings.
 pub fn exported(survey: &Survey, now: Timestamp) -> Vec<Problem> {
-    let contact = &survey.report.status.name;
+    let contact = &survey.report.name;
     let is_leader = survey.leader() == Some(contact) && connectivity::has_quorum(survey);
     let mut problems = connectivity::of_quorum(survey);
     problems.extend(member::problems(survey, contact, now));
@@ -68,7 +68,7 @@ fn of_cluster(survey: &Survey, now: Timestamp) -> Vec<Problem> {
     let diverged: BTreeSet<_> = divergences.filter_map(|event| event.member.clone()).collect();
     problems.extend(diverged.into_iter().map(|member| Problem::LogDiverged { member }));
     for member in members {
-        let name = &member.member.name;
+        let name = &member.name;
         // The list keeps a stall until the leader's next heartbeat, for example after a full disk was cleared.
         let has_recovered = survey.probes.get(name).is_some_and(|record| record.write.error.is_none())
             && probes::lag(survey, name).is_none();
@@ -78,18 +78,17 @@ fn of_cluster(survey: &Survey, now: Timestamp) -> Vec<Problem> {
         problems.extend(member.clock_ahead_ms.map(|_| Problem::Clock { member: name.to_string() }));
     }
     problems.extend(upgrade.map(|waits| Problem::Upgrade { waits }));
-    let voters = members.iter().filter(|member| member.member.role == Role::Voter).count();
+    let voters = members.iter().filter(|member| member.role == Role::Voter).count();
     // The advice has no effect unless enough members can take a vote.
-    let can_vote = |it: &&MemberReport| {
-        it.member.role != Role::Pending && !it.is_rebuilding && !it.never_votes && it.member.status.is_online()
-    };
+    let can_vote =
+        |it: &&Member| it.role != Role::Pending && !it.is_rebuilding && !it.never_votes && it.status.is_online();
     if members.iter().filter(can_vote).count() >= MEMBERS_SAFE && voters < MEMBERS_SAFE {
         problems.push(Problem::FewVoters { voters });
     }
     problems.extend(probes::of_joiners(survey));
     problems.extend(probes::of_settings(survey));
     // A member without a quorum knows only old results.
-    let jobs = survey.reports().filter(|report| report.status.quorum).flat_map(|report| &report.jobs);
+    let jobs = survey.reports().filter(|report| report.quorum).flat_map(|report| &report.jobs);
     let jobs: BTreeMap<_, _> = jobs.filter_map(|(name, job)| Some((name.clone(), job.error.clone()?))).collect();
     problems.extend(jobs.into_iter().map(|(name, reason)| Problem::Job { name, reason }));
     problems.extend(expiry::of_cluster(survey, now));
@@ -114,7 +113,7 @@ fn of_writes(survey: &Survey, is_upgrading: bool) -> Vec<Problem> {
 
 /// What an upgrade waits for. Without a quorum, the contacted member cannot know which of the others are upgraded.
 fn pending_upgrade(survey: &Survey) -> Option<String> {
-    fn pending(report: &DaemonReport) -> Option<&UpgradeStatus> {
+    fn pending(report: &DaemonStatus) -> Option<&UpgradeStatus> {
         report.upgrade.as_ref().or(report.coming_upgrade.as_ref())
     }
     let failing = survey.reports().filter_map(pending).find(|waits| waits.error.is_some());
@@ -133,8 +132,8 @@ pub fn upgrade(upgrade: &UpgradeStatus) -> String {
 }
 
 /// What an upgrade waits for. A member with the old version knows that only from the list of members.
-fn upgrade_in(members: &[MemberReport]) -> Option<String> {
-    let members = members.iter().map(|report| &report.member);
+fn upgrade_in(members: &[Member]) -> Option<String> {
+    let members = members.iter();
     let needs_upgrade = |member: &Member| member.status == MemberStatus::NeedsUpgrade;
     let versions = |one: &Member| (one.schema_internal_version, one.schema_external_version, one.extensions.len());
     let newest = members.clone().map(versions).max();
@@ -160,16 +159,16 @@ mod tests {
         survey.probe_mut("c1").storage_errors.push("vacuum its database".to_owned());
         assert_eq!(warnings(&survey, now), [], "a fault of the member");
         survey.probe_mut("c1").storage_errors.clear();
-        survey.report.status.quorum = false;
+        survey.report.quorum = false;
         assert_eq!(warnings(&survey, now), [], "an outage");
     }
 
     #[test]
     fn an_upgrade_also_waits_for_an_old_member_that_is_silent() {
         let mut members = Survey::example("c1", &["UPGRADING", "UNREACHABLE", "NEEDS UPGRADE"]).members;
-        members[0].member.schema_external_version = 2;
+        members[0].schema_external_version = 2;
         assert_eq!(upgrade_in(&members).unwrap(), "waits for c2, c3");
-        members[1].member.schema_external_version = 2;
+        members[1].schema_external_version = 2;
         assert_eq!(upgrade_in(&members).unwrap(), "waits for c3");
     }
 }

@@ -1,6 +1,6 @@
 //! The problems that a member has by itself. The same rules apply whichever member is contacted.
 
-use microcluster_client::{DaemonReport, MemberProbe, Name, RunningStatement, StatementKind, Timestamp};
+use microcluster_client::{DaemonStatus, MemberProbe, Name, RunningStatement, StatementKind, Timestamp};
 
 use super::problem::Problem;
 use super::survey::Survey;
@@ -52,12 +52,12 @@ fn symptoms(survey: &Survey, name: &Name, record: &MemberProbe) -> Vec<Problem> 
     problems
         .extend(record.storage_errors.iter().cloned().map(|failure| Problem::Storage { member: member(), failure }));
     problems.extend(probes::lag(survey, name).cloned().map(|lag| Problem::Lagging { member: member(), lag }));
-    let Some(report @ DaemonReport { status, .. }) = survey.report_of(name) else { return problems };
+    let Some(report) = survey.report_of(name) else { return problems };
     // Only the lag in the same report is the reason for its `ready`.
-    if !status.ready && report.lag.is_none() {
+    if !report.ready && report.lag.is_none() {
         problems.push(Problem::NotStarted { member: subject(survey, name) });
     }
-    let entries = status.database.last_log_index.saturating_sub(status.database.applied_index);
+    let entries = report.database.last_log_index.saturating_sub(report.database.applied_index);
     if entries > BACKLOG_MAX {
         problems.push(Problem::Behind { member: subject(survey, name), entries });
     }
@@ -73,8 +73,8 @@ fn symptoms(survey: &Survey, name: &Name, record: &MemberProbe) -> Vec<Problem> 
 }
 
 /// The failing checks, backups, sign-ins and additional servers.
-fn of_services(report: &DaemonReport) -> Vec<Problem> {
-    let (member, mut problems) = (|| report.status.name.to_string(), Vec::new());
+fn of_services(report: &DaemonStatus) -> Vec<Problem> {
+    let (member, mut problems) = (|| report.name.to_string(), Vec::new());
     for (name, reason) in report.failed_checks.clone() {
         problems.push(Problem::Check { member: member(), name, reason });
     }
@@ -92,7 +92,7 @@ fn of_services(report: &DaemonReport) -> Vec<Problem> {
 
 /// The member as the subject of a sentence.
 fn subject(survey: &Survey, name: &Name) -> String {
-    if *name == survey.report.status.name { "This member".to_owned() } else { name.to_string() }
+    if *name == survey.report.name { "This member".to_owned() } else { name.to_string() }
 }
 
 fn slow_write(write: &RunningStatement) -> Problem {

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use http::{HeaderName, HeaderValue};
-use microcluster_client::{Client, DaemonReport, Role, Timestamp};
+use microcluster_client::{Client, DaemonStatus, Role, Timestamp};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
@@ -81,7 +81,7 @@ impl ProblemMetric {
 }
 
 async fn diagnose(client: &Client, doubts_writes: &AtomicBool) -> Vec<&'static str> {
-    let report = match client.daemon_report().await {
+    let report = match client.daemon_status().await {
         Ok(report) => report,
         Err(error) => {
             let steps = client.progress().await.unwrap_or_default();
@@ -105,10 +105,9 @@ async fn diagnose(client: &Client, doubts_writes: &AtomicBool) -> Vec<&'static s
 
 /// The leader asks all members, and so does a voter without a quorum. The others ask only themselves, so that the
 /// requests grow linearly with the cluster.
-async fn survey(client: &Client, report: DaemonReport) -> Survey {
-    let status = &report.status;
-    let is_leader = status.leader.as_ref().is_some_and(|leader| leader.name == status.name);
-    if is_leader || !status.quorum && status.role == Role::Voter {
+async fn survey(client: &Client, report: DaemonStatus) -> Survey {
+    let is_leader = report.leader.as_ref().is_some_and(|leader| leader.name == report.name);
+    if is_leader || !report.quorum && report.role == Role::Voter {
         Survey::take(client, report).await
     } else {
         Survey::of_contact(client, report).await

@@ -9,13 +9,13 @@
 
 use std::collections::BTreeMap;
 
-use microcluster_client::{Address, DaemonReport, MemberReport, Name, OtherSideMember, Role};
+use microcluster_client::{Address, DaemonStatus, Member, Name, OtherSideMember, Role};
 
 use super::problem::Problem;
 use super::survey::Survey;
 
 /// Whether a member could form a second cluster if it were started with its present state.
-pub fn unsafe_to_start(report: &DaemonReport, name: &Name) -> bool {
+pub fn unsafe_to_start(report: &DaemonStatus, name: &Name) -> bool {
     report.missed_recovery.iter().flatten().any(|missed| missed == name)
         || report.other_side.iter().any(|other| other.is_member && other.name == *name)
 }
@@ -67,16 +67,16 @@ impl<'a> OtherSide<'a> {
     }
 
     /// Whether a member may lack the archive of this side's recovery.
-    pub fn may_have_missed_recovery(&self, listed: &MemberReport) -> bool {
+    pub fn may_have_missed_recovery(&self, listed: &Member) -> bool {
         match &self.survey.report.missed_recovery {
-            Some(missed) => missed.contains(&listed.member.name),
+            Some(missed) => missed.contains(&listed.name),
             // A daemon before 0.1.18.
-            None => self.survey.report.is_recovered && listed.member.role != Role::Voter,
+            None => self.survey.report.is_recovered && listed.role != Role::Voter,
         }
     }
 
-    pub fn is_safe_to_start(&self, listed: &MemberReport) -> bool {
-        !self.may_have_missed_recovery(listed) && self.is_running(&listed.member.name).is_none()
+    pub fn is_safe_to_start(&self, listed: &Member) -> bool {
+        !self.may_have_missed_recovery(listed) && self.is_running(&listed.name).is_none()
     }
 
     fn is_recovered(&self) -> bool {
@@ -105,8 +105,8 @@ impl<'a> OtherSide<'a> {
     }
 
     fn own_members(&self) -> String {
-        let status = &self.survey.report.status;
-        let online = self.survey.members.iter().map(|report| &report.member).filter(|it| it.status.is_online());
+        let status = &self.survey.report;
+        let online = self.survey.members.iter().filter(|it| it.status.is_online());
         list(online.map(|member| (&member.name, member.address)).chain([(&status.name, status.address)]))
     }
 }
@@ -131,14 +131,14 @@ mod tests {
     use crate::diagnosis;
 
     /// The problems that c1 finds while c3 is unreachable, and c2 has this status.
-    fn found(second: &str, change: impl Fn(&mut DaemonReport)) -> Vec<Problem> {
+    fn found(second: &str, change: impl Fn(&mut DaemonStatus)) -> Vec<Problem> {
         let mut survey = Survey::example("c1", &["ONLINE", second, "UNREACHABLE"]);
         change(&mut survey.report);
         survey.probes.values_mut().for_each(|record| change(record.report.as_mut().unwrap()));
         diagnosis::of(&survey, Timestamp::now())
     }
 
-    fn meet(change: fn(&mut OtherSideMember)) -> impl Fn(&mut DaemonReport) {
+    fn meet(change: fn(&mut OtherSideMember)) -> impl Fn(&mut DaemonStatus) {
         move |report| {
             let mut other = OtherSideMember::new("c3".parse().unwrap(), "10.0.0.3:9000".parse().unwrap());
             other.is_member = true;
@@ -179,7 +179,7 @@ mod tests {
 
     #[test]
     fn no_other_problem_starts_a_member_that_has_missed_the_recovery() {
-        let upgrade = |report: &mut DaemonReport| {
+        let upgrade = |report: &mut DaemonStatus| {
             report.missed_recovery = Some(vec!["c3".parse().unwrap()]);
             report.coming_upgrade = Some(UpgradeStatus::new(vec!["c3".parse().unwrap()], None));
         };

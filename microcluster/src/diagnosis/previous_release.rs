@@ -15,7 +15,7 @@ pub(super) async fn complete(client: &Client, mut record: MemberProbe) -> Result
         return Ok(record);
     }
     let client = client.timeout(TIMEOUT);
-    let (report, metrics) = tokio::join!(client.daemon_report(), client.metrics());
+    let (report, metrics) = tokio::join!(client.daemon_status(), client.metrics());
     record.report = part(&mut record, "report", report)?.map(Box::new);
     let metrics = part(&mut record, "disk", metrics)?.unwrap_or_default();
     record.expiring_credentials = gauge(&metrics, "microcluster_credentials_ending");

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use microcluster_client::{MemberReport, MemberStatus, Name, Role, StepProgress};
+use microcluster_client::{Member, MemberStatus, Name, Role, StepProgress};
 
 use super::connectivity::list;
 use super::problem::Problem;
@@ -17,16 +17,16 @@ pub(super) fn lag<'a>(survey: &'a Survey, member: &Name) -> Option<&'a String> {
 /// The failed test writes, by reason. Leaves out members whose disk, shortage, lag or upgrade is reported as the cause.
 pub(super) fn of_writes(survey: &Survey, is_upgrading: bool) -> Vec<Problem> {
     let is_any_writing = survey.probes.values().any(|probe| probe.write.error.is_none());
-    let is_explained = |MemberReport { member, disk_hangs, is_rebuilding, .. }: &MemberReport| {
+    let is_explained = |member: &Member| {
         let is_impaired = super::shortages::is_impaired(survey, &member.name);
         let is_unknown = survey.unreported.contains(&member.name);
-        let is_joining = *is_rebuilding || transfers(survey).any(|step| step.member == member.name.as_str());
-        let is_slow = *disk_hangs || lag(survey, &member.name).is_some() && is_any_writing;
+        let is_joining = member.is_rebuilding || transfers(survey).any(|step| step.member == member.name.as_str());
+        let is_slow = member.disk_hangs || lag(survey, &member.name).is_some() && is_any_writing;
         is_joining || is_slow || is_impaired || is_unknown || is_upgrading && member.status == MemberStatus::Upgrading
     };
     let mut failed: BTreeMap<&String, Vec<&Name>> = BTreeMap::new();
     let mut changing = Vec::new();
-    for MemberReport { member, .. } in survey.members.iter().filter(|report| !is_explained(report)) {
+    for member in survey.members.iter().filter(|report| !is_explained(report)) {
         let Some(reason) = survey.probes.get(&member.name).and_then(|probe| probe.write.error.as_ref()) else {
             continue;
         };
@@ -53,8 +53,8 @@ pub(super) fn of_joiners(survey: &Survey) -> impl Iterator<Item = Problem> {
 }
 
 fn transfers(survey: &Survey) -> impl Iterator<Item = &StepProgress> {
-    let joiners = survey.members.iter().filter(|report| report.member.role == Role::Pending || report.is_rebuilding);
-    joiners.filter_map(|joiner| survey.steps().find(|step| step.member == joiner.member.name.as_str()))
+    let joiners = survey.members.iter().filter(|report| report.role == Role::Pending || report.is_rebuilding);
+    joiners.filter_map(|joiner| survey.steps().find(|step| step.member == joiner.name.as_str()))
 }
 
 /// The settings that must be equal and are not.
@@ -109,7 +109,7 @@ mod tests {
     #[test]
     fn a_transfer_or_its_error_explains_the_failed_write_of_a_joiner() {
         let (mut survey, member) = (Survey::example("c1", &["ONLINE"; 2]), || "c2".to_owned());
-        survey.members[1].member.role = Role::Pending;
+        survey.members[1].role = Role::Pending;
         survey.probe_mut("c2").write = ProbeResult::failed("starting");
         let mut step = StepProgress::default();
         step.member = member();

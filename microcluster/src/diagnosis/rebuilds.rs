@@ -14,8 +14,8 @@ pub(super) fn of_member(name: &Name, record: &MemberProbe) -> Option<Problem> {
 
 /// The members that are being rebuilt without a running transfer.
 pub(super) fn of_cluster(survey: &Survey) -> impl Iterator<Item = Problem> {
-    let rebuilding = survey.members.iter().filter(|report| report.is_rebuilding && report.member.status.is_online());
-    let names = rebuilding.map(|report| report.member.name.to_string());
+    let rebuilding = survey.members.iter().filter(|report| report.is_rebuilding && report.status.is_online());
+    let names = rebuilding.map(|report| report.name.to_string());
     names.filter(|name| survey.steps().all(|step| step.member != *name)).map(|member| Problem::Rebuilding { member })
 }
 
@@ -42,7 +42,7 @@ mod tests {
 
         let mut survey = Survey::example("c1", &["ONLINE", "ONLINE", "UNREACHABLE"]);
         let report = &mut survey.members[2];
-        (report.member.role, report.is_rebuilding, report.lacks_data) = (Role::Spare, true, true);
+        (report.role, report.is_rebuilding, report.lacks_data) = (Role::Spare, true, true);
         assert_eq!(diagnosis::of(&survey, Timestamp::now()), [Problem::Rebuilding { member: member() }]);
     }
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use http::Method;
 use microcluster_client::{
-    Client, DaemonReport, Error, MemberProbe, MemberReport, Name, ProbeResult, RunningStatement, StatementKind,
-    StepProgress, Timestamp, UserRecord,
+    Client, DaemonStatus, Error, Member, MemberProbe, Name, ProbeResult, RunningStatement, StatementKind, StepProgress,
+    Timestamp, UserRecord,
 };
 use tokio::task::JoinSet;
 
@@ -23,9 +23,9 @@ const RECORD_TIMEOUT: Duration = COLLECTION_TIMEOUT.saturating_add(LOOKUP_TIMEOU
 /// The cluster, as seen through one member.
 pub struct Survey {
     /// The report of the contacted member.
-    pub report: DaemonReport,
+    pub report: DaemonStatus,
     /// Empty if the contacted member could not list them.
-    pub members: Vec<MemberReport>,
+    pub members: Vec<Member>,
     /// The health records of the members that are online.
     pub probes: BTreeMap<Name, MemberProbe>,
     /// The members that have responded that they do not serve. Their records have the reason as a failed write.
@@ -40,8 +40,8 @@ pub struct Survey {
 
 impl Survey {
     /// Lists the members, and asks each of them.
-    pub async fn take(client: &Client, report: DaemonReport) -> Survey {
-        let mut survey = Survey::of_listed(client, report, client.cluster_report().await).await;
+    pub async fn take(client: &Client, report: DaemonStatus) -> Survey {
+        let mut survey = Survey::of_listed(client, report, client.cluster_members().await).await;
         if survey.has_expiring_credentials() {
             survey.ending = ending(client).await;
         }
@@ -49,7 +49,7 @@ impl Survey {
     }
 
     /// Asks each of these members. Does not look up the names of users.
-    pub async fn among(client: &Client, report: DaemonReport, members: Vec<MemberReport>) -> Survey {
+    pub async fn among(client: &Client, report: DaemonStatus, members: Vec<Member>) -> Survey {
         // Test writes would only queue behind a slow write, which is reported anyway and may have to be cancelled soon.
         let tests_write = report.slow_writes.iter().all(|write| write.kind == StatementKind::Apply);
         let mut survey = Survey::without_records(report, members);
@@ -75,8 +75,8 @@ impl Survey {
     }
 
     /// Asks only the contacted member.
-    pub(super) async fn of_contact(client: &Client, report: DaemonReport) -> Survey {
-        let own = client.cluster_member_report(&report.status.name).await;
+    pub(super) async fn of_contact(client: &Client, report: DaemonStatus) -> Survey {
+        let own = client.cluster_member(&report.name).await;
         Survey::of_listed(client, report, own.map(|own| vec![own])).await
     }
 
@@ -87,8 +87,8 @@ impl Survey {
 
     /// The members that owe a record.
     pub(super) fn online(&self) -> impl Iterator<Item = &Name> {
-        let online = self.members.iter().map(|report| &report.member).filter(|member| member.status.is_online());
-        online.map(|member| &member.name).chain(self.members.is_empty().then_some(&self.report.status.name))
+        let online = self.members.iter().filter(|member| member.status.is_online());
+        online.map(|member| &member.name).chain(self.members.is_empty().then_some(&self.report.name))
     }
 
     /// Whether the member has sent its record.
@@ -96,20 +96,20 @@ impl Survey {
         self.probes.contains_key(name) && !self.not_serving.contains(name) && !self.unreported.contains(name)
     }
 
-    pub(super) fn member(&self, name: &Name) -> Option<&MemberReport> {
-        self.members.iter().find(|report| report.member.name == *name)
+    pub(super) fn member(&self, name: &Name) -> Option<&Member> {
+        self.members.iter().find(|report| report.name == *name)
     }
 
     pub(super) fn leader(&self) -> Option<&Name> {
-        self.report.status.leader.as_ref().map(|leader| &leader.name)
+        self.report.leader.as_ref().map(|leader| &leader.name)
     }
 
-    pub(super) fn report_of(&self, name: &Name) -> Option<&DaemonReport> {
+    pub(super) fn report_of(&self, name: &Name) -> Option<&DaemonStatus> {
         let recorded = self.probes.get(name).and_then(|record| record.report.as_deref());
-        recorded.or((*name == self.report.status.name).then_some(&self.report))
+        recorded.or((*name == self.report.name).then_some(&self.report))
     }
 
-    pub(super) fn reports(&self) -> impl Iterator<Item = &DaemonReport> {
+    pub(super) fn reports(&self) -> impl Iterator<Item = &DaemonStatus> {
         self.online().filter_map(|name| self.report_of(name))
     }
 
@@ -124,12 +124,12 @@ impl Survey {
         self.probes.values().any(|record| record.expiring_credentials > Some(0))
     }
 
-    fn without_records(report: DaemonReport, members: Vec<MemberReport>) -> Survey {
+    fn without_records(report: DaemonStatus, members: Vec<Member>) -> Survey {
         let (probes, not_serving, unreported, ending, members_error) = Default::default();
         Survey { report, members, probes, not_serving, unreported, ending, members_error }
     }
 
-    async fn of_listed(client: &Client, report: DaemonReport, members: Result<Vec<MemberReport>, Error>) -> Survey {
+    async fn of_listed(client: &Client, report: DaemonStatus, members: Result<Vec<Member>, Error>) -> Survey {
         let members_error = members.as_ref().err().map(|error| Chain(error).to_string());
         Survey { members_error, ..Survey::among(client, report, members.unwrap_or_default()).await }
     }
@@ -207,21 +207,21 @@ impl Survey {
             "leader": {"name": leader, "address": "10.0.0.1:9000"}, "quorum": true, "members": statuses.len(),
             "database": {"state": "follower", "term": 1, "last_log_index": 1, "applied_index": 1},
         });
-        let report: DaemonReport = from_value(report).unwrap();
+        let report: DaemonStatus = from_value(report).unwrap();
         let member = |(number, status): (u32, &&str)| {
             json!({"name": format!("c{number}"), "address": "10.0.0.1:9000", "certificate": "", "role": "voter",
                 "status": status, "schema_internal_version": 1, "schema_external_version": 1,
                 "last_heartbeat": "2026-01-31T12:00:00Z"})
         };
-        let members: Vec<MemberReport> = from_value((1..).zip(statuses).map(member).collect()).unwrap();
-        let all = || members.iter().map(|report| &report.member);
+        let members: Vec<Member> = from_value((1..).zip(statuses).map(member).collect()).unwrap();
+        let all = || members.iter();
         let result = |is_up| if is_up { ProbeResult::succeeded(Duration::ZERO) } else { ProbeResult::failed("down") };
         let probes = all().filter(|member| member.status.is_online()).map(|member| {
             let peers = all().filter(|peer| peer.name != member.name);
             let mut probe = MemberProbe::default();
             probe.write = result(true);
             probe.links = peers.map(|peer| (peer.name.clone(), result(peer.status.is_online()))).collect();
-            probe.report.insert(Box::new(report.clone())).status.name = member.name.clone();
+            probe.report.insert(Box::new(report.clone())).name = member.name.clone();
             probe.settings.insert("--issuers".to_owned(), "none".to_owned());
             (probe.steps, probe.expiring_credentials) = (Some(Vec::new()), Some(0));
             let disk = probe.disk.insert(Default::default());

@@ -16,10 +16,9 @@ pub(super) fn of_member(name: &Name, record: &MemberProbe) -> Option<Problem> {
 pub(super) fn of_cluster(survey: &Survey) -> Option<Problem> {
     let (mut waiting, mut absent) = (Vec::new(), Vec::new());
     let other_side = OtherSide::of(survey);
-    for listed in survey.members.iter().filter(|listed| listed.member.role == Role::Voter) {
-        let member = &listed.member;
+    for member in survey.members.iter().filter(|member| member.role == Role::Voter) {
         let Some(record) = survey.probes.get(&member.name) else {
-            absent.extend(other_side.is_safe_to_start(listed).then_some(&member.name));
+            absent.extend(other_side.is_safe_to_start(member).then_some(&member.name));
             continue;
         };
         match record.divergence.waits_before_index.zip(record.shortage.as_ref()) {

@@ -84,27 +84,17 @@ impl RunnerLease {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::{BTreeMap, BTreeSet};
-
     use super::*;
     use crate::db::RaftState;
 
     const OWN: NodeId = 1;
 
     fn raft(leader: Option<NodeId>, term: u64) -> Status {
-        Status {
-            node_id: OWN,
-            state: if leader == Some(OWN) { RaftState::Leader } else { RaftState::Follower },
-            term,
-            leader,
-            last_log_index: 9,
-            applied_index: 9,
-            has_quorum: leader.is_some(),
-            voters: BTreeSet::new(),
-            is_joint: false,
-            learners: BTreeSet::new(),
-            nodes: BTreeMap::new(),
-        }
+        let mut status = Status::default();
+        (status.node_id, status.term, status.leader, status.has_quorum) = (OWN, term, leader, leader.is_some());
+        status.state = if leader == Some(OWN) { RaftState::Leader } else { RaftState::Follower };
+        (status.last_log_index, status.applied_index) = (9, 9);
+        status
     }
 
     #[test]

@@ -33,6 +33,7 @@ pub struct Connect {
 
 /// A client for one member.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct MemberClient {
     /// The name of the member.
     pub name: Name,

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use microcluster_client::{Address, MemberReport, Name};
+use microcluster_client::{Address, Member, Name};
 
 use super::{Connect, State};
 use crate::changes::{FeedChange, Follower};
@@ -52,7 +52,7 @@ impl State {
     ///
     /// # Errors
     /// 503 while the daemon is not a cluster member.
-    pub async fn members(&self) -> Result<Vec<MemberReport>, Error> {
+    pub async fn members(&self) -> Result<Vec<Member>, Error> {
         Ok(self.node()?.liveness.members().await?)
     }
 

@@ -333,7 +333,7 @@ async fn a_conflicting_address_is_rejected_and_changes_nothing() {
 
 /// The names of the servers that a member reports as closed.
 async fn closed(member: &Member) -> Vec<String> {
-    member.client().daemon_report().await.unwrap().closed_servers.keys().map(ToString::to_string).collect()
+    member.client().daemon_status().await.unwrap().closed_servers.keys().map(ToString::to_string).collect()
 }
 
 #[tokio::test]
@@ -355,7 +355,7 @@ async fn a_member_starts_without_a_server_that_cannot_open() {
         names => Err(format!("{names:?}")),
     })
     .await;
-    let report = member.client().daemon_report().await.unwrap();
+    let report = member.client().daemon_status().await.unwrap();
     let reason = &report.closed_servers[&"shared".parse().unwrap()];
     assert!(reason.address == addresses.shared && reason.reason.contains("in use"), "{reason:?}");
     assert_eq!(name(addresses.own, &file(member, "certificates/own.crt")).await.unwrap(), json!("n1"));

@@ -1,11 +1,8 @@
-//! Output for an application's own commands. Applications may match on [`Format`] exhaustively, so the formats that
-//! were added after its release exist only in [`output::Format`].
+//! Output for an application's own commands.
 
 use serde::Serialize;
 
-use super::output;
-
-output::formats!("Output format: table, compact, csv (no header), json or yaml", {});
+use super::output::{self, Format, Output};
 
 impl Output {
     /// Prints an application's rows in the same style as `microctl`. Each field of `T` becomes a column.
@@ -25,18 +22,12 @@ impl Output {
     /// # Errors
     /// Fails if a row cannot be serialized, or as [`print()`] does.
     pub fn print<T: Serialize>(self, rows: &[T]) -> anyhow::Result<()> {
-        let format = match self.format {
-            Format::Json => output::Format::Json,
-            Format::Yaml => output::Format::Yaml,
-            // Without rows, the columns of a table are unknown.
-            _ if rows.is_empty() => return Ok(()),
-            Format::Table => output::Format::Table,
-            Format::Compact => output::Format::Compact,
-            Format::Csv => output::Format::Csv,
-        };
+        // Without rows, the columns of a table are unknown.
+        if rows.is_empty() && !matches!(self.format, Format::Json | Format::Yaml) {
+            return Ok(());
+        }
         let listing = output::listing_of_fields(rows)?;
-        let rendered = format.render(output::Look::of_stdout(), &rows, |_| listing)?;
-        rendered.print_with_advice("import the columns as text instead of opening the file")
+        self.format.print(&rows, |_| listing)
     }
 }
 

@@ -336,7 +336,7 @@ mod tests {
         }
         assert!(!text.contains("tokens"), "{text}");
         let name = "c4".parse().unwrap();
-        let token = TokenRecord { name, token: "x".into(), expires_at: Timestamp::ZERO };
+        let token = TokenRecord::new(name, "x".into(), Timestamp::ZERO);
         assert!(consequences(&renewed, &[token]).contains("tokens for c4"));
     }
 }

@@ -15,7 +15,7 @@ use std::io::{self, IsTerminal};
 use clap::{Args, Subcommand};
 use microcluster::diagnosis;
 use microcluster::{RaftMember, Readdressed};
-use microcluster_client::{Client, Fingerprint, HostAddress, Member, MemberReport, MemberStatus, Name};
+use microcluster_client::{Client, Fingerprint, HostAddress, Member, MemberStatus, Name};
 
 use super::Context;
 pub(super) use labels::{pair as label_pair, text as labels_text};
@@ -125,7 +125,7 @@ impl Command {
         let client = &context.client()?;
         match self {
             Command::Readdress { address } => {
-                let moved = context.app()?.readdress_to_host(address.clone()).await?;
+                let moved = context.app()?.readdress(address.clone()).await?;
                 print(&readdressed(&moved, &address))?;
                 super::certificates::mismatches::check_member(client).await;
                 Ok(())
@@ -135,19 +135,19 @@ impl Command {
             Command::List(List { local: false, selector, filter, show_labels, output }) => {
                 let mut members = match &filter {
                     Some(filter) => client.cluster_members_where(filter).await?,
-                    None => client.cluster_report().await?,
+                    None => client.cluster_members().await?,
                 };
                 let selects = !selector.is_empty() || filter.is_some();
                 members.retain(|member| selector.iter().all(|condition| condition.matches(&member.labels)));
                 let leader = marked_leader(client, output.format).await;
                 output.format.print(&members, |m| listing(m, leader.as_ref(), show_labels, output.format))?;
                 // The list shows which members an upgrade waits for, but not why it fails.
-                if members.iter().any(|member| member.member.status == MemberStatus::Upgrading)
-                    && let Some(waits) = client.daemon_report().await.ok().and_then(|r| r.upgrade.or(r.coming_upgrade))
+                if members.iter().any(|member| member.status == MemberStatus::Upgrading)
+                    && let Some(waits) = client.daemon_status().await.ok().and_then(|r| r.upgrade.or(r.coming_upgrade))
                 {
                     note(&format!("The upgrade {}.", diagnosis::upgrade(&waits)));
                 }
-                for (member, ahead_ms) in members.iter().filter_map(|m| Some((&m.member, m.clock_ahead_ms?))) {
+                for (member, ahead_ms) in members.iter().filter_map(|m| Some((m, m.clock_ahead_ms?))) {
                     note(&format!("Warning: the clock of {} is {}.", member.name, clock(ahead_ms)));
                 }
                 if !selects {
@@ -164,7 +164,7 @@ impl Command {
             Command::Approve(arguments) => arguments.run(client).await,
             Command::Refuse(arguments) => arguments.run(client).await,
             Command::Show { name, output } => {
-                let member = client.cluster_member_report(&name).await.map_err(about_member(&name))?;
+                let member = client.cluster_member(&name).await.map_err(about_member(&name))?;
                 let leader = marked_leader(client, output.format).await;
                 output.format.print(&member, |member| details(member, leader.as_ref()))
             }
@@ -209,16 +209,15 @@ fn local_listing(members: &[RaftMember]) -> Listing {
 
 /// Lists the members. An optional column appears only if it has content, so that scripts find the usual columns in
 /// place. CSV never gets the column for domains, because it has no header.
-fn listing(members: &[MemberReport], leader: Option<&Name>, shows_labels: bool, format: Format) -> Listing {
-    let shows_domains = format != Format::Csv && members.iter().any(|report| report.failure_domain.is_some());
-    let shows_votes = members.iter().any(|report| report.never_votes);
-    let shows_hosts = members.iter().any(|report| report.host.is_some());
+fn listing(members: &[Member], leader: Option<&Name>, shows_labels: bool, format: Format) -> Listing {
+    let shows_domains = format != Format::Csv && members.iter().any(|member| member.failure_domain.is_some());
+    let shows_votes = members.iter().any(|member| member.never_votes);
+    let shows_hosts = members.iter().any(|member| member.host.is_some());
     let further = [(shows_votes, "VOTES"), (shows_labels, "LABELS"), (shows_hosts, "HOST"), (shows_domains, "DOMAIN")];
     let further = further.into_iter().filter(|(shown, _)| *shown);
     let columns = ["NAME", "ADDRESS", "ROLE", "FINGERPRINT", "STATUS"].into_iter().chain(further.map(|(_, name)| name));
     let mut listing = Listing::new(columns);
-    for report in members {
-        let member = &report.member;
+    for member in members {
         let mut row = vec![
             Field::new(member.name.as_str()),
             Field::new(member.address.to_string()),
@@ -226,10 +225,10 @@ fn listing(members: &[MemberReport], leader: Option<&Name>, shows_labels: bool, 
             Field::fingerprint(fingerprint(member)),
             status(member.status),
         ];
-        row.extend(shows_votes.then(|| Field::new(if report.never_votes { "never" } else { "" })));
-        row.extend(shows_labels.then(|| Field::new(labels::text(&report.labels))));
-        row.extend(shows_hosts.then(|| Field::new(report.host.as_ref().map_or("", HostAddress::as_str))));
-        row.extend(shows_domains.then(|| Field::new(domain_text(report.failure_domain))));
+        row.extend(shows_votes.then(|| Field::new(if member.never_votes { "never" } else { "" })));
+        row.extend(shows_labels.then(|| Field::new(labels::text(&member.labels))));
+        row.extend(shows_hosts.then(|| Field::new(member.host.as_ref().map_or("", HostAddress::as_str))));
+        row.extend(shows_domains.then(|| Field::new(domain_text(member.failure_domain))));
         listing.row(row);
     }
     listing
@@ -245,32 +244,31 @@ fn clock(ahead_ms: i64) -> String {
     format!("{} s {side} the clocks of the other members", (ahead_ms.unsigned_abs() + 500) / 1_000)
 }
 
-fn details(report: &MemberReport, leader: Option<&Name>) -> Listing {
-    let member = &report.member;
+fn details(member: &Member, leader: Option<&Name>) -> Listing {
     let mut listing = Listing::of_one_object(["FIELD", "VALUE"]);
     let mut row = |name: &str, value: Field| listing.row([Field::new(name), value]);
     row("name", Field::new(member.name.as_str()));
     row("address", Field::new(member.address.to_string()));
-    if let Some(host) = &report.host {
+    if let Some(host) = &member.host {
         row("host", Field::new(host.as_str()));
     }
     row("role", role(member, leader));
-    if report.never_votes {
+    if member.never_votes {
         row("votes", Field::new("never"));
     }
-    if !report.labels.is_empty() {
-        row("labels", Field::new(labels::text(&report.labels)));
+    if !member.labels.is_empty() {
+        row("labels", Field::new(labels::text(&member.labels)));
     }
     row("status", status(member.status));
     row("fingerprint", Field::new(fingerprint(member)));
     row("last heartbeat", Field::new(time_or_never(member.last_heartbeat)));
-    if let Some(ahead_ms) = report.clock_ahead_ms {
+    if let Some(ahead_ms) = member.clock_ahead_ms {
         row("clock", Field::bad(clock(ahead_ms)));
     }
     row("internal schema", Field::new(member.schema_internal_version.to_string()));
     row("product schema", Field::new(member.schema_external_version.to_string()));
     row("extensions", Field::new(member.extensions.join(" ")));
-    if let Some(domain) = report.failure_domain {
+    if let Some(domain) = member.failure_domain {
         row("failure domain", Field::new(domain.to_string()));
     }
     listing

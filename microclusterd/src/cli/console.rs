@@ -85,7 +85,7 @@ impl Server {
     pub async fn listen(context: &Context, address: SocketAddr) -> anyhow::Result<Server> {
         let client = context.client()?;
         // Without a cluster there is nothing to show, and the error says what to do.
-        client.daemon_report().await?;
+        client.daemon_status().await?;
         let contact = Contact::new(client, Credential::of(context)?);
         let listener = TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))?;
         let access = Arc::new(AccessControl::new(listener.local_addr().context("the console has no address")?));

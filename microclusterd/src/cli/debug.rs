@@ -10,7 +10,7 @@ use clap::Args;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use microcluster::diagnosis::{self, Survey};
-use microcluster_client::{Client, DaemonReport, Error, MemberStatus, Timestamp};
+use microcluster_client::{Client, DaemonStatus, Error, MemberStatus, Timestamp};
 use serde::Serialize;
 use tempfile::NamedTempFile;
 use tokio::task::JoinSet;
@@ -90,7 +90,7 @@ fn profile_duration(text: &str) -> Result<Duration, String> {
 async fn collect(client: &Client, profile: Option<Duration>) -> anyhow::Result<Findings> {
     let (quick, mut findings) = (client.timeout(REQUEST_TIMEOUT), Findings::default());
     findings.json("daemon.json", Ok(quick.status().await?));
-    let report = match quick.daemon_report().await {
+    let report = match quick.daemon_status().await {
         Ok(report) => report,
         // A daemon that is starting, joining or being rebuilt knows no members.
         Err(error) => {
@@ -112,8 +112,8 @@ async fn collect(client: &Client, profile: Option<Duration>) -> anyhow::Result<F
     if let Some(duration) = profile {
         tell(&format!("Profiling for {} s …", duration.as_secs()));
     }
-    let (contact, mut calls) = (&survey.report.status.name, JoinSet::new());
-    for member in survey.members.iter().map(|report| &report.member).filter(|member| member.name != *contact) {
+    let (contact, mut calls) = (&survey.report.name, JoinSet::new());
+    for member in survey.members.iter().filter(|member| member.name != *contact) {
         let (folder, client) = (format!("members/{}", member.name), quick.on_member(member.name.clone()));
         if member.status == MemberStatus::Unreachable {
             findings.errors.insert(folder, format!("it is unreachable from {contact}; run this command there too"));
@@ -130,7 +130,7 @@ async fn collect(client: &Client, profile: Option<Duration>) -> anyhow::Result<F
 
 async fn of_member(client: Client, profile: Option<Duration>) -> Findings {
     let mut findings = Findings::default();
-    findings.json("status.json", client.daemon_report().await.map(without_sql));
+    findings.json("status.json", client.daemon_status().await.map(without_sql));
     findings.json("config.json", client.daemon_config().await);
     findings.text("metrics.txt", client.metrics().await);
     match client.debug_state().await {
@@ -148,7 +148,7 @@ async fn of_member(client: Client, profile: Option<Duration>) -> Findings {
 }
 
 /// A statement may contain the application's data.
-fn without_sql(mut report: DaemonReport) -> DaemonReport {
+fn without_sql(mut report: DaemonStatus) -> DaemonStatus {
     report.slow_writes.iter_mut().for_each(|write| write.sql.clear());
     report
 }

@@ -12,7 +12,7 @@ const REMEDY: &str = "Install the same release on all members.";
 pub(super) fn warnings(survey: &Survey) -> Vec<String> {
     let differences = &survey.report.declaration_differences;
     let mut warnings: Vec<String> = differences.iter().map(warning).collect();
-    let members = || survey.members.iter().map(|report| &report.member);
+    let members = || survey.members.iter();
     let is_down = |name: &Name| members().any(|it| it.name == *name && it.status == MemberStatus::Unreachable);
     for name in members().map(|member| &member.name) {
         // Leaving members out ends a difference only if all members that lack the name, or all that have it, are down.
@@ -32,7 +32,7 @@ pub(super) fn warnings(survey: &Survey) -> Vec<String> {
 
 /// Warns about the declarations that writes have lost with the join of `joiner`.
 pub(super) async fn warn_after_join(client: &Client, joiner: &Name) {
-    match client.daemon_report().await {
+    match client.daemon_status().await {
         Ok(report) => {
             let lost = report.declaration_differences.iter().filter(|it| it.missing_on.first() == Some(joiner));
             lost.for_each(|difference| note(&warning(difference)));

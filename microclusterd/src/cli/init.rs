@@ -191,7 +191,7 @@ impl Arguments {
         drop(call);
         // A daemon before 0.1.14 has ignored the name.
         if let Some(name) = options.cluster_name
-            && !client.daemon_report().await.is_ok_and(|report| report.cluster_name == Some(name))
+            && !client.daemon_status().await.is_ok_and(|report| report.cluster_name == Some(name))
         {
             let again = || {
                 format!("the new cluster is running but has no name yet; run `microctl cluster settings --name {name}`")
@@ -220,7 +220,7 @@ async fn failure(client: &Client, (name, address): (Name, HostAddress), error: E
         && match (client.status().await, address.address()) {
             (Ok(status), _) if status.name != name.as_str() => false,
             (Ok(status), Some(address)) => status.address == Some(address),
-            (Ok(_), None) => client.cluster_member_report(&name).await.is_ok_and(|own| own.host == Some(address)),
+            (Ok(_), None) => client.cluster_member(&name).await.is_ok_and(|own| own.host == Some(address)),
             (Err(_), _) => false,
         };
     if is_member && is_rejected_by_peers(client).await {

@@ -51,7 +51,7 @@ impl Waitready {
 async fn tell_of_upgrade(client: &Client) -> Infallible {
     loop {
         tokio::time::sleep(UPGRADE_INTERVAL).await;
-        let upgrade = client.daemon_report().await.ok().and_then(|report| report.upgrade);
+        let upgrade = client.daemon_status().await.ok().and_then(|report| report.upgrade);
         if let Some(upgrade) = upgrade.filter(|upgrade| !upgrade.members.is_empty()) {
             let members = upgrade.members.iter().map(Name::as_str).collect::<Vec<_>>().join(", ");
             note(&format!(

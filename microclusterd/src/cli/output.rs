@@ -30,45 +30,36 @@ pub(super) fn time_or_never(time: Timestamp) -> String {
     if time.is_zero() { "never".to_owned() } else { time.to_string() }
 }
 
-/// Declares `Format` and its option. Applications get their own pair, without the formats added after its release.
-macro_rules! formats {
-    ($help:literal, { $($added:tt)* }) => {
-        /// An output format.
-        #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
-        pub enum Format {
-            /// A table with borders that fits the terminal
-            #[default]
-            Table,
-            /// A table without borders
-            Compact,
-            /// Comma-separated values, without a header
-            Csv,
-            $($added)*
-            /// The API's objects as JSON
-            Json,
-            /// The API's objects as YAML
-            Yaml,
-        }
-
-        /// The `--format` option.
-        #[derive(Debug, Clone, Copy, Default, clap::Args)]
-        pub struct Output {
-            /// The selected output format.
-            #[arg(short, long, value_enum, default_value_t, value_name = "FORMAT", hide_possible_values = true)]
-            #[arg(help = $help)]
-            pub format: Format,
-        }
-    };
-}
-pub(super) use formats;
-
-formats!("Output format: table, compact, csv (no header), spreadsheet, json or yaml", {
+/// An output format.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
+#[non_exhaustive]
+pub enum Format {
+    /// A table with borders that fits the terminal
+    #[default]
+    Table,
+    /// A table without borders
+    Compact,
+    /// Comma-separated values, without a header
+    Csv,
     /// CSV that is safe to open in a spreadsheet: with a header, and with an apostrophe before each formula
     Spreadsheet,
     /// One field per line, for `.mode line`
     #[value(skip)]
     Line,
-});
+    /// The API's objects as JSON
+    Json,
+    /// The API's objects as YAML
+    Yaml,
+}
+
+/// The `--format` option.
+#[derive(Debug, Clone, Copy, Default, clap::Args)]
+pub struct Output {
+    /// The selected output format.
+    #[arg(short, long, value_enum, default_value_t, value_name = "FORMAT", hide_possible_values = true)]
+    #[arg(help = "Output format: table, compact, csv (no header), spreadsheet, json or yaml")]
+    pub format: Format,
+}
 
 /// The reader closed standard output, as `| head` does. The command stops and exits successfully.
 #[derive(Debug, thiserror::Error)]
@@ -180,12 +171,8 @@ impl Rendered {
     }
 
     pub fn print(self) -> anyhow::Result<()> {
-        self.print_with_advice("`-f spreadsheet` writes a file that is safe to open")
-    }
-
-    /// `advice` ends the warning about a formula.
-    pub fn print_with_advice(self, advice: &str) -> anyhow::Result<()> {
         if let Some(formula) = self.formula {
+            let advice = "`-f spreadsheet` writes a file that is safe to open";
             note(&format!("Warning: a spreadsheet would run {formula:?} as a formula; {advice}"));
         }
         print_unescaped(self.text.as_bytes())

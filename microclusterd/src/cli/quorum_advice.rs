@@ -16,8 +16,8 @@ pub(super) async fn added(client: impl FnOnce() -> Option<Client>, outcome: anyh
     let Err(mut error) = outcome else { return Ok(()) };
     if let Some(Error::Status { code: 503 | 504, message, .. }) = error.downcast_mut()
         && let Some(client) = client()
-        && let Ok(report) = client.timeout(PROBE_TIMEOUT).daemon_report().await
-        && !report.status.quorum
+        && let Ok(report) = client.timeout(PROBE_TIMEOUT).daemon_status().await
+        && !report.quorum
     {
         *message += &match report.has_unknown_leader || !report.other_side.is_empty() {
             true => format!(". `microctl status` shows how this member can rejoin its cluster. {LOCAL_READS}"),

@@ -297,7 +297,7 @@ mod tests {
 
     fn rendered(results: Vec<SqlResult>, format: Format) -> String {
         let form = Form { format, has_header: false };
-        render(&SqlResults { results: Some(results) }, form, Look::PLAIN).unwrap().into_text()
+        render(&SqlResults::from(results), form, Look::PLAIN).unwrap().into_text()
     }
 
     #[test]
@@ -314,7 +314,7 @@ mod tests {
         assert_eq!(rendered(vec![select()], Format::Table), table);
         assert_eq!(rendered(vec![select()], Format::Csv), "a,9223372036854775807\nx'00ff',\n");
         let form = Form { format: Format::Csv, has_header: true };
-        let with_header = render(&SqlResults { results: Some(vec![select()]) }, form, Look::PLAIN).unwrap();
+        let with_header = render(&SqlResults::from(vec![select()]), form, Look::PLAIN).unwrap();
         assert_eq!(with_header.into_text(), "k,n\na,9223372036854775807\nx'00ff',\n");
     }
 

@@ -44,9 +44,9 @@ pub struct Arguments {
 impl Arguments {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         let format = self.format.or(self.details.then_some(Format::Table));
-        let (text, is_fine) = match self.target.if_named(client).daemon_report().await {
+        let (text, is_fine) = match self.target.if_named(client).daemon_status().await {
             Ok(report) => {
-                self.target.announce(client, &report.status.name);
+                self.target.announce(client, &report.name);
                 let (survey, now) = (Survey::take(client, report).await, Timestamp::now());
                 let problems = diagnosis::of(&survey, now);
                 // They would distract from an outage.
@@ -58,7 +58,7 @@ impl Arguments {
                 warnings.extend(changed_migrations::warnings(&survey.probes));
                 warnings.extend(if is_outage { Vec::new() } else { declarations::warnings(&survey) });
                 // All members have the same records.
-                let contact = survey.probes.get(&survey.report.status.name).filter(|_| !is_outage);
+                let contact = survey.probes.get(&survey.report.name).filter(|_| !is_outage);
                 let near_limit = contact.into_iter().flat_map(|probe| &probe.operation_limit_warnings);
                 warnings.extend(near_limit.map(|warning| format!("Warning: {}", crate::escape::line(warning))));
                 let tolerance = fault_tolerance::of(&survey, &problems);
@@ -142,7 +142,8 @@ mod tests {
 
     #[test]
     fn only_a_daemon_that_is_not_initialised_is_said_to_have_no_cluster() {
-        let status = ServerStatus { name: "c1".to_owned(), ..ServerStatus::default() };
+        let mut status = ServerStatus::default();
+        status.name = "c1".into();
         let said = |message: &str| {
             without_cluster(&status, &Error::Status { code: 503, message: message.to_owned(), retry_after: None })
         };

@@ -35,7 +35,7 @@ impl Command {
                 match client.add_token(&TokenRequest { name: name.clone(), expire_after }).await {
                     Ok(token) => print(&format!("{}\n", token.expose())),
                     // The daemon calls the member a "remote", which clients of the Go daemon expect.
-                    Err(error) if error.code() == Some(409) && client.cluster_member_report(&name).await.is_ok() => {
+                    Err(error) if error.code() == Some(409) && client.cluster_member(&name).await.is_ok() => {
                         let message = format!(
                             "a member named {name} already exists; use another name, or remove it first with \
                              `microctl cluster remove {name}`"

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::Args;
 use microcluster::diagnosis::bytes;
-use microcluster_client::{Client, MemberReport, Name, Timestamp};
+use microcluster_client::{Client, Member, Name, Timestamp};
 
 use self::sample::{Sample, samples};
 use super::exit_code::one_line;
@@ -55,11 +55,11 @@ impl Arguments {
     }
 
     async fn show(&self, client: &Client, is_live: bool) -> anyhow::Result<()> {
-        let mut before = samples(client, &client.cluster_report().await?).await;
+        let mut before = samples(client, &client.cluster_members().await?).await;
         tokio::time::sleep(FIRST_INTERVAL.min(self.interval)).await;
         let mut shown = 0;
         loop {
-            let text = match client.cluster_report().await {
+            let text = match client.cluster_members().await {
                 Ok(members) => {
                     let now = samples(client, &members).await;
                     let text = frame(&members, &before, &now);
@@ -98,11 +98,11 @@ fn fitting(text: &str, rows: usize) -> String {
     format!("{}\n… and {left_out} more lines. ", lines[..shown].join("\n"))
 }
 
-fn frame(members: &[MemberReport], before: &BTreeMap<Name, Sample>, now: &BTreeMap<Name, Sample>) -> String {
+fn frame(members: &[Member], before: &BTreeMap<Name, Sample>, now: &BTreeMap<Name, Sample>) -> String {
     let leader = now.iter().find(|(_, sample)| sample.is_leader);
     let newest = now.values().map(|sample| sample.last_index).fold(0.0, f64::max);
     let mut listing = Listing::new(["MEMBER", "ROLE", "STATUS", "LAG", "LOG/S", "REQ/S", "SYNC", "CPU", "MEMORY"]);
-    for MemberReport { member, .. } in members {
+    for member in members {
         let sample = now.get(&member.name);
         let role = if sample.is_some_and(|sample| sample.is_leader) { "leader" } else { member.role.as_str() };
         let status = Field::status(member.status, member.status.as_str().to_lowercase());
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn a_frame_fits_into_eighty_columns() {
-        let member = |name: &str, status: &str| -> MemberReport {
+        let member = |name: &str, status: &str| -> Member {
             serde_json::from_value(serde_json::json!({
                 "name": name, "address": "10.0.0.1:9000", "certificate": "", "role": "stand-by", "status": status,
                 "schema_internal_version": 1, "schema_external_version": 1, "last_heartbeat": "2026-01-31T12:00:00Z",

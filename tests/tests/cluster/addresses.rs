@@ -120,8 +120,8 @@ async fn a_moved_member_finds_a_moved_leader_through_a_third_member() {
         readdress(member, address_free()).await;
     }
     cluster.members[0].start_again().await;
-    let own = cluster.members[0].client().cluster_member_report(cluster.members[0].name()).await.unwrap();
-    assert_eq!(own.member.address, cluster.members[0].address(), "it was ready before its address was recorded");
+    let own = cluster.members[0].client().cluster_member(cluster.members[0].name()).await.unwrap();
+    assert_eq!(own.address, cluster.members[0].address(), "it was ready before its address was recorded");
     if cluster.leader().await != 0 {
         cluster.members[2].stop().await;
         cluster.members[2].start_again().await;

@@ -86,7 +86,7 @@ impl Site {
 }
 
 async fn status(daemon: &Daemon) -> BucketStatus {
-    daemon.client().daemon_report().await.unwrap().bucket.unwrap()
+    daemon.client().daemon_status().await.unwrap().bucket.unwrap()
 }
 
 /// Adds a note, and returns a moment between that and all later writes, once the bucket has it.

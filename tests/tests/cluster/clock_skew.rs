@@ -14,7 +14,7 @@ const INSERT_TIME: &str = "INSERT INTO t VALUES (unixepoch())";
 async fn wait_for_clocks(cluster: &TestCluster, is_expected: impl Fn(&[Option<i64>]) -> bool) {
     for member in &cluster.members {
         eventually(&format!("{} reports the clock differences", member.name()), async || {
-            let members = member.client().cluster_report().await.map_err(|e| e.to_string())?;
+            let members = member.client().cluster_members().await.map_err(|e| e.to_string())?;
             let clocks: Vec<_> = members.iter().map(|member| member.clock_ahead_ms).collect();
             is_expected(&clocks).then_some(()).ok_or_else(|| format!("{clocks:?}"))
         })
@@ -142,7 +142,7 @@ async fn wrong_clocks_delete_nothing_and_date_nothing() {
         client.add_ticket(&ticket).await.unwrap();
         assert!(client.tickets().await.unwrap().iter().all(|ticket| is_soon(ticket.expires_at, 3)));
         eventually("the member has a backup of today", async || {
-            let backups = client.daemon_report().await.map_err(|e| e.to_string())?.backups.unwrap_or_default();
+            let backups = client.daemon_status().await.map_err(|e| e.to_string())?.backups.unwrap_or_default();
             let today = now.checked_add(DAY).unwrap().unix_seconds();
             let is_of_today = backups.newest.is_some_and(|at| (today - 2 * 86_400..today).contains(&at.unix_seconds()));
             (is_of_today && backups.error.is_none()).then_some(()).ok_or(format!("{backups:?}"))

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use cluster_tests::{Daemon, eventually, microctl, reserved_port, until_held};
-use microcluster_client::{Member, MemberReport, RegistrationRecord, RegistrationState, TicketRequest};
+use microcluster_client::{Member, RegistrationRecord, RegistrationState, TicketRequest};
 use tempfile::TempDir;
 
 /// The first member of a cluster, and the folder with its tickets. Only this member votes, so that machines can be
@@ -51,11 +51,11 @@ impl Fleet {
     }
 
     /// Waits until the cluster has so many members, which have joined.
-    async fn wait_members(&self, count: usize) -> Vec<MemberReport> {
+    async fn wait_members(&self, count: usize) -> Vec<Member> {
         eventually(&format!("there are {count} members"), async || {
-            let found = self.first.client().cluster_report().await.map_err(|e| e.to_string())?;
+            let found = self.first.client().cluster_members().await.map_err(|e| e.to_string())?;
             let has_joined = |member: &Member| member.role != microcluster_client::Role::Pending;
-            let is_so = found.len() == count && found.iter().all(|member| has_joined(&member.member));
+            let is_so = found.len() == count && found.iter().all(has_joined);
             if is_so { Ok(found) } else { Err(format!("{found:?}")) }
         })
         .await
@@ -124,16 +124,16 @@ async fn a_removed_machine_waits_for_a_person() {
     let request = TicketRequest::new("auto".parse().unwrap()).uses(2).expire_after(hour).approve();
     let mut machine = machine(&fleet.ticket(request).await);
     machine.spawn();
-    let member = fleet.wait_members(2).await.into_iter().find(|member| member.member.name != "c1").unwrap();
+    let member = fleet.wait_members(2).await.into_iter().find(|member| member.name != "c1").unwrap();
     fleet.wait_nothing_left().await;
-    fleet.first.remove(&member.member.name).await;
+    fleet.first.remove(&member.name).await;
     let waits = fleet.wait_registered(1, RegistrationState::Waiting).await.remove(0);
     assert!(waits.was_removed, "{waits:?}");
     let name = "again".parse().unwrap();
     let approval = microcluster_client::Approval::named(name);
     fleet.first.client().approve(&waits.fingerprint, &approval).await.unwrap();
     let members = fleet.wait_members(2).await;
-    assert!(members.iter().any(|member| member.member.name == "again"), "{members:?}");
+    assert!(members.iter().any(|member| member.name == "again"), "{members:?}");
 }
 
 #[tokio::test]
@@ -226,13 +226,13 @@ async fn approve(fleet: &Fleet) {
 async fn check_joined(fleet: &Fleet, mut machine: Daemon, step: &str) {
     let members = fleet.wait_members(2).await;
     fleet.wait_nothing_left().await;
-    let member = members.iter().find(|member| member.member.name != "c1").unwrap();
-    assert_eq!(member.member.address, machine.address(), "{step}");
+    let member = members.iter().find(|member| member.name != "c1").unwrap();
+    assert_eq!(member.address, machine.address(), "{step}");
     assert_eq!(member.labels.len(), 1, "{step}: {member:?}");
     let uses = fleet.first.client().tickets().await.unwrap().remove(0);
     assert_eq!((uses.uses, uses.waiting), (1, 0), "{step}");
     machine.kill();
-    fleet.first.client().remove_cluster_member(&member.member.name, true).await.unwrap();
+    fleet.first.client().remove_cluster_member(&member.name, true).await.unwrap();
     fleet.first.client().revoke_ticket(&uses.name).await.unwrap();
 }
 
@@ -253,10 +253,10 @@ async fn operators_label_members_and_decide_who_votes() {
     let leader = cluster.members[cluster.leader().await].name().to_string();
     microctl(first, &["cluster", "role", &leader, "--never-vote"]).await.done();
     eventually("the leader votes no more", async || {
-        let members = first.client().cluster_report().await.map_err(|e| e.to_string())?;
-        let role = |member: &MemberReport| member.member.role == microcluster_client::Role::Voter;
+        let members = first.client().cluster_members().await.map_err(|e| e.to_string())?;
+        let role = |member: &Member| member.role == microcluster_client::Role::Voter;
         let (voters, others): (Vec<_>, Vec<_>) = members.iter().partition(|member| role(member));
-        let is_so = voters.len() == 3 && others.len() == 1 && others[0].member.name == *leader;
+        let is_so = voters.len() == 3 && others.len() == 1 && others[0].name == *leader;
         is_so.then_some(()).ok_or_else(|| format!("{members:?}"))
     })
     .await;

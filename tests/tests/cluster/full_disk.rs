@@ -74,10 +74,10 @@ async fn a_stand_by_takes_the_vote_of_a_voter_whose_disk_hangs() {
     machines[index].set(Setting::DiskHung, 1);
     eventually("a stand-by votes instead", async || {
         let _ = leader.try_sql(INSERT).await;
-        let members = leader.client().cluster_report().await.map_err(|e| e.to_string())?;
-        let voters: Vec<_> = members.iter().filter(|member| member.member.role == Role::Voter).collect();
-        let found = members.iter().find(|member| member.member.name == hung).unwrap();
-        let is_replaced = found.disk_hangs && found.member.role != Role::Voter && voters.len() == 3;
+        let members = leader.client().cluster_members().await.map_err(|e| e.to_string())?;
+        let voters: Vec<_> = members.iter().filter(|member| member.role == Role::Voter).collect();
+        let found = members.iter().find(|member| member.name == hung).unwrap();
+        let is_replaced = found.disk_hangs && found.role != Role::Voter && voters.len() == 3;
         if is_replaced { Ok(()) } else { Err(format!("{members:?}")) }
     })
     .await;

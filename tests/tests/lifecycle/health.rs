@@ -23,7 +23,7 @@ const HEALTHY: &str = "The cluster is healthy.";
 const HOUR: Duration = Duration::from_secs(3600);
 
 async fn survey(member: &Member) -> Survey {
-    let report = eventually("a report", async || member.client().daemon_report().await).await;
+    let report = eventually("a report", async || member.client().daemon_status().await).await;
     Survey::take(&member.client(), report).await
 }
 
@@ -36,7 +36,7 @@ async fn all_report(cluster: &Cluster, affected: usize, own: &[&str], verdicts: 
         eventually(&format!("{} reports {own:?} of {name}, and {verdicts:?}", member.name()), async || {
             let (survey, now) = (survey(member).await, Timestamp::now());
             let (found, exported) = (diagnosis::of(&survey, now), diagnosis::exported(&survey, now));
-            let is_leader = survey.report.status.leader.is_some_and(|leader| leader.name == *member.name());
+            let is_leader = survey.report.leader.is_some_and(|leader| leader.name == *member.name());
             let share = own.iter().filter(|_| member.name() == name).chain(verdicts.iter().filter(|_| is_leader));
             let is_right = kinds(&found) == own.iter().chain(verdicts).copied().collect()
                 && kinds(&exported) == share.copied().collect()
@@ -212,7 +212,7 @@ async fn a_long_periodic_run_is_a_problem_only_once_a_change_waits_for_it() {
         let becomes_overdue = || async {
             tokio::time::sleep(2 * TIMEOUT).await;
             client
-                .daemon_report()
+                .daemon_status()
                 .await
                 .is_ok_and(|it| it.tasks.get("member job cleanup").is_some_and(|it| it.is_failing))
         };

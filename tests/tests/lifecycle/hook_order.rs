@@ -233,7 +233,7 @@ async fn the_other_members_learn_of_a_configuration_and_of_a_new_release() {
     assert_eq!(journal.lines("n2 on_upgrade_needed"), [""; 0]);
     let client = cluster.member(0).client();
     let task = eventually("the failure is reported", async || {
-        client.daemon_report().await.unwrap().tasks.remove("newer members").ok_or("no error yet")
+        client.daemon_status().await.unwrap().tasks.remove("newer members").ok_or("no error yet")
     })
     .await;
     assert!(task.last_error.contains("on purpose") && !task.is_failing, "{task:?}");

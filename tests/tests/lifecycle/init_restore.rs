@@ -53,7 +53,7 @@ async fn a_bootstrap_with_a_restore_succeeds_completely_or_not_at_all() {
         let (database, sql) = (member.state().database().unwrap(), "SELECT group_concat(name) FROM members");
         let names: Option<String> = database.query_row_as(Consistency::Linearizable, sql, ()).await.unwrap();
         assert_eq!(names.unwrap(), expected);
-        assert_eq!(member.client().daemon_report().await.unwrap().cluster_name.unwrap().as_str(), "new");
+        assert_eq!(member.client().daemon_status().await.unwrap().cluster_name.unwrap().as_str(), "new");
     }
 }
 

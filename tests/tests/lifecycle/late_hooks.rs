@@ -29,7 +29,7 @@ async fn a_member_that_was_down_is_told_after_on_start() {
     journal.fail("n4 post_remove");
     cluster.member_mut(3).start().await;
     let client = cluster.member(3).client();
-    let failures = async || client.daemon_report().await.map(|it| it.failed_hooks).unwrap_or_default();
+    let failures = async || client.daemon_status().await.map(|it| it.failed_hooks).unwrap_or_default();
     // Until n4 has caught up, the status can show another reason.
     eventually("the status shows it", async || match failures().await.pop_first() {
         Some((name, reason)) if name == "n2" && reason.contains("post_remove failed: on purpose") => Ok(()),

@@ -44,7 +44,7 @@ async fn an_upgrade_with_a_rollback_half_way_reports_no_difference_and_rejects_n
             }
             for member in &cluster.members {
                 member.sql("INSERT INTO t VALUES (f(1))").await;
-                let survey = Survey::take(&member.client(), member.client().daemon_report().await.unwrap()).await;
+                let survey = Survey::take(&member.client(), member.client().daemon_status().await.unwrap()).await;
                 let problems = diagnosis::of(&survey, Timestamp::now());
                 assert!(problems.iter().all(|problem| matches!(problem, Problem::Upgrade { .. })), "{problems:?}");
                 assert_eq!(survey.report.declaration_differences, []);

@@ -23,7 +23,7 @@ async fn a_rolling_upgrade_raises_no_new_problem_and_hides_none() {
         member.start_again().await;
         microctl(member, &["cluster", "upgrade", "--wait", "50s", "--require-quorum"]).await.done();
         for member in &cluster.members {
-            let survey = Survey::take(&member.client(), member.client().daemon_report().await.unwrap()).await;
+            let survey = Survey::take(&member.client(), member.client().daemon_status().await.unwrap()).await;
             let problems = [diagnosis::of, diagnosis::exported].map(|rules| rules(&survey, Timestamp::now())).concat();
             assert!(problems.iter().all(|problem| matches!(problem, Problem::Upgrade { .. })), "{problems:?}");
             let said = finished(Command::new(&old_ctl).arg("--state-dir").arg(member.dir()).arg("status")).await.done();

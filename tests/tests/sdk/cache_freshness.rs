@@ -95,7 +95,7 @@ async fn steady_writes_cause_one_reload_per_second_even_if_a_job_reads_the_cache
     let loads = member.state().shared::<Loads>().unwrap().0.load(Ordering::SeqCst);
     assert!(loads as u64 <= 23 + started_at.elapsed().as_secs(), "{loads} loads in {:?}", started_at.elapsed());
     renders(&cluster, 40).await;
-    assert!(!member.client().daemon_report().await.unwrap().tasks.contains_key("cache hosts"), "no warning");
+    assert!(!member.client().daemon_status().await.unwrap().tasks.contains_key("cache hosts"), "no warning");
 }
 
 struct ReadsCache;

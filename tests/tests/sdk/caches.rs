@@ -153,7 +153,7 @@ async fn a_failed_reload_is_reported_and_rejects_requests_unless_stale_values_ar
     assert_eq!((strict(member, Local).await, stale(member, Local).await), (Err(503), Ok("a".to_owned())));
     reports(member, "cache hosts", "a bad host").await;
     reports(member, "cache stale", "a bad host").await;
-    assert!(member.client().daemon_report().await.unwrap().tasks["cache hosts"].is_failing);
+    assert!(member.client().daemon_status().await.unwrap().tasks["cache hosts"].is_failing);
     member.app().sql("UPDATE hosts SET name = 'b' WHERE name = 'bad'").await.unwrap();
     responds(member, "/1.0/hosts", 200, "a b").await;
 }
@@ -229,7 +229,7 @@ async fn a_cache_of_a_new_table_passes_the_probe_of_the_stateful_set_during_an_u
         responds(member, probe, 200, "ok").await;
         let checks = responds(member, "/readyz", 503, "failed    member").await;
         assert!(checks.contains("ok        cache.hosts"), "{checks}");
-        assert!(!member.client().daemon_report().await.unwrap().tasks.contains_key("cache hosts"));
+        assert!(!member.client().daemon_status().await.unwrap().tasks.contains_key("cache hosts"));
 
         cluster.member_mut(0).stop().await;
         cluster.member_mut(0).start().await;

@@ -50,7 +50,7 @@ pub(super) async fn transfer_jobs(cluster: &Cluster, job: &str) {
 }
 
 pub(super) async fn status(member: &Member, job: &str) -> Option<JobStatus> {
-    member.client().daemon_report().await.ok()?.jobs.remove(job)
+    member.client().daemon_status().await.ok()?.jobs.remove(job)
 }
 
 #[tokio::test(flavor = "multi_thread")]

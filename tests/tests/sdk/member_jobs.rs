@@ -60,7 +60,7 @@ async fn check(member: &Member) -> Finished {
 
 pub(super) async fn reports(member: &Member, task: &str, text: &str) {
     eventually(&format!("{task} reports {text:?}"), async || {
-        let tasks = member.client().daemon_report().await.unwrap().tasks;
+        let tasks = member.client().daemon_status().await.unwrap().tasks;
         tasks.get(task).filter(|task| task.last_error.contains(text)).map(drop).ok_or(format!("{tasks:?}"))
     })
     .await;

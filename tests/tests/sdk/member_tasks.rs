@@ -41,11 +41,11 @@ async fn a_member_task_is_supervised_on_every_member() {
     for member in cluster.members() {
         reports(member, "member task worker", "it panicked: the second run panics").await;
     }
-    assert!(cluster.member(1).client().daemon_report().await.unwrap().tasks["member task worker"].is_failing);
+    assert!(cluster.member(1).client().daemon_status().await.unwrap().tasks["member task worker"].is_failing);
     assert_eq!(statuses(cluster.member(0), "worker", DEADLINE).await, [404; 2]);
     for member in cluster.members() {
         eventually("the task counts as recovered", async || {
-            let tasks = member.client().daemon_report().await.unwrap().tasks;
+            let tasks = member.client().daemon_status().await.unwrap().tasks;
             tasks.values().all(|task| !task.is_failing).then_some(()).ok_or(format!("{tasks:?}"))
         })
         .await;

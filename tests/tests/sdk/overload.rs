@@ -90,8 +90,8 @@ async fn a_handler_that_blocks_the_runtime_stops_neither_raft_nor_status() {
     })
     .await;
     let client = cluster.member(leader).client();
-    client.daemon_report().await.unwrap();
-    assert_eq!(client.cluster_report().await.unwrap().len(), 3);
+    client.daemon_status().await.unwrap();
+    assert_eq!(client.cluster_members().await.unwrap().len(), 3);
 
     assert!(!blocked.is_finished());
     drop(closed);

@@ -104,7 +104,7 @@ async fn each_task_recovers_from_a_panic() {
     state.wait_for_job("member", DEADLINE).await.into_iter().for_each(|(_, result)| result.unwrap());
     for member in cluster.members().take(2) {
         eventually("all tasks have recovered", async || {
-            let tasks = member.client().daemon_report().await.unwrap().tasks;
+            let tasks = member.client().daemon_status().await.unwrap().tasks;
             assert!(tasks.values().filter(|task| task.restarts == 1).count() > 30, "{tasks:?}");
             tasks.values().all(|task| !task.is_failing).then_some(()).ok_or(format!("{tasks:?}"))
         })

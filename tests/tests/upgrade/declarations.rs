@@ -139,7 +139,7 @@ async fn the_setting_leaves_a_silent_member_out_and_it_counts_again_when_it_resp
     microctl(first, &["cluster", "settings", "--upgrade-without-after", "1s"]).await.done();
     silent.suspend().await;
     let differences =
-        async || Ok::<_, microcluster_client::Error>(first.client().daemon_report().await?.declaration_differences);
+        async || Ok::<_, microcluster_client::Error>(first.client().daemon_status().await?.declaration_differences);
     let wait_for = async |count: usize| {
         eventually("the differences change", async || match differences().await {
             Ok(found) if found.len() == count => Ok(()),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use microcluster::client::{MemberReport, MemberStatus, Name};
+use microcluster::client::{Member, MemberStatus, Name};
 use microcluster::{Result, State};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -37,15 +37,15 @@ pub(crate) fn source() -> AnySource {
 impl Source<Value> for Members {
     async fn list(&self, state: &State) -> Result<Vec<Value>> {
         let members = state.members().await?;
-        let responding = members.iter().filter(|member| member.member.status != MemberStatus::Unreachable);
-        let reported = join_all(responding.map(|member| version(state, &member.member.name))).await;
+        let responding = members.iter().filter(|member| member.status != MemberStatus::Unreachable);
+        let reported = join_all(responding.map(|member| version(state, &member.name))).await;
         let versions = {
             let mut versions = self.versions.lock();
-            versions.retain(|name, _| members.iter().any(|member| member.member.name == *name));
+            versions.retain(|name, _| members.iter().any(|member| member.name == *name));
             versions.extend(reported.into_iter().flatten());
             versions.clone()
         };
-        Ok(members.iter().map(|member| object(member, versions.get(&member.member.name))).collect())
+        Ok(members.iter().map(|member| object(member, versions.get(&member.name))).collect())
     }
 
     async fn changed(&self, _state: &State) -> Result<()> {
@@ -64,14 +64,13 @@ async fn version(state: &State, name: &Name) -> Option<(Name, String)> {
     Some((name.clone(), status.version))
 }
 
-fn object(report: &MemberReport, version: Option<&String>) -> Value {
-    let member = &report.member;
+fn object(member: &Member, version: Option<&String>) -> Value {
     json!({
         "apiVersion": "cluster.microcluster/v1",
         "kind": "Member",
         "metadata": {
             "name": member.name,
-            "labels": Some(&report.labels).filter(|labels| !labels.is_empty()),
+            "labels": Some(&member.labels).filter(|labels| !labels.is_empty()),
             "creationTimestamp": made_at(&member.certificate).map(timestamp),
         },
         "spec": {"address": member.address},

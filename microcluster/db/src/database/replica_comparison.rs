@@ -36,7 +36,8 @@ pub enum Verdict {
 }
 
 /// The result of a comparison.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
 pub struct Verification {
     /// The log index that was compared.
     pub index: u64,

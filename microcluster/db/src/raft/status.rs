@@ -16,7 +16,7 @@ use super::role::Role;
 use crate::entry::{NodeId, Peer, TypeConfig};
 
 /// The Raft state of a member.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum RaftState {
     /// Orders writes and replicates them to the other members.
     Leader,
@@ -25,13 +25,15 @@ pub enum RaftState {
     /// Is requesting votes in an election.
     Candidate,
     /// Replicates the leader's log, but does not vote.
+    #[default]
     Learner,
     /// Raft has stopped on this member.
     Shutdown,
 }
 
 /// The Raft status of this member.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Status {
     /// This member's Raft node id.
     pub node_id: NodeId,

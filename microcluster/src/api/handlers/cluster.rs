@@ -9,7 +9,7 @@ use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use microcluster_client::{
-    ClusterSettings, ClusterSettingsUpdate, Empty, JoinRequest, JoinResponse, MemberReport, MemberUpdate, RoleWish,
+    ClusterSettings, ClusterSettingsUpdate, Empty, JoinRequest, JoinResponse, Member, MemberUpdate, RoleWish,
     UpgradeReport, UpgradeRequest,
 };
 
@@ -47,7 +47,7 @@ pub async fn members_list(state: State, flags: Flags) -> Result<MemberList> {
 
 /// The members, with the header that tells another member how new the list is.
 pub struct MemberList {
-    members: Vec<MemberReport>,
+    members: Vec<Member>,
     index: (HeaderName, HeaderValue),
 }
 
@@ -59,12 +59,12 @@ impl IntoResponse for MemberList {
 
 impl Describe for MemberList {
     fn describe_response(types: &mut Types) {
-        ApiResponse::<Vec<MemberReport>>::describe_response(types);
+        ApiResponse::<Vec<Member>>::describe_response(types);
     }
 }
 
 /// GET `/core/1.0/cluster/{name}`
-pub async fn member_show(state: State, PathName(name): PathName) -> Result<ApiResponse<MemberReport>> {
+pub async fn member_show(state: State, PathName(name): PathName) -> Result<ApiResponse<Member>> {
     let node = state.node()?;
     let mut member = node.liveness.member(&name).await?;
     if member.is_none() {
@@ -80,7 +80,7 @@ pub async fn member_change(
     state: State,
     PathName(name): PathName,
     StrictBody(update): StrictBody<MemberUpdate>,
-) -> Result<ApiResponse<MemberReport>> {
+) -> Result<ApiResponse<Member>> {
     state.node()?.fleet.update_labels(name.clone(), update).await?;
     member_show(state, PathName(name)).await
 }

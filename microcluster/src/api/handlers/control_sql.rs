@@ -4,7 +4,7 @@
 mod declared_types;
 
 use axum::response::Response;
-use microcluster_client::{SqlRequest, SqlResult, SqlResultType, SqlResults};
+use microcluster_client::{SqlRequest, SqlResult, SqlResults};
 
 use super::sql;
 use crate::api::envelope::ApiResponse;
@@ -34,7 +34,7 @@ pub async fn control_sql_run(
         QueryResult::Rows { columns, rows } => select(columns, rows, &types.next().unwrap_or_default()),
     };
     let results: Vec<_> = results.into_iter().map(typed).collect();
-    Ok(ApiResponse(SqlResults { results: (!results.is_empty()).then_some(results) }))
+    Ok(ApiResponse(SqlResults::from(results)))
 }
 
 /// GET `/core/control/sql`: the database as SQL, or with `schema=1` only its schema.
@@ -71,12 +71,9 @@ fn select(columns: Vec<String>, rows: Vec<Vec<Value>>, types: &[Option<String>])
         row.into_iter().zip(declared).map(|(value, declared)| declared.json(value)).collect()
     };
     let rows: Vec<_> = rows.into_iter().map(row).collect();
-    SqlResult {
-        kind: SqlResultType::Select,
-        columns: Some(columns),
-        rows: (!rows.is_empty()).then_some(rows),
-        rows_affected: 0,
-    }
+    let mut result = SqlResult::select(columns, rows);
+    result.rows.take_if(|rows| rows.is_empty());
+    result
 }
 
 #[cfg(test)]

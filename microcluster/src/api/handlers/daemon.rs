@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use microcluster_client::{
-    DaemonConfig, DaemonConfigUpdate, DaemonReport, Empty, Name, ServerConfig, ServerReport, ServerStatus,
+    DaemonConfig, DaemonConfigUpdate, DaemonStatus, Empty, Name, ServerConfig, ServerReport, ServerStatus,
 };
 
 use super::activity::slow_writes;
@@ -121,7 +121,7 @@ pub async fn server_names_list(state: State) -> ApiResponse<Vec<Name>> {
 }
 
 /// GET `/core/1.0/daemon/status`
-pub async fn status_show(state: State, caller: Caller) -> Result<ApiResponse<DaemonReport>> {
+pub async fn status_show(state: State, caller: Caller) -> Result<ApiResponse<DaemonStatus>> {
     let node = state.node()?;
     let (report, slow_writes) = tokio::join!(health_record::status(&state, &node), slow_writes(&node, &caller));
     let mut report = report?;

@@ -89,13 +89,10 @@ pub async fn database_verify(state: State) -> Result<ApiResponse<Verification>> 
                 false => "; no majority of the members agrees on the content, or no voter is in it",
             });
         }
-        MemberVerdict { name: peer.name, address: peer.address, verdict, detail }
+        MemberVerdict::new(peer.name, peer.address, verdict, detail)
     });
-    Ok(ApiResponse(Verification {
-        index: verification.index,
-        digest: verification.digest.unwrap_or_default(),
-        members: members.collect(),
-    }))
+    let members = members.collect();
+    Ok(ApiResponse(Verification::new(verification.index, verification.digest.unwrap_or_default(), members)))
 }
 
 fn difference(replica: Option<&db::ComparedReplica>) -> String {

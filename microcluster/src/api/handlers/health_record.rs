@@ -5,9 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use microcluster_client::{
-    ClosedServer, DaemonReport, DaemonStatus, DatabaseStatus, Leader, MemberProbe, ProbeResult, UpgradeStatus,
-};
+use microcluster_client::{ClosedServer, DaemonStatus, Leader, MemberProbe, ProbeResult, UpgradeStatus};
 
 use super::activity::own_slow_writes;
 use super::database::steps;
@@ -103,32 +101,22 @@ async fn check_application(state: &State, node: &Node) -> Result<()> {
 }
 
 /// The member's status, without slow writes.
-pub(super) async fn status(state: &State, node: &Node) -> Result<DaemonReport> {
+pub(super) async fn status(state: &State, node: &Node) -> Result<DaemonStatus> {
     let health = &state.components().health;
     let ((quorum, condition), failed_checks) = tokio::join!(node.quorum_and_condition(), health.failed_checks(state));
     let raft = node.system_db.status();
     let (role, members) = node.own_role().await?;
-    let leader = raft
-        .leader_peer()
-        .and_then(|peer| Some(Leader { name: peer.name.parse().ok()?, address: peer.address.parse().ok()? }));
+    let leader =
+        raft.leader_peer().and_then(|peer| Some(Leader::new(peer.name.parse().ok()?, peer.address.parse().ok()?)));
     let validities = state.certificate_validities(node).await;
-    let mut report = DaemonReport::new(DaemonStatus {
-        name: node.name.clone(),
-        address: node.address,
-        version: state.version().into(),
-        ready: quorum && state.is_member() && state.is_started() && condition.may(Duty::ReportReady),
-        role,
-        leader,
-        quorum,
-        database: DatabaseStatus {
-            state: state_name(&raft.state).into(),
-            term: raft.term,
-            last_log_index: raft.last_log_index,
-            applied_index: raft.applied_index,
-        },
-        members,
-        certificates: validities.iter().map(|validity| validity.expiry.clone()).collect(),
-    });
+    let mut report = DaemonStatus::new(node.name.clone(), node.address);
+    report.version = state.version().into();
+    report.ready = quorum && state.is_member() && state.is_started() && condition.may(Duty::ReportReady);
+    (report.role, report.leader, report.quorum, report.members) = (role, leader, quorum, members);
+    let database = &mut report.database;
+    (database.state, database.term) = (state_name(&raft.state).into(), raft.term);
+    (database.last_log_index, database.applied_index) = (raft.last_log_index, raft.applied_index);
+    report.certificates = validities.iter().map(|validity| validity.expiry.clone()).collect();
     report.certificates_limited_by =
         validities.iter().filter_map(|it| Some((it.expiry.name.clone(), it.limited_by.clone()?))).collect();
     report.certificates_valid_from =

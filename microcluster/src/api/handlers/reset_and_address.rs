@@ -1,7 +1,7 @@
 //! Handlers that reset a daemon's cluster state, and change a member's address.
 
 use axum::Extension;
-use microcluster_client::{Empty, HostRequest, ResetRequest};
+use microcluster_client::{AddressRequest, Empty, ResetRequest};
 
 use crate::api::context::RequestContext;
 use crate::api::envelope::{ApiResponse, EMPTY};
@@ -58,7 +58,7 @@ async fn check_not_needed(node: &Node) -> Result<()> {
 /// POST `/core/control/address`: this member gets another cluster address.
 pub async fn address_set(
     state: State,
-    Body(HostRequest { address, .. }): Body<HostRequest>,
+    Body(AddressRequest { address, .. }): Body<AddressRequest>,
 ) -> Result<ApiResponse<Empty>> {
     let advertised = Advertised::of(&address, state.settings().listen, Some(state.node()?.address)).await;
     state.set_address(advertised.map_err(InitError::from)?, OnRejection::Revert).await?;

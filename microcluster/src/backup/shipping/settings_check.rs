@@ -41,7 +41,7 @@ impl Shipping {
         };
         let others = || rows.iter().filter(|row| row.id != node.id && row.role.is_full() && !row.marks.never_votes);
         let report_of = async |row: &MemberRow| {
-            let report = node.peers.client(row.identity.address).timeout(POLL_TIMEOUT).daemon_report().await.ok()?;
+            let report = node.peers.client(row.identity.address).timeout(POLL_TIMEOUT).daemon_status().await.ok()?;
             Some((row.identity.name.clone(), report.bucket))
         };
         let reports: Vec<_> = fan_out::each(others(), report_of).await.into_values().collect();
@@ -90,7 +90,7 @@ impl Shipping {
             // Each poll takes a new client, because certificates and addresses change. Without a response the last
             // status stays.
             if let Some(leader) = node.leader_client(&node.system_db.status())
-                && let Ok(report) = leader.timeout(POLL_INTERVAL).daemon_report().await
+                && let Ok(report) = leader.timeout(POLL_INTERVAL).daemon_status().await
             {
                 let works = |bucket: &BucketStatus| bucket.error.is_none() && bucket.newest_full.is_some();
                 let bucket = report.bucket.as_ref().filter(|bucket| bucket.address == self.bucket.to_string());
@@ -103,7 +103,7 @@ impl Shipping {
                     let is_repeated = std::mem::replace(&mut has_probe_failed, error.is_some());
                     self.known.send_modify(|known| known.access_error = error.filter(|_| is_repeated));
                 }
-                self.mirror(node, &report.status.name, report.bucket);
+                self.mirror(node, &report.name, report.bucket);
             }
             tokio::time::sleep(self.poll_interval()).await;
         }

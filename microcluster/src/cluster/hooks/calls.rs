@@ -194,7 +194,7 @@ impl HookCalls {
             return false;
         }
         let client = self.local.client(row.identity.address).timeout(RESPONSE_TIMEOUT);
-        client.daemon_report().await.is_ok_and(|report| report.upgrade.is_some())
+        client.daemon_status().await.is_ok_and(|report| report.upgrade.is_some())
     }
 
     /// Waits while a member that responds is finishing its own join, because it runs no other hook until then.

@@ -81,7 +81,7 @@ impl Validity {
             Some(ca) => (ca.valid_from, ca.expires_at, Some(ca.subject)),
             None => (certificate.valid_from, certificate.expires_at, None),
         };
-        Validity { expiry: CertificateExpiry { name: name.to_owned(), expires_at }, valid_from, limited_by }
+        Validity { expiry: CertificateExpiry::new(name.to_owned(), expires_at), valid_from, limited_by }
     }
 }
 

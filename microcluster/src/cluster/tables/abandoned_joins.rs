@@ -45,6 +45,6 @@ pub(super) fn record(tx: &Transaction<'_>, id: NodeId) -> Result<(), db::Error> 
 }
 
 fn from_row(row: &Row<'_>) -> rusqlite::Result<AbandonedJoin> {
-    let identity = MemberLocal { name: parsed(row, 2)?, address: parsed(row, 3)?, certificate: row.get(4)? };
+    let identity = MemberLocal::new(parsed(row, 2)?, parsed(row, 3)?, row.get(4)?);
     Ok(AbandonedJoin { number: row.get(0)?, join: row.get::<_, i64>(1)?.cast_unsigned(), identity })
 }

@@ -128,7 +128,9 @@ mod tests {
             let replica = ComparedReplica { digest: (*digest).to_owned(), has_diverged: false, tables: [].into() };
             replicas.extend((!digest.is_empty()).then_some((id, replica)));
         }
-        Comparison { verification: Verification { index, digest: None, members }, warnings: [].into(), replicas }
+        let mut verification = Verification::default();
+        (verification.index, verification.members) = (index, members);
+        Comparison { verification, warnings: [].into(), replicas }
     }
 
     #[test]

@@ -4,9 +4,7 @@ pub mod last_recovery;
 
 use std::collections::BTreeSet;
 
-use microcluster_client::{
-    Address, Fingerprint, HostAddress, Member, MemberLocal, MemberStatus, Role, Secret, Timestamp,
-};
+use microcluster_client::{Address, Fingerprint, HostAddress, Member, MemberLocal, MemberStatus, Role, Timestamp};
 use rusqlite::types::FromSqlError;
 use rusqlite::{Connection, Row};
 
@@ -141,19 +139,12 @@ impl MemberRow {
     /// The row as the API shows it.
     pub fn public(self, raft: &Status, status: MemberStatus) -> Member {
         let role = self.role(&raft.voters);
-        let MemberLocal { name, address, certificate } = self.identity;
-        Member {
-            name,
-            address,
-            certificate,
-            role,
-            schema_internal_version: self.versions.schema_internal,
-            schema_external_version: self.versions.schema_external,
-            last_heartbeat: self.last_heartbeat,
-            status,
-            extensions: self.versions.extensions,
-            secret: Secret::default(),
-        }
+        let mut member = Member::new(self.identity);
+        (member.role, member.status, member.last_heartbeat) = (role, status, self.last_heartbeat);
+        member.schema_internal_version = self.versions.schema_internal;
+        member.schema_external_version = self.versions.schema_external;
+        member.extensions = self.versions.extensions;
+        member
     }
 }
 
@@ -361,7 +352,8 @@ pub(crate) fn trust_set(rows: &[MemberRow], voters: &BTreeSet<NodeId>) -> TrustS
         Some(if is_member { member } else { member.joiner() })
     };
     let replaced = |row: &MemberRow| {
-        let identity = MemberLocal { certificate: row.replaced_certificate.clone()?, ..row.identity.clone() };
+        let identity =
+            MemberLocal::new(row.identity.name.clone(), row.identity.address, row.replaced_certificate.clone()?);
         Some(TrustedMember { is_replaced: true, ..TrustedMember::new(identity).ok()? })
     };
     // The current certificate comes last so that it takes precedence, because the two may be the same.
@@ -374,7 +366,7 @@ fn from_row(row: &Row<'_>) -> rusqlite::Result<MemberRow> {
     Ok(MemberRow {
         id,
         join: new_column::<i64>(row, "join_id")?.map_or(id, i64::cast_unsigned),
-        identity: MemberLocal { name: parsed(row, 1)?, address: parsed(row, 2)?, certificate: row.get(3)? },
+        identity: MemberLocal::new(parsed(row, 1)?, parsed(row, 2)?, row.get(3)?),
         host: new_column::<String>(row, "host")?.and_then(|host| host.parse().ok()),
         replaced_certificate: new_column(row, "replaced_certificate")?,
         role: RowRole::parse(&row.get::<_, String>(4)?).ok_or(FromSqlError::InvalidType)?,
@@ -422,11 +414,11 @@ pub(crate) mod tests {
         MemberRow {
             id,
             join: id,
-            identity: MemberLocal {
-                name: format!("c{id}").parse().unwrap(),
-                address: format!("127.0.0.1:{}", 9000 + id).parse().unwrap(),
-                certificate: format!("certificate {id}"),
-            },
+            identity: MemberLocal::new(
+                format!("c{id}").parse().unwrap(),
+                format!("127.0.0.1:{}", 9000 + id).parse().unwrap(),
+                format!("certificate {id}"),
+            ),
             host: None,
             replaced_certificate: None,
             role,

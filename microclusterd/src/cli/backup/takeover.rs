@@ -25,9 +25,9 @@ pub(super) async fn run(client: &Client, yes: bool) -> anyhow::Result<()> {
 async fn current_status(client: &Client) -> anyhow::Result<Option<BucketStatus>> {
     // A flush starts that comparison, and fails unless the cluster owns the prefix. The takeover reports other errors.
     drop(with_steps(client, client.flush_backups()).await);
-    let report = client.daemon_report().await?;
-    Ok(match report.status.leader.filter(|leader| leader.name != report.status.name) {
-        Some(leader) => client.on_member(leader.name).daemon_report().await?.bucket,
+    let report = client.daemon_status().await?;
+    Ok(match report.leader.filter(|leader| leader.name != report.name) {
+        Some(leader) => client.on_member(leader.name).daemon_status().await?.bucket,
         None => report.bucket,
     })
 }

@@ -88,13 +88,13 @@ async fn is_rebuilding(client: &Client) -> bool {
 
 /// `None` if the daemon has no report, for example during its own rebuild.
 async fn survey(client: &Client) -> Option<Survey> {
-    Some(Survey::take(client, client.daemon_report().await.ok()?).await)
+    Some(Survey::take(client, client.daemon_status().await.ok()?).await)
 }
 
 /// Says what the repair discards. Fails if a member waits before an entry, because it cannot be compared.
 fn announce_loss(survey: Option<&Survey>, source: &Name) -> anyhow::Result<()> {
     let members = survey.map_or(&[][..], |survey| &survey.members);
-    if !members.is_empty() && members.iter().all(|report| report.member.name != *source) {
+    if !members.is_empty() && members.iter().all(|report| report.name != *source) {
         bail!("there is no member named {source}; `microctl cluster list` shows the members");
     }
     for (name, record) in survey.iter().flat_map(|survey| &survey.probes) {
@@ -124,7 +124,7 @@ fn announce_loss(survey: Option<&Survey>, source: &Name) -> anyhow::Result<()> {
 /// The leader's view of the backups in S3.
 fn bucket(survey: Option<&Survey>) -> Option<&BucketStatus> {
     let survey = survey?;
-    survey.probes.get(&survey.report.status.leader.as_ref()?.name)?.report.as_ref()?.bucket.as_ref()
+    survey.probes.get(&survey.report.leader.as_ref()?.name)?.report.as_ref()?.bucket.as_ref()
 }
 
 /// Uploads the latest writes, and prints the point in time that has them. A cluster needs its repair also while S3 is

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use clap::Args;
-use microcluster_client::{Client, ClusterName, ClusterSettings, ClusterSettingsUpdate, MemberReport, Role};
+use microcluster_client::{Client, ClusterName, ClusterSettings, ClusterSettingsUpdate, Member, Role};
 
 use crate::cli::output::{Field, Format, Listing, Output, note};
 use crate::cli::{DurationError, parse_duration};
@@ -87,9 +87,9 @@ fn seconds_or_never(text: &str) -> Result<u64, DurationError> {
 }
 
 /// Warns in the list of members when the cluster depends on a single voter.
-pub(super) async fn warn_of_one_voter(client: &Client, members: &[MemberReport], format: Format) {
+pub(super) async fn warn_of_one_voter(client: &Client, members: &[Member], format: Format) {
     // With more voters there is no reason to read the settings, which takes long without a quorum.
-    let voters = members.iter().filter(|report| report.member.role == Role::Voter).count();
+    let voters = members.iter().filter(|report| report.role == Role::Voter).count();
     if members.len() < MEMBERS_SAFE || voters >= MEMBERS_SAFE || !matches!(format, Format::Table | Format::Compact) {
         return;
     }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{anyhow, bail, ensure};
 use clap::Args;
 use microcluster::diagnosis::unsafe_to_start;
-use microcluster_client::{Client, DaemonReport, Error, Name, TIMEOUT_DEFAULT, UpgradeMember, UpgradeReport};
+use microcluster_client::{Client, DaemonStatus, Error, Name, TIMEOUT_DEFAULT, UpgradeMember, UpgradeReport};
 
 use crate::cli::member_selection::Target;
 use crate::cli::output::{Field, Format, Listing, Output, advise, note};
@@ -70,7 +70,7 @@ impl Arguments {
         let format = self.output.format;
         format.print(&report, listing)?;
         if matches!(format, Format::Table | Format::Compact) {
-            let status = if report.blocked_by.is_empty() { None } else { Some(client.daemon_report().await?) };
+            let status = if report.blocked_by.is_empty() { None } else { Some(client.daemon_status().await?) };
             advise(&sentences(&report, status.as_ref()))?;
         }
         if let (Some(error), Some(_)) = (&report.error, self.wait) {
@@ -154,7 +154,7 @@ fn listing(report: &UpgradeReport) -> Listing {
 }
 
 /// Where the upgrade stands, and the next step.
-fn sentences(report: &UpgradeReport, status: Option<&DaemonReport>) -> String {
+fn sentences(report: &UpgradeReport, status: Option<&DaemonStatus>) -> String {
     let only_declarations_differ = !report.declaration_differences.is_empty() && report.cluster == report.target;
     let mut lines = match report.is_complete {
         true => vec![format!("No upgrade is in progress. The cluster has {}.", report.cluster)],

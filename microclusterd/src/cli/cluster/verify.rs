@@ -43,7 +43,7 @@ fn listing(verification: &Verification) -> Listing {
             Verdict::Same => Field::good("same"),
             Verdict::Different => Field::bad("different"),
             Verdict::Damaged => Field::bad("damaged"),
-            Verdict::Unknown => Field::bad("unknown"),
+            _ => Field::bad("unknown"),
         };
         listing.row([Field::new(&member.name), Field::new(&member.address), verdict, Field::new(&member.detail)]);
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use microcluster_client::{Client, DaemonReport, Error, Member, MemberReport, Server};
+use microcluster_client::{Client, DaemonStatus, Error, Member, Server};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -26,8 +26,8 @@ pub(super) struct Contact {
 
 /// The cluster, as one member sees it.
 pub(super) struct ClusterView {
-    pub report: DaemonReport,
-    pub members: Vec<MemberReport>,
+    pub report: DaemonStatus,
+    pub members: Vec<Member>,
 }
 
 /// What a member can do for the console, the least first.
@@ -66,7 +66,7 @@ impl Contact {
             view = Ok(other);
         }
         if let Ok(view) = &view {
-            *self.members.lock() = view.members.iter().map(|report| report.member.clone()).collect();
+            self.members.lock().clone_from(&view.members);
         }
         view
     }
@@ -128,12 +128,12 @@ impl Contact {
 impl ClusterView {
     async fn of(client: &Client) -> Result<ClusterView, Error> {
         let client = client.timeout(RESPONSE_TIMEOUT);
-        let (report, members) = tokio::try_join!(client.daemon_report(), client.cluster_report())?;
+        let (report, members) = tokio::try_join!(client.daemon_status(), client.cluster_members())?;
         Ok(ClusterView { report, members })
     }
 
     fn ability(&self) -> Ability {
-        match (self.report.status.quorum, self.report.status.ready) {
+        match (self.report.quorum, self.report.ready) {
             (false, _) => Ability::Responsive,
             (true, false) => Ability::HasQuorum,
             (true, true) => Ability::Serves,

@@ -9,7 +9,7 @@ use microcluster::axum::Json;
 use microcluster::axum::extract::{Query, State};
 use microcluster::diagnosis::{self, Problem, Survey};
 use microcluster_client::{
-    BackupStatus, BucketStatus, Client, ClusterEvent, ClusterName, Error, JobStatus, MemberReport, Name, ProbeResult,
+    BackupStatus, BucketStatus, Client, ClusterEvent, ClusterName, Error, JobStatus, Name, ProbeResult,
     RegistrationRecord, Timestamp,
 };
 use parking_lot::Mutex;
@@ -224,7 +224,7 @@ impl Seen {
         });
         let stats = stats.collect();
         self.push(stats);
-        let member = |MemberReport { member, labels, failure_domain, .. }: MemberReport| {
+        let member = |member: microcluster_client::Member| {
             let (sample, probe) = (now.get(&member.name), probes.get(&member.name));
             let links = probe.into_iter().flat_map(|probe| &probe.links);
             Member {
@@ -232,8 +232,8 @@ impl Seen {
                 role: member.role.as_str(),
                 status: member.status.as_str(),
                 is_online: member.status.is_online(),
-                failure_domain: failure_domain.map(|domain| domain.to_string()),
-                labels: labels.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),
+                failure_domain: member.failure_domain.map(|domain| domain.to_string()),
+                labels: member.labels.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),
                 leads: sample.is_some_and(|sample| sample.is_leader),
                 lag: sample.map(lag),
                 processor: sample.zip(self.samples.get(&member.name)).map(|(now, before)| now.since(before).processor),
@@ -247,11 +247,11 @@ impl Seen {
         let sentence = |problem: &Problem| named(&problem.to_string());
         self.cluster = Some(Arc::new(Cluster {
             name: report.cluster_name,
-            contact: report.status.name.clone(),
-            version: report.status.version.clone(),
+            contact: report.name.clone(),
+            version: report.version.clone(),
             headline: headline(&problems),
             takes_writes: !problems.iter().any(Problem::stops_writes),
-            has_quorum: report.status.quorum,
+            has_quorum: report.quorum,
             problems: problems.iter().map(sentence).collect(),
             members: members.into_iter().map(member).collect(),
             machines,

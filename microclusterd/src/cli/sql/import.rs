@@ -100,7 +100,7 @@ pub(super) async fn import(
     let statements = |grouping| Statements::new(&file, survey.clone(), table, grouping);
     if !in_chunks {
         if let Some(rows) = insert_atomically(client, statements).await? {
-            return print_results(&SqlResults { results: Some(vec![SqlResult::exec(rows)]) }, form);
+            return print_results(&SqlResults::from(vec![SqlResult::exec(rows)]), form);
         }
         let too_large = "the rows do not fit into one transaction";
         ensure!(file.metadata()?.len() > ATOMIC_FILE_BYTES, "{too_large}; pass --pieces to import them in chunks");

@@ -142,7 +142,7 @@ impl Load {
         };
         self.progress.clear();
         ran?;
-        let all = SqlResults { results: Some(vec![SqlResult::exec(self.rows_affected)]) };
+        let all = SqlResults::from(vec![SqlResult::exec(self.rows_affected)]);
         print_results(&all, self.form)?;
         if self.chunker.foreign_keys_were_off() { check_foreign_keys(&self.client).await } else { Ok(()) }
     }
@@ -158,7 +158,7 @@ impl Load {
             let rows = results.into_iter().filter(|result| result.kind == SqlResultType::Select).collect::<Vec<_>>();
             if !rows.is_empty() {
                 self.progress.clear();
-                let printed = print_results(&SqlResults { results: Some(rows) }, self.form);
+                let printed = print_results(&SqlResults::from(rows), self.form);
                 // A closed pipe is an error too, because the rest of the text is not loaded.
                 printed.map_err(|error| anyhow!("{error:#}; {}", self.next_step()))?;
             }

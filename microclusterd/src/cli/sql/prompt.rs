@@ -55,7 +55,7 @@ async fn read_and_run(client: &Client, session: &mut Session) -> anyhow::Result<
     }
     tell("End a statement with a semicolon. .help lists the commands, Ctrl-D exits.");
     // Without a response, the first statement shows the error.
-    let name = client.timeout(NAME_TIMEOUT).daemon_report().await.ok().and_then(|report| report.cluster_name);
+    let name = client.timeout(NAME_TIMEOUT).daemon_status().await.ok().and_then(|report| report.cluster_name);
     let mut has_timer = false;
     loop {
         let mut label = name.as_ref().map_or("sql", ClusterName::as_str).to_owned();

@@ -1,7 +1,7 @@
 //! Says whether the cluster is healthy, needs attention or cannot accept writes.
 
 use microcluster::diagnosis::{Outage, Problem, Survey, Writes};
-use microcluster_client::{MemberReport, Role};
+use microcluster_client::{Member, Role};
 
 use crate::cli::quorum_advice::{LOCAL_READS, RECOVERY};
 
@@ -43,7 +43,6 @@ pub(super) fn ways_out(problems: &[Problem]) -> &'static [&'static str] {
 /// The response for a member, in ten lines at most.
 pub(in crate::cli) fn verdict(survey: &Survey, problems: &[Problem]) -> String {
     let Survey { report, members, .. } = survey;
-    let status = &report.status;
     let mut lines = vec![headline(problems).to_owned()];
     let ways_out = ways_out(problems);
     let shown = PROBLEMS_MAX - ways_out.len();
@@ -53,13 +52,13 @@ pub(in crate::cli) fn verdict(survey: &Survey, problems: &[Problem]) -> String {
         lines.push(format!("- … and {} more: microctl status --details", problems.len() - shown));
     }
     lines.extend(ways_out.iter().map(ToString::to_string));
-    let is_online = |member: &&MemberReport| member.member.status.is_online();
-    let voters = members.iter().filter(|member| member.member.role == Role::Voter).count();
+    let is_online = |member: &&Member| member.status.is_online();
+    let voters = members.iter().filter(|member| member.role == Role::Voter).count();
     // The daemon still names the last leader after the quorum is lost.
     let has_quorum = !problems.first().is_some_and(is_lost_quorum);
-    let leader = status.leader.as_ref().filter(|_| has_quorum);
+    let leader = report.leader.as_ref().filter(|_| has_quorum);
     let leader = leader.map_or_else(|| "no leader".to_owned(), |leader| format!("the leader is {}", leader.name));
-    let count = match status.members {
+    let count = match report.members {
         1 => "1 member".to_owned(),
         members => format!("{members} members"),
     };
@@ -68,7 +67,7 @@ pub(in crate::cli) fn verdict(survey: &Survey, problems: &[Problem]) -> String {
         _ => format!(", {} online, {voters} voting", members.iter().filter(is_online).count()),
     };
     let cluster = report.cluster_name.map(|name| format!(" of the cluster {name}")).unwrap_or_default();
-    lines.push(format!("{} is a {}{cluster}; {count}{seen}; {leader}.", status.name, status.role));
+    lines.push(format!("{} is a {}{cluster}; {count}{seen}; {leader}.", report.name, report.role));
     lines.join("\n") + "\n"
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use microcluster::diagnosis::{Problem, Survey, upgrade};
 use microcluster_client::{
-    DaemonReport, DatabaseStatus, Error, FaultTolerance, JobStatus, MemberProbe, Name, ProbeResult, ServerStatus,
+    DaemonStatus, DatabaseStatus, Error, FaultTolerance, JobStatus, MemberProbe, Name, ProbeResult, ServerStatus,
     Timestamp,
 };
 use serde::Serialize;
@@ -31,7 +31,7 @@ pub(in crate::cli) fn round_trip(result: &ProbeResult) -> Result<String, &str> {
 #[derive(Serialize)]
 pub(super) struct Details<'a> {
     #[serde(flatten)]
-    report: &'a DaemonReport,
+    report: &'a DaemonStatus,
     probes: &'a BTreeMap<Name, MemberProbe>,
     problems: Vec<String>,
     fault_tolerance: Option<&'a FaultTolerance>,
@@ -80,19 +80,18 @@ fn links(probe: &MemberProbe) -> Field {
     if probe.links.values().any(|link| link.error.is_some()) { Field::bad(text) } else { Field::new(text) }
 }
 
-fn member(report: &DaemonReport, now: Timestamp) -> Listing {
-    let status = &report.status;
+fn member(report: &DaemonStatus, now: Timestamp) -> Listing {
     let mut listing = Listing::of_one_object(["FIELD", "VALUE"]);
     let mut row = |name: &str, value: Field| listing.row([Field::new(name), value]);
-    row("name", Field::new(status.name.as_str()));
-    row("address", Field::new(status.address.to_string()));
-    row("version", Field::new(&status.version));
-    row("ready", yes_no(status.ready));
-    row("role", Field::new(status.role.as_str()));
-    let leader = status.leader.as_ref().map(|leader| format!("{} {}", leader.name, leader.address));
+    row("name", Field::new(report.name.as_str()));
+    row("address", Field::new(report.address.to_string()));
+    row("version", Field::new(&report.version));
+    row("ready", yes_no(report.ready));
+    row("role", Field::new(report.role.as_str()));
+    let leader = report.leader.as_ref().map(|leader| format!("{} {}", leader.name, leader.address));
     row("leader", leader.map_or_else(|| Field::bad("unknown"), Field::new));
-    row("quorum", yes_no(status.quorum));
-    row("members", Field::new(status.members.to_string()));
+    row("quorum", yes_no(report.quorum));
+    row("members", Field::new(report.members.to_string()));
     if let Some(waits) = &report.upgrade {
         row("upgrade", Field::bad(upgrade(waits)));
     }
@@ -106,12 +105,12 @@ fn member(report: &DaemonReport, now: Timestamp) -> Listing {
         let text = format!("last error at {}: {}", task.failed_at, task.last_error);
         row(&format!("task {name}"), if task.is_failing { Field::bad(text) } else { Field::new(text) });
     }
-    let DatabaseStatus { state, term, applied_index, last_log_index } = &status.database;
+    let DatabaseStatus { state, term, applied_index, last_log_index, .. } = &report.database;
     row("database", Field::new(format!("{state}, term {term}, applied {applied_index} of {last_log_index}")));
     if let Some(version) = &report.sqlite {
         row("SQLite", Field::new(version.as_str()));
     }
-    for certificate in &status.certificates {
+    for certificate in &report.certificates {
         let days = certificate.expires_at.since(now).map(|left| left.as_secs() / 86_400);
         let text = match days {
             Some(days) => format!("expires {} ({days} days)", certificate.expires_at),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use microcluster_client::{Client, MemberReport, MemberStatus, Name};
+use microcluster_client::{Client, Member, MemberStatus, Name};
 use serde::Serialize;
 use tokio::task::JoinSet;
 
@@ -22,10 +22,10 @@ const OWN_ROUTES: [&str; 8] = [
 ];
 
 /// The metrics of all members that respond.
-pub async fn samples(client: &Client, members: &[MemberReport]) -> BTreeMap<Name, Sample> {
+pub async fn samples(client: &Client, members: &[Member]) -> BTreeMap<Name, Sample> {
     let mut calls = JoinSet::new();
-    for member in members.iter().filter(|member| member.member.status != MemberStatus::Unreachable) {
-        let name = member.member.name.clone();
+    for member in members.iter().filter(|member| member.status != MemberStatus::Unreachable) {
+        let name = member.name.clone();
         let client = client.on_member(name.clone()).timeout(RESPONSE_TIMEOUT);
         calls.spawn(async move { Some((name, Sample::parse(&client.metrics().await.ok()?))) });
     }

@@ -78,7 +78,7 @@ async fn subscribers(member: &Daemon) -> JoinSet<()> {
 /// Probes the leader and restarts a follower while `load` runs.
 async fn observe(cluster: &mut TestCluster, mut load: JoinSet<()>) {
     let leader = cluster.leader().await;
-    let term = async |member: &Daemon| member.client().daemon_report().await.unwrap().status.database.term;
+    let term = async |member: &Daemon| member.client().daemon_status().await.unwrap().database.term;
     let first_term = term(&cluster.members[leader]).await;
     let (socket, (stop, stopped)) = (cluster.members[leader].dir().join("control.socket"), mpsc::channel::<()>());
     // A thread, because this runtime is busy with the load.

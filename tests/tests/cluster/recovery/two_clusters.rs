@@ -132,7 +132,7 @@ async fn a_recovered_member_that_is_rolled_back_is_no_original_of_a_test_copy() 
     cluster.members[1].spawn();
     let client = cluster.members[2].client();
     let met = eventually("the two sides meet", async || {
-        let sides = client.daemon_report().await.map_err(|error| error.to_string())?.other_side;
+        let sides = client.daemon_status().await.map_err(|error| error.to_string())?.other_side;
         sides.into_iter().next().ok_or_else(|| "not yet".to_owned())
     });
     assert!(!met.await.was_recovery_needless);

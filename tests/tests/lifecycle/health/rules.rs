@@ -42,8 +42,8 @@ impl Incident {
             patch(survey.probe_mut(name), if name == affected { &self.record } else { &self.other_records });
             let listed = &mut survey.members[index];
             patch(listed, if name == affected { &self.listed } else { &self.others_listed });
-            if !listed.member.status.is_online() {
-                survey.probes.remove(&listed.member.name);
+            if !listed.status.is_online() {
+                survey.probes.remove(&listed.name);
             }
         }
         let (_, record) = survey.probes.iter().find(|(name, _)| name.as_str() == contact)?;

@@ -80,17 +80,17 @@ async fn settled(site: &Site) -> Result<Members, String> {
     {
         return Err("a machine's own post_remove or renewal is not finished".into());
     }
-    let listed = client.cluster_report().await.map_err(failed)?;
-    let describe = || listed.iter().map(|it| format!("{} {:?} {:?}", it.member.name, it.member.role, it.member.status));
+    let listed = client.cluster_members().await.map_err(failed)?;
+    let describe = || listed.iter().map(|it| format!("{} {:?} {:?}", it.name, it.role, it.status));
     let wrong = |what: &str| format!("{what}: {:?}; the daemons are {names:?}", describe().collect::<Vec<_>>());
     let mut members = Members::new();
     for (machine, name) in &names {
         let state = site.cluster.member(*machine).state();
         let address = state.address().ok_or("a member is restarting")?;
-        let report = listed.iter().find(|it| it.member.name == *name && it.member.address == address);
-        let report = report.filter(|it| it.member.status == MemberStatus::Online && it.member.role != Role::Pending);
+        let report = listed.iter().find(|it| it.name == *name && it.address == address);
+        let report = report.filter(|it| it.status == MemberStatus::Online && it.role != Role::Pending);
         let report = report.ok_or_else(|| wrong("a daemon is not listed as online"))?;
-        let (never_votes, is_voter) = (report.never_votes, report.member.role == Role::Voter);
+        let (never_votes, is_voter) = (report.never_votes, report.role == Role::Voter);
         let incarnation = site.observer.lock().incarnations[machine];
         let peer =
             Peer { incarnation, address, certificate: Fingerprint::of_pem(&state.server_certificate_pem()).unwrap() };
@@ -102,7 +102,7 @@ async fn settled(site: &Site) -> Result<Members, String> {
     if listed.len() != members.len() {
         return Err(wrong("a listed member has no daemon"));
     }
-    let voters = listed.iter().filter(|it| it.member.role == Role::Voter).count();
+    let voters = listed.iter().filter(|it| it.role == Role::Voter).count();
     if voters != members.values().filter(|member| !member.never_votes).count().min(3) {
         return Err(wrong("the number of voters is wrong"));
     }

@@ -138,7 +138,7 @@ async fn wait_for_setup(member: &Member, release: usize) {
     })
     .await;
     eventually("the job waits", async || {
-        let report = member.client().daemon_report().await.unwrap();
+        let report = member.client().daemon_status().await.unwrap();
         report.jobs.get("billing").and_then(|job| job.due_at).ok_or("it is not scheduled")
     })
     .await;

@@ -93,7 +93,7 @@ fn with_billing(builder: Builder) -> Builder {
 /// Waits until the job has a stored success that is not due yet.
 async fn billed(member: &Member) {
     eventually("the job waits", async || {
-        let report = member.client().daemon_report().await.unwrap();
+        let report = member.client().daemon_status().await.unwrap();
         report.jobs.get("billing").and_then(|job| job.due_at).ok_or("it is not scheduled")
     })
     .await;

@@ -188,12 +188,12 @@ mod tests {
             SqlResult::exec(3),
             SqlResult::select(vec!["x".into()], vec![]),
         ];
-        assert_eq!(written(&responses), Envelope::success(SqlResults { results: Some(expected) }));
+        assert_eq!(written(&responses), Envelope::success(SqlResults::from(expected)));
     }
 
     #[test]
     fn results_of_no_statement_are_null() {
-        assert_eq!(written(&[]), Envelope::success(SqlResults { results: None }));
+        assert_eq!(written(&[]), Envelope::success(SqlResults::default()));
     }
 
     #[test]

@@ -17,6 +17,7 @@ const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A member's role in the last two heartbeat rounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct RoleStatus {
     /// The role in the previous round. `None` for a new member, and in a leader's first round.
     pub before: Option<Role>,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use microcluster_client::{MemberReport, MemberStatus, Name};
+use microcluster_client::{Member, MemberStatus, Name};
 
 use crate::cluster::local::LINEARIZE_TIMEOUT;
 use crate::cluster::observation::fan_out;
@@ -15,11 +15,11 @@ use crate::db::{self, AsInternal, Consistency, NodeId, PingError, ResponseTimeou
 impl Liveness {
     /// The members with their live status, by name. The rows are linearizable if a majority responds in time. Otherwise
     /// they come from the local replica, because operators need the list most during an outage.
-    pub async fn members(&self) -> Result<Vec<MemberReport>, db::Error> {
+    pub async fn members(&self) -> Result<Vec<Member>, db::Error> {
         self.members_among(|_| true).await
     }
 
-    async fn members_among(&self, wanted: impl Fn(&MemberRow) -> bool) -> Result<Vec<MemberReport>, db::Error> {
+    async fn members_among(&self, wanted: impl Fn(&MemberRow) -> bool) -> Result<Vec<Member>, db::Error> {
         let all = self.system_db.read(Consistency::Local, members::all).await?;
         let known: Vec<MemberRow> = all.iter().filter(|row| wanted(row)).cloned().collect();
         // These run concurrently, so that the timeouts do not add up. Even the status of one member needs all clocks,
@@ -46,14 +46,13 @@ impl Liveness {
             let (host, is_rebuilding) = (row.host.clone(), row.role == RowRole::Rebuilding);
             let domain = Some(row.failure_domain).filter(|domain| *domain != 0);
             let is_left_behind = row.level().is_behind(&cluster);
-            let mut report = MemberReport::from(row.public(&raft, status));
+            let mut report = row.public(&raft, status);
             report.is_left_behind = is_left_behind;
             (report.host, report.is_rebuilding, report.failure_domain) = (host, is_rebuilding, domain);
             (report.clock_ahead_ms, report.labels, report.never_votes) = (clock, labels, never_votes);
-            report.disk_hangs = stalled.contains(report.member.name.as_str());
-            report.reaches_others = report.member.status == MemberStatus::Unreachable && self.has_heard_from(row_id);
-            report.lacks_data =
-                report.member.status == MemberStatus::Unreachable && self.awaits_rebuild(&report.member.name);
+            report.disk_hangs = stalled.contains(report.name.as_str());
+            report.reaches_others = report.status == MemberStatus::Unreachable && self.has_heard_from(row_id);
+            report.lacks_data = report.status == MemberStatus::Unreachable && self.awaits_rebuild(&report.name);
             report
         });
         Ok(members.collect())
@@ -68,7 +67,7 @@ impl Liveness {
     }
 
     /// One member with its live status.
-    pub async fn member(&self, name: &Name) -> Result<Option<MemberReport>, db::Error> {
+    pub async fn member(&self, name: &Name) -> Result<Option<Member>, db::Error> {
         Ok(self.members_among(|row| row.identity.name == *name).await?.pop())
     }
 

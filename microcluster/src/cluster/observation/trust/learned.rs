@@ -60,7 +60,7 @@ mod tests {
         let member = |name: char| {
             let name = name.to_string();
             let address = "127.0.0.1:9001".parse().unwrap();
-            let identity = MemberLocal { name: name.parse().unwrap(), address, certificate: certificate.clone() };
+            let identity = MemberLocal::new(name.parse().unwrap(), address, certificate.clone());
             TrustedMember { fingerprint: Fingerprint::of_der(name.as_bytes()), ..TrustedMember::new(identity).unwrap() }
         };
         names.chars().map(member).collect()

@@ -172,7 +172,7 @@ impl TrustRefresher {
         let known = self.local.trust.current();
         let learned = members.into_iter().filter_map(|member| {
             let Member { name, address, certificate, role, .. } = member;
-            let mut member = TrustedMember::new(MemberLocal { name, address, certificate }).ok()?;
+            let mut member = TrustedMember::new(MemberLocal::new(name, address, certificate)).ok()?;
             if let Some(before) = known.get(&member.fingerprint) {
                 (member.id, member.host) = (before.id, before.host.clone());
             }

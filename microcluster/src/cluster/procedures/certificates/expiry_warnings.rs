@@ -19,7 +19,7 @@ enum Expiry {
 
 /// Logs a warning if a certificate has expired or expires soon, with the remedy.
 pub(super) fn warn(certificate: &Validity, now: Timestamp) {
-    let CertificateExpiry { name, expires_at } = &certificate.expiry;
+    let CertificateExpiry { name, expires_at, .. } = &certificate.expiry;
     let remedy = match name.as_str() {
         "server" => "the members still accept it from each other; replace it with `microctl certificates set server`",
         _ => "replace it with `microctl certificates set`, or a generated one with `microctl certificates renew`",
@@ -46,7 +46,7 @@ mod tests {
     fn warnings_begin_a_month_or_a_quarter_of_the_lifetime_before_the_expiry() {
         let day = |number: i64| Timestamp::from_unix_seconds(1_900_000_000 + number * 86_400).unwrap_or_default();
         let warning = |from, until| {
-            let certificate = CertificateExpiry { name: "server".into(), expires_at: day(until) };
+            let certificate = CertificateExpiry::new("server".into(), day(until));
             expiry(&Validity { expiry: certificate, valid_from: day(from), limited_by: None }, day(0))
         };
         assert_eq!(warning(-365, 31), None);

@@ -210,7 +210,7 @@ impl Certificates {
         let in_use = self.server.current().certificate.pem;
         self.record(certificate.pem.clone(), Some(in_use)).await?;
         let (name, address) = (self.local.name.clone(), self.local.address);
-        let identity = MemberLocal { name, address, certificate: certificate.pem.clone() };
+        let identity = MemberLocal::new(name, address, certificate.pem.clone());
         self.trust_refresher.accept_introduction(identity.clone()).await?;
         self.trust_refresher.introduce_within(&identity, NOTIFY_REQUEST_TIMEOUT).await;
         self.local.reached("certificate recorded");

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use microcluster_client::MemberReport;
+use microcluster_client::Member;
 use serde::Serialize;
 
 use crate::cluster::local::LocalMember;
@@ -39,7 +39,7 @@ pub(crate) enum FilterError {
 #[derive(Serialize)]
 struct FilteredMember {
     #[serde(flatten)]
-    report: MemberReport,
+    report: Member,
     time_since_heartbeat: String,
 }
 
@@ -48,15 +48,15 @@ pub async fn members_where(
     local: &LocalMember,
     liveness: &Liveness,
     filter: String,
-) -> Result<Vec<MemberReport>, FilterError> {
+) -> Result<Vec<Member>, FilterError> {
     let begun = Instant::now();
     let reports = liveness.members().await?;
     let (responded, now) = (begun.elapsed(), local.now());
-    let member = |report: MemberReport| {
-        let since = match report.member.status {
+    let member = |report: Member| {
+        let since = match report.status {
             // These members have responded to this request, whatever the time of the stored heartbeat.
             status if status.is_online() => responded,
-            _ => now.since(report.member.last_heartbeat).unwrap_or_default().min(NEVER),
+            _ => now.since(report.last_heartbeat).unwrap_or_default().min(NEVER),
         };
         FilteredMember { report, time_since_heartbeat: format!("{}ms", since.as_millis()) }
     };
@@ -178,7 +178,7 @@ mod engine {
     #[cfg(test)]
     #[allow(clippy::unwrap_used)]
     mod tests {
-        use microcluster_client::{MemberReport, RegistrationRecord};
+        use microcluster_client::{Member, RegistrationRecord};
         use serde_json::{Value, json};
 
         use super::*;
@@ -222,7 +222,7 @@ mod engine {
         /// A field of the API that is missing here could not be used in a filter.
         #[test]
         fn filters_know_all_fields_of_the_api() {
-            let member: MemberReport = serde_json::from_value(json!({
+            let member: Member = serde_json::from_value(json!({
                 "name": "c1", "address": "10.0.0.1:1", "certificate": "", "clock_ahead_ms": 1, "labels": {"a": "b"},
                 "never_votes": true,
             }))

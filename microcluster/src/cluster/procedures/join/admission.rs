@@ -439,11 +439,8 @@ impl Joins {
         Ok(JoinResponse {
             cluster_cert: cluster.certificate.pem.clone(),
             cluster_key: cluster.key_pem().clone(),
-            trusted_member: trusted_member.unwrap_or_else(|| MemberLocal {
-                name: self.local.name.clone(),
-                address: self.local.address,
-                certificate: String::new(),
-            }),
+            trusted_member: trusted_member
+                .unwrap_or_else(|| MemberLocal::new(self.local.name.clone(), self.local.address, String::new())),
             cluster_members,
             cluster_additional_certs: self.certificates.additional().await?,
             member_id: id,

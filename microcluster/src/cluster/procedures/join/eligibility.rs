@@ -34,7 +34,7 @@ impl Joiner {
         let JoinerVersions { modules, serves_since, declared } = further;
         let (schema_internal, schema_external) = (request.schema_internal_version, request.schema_external_version);
         let JoinRequest { name, address, certificate, extensions, secret, .. } = request;
-        let identity = MemberLocal { name, address, certificate };
+        let identity = MemberLocal::new(name, address, certificate);
         let versions = Versions { schema_internal, schema_external, extensions, sqlite, modules };
         Joiner { identity, fingerprint, versions, serves_since, declarations: declared.received(), secret }
     }

@@ -61,7 +61,7 @@ impl JoinTokens {
         let mut token = self.with_secret(Secret::default()).await?;
         let record = |row: TokenRow| {
             token.secret = row.secret;
-            TokenRecord { name: row.name, token: token.encode(), expires_at: row.expires_at }
+            TokenRecord::new(row.name, token.encode(), row.expires_at)
         };
         Ok(rows.into_iter().map(record).collect())
     }

@@ -405,7 +405,7 @@ impl Upgrades {
     /// Asks the leader why it cannot apply the updates.
     async fn error_of_leader(&self) -> Option<String> {
         let client = self.local.leader_client(&self.system_db.status())?;
-        let report = client.timeout(ASK_TIMEOUT).daemon_report().await.ok()?;
+        let report = client.timeout(ASK_TIMEOUT).daemon_status().await.ok()?;
         report.upgrade.or(report.coming_upgrade)?.error
     }
 
