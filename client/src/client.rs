@@ -61,7 +61,6 @@ pub use self::sql::SqlDumpStream;
 pub use self::subscribe::Follow;
 #[cfg(feature = "websocket")]
 pub use self::websocket::{Message, WebSocket};
-use crate::key_headers::{REQUIRE_KEY, require_key};
 use crate::{Error, Name, Outcome, Secret};
 
 /// The default timeout of a call. It restarts whenever a part of a body is sent or received.
@@ -195,9 +194,6 @@ impl Client {
         for (name, value) in &self.headers {
             headers.insert(name, value.clone());
         }
-        if self.headers.contains_key(REQUIRE_KEY) {
-            require_key(headers);
-        }
         if let Some(token) = &self.renewed_token {
             headers.insert(AUTHORIZATION, users::authorization(&token.borrow()));
         }
@@ -259,19 +255,22 @@ fn status_error(status: http::StatusCode, headers: &HeaderMap, body: &[u8], is_k
         (_, Some(failure)) if !failure.error.is_empty() => failure.error,
         _ => format!("the daemon responded with {status}"),
     };
-    if status == http::StatusCode::BAD_GATEWAY && !has_envelope {
-        message.push_str(crate::error::FROM_PROXY);
+    let is_from_proxy = status == http::StatusCode::BAD_GATEWAY && !has_envelope;
+    if is_from_proxy {
+        message.push_str("; a proxy may have lost the response, so the outcome of the request is unknown");
     }
-    Outcome::note(crate::outcome::outcome_of_error(status, headers, body), status, is_keyed, &mut message);
+    // A handler's own error counts as final only where a retry loop with a key would otherwise never end.
+    let invites_repetition = is_keyed && matches!(status.as_u16(), 408 | 429 | 502..=504);
+    let outcome = Outcome::of(status, headers).filter(|outcome| *outcome != Outcome::Finished || invites_repetition);
     let retry_after =
         headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok()).map(Duration::from_secs);
-    Error::Status { code: status.as_u16(), message, retry_after }
+    Error::Status { code: status.as_u16(), message, retry_after, outcome, is_from_proxy }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::key_headers::{OPERATION, OUTCOME};
+    use crate::key_headers::OUTCOME;
 
     fn error(status: u16, header: Option<(http::HeaderName, &str)>, message: &str) -> Error {
         let headers: HeaderMap = header.into_iter().map(|(name, value)| (name, value.parse().unwrap())).collect();
@@ -289,7 +288,6 @@ mod tests {
             (504, (OUTCOME, "finished"), Outcome::Finished, true),
             (429, (OUTCOME, "finished"), Outcome::Finished, false),
             (409, (OUTCOME, "from-a-later-version"), Outcome::Unknown, true),
-            (429, (OPERATION, "7"), Outcome::Finished, false),
         ] {
             let error = error(status, Some(header), "no");
             assert_eq!((error.code(), error.outcome()), (Some(status), Some(outcome)));
@@ -298,34 +296,13 @@ mod tests {
     }
 
     #[test]
-    fn only_the_two_errors_of_0_1_16_itself_leave_the_outcome_unknown() {
-        let interrupted = "operation 7 was interrupted on c1, because its member has restarted";
-        let lost = "operation 7 has finished with the status 200, but its response was a stream or too large";
-        for (status, message, outcome) in [
-            (500, interrupted, Some(Outcome::Interrupted)),
-            (410, lost, Some(Outcome::FinishedWithoutBody)),
-            (500, "the disk has failed", None),
-            (410, "the offer has expired", None),
-            (409, interrupted, None),
-        ] {
-            let error = error(status, Some((OPERATION, "7")), message);
-            assert_eq!((error.outcome(), error.outcome_unknown()), (outcome, outcome.is_some()), "{error}");
-            assert_eq!(error.to_string() == message, outcome.is_none(), "{error}");
-        }
-        let headers = HeaderMap::from_iter([(OPERATION, 7.into())]);
-        let own_format = rejection(http::StatusCode::INTERNAL_SERVER_ERROR, &headers, interrupted.as_bytes());
-        assert_eq!(own_format.outcome(), Some(Outcome::Interrupted));
-    }
-
-    #[test]
-    fn a_handlers_message_gets_a_note_only_where_a_keyed_loop_would_repeat_it() {
+    fn a_handlers_error_is_final_only_where_a_keyed_loop_would_repeat_it() {
         let headers = HeaderMap::from_iter([(OUTCOME, Outcome::Finished.into())]);
         for (status, is_keyed) in (400..600).flat_map(|status| [(status, false), (status, true)]) {
             let body = br#"{"error": "busy", "error_code": 1}"#;
             let error = status_error(status.try_into().unwrap(), &headers, body, is_keyed);
-            let is_noted = is_keyed && [408, 429, 502, 503, 504].contains(&status);
-            let expected = if is_noted { "busy (final outcome: finished)" } else { "busy" };
-            assert_eq!((error.to_string().as_str(), error.is_final()), (expected, is_noted), "{status}");
+            let is_final = is_keyed && [408, 429, 502, 503, 504].contains(&status);
+            assert_eq!((error.to_string().as_str(), error.is_final()), ("busy", is_final), "{status}");
         }
     }
 
@@ -333,14 +310,19 @@ mod tests {
     #[test]
     fn the_texts_that_other_versions_compare_never_change() {
         assert_eq!(crate::NOT_INITIALIZED, "Database is not yet initialized");
-        assert_eq!(crate::key_headers::NOT_FOR_OLD_DAEMONS, "requires-key");
-        assert_eq!(crate::key_headers::REJECTION_BY_OLD_DAEMON, "the header microcluster-recovery is invalid");
     }
 
     #[test]
-    fn a_handler_keeps_its_message_but_cannot_state_an_outcome_in_it() {
-        assert_eq!(error(409, Some((OUTCOME, "finished")), "taken").to_string(), "taken");
-        let quoted = error(500, None, "no (final outcome: undone) (final outcome: interrupted)");
-        assert!(!quoted.is_final() && !quoted.outcome_unknown(), "{quoted}");
+    fn a_message_stays_unchanged_and_decides_nothing() {
+        assert_eq!(error(500, Some((OUTCOME, "interrupted")), "no").to_string(), "no");
+        let from_proxy = rejection(http::StatusCode::BAD_GATEWAY, &HeaderMap::new(), b"<html>");
+        assert!(from_proxy.outcome_unknown(), "{from_proxy}");
+        for text in [from_proxy.to_string().as_str(), "no (final outcome: interrupted)"] {
+            let quoted = error(502, None, text);
+            assert_eq!(
+                (quoted.to_string().as_str(), quoted.is_final(), quoted.outcome_unknown()),
+                (text, false, false)
+            );
+        }
     }
 }

@@ -12,10 +12,6 @@ use crate::{Address, AddressError, Outcome, TlsError};
 /// so clients may compare it.
 pub const NOT_INITIALIZED: &str = "Database is not yet initialized";
 
-/// The suffix of the message of a 502 that lacks the daemon's envelope, and so comes from a proxy. This fact is in the
-/// message because [`Error::Status`] is released, and cannot get another field.
-pub(crate) const FROM_PROXY: &str = "; a proxy may have lost the response, so the outcome of the request is unknown";
-
 /// The address of the daemon that a client talks to.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Server {
@@ -39,8 +35,9 @@ impl fmt::Display for Server {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The daemon responded with an error.
+    /// The daemon responded with an error. [`Error::status`] creates this variant.
     #[error("{message}")]
+    #[non_exhaustive]
     Status {
         /// The HTTP status, 400 to 599.
         code: u16,
@@ -48,6 +45,10 @@ pub enum Error {
         message: String,
         /// How long the daemon asks the client to wait before retrying.
         retry_after: Option<Duration>,
+        /// See [`Error::outcome`].
+        outcome: Option<Outcome>,
+        /// The response is a 502 without the daemon's envelope, so a proxy may have lost the daemon's response.
+        is_from_proxy: bool,
     },
     /// The connection failed, so the request was not sent.
     #[error("{}", unreachable(server, source))]
@@ -121,6 +122,12 @@ pub enum Error {
 }
 
 impl Error {
+    /// Creates an [`Error::Status`] without further details.
+    #[must_use]
+    pub fn status(code: u16, message: impl Into<String>) -> Self {
+        Error::Status { code, message: message.into(), retry_after: None, outcome: None, is_from_proxy: false }
+    }
+
     /// The HTTP status, if the daemon responded.
     #[must_use]
     pub fn code(&self) -> Option<u16> {
@@ -140,13 +147,12 @@ impl Error {
     }
 
     /// The recorded outcome that this error stands for. A handler's own error has [`Outcome::Finished`] here only
-    /// if the request has a key, and the status would invite a repetition: 408, 429, 502, 503 or 504. The message of
-    /// an error with an outcome ends with a note such as `(final outcome: finished)`.
+    /// if the request has a key, and the status would invite a repetition: 408, 429, 502, 503 or 504.
     /// [`OnceRequest::response`](crate::OnceRequest::response) has the outcome of every response.
     #[must_use]
     pub fn outcome(&self) -> Option<Outcome> {
         match self {
-            Error::Status { message, .. } => Outcome::noted_in(message).map(|(_, outcome)| outcome),
+            Error::Status { outcome, .. } => *outcome,
             _ => None,
         }
     }
@@ -165,11 +171,8 @@ impl Error {
     pub fn outcome_unknown(&self) -> bool {
         match self {
             Error::Interrupted { .. } | Error::Timeout { .. } | Error::TooLarge { .. } | Error::Body { .. } => true,
-            Error::Status { code, message, .. } => {
-                let text = Outcome::noted_in(message).map_or(message.as_str(), |(length, _)| &message[..length]);
-                *code == 504
-                    || *code == 502 && text.ends_with(FROM_PROXY)
-                    || self.outcome().is_some_and(Outcome::may_hide_effects)
+            Error::Status { code, outcome, is_from_proxy, .. } => {
+                *code == 504 || *is_from_proxy || outcome.is_some_and(Outcome::may_hide_effects)
             }
             Error::Unreachable { .. } | Error::Tls { .. } | Error::Request { .. } | Error::Address { .. } => false,
         }

@@ -22,27 +22,18 @@ pub const LOCK_GROUP: HeaderName = HeaderName::from_static("microcluster-lock-gr
 
 /// Names the recovery that a member's database stems from.
 pub const RECOVERY: HeaderName = HeaderName::from_static("microcluster-recovery");
-/// A value for the [`RECOVERY`] header that makes daemons before 0.1.16 reject the request as invalid. They ignore
-/// [`REQUIRE_KEY`], and would otherwise run it without its key. Later daemons skip this value. Unlike a query for the
-/// version, this also works behind a load balancer.
-pub const NOT_FOR_OLD_DAEMONS: &str = "requires-key";
-/// Their response, with the status 400.
-pub(crate) const REJECTION_BY_OLD_DAEMON: &str = "the header microcluster-recovery is invalid";
+/// Only for 0.1.18: its clients and members add this value to [`RECOVERY`] whenever they send [`REQUIRE_KEY`].
+const NO_RECOVERY: &str = "requires-key";
 
 /// Makes every daemon reject the request, unless it honours the key.
 pub fn require_key(headers: &mut HeaderMap) {
     headers.insert(REQUIRE_KEY, HeaderValue::from_static("1"));
-    let recovery = recovery(headers).cloned();
-    headers.insert(RECOVERY, HeaderValue::from_static(NOT_FOR_OLD_DAEMONS));
-    if let Some(recovery) = recovery {
-        headers.append(RECOVERY, recovery);
-    }
 }
 
 /// The [`RECOVERY`] header that a member has sent.
 #[must_use]
 pub fn recovery(headers: &HeaderMap) -> Option<&HeaderValue> {
-    headers.get_all(RECOVERY).iter().find(|value| *value != NOT_FOR_OLD_DAEMONS)
+    headers.get_all(RECOVERY).iter().find(|value| *value != NO_RECOVERY)
 }
 
 /// A new key of 128 random bits. `None` if the system provides no random numbers.
@@ -50,4 +41,17 @@ pub fn recovery(headers: &HeaderMap) -> Option<&HeaderValue> {
 pub fn random_key() -> Option<String> {
     let random = ring::rand::generate(&ring::rand::SystemRandom::new()).ok()?;
     Some(format!("{:032x}", u128::from_be_bytes(random.expose())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_marker_of_0_1_18_is_no_recovery() {
+        let mut headers = HeaderMap::from_iter([(RECOVERY, HeaderValue::from_static("requires-key"))]);
+        assert_eq!(recovery(&headers), None);
+        headers.append(RECOVERY, 7.into());
+        assert_eq!(recovery(&headers), Some(&7.into()));
+    }
 }

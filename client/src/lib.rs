@@ -72,7 +72,6 @@ pub mod internal {
     pub use crate::client::UNKNOWN_ROUTE;
     pub use crate::client::call_chain::PeerCall;
     pub use crate::client::target::REQUIRE_TARGET;
-    pub use crate::outcome::{outcome_of_error, remove_outcome_notes};
     pub use crate::query_string::QueryString;
 
     /// The headers of requests with idempotency keys.

@@ -59,10 +59,7 @@ impl Error {
     /// Creates an error with any HTTP status.
     #[must_use]
     pub fn new(status: StatusCode, message: impl Into<String>) -> Self {
-        let mut message = message.into();
-        // The message may relay the error of a peer call, with `?` or in the handler's own words.
-        microcluster_client::internal::remove_outcome_notes(&mut message);
-        Error { status, message, retry_after_seconds: None, outcome: None, source: None }
+        Error { status, message: message.into(), retry_after_seconds: None, outcome: None, source: None }
     }
 
     /// 400: the request is invalid.
@@ -230,16 +227,18 @@ mod tests {
 
     #[test]
     fn the_outcome_of_a_peer_call_is_never_relayed() {
-        let message = "the pool is busy (final outcome: finished)".to_owned();
-        let peer = microcluster_client::Error::Status { code: 429, message, retry_after: None };
-        assert_eq!(Error::internal(format!("c2: {peer}; try later")).message(), "c2: the pool is busy; try later");
-        assert_eq!(Error::from(peer).message(), "the pool is busy");
+        let mut peer = microcluster_client::Error::status(429, "the pool is busy");
+        if let microcluster_client::Error::Status { outcome, .. } = &mut peer {
+            *outcome = Some(Outcome::Finished);
+        }
+        let relayed = Error::from(peer);
+        assert_eq!((relayed.message(), relayed.outcome), ("the pool is busy", None));
     }
 
     #[test]
     fn the_cause_from_a_released_version_stays_private() {
         let message = "the file cannot be written. Cause: /etc/secret".to_owned();
-        let relayed = Error::from(microcluster_client::Error::Status { code: 500, message, retry_after: None });
+        let relayed = Error::from(microcluster_client::Error::status(500, message));
         assert_eq!(relayed.message(), "the file cannot be written");
     }
 

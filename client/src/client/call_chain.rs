@@ -65,7 +65,7 @@ impl Client {
                 "the peer call {method} {path} was not sent, because the members call each other in a loop; give the \
                  handler the `Notification` extractor, and fan out only if it is false"
             );
-            return Err(Error::Status { code: StatusCode::LOOP_DETECTED.as_u16(), message, retry_after: None });
+            return Err(Error::status(StatusCode::LOOP_DETECTED.as_u16(), message));
         }
         let chain = HeaderValue::try_from(chain).map_err(|e| Error::Request { path: path.into(), source: e.into() })?;
         request.headers_mut().insert(CallScope::CHAIN, chain);

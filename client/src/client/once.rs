@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout};
 
 use super::query::json_body;
 use super::{Call, Client, RawResponse};
-use crate::key_headers::{EXECUTED_BY, KEY, REJECTION_BY_OLD_DAEMON, REPLAYED, REQUIRE_KEY, random_key};
+use crate::key_headers::{EXECUTED_BY, KEY, REPLAYED, REQUIRE_KEY, random_key};
 use crate::{Backoff, Error, Outcome};
 
 const DEADLINE_DEFAULT: Duration = Duration::from_secs(300);
@@ -39,7 +39,7 @@ pub struct OnceResponse<T> {
     pub outcome: Outcome,
     /// Whether an earlier attempt has run the request.
     pub is_replayed: bool,
-    /// The member that has run it. `None` on a route without records, and from daemons before 0.1.17.
+    /// The member that has run it. `None` on a route without records.
     pub member: Option<String>,
     /// The handler's result, or the error that describes the outcome.
     pub result: Result<T, Error>,
@@ -49,8 +49,8 @@ pub struct OnceResponse<T> {
 impl Client {
     /// Prepares one request that is safe to repeat: to a route that is tracked or `idempotent()`, whose handler uses
     /// the extractor `Once`, or that runs SQL. It is repeated after timeouts, outages and unknown outcomes, on the next
-    /// member if the client has [several](Client::any), but never after a final [`Outcome`]. Other routes, and daemons
-    /// before 0.1.16, reject it without running it.
+    /// member if the client has [several](Client::any), but never after a final [`Outcome`]. Other routes reject it
+    /// without running it.
     ///
     /// ```no_run
     /// # async fn example(client: microcluster_client::Client) -> Result<(), microcluster_client::Error> {
@@ -163,15 +163,9 @@ async fn final_response(client: &Client, response: RawResponse) -> Result<OnceRe
     let member = headers.get(EXECUTED_BY).and_then(|name| name.to_str().ok()).map(str::to_owned);
     let result = match client.content(response).await {
         Err(error @ Error::Status { .. }) if outcome.is_some() => Err(error),
-        Err(Error::Status { code: 400, message, .. }) if message == REJECTION_BY_OLD_DAEMON => {
-            let message = "idempotency keys are not available until all members run version 0.1.16 or later".to_owned();
-            return Err(Error::Status { code: 503, message, retry_after: None });
-        }
         content => Ok(content?),
     };
-    // The error also knows the outcomes that 0.1.16 states only in its body.
-    let outcome = result.as_ref().map_or_else(Error::outcome, |_| outcome).unwrap_or(Outcome::Finished);
-    Ok(OnceResponse { outcome, is_replayed, member, result })
+    Ok(OnceResponse { outcome: outcome.unwrap_or(Outcome::Finished), is_replayed, member, result })
 }
 
 /// The time until the next attempt. `None` if that would fail in the same way.
@@ -192,7 +186,7 @@ fn pause(error: &Error, backoff: &mut Backoff) -> Option<Duration> {
 /// because the earlier one may still be on its way.
 fn unknown(last: &Error, key: &str) -> Error {
     let message = format!("the request may have run; repeat it with the key {key} for its outcome. Last error: {last}");
-    Error::Status { code: 504, message, retry_after: None }
+    Error::status(504, message)
 }
 
 #[cfg(test)]

@@ -95,7 +95,7 @@ pub(super) fn advice(error: &Error) -> &'static str {
 pub(super) fn about_member(name: &Name) -> impl FnOnce(Error) -> Error {
     let message = format!("there is no member named {name}; `microctl cluster list` shows the members");
     move |error| match error.code() {
-        Some(code @ 404) => Error::Status { code, message, retry_after: None },
+        Some(code @ 404) => Error::status(code, message),
         _ => error,
     }
 }

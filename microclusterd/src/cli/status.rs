@@ -144,9 +144,7 @@ mod tests {
     fn only_a_daemon_that_is_not_initialised_is_said_to_have_no_cluster() {
         let mut status = ServerStatus::default();
         status.name = "c1".into();
-        let said = |message: &str| {
-            without_cluster(&status, &Error::Status { code: 503, message: message.to_owned(), retry_after: None })
-        };
+        let said = |message: &str| without_cluster(&status, &Error::status(503, message));
         assert!(said(NOT_INITIALIZED).starts_with("c1 is not in a cluster: "));
         assert!(said("the daemon is starting").starts_with("c1 is not ready: the daemon is starting"));
     }

@@ -40,7 +40,7 @@ impl Command {
                             "a member named {name} already exists; use another name, or remove it first with \
                              `microctl cluster remove {name}`"
                         );
-                        Err(Error::Status { code: 409, message, retry_after: None }.into())
+                        Err(Error::status(409, message).into())
                     }
                     Err(error) => Err(error.into()),
                 }

@@ -43,7 +43,7 @@ pub async fn send(member: &Client, method: Method, path: &str, body: Option<Valu
         504 => 503,
         code => code,
     };
-    Err(Error::Status { code, message: response["message"].to_string(), retry_after: None })
+    Err(Error::status(code, response["message"].to_string()))
 }
 
 /// Replaces an object of the version `expected`, or creates it if that is 0. Returns the new version.

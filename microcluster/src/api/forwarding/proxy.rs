@@ -19,7 +19,6 @@ use hyper::body::{Frame, Incoming, SizeHint};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use microcluster_client::internal::Effect;
-use microcluster_client::internal::key_headers::{REQUIRE_KEY, require_key};
 use microcluster_client::{self as client, Address, Name, Server};
 use tokio::time::Instant;
 
@@ -290,9 +289,6 @@ impl<'a> Proxied<'a> {
         ForwardedCredential::write(ForwardedCredential::of(context), &mut headers);
         DisconnectNotice::write(self.notice.as_ref(), &mut headers);
         self.node.peers.mark(&mut headers);
-        if rare_headers::contains(&headers, &REQUIRE_KEY) {
-            require_key(&mut headers);
-        }
         if let Some(calls) = &context.calls {
             calls.share_locks(&mut headers);
         }

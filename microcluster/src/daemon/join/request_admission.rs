@@ -153,9 +153,7 @@ async fn request_from(
     let clock = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());
     match client.timeout(TIMEOUT).query(Method::POST, &format!("{path}&clock={clock}"), request).await {
         // The member was up, so the cluster is busy or changing, not unreachable.
-        Err(e @ (Error::Timeout { .. } | Error::Interrupted { .. })) => {
-            Err(Error::Status { code: 504, message: e.to_string(), retry_after: None })
-        }
+        Err(e @ (Error::Timeout { .. } | Error::Interrupted { .. })) => Err(Error::status(504, e.to_string())),
         response => response,
     }
 }
@@ -173,7 +171,7 @@ impl Failures {
     /// reject it too.
     fn add(&mut self, address: Address, error: Error) -> Result<(), InitError> {
         match error {
-            Error::Status { code, message, retry_after } => {
+            Error::Status { code, message, retry_after, .. } => {
                 let rejected = InitError::Rejected { code, message, retry_after };
                 if code < 500 && code != QUEUED {
                     return Err(rejected);
@@ -216,7 +214,7 @@ mod tests {
     use super::*;
 
     fn status(code: u16) -> Error {
-        Error::Status { code, message: format!("rejected with {code}"), retry_after: None }
+        Error::status(code, format!("rejected with {code}"))
     }
 
     #[test]

@@ -9,7 +9,6 @@ use microcluster::axum::body::{Body, HttpBody};
 use microcluster::axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, LOCATION};
 use microcluster::axum::http::response::Parts;
 use microcluster_client::internal::key_headers::{EXECUTED_BY, REPLAYED};
-use microcluster_client::internal::outcome_of_error;
 use microcluster_client::{Envelope, Error, Outcome, RawResponse};
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -47,7 +46,7 @@ impl Printer {
         if !head.status.is_success() {
             return Err(self.failure(&head, body).await?.into());
         }
-        outcome(&head, &[]).iter().for_each(|outcome| note(outcome));
+        outcome(&head).iter().for_each(|outcome| note(outcome));
         if self.is_raw || !body.is_json_document(&head).await? {
             return body.print().await;
         }
@@ -73,7 +72,7 @@ impl Printer {
         body.receive_all().await?;
         let envelope = serde_json::from_slice::<Envelope<&RawValue>>(&body.received);
         let message = envelope.ok().map(|envelope| envelope.error.into_owned()).filter(|error| !error.is_empty());
-        let outcome = outcome(head, &body.received);
+        let outcome = outcome(head);
         if self.is_raw || message.is_none() {
             // A closed pipe must not turn the failure into a success.
             body.print().await.ok();
@@ -81,20 +80,20 @@ impl Printer {
         let code = head.status.as_u16();
         let message = match (message, head.headers.get(LOCATION).and_then(|location| location.to_str().ok())) {
             (Some(message), _) => {
-                let error = Error::Status { code, message, retry_after: None };
+                let error = Error::status(code, message);
                 format!("{error} (HTTP {code}){}", advice(&error))
             }
             (None, Some(location)) => format!("the route redirects to {location} (HTTP {code})"),
             (None, None) => format!("the daemon responded with {}", head.status),
         };
         let message = outcome.iter().fold(message, |message, outcome| format!("{message}. {outcome}"));
-        Ok(Error::Status { code, message, retry_after: None })
+        Ok(Error::status(code, message))
     }
 }
 
 /// Explains the outcome of a request with a key. `None` for the handler's own response to this attempt.
-fn outcome(head: &Parts, body: &[u8]) -> Option<String> {
-    let meaning = match outcome_of_error(head.status, &head.headers, body)? {
+fn outcome(head: &Parts) -> Option<String> {
+    let meaning = match Outcome::of(head.status, &head.headers)? {
         Outcome::Finished if !head.headers.contains_key(REPLAYED) => return None,
         Outcome::Finished => "This is the response to an earlier request with the same key",
         Outcome::FinishedWithoutBody => "The request has finished",

@@ -184,7 +184,7 @@ impl Session {
         let envelope = serde_json::from_slice::<Envelope>(&body);
         if !head.status.is_success() {
             let message = envelope.map_or_else(|_| head.status.to_string(), |envelope| envelope.error);
-            return Err(Error::Status { code: head.status.as_u16(), message, retry_after: None });
+            return Err(Error::status(head.status.as_u16(), message));
         }
         if self.is_lost && query.is_some() {
             let source = "a proxy has removed the header Microcluster-Session".into();

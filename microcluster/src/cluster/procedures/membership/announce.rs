@@ -303,7 +303,7 @@ mod tests {
     use super::*;
 
     fn status(code: u16, message: &str) -> Error {
-        Error::Status { code, message: message.to_owned(), retry_after: None }
+        Error::status(code, message)
     }
 
     fn reason_for(responses: [Result<Moved, Error>; 2]) -> (String, bool) {
