@@ -45,7 +45,7 @@ impl fmt::Debug for Proof {
 pub struct Effect(Option<Arc<CallScope>>);
 
 impl CallScope {
-    /// The header that lists the peer calls which have led to a request. Versions before 0.1.15 ignore it.
+    /// The header that lists the peer calls which have led to a request.
     pub const CHAIN: HeaderName = HeaderName::from_static("microcluster-call-chain");
 
     /// The scope of a request with this [`CallScope::CHAIN`] header.

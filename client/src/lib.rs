@@ -73,6 +73,7 @@ pub mod internal {
     pub use crate::client::call_chain::PeerCall;
     pub use crate::client::target::REQUIRE_TARGET;
     pub use crate::query_string::QueryString;
+    pub use crate::types::ClusterTrustUpdate;
 
     /// The headers of requests with idempotency keys.
     pub mod key_headers {
@@ -109,17 +110,17 @@ pub use types::{
     AddressRequest, Approval, BackupDescription, BackupGap, BackupIncident, BackupRange, BackupStatus,
     BootstrapOptions, BucketSettings, BucketStatus, CertificateExpiry, CertificateKind, CertificateMismatch,
     CertificateRenewal, Change, ChangeKind, ClosedServer, ClusterAuthority, ClusterEvent, ClusterSettings,
-    ClusterSettingsUpdate, ClusterTrust, ClusterTrustUpdate, Consistency, ControlRequest, CredentialKind,
-    CredentialRecord, DaemonConfig, DaemonConfigUpdate, DaemonStatus, DatabaseStatus, DeclarationDifference,
-    DiskStatus, DivergenceReport, Empty, Envelope, EnvelopeType, EventKind, FaultTolerance, HeartbeatInfo, Hook,
-    InitConfig, InitConfigError, InvitationRequest, Issuer, JobStatus, JoinRequest, JoinResponse, KeyPair, Labels,
-    Leader, LogLevels, Member, MemberLocal, MemberProbe, MemberStatus, MemberUpdate, MemberVerdict, NewMemberHook,
-    OperationList, OperationRecord, OperationState, OtherSideMember, ProbeResult, RegistrationRecord,
-    RegistrationState, RemovalHook, RenewedCertificate, RepairProgress, ReplacedReplica, ResetRequest, RestoreOptions,
-    RestoreReport, Role, RoleWish, RunningRequest, RunningStatement, ServerConfig, ServerReport, ServerStatus,
-    ShutdownReport, ShutdownRequest, SignedIn, SkippedWrite, SqlBatch, SqlDump, SqlGrant, SqlPermissions, SqlRequest,
-    SqlResult, SqlResultType, SqlResults, SqlStatement, StatementKind, StepProgress, TaskStatus, TicketRecord,
-    TicketRequest, Timestamp, TimestampError, TokenRecord, TokenRequest, UpgradeMember, UpgradeReport, UpgradeRequest,
-    UpgradeStatus, UserRecord, UserRemoval, UserRequest, Verdict, Verification, WhoAmI,
+    ClusterSettingsUpdate, ClusterTrust, Consistency, ControlRequest, CredentialKind, CredentialRecord, DaemonConfig,
+    DaemonConfigUpdate, DaemonStatus, DatabaseStatus, DeclarationDifference, DiskStatus, DivergenceReport, Empty,
+    Envelope, EnvelopeType, EventKind, FaultTolerance, HeartbeatInfo, Hook, InitConfig, InitConfigError,
+    InvitationRequest, Issuer, JobStatus, JoinRequest, JoinResponse, KeyPair, Labels, Leader, LogLevels, Member,
+    MemberLocal, MemberProbe, MemberStatus, MemberUpdate, MemberVerdict, NewMemberHook, OperationList, OperationRecord,
+    OperationState, OtherSideMember, ProbeResult, RegistrationRecord, RegistrationState, RemovalHook,
+    RenewedCertificate, RepairProgress, ReplacedReplica, ResetRequest, RestoreOptions, RestoreReport, Role, RoleWish,
+    RunningRequest, RunningStatement, ServerConfig, ServerReport, ServerStatus, ShutdownReport, ShutdownRequest,
+    SignedIn, SkippedWrite, SqlBatch, SqlDump, SqlGrant, SqlPermissions, SqlRequest, SqlResult, SqlResultType,
+    SqlResults, SqlStatement, StatementKind, StepProgress, TaskStatus, TicketRecord, TicketRequest, Timestamp,
+    TimestampError, TokenRecord, TokenRequest, UpgradeMember, UpgradeReport, UpgradeRequest, UpgradeStatus, UserRecord,
+    UserRemoval, UserRequest, Verdict, Verification, WhoAmI,
 };
 pub use types::{CaMode, CaUpdate};

@@ -56,7 +56,7 @@ impl Client {
     }
 
     /// Like [`Client::restore`], with all options. If they name the schema version of an SQLite database or an SQL
-    /// script, the cluster applies the later migrations. Daemons before 0.1.5 ignore the version, and report none.
+    /// script, the cluster applies the later migrations.
     ///
     /// # Errors
     /// Same as [`Client::restore`]; also 400 if the file does not have the named version, or a migration fails.
@@ -71,7 +71,7 @@ impl Client {
     /// Bootstraps a cluster and restores `file` into it, as one operation on the control socket.
     ///
     /// # Errors
-    /// As [`Client::bootstrap`] and [`Client::restore_with`]; 404 from a daemon before 0.1.14. After an error response,
+    /// As [`Client::bootstrap`] and [`Client::restore_with`]. After an error response,
     /// a daemon that was uninitialised still is, and a member is unchanged.
     pub async fn bootstrap_and_restore_with(
         &self,

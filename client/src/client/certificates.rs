@@ -5,8 +5,8 @@ use serde::Serialize;
 
 use super::Client;
 use crate::{
-    BootstrapOptions, CaUpdate, CertificateRenewal, ClusterTrust, ClusterTrustUpdate, ControlRequest, Empty, Error,
-    KeyPair, Name, RenewedCertificate,
+    BootstrapOptions, CaUpdate, CertificateRenewal, ClusterTrust, ControlRequest, Empty, Error, KeyPair, Name,
+    RenewedCertificate,
 };
 
 /// One JSON object with the fields of both.
@@ -20,8 +20,7 @@ pub(super) struct Bootstrap<'a> {
 
 /// # Certificates
 impl Client {
-    /// Bootstraps a cluster like [`Client::control`], with additional options. A 0.1.0 daemon ignores
-    /// the options.
+    /// Bootstraps a cluster like [`Client::control`], with additional options.
     ///
     /// # Errors
     /// See [`Error`].
@@ -41,28 +40,18 @@ impl Client {
     /// Returns the certificates with which other clients verify the members, and the state of the built-in CA.
     ///
     /// # Errors
-    /// See [`Error`]; 404 from a member before 0.1.16.
+    /// See [`Error`].
     pub async fn cluster_trust(&self) -> Result<ClusterTrust, Error> {
         self.query(Method::GET, "/core/1.0/trust", ()).await
     }
 
-    /// Changes the names that the built-in CA certifies, or its other settings. The CA stays the same, so clients keep
+    /// Enables or disables the built-in CA, or changes its names or its mode. The CA stays the same, so clients keep
     /// their `trust.pem`.
     ///
     /// # Errors
-    /// See [`Error`]; 409 if the CA is inactive or a name to remove was not added, 503 until all members have 0.1.17.
+    /// See [`Error`]; 409 if the CA is inactive or a name to remove was not added.
     pub async fn change_built_in_ca(&self, update: &CaUpdate) -> Result<ClusterTrust, Error> {
         self.query(Method::PATCH, "/core/1.0/trust", update).await
-    }
-
-    /// Enables or disables the built-in CA, from which members issue themselves certificates for the names that the
-    /// cluster certificate lacks. Unlike [`Client::change_built_in_ca`], this changes no other setting, and also works
-    /// while a member runs 0.1.16.
-    ///
-    /// # Errors
-    /// See [`Error`]; 409 when enabling it next to an operator's certificate, 503 until all members have 0.1.16.
-    pub async fn set_built_in_ca(&self, is_enabled: bool) -> Result<ClusterTrust, Error> {
-        self.query(Method::PUT, "/core/1.0/trust", ClusterTrustUpdate { is_ca_enabled: is_enabled }).await
     }
 
     /// Rotates the cluster certificate. The new one lists the members' current addresses. Clients that
@@ -92,7 +81,7 @@ impl Client {
     /// certificate. `cluster` and `server` get a new generated one. Does nothing if no certificate was set.
     ///
     /// # Errors
-    /// See [`Error`]; 503 until all members have 0.1.14.
+    /// See [`Error`].
     pub async fn unset_certificate(&self, name: &Name) -> Result<(), Error> {
         self.empty(Method::DELETE, &format!("/core/1.0/cluster/certificates/{name}"), ()).await
     }

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// The size limit of a dump, which holds the whole database in one response.
-pub(super) const DUMP_BYTES_MAX: usize = 1 << 30;
+const DUMP_BYTES_MAX: usize = 1 << 30;
 /// Bounds of the exponential backoff in [`Client::wait_ready`].
 const READY_INTERVAL_MIN: Duration = Duration::from_millis(2);
 const READY_INTERVAL_MAX: Duration = Duration::from_millis(50);
@@ -137,8 +137,7 @@ impl Client {
     /// Like [`Client::shutdown`], but with options. The daemon responds once it has passed its vote on or kept it.
     ///
     /// # Errors
-    /// See [`Error`]; 409 if a required quorum would not remain, and 404 before version 0.1.15. The daemon then keeps
-    /// running.
+    /// See [`Error`]; 409 if a required quorum would not remain. The daemon then keeps running.
     pub async fn shutdown_with(&self, request: &ShutdownRequest) -> Result<ShutdownReport, Error> {
         self.with_hook_timeout().query(Method::POST, "/core/control/stop", request).await
     }
@@ -220,7 +219,7 @@ impl Client {
     /// Updates the cluster-wide settings and returns the result.
     ///
     /// # Errors
-    /// See [`Error`]; 400 for an even number of voters, 503 while some members run an earlier version.
+    /// See [`Error`]; 400 for an even number of voters.
     pub async fn change_cluster_settings(&self, update: &ClusterSettingsUpdate) -> Result<ClusterSettings, Error> {
         self.query(Method::PATCH, "/core/1.0/settings", update).await
     }
@@ -313,7 +312,6 @@ impl Client {
         self.response_limit(DUMP_BYTES_MAX).query(Method::GET, &format!("/core/internal/sql{schema}"), ()).await
     }
 
-    /// Version 0.1.0 serves the tokens only on the control socket.
     fn tokens_path(&self) -> &'static str {
         match self.server() {
             Server::Unix(_) => "/core/control/tokens",

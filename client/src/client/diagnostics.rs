@@ -14,7 +14,7 @@ impl Client {
     /// Returns the member's health record, with a test write and pings of its peers. Takes up to five seconds.
     ///
     /// # Errors
-    /// See [`Error`]. A failed write or ping is part of the result. Daemons before 0.1.4 respond with 404.
+    /// See [`Error`]. A failed write or ping is part of the result.
     pub async fn probe(&self) -> Result<MemberProbe, Error> {
         self.query(Method::GET, "/core/1.0/daemon/probe", ()).await
     }
@@ -22,7 +22,7 @@ impl Client {
     /// Returns the member's Raft state, settings and latest events for a bug report. The format is not stable.
     ///
     /// # Errors
-    /// See [`Error`]. Daemons before 0.1.4 respond with 404.
+    /// See [`Error`].
     pub async fn debug_state(&self) -> Result<Value, Error> {
         self.query(Method::GET, "/core/1.0/daemon/debug", ()).await
     }

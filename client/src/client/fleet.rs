@@ -31,7 +31,7 @@ impl Client {
     /// Updates a member's labels and returns the member.
     ///
     /// # Errors
-    /// See [`Error`]; 404 when no member has this name, 503 while some members run an earlier version.
+    /// See [`Error`]; 404 when no member has this name.
     pub async fn update_cluster_member(&self, name: &Name, update: &MemberUpdate) -> Result<Member, Error> {
         self.query(Method::PATCH, &format!("/core/1.0/cluster/{name}"), update).await
     }

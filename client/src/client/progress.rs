@@ -19,7 +19,7 @@ impl Client {
     /// Also works while the daemon is joining.
     ///
     /// # Errors
-    /// See [`Error`]. Daemons before 0.1.8 respond with 404.
+    /// See [`Error`].
     pub async fn progress(&self) -> Result<Vec<StepProgress>, Error> {
         self.query(Method::GET, "/core/1.0/database/progress", ()).await
     }

@@ -12,7 +12,7 @@ impl Client {
     /// Returns the additional servers that have an address, with the certificates that they present.
     ///
     /// # Errors
-    /// See [`Error`]; 404 from a daemon before 0.1.14.
+    /// See [`Error`].
     pub async fn server_reports(&self) -> Result<BTreeMap<Name, ServerReport>, Error> {
         self.query(Method::GET, "/core/1.0/daemon/servers/status", ()).await
     }
@@ -20,7 +20,7 @@ impl Client {
     /// Returns the names of all additional servers, including those that have no address.
     ///
     /// # Errors
-    /// See [`Error`]; 404 from a daemon before 0.1.15.
+    /// See [`Error`].
     pub async fn server_names(&self) -> Result<Vec<Name>, Error> {
         self.query(Method::GET, "/core/1.0/daemon/servers/names", ()).await
     }

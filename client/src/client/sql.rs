@@ -10,8 +10,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 
 use super::Client;
-use super::core_api::DUMP_BYTES_MAX;
-use crate::{Error, RunningStatement, SqlBatch, SqlDump, SqlResults, SqlStatement, path_segment};
+use crate::{Error, RunningStatement, SqlBatch, SqlResults, SqlStatement, path_segment};
 
 const ACTIVITY: &str = "/core/1.0/database/activity";
 
@@ -32,7 +31,7 @@ impl Client {
     }
 
     /// Makes SQL results unambiguous: a string that looks like a blob (`x'…'`) or an infinite number (`Inf`, `-Inf`) is
-    /// returned as `{"text": "…"}`, the form that parameters accept. Daemons before 0.1.5 return plain strings.
+    /// returned as `{"text": "…"}`, the form that parameters accept.
     #[must_use]
     pub fn tagged_text(&self) -> Self {
         Client { tags_text: true, ..self.clone() }
@@ -69,7 +68,7 @@ impl Client {
     /// after the last chunk.
     ///
     /// # Errors
-    /// As for [`Client::sql`]; also 400 while any member runs an earlier version.
+    /// As for [`Client::sql`].
     #[doc(alias = "sql_chunk")]
     pub async fn sql_piece(&self, text: &str) -> Result<SqlResults, Error> {
         let mut chunk = SqlBatch::new(vec![SqlStatement::new(text)]);
@@ -86,13 +85,11 @@ impl Client {
         const PATH: &str = "/core/internal/sql?stream=1&product=1";
         let response = self.query_raw(Method::GET, PATH, Bytes::new()).await?;
         if response.headers().get(CONTENT_TYPE).is_some_and(|kind| kind == "application/sql") {
-            return Ok(SqlDumpStream { client: self.clone(), source: DumpSource::Stream(response.into_body()) });
+            return Ok(SqlDumpStream { client: self.clone(), body: response.into_body() });
         }
-        // A rejection, or the whole dump from a daemon of an earlier version.
-        let client = self.response_limit(DUMP_BYTES_MAX);
-        let body = client.within_timeout(client.content(response)).await?;
-        let dump: SqlDump = client.metadata(PATH, &body)?;
-        Ok(SqlDumpStream { client, source: DumpSource::Whole(Some(dump.text.into())) })
+        self.within_timeout(self.content(response)).await?;
+        let source = serde::de::Error::custom("the response is no SQL script");
+        Err(Error::Body { server: self.server().clone(), path: PATH.into(), source })
     }
 }
 
@@ -100,13 +97,7 @@ impl Client {
 #[derive(Debug)]
 pub struct SqlDumpStream {
     client: Client,
-    source: DumpSource,
-}
-
-#[derive(Debug)]
-enum DumpSource {
-    Stream(Incoming),
-    Whole(Option<Bytes>),
+    body: Incoming,
 }
 
 impl SqlDumpStream {
@@ -115,10 +106,7 @@ impl SqlDumpStream {
     /// # Errors
     /// Fails if the connection is lost. The dump received so far is then incomplete.
     pub async fn next(&mut self) -> Option<Result<Bytes, Error>> {
-        match &mut self.source {
-            DumpSource::Whole(text) => text.take().map(Ok),
-            DumpSource::Stream(body) => next_chunk(&self.client, body).await,
-        }
+        next_chunk(&self.client, &mut self.body).await
     }
 }
 

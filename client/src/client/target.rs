@@ -27,8 +27,6 @@ pub fn path_segment(value: impl Display) -> String {
 impl Client {
     /// Runs this client's requests on the member `name`. The daemon forwards them, or rejects them with 400 if their
     /// route cannot be forwarded. A path with a `#` or with another target fails too: see [`path_segment`].
-    ///
-    /// Daemons before 0.1.14 do not reject such a request, but run it themselves.
     #[must_use]
     pub fn on_member(&self, name: Name) -> Self {
         Client { target: Some(name), ..self.header(REQUIRE_TARGET, HeaderValue::from_static("1")) }

@@ -12,7 +12,7 @@ impl Client {
     /// Returns the progress of the cluster's upgrade.
     ///
     /// # Errors
-    /// See [`Error`]; 404 from a daemon of an earlier version.
+    /// See [`Error`].
     pub async fn upgrade_report(&self) -> Result<UpgradeReport, Error> {
         self.query(Method::GET, PATH, ()).await
     }

@@ -43,7 +43,7 @@ impl Client {
     /// Lists the OIDC issuers whose tokens the member accepts. Requires no authentication.
     ///
     /// # Errors
-    /// See [`Error`]; 404 from an earlier version.
+    /// See [`Error`].
     pub async fn issuers(&self) -> Result<Vec<Issuer>, Error> {
         self.query(Method::GET, "/core/1.0/issuers", ()).await
     }
@@ -51,7 +51,7 @@ impl Client {
     /// Returns the name and groups that the member authenticates this client as.
     ///
     /// # Errors
-    /// See [`Error`]; 401 for a token that the member rejects, 404 from an earlier version.
+    /// See [`Error`]; 401 for a token that the member rejects.
     pub async fn who_am_i(&self) -> Result<WhoAmI, Error> {
         self.query(Method::GET, "/core/1.0/whoami", ()).await
     }
@@ -59,7 +59,7 @@ impl Client {
     /// Lists the users by name.
     ///
     /// # Errors
-    /// See [`Error`]. All user calls fail with 503 while some members run an earlier version.
+    /// See [`Error`].
     pub async fn users(&self) -> Result<Vec<UserRecord>, Error> {
         self.query(Method::GET, "/core/1.0/users", ()).await
     }
@@ -103,7 +103,7 @@ impl Client {
     /// Lists the groups that have SQL permissions.
     ///
     /// # Errors
-    /// See [`Error`]; 404 from a version before 0.1.4, and 503 while any member runs one.
+    /// See [`Error`].
     pub async fn sql_grants(&self) -> Result<Vec<SqlGrant>, Error> {
         self.query(Method::GET, SQL_GRANTS, ()).await
     }

@@ -78,7 +78,7 @@ pub struct RestoreOptions {
     /// How many of the application's migrations an SQLite database or an SQL script has. Inferred by default.
     pub schema_version: Option<u64>,
     /// The IDs of the migrations that the release has only edited since the backup, from the error of an earlier
-    /// attempt. Daemons before 0.1.17 ignore them.
+    /// attempt.
     pub accepted_changes: Vec<String>,
     /// Whether access may return that the cluster does not grant now, such as a deleted service account or role
     /// binding. Otherwise such a restore fails with 409, and the error names the access.
@@ -121,7 +121,7 @@ pub struct RestoreReport {
     /// schema migrations first.
     pub is_upgrading: bool,
     /// How many of the application's migrations an SQLite database or an SQL script had, as stated or inferred. `null`
-    /// for a cluster's own file, and from older daemons.
+    /// for a cluster's own file.
     pub schema_version: Option<u64>,
     /// Whether this member kept the replaced tables, which `microctl restore --undo` brings back.
     pub is_kept: bool,
@@ -154,7 +154,7 @@ pub struct BucketStatus {
     /// Why uploads to the bucket are failing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// The settings of the responding member. Older daemons omit them.
+    /// The settings of the responding member.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub settings: Option<BucketSettings>,
     /// The recoverable time ranges within the retention period, oldest first.

@@ -68,6 +68,7 @@ impl ClusterTrust {
     }
 }
 
+// Only for 0.1.18: the body of `PUT /core/1.0/trust`.
 /// A request to enable or disable the built-in CA.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -113,6 +114,13 @@ pub struct CaUpdate {
 }
 
 impl CaUpdate {
+    /// Enables or disables the CA.
+    #[must_use]
+    pub fn enabled(mut self, is_enabled: bool) -> Self {
+        self.is_enabled = Some(is_enabled);
+        self
+    }
+
     /// Sets the names to add.
     #[must_use]
     pub fn add_names(mut self, names: impl IntoIterator<Item = CertificateName>) -> Self {

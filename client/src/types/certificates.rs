@@ -42,7 +42,7 @@ pub struct BootstrapOptions {
     /// address changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host: Option<crate::HostAddress>,
-    /// The display name of the new cluster. Older daemons ignore it.
+    /// The display name of the new cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_name: Option<crate::ClusterName>,
 }

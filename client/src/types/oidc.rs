@@ -47,7 +47,7 @@ pub struct WhoAmI {
     /// A problem with the credential that the user should know about, such as groups that the issuer has omitted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
-    /// What the caller may do with the application's tables. Older daemons omit it.
+    /// What the caller may do with the application's tables.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sql: Option<crate::SqlPermissions>,
     /// Whether the caller's SQL can also use the tables of the cluster and its modules, as that of an admin can.
@@ -56,10 +56,10 @@ pub struct WhoAmI {
     /// members that move.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub members: Vec<crate::HostAddress>,
-    /// The fingerprints of those members' own certificates, by address. Older daemons omit them.
+    /// The fingerprints of those members' own certificates, by address.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub member_certificates: BTreeMap<crate::Address, crate::Fingerprint>,
-    /// The CA of the cluster certificate, if an operator has installed one. Older daemons omit it.
+    /// The CA of the cluster certificate, if an operator has installed one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_authority: Option<crate::ClusterAuthority>,
 }

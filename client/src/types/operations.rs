@@ -77,7 +77,7 @@ pub enum OperationState {
     /// A state from a later version.
     #[default]
     #[serde(other)]
-    // Serde needs this variant last, and it keeps the number that it had in 0.1.16.
+    // Serde needs this variant last, and its number is stable.
     Unknown = 3,
 }
 

@@ -111,7 +111,7 @@ impl TicketRequest {
         self
     }
 
-    /// Sets the failure domain of the new members. Older daemons return a ticket without it.
+    /// Sets the failure domain of the new members.
     #[must_use]
     pub fn failure_domain(mut self, domain: u64) -> Self {
         self.failure_domain = Some(domain);

@@ -19,10 +19,10 @@ pub struct UpgradeReport {
     /// restart if there are also no `quorum_risks`.
     pub is_settled: bool,
     /// Why the next restart could cost a quorum that the complete cluster would keep, in human-readable form. Empty if
-    /// it cannot. Older daemons omit it.
+    /// it cannot.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quorum_risks: Option<Vec<String>>,
-    /// The responding member. Older daemons omit it.
+    /// The responding member.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reported_by: Option<Name>,
     /// The cluster's current versions, in human-readable form.

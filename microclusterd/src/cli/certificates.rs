@@ -147,8 +147,8 @@ impl Change {
                         }
                         mismatches::check_member(client).await;
                     }
-                    _ => match servers::reports(client).await {
-                        Ok(reports) => servers::warn(reports.unwrap_or_default().get(&name)),
+                    _ => match client.server_reports().await {
+                        Ok(reports) => servers::warn(reports.get(&name)),
                         Err(error) => note(&format!("Cannot check the server: {error}. Run `microctl servers list`.")),
                     },
                 }
@@ -175,9 +175,6 @@ async fn links(client: &Client, name: &Name) -> Option<BTreeMap<String, String>>
 }
 
 async fn unset(client: &Client, name: &Name) -> anyhow::Result<()> {
-    let Some(servers_before) = servers::reports(client).await? else {
-        bail!("this member runs a version before 0.1.14, which cannot remove certificates; upgrade all members first");
-    };
     if matches!(name.as_str(), "cluster" | "server") {
         // Nothing is read afterwards, because a remote does not trust the new cluster certificate yet.
         let tokens = if name.as_str() == "cluster" { client.tokens().await? } else { Vec::new() };
@@ -189,6 +186,7 @@ async fn unset(client: &Client, name: &Name) -> anyhow::Result<()> {
              directory.\n{tokens}"
         ));
     }
+    let servers_before = client.server_reports().await?;
     client.unset_certificate(name).await?;
     let servers = client.server_reports().await.context("the certificate was removed, but its successor is unknown")?;
     let server = servers.get(name);

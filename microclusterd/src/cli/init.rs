@@ -5,11 +5,10 @@ mod from_backup;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::Context as _;
 use clap::{Arg, Args};
 use microcluster_client::{
-    BootstrapOptions, CertificateName, Client, ClusterName, ClusterSettingsUpdate, ControlRequest, Error, HostAddress,
-    InitConfig, MemberStatus, Name, Secret,
+    BootstrapOptions, CertificateName, Client, ClusterName, ControlRequest, Error, HostAddress, InitConfig,
+    MemberStatus, Name, Secret,
 };
 
 use super::backup::RestorePoint;
@@ -125,21 +124,19 @@ impl Arguments {
         let from_file = how.token_file.map(|path| secret_file::read(&path, "join token")).transpose()?;
         let restored = match self.restore {
             Some(source) => {
-                let version = schema_version.map(|version| format!(" --schema-version {version}")).unwrap_or_default();
                 let file = moment.local_file(&source).await?;
-                let arguments = format!("{}{}{version}", source.display(), moment.flags());
                 let mut options = accepted.options(schema_version.map(u64::from));
                 options.with_users = keep.contains(&Kept::Users);
-                Some(Restored { file, arguments, options, keep, beside, first: name.clone() })
+                Some(Restored { file, options, keep, beside, first: name.clone() })
             }
             None if !accepted.is_empty() => return Err(Usage::new("--accept-change needs --restore").into()),
-            None if moment.flags().is_empty() => None,
+            None if moment.is_empty() => None,
             None => {
                 return Err(Usage::new("--at, --backup-key and --skip-entry need --restore s3://BUCKET/PREFIX").into());
             }
         };
         if let Some(restored) = &restored {
-            restored.check(client).await?;
+            restored.check().await?;
         }
         let owner = self.owner.as_deref().map(read).transpose()?.unwrap_or_default();
         let config = self.config.into_iter().flat_map(|settings| settings.0).collect::<InitConfig>();
@@ -189,16 +186,6 @@ impl Arguments {
             }
         };
         drop(call);
-        // A daemon before 0.1.14 has ignored the name.
-        if let Some(name) = options.cluster_name
-            && !client.daemon_status().await.is_ok_and(|report| report.cluster_name == Some(name))
-        {
-            let again = || {
-                format!("the new cluster is running but has no name yet; run `microctl cluster settings --name {name}`")
-            };
-            let settings = client.change_cluster_settings(&ClusterSettingsUpdate::default().name(name)).await;
-            settings.with_context(again)?.name.with_context(again)?;
-        }
         if let Some((restored, report)) = restored.zip(report) {
             restored.finish(client, report).await?;
         }

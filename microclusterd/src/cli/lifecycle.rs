@@ -131,6 +131,7 @@ async fn shut_down(client: &Client, request: ShutdownRequest, timeout: Duration)
     let deadline = Instant::now() + timeout;
     let process = Process::behind(client.server()).await;
     let response = match client.timeout(timeout).shutdown_with(&request).await {
+        // The conversion of an old cluster starts with a stop of its daemons, which may lack this route.
         Err(Error::Status { code: 404, .. }) if request == ShutdownRequest::default() => {
             client.timeout(timeout).shutdown().await.map(|()| ShutdownReport::default())
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{anyhow, bail};
+use anyhow::bail;
 use clap::{Args, Subcommand};
 use microcluster_client::{Client, OperationRecord, OperationState};
 
@@ -83,11 +83,7 @@ impl Arguments {
                 if is_asking(*yes) {
                     confirm(&format!("The finished requests of {owner} will run again if they are repeated.")).await?;
                 }
-                let deleted = client.delete_operations(owner, older_than.unwrap_or_default()).await;
-                let count = deleted.map_err(|error| match error.code() {
-                    Some(405) => anyhow!("this daemon's version cannot delete records; use an upgraded member"),
-                    _ => error.into(),
-                })?;
+                let count = client.delete_operations(owner, older_than.unwrap_or_default()).await?;
                 tell(&format!("deleted {count} of the records of {owner}"));
             }
         }
@@ -95,10 +91,7 @@ impl Arguments {
     }
 
     async fn list(self, client: &Client) -> anyhow::Result<()> {
-        let list = client.operations(self.key.as_deref(), self.limit).await.map_err(|error| match error.code() {
-            Some(404) => anyhow!("this daemon's version does not record operations; upgrade the cluster"),
-            _ => error.into(),
-        })?;
+        let list = client.operations(self.key.as_deref(), self.limit).await?;
         if let Some(key) = self.key.filter(|_| list.operations.is_empty()) {
             bail!("no operation has the key {key}: the request has not started, or its record has expired");
         }

@@ -44,14 +44,6 @@ impl Command {
     }
 }
 
-/// The servers with their certificates; `None` from a daemon before 0.1.14.
-pub(super) async fn reports(client: &Client) -> anyhow::Result<Option<BTreeMap<Name, ServerReport>>> {
-    match client.server_reports().await {
-        Err(error) if error.code() == Some(404) => Ok(None),
-        reports => Ok(Some(reports?)),
-    }
-}
-
 /// Prints what keeps clients from using these servers.
 pub(super) fn warn<'a>(servers: impl IntoIterator<Item = &'a ServerReport> + Clone) {
     for error in servers.clone().into_iter().filter_map(|server| server.error.as_ref()) {
@@ -61,20 +53,14 @@ pub(super) fn warn<'a>(servers: impl IntoIterator<Item = &'a ServerReport> + Clo
 }
 
 async fn list(client: &Client, format: Format) -> anyhow::Result<()> {
-    let Some(servers) = reports(client).await? else {
-        let servers = client.daemon_servers().await?;
-        return format.print(&servers, |servers| address_listing(servers, |server| server.address));
-    };
+    let servers = client.server_reports().await?;
     match format {
         // It has no header, so scripts rely on the number of its columns.
-        Format::Csv => format.print(&servers, |servers| address_listing(servers, |server| server.address))?,
+        Format::Csv => format.print(&servers, address_listing)?,
         _ => format.print(&servers, listing)?,
     }
     warn(servers.values());
-    let names = match client.server_names().await {
-        Err(error) if error.code() == Some(404) => Vec::new(),
-        names => names?,
-    };
+    let names = client.server_names().await?;
     for name in names.iter().filter(|name| !servers.contains_key(*name)) {
         note(&format!("The server {name} has no address; open it with `microctl servers set {name}=IP:PORT`"));
     }
@@ -82,15 +68,6 @@ async fn list(client: &Client, format: Format) -> anyhow::Result<()> {
 }
 
 async fn set(client: &Client, moves: BTreeMap<Name, Option<ServerConfig>>) -> anyhow::Result<()> {
-    if reports(client).await?.is_none() {
-        // Such a daemon can only replace the whole list.
-        let mut servers = client.daemon_servers().await?;
-        servers.retain(|name, _| !moves.contains_key(name));
-        servers.extend(moves.into_iter().filter_map(|(name, server)| Some((name, server?))));
-        client.set_daemon_servers(&servers).await?;
-        tell("the servers are listening on their new addresses");
-        return Ok(());
-    }
     client.move_servers(&moves).await?;
     let servers =
         client.server_reports().await.context("the servers have moved, but their certificates are unknown")?;
@@ -119,8 +96,8 @@ fn listing(servers: &BTreeMap<Name, ServerReport>) -> Listing {
     Listing::new(["NAME", "ADDRESS", "CERTIFICATE", "EXPIRES AT"]).with_rows(rows)
 }
 
-fn address_listing<T>(servers: &BTreeMap<Name, T>, address: impl Fn(&T) -> Address) -> Listing {
-    let rows = servers.iter().map(|(name, server)| [name.to_string(), address(server).to_string()]);
+fn address_listing(servers: &BTreeMap<Name, ServerReport>) -> Listing {
+    let rows = servers.iter().map(|(name, server)| [name.to_string(), server.address.to_string()]);
     Listing::new(["NAME", "ADDRESS"]).with_rows(rows)
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
-use microcluster_client::{Client, HostAddress, LabelText, Name, Ticket, TicketRecord, TicketRequest};
+use microcluster_client::{Client, HostAddress, LabelText, Name, TicketRecord, TicketRequest};
 
 use super::cluster::{domain_text, label_pair, labels_text};
 use super::output::{Field, Format, Listing, Output, print, time_or_never};
@@ -61,12 +61,7 @@ impl Command {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         match self {
             Command::Add(add) => {
-                let request = add.request();
-                let ticket = client.add_ticket(&request).await?;
-                if ticket.expose().parse::<Ticket>()?.failure_domain != request.failure_domain {
-                    client.revoke_ticket(&request.name).await?;
-                    bail!("this daemon is too old for --failure-domain; upgrade all members first");
-                }
+                let ticket = client.add_ticket(&add.request()).await?;
                 print(&format!("{}\n", ticket.expose()))
             }
             Command::List(output) => {

@@ -7,7 +7,7 @@ use cluster_tests::{
     self_signed,
 };
 use microcluster_client::{
-    Address, BootstrapOptions, Client, ControlRequest, Fingerprint, Identity, KeyPair, Name, ServerTrust,
+    Address, BootstrapOptions, CaUpdate, Client, ControlRequest, Fingerprint, Identity, KeyPair, Name, ServerTrust,
 };
 use serde_json::{Value, json};
 
@@ -258,7 +258,7 @@ async fn the_certificate_of_the_cluster_has_the_chosen_names() {
     for name in ["db.example", "127.0.0.7", "127.0.0.2"] {
         assert!(is_accepted(second.address(), &first.read("trust.pem"), name).await, "{name}");
     }
-    first.client().set_built_in_ca(false).await.unwrap();
+    first.client().change_built_in_ca(&CaUpdate::default().enabled(false)).await.unwrap();
     for member in &members {
         for name in ["db.example", "a.db.example", "127.0.0.7", "127.0.0.1", "cluster.microcluster"] {
             assert!(is_accepted(member.address(), &certificate, name).await, "{} as {name}", member.name());

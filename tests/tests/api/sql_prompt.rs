@@ -4,7 +4,6 @@ use std::path::Path;
 use std::process::Stdio;
 
 use cluster_tests::{DEADLINE, Daemon, TestCluster, eventually, microctl, microctl_command};
-use microcluster::axum::{Router, serve};
 use microcluster_client::{Client, Secret};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -158,15 +157,6 @@ async fn ctrl_c_cancels_the_statement_and_its_transaction() {
         until_running(daemon, "RECURSIVE", false).await;
     }
     assert_eq!(daemon.sql("INSERT INTO t VALUES (2); SELECT a FROM t").await, [[json!(2)]]);
-}
-
-#[tokio::test]
-async fn the_prompt_rejects_a_daemon_without_sessions() {
-    let dir = tempfile::tempdir().unwrap();
-    let listener = tokio::net::UnixListener::bind(dir.path().join("control.socket")).unwrap();
-    tokio::spawn(serve(listener, Router::new().fallback(async |_: String| http::StatusCode::NOT_FOUND)).into_future());
-    let steps = [("SELECT 1;", "0.1.9 or later", "sql> "), ("BEGIN;", "0.1.9 or later", "sql!> ")];
-    Prompt::open(dir.path()).await.run(&steps).await;
 }
 
 #[tokio::test]

@@ -150,7 +150,7 @@ impl Site {
         let first = &site.members[0].daemon;
         first.bootstrap().await;
         first.sql(&format!("CREATE INDEX by_key ON rows ({INDEXED}(key))")).await;
-        let trust = eventually("the CA is enabled", async || first.client().set_built_in_ca(true).await).await;
+        let trust = eventually("the CA is known", async || first.client().cluster_trust().await).await;
         let token = eventually("a user is added", async || first.client().add_user(&token_request(None)).await).await;
         site.credentials = Some((trust.certificates, token));
         for Member { daemon, .. } in &site.members[1..] {

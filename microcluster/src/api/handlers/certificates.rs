@@ -1,8 +1,8 @@
 //! Handlers that show, replace, renew and remove the certificates of the cluster, the member and its servers.
 
+use microcluster_client::internal::ClusterTrustUpdate;
 use microcluster_client::{
-    CaUpdate, CertificateKind, CertificateRenewal, ClusterTrust, ClusterTrustUpdate, Empty, KeyPair, Name,
-    RenewedCertificate, Timestamp,
+    CaUpdate, CertificateKind, CertificateRenewal, ClusterTrust, Empty, KeyPair, Name, RenewedCertificate, Timestamp,
 };
 
 use crate::api::envelope::{ApiResponse, EMPTY};
@@ -96,10 +96,9 @@ pub async fn trust_show(state: State) -> Result<ApiResponse<ClusterTrust>> {
     Ok(ApiResponse(state.node()?.certificates.trust().await?))
 }
 
-/// PUT `/core/1.0/trust`
+/// PUT `/core/1.0/trust`. Only for 0.1.18: its `microctl` and client enable and disable the CA with this route.
 pub async fn trust_set(state: State, Body(update): Body<ClusterTrustUpdate>) -> Result<ApiResponse<ClusterTrust>> {
-    state.node()?.certificates.set_ca_enabled(update.is_ca_enabled).await?;
-    trust_show(state).await
+    trust_update(state, Body(CaUpdate::default().enabled(update.is_ca_enabled))).await
 }
 
 /// PATCH `/core/1.0/trust`

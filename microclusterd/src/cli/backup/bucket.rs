@@ -78,12 +78,9 @@ impl RestorePoint {
         Ok(LocalFile { path, _folder: Some(folder) })
     }
 
-    /// These flags, for a command that an error proposes.
-    pub fn flags(&self) -> String {
-        let at = self.at.map(|at| format!(" --at {at}"));
-        let key = self.backup_key.as_ref().map(|key| format!(" --backup-key {}", key.display()));
-        let skipped = self.skip_entry.iter().map(|entries| format!(" --skip-entry {entries}"));
-        at.into_iter().chain(key).chain(skipped).collect()
+    /// Whether none of these flags is given.
+    pub fn is_empty(&self) -> bool {
+        self.at.is_none() && self.backup_key.is_none() && self.skip_entry.is_empty()
     }
 }
 

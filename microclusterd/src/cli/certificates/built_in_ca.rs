@@ -1,16 +1,12 @@
 //! `microctl certificates ca` and `trust`: the built-in CA, and the file that clients verify the members with.
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
-use microcluster_client::{CaMode, CaUpdate, CertificateName, Client, ClusterTrust, Error};
+use microcluster_client::{CaMode, CaUpdate, CertificateName, Client, ClusterTrust};
 
 use super::listed;
 use crate::cli::output::{advise, note, print};
-
-/// `ServerTrust::pinned_pem` of 0.1.16 reads only the first certificate of a file.
-const FIRST_CERTIFICATE: &str = "in the full mode, trust.pem starts with the CA. Rust clients of 0.1.16 that pin this \
-                                 file need cluster.crt instead, or version 0.1.17.";
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -56,22 +52,13 @@ impl Arguments {
     pub(super) async fn run(self, client: &Client) -> anyhow::Result<()> {
         let mut update = CaUpdate::default().add_names(self.add_names).remove_names(self.remove_names);
         (update.mode, update.has_machine_names) = (self.ca_mode, self.machine_names);
-        let is_only_switch = update == CaUpdate::default() && !self.dry_run;
         update.is_enabled = self.switch.map(|switch| switch == Switch::Enable);
-        let current = cluster_trust(client).await?;
-        // Use the older route for a plain enable or disable, because members with 0.1.16 have only that one. Warnings
-        // about clients are needed only if the mode or the added names have been changed.
-        if is_only_switch && current.ca_mode == CaMode::Partial && current.added_names.is_empty() {
-            return advise(&state(&match update.is_enabled {
-                Some(is_enabled) => client.set_built_in_ca(is_enabled).await?,
-                None => current,
-            }));
-        }
+        let current = client.cluster_trust().await?;
         if update == CaUpdate::default() {
             return advise(&state(&current));
         }
         update.is_dry_run = true;
-        let planned = change(client, &update).await?;
+        let planned = client.change_built_in_ca(&update).await?;
         for warning in warnings(&current, &planned) {
             note(&warning);
         }
@@ -79,19 +66,19 @@ impl Arguments {
             return advise(&format!("Nothing was changed. The result would be:\n\n{}", state(&planned)));
         }
         update.is_dry_run = false;
-        advise(&state(&change(client, &update).await?))
+        advise(&state(&client.change_built_in_ca(&update).await?))
     }
 }
 
 pub(super) async fn print_trust(client: &Client, is_ca_alone: bool) -> anyhow::Result<()> {
-    let trust = cluster_trust(client).await?;
+    let trust = client.cluster_trust().await?;
     if !is_ca_alone {
         return print(&trust.certificates);
     }
-    let certificate = trust.ca_certificate.as_ref().context(
-        "the cluster has your own certificate, or this member runs a version before 0.1.17; omit --ca to print what \
-         clients need",
-    )?;
+    let certificate = trust
+        .ca_certificate
+        .as_ref()
+        .context("the cluster has your own certificate; omit --ca to print what clients need")?;
     if !is_full(&trust) {
         note(
             "Warning: this certificate alone does not verify all members. For that, give all present clients \
@@ -101,15 +88,9 @@ pub(super) async fn print_trust(client: &Client, is_ca_alone: bool) -> anyhow::R
     print(certificate)
 }
 
-/// Says so if a bootstrap with `--built-in-ca` has succeeded without it.
+/// Warns if `--built-in-ca` has had no effect on a bootstrap.
 pub(in crate::cli) async fn check_bootstrap(client: &Client) -> anyhow::Result<()> {
-    let trust = cluster_trust(client).await.context("the new cluster is running, but its CA cannot be checked")?;
-    if trust.ca_mode != CaMode::Full {
-        bail!(
-            "the new cluster is running, but this daemon has ignored --built-in-ca, which needs version 0.1.17; \
-             upgrade it, and run `microctl certificates ca enable --ca-mode full --machine-names on`"
-        );
-    }
+    let trust = client.cluster_trust().await.context("the new cluster is running, but its CA cannot be checked")?;
     if !trust.is_ca_active {
         note("Warning: the built-in CA is inactive, because the backup has your own cluster certificate.");
     }
@@ -141,13 +122,9 @@ fn warnings(current: &ClusterTrust, planned: &ClusterTrust) -> Vec<String> {
         warnings.push(format!(
             "Warning: {cause}, also at {}. Clients there that have only cluster.crt, or compare its fingerprint \
              themselves, then need trust.pem or the server name cluster.microcluster. Clients with trust.pem, \
-             kubeconfigs and join tokens are not affected, nor are remotes, and Rust clients since {}.",
-            listed(&overridden),
-            if is_full(planned) { "0.1.17" } else { "0.1.16" }
+             kubeconfigs, join tokens, remotes and Rust clients are not affected.",
+            listed(&overridden)
         ));
-    }
-    if is_full(planned) && !is_full(current) {
-        warnings.push(format!("Warning: {FIRST_CERTIFICATE}"));
     }
     if planned.has_machine_names && !current.has_machine_names && planned.ca_mode == CaMode::Partial {
         warnings.push(
@@ -189,28 +166,8 @@ fn state(trust: &ClusterTrust) -> String {
         };
         text += &format!(
             "\n{place}, a client that has only cluster.crt or its fingerprint needs trust.pem, unless it asks for the \
-             server name cluster.microcluster. Remotes and Rust clients need version 0.1.16 there.\n"
+             server name cluster.microcluster.\n"
         );
     }
-    if is_full(trust) {
-        text += &format!("Note that {FIRST_CERTIFICATE}\n");
-    }
     text
-}
-
-async fn cluster_trust(client: &Client) -> anyhow::Result<ClusterTrust> {
-    supported(client.cluster_trust().await, "0.1.16, which has no built-in CA")
-}
-
-async fn change(client: &Client, update: &CaUpdate) -> anyhow::Result<ClusterTrust> {
-    supported(client.change_built_in_ca(update).await, "0.1.17, which can only enable and disable the built-in CA")
-}
-
-fn supported(response: Result<ClusterTrust, Error>, since: &str) -> anyhow::Result<ClusterTrust> {
-    match response {
-        Err(error) if matches!(error.code(), Some(404 | 405 | 501)) => {
-            bail!("this member runs a version before {since}; upgrade all members first")
-        }
-        response => Ok(response?),
-    }
 }

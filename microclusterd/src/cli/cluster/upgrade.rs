@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{anyhow, bail, ensure};
 use clap::Args;
 use microcluster::diagnosis::unsafe_to_start;
-use microcluster_client::{Client, DaemonStatus, Error, Name, TIMEOUT_DEFAULT, UpgradeMember, UpgradeReport};
+use microcluster_client::{Client, DaemonStatus, Name, TIMEOUT_DEFAULT, UpgradeMember, UpgradeReport};
 
 use crate::cli::member_selection::Target;
 use crate::cli::output::{Field, Format, Listing, Output, advise, note};
@@ -96,9 +96,6 @@ async fn ask(
         let timeout = left().map_or(TIMEOUT_DEFAULT, |left| left.clamp(RESPONSE_TIME_MIN, TIMEOUT_DEFAULT));
         let reason = match client.timeout(timeout).upgrade_report().await {
             Ok(report) if wait.is_none() || report.error.is_some() => return Ok(report),
-            Ok(UpgradeReport { quorum_risks: None, .. }) if requires_quorum => {
-                bail!("this daemon is too old for --require-quorum; omit the flag, and check `microctl status`")
-            }
             Ok(report) if report.is_settled => match risk(&report).filter(|_| requires_quorum) {
                 Some(risk) => anyhow!("{risk}; see `microctl status`, or omit --require-quorum"),
                 None => return Ok(report),
@@ -108,9 +105,6 @@ async fn ask(
                     "the application has not started, or the migrations or this member's new address are not applied \
                      yet; see the daemon's log"
                 )
-            }
-            Err(Error::Status { code: 404, .. }) if !target.is_named() => {
-                bail!("this daemon's version does not support this command; run it on an upgraded member")
             }
             // The daemon may be starting.
             Err(error) if wait.is_some() && error.code().is_none_or(|code| code >= 500) => error.into(),

@@ -4,14 +4,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::ValueEnum;
-use microcluster::axum::http::Method;
 use microcluster_client::{
-    Address, BackupDescription, BootstrapOptions, Client, ControlRequest, Empty, Name, RestoreOptions, RestoreReport,
+    Address, BackupDescription, BootstrapOptions, Client, ControlRequest, Name, RestoreOptions, RestoreReport,
     ServerTrust, TokenRequest,
 };
 use tokio::task::JoinSet;
 
-use crate::cli::backup::{LocalFile, checked};
+use crate::cli::backup::LocalFile;
 use crate::cli::exit_code::Usage;
 use crate::cli::output::{advise, note, whole_seconds};
 use crate::cli::restore::{described, send, show_restored_access, tell_rest};
@@ -31,8 +30,6 @@ pub(super) enum Kept {
 /// A file whose tables a new cluster begins with.
 pub(super) struct Restored {
     pub file: LocalFile,
-    /// What `microctl restore` needs for the same tables.
-    pub arguments: String,
     pub options: RestoreOptions,
     pub keep: Vec<Kept>,
     /// The old cluster may still run.
@@ -42,8 +39,8 @@ pub(super) struct Restored {
 }
 
 impl Restored {
-    /// Makes sure that a corrupt backup fails before the new cluster begins, and before any hook runs.
-    pub(super) async fn check(&self, client: &Client) -> anyhow::Result<()> {
+    /// Checks that the file and the old cluster allow `--keep`. The daemon checks the file's content.
+    pub(super) async fn check(&self) -> anyhow::Result<()> {
         let Some(backup) = described(&self.file.path).await? else {
             if self.keep.is_empty() {
                 return Ok(());
@@ -53,11 +50,7 @@ impl Restored {
         if !self.keep.is_empty() && !self.beside {
             self.check_old_cluster(&backup).await?;
         }
-        // The daemon unpacks a backup before anything else, so a second pass would only take time.
-        if client.query::<Empty>(Method::GET, "/core/control/restore", ()).await.is_ok() {
-            return Ok(());
-        }
-        checked(&self.file.path).await.map(drop)
+        Ok(())
     }
 
     /// Fails if the cluster of the backup still runs. Its users would not know which of the two they use.
@@ -88,21 +81,7 @@ impl Restored {
         request: &ControlRequest,
         options: &BootstrapOptions,
     ) -> anyhow::Result<RestoreReport> {
-        let arguments = &self.arguments;
-        // An empty request finds out whether the daemon has the route, because a pipe can be sent only once.
-        let empty = ControlRequest::default();
-        let probed =
-            client.bootstrap_and_restore_with(&empty, options, tokio::io::empty(), &RestoreOptions::default()).await;
-        if probed.err().and_then(|error| error.code()) != Some(404) {
-            return send(client, &self.file.path, &self.options, Some((request, options))).await;
-        }
-        // A daemon before 0.1.14 needs two requests.
-        client.bootstrap(request, options).await?;
-        let again =
-            || format!("the new cluster is running but has no data yet; try again with `microctl restore {arguments}`");
-        let restored = send(client, &self.file.path, &self.options, None).await;
-        // Only the text is kept, so that the caller cannot take a 409 of the restore for "already a member".
-        restored.map_err(|error| anyhow::anyhow!("{error:#}")).with_context(again)
+        send(client, &self.file.path, &self.options, Some((request, options))).await
     }
 
     /// Describes the restore, and prints the commands that join the other members.

@@ -35,7 +35,7 @@ impl QueryKey {
                 bail!("no response from {server} within {} s; the request was not sent", after.as_secs_f32())
             }
             Err(error @ (Error::Unreachable { .. } | Error::Tls { .. })) => return Err(error.into()),
-            // An older daemon lacks the route, and some of an application's routes work where the Core API does not.
+            // Some of an application's routes work where the Core API does not.
             Ok(false) | Err(_) => return Ok(None),
         }
         let key = given.map(|key| String::from_utf8_lossy(key.as_bytes()).into_owned()).or_else(random_key);

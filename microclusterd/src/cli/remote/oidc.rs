@@ -73,10 +73,7 @@ pub(super) async fn login(mut remote: Remote, way: &LoginFlags) -> anyhow::Resul
 
 /// The issuer of a cluster that has this name, or its only one.
 pub(in crate::cli) async fn chosen_issuer(client: &Client, name: Option<&Name>) -> anyhow::Result<Issuer> {
-    let mut issuers = match client.issuers().await {
-        Err(error) if error.code() == Some(404) => Vec::new(),
-        issuers => issuers?,
-    };
+    let mut issuers = client.issuers().await?;
     if issuers.is_empty() {
         bail!("this member trusts no issuer; start all members with --issuers FILE");
     }

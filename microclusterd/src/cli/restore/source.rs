@@ -60,7 +60,7 @@ async fn upload(
     };
     let report = with_steps(client, restored).await?;
     if options.schema_version.is_some() && report.schema_version.is_none() && report.backup.is_none() {
-        note("Warning: --schema-version had no effect: the file comes from a cluster, or the daemon is too old");
+        note("Warning: --schema-version had no effect, because the file comes from a cluster");
     }
     Ok(report)
 }

@@ -147,7 +147,6 @@ impl Session {
             let is_rolled_back = was_open && !self.is_in_transaction && !error.outcome_unknown();
             let error = match (error.code(), self.holder()) {
                 (Some(404), Some(member)) => anyhow!("cannot reach {member}, which has the transaction"),
-                (Some(404), None) => anyhow!("the prompt needs a daemon of 0.1.9 or later; pass SQL as an argument"),
                 _ => hints::explain(error, sql),
             };
             match (self.has_failed, is_rolled_back) {

@@ -2,7 +2,7 @@
 
 use cluster_tests::{finished, microctl_command};
 use microcluster::testing::Cluster;
-use microcluster_client::{CaMode, Client, Fingerprint, ServerTrust};
+use microcluster_client::{CaMode, Client, ClusterTrust, Fingerprint, ServerTrust};
 
 use super::built_in_ca::{add, verifies};
 use super::ca_names::verifies_name;
@@ -35,12 +35,14 @@ async fn the_first_certificate_of_the_trust_file_verifies_every_member() {
     remote("--remote prod certificates ca --remove-names db.example").await;
     assert!(!verifies_name(second, "db.example", &ca).await);
 
-    // Scripts of 0.1.16 enable the CA after the bootstrap, and a disabled CA keeps its mode.
+    // A disabled CA keeps its mode, also on the route that `microctl` of 0.1.18 uses.
     let disabled = microctl(cluster.member(0), "certificates ca disable").await;
     assert!(disabled.stderr.contains("only the CA's certificate") && !verifies(first, &ca).await, "{disabled:?}");
     assert_eq!(microctl(cluster.member(0), "certificates trust").await.done(), format!("{certificate}{ca}"));
     assert!(cluster.members().all(|member| file(member, "trust.pem") == format!("{certificate}{ca}")));
-    assert_eq!(cluster.member(0).client().set_built_in_ca(true).await.unwrap().ca_mode, CaMode::Full);
+    let (client, body) = (cluster.member(0).client(), serde_json::json!({"is_ca_enabled": true}));
+    let enabled: ClusterTrust = client.query(http::Method::PUT, "/core/1.0/trust", body).await.unwrap();
+    assert_eq!(enabled.ca_mode, CaMode::Full);
     assert!(cluster.members().all(|member| file(member, "trust.pem") == trust));
 
     microctl(cluster.member(0), "certificates renew cluster").await.done();
@@ -62,8 +64,6 @@ async fn an_existing_cluster_changes_its_mode_under_the_same_ca() {
     assert!(ca.stderr.contains("--ca-mode full"), "{ca:?}");
     let changed = microctl(member, "certificates ca enable --ca-mode full").await;
     assert!(changed.stderr.contains(&address.ip().to_string()), "{changed:?}");
-    assert!(changed.stderr.contains("need cluster.crt instead, or version 0.1.17"), "{changed:?}");
-    assert!(!changed.stderr.contains("since 0.1.16"), "{changed:?}");
     assert!(verifies(address, &ca.done()).await && verifies(address, &trust).await);
     microctl(member, "certificates ca --ca-mode partial").await.done();
     assert!(verifies(address, &certificate).await && file(member, "trust.pem") == trust);

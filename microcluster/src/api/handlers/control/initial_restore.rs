@@ -44,7 +44,7 @@ pub async fn daemon_restore(
     reported.await.map(ApiResponse).map_err(|_| Error::internal("the bootstrap has not restored the file"))
 }
 
-/// GET `/core/control/restore`: daemons before 0.1.17 lack this route, and check a backup only after the first hooks.
+/// GET `/core/control/restore`. Only for 0.1.18: without this route, its `microctl` reads a backup twice.
 pub async fn daemon_restore_probe() -> ApiResponse<Empty> {
     ApiResponse(Empty {})
 }

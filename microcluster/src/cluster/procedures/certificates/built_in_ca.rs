@@ -26,17 +26,6 @@ impl Certificates {
         self.describe(self.cluster_row(Consistency::Local).await?)
     }
 
-    /// Enables or disables the built-in CA on all members, like [`Certificates::set`]. Members with 0.1.16 support
-    /// this.
-    pub async fn set_ca_enabled(&self, is_enabled: bool) -> Result<(), RenewError> {
-        if is_enabled && !self.committed_cluster().await?.has_built_in_ca() {
-            return Err(CaSettingsError::NoBuiltInCa.into());
-        }
-        self.system_db.execute(SET_ENABLED, (CLUSTER, i64::from(is_enabled))).await?;
-        tracing::info!(is_enabled, "the setting of the built-in CA was changed");
-        Ok(self.install_everywhere(Some(CLUSTER)).await?)
-    }
-
     /// Changes the settings on all members, like [`Certificates::set`]. Needs `Level::CA_SETTINGS`.
     pub async fn change_ca(&self, update: CaUpdate) -> Result<ClusterTrust, RenewError> {
         let row = match update.is_dry_run {
