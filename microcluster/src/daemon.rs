@@ -1,6 +1,7 @@
 //! The daemon's handle and main loop.
 
 mod address_change;
+mod after_conversion;
 mod application;
 mod application_parts;
 mod auto_init;

@@ -13,7 +13,7 @@ pub use crate::point_in_time_replay::{Replay, ReplayError};
 pub use crate::pooled_session::{PooledSession, SessionPool};
 pub use crate::raft::{
     Attempt, Lag, LeaderCall, LogHold, NoResponse, NotTrusted, Options, PROTOCOL, PeerConnector, PeerStream,
-    RecoveryGeneration, ResponseTimeout, Unfit, call_leader,
+    RecoveryGeneration, ResponseTimeout, Unfit, VersionSurvey, call_leader,
 };
 pub use crate::sql::{MIGRATION_MARKER, Pragma, Verb, created_tables, identifier, tokens};
 pub use crate::state::activity;

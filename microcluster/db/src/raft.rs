@@ -69,6 +69,7 @@ pub use options::Options;
 pub(crate) use read_index::{ReadIndex, is_majority};
 pub use speed::{Lag, Speed};
 pub use status::{RaftState, Status};
+pub use version_floor::VersionSurvey;
 
 use crate::entry::TypeConfig;
 use crate::state::StateMachine;

@@ -180,7 +180,6 @@ impl From<TicketError> for Error {
             TicketError::NoLimits | TicketError::ExpiresTooLate | TicketError::TooMany { .. } => {
                 Error::bad_request(message)
             }
-            TicketError::Upgrading => Error::unavailable(message),
             TicketError::KeyPair(_) => Error::internal(message).caused_by(error),
             TicketError::Database(source) => source.into(),
         }
@@ -343,7 +342,6 @@ impl From<RenewalError> for Error {
     fn from(error: RenewalError) -> Error {
         let message = error.to_string();
         match error {
-            RenewalError::Upgrading => Error::unavailable(message),
             RenewalError::Given { .. } | RenewalError::OtherName { .. } | RenewalError::Taken { .. } => {
                 Error::conflict(message)
             }

@@ -140,7 +140,9 @@ pub(crate) enum Phase {
     Always,
     /// Member, or joiner whose listener is open already.
     Joining,
-    /// Member, even while it waits for an upgrade of the cluster.
+    /// Member, even before its cluster is converted. The handler must work with the tables of every release.
+    Converting,
+    /// Member of a cluster at the version floor or above, even while it waits for an upgrade.
     Member,
     /// As [`Phase::Current`], and also while an upgrade fails, because the request can fix the cause.
     CurrentOrFailedUpgrade,
@@ -264,8 +266,6 @@ pub(crate) struct Route {
     /// For a mounted service: the route that serves a CORS preflight which this one rejects.
     pub preflight: Option<Arc<Route>>,
     pub phase: Phase,
-    /// The version of the cluster's own tables that the handler needs.
-    pub since: Option<u64>,
     pub stop: WhileStopping,
     pub placement: Placement,
     pub own_inputs: OwnInputs,

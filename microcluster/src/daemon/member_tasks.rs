@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc};
 
+use super::after_conversion::AfterConversion;
 use super::dns_refresh::follow_host;
 use super::phases::advance_phases;
 use super::rebuild::rebuild_when_permitted;
@@ -168,9 +169,10 @@ impl CoreShared {
         Ok(())
     }
 
-    /// Starts the tasks that a joiner needs too.
+    /// Starts the tasks that a joiner needs too. The application's jobs wait for the member's phases.
     fn spawn_node_tasks(&self, node: &Arc<Node>, tasks: &Tasks) {
         let (supervisor, context) = (self.state.supervisor(), self.task_context(node, tasks));
+        let converted = AfterConversion::new(self.state.supervisor(), node, tasks);
         supervisor.spawn(tasks, "trust store", &node.trust_refresher, refresh_trust_store);
         supervisor.spawn(tasks, "peer discovery", &node.trust_refresher, |refresher, _| discover_peers(refresher));
         supervisor.spawn(tasks, "cluster time", &node.liveness, correct_clock_skew);
@@ -181,27 +183,26 @@ impl CoreShared {
                 issuers.refresh_keys(state.state_dir(), &task).await;
             }
         });
-        supervisor.spawn(tasks, "registrations", &node.fleet, track_registrations);
-        supervisor.spawn(tasks, "registration expiry", &node.fleet, expire_registrations);
+        converted.spawn("registrations", &node.fleet, track_registrations);
+        converted.spawn("registration expiry", &node.fleet, expire_registrations);
         supervisor.spawn(tasks, "certificates", &node.certificates, install_certificates);
-        supervisor.spawn(tasks, "certificate renewal", node, |node, task| {
+        converted.spawn("certificate renewal", node, |node, task| {
             rotate_member_certificate(node.certificates.clone(), node.upgrades.clone(), task)
         });
         let servers = self.servers.clone();
         supervisor.spawn(tasks, "servers", node, move |node, task| reconcile_servers(servers.clone(), node, task));
-        supervisor.spawn(tasks, "failure domain", node, |node, task| {
+        converted.spawn("failure domain", node, |node, task| {
             publish_failure_domain(node.local.clone(), node.config.clone(), task)
         });
-        supervisor.spawn(tasks, "membership", &context, |it, task| {
-            reconcile_membership(it.node.membership.clone(), it.tasks, task)
-        });
+        converted
+            .spawn("membership", &context, |it, task| reconcile_membership(it.node.membership.clone(), it.tasks, task));
         let Runtimes { app, control, .. } = self.state.runtimes();
         let heartbeats = supervisor.restarting("heartbeats", &context, move |it, task| {
             send_heartbeats(it.node.hooks.clone(), it.state.settings().heartbeat_interval, it.tasks, app.clone(), task)
         });
-        tasks.spawn_on(&control, "heartbeats", heartbeats);
+        tasks.spawn_on(&control, "heartbeats", converted.delay(heartbeats));
         let interval = self.state.settings().verify_interval;
-        supervisor.spawn(tasks, "verification", node, move |node, task| {
+        converted.spawn("verification", node, move |node, task| {
             detect_divergence(node.local.clone(), node.upgrades.clone(), interval, task)
         });
         supervisor.spawn(tasks, "upgrades", &context, run_upgrades);
@@ -213,19 +214,19 @@ impl CoreShared {
         }
         spawn_member_jobs(&self.state, node, tasks);
         let heartbeats = self.state.components().heartbeats.clone();
-        supervisor.spawn(tasks, "presence", &node.system_db, move |db, task| heartbeats.clone().track_uptime(db, task));
-        supervisor.spawn(tasks, "operations", &context, |it, task| close_records(it.state, it.node, task));
-        supervisor.spawn(tasks, "operation expiry", &context, |it, task| expire_records(it.state, it.node, task));
-        supervisor.spawn(tasks, "feeds", &node.upgrades, maintain_feeds);
-        supervisor.spawn(tasks, "events", &node.events, run_event_log);
-        supervisor.spawn(tasks, "vacuum", node, |node, task| vacuum_when_due(node.system_db.clone(), node.id, task));
+        converted.spawn("presence", &node.system_db, move |db, task| heartbeats.clone().track_uptime(db, task));
+        converted.spawn("operations", &context, |it, task| close_records(it.state, it.node, task));
+        converted.spawn("operation expiry", &context, |it, task| expire_records(it.state, it.node, task));
+        converted.spawn("feeds", &node.upgrades, maintain_feeds);
+        converted.spawn("events", &node.events, run_event_log);
+        converted.spawn("vacuum", node, |node, task| vacuum_when_due(node.system_db.clone(), node.id, task));
         let mut counters = self.state.components().restores.counters();
         counters.extend(node.feeds.counters().into_iter().chain([node.events.history.counter()]));
-        supervisor.spawn(tasks, "counters", node, move |node, task| {
+        converted.spawn("counters", node, move |node, task| {
             record_recovery_counters(node.system_db.clone(), node.upgrades.clone(), counters.clone(), task)
         });
         let histories = self.application.histories.clone();
-        supervisor.spawn(tasks, "histories", node, move |node, _| run_histories(histories.clone(), node));
+        converted.spawn("histories", node, move |node, _| run_histories(histories.clone(), node));
         supervisor.spawn(tasks, "database watch", &context, |it, _| {
             watch_database(it.node.system_db.clone(), it.control, it.tasks)
         });
@@ -237,23 +238,22 @@ impl CoreShared {
         let running = self.running.lock().await;
         let Some(RunningMember { tasks, .. }) = &*running else { return };
         let (supervisor, context) = (self.state.supervisor(), self.task_context(node, tasks));
+        let converted = AfterConversion::new(self.state.supervisor(), node, tasks);
         supervisor.spawn(tasks, "address", &context, |it, task| async move {
             let fatal = announce_address(it.node.announcer.clone(), task).await;
             it.control.send(TaskMessage::Fatal(fatal)).await.ok();
         });
-        supervisor
-            .spawn(tasks, "late hooks", &context, |it, task| it.hooks.deliver_missed_changes(it.state, it.node, task));
-        supervisor
-            .spawn(tasks, "newer members", &context, |it, task| watch_versions(it.hooks, it.state, it.node, task));
+        converted.spawn("late hooks", &context, |it, task| it.hooks.deliver_missed_changes(it.state, it.node, task));
+        converted.spawn("newer members", &context, |it, task| watch_versions(it.hooks, it.state, it.node, task));
         // Backups start only now, because a bootstrap that is rolled back must not have claimed an S3 prefix.
-        supervisor.spawn(tasks, "backups", &context, |it, task| run_backup_schedule(it.state, it.node, task));
-        supervisor.spawn(tasks, "replaced tables", node, release_replaced_tables);
-        supervisor.spawn(tasks, "declarations", &context, |it, task| {
+        converted.spawn("backups", &context, |it, task| run_backup_schedule(it.state, it.node, task));
+        converted.spawn("replaced tables", node, release_replaced_tables);
+        converted.spawn("declarations", &context, |it, task| {
             it.state.components().restores.clone().check_declarations(it.node, task)
         });
         let has_migrations = !self.application.schema.is_empty() || !self.state.settings().modules.is_empty();
         if has_migrations {
-            supervisor.spawn(tasks, "foreign keys", &context, |it, task| async move {
+            converted.spawn("foreign keys", &context, |it, task| async move {
                 it.node.upgrades.wait_until_upgraded().await;
                 // This read fails only where the application's reads fail too.
                 for (child, parent) in it.node.system_db.internal().dangling_foreign_keys().await.unwrap_or_default() {
@@ -264,10 +264,10 @@ impl CoreShared {
                 }
             });
         }
-        supervisor.spawn(tasks, "comparison results", &node.local, follow_comparisons);
+        converted.spawn("comparison results", &node.local, follow_comparisons);
         supervisor
             .spawn(tasks, "rebuild turn", &context, |it, _| rebuild_when_permitted(it.state, it.node, it.control));
-        supervisor.spawn(tasks, "index mismatches", &node.source_check, |check, task| check.compare_mismatches(task));
+        converted.spawn("index mismatches", &node.source_check, |check, task| check.compare_mismatches(task));
         supervisor.spawn(tasks, "DNS name", &context, |it, task| follow_host(it.state, it.node, task));
         supervisor.spawn(tasks, "removal detection", &context, |it, _| async move {
             if removal_found(it.node.trust_refresher.clone()).await {

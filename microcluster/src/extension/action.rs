@@ -360,7 +360,6 @@ impl Action {
             is_idempotent: self.is_idempotent,
             tracking: self.tracking.clone(),
             phase: if self.before_init { Phase::Always } else { Phase::Current },
-            since: None,
             owner: Owner::Application,
             capacity: Capacity::Shared,
             stop: if self.during_shutdown { WhileStopping::Allowed } else { WhileStopping::Rejected },

@@ -144,7 +144,7 @@ async fn assert_blocked_by_c3(member: &Daemon) {
     for command in [&WAIT[..], &WRITE, &["users", "list"], &["status"]] {
         let Finished { code, stdout, stderr, .. } = microctl(member, command).await;
         let output = (stdout + &stderr).split_whitespace().collect::<Vec<_>>().join(" ");
-        let has_advice = output.contains("c3. For a rolling upgrade, install 0.1.13 first");
+        let has_advice = output.contains("c3. For an upgrade with downtime");
         // `status` succeeds, because the cluster is available.
         assert!(has_advice && (code == Some(0)) == (command == ["status"]), "{command:?}: {output}");
     }

@@ -97,10 +97,10 @@ impl Internal<Database> {
         self.inner.consensus.timeouts.extend(timeout)
     }
 
-    /// The names of the running members of version 0.1.13 or earlier. While there is one, this member neither leads nor
-    /// writes in a cluster below [`Level::FLOOR`](crate::internal::Level::FLOOR).
-    pub async fn earlier_members(&self) -> Vec<String> {
-        self.inner.consensus.earlier_members().await
+    /// Asks which members run this version, and which an earlier one. While an earlier one runs, this member neither
+    /// leads nor writes in a cluster below [`Level::FLOOR`](crate::internal::Level::FLOOR).
+    pub async fn survey_versions(&self) -> crate::raft::VersionSurvey {
+        self.inner.consensus.survey_versions().await
     }
 
     /// Sets whether this member leaves the lead to other voters if possible.

@@ -289,9 +289,9 @@ impl Consensus {
         self.elections.avoid_leadership(avoids_leadership);
     }
 
-    /// The names of the running members that have a lower version floor.
-    pub async fn earlier_members(&self) -> Vec<String> {
-        self.elections.floor.survey().await.earlier.into_values().collect()
+    /// Asks the other members for their version floors.
+    pub async fn survey_versions(&self) -> super::VersionSurvey {
+        self.elections.floor.survey().await
     }
 
     /// Sets the members that should lead if they can.

@@ -2,10 +2,10 @@
 //!
 //! The members of such a cluster may use calls that this version no longer serves. So until its replica has reached
 //! the floor, a member leads only while a majority of the voters have the same floor and no earlier version responds,
-//! and it sends no write to a leader of an earlier version. It still votes and replicates. The old members therefore
-//! continue to serve, and a member that is merely behind catches up with a leader of 0.1.13.
+//! and it sends no write to a leader of an earlier version. It still votes and replicates, so a member that is merely
+//! behind catches up with a leader of the previous release.
 //!
-//! 0.1.13 counts as an earlier version here, because it uses the old calls in an old cluster.
+//! The previous release counts as an earlier version here, because it uses the old calls in an old cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,10 +13,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::Consensus;
-use super::leadership_transfer::Successor;
 use super::network::{AtAddress, Call, CallError, Peers, Reply};
 use super::read_index::{Quorum, is_majority};
 use crate::entry::{NodeId, Peer};
@@ -27,16 +26,17 @@ use crate::support::supervisor::{Attempt, Period, Periodic, Schedule, Task};
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often the leader of a cluster below the floor looks for earlier versions.
 const SURVEY_INTERVAL: Duration = Duration::from_millis(250);
-/// How long that leader replicates to a voter of an earlier version, which needs the whole log to be elected.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Asks the other members for their version floors.
 pub(crate) struct VersionFloor(pub(super) Quorum);
 
 /// Which versions the members run.
-pub(super) struct Survey {
+#[derive(Debug)]
+pub struct VersionSurvey {
     /// The names of the running members with a lower floor, including learners.
     pub earlier: BTreeMap<NodeId, String>,
+    /// The running members with this floor, including this one.
+    pub upgraded: BTreeSet<NodeId>,
     /// Whether a majority of the voters have this floor.
     has_majority: bool,
 }
@@ -51,7 +51,7 @@ impl VersionFloor {
         survey.has_majority && survey.earlier.is_empty()
     }
 
-    pub(super) async fn survey(&self) -> Survey {
+    pub(super) async fn survey(&self) -> VersionSurvey {
         let Quorum { node_id, raft, peers, .. } = &self.0;
         let membership = Arc::clone(&raft.server_metrics().borrow_watched().membership_config);
         let ask = |(&id, peer): (&NodeId, &Peer)| {
@@ -70,7 +70,8 @@ impl VersionFloor {
                 Ok(Err(_)) | Err(_) => {}
             }
         }
-        Survey { earlier, has_majority: is_majority(membership.membership().get_joint_config(), &upgraded) }
+        let has_majority = is_majority(membership.membership().get_joint_config(), &upgraded);
+        VersionSurvey { earlier, upgraded, has_majority }
     }
 }
 
@@ -79,21 +80,6 @@ impl Consensus {
     /// replica has reached the floor.
     pub(super) async fn yield_to_earlier_versions(&self, task: &Task) {
         task.repeat(FloorSurvey(self)).await;
-    }
-
-    async fn yield_to(&self, earlier: BTreeMap<NodeId, String>) {
-        tracing::warn!(members = ?earlier.values(), "stepping down as leader, because an earlier version is running");
-        let status = self.status();
-        let voters: BTreeSet<NodeId> = earlier.into_keys().filter(|id| status.voters.contains(id)).collect();
-        let caught_up = async {
-            while !self.catches_up(&voters).await {
-                sleep(SURVEY_INTERVAL).await;
-            }
-        };
-        let has_successor = !voters.is_empty() && timeout(CATCH_UP_TIMEOUT, caught_up).await.is_ok();
-        if !has_successor || self.transfer_leadership(Successor::OneOf(&voters)).await.is_err() {
-            self.step_down(status.term).await;
-        }
     }
 }
 
@@ -126,10 +112,13 @@ impl Periodic for FloorSurvey<'_> {
         if consensus.shared.has_version(Level::FLOOR) {
             return Attempt::Finished;
         }
-        if consensus.status().is_leader() {
+        let status = consensus.status();
+        if status.is_leader() {
             let earlier = consensus.elections.floor.survey().await.earlier;
             if !earlier.is_empty() && !consensus.shared.has_version(Level::FLOOR) {
-                consensus.yield_to(earlier).await;
+                let members = earlier.values();
+                tracing::warn!(?members, "stepping down as leader, because an earlier version is running");
+                consensus.step_down(status.term).await;
             }
         }
         Attempt::Succeeded

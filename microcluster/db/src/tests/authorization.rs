@@ -135,7 +135,7 @@ async fn on_stale_member(
 fn a_stale_member_grants_nothing_by_catching_up() {
     virtual_time::run(async || {
         for (level, needs_snapshot) in
-            [(Level::ACCESS_CHECKS, false), (Level::ACCESS_CHECKS, true), (Level::FLOOR, false)]
+            [(Level::ACCESS_CHECKS, false), (Level::ACCESS_CHECKS, true), (Level::ACCESS_CHECKS - 1, false)]
         {
             let cluster = cluster(3, level).await;
             for (one, result) in USES.iter().zip(on_stale_member(&cluster, needs_snapshot, || None).await) {

@@ -23,11 +23,12 @@ use crate::{
 };
 
 pub(super) const LEVEL_OF_0_1_2: u64 = 12;
+const FLOOR_OF_0_1_18: u64 = 19;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn transactions_lose_no_update_before_during_and_after_the_conversion() {
-    for released in [3, 10, LEVEL_OF_0_1_2, 16, 18] {
+    for released in [3, 10, LEVEL_OF_0_1_2, 16, 18, Level::FLOOR - 1] {
         let cluster = Cluster::at_level(3, released).await;
         let db = cluster.db(1);
         script(&db, "CREATE TABLE c(n INTEGER, at); INSERT INTO c VALUES (0, NULL)").await.unwrap();
@@ -60,7 +61,8 @@ fn a_member_leads_below_the_floor_only_while_no_earlier_version_responds() {
         let (_cluster, db, peers) = among_mocks(Level::FLOOR - 1).await;
         until("the member has tried twice", async || peers.count(kind::VERSION_FLOOR) > 4).await;
         db.inner.consensus.campaign().await;
-        assert_eq!(db.internal().earlier_members().await, ["c3"]);
+        let survey = db.internal().survey_versions().await;
+        assert_eq!((survey.earlier, survey.upgraded), ([(3, "c3".to_owned())].into(), [1, 2].into()));
         assert_eq!(peers.count(kind::PRE_VOTE) + peers.count(kind::VOTE), 0, "although c1 and c2 are a majority");
 
         peers.0.lock().is_c3_stopped = true;
@@ -70,7 +72,6 @@ fn a_member_leads_below_the_floor_only_while_no_earlier_version_responds() {
 
         peers.0.lock().is_c3_stopped = false;
         until("the member steps down", async || !db.status().is_leader()).await;
-        assert!(peers.count(kind::CAMPAIGN) > 0, "it has offered the leadership to c3");
         let votes = peers.count(kind::VOTE);
         tokio::time::sleep(Duration::from_secs(10)).await;
         assert_eq!(peers.count(kind::VOTE), votes);
@@ -180,7 +181,8 @@ impl PeerConnector for Mocks {
             match frame.call().unwrap() {
                 _ if is_c3 && state.is_c3_stopped => None,
                 Call::Floor => Some(Reply::Floor),
-                Call::VersionFloor if !is_c3 => Some(Reply::VersionFloor(Level::FLOOR)),
+                Call::VersionFloor if is_c3 => Some(Reply::VersionFloor(FLOOR_OF_0_1_18)),
+                Call::VersionFloor => Some(Reply::VersionFloor(Level::FLOOR)),
                 Call::PreVote(_) => Some(Reply::WouldVote(!state.rejects_candidates)),
                 Call::Vote(request) => Some(Reply::Vote(VoteResponse::new(request.vote, request.last_log_id, true))),
                 Call::Append(_) => Some(Reply::Append(AppendResponse::Success)),

@@ -33,6 +33,7 @@ pub async fn certificate_set(
     Body(given): Body<KeyPair>,
 ) -> Result<ApiResponse<Empty>> {
     check_name(&state, &name)?;
+    check_converted(&state)?;
     let shared = check(&given.cert, &given.key, &given.ca, Timestamp::now())?;
     match (name.as_str(), state.node()) {
         (SERVER, Ok(node)) => node.certificates.set_own(shared).await?,
@@ -69,6 +70,7 @@ pub async fn certificate_renew(
     PathName(name): PathName,
     StrictBody(renewal): StrictBody<CertificateRenewal>,
 ) -> Result<ApiResponse<RenewedCertificate>> {
+    check_converted(&state)?;
     let (replaced, renewed) = match (name.as_str(), renewal.names) {
         (CLUSTER, names) => {
             return Ok(ApiResponse(state.node()?.certificates.renew_cluster(names, state.fallback_names()).await?));
@@ -115,6 +117,14 @@ pub async fn certificates_nudge(state: State) -> Result<ApiResponse<Empty>> {
     state.reload_server_certificates().await;
     followed?;
     Ok(EMPTY)
+}
+
+/// For the routes that also serve a daemon which is not a member.
+fn check_converted(state: &State) -> Result<()> {
+    if let Ok(node) = state.node() {
+        node.upgrades.check_converted()?;
+    }
+    Ok(())
 }
 
 /// Renews the daemon's own certificate for the listeners that present it until bootstrap or join.

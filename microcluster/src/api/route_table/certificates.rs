@@ -4,7 +4,6 @@ use super::row::{delete, get, patch, post, put};
 use crate::api::handlers::certificates;
 use crate::api::limits::body_limits::CERTIFICATE_BODY_MAX;
 use crate::api::route::{Phase, Route};
-use crate::db::Level;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -50,7 +49,6 @@ pub(super) fn routes() -> Vec<Route> {
             .fails(409, "The certificate was supplied by an operator, or the server has no dedicated certificate."),
         delete("/core/1.0/cluster/certificates/{name}", "Remove a custom certificate", certificates::certificate_unset)
             .target()
-            .since(Level::SERVER_CERTIFICATES)
             .details(
                 "On all members, an additional server returns to the cluster certificate or gets a new dedicated \
                  one. `cluster` and `server` get a new generated certificate. Without a custom certificate, nothing \
@@ -61,14 +59,12 @@ pub(super) fn routes() -> Vec<Route> {
             .all_users()
             .details("Returns the content of `trust.pem`, and the state of the built-in CA."),
         put("/core/1.0/trust", "Enable or disable the built-in CA", certificates::trust_set)
-            .since(Level::BUILT_IN_CA)
             .details(
                 "While it is enabled, each member presents a certificate from this CA at those of its addresses and \
                  names that the cluster certificate lacks, or at all of them in the full mode. It keeps its mode.",
             )
             .fails(409, "The CA cannot be enabled, because the cluster certificate was supplied by an operator."),
         patch("/core/1.0/trust", "Change the names and the mode of the built-in CA", certificates::trust_update)
-            .since(Level::CA_SETTINGS)
             .details(
                 "The CA stays the same, so clients keep their `trust.pem`. To see which clients of `cluster.crt` a \
                  change affects, send it as a dry run first, and compare `overridden_names`.",

@@ -8,8 +8,7 @@ use crate::api::handlers::{cluster, events};
 use crate::api::limits::body_limits::CONTROL_BODY_MAX;
 use crate::api::openapi::Success;
 use crate::api::rbac::{APPROVERS, VIEWERS};
-use crate::api::route::{Access, Route};
-use crate::db::Level;
+use crate::api::route::{Access, Phase, Route};
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -35,6 +34,7 @@ pub(super) fn routes() -> Vec<Route> {
             .fails(410, "Events after that number are no longer retained."),
         // A joiner looks up the owners of unknown certificates here.
         get("/core/1.0/cluster", "List the members", cluster::members_list)
+            .phase(Phase::Converting)
             .without_quorum()
             .reserved()
             .groups(&[VIEWERS, APPROVERS])
@@ -50,24 +50,22 @@ pub(super) fn routes() -> Vec<Route> {
             )
             .fails_with(FILTER_ERRORS),
         get("/core/1.0/cluster/{name}", "Show one member", cluster::member_show)
+            .phase(Phase::Converting)
             .groups(&[VIEWERS])
             .fails(404, "There is no member of that name."),
         patch("/core/1.0/cluster/{name}", "Change a member's labels", cluster::member_change)
             .groups(&[APPROVERS])
             .body_max(CONTROL_BODY_MAX)
-            .since(Level::FLOOR)
             .details("`null` removes a label. Omitted labels are unchanged.")
             .fails(400, "The member would have too many labels.")
             .fails(404, "There is no member of that name."),
         put("/core/1.0/cluster/{name}/role", "Set whether a member may vote", cluster::member_role_set)
             .body_max(CONTROL_BODY_MAX)
-            .since(Level::FLOOR)
             .details("The cluster chooses its voters and stand-bys from the members that may vote.")
             .fails(404, "There is no member of that name.")
             .fails(409, "No other member may vote."),
         delete("/core/1.0/cluster/{name}", "Remove a member", cluster::member_remove)
             .without_quorum()
-            .since(Level::FLOOR)
             .leader_through(cluster::removal_forwarding::to_leader)
             .details(
                 "Any member can be removed, including the leader and the member that receives the request. The \
@@ -96,7 +94,6 @@ pub(super) fn routes() -> Vec<Route> {
             .fails(504, "The removal was interrupted, and may still complete. Repeat the request."),
         put("/core/1.0/leader/{name}", "Transfer leadership to a voter", cluster::leader_set)
             .leader()
-            .since(Level::FLOOR)
             .details("Returns when the member leads. Writes and linearizable reads wait during the transfer.")
             .fails(404, "There is no member of that name.")
             .fails(409, "The member is not a voter, or is outside the preferred failure domain.")
@@ -107,9 +104,9 @@ pub(super) fn routes() -> Vec<Route> {
         ),
         patch("/core/1.0/settings", "Change the cluster settings", cluster::settings_change)
             .details("Omitted fields are unchanged. Returns the new settings. The leader reassigns roles immediately.")
-            .fails(400, "The number of voters is even, or no member is in the failure domain `leader_domain`.")
-            .since(Level::FLOOR),
+            .fails(400, "The number of voters is even, or no member is in the failure domain `leader_domain`."),
         get("/core/1.0/upgrade", "Show the status of a rolling upgrade", cluster::upgrade_show)
+            .phase(Phase::Converting)
             .target()
             .without_quorum()
             .reserved()
@@ -119,7 +116,6 @@ pub(super) fn routes() -> Vec<Route> {
              clients will notice.",
             ),
         post("/core/1.0/upgrade", "Continue an upgrade without unresponsive members", cluster::upgrade_continue)
-            .since(Level::FLOOR)
             .body_max(CONTROL_BODY_MAX)
             .details("They remain members, and serve requests again once they run the new version.")
             .fails(404, "There is no member of that name.")

@@ -81,6 +81,7 @@ pub(super) fn routes() -> Vec<Route> {
                  progress.",
             ),
         post("/core/control/address", "Change the member's cluster address", reset_and_address::address_set)
+            .phase(Phase::Converting)
             .on_socket()
             .body_max(CONTROL_BODY_MAX)
             .details(

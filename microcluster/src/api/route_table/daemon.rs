@@ -100,6 +100,7 @@ pub(super) fn routes() -> Vec<Route> {
             .target()
             .details("Includes the servers that have no address. This also works before bootstrap or join."),
         get("/core/1.0/daemon/status", "Show the member's status", daemon::status_show)
+            .phase(Phase::Converting)
             .without_quorum()
             .reserved()
             .groups(&[VIEWERS])
@@ -109,6 +110,7 @@ pub(super) fn routes() -> Vec<Route> {
                  its certificates expire.",
             ),
         get("/core/1.0/daemon/probe", "Show the member's health record", diagnostics::probe_run)
+            .phase(Phase::Converting)
             .without_quorum()
             .reserved()
             .groups(&[VIEWERS])
@@ -120,6 +122,7 @@ pub(super) fn routes() -> Vec<Route> {
             )
             .query("write", "`false` skips the test write, which then counts as failed."),
         get("/core/1.0/daemon/debug", "Show the member's internal state", diagnostics::debug_show)
+            .phase(Phase::Converting)
             .without_quorum()
             .reserved()
             .target()

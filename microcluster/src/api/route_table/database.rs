@@ -12,7 +12,6 @@ use crate::api::limits::body_limits::SQL_BODY_MAX;
 use crate::api::openapi::Success;
 use crate::api::rbac::VIEWERS;
 use crate::api::route::{Phase, Route};
-use crate::db::Level;
 
 const TIMEOUT: &str = "How long a write may execute, in milliseconds. The default is the member's `--write-timeout`.";
 
@@ -62,7 +61,6 @@ pub(super) fn routes() -> Vec<Route> {
         post("/core/1.0/restore", "Restore the application's tables", backup::backup_restore)
             .target()
             .long()
-            .since(Level::FLOOR)
             .body_max(usize::MAX)
             .details(
                 "The body is a backup, an SQLite file or an SQL script of any size. All members replace their tables \

@@ -3,14 +3,12 @@
 use super::row::{delete, get, post};
 use crate::api::handlers::operations;
 use crate::api::route::Route;
-use crate::db::Level;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
         get("/core/1.0/operations", "List the operations", operations::operations_list)
             .all_users()
             .bounded()
-            .since(Level::TRACKED_REQUESTS)
             .details(
                 "Users other than admins see only their own. To get an operation's response, repeat its request with \
                  the same `Idempotency-Key`.",
@@ -19,7 +17,6 @@ pub(super) fn routes() -> Vec<Route> {
             .query("limit", "The maximum number of operations, up to 10000. Default: 100.")
             .fails(400, "The limit is invalid."),
         delete("/core/1.0/operations", "Delete a caller's finished operations", operations::operations_delete)
-            .since(Level::TRACKED_REQUESTS)
             .details(
                 "Makes room below the caller's limit, and returns the number of deleted records. A request whose \
                  record is deleted runs again if it is repeated. Running and interrupted operations stay.",
@@ -35,7 +32,6 @@ pub(super) fn routes() -> Vec<Route> {
             .query("path", "The request's path, without its query.")
             .fails(400, "A parameter is missing."),
         post("/core/1.0/operations/{id}/abandon", "Abandon a running operation", operations::operation_abandon)
-            .since(Level::TRACKED_REQUESTS)
             .details(
                 "Marks it as interrupted, and frees its lock. Its handler can no longer write to the database, but is \
                  not stopped.",

@@ -47,7 +47,6 @@ fn usual(method: Method, path: &'static str, handler: Handler) -> Route {
         is_idempotent: false,
         tracking: Tracking::None,
         phase: Phase::Member,
-        since: None,
         stop: WhileStopping::UntilClosed,
         placement: Placement::Here,
         own_inputs: OwnInputs::default(),
@@ -82,12 +81,6 @@ impl Route {
     /// For the users of the control socket alone.
     pub(super) fn on_socket(self) -> Route {
         self.on(UNIX).access(Access::Socket)
-    }
-
-    /// The route responds with 503 until the cluster's own tables have this version.
-    pub(super) fn since(mut self, version: u64) -> Route {
-        self.since = Some(version);
-        self.fails(503, "Some members have not been upgraded to this version yet.")
     }
 
     pub(in crate::api) fn access(self, access: Access) -> Route {

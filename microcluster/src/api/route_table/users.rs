@@ -8,7 +8,6 @@ use crate::api::handlers::{sql_grants, users};
 use crate::api::limits::body_limits::CONTROL_BODY_MAX;
 use crate::api::openapi::Success;
 use crate::api::route::{Access, Phase, Route};
-use crate::db::Level;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -25,11 +24,9 @@ pub(super) fn routes() -> Vec<Route> {
             .details("Returns the permitted routes of this reference, each as `METHOD PATH`."),
         get("/core/1.0/users", "List the users", users::users_list)
             .reserved()
-            .since(Level::FLOOR)
             .details("Sorted by name, each with its currently valid credentials."),
         post("/core/1.0/users", "Create a user, or add a credential to a user", users::user_add)
             .body_max(CONTROL_BODY_MAX)
-            .since(Level::FLOOR)
             .details(
                 "Returns either a bearer token or an invitation, which can be accepted once within a day. It is shown \
                  only once.",
@@ -39,7 +36,6 @@ pub(super) fn routes() -> Vec<Route> {
         post("/core/1.0/users/accept", "Accept an invitation", users::invitation_accept)
             .access(Access::Token)
             .body_max(CONTROL_BODY_MAX)
-            .since(Level::FLOOR)
             .details(
                 "The connection's client certificate becomes a credential of the user. The same client can safely \
                  retry the call.",
@@ -49,7 +45,6 @@ pub(super) fn routes() -> Vec<Route> {
             .fails(409, "The certificate belongs to a member."),
         post("/core/1.0/users/session", "Exchange a bearer token for a session cookie", users::session_begin)
             .all_users()
-            .since(Level::FLOOR)
             .details("For browsers. The cookie is valid for an hour, or until its token expires or is revoked.")
             .returns(Success::of::<SignedIn>())
             .fails(400, "The request has no bearer token."),
@@ -59,7 +54,6 @@ pub(super) fn routes() -> Vec<Route> {
             .returns(Success::of::<Empty>())
             .fails(400, "The request has no session cookie."),
         delete("/core/1.0/users/{name}", "Remove a user", users::user_remove)
-            .since(Level::FLOOR)
             .details(
                 "Also revokes all of the user's credentials, and withdraws the access that modules have granted to the \
                  name, such as the API server's role bindings and signed certificates. All members close the user's \
@@ -68,20 +62,16 @@ pub(super) fn routes() -> Vec<Route> {
             .flag("keep_access", "`1` or `true`: keep the access that modules have granted to the name.")
             .fails(404, "There is no such user."),
         delete("/core/1.0/users/{name}/credentials/{fingerprint}", "Revoke a credential", users::credential_revoke)
-            .since(Level::FLOOR)
             .details("Also revokes the sessions created from it. All members close its open connections.")
             .fails(404, "The user has no such credential."),
         get("/core/1.0/sql-grants", "List the SQL permissions of groups", sql_grants::sql_grants_list)
-            .since(Level::FLOOR)
             .details("Sorted by group."),
         put("/core/1.0/sql-grants/{group}", "Set the SQL permissions of a group", sql_grants::sql_grant_set)
             .body_max(CONTROL_BODY_MAX)
-            .since(Level::FLOOR)
             .details("Replaces the group's current permissions. An OIDC group is written as `ISSUER:GROUP`.")
             .fails(400, "The group is invalid, the permissions are empty, or a table is not the application's.")
             .fails(409, "Too many groups have SQL permissions."),
         delete("/core/1.0/sql-grants/{group}", "Revoke the SQL permissions of a group", sql_grants::sql_grant_revoke)
-            .since(Level::FLOOR)
             .details("Applies to all later requests of the group's users.")
             .fails(400, "The group is invalid.")
             .fails(404, "The group has no SQL permissions."),

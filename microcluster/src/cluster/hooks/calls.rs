@@ -91,8 +91,7 @@ pub(crate) struct HookRejection {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Departed {
     pub force: bool,
-    /// The member, if the cluster has stored its departure.
-    pub join: Option<JoinId>,
+    pub join: JoinId,
 }
 
 /// Whether a member has run a hook.
@@ -177,7 +176,7 @@ impl HookCalls {
             HookError::Failed { hook: "post_remove", error: Error::internal(format!("cannot list the members: {e}")) }
         })?;
         let members = rows.iter().filter(|row| row.role.is_full());
-        first_failure(join_all(members.map(|row| self.run_while_member(row, &hook, join))).await)
+        first_failure(join_all(members.map(|row| self.run_while_member(row, &hook, Some(join)))).await)
     }
 
     /// Runs a hook on all other members at the same time. Failures are only logged.

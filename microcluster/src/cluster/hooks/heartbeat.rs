@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 use super::calls::{HookCalls, HookError};
-use crate::db::{self, AsInternal, Level};
+use crate::db;
 use crate::error::chain;
 use crate::supervisor::{Attempt, FirstRun, Period, Periodic, Schedule, Task};
 use crate::tasks::Tasks;
@@ -51,7 +51,7 @@ impl Periodic for HeartbeatRounds {
 
     async fn run(&mut self) -> Attempt {
         let hooks = &self.hooks;
-        if !hooks.system_db.status().is_leader() || !hooks.system_db.internal().has_version(Level::FLOOR) {
+        if !hooks.system_db.status().is_leader() {
             hooks.liveness.forget_heartbeats();
             return Attempt::Succeeded;
         }

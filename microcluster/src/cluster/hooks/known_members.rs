@@ -177,9 +177,9 @@ impl KnownMembers {
     }
 
     /// Loads the record. A missing record is initialised from the members in the local replica. Does nothing until the
-    /// cluster stores departures.
+    /// cluster is converted.
     pub async fn load(&self) -> Result<(), RecordError> {
-        if self.record.lock().is_some() || !self.local.system_db.internal().has_version(Level::JOIN_IDS) {
+        if self.record.lock().is_some() || !self.local.system_db.internal().has_version(Level::FLOOR) {
             return Ok(());
         }
         let _guard = self.updates.lock().await;

@@ -65,9 +65,6 @@ impl Events {
 
     /// Adds an event about this member, unless there is one with this detail.
     async fn add(&self, kind: EventKind, detail: &str) -> Result<(), db::Error> {
-        if !self.is_enabled() {
-            return Ok(());
-        }
         self.system_db.batch(vec![self.addition(kind, detail)]).await.map(drop)
     }
 
@@ -131,15 +128,6 @@ impl Events {
         }
         Ok(())
     }
-
-    /// Waits until the cluster's schema supports events.
-    async fn wait_until_enabled(&self) -> Result<(), db::Error> {
-        let mut versions = self.system_db.watch_rows(["core_schema"]);
-        while !self.is_enabled() {
-            versions.changed().await?;
-        }
-        Ok(())
-    }
 }
 
 /// Records why the rebuild of a member starts.
@@ -160,7 +148,6 @@ pub(crate) fn replicas_differ(member: Option<&Name>, detail: &str) -> db::Statem
 /// Reads the events for this member's subscribers, and records this member's leadership and divergence events.
 pub(crate) async fn run_event_log(events: Arc<Events>, task: Arc<Task>) {
     let kept = async {
-        events.wait_until_enabled().await?;
         let written = async { tokio::join!(events.record_leadership(), events.record_log_divergence(&task)).0 };
         tokio::select! {
             ended = events.history.run(&events.system_db) => ended,

@@ -10,9 +10,9 @@
 //! triggers and rechecks the rows, so a stale leader is harmless. A skipped member that returns with an old binary
 //! learns from the log that it is outdated. That is why a member becomes ready only after it has caught up.
 //!
-//! No code serves a cluster below internal schema version 19, so there is only one write path. The leader converts an
-//! older cluster in one entry (`upgrade/conversion.rs`), once no member runs an earlier version
-//! (`db/raft/version_floor.rs`).
+//! No code serves a cluster below [`Level::FLOOR`], the level of the previous release. The leader converts an older
+//! cluster in one entry (`upgrade/conversion.rs`), once no member runs an earlier version (`db/raft/version_floor.rs`).
+//! Until then, only the routes and tasks that lead to the first quorum or show the state run.
 
 mod absent_members;
 mod conversion;
@@ -28,7 +28,7 @@ mod sqlite_row_reconciliation;
 mod version_compatibility;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use microcluster_client::{Name, UpgradeStatus};
@@ -79,8 +79,8 @@ pub(crate) struct Upgrades {
     has_caught_up: AtomicBool,
     /// Holds the migrations of a new cluster back until it has the imported tables.
     awaits_import: AtomicBool,
-    /// The cluster's internal schema version when this process recorded its SQL functions and collations; 0 before.
-    declared_at: AtomicU64,
+    /// Whether this process has recorded its SQL functions and collations.
+    has_declared: AtomicBool,
     /// Held while `standing` is updated.
     refreshing: tokio::sync::Mutex<()>,
     /// Wakes the upgrade coordinator after another member was upgraded.
@@ -207,7 +207,7 @@ impl Upgrades {
             last_check: Mutex::default(),
             has_caught_up: AtomicBool::new(false),
             awaits_import: AtomicBool::new(false),
-            declared_at: AtomicU64::new(0),
+            has_declared: AtomicBool::new(false),
             refreshing: tokio::sync::Mutex::new(()),
             upgraded: Notify::new(),
             // Raft has not filled in its status yet, so read the index from the watch.
@@ -307,8 +307,13 @@ impl Upgrades {
 
     /// Why this member cannot serve with its migrations, if waiting for the other members will not help.
     pub fn failure(&self) -> Option<String> {
-        // Below the floor, the error is advice for a conversion that needs this member.
-        self.check_serving().err()?.error.filter(|_| self.cluster().internal >= Level::FLOOR)
+        let is_converted = self.cluster().internal >= Level::FLOOR;
+        match &*self.standing.borrow() {
+            Standing::Mismatch(reason) => Some(reason.clone()),
+            // Below the floor, the error is advice for a conversion that needs this member.
+            Standing::Waits(waits) if is_converted => waits.error.clone(),
+            Standing::Current | Standing::Ahead(_) | Standing::Waits(_) | Standing::TooOld(_) => None,
+        }
     }
 
     /// Waits until this member has caught up and the application can use the database. The member that completes an

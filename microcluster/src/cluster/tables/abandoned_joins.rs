@@ -6,7 +6,7 @@ use rusqlite::{Connection, Row};
 
 use super::columns::parsed;
 use super::schema;
-use crate::db::{self, Level, NodeId, Transaction};
+use crate::db::{self, NodeId, Transaction};
 
 /// How many abandoned joins are kept.
 const KEPT_MAX: i64 = 256;
@@ -30,13 +30,13 @@ pub(crate) fn all(db: &Connection) -> rusqlite::Result<Vec<AbandonedJoin>> {
     db.prepare_cached(sql)?.query_map((), from_row)?.collect()
 }
 
-/// Records the member `id` if it is pending, and the cluster has the table.
+/// Records the member `id` if it is pending.
 pub(super) fn record(tx: &Transaction<'_>, id: NodeId) -> Result<(), db::Error> {
     let sql = "INSERT INTO core_cluster_abandoned_joins (number, join_id, name, address, certificate) \
                SELECT (SELECT max(coalesce(max(number), 0) + 1, unixepoch() << 10) FROM core_cluster_abandoned_joins), \
                coalesce(join_id, id), name, address, certificate FROM core_cluster_members \
                WHERE id = ?1 AND role = 'PENDING'";
-    if db::level_in(tx)?.internal >= Level::ABANDONED_JOINS && tx.execute(sql, [id.cast_signed()])? == 1 {
+    if tx.execute(sql, [id.cast_signed()])? == 1 {
         let sql = "DELETE FROM core_cluster_abandoned_joins WHERE number IN \
                    (SELECT number FROM core_cluster_abandoned_joins ORDER BY number DESC LIMIT -1 OFFSET ?1)";
         tx.execute(sql, [KEPT_MAX])?;

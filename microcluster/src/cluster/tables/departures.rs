@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::tables::columns::bad_text;
 use crate::cluster::tables::members::{self, JoinId, MemberRow, RowRole};
 use crate::cluster::tables::{schema, settings};
-use crate::db::{self, Level, Transaction};
+use crate::db::{self, Transaction};
 
 const RESERVATIONS: &str = "SELECT CAST(substr(name, length('removal_of_') + 1) AS INTEGER), value \
                             FROM core_cluster_settings WHERE name GLOB 'removal_of_*'";
@@ -93,14 +93,11 @@ pub(crate) fn release(tx: &Transaction<'_>, join: JoinId) -> Result<(), db::Erro
     tx.execute(settings::DELETE, [setting(join)]).map(drop)
 }
 
-/// Stores a departure. Returns false if the cluster does not have the table yet.
-pub(crate) fn record(tx: &Transaction<'_>, join: JoinId, force: bool) -> Result<bool, db::Error> {
-    if db::level_in(tx)?.internal < Level::JOIN_IDS {
-        return Ok(false);
-    }
+/// Stores a departure.
+pub(crate) fn record(tx: &Transaction<'_>, join: JoinId, force: bool) -> Result<(), db::Error> {
     tx.execute("REPLACE INTO core_cluster_departures (join_id, forced) VALUES (?1, ?2)", (join.cast_signed(), force))?;
     tx.execute("DELETE FROM core_cluster_departures WHERE number <= ?1", [tx.last_insert_rowid() - DEPARTURES_MAX])?;
-    Ok(true)
+    Ok(())
 }
 
 /// Whether a member was removed by force. Also true if it has no stored departure, as for a dropped joiner.

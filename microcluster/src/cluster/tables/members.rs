@@ -202,11 +202,8 @@ pub(crate) fn new_join() -> JoinId {
     (1 << 52) | (rand::random::<u64>() >> 12)
 }
 
-/// Records the join ID of a member, if the table has the column.
+/// Records the join ID of a member.
 pub(crate) fn set_join(tx: &Transaction<'_>, id: NodeId, join: JoinId) -> Result<(), Error> {
-    if crate::db::level_in(tx)?.internal < Level::JOIN_IDS {
-        return Ok(());
-    }
     let sql = "UPDATE core_cluster_members SET join_id = ?2 WHERE id = ?1";
     tx.execute(sql, (id.cast_signed(), join.cast_signed())).map(drop)
 }
@@ -266,37 +263,33 @@ fn extensions_json(versions: &Versions) -> String {
     serde_json::to_string(&versions.extensions).unwrap_or_default()
 }
 
-/// Records the SQLite version of a member. The columns exist from [`Level::SQLITE_COMPATIBILITY`] on.
+/// Records the SQLite version of a member.
 pub(crate) fn set_sqlite(tx: &Transaction<'_>, id: NodeId, sqlite: u64, since: u64) -> Result<(), Error> {
     let sql = "UPDATE core_cluster_members SET sqlite_version = ?2, sqlite_since = ?3 WHERE id = ?1";
     tx.execute(sql, (id.cast_signed(), sqlite.cast_signed(), since.cast_signed())).map(drop)
 }
 
-/// Records how many schema updates of each module a member has. The column exists from [`Level::MODULE_VERSIONS`] on.
+/// Records how many schema updates of each module a member has.
 pub(crate) fn set_modules(tx: &Transaction<'_>, id: NodeId, modules: &ModuleVersions) -> Result<(), Error> {
     // Serializing names and numbers to JSON cannot fail.
     let modules = serde_json::to_string(modules).unwrap_or_default();
     tx.execute("UPDATE core_cluster_members SET modules = ?2 WHERE id = ?1", (id.cast_signed(), modules)).map(drop)
 }
 
-/// Records the SQL functions and collations of a member, as far as the table has the columns. Writes need not wait for
-/// a member without a list.
+/// Records the SQL functions and collations of a member. Writes need not wait for a member without a list.
 pub(crate) fn set_declarations(
     tx: &Transaction<'_>,
     id: NodeId,
     declarations: Option<&Declarations>,
 ) -> Result<(), Error> {
-    let internal = crate::db::level_in(tx)?.internal;
     // Serializing names and numbers to JSON cannot fail.
     let names = declarations.map(|it| serde_json::to_string(&it.names).unwrap_or_default());
     let arities = declarations.filter(|it| !it.arities.is_empty());
     let arities = arities.map(|it| serde_json::to_string(&it.arities).unwrap_or_default());
-    for (since, column, json) in
-        [(Level::DECLARATIONS, "declarations", names), (Level::DECLARED_ARITIES, "arities", arities)]
-    {
+    for (column, json) in [("declarations", names), ("arities", arities)] {
         let values = (id.cast_signed(), json.as_deref());
         let outdated = format!("SELECT 1 FROM core_cluster_members WHERE id = ?1 AND {column} IS NOT ?2");
-        if internal >= since && !tx.query(&outdated, values, |_| Ok(()))?.is_empty() {
+        if !tx.query(&outdated, values, |_| Ok(()))?.is_empty() {
             tx.execute(&format!("UPDATE core_cluster_members SET {column} = ?2 WHERE id = ?1"), values)?;
         }
     }
@@ -308,11 +301,7 @@ pub(crate) fn set_declarations(
 pub(crate) fn any_behind(level: &Level, absent: impl Iterator<Item = NodeId>) -> String {
     let absent = absent.map(|id| id.to_string()).collect::<Vec<_>>().join(", ");
     let Level { internal, external, extensions, sqlite, modules } = level;
-    // The column may be missing as long as all members have the first SQLite version.
-    let by_sqlite = match sqlite {
-        &Level::FIRST_SQLITE => String::new(),
-        sqlite => format!(" OR coalesce(sqlite_version, {}) < {sqlite}", Level::FIRST_SQLITE),
-    };
+    let by_sqlite = format!(" OR coalesce(sqlite_version, {}) < {sqlite}", Level::FIRST_SQLITE);
     // The names of modules contain no quotes.
     let by_modules = modules
         .versions()

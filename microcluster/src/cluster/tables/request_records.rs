@@ -248,9 +248,6 @@ pub fn close(run: i64, ending: &Ending) -> Vec<Statement> {
 
 /// Closes the records of a member that has left the cluster.
 pub fn close_all_of(tx: &Transaction<'_>, join: u64) -> Result<(), db::Error> {
-    if db::level_in(tx)?.internal < db::Level::TRACKED_REQUESTS {
-        return Ok(());
-    }
     tx.execute(&interrupt("join_id"), (join.cast_signed(), "its member was removed"))?;
     tx.execute(&release("join_id"), [join.cast_signed()]).map(drop)
 }

@@ -40,10 +40,10 @@ impl Default for Level {
 
 /// The values of [`Level::internal`] that enable a feature. The features of one release share a value.
 impl Level {
-    /// The version floor: the lowest level at which this version serves, and shares a cluster with an earlier one.
-    /// Version 0.1.13 has it. A cluster below it is converted first, so the features up to the floor need a check only
-    /// in code that replays old entries or runs before the conversion.
-    pub const FLOOR: u64 = 19;
+    /// The version floor: the level of the previous release, and the lowest at which this version serves. A cluster
+    /// below it is converted first, and its routes and tasks wait for that. So the features up to the floor need a
+    /// check only in code that replays old entries, reads old backups, or runs before the conversion.
+    pub const FLOOR: u64 = 24;
 
     /// Statements behave as in `sqlite3`, and members record their SQLite version.
     pub const SQLITE_COMPATIBILITY: u64 = 4;

@@ -120,10 +120,7 @@ impl Liveness {
             Statement::new(settings::PUT).bind(settings::absence_note(row.id)).bind(since.to_string())
         });
         let notes: Vec<Statement> = notes.collect();
-        if !notes.is_empty()
-            && settings::upgrade_without_after(&stored).is_some()
-            && self.system_db.internal().has_version(Level::DISCOUNTED_OUTAGES)
-        {
+        if !notes.is_empty() && settings::upgrade_without_after(&stored).is_some() {
             self.system_db.batch(notes).await?;
         }
         *self.recorded_term.lock() = term;

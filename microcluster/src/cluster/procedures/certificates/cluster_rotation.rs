@@ -7,7 +7,7 @@ use microcluster_client::{Address, CertificateKind, CertificateName, Name, Renew
 use super::{CLUSTER, Certificates, InstallError};
 use crate::cluster::observation::fan_out;
 use crate::cluster::tables::members::{self, MemberRow};
-use crate::db::{self, AsInternal, Consistency, Level};
+use crate::db::{self, Consistency};
 use crate::tls::{CLUSTER_NAME, CaSettingsError, Certificate, KeyPair, KeyPairError, SharedPair, listener_names};
 
 /// How long a member may take to list its servers. Its status reports any address that a renewal has missed.
@@ -97,7 +97,7 @@ impl Certificates {
 
     /// The names of another member's servers that present the cluster certificate.
     async fn fallback_names_of(&self, row: &MemberRow) -> Option<Vec<CertificateName>> {
-        if row.id == self.local.id || !self.system_db.internal().has_version(Level::SERVER_CERTIFICATES) {
+        if row.id == self.local.id {
             return None;
         }
         let client = self.local.peers.client(row.identity.address).timeout(SERVERS_TIMEOUT);

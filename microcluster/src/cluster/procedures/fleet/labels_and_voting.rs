@@ -6,7 +6,7 @@ use crate::cluster::procedures::fleet::Fleet;
 use crate::cluster::tables::departures::Roster;
 use crate::cluster::tables::marks::labels_json;
 use crate::cluster::tables::members::{self, MemberRow};
-use crate::db::{self, AsInternal, Level, Transaction};
+use crate::db::{self, Transaction};
 
 /// The maximum number of labels of a member.
 pub const LABELS_MAX: usize = 64;
@@ -66,11 +66,6 @@ impl Fleet {
         tracing::info!(%member, never_votes, "an operator changed whether a member may vote");
         self.local.wake_reconciler();
         Ok(())
-    }
-
-    /// Whether the cluster is converted, so that it has the fleet tables.
-    pub fn is_enabled(&self) -> bool {
-        self.system_db.internal().has_version(Level::FLOOR)
     }
 }
 

@@ -387,7 +387,6 @@ impl Periodic for RegistrationExpiry {
     async fn run(&mut self) -> Attempt {
         let fleet = &self.0;
         if fleet.system_db.status().is_leader()
-            && fleet.is_enabled()
             && let Err(e) = fleet.delete_stale_registrations().await
         {
             return Attempt::Failed(format!("cannot delete stale registrations: {}", Chain(&e)));

@@ -13,8 +13,8 @@ use crate::cluster::procedures::fleet::Fleet;
 use crate::cluster::procedures::fleet::labels_and_voting::LABELS_MAX;
 use crate::cluster::tables::columns::{labels, parsed, time};
 use crate::cluster::tables::marks::labels_json;
-use crate::cluster::tables::{registrations, schema};
-use crate::db::{self, AsInternal, Consistency, Level, Transaction};
+use crate::cluster::tables::registrations;
+use crate::db::{self, Consistency, Transaction};
 use crate::join_token;
 use crate::tls::{Generate, KeyPair, KeyPairError, TICKET_SERVER_NAME};
 
@@ -42,8 +42,6 @@ pub(crate) enum TicketError {
     NotFound { name: Name },
     #[error("a ticket with automatic approval needs an expiry and a number of uses")]
     NoLimits,
-    #[error("cannot set a failure domain: {}", schema::UPGRADING)]
-    Upgrading,
     #[error("the ticket would expire after the year 9999; give a shorter time, or 0 for one that never expires")]
     ExpiresTooLate,
     #[error("too many {what}: {count}; at most {max} are allowed")]
@@ -76,7 +74,7 @@ impl Fleet {
     /// The tickets, by name.
     pub async fn tickets(&self) -> Result<Vec<TicketRecord>, TicketError> {
         let now = self.local.now();
-        let read = move |db: &Connection| Ok((with_domains(db)?, registrations::all(db, now)?));
+        let read = move |db: &Connection| Ok((all(db)?, registrations::all(db, now)?));
         let (rows, machines) = self.system_db.read(Consistency::Linearizable, read).await?;
         let record = |TicketRow { mut record, .. }: TicketRow| {
             record.waiting = registrations::waiting(&machines, &record.name);
@@ -96,10 +94,6 @@ impl Fleet {
             return Err(TicketError::TooMany { what: "labels", count, max });
         }
         let domain = request.failure_domain.filter(|domain| *domain != 0);
-        // From this level on, a machine that would ignore the domain cannot join.
-        if domain.is_some() && !self.system_db.internal().has_version(Level::TICKET_DOMAINS) {
-            return Err(TicketError::Upgrading);
-        }
         // The column is a signed integer.
         let too_many = TicketError::TooMany { what: "uses", count: request.uses, max: i64::MAX.unsigned_abs() };
         let uses_max = i64::try_from(request.uses).map_err(|_| too_many)?;
@@ -127,8 +121,8 @@ impl Fleet {
             let expiry = if expires_at.is_zero() { 0 } else { expires_at.unix_seconds() };
             tx.execute(
                 "INSERT INTO core_cluster_tickets \
-                 (name, secret, certificate, key, created_at, expires_at, uses_max, uses, labels, approve) \
-                 VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, 0, ?8, ?9)",
+                 (name, secret, certificate, key, created_at, expires_at, uses_max, uses, labels, approve, \
+                 failure_domain) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, 0, ?8, ?9, ?10)",
                 rusqlite::params![
                     name.as_str(),
                     hash.to_string(),
@@ -139,12 +133,9 @@ impl Fleet {
                     uses_max,
                     labels_json(&wanted.labels),
                     wanted.approve,
+                    domain.map(u64::cast_signed),
                 ],
             )?;
-            if let Some(domain) = domain {
-                let sql = "UPDATE core_cluster_tickets SET failure_domain = ?2 WHERE name = ?1";
-                tx.execute(sql, (name.as_str(), domain.cast_signed()))?;
-            }
             Ok(certificate)
         };
         let certificate = self.system_db.local_transaction(add).await?;
@@ -173,9 +164,6 @@ impl Fleet {
 
     /// Updates the key pair presented to registering machines to match the current tickets.
     pub async fn refresh_ticket_key(&self) -> Result<(), db::Error> {
-        if !self.is_enabled() {
-            return Ok(());
-        }
         let pair = self.system_db.query_row(Consistency::Local, SELECT_KEY, (), key_pair).await?;
         let pair = pair.map(|(certificate, key)| KeyPair::parse(&certificate, &Secret::new(key))).transpose();
         self.ticket_key.set(pair.map_err(db::Error::other)?);
@@ -184,7 +172,7 @@ impl Fleet {
 }
 
 const SELECT_KEY: &str = "SELECT certificate, key FROM core_cluster_tickets ORDER BY created_at, name LIMIT 1";
-const SELECT: &str = "SELECT name, secret, created_at, expires_at, uses_max, uses, labels, approve \
+const SELECT: &str = "SELECT name, secret, created_at, expires_at, uses_max, uses, labels, approve, failure_domain \
                       FROM core_cluster_tickets ORDER BY name";
 
 /// All tickets, by name.
@@ -195,19 +183,6 @@ pub fn all(db: &Connection) -> rusqlite::Result<Vec<TicketRow>> {
 /// All tickets, by name.
 pub fn all_in(tx: &Transaction<'_>) -> Result<Vec<TicketRow>, db::Error> {
     tx.query(SELECT, (), from_row)
-}
-
-/// Only the list needs the domains, because a machine reads its own from the ticket.
-fn with_domains(db: &Connection) -> rusqlite::Result<Vec<TicketRow>> {
-    let mut rows = all(db)?;
-    if db::level(db)?.internal >= Level::TICKET_DOMAINS {
-        let mut select = db.prepare_cached("SELECT failure_domain FROM core_cluster_tickets WHERE name = ?1")?;
-        for TicketRow { record, .. } in &mut rows {
-            let domain: Option<i64> = select.query_row([record.name.as_str()], |row| row.get(0))?;
-            record.failure_domain = domain.map(i64::cast_unsigned);
-        }
-    }
-    Ok(rows)
 }
 
 fn revoke(tx: &Transaction<'_>, name: &Name) -> Result<(), db::Error> {
@@ -242,6 +217,7 @@ fn from_row(row: &Row<'_>) -> rusqlite::Result<TicketRow> {
     record.uses = row.get::<_, i64>(5)?.unsigned_abs();
     record.labels = labels(row, 6)?;
     record.approve = row.get(7)?;
+    record.failure_domain = row.get::<_, Option<i64>>(8)?.map(i64::cast_unsigned);
     Ok(TicketRow { record, secret: parsed(row, 1)? })
 }
 

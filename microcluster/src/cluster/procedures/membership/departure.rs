@@ -43,7 +43,8 @@ impl MembershipChanges {
                 return Ok(None);
             }
             request_records::close_all_of(tx, join)?;
-            Ok(Some(Departed { force, join: departures::record(tx, join, force)?.then_some(join) }))
+            departures::record(tx, join, force)?;
+            Ok(Some(Departed { force, join }))
         };
         let departed = self.system_db.local_transaction(forget).await?;
         self.local.reached("row deleted");

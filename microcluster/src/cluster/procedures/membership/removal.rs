@@ -20,7 +20,7 @@ use crate::cluster::procedures::membership::{MembershipChanges, request_drain};
 use crate::cluster::tables::departures::{self, Reservation, Roster};
 use crate::cluster::tables::members::{self, JoinId, MemberRow, RowRole};
 use crate::cluster::tables::{data_deletion, tokens};
-use crate::db::{self, AsInternal, Consistency, Level, NodeId};
+use crate::db::{self, AsInternal, Consistency, NodeId};
 use crate::error::Chain;
 use crate::tasks::Tasks;
 
@@ -142,9 +142,6 @@ impl MembershipChanges {
 
     /// Continues the reserved removals that no request is carrying out on this leader.
     pub(super) async fn resume_removals(self: &Arc<Self>, tasks: &Tasks) -> Result<(), db::Error> {
-        if !self.system_db.internal().has_version(Level::FLOOR) {
-            return Ok(());
-        }
         let roster = self.system_db.read(Consistency::Local, Roster::read).await?;
         for join in roster.reserved.keys().copied().filter(|join| !self.removals.members.borrow().contains(join)) {
             match roster.find(join).cloned() {

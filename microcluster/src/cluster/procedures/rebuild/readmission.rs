@@ -93,9 +93,7 @@ impl Joins {
                 return Ok((gone, row.id, secret));
             }
             gone.insert(row.id);
-            if let Some(reason) = &request.reason
-                && db::level_in(tx)?.internal >= Level::INTEGRITY_CHECKS
-            {
+            if let Some(reason) = &request.reason {
                 events::record_rebuild(tx, &joiner, reason)?;
             }
             let token_id = tokens::replace(tx, &joiner, &new_secret)?;

@@ -11,9 +11,8 @@ use microcluster_client::{Backoff, DeclarationDifference};
 use super::sqlite_row_reconciliation::LEFT_OUT;
 use super::{Standing, TooOld, Upgrades, VersionView};
 use crate::cluster::observation::fan_out;
-use crate::cluster::tables::members::{self, MemberRow};
+use crate::cluster::tables::members;
 use crate::cluster::tables::migrations::{self, MigrationRecord};
-use crate::cluster::tables::versions::Versions;
 use crate::db::{
     self, AsInternal, Consistency, HeldTable, Level, NodeId, RestoreEpoch, Upgrade, Watch, level, level_in,
 };
@@ -175,7 +174,8 @@ impl Coordinator {
             self.converting_since = None;
             return Ok(());
         }
-        self.is_recorded = upgrades.record_versions().await?;
+        // The migrations can be compared only with a replica that has all committed entries.
+        upgrades.catch_up().await?;
         if !upgrades.system_db.status().is_leader() {
             self.converting_since = None;
             return Ok(());
@@ -353,10 +353,9 @@ impl Upgrades {
         let (local, id) = (self.local.versions.clone(), self.local.id);
         let view = self.view().await?;
         let Some(row) = view.row(id) else { return Ok(false) };
-        let (before, new) = (row.versions.clone(), self.recordable(row, &view.cluster));
-        let is_complete = new == local;
-        if new == before {
-            return Ok(is_complete);
+        let before = row.versions.clone();
+        if local == before {
+            return Ok(true);
         }
         let since = self.applied_at_start;
         let recorded = self.system_db.local_transaction(move |tx| {
@@ -364,27 +363,15 @@ impl Upgrades {
             if local.level().is_behind(&level_in(tx)?) {
                 return Ok(false);
             }
-            if new.sqlite != before.sqlite {
-                members::set_sqlite(tx, id, new.sqlite, since)?;
+            if local.sqlite != before.sqlite {
+                members::set_sqlite(tx, id, local.sqlite, since)?;
             }
-            if new.modules != before.modules {
-                members::set_modules(tx, id, &new.modules)?;
+            if local.modules != before.modules {
+                members::set_modules(tx, id, &local.modules)?;
             }
-            Ok(members::set_versions(tx, id, &new)? && is_complete)
+            members::set_versions(tx, id, &local)
         });
         recorded.await
-    }
-
-    /// The versions of this member, as far as its row has columns for them.
-    pub(super) fn recordable(&self, row: &MemberRow, cluster: &Level) -> Versions {
-        let mut versions = self.local.versions.clone();
-        if cluster.internal < Level::SQLITE_COMPATIBILITY {
-            versions.sqlite = row.versions.sqlite;
-        }
-        if cluster.internal < Level::MODULE_VERSIONS {
-            versions.modules = row.versions.modules.clone();
-        }
-        versions
     }
 
     /// Drops joiners that do not respond, if only joiners delay the upgrade; returns whether it dropped any. They have

@@ -12,7 +12,7 @@ use microcluster_client::DeclarationDifference;
 
 use super::{Upgrades, VersionView};
 use crate::cluster::tables::members::{self, MemberRow, RowRole};
-use crate::db::{self, Consistency, Declarations, Level, NodeId, Watch, level_in};
+use crate::db::{self, Consistency, Declarations, NodeId, Watch};
 
 impl Upgrades {
     /// The declarations that only some members have, according to the local replica.
@@ -20,11 +20,9 @@ impl Upgrades {
         Ok(differences(&self.system_db.read(Consistency::Local, members::all).await?))
     }
 
-    /// Whether this member's row may still have the list of an earlier process, or lack its numbers of arguments.
+    /// Whether this member's row may still have the list of an earlier process.
     pub(super) fn has_to_declare(&self) -> bool {
-        let internal = self.cluster().internal;
-        internal >= Level::DECLARATIONS
-            && self.declared_at.load(Ordering::Acquire) < internal.min(Level::DECLARED_ARITIES)
+        !self.has_declared.load(Ordering::Acquire)
     }
 
     /// Records this member's declarations, unless its row has them.
@@ -34,11 +32,8 @@ impl Upgrades {
         }
         let (id, declarations) = (self.local.id, Declarations::of_process()?);
         self.system_db.linearize().await?;
-        let record = self.system_db.local_transaction(move |tx| {
-            members::set_declarations(tx, id, Some(&declarations))?;
-            Ok(level_in(tx)?.internal)
-        });
-        self.declared_at.store(record.await?, Ordering::Release);
+        self.system_db.local_transaction(move |tx| members::set_declarations(tx, id, Some(&declarations))).await?;
+        self.has_declared.store(true, Ordering::Release);
         Ok(())
     }
 
@@ -80,8 +75,7 @@ impl Upgrades {
 
     /// Whether this member was left out while its process ran, as behind a network partition.
     fn is_list_removed(&self, view: &VersionView) -> bool {
-        view.cluster.internal >= Level::DECLARATIONS
-            && view.row(self.local.id).is_some_and(|row| row.declarations.is_none())
+        view.row(self.local.id).is_some_and(|row| row.declarations.is_none())
     }
 }
 

@@ -61,7 +61,7 @@ impl Upgrades {
     /// edits migrations causes no upgrade.
     pub(super) async fn record_later_texts(&self) -> Result<(), db::Error> {
         let MigrationCheck { level, record, mismatch, .. } = self.last_check.lock().clone();
-        if mismatch.is_some() || level.internal < Level::MIGRATION_RUNS || self.awaits_import() {
+        if mismatch.is_some() || self.awaits_import() {
             return Ok(());
         }
         let Some(additions) = record.additions(&self.migration_lists, &level) else { return Ok(()) };

@@ -19,11 +19,13 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 impl Upgrades {
     /// Reports the state of the upgrade, after catching up with the leader and querying all members.
     pub async fn report(&self) -> Result<UpgradeReport, db::Error> {
-        self.system_db.linearize().await?;
+        // Beside an earlier version, the cluster may be unable to elect a leader.
+        if self.floor_advice(&self.cluster()).is_none() {
+            self.system_db.linearize().await?;
+        }
         let mut standing = self.refresh().await?;
         let (mut view, level) = (self.view().await?, self.local.versions.level());
-        let is_recorded =
-            view.row(self.local.id).is_some_and(|row| row.versions == self.recordable(row, &view.cluster));
+        let is_recorded = view.row(self.local.id).is_some_and(|row| row.versions == self.local.versions);
         let is_settled = is_recorded && view.due(&level).is_none() && standing.due().is_none();
         // This member knows its versions before its row has them.
         let LocalMember { id, versions, .. } = &*self.local;

@@ -87,7 +87,7 @@ impl MigrationRecord {
                 }
             }
         }
-        added.insertion(level)
+        added.insertion()
     }
 
     /// Adds the edited texts that `cluster` has recorded for the same migrations, because a backup lacks the edits that
@@ -112,8 +112,8 @@ impl MigrationRecord {
 
     /// The statements that make this the record of a cluster whose restored tables are at `level`.
     pub fn installation(&self, lists: &MigrationLists, level: &Level) -> Vec<String> {
-        let delete = (level.internal >= Level::MIGRATION_CHECKSUMS).then(|| format!("DELETE FROM {TABLE}"));
-        [delete, self.insertion(level), self.added_texts(lists, level)].into_iter().flatten().collect()
+        let delete = Some(format!("DELETE FROM {TABLE}"));
+        [delete, self.insertion(), self.added_texts(lists, level)].into_iter().flatten().collect()
     }
 
     pub(super) fn at(&self, module: &str, number: u64) -> &Texts {
@@ -121,20 +121,16 @@ impl MigrationRecord {
         self.numbers.get(&(module.to_owned(), number)).unwrap_or(&NONE)
     }
 
-    /// Inserts the rows that a cluster at `level` can store.
-    fn insertion(&self, level: &Level) -> Option<String> {
+    fn insertion(&self) -> Option<String> {
         let quoted = |text: &str| format!("'{}'", text.replace('\'', "''"));
-        let has_flag = level.internal >= Level::MIGRATION_RUNS;
         let mut rows = Vec::new();
         for ((module, number), texts) in &self.numbers {
-            for (checksum, has_run) in texts.0.iter().filter(|(_, has_run)| has_flag || **has_run) {
-                let flag = if has_flag { format!(", {has_run}") } else { String::new() };
-                rows.push(format!("({}, {number}, {}{flag})", quoted(module), quoted(checksum)));
+            for (checksum, has_run) in &texts.0 {
+                rows.push(format!("({}, {number}, {}, {has_run})", quoted(module), quoted(checksum)));
             }
         }
-        let flag = if has_flag { ", has_run" } else { "" };
-        (level.internal >= Level::MIGRATION_CHECKSUMS && !rows.is_empty()).then(|| {
-            format!("INSERT OR IGNORE INTO {TABLE} (module, number, checksum{flag}) VALUES {}", rows.join(", "))
+        (!rows.is_empty()).then(|| {
+            format!("INSERT OR IGNORE INTO {TABLE} (module, number, checksum, has_run) VALUES {}", rows.join(", "))
         })
     }
 }

@@ -124,7 +124,6 @@ fn only_an_edit_that_is_new_to_the_cluster_keeps_a_release_from_serving() {
     }
     let rejection = conflicts("ab", Level::MIGRATION_RUNS, "aB", "");
     assert_eq!(conflicts("ab", Level::MIGRATION_RUNS, "aB", rejection.split('"').nth(1).unwrap()), "");
-    assert_eq!(conflicts("ab aB", Level::MIGRATION_CHECKSUMS, "aB", ""), "", "that level cannot record an edit");
 }
 
 #[test]
@@ -208,10 +207,24 @@ fn a_squash_does_not_hide_that_a_backup_has_run_other_migrations() {
 }
 
 #[test]
-fn a_record_without_the_flag_gets_only_what_has_run() {
-    let (record, level) = after("ab AB", Level::MIGRATION_CHECKSUMS);
-    assert_eq!(record, after("ab", Level::MIGRATION_CHECKSUMS).0);
-    assert_eq!(counts(&Comparison::new(&lists("AB", ""), &record, &level)), (0, 2));
+fn a_conversion_keeps_an_edit_that_a_record_of_0_1_15_has_tolerated() {
+    let (db, old) = (Connection::open_in_memory().unwrap(), usize::try_from(Level::MIGRATION_RUNS - 1).unwrap());
+    let versions = format!("CREATE TABLE core_schema AS SELECT 'internal' AS kind, {old} AS version;");
+    db.execute_batch(&(versions + &INTERNAL[..old].concat())).unwrap();
+    for listed in &lists("ab", "").0[""] {
+        let sql = "INSERT INTO core_cluster_migrations VALUES ('', ?1, ?2)";
+        db.execute(sql, (listed.number().cast_signed(), &listed.checksum)).unwrap();
+    }
+    let (release, level) = (lists("aB", ""), Level { internal: Level::FLOOR, external: 2, ..Level::default() });
+    let judge = || counts(&Comparison::for_serving(&release, &MigrationRecord::read(&db).unwrap(), &level));
+    assert_eq!(judge(), (0, 1));
+
+    let additions = MigrationRecord::read(&db).unwrap().additions(&release, &level).unwrap();
+    db.execute_batch(&INTERNAL[old..usize::try_from(Level::FLOOR).unwrap()].concat()).unwrap();
+    db.execute("UPDATE core_schema SET version = ?1", [Level::FLOOR.cast_signed()]).unwrap();
+    assert_eq!(judge(), (1, 1), "without the additions");
+    db.execute_batch(&additions).unwrap();
+    assert_eq!(judge(), (0, 1));
 }
 
 #[test]
