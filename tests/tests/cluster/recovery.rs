@@ -419,11 +419,10 @@ async fn running_members_ignore_a_member_that_was_recovered_by_mistake() {
         // On a busy machine, the handshake may time out first.
         let rejected = eventually(&format!("{to} rejects the request"), async || {
             let error = from.client().on_member(to.parse().unwrap()).daemon_status().await.unwrap_err();
-            if error.code() == Some(503) { Err(error.to_string()) } else { Ok(error) }
+            if error.to_string().contains("another recovery") { Ok(error) } else { Err(error.to_string()) }
         })
         .await;
-        assert_eq!(rejected.code(), Some(412), "{to}: {rejected}");
-        assert!(rejected.to_string().contains("another recovery"), "{rejected}");
+        assert_eq!(rejected.code(), Some(503), "{to}: {rejected}");
     }
     for name in ["c1", "c2"] {
         microctl(&apart, &["cluster", "remove", name, "--force"]).await.done();

@@ -2,18 +2,15 @@
 //! cluster version.
 
 use http::HeaderMap;
-use microcluster_client::internal::key_headers;
 
 use super::application_check::PassedCheck;
 use super::member_authentication::{check_member, check_recovery};
 use super::sql_access;
 use crate::api::context::RequestContext;
 use crate::api::lifecycle_checks::{check_phase, wait_for_start};
-use crate::api::rare_headers;
 use crate::api::rbac;
 use crate::api::rbac::Users;
 use crate::api::route::{Access, Head, ListenerKind, Phase, Route};
-use crate::cluster::Peers;
 use crate::error::Error;
 
 /// Checks what can be checked before the body is read. Returns the application's check, if the route has one.
@@ -28,10 +25,7 @@ pub(crate) async fn check(
         Box::pin(wait_for_start(&context.state)).await;
     }
     check_access(route, context, headers).await?;
-    check_recovery(
-        context,
-        rare_headers::find(headers, &Peers::RECOVERY).and_then(|_| key_headers::recovery(headers)),
-    )?;
+    check_recovery(context, headers)?;
     check_phase(route, context)?;
     let Some(check) = &route.check else { return Ok(None) };
     Box::pin(PassedCheck::run(check, context, head)).await.map(Some)

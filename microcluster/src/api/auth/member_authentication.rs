@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use http::{HeaderMap, HeaderValue, StatusCode};
+use http::{HeaderMap, StatusCode};
+use microcluster_client::internal::key_headers;
 
 use super::user_authentication;
 use crate::api::caller::{Caller, PASSED_ON};
 use crate::api::context::RequestContext;
+use crate::api::rare_headers;
 use crate::api::route::{Access, Route};
 use crate::cluster::Peers;
 use crate::db::AsInternal;
@@ -50,7 +52,8 @@ pub(crate) fn check_member(route: &Route, context: &RequestContext, headers: &He
 
 /// Rejects a member whose database stems from another recovery than this member's, because the two may belong to
 /// different clusters by now. Clients and members of earlier versions send no such header.
-pub(crate) fn check_recovery(context: &RequestContext, header: Option<&HeaderValue>) -> Result<(), Error> {
+pub(crate) fn check_recovery(context: &RequestContext, headers: &HeaderMap) -> Result<(), Error> {
+    let header = rare_headers::find(headers, &Peers::RECOVERY).and_then(|_| key_headers::recovery(headers));
     let (Some(header), Ok(node)) = (header, context.state.joined_node()) else { return Ok(()) };
     let recovery = header.to_str().ok().and_then(|text| text.parse().ok());
     let recovery = recovery.ok_or_else(|| Error::bad_request(format!("the header {} is invalid", Peers::RECOVERY)))?;
@@ -58,9 +61,13 @@ pub(crate) fn check_recovery(context: &RequestContext, header: Option<&HeaderVal
         return Ok(());
     }
     let message = format!(
-        "{} rejects requests from a member whose database comes from another recovery of the cluster; see the logs of \
-         both members for what to do",
+        "{} rejects requests from a member whose database comes from another recovery of the cluster; run `microctl \
+         status` on both members",
         node.name
     );
+    // The client of a forwarded request receives this response, and has set no precondition.
+    if rare_headers::contains(headers, &PASSED_ON) {
+        return Err(Error::unavailable(message));
+    }
     Err(Error::new(StatusCode::PRECONDITION_FAILED, message))
 }
