@@ -405,6 +405,7 @@ impl From<InitError> for Error {
             InitError::AlreadyInitialised { .. }
             | InitError::AddressTaken { .. }
             | InitError::PreviousCluster { .. }
+            | InitError::Recovered
             | InitError::Gone => Error::conflict(message),
             InitError::NotNow(reason) => reason.into(),
             InitError::Server { is_taken: true, .. } => Error::conflict(message),

@@ -186,13 +186,13 @@ impl Joining<'_> {
             Err(e) => {
                 tracing::warn!(?step, error = %Chain(&e), "a step of the join failed");
                 let outcome = match e {
-                    InitError::Gone | InitError::NotTakenIn { .. } => StepOutcome::Gone,
+                    InitError::Gone | InitError::NotTakenIn { .. } | InitError::Recovered => StepOutcome::Gone,
                     InitError::Hook(HookError::Stopped { .. }) => StepOutcome::Failed,
                     InitError::Hook(_) | InitError::Migration { .. } => StepOutcome::Rejected,
                     _ => StepOutcome::Failed,
                 };
-                // An error during the withdrawal must not replace the error that caused it.
-                if step != JoinStep::Withdraw {
+                // An error during the withdrawal must not replace the error that caused it, unless it ends the join.
+                if step != JoinStep::Withdraw || outcome == StepOutcome::Gone {
                     self.cause = Some(e);
                 }
                 outcome
@@ -386,7 +386,10 @@ impl Joining<'_> {
                         return Err(InitError::StillJoining);
                     }
                     Ok(Empty {}) => {}
-                    Err(e) => tracing::debug!(%address, error = %Chain(&e), "not removed yet"),
+                    Err(e) => {
+                        tracing::debug!(%address, error = %Chain(&e), "not removed yet");
+                        contacts::check_recovery(&self.record, &node, address, &e).await?;
+                    }
                 }
             }
             tokio::time::sleep(RETRY_PAUSE).await;
@@ -397,11 +400,15 @@ impl Joining<'_> {
     /// Asks the members to drop this joiner, unless the cluster has done so already, and removes the join's local
     /// state.
     async fn undo(&self) {
+        let is_recovered = matches!(self.cause, Some(InitError::Recovered));
         let is_dropped = matches!(
             self.cause,
             Some(InitError::Gone | InitError::NotTakenIn { .. } | InitError::Hook(_) | InitError::Migration { .. })
         );
-        if !is_dropped && let Some(node) = &self.node {
+        if !is_dropped
+            && !is_recovered
+            && let Some(node) = &self.node
+        {
             let path = format!("/core/internal/cluster/{}/drop", self.record.name);
             let claim = self.claim();
             let mut calls = HedgedCalls::new(contacts::addresses(&self.record, node));
@@ -411,6 +418,10 @@ impl Joining<'_> {
         let JoinRecord { name, address, config, is_rebuild, .. } = self.record.clone();
         // The corrupt database may be the last copy of some data.
         if is_rebuild && let Err(fatal) = self.core.mark_removed_in_rebuild().await {
+            return self.core.give_up(fatal).await;
+        }
+        // This log may have acknowledged writes that the recovered cluster lacks.
+        if is_recovered && let Err(fatal) = self.core.mark_reset_keeping_database().await {
             return self.core.give_up(fatal).await;
         }
         let failure = Event::OnInitFailed { bootstrap: false, config, member: NewIdentity { name, address } };

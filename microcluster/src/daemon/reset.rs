@@ -63,7 +63,7 @@ impl CoreShared {
     }
 
     /// Records a pending reset that keeps the database.
-    async fn mark_reset_keeping_database(&self) -> Result<(), Fatal> {
+    pub(super) async fn mark_reset_keeping_database(&self) -> Result<(), Fatal> {
         let dir = self.state.dir().clone();
         let failed = |e: Box<dyn Error + Send + Sync>| Fatal::new("cannot record the pending reset").caused_by(e);
         let marked = blocking("reset marker", move || dir.mark_reset_keeping_database()).await;

@@ -91,6 +91,9 @@ pub(super) fn of_member(
         _ if !is_unreachable || is_reached(survey, name) => Some(Problem::Link { from: list(failing), to: member }),
         // Without a quorum, that is reported instead. With one, its rebuild is starting.
         _ if report.lacks_data => has_quorum(survey).then_some(Problem::Rebuilding { member }),
+        _ if report.role == Role::Pending && other_side.has_missed_recovery(report) => {
+            has_quorum(survey).then_some(Problem::JoinerAfterRecovery { member })
+        }
         // An old daemon connects once, to learn that it was left behind.
         _ if report.reaches_others && !report.is_left_behind => Some(Problem::OneWay { member }),
         _ if other_side.may_have_missed_recovery(report) => {

@@ -75,6 +75,11 @@ impl<'a> OtherSide<'a> {
         }
     }
 
+    /// Like [`OtherSide::may_have_missed_recovery`], but only if the contacted member has a record of the recovery.
+    pub fn has_missed_recovery(&self, listed: &Member) -> bool {
+        self.survey.report.missed_recovery.is_some() && self.may_have_missed_recovery(listed)
+    }
+
     pub fn is_safe_to_start(&self, listed: &Member) -> bool {
         !self.may_have_missed_recovery(listed) && self.is_running(&listed.name).is_none()
     }
@@ -175,6 +180,14 @@ mod tests {
         assert!(matches!(found("UNREACHABLE", meet(|_| {}))[..], [Problem::MissedRecovery { .. }]));
         let after_a_drill = found("UNREACHABLE", meet(|other| other.was_recovery_needless = true));
         assert_eq!(after_a_drill, [Problem::NoQuorum { unresponsive: "c2".into() }]);
+    }
+
+    #[test]
+    fn a_joiner_is_not_sent_to_the_archive() {
+        let mut survey = Survey::example("c1", &["ONLINE", "ONLINE", "UNREACHABLE"]);
+        survey.report.missed_recovery = Some(vec!["c3".parse().unwrap()]);
+        survey.members[2].role = Role::Pending;
+        assert_eq!(diagnosis::of(&survey, Timestamp::now()), [Problem::JoinerAfterRecovery { member: "c3".into() }]);
     }
 
     #[test]

@@ -319,6 +319,12 @@ declare_problems! {
              lost, run: microctl cluster remove {member} --force"
         ),
     }
+    JoinerAfterRecovery { member: String } => {
+        label: "unresponsive_after_recovery", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster,
+        explained_by: [],
+        message: ("{member} was still joining at the quorum recovery, and cannot load its archive."),
+        next_step: ("Run microctl cluster remove {member} --force, and join it again."),
+    }
     UnresponsiveInUpgrade { member: String } => {
         label: "unresponsive_in_upgrade", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster,
         explained_by: [],

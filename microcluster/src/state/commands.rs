@@ -267,6 +267,11 @@ pub(crate) enum InitError {
     NotTakenIn { code: u16, message: String },
     #[error("the join failed: the cluster has no pending join for this daemon; try again")]
     Gone,
+    #[error(
+        "the join failed: the cluster was recovered from quorum loss meanwhile; repeat `microctl init` with the token \
+         from `microctl tokens list`, or with a new one"
+    )]
+    Recovered,
     #[error("cannot enable the built-in CA: {0}")]
     BuiltInCa(crate::error::Error),
     #[error("cannot import {path}: {reason}")]

@@ -1,9 +1,9 @@
 //! Disaster recovery after permanent quorum loss: the cluster resumes from one member's disk, and the other members
 //! import its recovery archive.
 
-mod unfit_survivors;
-
+mod dead_ends;
 mod two_clusters;
+mod unfit_survivors;
 
 use std::fs;
 use std::path::Path;

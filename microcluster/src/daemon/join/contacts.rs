@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 
 use crate::cluster::Node;
 use crate::cluster::join::{Claim, JoinRecord};
+use crate::state::InitError;
 
 /// Every address at which the joiner knows a member. The leader comes first.
 pub(super) fn addresses(record: &JoinRecord, node: &Node) -> Vec<Address> {
@@ -41,4 +42,19 @@ pub(super) async fn post<T: DeserializeOwned>(
         response = client.timeout(timeout).query(Method::POST, path, claim).await;
     }
     (address, response)
+}
+
+/// Fails if the error from a member shows that a recovery has ended this join. The recovered cluster never accepts the
+/// joiner's database, and only members can load its archive, such as one that is being rebuilt.
+pub(super) async fn check_recovery(
+    record: &JoinRecord,
+    node: &Node,
+    address: Address,
+    error: &Error,
+) -> Result<(), InitError> {
+    let is_rejected = error.code() == Some(412) && !record.is_rebuild;
+    if is_rejected && node.trust_refresher.is_left_by_recovery(address).await {
+        return Err(InitError::Recovered);
+    }
+    Ok(())
 }

@@ -67,7 +67,10 @@ pub(super) async fn request_confirmation(
                             return Err(InitError::Gone);
                         }
                     }
-                    Err(e) => tracing::debug!(%address, error = %Chain(&e), "not confirmed yet"),
+                    Err(e) => {
+                        tracing::debug!(%address, error = %Chain(&e), "not confirmed yet");
+                        contacts::check_recovery(record, node, address, &e).await?;
+                    }
                 }
             }
             () = late.as_mut() => {

@@ -22,7 +22,8 @@
 //!
 //! The joiner may be a voter from its first request for the log onwards. It then deletes its log only after
 //! the leader has confirmed that it is not a member (`Gone`), because a two-member cluster could not
-//! elect a leader without that vote.
+//! elect a leader without that vote. A recovery from quorum loss ends the join too, and the joiner then keeps its
+//! database in `database.removed`.
 //!
 //! When `on_new_member` fails on any member, the leader drops the joiner before it votes. When a hook of the
 //! joiner fails, it has the leader remove it (`Withdraw`) before it deletes its log. In both cases the token can be
@@ -55,7 +56,7 @@ pub(crate) enum JoinStep {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StepOutcome {
     Done,
-    /// The leader says that this daemon is not joining.
+    /// The leader says that this daemon is not joining, or the cluster was recovered without it.
     Gone,
     /// A hook of the application has failed, or its migrations differ from the cluster's.
     Rejected,

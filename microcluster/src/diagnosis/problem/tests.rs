@@ -52,6 +52,7 @@ fn all() -> Vec<Problem> {
         Problem::Unresponsive { member: text() },
         Problem::LeftBehind { member: text() },
         Problem::UnresponsiveAfterRecovery { member: text() },
+        Problem::JoinerAfterRecovery { member: text() },
         Problem::UnresponsiveInUpgrade { member: text() },
         Problem::NotTrusted { member: text() },
         Problem::OtherDaemon { member: text() },

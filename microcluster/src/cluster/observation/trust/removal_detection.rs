@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::Method;
-use microcluster_client::{Address, Backoff, Client, Error, Fingerprint};
+use microcluster_client::{Address, Backoff, Client, Error, Fingerprint, ServerTrust};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::local::Peers;
@@ -231,6 +231,23 @@ impl TrustRefresher {
             Err(PingError::OtherRecovery { detail }) => Some(detail),
             _ => None,
         }
+    }
+
+    /// Whether the cluster has continued after a recovery that this node has missed: a member at `address` has a quorum
+    /// after it, and no leader of this node's side is in contact.
+    pub async fn is_left_by_recovery(&self, address: Address) -> bool {
+        let mut status = self.system_db.status_watch();
+        let patience = self.system_db.internal().extend_timeout(QUORUM_TIMEOUT) + self.local.extra_response_time;
+        if tokio::time::timeout(patience, status.wait_for(|status| status.has_quorum)).await.is_ok() {
+            return false;
+        }
+        // Unlike the clients of peers, this one names no recovery, so the other side accepts its request.
+        let cluster = self.local.cluster_certificate.current();
+        let trust = ServerTrust::Pinned(cluster.fingerprint());
+        let Ok(client) = Client::tls(address, Some(&cluster.identity()), &trust) else { return false };
+        let response = client.timeout(ASK_TIMEOUT).query::<Membership>(Method::GET, MEMBERSHIP_PATH, ()).await;
+        let recoveries = response.ok().and_then(|response| response.recovery).zip(self.local.peers.recovery());
+        recoveries.is_some_and(|(other, own)| other.term > own.term) && !self.system_db.status().has_quorum
     }
 
     /// Whether a server with this cluster's certificate responds at an address.

@@ -1,0 +1,41 @@
+//! Work that a recovery interrupts has a way out.
+
+use cluster_tests::{Daemon, TestCluster, Writers, microctl, microctl_with, status_says, until_held};
+
+use super::voters;
+
+/// Kills all members, and recovers the cluster on the first.
+async fn recover_on_first(cluster: &mut TestCluster) {
+    cluster.members.iter_mut().for_each(Daemon::kill);
+    cluster.members.truncate(1);
+    let survivor = &mut cluster.members[0];
+    microctl_with(survivor, &["cluster", "edit"], &voters(survivor, &["c1"]).await).await.done();
+    survivor.start_again().await;
+}
+
+#[tokio::test]
+async fn a_joiner_abandons_its_join_after_a_recovery_and_joins_again() {
+    let mut cluster = TestCluster::start(3).await;
+    let mut writers = Writers::start(&cluster, 2).await.throttled();
+    let mut joiner = Daemon::steppable("c4");
+    joiner.start_again().await;
+    let token = cluster.members[0].token(joiner.name()).await;
+    until_held(&[&joiner], "awaited", joiner.join(&token)).await.expect("the joiner has the database");
+    joiner.kill();
+    joiner.release();
+    writers.advance(5).await;
+    writers.stop().await;
+    recover_on_first(&mut cluster).await;
+
+    joiner.spawn();
+    joiner.wait_uninitialised().await;
+    assert!(joiner.dir().join("database.removed").exists(), "its log may have writes that the survivor lacks");
+    let survivor = &cluster.members[0];
+    for name in ["c2", "c3", "c4"] {
+        microctl(survivor, &["cluster", "remove", name, "--force"]).await.done();
+    }
+    // The token of the first join may still exist.
+    drop(survivor.client().revoke_token(joiner.name()).await);
+    joiner.join_retrying(&survivor.token(joiner.name()).await).await;
+    status_says(survivor, "The cluster is healthy").await;
+}
