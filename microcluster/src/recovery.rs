@@ -251,6 +251,7 @@ impl PreparedRecovery {
             config.host.take_if(|_| local.address != config.address);
             config.address = local.address;
         }
+        staging.put_replaced_tables(&dir);
         staging.put_config(&config)?;
         staging.put_mark(recovery)?;
         staging.decide(&dir)?;

@@ -29,6 +29,7 @@ use crate::state::disk::condemnation;
 use crate::state::disk::corruption::{self, verdict_of};
 use crate::state::disk::page_checksums::{PageChecksums, sidecar_of};
 use crate::state::{Skipping, apply_to_copy};
+use crate::support::errors::ignore_missing;
 use crate::support::state_files;
 
 pub use super::entry::RecoveryId;
@@ -359,6 +360,23 @@ impl Draft {
         let dir = self.dir.join(state_files::STATE);
         move |source| OfflineError::State { dir: dir.clone(), source }
     }
+}
+
+/// Gives the finished database in `to` the tables that the last restore has replaced in `from`, so that it can still be
+/// undone. They are linked, which needs no disk space, and fails across file systems.
+pub fn link_replaced(from: &Path, to: &Path) -> io::Result<()> {
+    let (from, to) = (from.join(state_files::STATE), to.join(state_files::STATE));
+    // With an unfinished restore, it is unknown which one has replaced them.
+    if !from.join(state_files::REPLACED_DONE).try_exists()? || from.join(state_files::REPLACING).try_exists()? {
+        return Ok(());
+    }
+    let link = |name: &str| std::fs::hard_link(from.join(name), to.join(name));
+    link(state_files::REPLACED)?;
+    ignore_missing(link(&format!("{}-wal", state_files::REPLACED)))?;
+    ignore_missing(link(state_files::REPLACED_CREDENTIALS))?;
+    // Last, because the start removes the others unless it finds this one.
+    link(state_files::REPLACED_DONE)?;
+    files::sync(&to)
 }
 
 fn create_state_dir(dir: &Path) -> Result<PathBuf, OfflineError> {

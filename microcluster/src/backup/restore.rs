@@ -103,8 +103,8 @@ pub(crate) enum RestoreError {
     Access(#[from] RevivedAccess),
     #[error("the file has {found}, and the cluster has {cluster}: upgrade the cluster first")]
     TooNew { found: Level, cluster: Level },
-    #[error("this member keeps no tables that a restore has replaced{}", asked(.member.as_deref()))]
-    NothingReplaced { member: Option<String> },
+    #[error("this member keeps no tables that a restore has replaced{hint}")]
+    NothingReplaced { hint: String },
     #[error("cannot read the tables that the last restore replaced")]
     Replaced(#[from] SnapshotError),
     #[error(transparent)]
@@ -210,14 +210,15 @@ pub(crate) async fn restore_replaced(
         // Another member may have run a restore since this one has kept its tables.
         match db.internal().copy_replaced(path)? && before()? + 1 >= last {
             true => Ok(None),
-            false => Err(RestoreError::NothingReplaced { member: None }),
+            false => Err(RestoreError::NothingReplaced { hint: String::new() }),
         }
     });
     match restored.await {
         Err(RestoreError::NothingReplaced { .. }) => {
             let events = node.events.newest(u64::MAX).await.unwrap_or_default();
             let last = events.into_iter().rfind(|event| event.kind == EventKind::Restore);
-            Err(RestoreError::NothingReplaced { member: last.and_then(|event| event.member) })
+            let hint = last.and_then(|event| event.member).map(|member| whereabouts(node, &member));
+            Err(RestoreError::NothingReplaced { hint: hint.unwrap_or_default() })
         }
         restored => restored,
     }
@@ -472,11 +473,18 @@ fn bounded(mut list: Vec<String>) -> Vec<String> {
     list
 }
 
-/// Names the member that has the replaced tables.
-fn asked(member: Option<&str>) -> String {
-    member.map_or_else(String::new, |member| {
-        format!("; the last restore was done by {member}: ask that member, with --target {member}")
-    })
+/// Says where the replaced tables are, if `member` has run the last restore.
+fn whereabouts(node: &Node, member: &str) -> String {
+    if node.name.as_str() == member {
+        return "; it ran the last restore, but has since discarded them. After a quorum recovery, unpack its \
+                db_backup.*.tar.gz, and restore database/state/replaced.db from there; otherwise restore a backup"
+            .to_owned();
+    }
+    let is_member = node.trust.current().members().any(|it| it.name.as_str() == member);
+    match is_member {
+        true => format!("; the last restore was done by {member}: ask that member, with --target {member}"),
+        false => format!("; the last restore was done by {member}, which has left the cluster: restore a backup"),
+    }
 }
 
 fn last_restore_number(db: &Connection) -> rusqlite::Result<i64> {

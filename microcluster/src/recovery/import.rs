@@ -134,6 +134,10 @@ fn replace_database(
     }
     let vote = outline.and_then(|outline| outline.vote);
     draft.finish(recovery, vote)?;
+    // Otherwise the recovered log may lack the restore that this member has run.
+    if own_log.term == meta.log_before.term && own_log <= meta.log_before {
+        staging.put_replaced_tables(dir);
+    }
     staging.put_config(&config)?;
     staging.put_mark(recovery)?;
     let backup = archive::back_up(dir)?;

@@ -5,7 +5,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use crate::config::MemberConfig;
-use crate::db::offline_recovery::RecoveryId;
+use crate::db::offline_recovery::{RecoveryId, link_replaced};
 use crate::state_dir::{
     FileError, MODE_PUBLIC, StateDir, failed, remove_directory, remove_file, sync_directory, write_file,
 };
@@ -51,6 +51,13 @@ impl Staging {
         let path = self.0.join(state_files::LAST_RECOVERY);
         let text = serde_json::to_vec(&recovery).map_err(|e| failed("write", &path)(e.into()))?;
         write_file(&path, &text, MODE_PUBLIC)
+    }
+
+    /// Keeps the tables for `restore --undo`. They are in the backup too, so a failure must not prevent the recovery.
+    pub fn put_replaced_tables(&self, dir: &StateDir) {
+        if let Err(error) = link_replaced(&dir.database(), &self.database()) {
+            tracing::warn!(%error, "the tables that the last restore replaced are only in the backup of the database");
+        }
     }
 
     /// Decides the recovery. All files in the folder must be complete and on stable storage. The caller then runs

@@ -39,3 +39,24 @@ async fn a_joiner_abandons_its_join_after_a_recovery_and_joins_again() {
     joiner.join_retrying(&survivor.token(joiner.name()).await).await;
     status_says(survivor, "The cluster is healthy").await;
 }
+
+#[tokio::test]
+async fn a_restore_can_be_undone_after_a_recovery() {
+    let mut cluster = TestCluster::start(3).await;
+    let first = &cluster.members[0];
+    let file = first.dir().join("empty.tar.gz").display().to_string();
+    first.sql("CREATE TABLE t (a)").await;
+    microctl(first, &["backup", &file]).await.done();
+    first.sql("INSERT INTO t VALUES (1)").await;
+    microctl(first, &["restore", &file]).await.done();
+    recover_on_first(&mut cluster).await;
+
+    let survivor = &cluster.members[0];
+    assert!(survivor.sql("SELECT a FROM t").await.is_empty());
+    microctl(survivor, &["restore", "--undo"]).await.done();
+    assert_eq!(survivor.sql("SELECT a FROM t").await.len(), 1);
+
+    std::fs::remove_file(survivor.dir().join("database/state/replaced.done")).unwrap();
+    let said = microctl(survivor, &["restore", "--undo"]).await.failed();
+    assert!(said.contains("db_backup") && !said.contains("--target"), "{said}");
+}
