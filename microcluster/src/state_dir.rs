@@ -170,6 +170,11 @@ impl StateDir {
         self.path.join(format!("{BACKUP_PREFIX}{which}.{BACKUP}"))
     }
 
+    /// The certificate that this daemon had as a member, until it has generated another.
+    pub fn retired_certificate(&self) -> PathBuf {
+        self.path.join(state_files::RETIRED_CERTIFICATE)
+    }
+
     /// The key pairs that this member has replaced.
     pub fn former_pairs(&self) -> PathBuf {
         self.path.join(state_files::FORMER_PAIRS)

@@ -1,12 +1,12 @@
 //! Generates, replaces and reloads this daemon's own certificate.
 
-use microcluster_client::{Address, Name, Timestamp};
+use microcluster_client::{Address, Fingerprint, Name, Timestamp};
 
 use super::CoreShared;
 use crate::cluster::Node;
 use crate::error::Chain;
 use crate::state::{InitError, State};
-use crate::state_dir::StateDir;
+use crate::state_dir::{StateDir, read_file, remove_file};
 use crate::tasks::blocking;
 use crate::tls::{Generate, KeyPair, LoadError, SharedPair, install, listener_names, load};
 
@@ -44,14 +44,19 @@ fn check_server_can_carry(state: &State, current: &KeyPair, name: &Name) -> Resu
     Err(InitError::CertificateName { path, name: name.clone(), names })
 }
 
-/// Returns a certificate that is valid now and carries the member's name. Generates it if necessary, but never replaces
-/// an operator's certificate.
+/// Returns a certificate that is valid now and carries the member's name. Generates it if necessary, or if the daemon
+/// was a member with it, but never replaces an operator's certificate.
 pub(super) async fn ensure_server_carries(state: &State, name: &Name) -> Result<KeyPair, InitError> {
     // From the files, which an operator or a hook may have replaced or removed since the start.
     let dir = state.dir().clone();
-    let stored = blocking("server certificate", move || load(&dir, "server")).await?;
+    let (stored, retired) =
+        blocking("server certificate", move || (load(&dir, "server"), read_file(&dir.retired_certificate()))).await?;
+    let retired = retired?.and_then(|pem| Fingerprint::of_pem(&pem).ok());
     if let Some(current) = stored.map_err(|e| InitError::CertificateFiles { reason: Chain(&e).to_string() })? {
-        if current.certificate.carries(name.as_str()) && current.certificate.check_dates(Timestamp::now()).is_ok() {
+        // Copies of that key from before the removal must not become members again.
+        let is_retired = current.certificate.is_generated && retired == Some(current.fingerprint());
+        let is_valid = current.certificate.check_dates(Timestamp::now()).is_ok();
+        if current.certificate.carries(name.as_str()) && is_valid && !is_retired {
             state.server_certificate().set(current.clone());
             return Ok(current);
         }
@@ -61,6 +66,7 @@ pub(super) async fn ensure_server_carries(state: &State, name: &Name) -> Result<
     let pair = blocking("server certificate", move || -> Result<KeyPair, InitError> {
         let pair = KeyPair::generate(&Generate { name: certificate_name.as_str(), addresses: &[] })?;
         install(&dir, "server", &SharedPair::own(pair.clone()), false)?;
+        remove_file(&dir.retired_certificate())?;
         Ok(pair)
     })
     .await??;

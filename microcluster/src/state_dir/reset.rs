@@ -56,8 +56,8 @@ impl StateDir {
         }
     }
 
-    /// Removes everything that belongs to a cluster; the member's own key pair stays. The next start finishes an
-    /// interrupted reset, because half of a member must not come back.
+    /// Removes everything that belongs to a cluster; the member's own key pair stays until the next bootstrap or join.
+    /// The next start finishes an interrupted reset, because half of a member must not come back.
     pub fn reset(&self) -> Result<(), FileError> {
         let marker = self.path.join(RESET_MARKER);
         let decided = read_file(&marker)?;
@@ -133,6 +133,11 @@ impl StateDir {
             }
         }
         remove_file(&self.trust_file())?;
+        // A rename needs no disk space.
+        let trusted = self.key_pair(SERVER_TRUSTED).certificate;
+        if trusted.is_file() {
+            fs::rename(&trusted, self.retired_certificate()).map_err(failed("rename", &trusted))?;
+        }
         ["cluster", SERVER_TRUSTED].into_iter().try_for_each(|name| self.key_pair(name).remove())
     }
 

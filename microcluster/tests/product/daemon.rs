@@ -181,8 +181,11 @@ async fn a_removed_member_is_uninitialised_and_can_join_again() {
     })
     .await;
     n3.client().wait_ready(DEADLINE).await.unwrap();
+    let key = || std::fs::read(n3.dir().join("server.key")).unwrap();
+    let removed_key = key();
     join(n3, token(n1, "n3").await).await.unwrap();
     assert_eq!(members(n3).await.len(), 3);
+    assert!(key() != removed_key, "copies of the removed key are members again");
     // A leader can be removed too, through its own socket.
     let _: Empty = n1.client().query(Method::DELETE, "/core/1.0/cluster/n1", ()).await.unwrap();
     until("n1 to be uninitialised", async || n1.client().status().await.is_ok_and(|s| !s.ready)).await;

@@ -14,6 +14,7 @@ names! {
     PRE_INIT_SERVERS = "servers.yaml";
     MACHINE_KEY = "machine.json";
     FORMER_PAIRS = "server_former.json";
+    RETIRED_CERTIFICATE = "server_retired.crt";
     CLUSTER_CERTIFICATE = "cluster.crt";
     CLUSTER_AUTHORITY = "cluster.ca";
     TRUST_FILE = "trust.pem";
