@@ -10,6 +10,7 @@ use clap::{Command, Parser};
 
 use super::global_flags::GlobalFlags;
 use super::program_name;
+use crate::escape;
 
 /// Commands that stop or replace something. Those in [`REMOVALS`] are destructive too.
 const DESTRUCTIVE: [&str; 11] =
@@ -66,8 +67,33 @@ pub(super) fn parse_from<P: Parser>(arguments: &[OsString], with_help: fn(Comman
         let command = with_help(P::command().without_collisions());
         // clap gives the help as an error.
         let error = command.clone().try_get_matches_from(arguments).err().unwrap_or(error);
-        with_tips(error, &command, arguments).exit()
+        escaped(with_tips(error, &command, arguments)).exit()
     })
+}
+
+/// Escapes the arguments that a usage error repeats.
+fn escaped(mut error: clap::Error) -> clap::Error {
+    let changed = |text: &str| Some(escape::line(text).into_owned()).filter(|line| line != text);
+    let values = error.context().filter_map(|(kind, value)| match value {
+        ContextValue::String(text) => Some((kind, changed(text)?)),
+        _ => None,
+    });
+    let values: Vec<_> = values.collect();
+    let plain = error.to_string();
+    if !error.use_stderr() || values.is_empty() && escape::text(&plain) == plain {
+        return error;
+    }
+    // The tips of clap repeat the argument too.
+    error.remove(ContextKind::Suggested);
+    for (kind, value) in values {
+        error.insert(kind, ContextValue::String(value));
+    }
+    let mut text = error.render().ansi().to_string();
+    if let Some(reason) = std::error::Error::source(&error).map(ToString::to_string) {
+        text = text.replace(&reason, &escape::line(&reason));
+    }
+    let text = StyledStr::from(text).to_string();
+    clap::Error::raw(error.kind(), escape::text(text.strip_prefix("error: ").unwrap_or(&text)))
 }
 
 fn with_tips(error: clap::Error, program: &Command, arguments: &[OsString]) -> clap::Error {

@@ -347,3 +347,16 @@ fn envtest_writes_programs_that_take_the_flags_of_kubernetes() {
     assert!(!run(MICROCTL, &["envtest", "--dir", &path("")]).status.success());
     assert_eq!(std::fs::read_to_string(path("etcd")).unwrap(), "the real one");
 }
+
+#[test]
+fn a_usage_error_escapes_the_argument_that_it_repeats() {
+    let value = "a\nb\u{202e}c\u{9b}d";
+    let flag = format!("--{value}");
+    for arguments in [&[value][..], &["status", &flag], &["status", "-f", value], &["cluster", "remove", value]] {
+        let output = run(MICROCTL, arguments);
+        let said = stderr(&output);
+        assert_eq!(output.status.code(), Some(2), "{said:?}");
+        assert!(said.contains(r"a\nb\u202ec\u009bd"), "{said:?}");
+        assert!(!said.contains("a\nb") && !said.contains(['\u{202e}', '\u{9b}']), "{said:?}");
+    }
+}
