@@ -186,6 +186,9 @@ pub struct BackupStatus {
     /// When the latest backup was created.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub newest: Option<Timestamp>,
+    /// Whether `newest` is absent because the member has not been able to read the directory since its start.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_newest_unknown: bool,
     /// Why new backups are failing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
@@ -197,7 +200,7 @@ impl BackupStatus {
     /// Creates a backup status.
     #[must_use]
     pub fn new(newest: Option<Timestamp>, error: Option<String>) -> Self {
-        BackupStatus { newest, error, foreign_files: 0 }
+        BackupStatus { newest, is_newest_unknown: false, error, foreign_files: 0 }
     }
 }
 

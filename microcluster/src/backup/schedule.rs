@@ -49,6 +49,8 @@ pub(crate) struct Backups {
 #[derive(Clone, Debug, Default)]
 struct LastTry {
     scan: Scan,
+    /// The contents at the last time that the directory was readable.
+    known: Option<Contents>,
     /// Why the last attempt failed.
     error: Option<String>,
 }
@@ -56,12 +58,18 @@ struct LastTry {
 /// The condition of the directory.
 #[derive(Clone, Debug, Default)]
 struct Scan {
-    newest: Option<Timestamp>,
-    /// How many backups of other clusters the directory has under this member's name.
-    foreign_files: usize,
+    /// `None` if the directory cannot be read.
+    contents: Option<Contents>,
     missing_mount: Option<String>,
     /// Why the backups are lost at the next stop.
     volatile: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Contents {
+    newest: Option<Timestamp>,
+    /// How many backups of other clusters the directory has under this member's name.
+    foreign_files: usize,
 }
 
 /// Why a scheduled backup failed.
@@ -99,11 +107,12 @@ impl Backups {
     pub fn status(&self, state: &State) -> Option<BackupStatus> {
         let schedule = state.settings().backups.as_ref()?;
         let now = state.joined_node().ok()?.now();
-        let LastTry { scan: Scan { newest, foreign_files, missing_mount, volatile }, error } = self.last.lock().clone();
+        let LastTry { scan: Scan { missing_mount, volatile, .. }, known, error } = self.last.lock().clone();
+        let Contents { newest, foreign_files } = known.unwrap_or_default();
         let error = self.thread.stall().or(missing_mount).or(error).or(volatile);
         let error = error.or_else(|| late(schedule.interval, newest, self.begun.elapsed(), now));
         let mut status = BackupStatus::new(newest, error);
-        status.foreign_files = foreign_files as u64;
+        (status.is_newest_unknown, status.foreign_files) = (known.is_none(), foreign_files as u64);
         Some(status)
     }
 
@@ -122,7 +131,10 @@ impl Backups {
         let Some(status) = self.status(state) else { return };
         let help = "1 if the scheduled backups of this member fail, or the newest one is too old";
         into.gauge("microcluster_backup_failed", help).set(number(status.error.is_some().into()));
-        let help = "When the newest of these backups was made, in seconds since 1970; 0 if there is none";
+        if status.is_newest_unknown {
+            return;
+        }
+        let help = "Unix time of the newest of these backups; 0 if there is none, and absent if that is unknown";
         let newest = status.newest.map_or(0, Timestamp::unix_seconds);
         into.gauge("microcluster_backup_newest_timestamp_seconds", help).set(number(newest.unsigned_abs()));
     }
@@ -256,12 +268,18 @@ async fn make_due(state: &State, node: &Node, schedule: &BackupSchedule, backups
     // Without a thread, the backup fails below, with the reason.
     let scan = backups.thread.run("listing the backups in", &files.dir, move |_| Scan::of(&scanned, now)).await;
     let scan = scan.unwrap_or_default();
-    let before = std::mem::replace(&mut backups.last.lock().scan, scan.clone());
+    let before = {
+        let mut last = backups.last.lock();
+        last.known = scan.contents.or(last.known);
+        std::mem::replace(&mut last.scan, scan.clone())
+    };
     scan.log_changes(&before, &files.dir);
     if scan.missing_mount.is_some() {
         return schedule.interval.min(MOUNT_PAUSE_MAX);
     }
-    let age = scan.newest.map(|newest| node.now().since(newest).unwrap_or_default());
+    // An unreadable directory makes a backup due, which then fails with the reason.
+    let contents = scan.contents.unwrap_or_default();
+    let age = contents.newest.map(|newest| node.now().since(newest).unwrap_or_default());
     if let Some(left) = age.and_then(|age| schedule.interval.checked_sub(age)).filter(|left| !left.is_zero()) {
         return left.min(PAUSE_MAX);
     }
@@ -272,7 +290,8 @@ async fn make_due(state: &State, node: &Node, schedule: &BackupSchedule, backups
     match made {
         Ok((path, made_at)) => {
             tracing::info!(path = %path.display(), "made a backup");
-            *backups.last.lock() = LastTry { scan: Scan { newest: Some(made_at), ..scan }, error: None };
+            let known = Some(Contents { newest: Some(made_at), ..contents });
+            *backups.last.lock() = LastTry { scan, known, error: None };
             node.events.record(EventKind::Backup, &made_at.to_string()).await;
             schedule.interval.min(PAUSE_MAX)
         }
@@ -294,14 +313,20 @@ impl Scan {
             let dir = files.dir.display();
             format!("{dir} is in the unit's private temporary directory, which systemd deletes at every stop; move it")
         });
-        // An unreadable directory makes a backup due, which then fails with the reason.
-        let newest = files.all(now).ok().and_then(|all| all.last().map(|newest| newest.0));
-        Scan { newest, foreign_files: files.count_foreign().unwrap_or_default(), missing_mount: None, volatile }
+        let contents = match files.all(now) {
+            Ok(all) => {
+                let newest = all.last().map(|newest| newest.0);
+                Some(Contents { newest, foreign_files: files.count_foreign().unwrap_or_default() })
+            }
+            // The first backup creates the directory.
+            Err(error) => (error.kind() == io::ErrorKind::NotFound).then(Contents::default),
+        };
+        Scan { contents, missing_mount: None, volatile }
     }
 
     fn log_changes(&self, before: &Scan, dir: &Path) {
-        let (dir, foreign_files) = (dir.display(), self.foreign_files);
-        if foreign_files > before.foreign_files {
+        let (dir, foreign_files) = (dir.display(), self.contents.unwrap_or_default().foreign_files);
+        if foreign_files > before.contents.unwrap_or_default().foreign_files {
             tracing::warn!(%dir, foreign_files, "retention ignores the backups of another cluster in this directory");
         }
         if let (Some(error), None) = (&self.missing_mount, &before.missing_mount) {

@@ -122,7 +122,7 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
         executions: Executions::default(),
         forwarded_clients: crate::api::ForwardedClients::default(),
         other_listeners: OtherListeners::new(&routes, additional_routes),
-        job_progress: Arc::default(),
+        job_progress: Arc::new(jobs::JobProgress::new(&jobs)),
         member_jobs,
         heartbeats: Arc::new(RecentHeartbeats::new(jobs.iter().filter_map(Job::presence_group).map(str::to_owned))),
         backups: Backups::default(),

@@ -33,7 +33,11 @@ pub(crate) struct RunningJobs {
 
 /// The jobs that run on this member.
 #[derive(Debug, Default)]
-pub(crate) struct JobProgress(watch::Sender<RunningJobs>);
+pub(crate) struct JobProgress {
+    /// The names of the application's jobs, wherever they run.
+    declared: Vec<String>,
+    running: watch::Sender<RunningJobs>,
+}
 
 impl RunningJobs {
     /// Whether the member runs a job under this claim.
@@ -43,20 +47,24 @@ impl RunningJobs {
 }
 
 impl JobProgress {
+    pub fn new(declared: &[Job]) -> JobProgress {
+        JobProgress { declared: declared.iter().map(|job| job.name.to_string()).collect(), ..JobProgress::default() }
+    }
+
     /// What this member reports.
     pub fn running(&self) -> RunningJobs {
-        self.0.borrow().clone()
+        self.running.borrow().clone()
     }
 
     /// Waits until this member runs no jobs.
     pub async fn has_ended(&self) {
         // The sender lives as long as this does.
-        let _ = self.0.subscribe().wait_for(|running| running.jobs.is_empty()).await;
+        let _ = self.running.subscribe().wait_for(|running| running.jobs.is_empty()).await;
     }
 
     /// This member runs these jobs from now on. They are listed immediately, because others run any that it lacks.
     pub(super) fn begin(&self, tenure: Tenure, jobs: &[Job]) {
-        self.0.send_modify(|running| {
+        self.running.send_modify(|running| {
             let names = jobs.iter().map(|job| job.name.to_string());
             running.jobs.extend(names.clone().map(|name| (name, JobStatus::default())));
             match tenure.claim {
@@ -68,7 +76,7 @@ impl JobProgress {
 
     /// These jobs have stopped.
     pub(super) fn end(&self, tenure: Tenure, jobs: &[Job]) {
-        self.0.send_modify(|running| {
+        self.running.send_modify(|running| {
             for job in jobs {
                 running.jobs.remove(&*job.name);
                 running.claims.remove(&*job.name);
@@ -81,7 +89,7 @@ impl JobProgress {
 
     /// Changes what is known of one job, unless it has stopped.
     pub(super) fn change(&self, job: &str, change: impl FnOnce(&mut JobStatus)) {
-        self.0.send_if_modified(|running| running.jobs.get_mut(job).map(change).is_some());
+        self.running.send_if_modified(|running| running.jobs.get_mut(job).map(change).is_some());
     }
 }
 
@@ -96,8 +104,16 @@ pub(super) async fn ask(node: &Node, member: NodeId) -> Option<RunningJobs> {
     }
 }
 
-/// The jobs of the cluster for the status of a member.
+/// The jobs of the cluster for the status of a member. A job that no member reports is listed without a member.
 pub(crate) async fn report(node: &Node, progress: &JobProgress) -> Result<BTreeMap<String, JobStatus>, Error> {
+    let declared = progress.declared.iter().map(|name| (name.clone(), JobStatus::default()));
+    let mut jobs: BTreeMap<_, _> = declared.collect();
+    jobs.extend(reported(node, progress).await?);
+    Ok(jobs)
+}
+
+/// The jobs that a member runs, or whose failure is recorded.
+async fn reported(node: &Node, progress: &JobProgress) -> Result<BTreeMap<String, JobStatus>, Error> {
     if node.upgrades.check_serving().is_err() {
         // The tables may be missing until the upgrade.
         return Ok(BTreeMap::new());

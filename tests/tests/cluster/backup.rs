@@ -224,7 +224,10 @@ async fn the_status_tells_of_backups_that_fail() {
         if is_reported { Ok(()) } else { Err(format!("{status:?}")) }
     })
     .await;
-    assert!(daemon.client().metrics().await.unwrap().contains("microcluster_backup_failed 1"));
+    let metrics = daemon.client().metrics().await.unwrap();
+    assert!(metrics.contains("microcluster_backup_failed 1"), "{metrics}");
+    assert!(!metrics.contains("microcluster_backup_newest"), "an unreadable directory may have backups: {metrics}");
+    assert!(daemon.client().daemon_status().await.unwrap().backups.unwrap().is_newest_unknown);
 }
 
 #[tokio::test]

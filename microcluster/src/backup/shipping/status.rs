@@ -87,10 +87,15 @@ impl Shipping {
         let help = "1 if a member has other backup settings, or no access";
         gauge("microcluster_bucket_settings_differ", help, (!status.mismatches.is_empty()).into());
         let unix = |time: Option<Timestamp>| time.map_or(0, Timestamp::unix_seconds).unsigned_abs();
-        let help = "The latest Unix time that can be restored from the bucket, or 0";
-        gauge("microcluster_bucket_restorable_timestamp_seconds", help, unix(status.restorable_until));
-        let help = "Unix time of the newest full backup in the bucket, or 0";
-        gauge("microcluster_bucket_full_timestamp_seconds", help, unix(status.newest_full));
+        // After a restart, the bucket may have backups that this member has not seen.
+        if status.restorable_until.is_some() {
+            let help = "The latest Unix time that can be restored from the bucket; absent until one is known";
+            gauge("microcluster_bucket_restorable_timestamp_seconds", help, unix(status.restorable_until));
+        }
+        if status.newest_full.is_some() {
+            let help = "Unix time of the newest full backup in the bucket; absent until one is known";
+            gauge("microcluster_bucket_full_timestamp_seconds", help, unix(status.newest_full));
+        }
         let help = "Unix time at which the last gap in the bucket's log ended, or 0";
         gauge("microcluster_bucket_gap_timestamp_seconds", help, unix(status.gap.map(|gap| gap.until)));
         let help = "Unix time at which objects were last found missing from the bucket, or 0";

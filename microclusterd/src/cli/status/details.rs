@@ -121,11 +121,13 @@ fn member(report: &DaemonStatus, now: Timestamp) -> Listing {
         row(&format!("{} certificate", certificate.name), value);
     }
     if let Some(backups) = &report.backups {
-        let newest = backups.newest.map_or_else(|| "none yet".to_owned(), |made_at| format!("newest {made_at}"));
+        let without = if backups.is_newest_unknown { "newest unknown" } else { "none yet" };
+        let newest = backups.newest.map_or_else(|| without.to_owned(), |made_at| format!("newest {made_at}"));
         row("backups", with_error(newest, backups.error.as_ref()));
     }
     if let Some(bucket) = &report.bucket {
-        let until = bucket.restorable_until.map_or_else(|| "nothing yet".to_owned(), |until| format!("until {until}"));
+        let until =
+            bucket.restorable_until.map_or_else(|| "no backup is known".to_owned(), |until| format!("until {until}"));
         row("bucket", with_error(format!("{}, {until}", bucket.address), bucket.error.as_ref()));
         if let Some(settings) = &bucket.settings {
             let encryption = settings.key_id.as_ref().map_or_else(|| "off".to_owned(), |id| format!("on, key ID {id}"));
@@ -157,7 +159,10 @@ fn member(report: &DaemonStatus, now: Timestamp) -> Listing {
 
 /// Where a job runs, and what is wrong with it.
 fn job_state(job: &JobStatus, now: Timestamp) -> Field {
-    let place = job.member.as_ref().map_or_else(|| "runs on no member now".to_owned(), |member| format!("on {member}"));
+    let place = job
+        .member
+        .as_ref()
+        .map_or_else(|| "not known to run on any member".to_owned(), |member| format!("on {member}"));
     match (&job.error, job.running_since) {
         (Some(error), _) => {
             let since = job.failing_since.map_or_else(String::new, |time| format!(" since {time}"));
