@@ -11,6 +11,7 @@ use crate::{Address, Fingerprint, HostAddress, Name, Secret};
 
 /// Longest text that is parsed. Hundreds of addresses fit.
 const LENGTH_MAX: usize = 64 << 10;
+const BEARER_TOKEN_PREFIX: &str = "mcu_";
 
 /// An invitation to a cluster, as printed by `microctl users add`. A client redeems it once, with its
 /// own certificate, through [`Client::accept_invitation`](crate::Client::accept_invitation).
@@ -55,6 +56,11 @@ pub enum InvitationError {
     /// The input is a join token.
     #[error("this is a join token for a machine, not an invitation for a user; pass it to `microctl init`")]
     JoinToken,
+    /// The input is a user's bearer token.
+    #[error(
+        "this is a bearer token for a service, not an invitation; ask an admin for the output of `microctl users add`"
+    )]
+    BearerToken,
 }
 
 impl Invitation {
@@ -76,6 +82,9 @@ impl FromStr for Invitation {
     type Err = InvitationError;
 
     fn from_str(text: &str) -> Result<Self, InvitationError> {
+        if text.trim().starts_with(BEARER_TOKEN_PREFIX) {
+            return Err(InvitationError::BearerToken);
+        }
         let is_complete = |invitation: &Invitation| !invitation.addresses.is_empty();
         decode(text.trim(), is_complete, InvitationError::Damaged, InvitationError::JoinToken)
     }
@@ -128,6 +137,7 @@ mod tests {
         assert_eq!(rejected(&invitation().encode().expose()[..40]), InvitationError::Damaged);
         let token = STANDARD.encode(r#"{"secret":"ab","fingerprint":"cd","join_addresses":["10.0.0.1:9000"]}"#);
         assert_eq!(rejected(&token), InvitationError::JoinToken);
+        assert_eq!(rejected(" mcu_ab12\n"), InvitationError::BearerToken);
     }
 
     proptest! {

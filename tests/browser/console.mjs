@@ -2,13 +2,11 @@
 //
 // usage: node console.mjs DIRECTORY_OF_THE_BINARIES CHROMIUM
 import assert from "node:assert/strict";
-import { once } from "node:events";
-import { readFileSync } from "node:fs";
 
+import { checkLayout, delay, numbers, openConsole, query, saved, visit } from "./console-page.mjs";
 import { DEADLINE, daemon, member, microctl, press, run, sees, start, stateOf } from "./harness.mjs";
 
 const ENDLESS = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c) SELECT max(n) FROM c";
-const numbers = (count) => `WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT ${count})`;
 
 let admin, ann;
 
@@ -47,16 +45,17 @@ const TESTS = {
     await sees(ann, "#results pre", /CREATE TABLE files .*CREATE INDEX by_name/s);
     await checkLayout(ann, "table");
     await ann.click(".value:has-text('200 kB')");
+    await sees(ann, "dialog pre", "x'00");
     assert.ok(await ann.textContent("dialog pre") === `x'${"00".repeat(200_000)}'`, "the dialog has the whole value");
     await press(ann, "Close");
-    assert.ok((await saved(ann)).length > 400_000, "the file has the whole value");
+    assert.ok((await saved(ann, "Save exact CSV")).length > 101 * 400_000, "the file has all values");
   },
 
-  async "a CSV file has all rows, and its text stays text"() {
+  async "a file for spreadsheets has no formulas"() {
     await query(ann, `SELECT '=1+1' AS "@a", '007' AS b, -7 AS c, 'é,"' AS d, NULL AS e, 9007199254740993 AS f`);
-    assert.equal(await saved(ann), `\ufeff'@a,b,c,d,e,f\r\n'=1+1,'007,-7,"é,""",,9007199254740993\r\n`);
-    await query(ann, `${numbers(1001)} SELECT n FROM c`);
-    assert.ok((await saved(ann)).endsWith("\r\n1000\r\n1001\r\n"));
+    await sees(ann, "#results", "9007199254740993");
+    const expected = `\ufeff'@a,b,c,d,e,f\r\n'=1+1,007,-7,"é,""",,9007199254740993\r\n`;
+    assert.equal(await saved(ann, "Save for spreadsheets"), expected);
   },
 
   async "SQL permissions are shown"() {
@@ -95,7 +94,9 @@ const TESTS = {
   },
 
   async "a revoked user is told so"() {
+    const reloaded = ann.waitForEvent("load");
     microctl("c1", "users", "remove", "ann");
+    await reloaded;
     await sees(ann, "#banner", "Your access to this cluster was revoked");
     await sees(ann, "#state", "Access revoked");
     await checkLayout(ann, "revoked");
@@ -122,58 +123,6 @@ const TESTS = {
     await sees(admin, ".tables button", "files");
   },
 };
-
-async function openConsole(context, target) {
-  const { stdout } = start("microctl", [...target, "console", "--no-open"], ["pipe", "inherit"]);
-  const [link] = await once(stdout, "data", { signal: AbortSignal.timeout(DEADLINE) });
-  const page = await context.newPage();
-  await page.goto(link.toString().trim(), { waitUntil: "commit" });
-  await visit(page, "data");
-  return page;
-}
-
-async function visit(page, name) {
-  await page.click(`nav [href='#${name}']`);
-  await sees(page, "nav [aria-current]", name);
-}
-
-async function query(page, sql) {
-  await page.fill("#query", sql);
-  await page.press("#query", "Control+Enter");
-}
-
-async function saved(page) {
-  const [download] = await Promise.all([page.waitForEvent("download"), press(page, "Save as CSV")]);
-  return readFileSync(await download.path(), "utf8");
-}
-
-/** Holds back the response to the request that `action` causes. The returned function delivers it. */
-async function delay(page, path, action) {
-  const held = await page.evaluateHandle((url) => {
-    const [original, state] = [fetch, {}];
-    globalThis.fetch = async (...args) => {
-      if (args[0] !== url) return original(...args);
-      globalThis.fetch = original;
-      const response = await original(...args);
-      const body = await response.text();
-      response.text = () => new Promise((resolve) => { state.release = () => resolve(body); });
-      return response;
-    };
-    return state;
-  }, `data/${path}`);
-  await action();
-  await page.waitForFunction((state) => state.release, held);
-  return () => held.evaluate((state) => state.release());
-}
-
-/** Checks that the page fits a phone and a laptop. */
-async function checkLayout(page, name) {
-  for (const width of [390, 1280]) {
-    await page.setViewportSize({ width, height: 720 });
-    assert.equal(await page.locator("html").evaluate((html) => html.scrollWidth), width);
-    if (process.env.SCREENSHOTS) await page.screenshot({ path: `${process.env.SCREENSHOTS}/${name}-${width}.png` });
-  }
-}
 
 await run(TESTS, async (context) => {
   await member("microclusterd", "c1", "--bootstrap");

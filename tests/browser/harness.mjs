@@ -56,7 +56,8 @@ export function start(command, args, stdio) {
   return child;
 }
 
-export const stateOf = (name) => ["--state-dir", `${root}/${name}`];
+export const pathOf = (name) => `${root}/${name}`;
+export const stateOf = (name) => ["--state-dir", pathOf(name)];
 export const daemon = (program, name) => start(program, stateOf(name), ["ignore", openSync(`${root}/log`, "a")]);
 
 export function microctl(name, ...args) {
@@ -64,15 +65,19 @@ export function microctl(name, ...args) {
   return execFileSync(`${binaries}/microctl`, [...stateOf(name), ...args], options).trim();
 }
 
-export async function member(program, name, ...how) {
-  const child = daemon(program, name);
+export async function freeAddress() {
   // Connections start at 127.0.0.1, so at another address a port stays free until its daemon binds it.
   const probe = createServer().listen(0, `127.${randomInt(1, 255)}.${randomInt(256)}.1`);
   await once(probe, "listening");
   const { address, port } = probe.address();
   await once(probe.close(), "close");
+  return `${address}:${port}`;
+}
+
+export async function member(program, name, ...how) {
+  const [child, address] = [daemon(program, name), await freeAddress()];
   microctl(name, "waitready");
-  microctl(name, "init", name, `${address}:${port}`, ...how);
+  microctl(name, "init", name, address, ...how);
   return child;
 }
 

@@ -81,7 +81,8 @@ pub(super) fn of_given_sql(error: db::Error) -> Error {
     match error {
         db::Error::Sql { message } | db::Error::Refused { message } => Error::bad_request(message),
         db::Error::TooLong { what: "the write", .. } => Error::bad_request(format!(
-            "{error}; nothing was changed. To allow more time, set timeout_ms, or use microctl sql --timeout"
+            "{error}; nothing was changed. To allow more time, run it with microctl sql --timeout, or set the REST \
+             parameter timeout_ms"
         )),
         other => other.into(),
     }

@@ -2,6 +2,7 @@
 
 mod access_control;
 mod activity;
+mod backups;
 mod caller_permissions;
 mod cluster;
 mod credential;
@@ -37,8 +38,8 @@ use super::output::{note, print, tell};
 use super::signals::Interruption;
 use super::target_selection::Context;
 
-/// Most bytes of a request of the page: its largest part is the text of a query.
-const BODY_MAX: usize = 1 << 20;
+/// Most bytes of a request of the page. `data.js` limits a query to 1 MiB, and JSON needs up to six bytes for one.
+const BODY_MAX: usize = 7 << 20;
 
 /// Open the web console: members, graphs, events, tables, jobs and users.
 #[derive(Debug, Args)]
@@ -85,8 +86,8 @@ impl Server {
     pub async fn listen(context: &Context, address: SocketAddr) -> anyhow::Result<Server> {
         let client = context.client()?;
         // Without a cluster there is nothing to show, and the error says what to do.
-        client.daemon_status().await?;
-        let contact = Contact::new(client, Credential::of(context)?);
+        let member = client.daemon_status().await?.name;
+        let contact = Contact::new(client, member, Credential::of(context)?);
         let listener = TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))?;
         let access = Arc::new(AccessControl::new(listener.local_addr().context("the console has no address")?));
         Ok(Server { console: Arc::new(Console { contact, live: Live::default() }), access, listener })
@@ -153,6 +154,7 @@ fn app(console: Arc<Console>, access: Arc<AccessControl>) -> Router {
         .route("/tokens", post(cluster::token_add))
         .route("/tables", get(tables::tables_list))
         .route("/rows", post(tables::rows_list))
+        .route("/export", post(tables::table_export))
         .route("/operations", get(operations::operations_list))
         .route("/operations/{id}/abandon", post(operations::operation_abandon))
         .route("/activity", get(activity::activity_list))

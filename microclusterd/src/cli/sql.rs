@@ -14,6 +14,7 @@ mod prompt_commands;
 mod prompt_pragmas;
 mod script_chunks;
 mod session;
+pub(super) mod table_export;
 
 use std::io::{self, IsTerminal};
 use std::num::NonZeroUsize;
@@ -31,7 +32,7 @@ use super::member_selection::Target;
 use super::output::{Format, Listing, Look, Output, Rendered, note, print, print_bytes};
 use catalog::Lookup;
 pub(super) use catalog::{definition, is_system_table};
-pub(super) use export::spreadsheet;
+pub(super) use export::{csv_file, is_blob};
 
 const HELP: &str = "\
 .tables [TABLE]   list the tables and views

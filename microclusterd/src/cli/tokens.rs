@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Subcommand;
-use microcluster_client::{Client, Error, Name, TokenRecord, TokenRequest};
+use microcluster_client::{Client, Error, Name, Secret, TokenRecord, TokenRequest};
 
 use super::output::{Listing, Output, print, time_or_never};
 use super::parse_duration;
@@ -31,19 +31,7 @@ impl Command {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         match self {
             Command::Add { name, expire_after } => {
-                let expire_after = Some(expire_after);
-                match client.add_token(&TokenRequest { name: name.clone(), expire_after }).await {
-                    Ok(token) => print(&format!("{}\n", token.expose())),
-                    // The daemon calls the member a "remote", which clients of the Go daemon expect.
-                    Err(error) if error.code() == Some(409) && client.cluster_member(&name).await.is_ok() => {
-                        let message = format!(
-                            "a member named {name} already exists; use another name, or remove it first with \
-                             `microctl cluster remove {name}`"
-                        );
-                        Err(Error::status(409, message).into())
-                    }
-                    Err(error) => Err(error.into()),
-                }
+                print(&format!("{}\n", add(client, &name, expire_after).await?.expose()))
             }
             Command::List(output) => {
                 let tokens = client.tokens().await?;
@@ -51,6 +39,20 @@ impl Command {
             }
             Command::Revoke { name } => Ok(client.revoke_token(&name).await?),
         }
+    }
+}
+
+/// Creates a join token. The daemon calls an existing member a "remote", which clients of the Go daemon expect.
+pub(super) async fn add(client: &Client, name: &Name, expire_after: Duration) -> Result<Secret, Error> {
+    match client.add_token(&TokenRequest { name: name.clone(), expire_after: Some(expire_after) }).await {
+        Err(error) if error.code() == Some(409) && client.cluster_member(name).await.is_ok() => {
+            let message = format!(
+                "a member named {name} already exists; use another name, or remove it first with `microctl cluster \
+                 remove {name}`"
+            );
+            Err(Error::status(409, message))
+        }
+        response => response,
     }
 }
 

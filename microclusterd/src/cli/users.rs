@@ -12,6 +12,7 @@ use microcluster_client::{Client, CredentialRecord, HostAddress, Invitation, Nam
 
 use super::output::{Field, Listing, Output, note, print, tell};
 use super::parse_duration;
+pub(super) use group_typos::typo_warnings;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -104,7 +105,9 @@ impl Add {
         let mut request = kind(self.name).groups(self.group);
         request.expire_after = self.expire_after;
         let secret = client.add_user(&request).await?;
-        group_typos::warn_of_typos(client, &request.name, &request.groups).await;
+        for warning in typo_warnings(client, &request.name, &request.groups).await {
+            note(&format!("warning: {warning}"));
+        }
         Ok(secret)
     }
 }

@@ -156,7 +156,7 @@ async fn the_page_sees_the_cluster_and_changes_it() {
     let news = eventually("the console has seen the cluster twice", async || {
         let news = console.done("GET", "live?moment=0&event=0", Value::Null).await;
         let rates = news["moments"].as_array().unwrap().iter().any(|moment| moment["members"]["c2"]["lag"].is_number());
-        if rates { Ok(news) } else { Err(news) }
+        if rates && news["events"].is_array() { Ok(news) } else { Err(news) }
     })
     .await;
     let members = news["cluster"]["members"].as_array().unwrap();
@@ -188,7 +188,8 @@ async fn the_page_sees_the_cluster_and_changes_it() {
 
     let join = console.done("POST", "tokens", json!({"name": "c3"})).await;
     assert!(join["command"].as_str().unwrap().contains(" init c3 "), "{join}");
-    assert_eq!(console.done("POST", "tokens", json!({"name": "c3"})).await, join, "the token was not used yet");
+    let again = console.done("POST", "tokens", json!({"name": "c3"})).await;
+    assert_eq!(again, json!({"command": join["command"], "expires_at": join["expires_at"], "is_new": false}));
     console.done("DELETE", "members/c2?force=false", Value::Null).await;
     eventually("the page has the event of the removal, and no older one", async || {
         let news = console.done("GET", &format!("live?event={last}"), Value::Null).await;

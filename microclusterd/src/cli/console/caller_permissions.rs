@@ -5,7 +5,7 @@ use std::sync::Arc;
 use microcluster::axum::Json;
 use microcluster::axum::extract::State;
 use microcluster::axum::http::Method;
-use microcluster_client::{Client, Error, SqlPermissions, TablePattern, WhoAmI};
+use microcluster_client::{Client, Error, Name, SqlPermissions, TablePattern, WhoAmI};
 use serde::Serialize;
 
 use super::Console;
@@ -19,6 +19,8 @@ pub(super) struct Session {
     may: Permissions,
     /// `None` for a caller who may use all tables.
     sql: Option<SqlPermissions>,
+    /// The member whose removal would end the console's access.
+    depends_on: Option<Name>,
 }
 
 /// What the page offers.
@@ -57,7 +59,7 @@ pub(super) async fn session_show(State(console): State<Arc<Console>>) -> ApiResu
     let sql = (!caller.is_unrestricted()).then(|| caller.0.sql.clone().unwrap_or_default());
     let is_remote = console.contact.is_remote();
     let (user, groups) = if is_remote { (Some(caller.0.name), caller.0.groups) } else { (None, Vec::new()) };
-    Ok(Json(Session { user, groups, may, sql }))
+    Ok(Json(Session { user, groups, may, sql, depends_on: console.contact.key_owner().cloned() }))
 }
 
 impl Caller {

@@ -3,15 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{Context as _, anyhow};
 use microcluster::axum::Json;
 use microcluster::axum::extract::{Path, Query, State};
-use microcluster_client::{Approval, Name, Secret, TokenRequest};
+use microcluster_client::{Approval, Name, Secret, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::Console;
 use super::response::ApiResult;
 use crate::cli::exit_code::about_member;
 use crate::cli::program_name::named;
+use crate::cli::tokens;
 
 /// How long a new machine may take to join.
 const TOKEN_TIME: Duration = Duration::from_secs(3 * 3600);
@@ -41,6 +43,9 @@ pub(super) struct NewMember {
 #[derive(Serialize)]
 pub(super) struct Command {
     command: Secret,
+    /// `None` for a token that never expires.
+    expires_at: Option<Timestamp>,
+    is_new: bool,
 }
 
 /// POST `/tokens`: the command that joins a new machine. It has the unused token of this name if there is one.
@@ -49,16 +54,21 @@ pub(super) async fn token_add(
     Json(NewMember { name }): Json<NewMember>,
 ) -> ApiResult<Command> {
     let name: Name = name.parse()?;
-    let request = TokenRequest { name: name.clone(), expire_after: Some(TOKEN_TIME) };
-    let token = match console.client().add_token(&request).await {
-        Err(error) if error.code() == Some(409) => {
-            let known = console.client().tokens().await?.into_iter().find(|token| token.name == name);
-            known.map(|known| known.token).ok_or(error)?
-        }
-        response => response?,
+    let client = console.client();
+    let conflict = match tokens::add(&client, &name, TOKEN_TIME).await {
+        Ok(_) => None,
+        Err(error) if error.code() == Some(409) => Some(error),
+        Err(error) => return Err(error.into()),
     };
-    let command = named(&format!("microctl --state-dir DIR init {name} IP:PORT --token {}", token.expose()));
-    Ok(Json(Command { command: command.into() }))
+    // Only the list has the expiry, which is in cluster time.
+    let listed = client.tokens().await.context("the token exists, but cannot be read; repeat the request")?;
+    let is_new = conflict.is_none();
+    let Some(token) = listed.into_iter().find(|token| token.name == name) else {
+        return Err(conflict.map_or_else(|| anyhow!("the new token was already used or revoked"), Into::into).into());
+    };
+    let command = named(&format!("microctl --state-dir <DIR> init {name} <IP:PORT> --token {}", token.token.expose()));
+    let expires_at = Some(token.expires_at).filter(|time| !time.is_zero());
+    Ok(Json(Command { command: command.into(), expires_at, is_new }))
 }
 
 /// POST `/machines/{fingerprint}`: without a name, the cluster chooses one.

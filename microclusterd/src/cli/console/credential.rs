@@ -44,22 +44,32 @@ impl Credential {
 
     /// A client of a member, with this credential.
     pub fn client(&self, member: &Member) -> anyhow::Result<Client> {
-        let client = |identity: Option<&Identity>| {
+        self.authenticated(|identity| {
             member_client(member.address, Fingerprint::of_pem(&member.certificate)?, identity)
-        };
-        match self {
-            Credential::Remote { proof, .. } => proof.client(client),
-            Credential::Member(dir) => client(Some(&member_identity(dir)?)),
-            Credential::Temporary { token, .. } => {
-                Ok(client(None)?.bearer(token.lock().clone().context("the console has no token yet")?))
-            }
-        }
+        })
     }
 
-    /// For a remote user, a client of an additional server that presents the cluster certificate.
-    pub fn server_client(&self, address: Address) -> anyhow::Result<Option<Client>> {
-        let Credential::Remote { proof, cluster } = self else { return Ok(None) };
-        proof.client(|identity| Ok(Client::tls(address, identity, cluster)?)).map(Some)
+    /// A client of an additional server that presents the cluster certificate. A local console asks `member` for that.
+    pub async fn server_client(&self, address: Address, member: &Client) -> anyhow::Result<Client> {
+        let trust = match self {
+            Credential::Remote { cluster, .. } => cluster.clone(),
+            _ => ServerTrust::pinned_pem(&member.certificate(&"cluster".parse()?).await?)?,
+        };
+        self.authenticated(|identity| Ok(Client::tls(address, identity, &trust)?))
+    }
+
+    /// `connect` makes a client with or without a certificate.
+    fn authenticated(
+        &self,
+        connect: impl FnOnce(Option<&Identity>) -> anyhow::Result<Client>,
+    ) -> anyhow::Result<Client> {
+        match self {
+            Credential::Remote { proof, .. } => proof.client(connect),
+            Credential::Member(dir) => connect(Some(&member_identity(dir)?)),
+            Credential::Temporary { token, .. } => {
+                Ok(connect(None)?.bearer(token.lock().clone().context("the console has no token yet")?))
+            }
+        }
     }
 
     /// Keeps a temporary credential valid; never returns. `client` gives a client of a member that responds.

@@ -9,16 +9,15 @@ use microcluster::axum::Json;
 use microcluster::axum::extract::{Query, State};
 use microcluster::diagnosis::{self, Problem, Survey};
 use microcluster_client::{
-    BackupStatus, BucketStatus, Client, ClusterEvent, ClusterName, Error, JobStatus, Name, ProbeResult,
-    RegistrationRecord, Timestamp,
+    Client, ClusterEvent, ClusterName, Error, JobStatus, Name, ProbeResult, RegistrationRecord, Timestamp,
 };
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::Console;
-use super::failover::{ClusterView, Contact};
-use super::response::ApiResult;
-use crate::cli::exit_code::one_line;
+use super::backups::Backups;
+use super::failover::{ClusterView, Contact, Exclusion, Failure};
+use super::response::{ApiResult, message};
 use crate::cli::program_name::named;
 use crate::cli::status::{headline, round_trip};
 use crate::cli::top::sample::{Rates, Sample, samples};
@@ -39,13 +38,14 @@ struct Seen {
     cluster: Option<Arc<Cluster>>,
     /// Why no member responded to the last poll.
     error: Option<String>,
-    /// Whether that error is the rejection of the console's credential.
-    is_denied: bool,
+    /// While this is set, the console holds no data of the cluster.
+    exclusion: Option<Exclusion>,
     samples: BTreeMap<Name, Sample>,
     moments: VecDeque<DataPoint>,
     /// The number of the newest moment.
     number: u64,
-    events: VecDeque<ClusterEvent>,
+    /// `None` until a member has sent them.
+    events: Option<VecDeque<ClusterEvent>>,
 }
 
 /// The cluster at the last look.
@@ -60,18 +60,10 @@ struct Cluster {
     has_quorum: bool,
     problems: Vec<String>,
     members: Vec<Member>,
-    /// The machines that have registered, and are not members yet.
-    machines: Vec<RegistrationRecord>,
+    /// The machines that have registered, and are not members yet. `None` if they cannot be listed.
+    machines: Option<Vec<RegistrationRecord>>,
     jobs: BTreeMap<String, JobStatus>,
     backups: Backups,
-}
-
-#[derive(Serialize)]
-struct Backups {
-    bucket: Option<BucketStatus>,
-    /// The backup files of the contacted member.
-    local: Option<BackupStatus>,
-    problems: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -135,11 +127,11 @@ pub(super) struct PageVersion {
 #[derive(Serialize)]
 pub(super) struct News {
     now: Timestamp,
-    is_denied: bool,
+    exclusion: Option<Exclusion>,
     error: Option<String>,
     cluster: Option<Arc<Cluster>>,
     moments: Vec<DataPoint>,
-    events: Vec<Event>,
+    events: Option<Vec<Event>>,
 }
 
 #[derive(Serialize)]
@@ -156,10 +148,12 @@ pub(super) async fn live_show(
 ) -> ApiResult<News> {
     let seen = console.live.0.lock();
     let moments = seen.moments.iter().filter(|moment| moment.number > known.moment).cloned().collect();
-    let events = seen.events.iter().filter(|event| event.number > known.event);
-    let events = events.map(|event| Event { text: event.to_string(), event: event.clone() }).collect();
-    let (error, cluster) = (seen.error.clone(), seen.cluster.clone());
-    Ok(Json(News { now: Timestamp::now(), is_denied: seen.is_denied, error, cluster, moments, events }))
+    let events = seen.events.as_ref().map(|events| {
+        let events = events.iter().filter(|event| event.number > known.event);
+        events.map(|event| Event { text: event.to_string(), event: event.clone() }).collect()
+    });
+    let (exclusion, error, cluster) = (seen.exclusion.clone(), seen.error.clone(), seen.cluster.clone());
+    Ok(Json(News { now: Timestamp::now(), exclusion, error, cluster, moments, events }))
 }
 
 impl Live {
@@ -170,7 +164,7 @@ impl Live {
                 Ok(ClusterView { report, members }) => {
                     let client = contact.client();
                     // An error means that there is no quorum, which the survey reports.
-                    let machines = async { client.timeout(INTERVAL).registrations().await.unwrap_or_default() };
+                    let machines = async { client.timeout(INTERVAL).registrations().await.ok() };
                     let (survey, samples, machines) = tokio::join!(
                         Survey::among(&client, report, members.clone()),
                         samples(&client, &members),
@@ -178,7 +172,7 @@ impl Live {
                     );
                     self.0.lock().note(survey, samples, machines);
                 }
-                Err(error) => self.0.lock().note_error(error),
+                Err(failure) => self.0.lock().note_failure(failure),
             }
             tokio::time::sleep(INTERVAL).await;
         }
@@ -200,21 +194,26 @@ impl Live {
     async fn note_events(&self, client: &Client) -> Result<(), Error> {
         let newest = client.newest_events(EVENTS_MAX).await?;
         let last = newest.last().map_or(0, |event| event.number);
-        self.0.lock().events = newest.into();
+        self.0.lock().events = Some(newest.into());
         let mut events = client.follow_events(Some(last)).await?;
         loop {
             let event = events.next().await?;
             let mut seen = self.0.lock();
-            seen.events.push_back(event);
-            let surplus = seen.events.len().saturating_sub(EVENTS_MAX);
-            seen.events.drain(..surplus);
+            // An exclusion has cleared them, so they must be read again.
+            let Some(known) = &mut seen.events else { return Ok(()) };
+            known.push_back(event);
+            let surplus = known.len().saturating_sub(EVENTS_MAX);
+            known.drain(..surplus);
         }
     }
 }
 
 impl Seen {
-    fn note(&mut self, survey: Survey, now: BTreeMap<Name, Sample>, machines: Vec<RegistrationRecord>) {
+    fn note(&mut self, survey: Survey, now: BTreeMap<Name, Sample>, machines: Option<Vec<RegistrationRecord>>) {
         let problems = diagnosis::of(&survey, Timestamp::now());
+        let sentence = |problem: &Problem| named(&problem.to_string());
+        let about_backups = problems.iter().filter(|problem| problem.is_about_backups());
+        let backups = Backups::of(&survey, about_backups.map(sentence).collect());
         let Survey { report, members, probes, .. } = survey;
         let newest = now.values().map(|sample| sample.last_index).fold(0.0, f64::max);
         let lag = |sample: &Sample| newest - sample.applied_index;
@@ -244,7 +243,6 @@ impl Seen {
                 name: member.name,
             }
         };
-        let sentence = |problem: &Problem| named(&problem.to_string());
         self.cluster = Some(Arc::new(Cluster {
             name: report.cluster_name,
             contact: report.name.clone(),
@@ -256,20 +254,21 @@ impl Seen {
             members: members.into_iter().map(member).collect(),
             machines,
             jobs: report.jobs.clone(),
-            backups: Backups {
-                bucket: report.bucket.clone(),
-                local: report.backups.clone(),
-                problems: problems.iter().filter(|problem| problem.is_about_backups()).map(sentence).collect(),
-            },
+            backups,
         }));
-        (self.samples, self.error, self.is_denied) = (now, None, false);
+        (self.samples, self.error, self.exclusion) = (now, None, None);
     }
 
-    fn note_error(&mut self, error: Error) {
+    fn note_failure(&mut self, Failure { error, exclusion }: Failure) {
+        // An exclusion lasts until a member accepts the console again.
+        let exclusion = exclusion.or(self.exclusion.take());
+        if exclusion.is_some() {
+            *self = Seen { exclusion, number: self.number, ..Seen::default() };
+            return;
+        }
         // The graphs have a gap then.
         self.push(BTreeMap::new());
-        self.is_denied = matches!(error.code(), Some(401 | 403));
-        self.error = Some(one_line(&error.into()));
+        self.error = Some(message(&error.into()));
     }
 
     fn push(&mut self, members: BTreeMap<Name, Stats>) {

@@ -1,5 +1,5 @@
-//! Console handlers for Kubernetes objects. An admin's console reads them from the database, so it needs no connection
-//! to the API server. Other users ask the API server, which applies their roles.
+//! Console handlers for Kubernetes objects. The console asks the API server, which applies the user's roles. An admin's
+//! console reads the stored kinds from the database, so it needs that connection only for computed ones.
 
 mod api_server;
 mod database;
@@ -18,7 +18,9 @@ use super::caller_permissions::Caller;
 use super::response::ApiResult;
 
 /// Most objects of a list.
-const OBJECTS_MAX: i64 = 1_000;
+const OBJECTS_MAX: usize = 1_000;
+/// One more shows whether a list is complete.
+const OBJECTS_READ: usize = OBJECTS_MAX + 1;
 /// The kinds of the core group that every API server has.
 const CORE_KINDS: [&str; 5] = ["configmaps", "events", "namespaces", "secrets", "serviceaccounts"];
 /// Where kubectl keeps a copy of the object.
@@ -33,17 +35,12 @@ enum ObjectSource {
 }
 
 impl ObjectSource {
-    /// `None` if the user can reach no objects.
-    async fn of(console: &Console) -> anyhow::Result<Option<ObjectSource>> {
+    async fn of(console: &Console, resource: &str) -> anyhow::Result<ObjectSource> {
         let client = console.client();
-        if Caller::of(&client).await?.is_unrestricted() {
-            return Ok(Some(ObjectSource::Database(client)));
+        if Caller::of(&client).await?.is_unrestricted() && database::has_kind(&client, resource).await? {
+            return Ok(ObjectSource::Database(client));
         }
-        Ok(console.contact.api_server().await?.map(ObjectSource::ApiServer))
-    }
-
-    async fn required(console: &Console) -> anyhow::Result<ObjectSource> {
-        ObjectSource::of(console).await?.context("this member has no API server")
+        console.contact.api_server().await?.map(ObjectSource::ApiServer).context("this member has no API server")
     }
 }
 
@@ -51,16 +48,27 @@ impl ObjectSource {
 pub(super) struct ObjectKind {
     /// The plural name, with the group.
     resource: String,
-    /// None if the API server does not count that far.
+    /// None if there are more than [`OBJECTS_MAX`], and the API server does not count them.
     count: Option<u64>,
 }
 
 /// GET `/objects`: the kinds that have objects which the user may list, the application's first.
 pub(super) async fn kinds_list(State(console): State<Arc<Console>>) -> ApiResult<Vec<ObjectKind>> {
-    let mut kinds = match ObjectSource::of(&console).await? {
-        Some(ObjectSource::Database(client)) => database::kinds(&client).await?,
-        Some(ObjectSource::ApiServer(client)) => api_server::kinds(&client).await?,
-        None => Vec::new(),
+    let client = console.client();
+    let served = async {
+        match console.contact.api_server().await? {
+            Some(server) => api_server::kinds(&server).await,
+            None => Ok(Vec::new()),
+        }
+    };
+    let mut kinds = if Caller::of(&client).await?.is_unrestricted() {
+        let mut stored = database::kinds(&client).await?;
+        let mut computed = served.await.unwrap_or_default();
+        computed.retain(|kind| stored.iter().all(|known| known.resource != kind.resource));
+        stored.append(&mut computed);
+        stored
+    } else {
+        served.await?
     };
     kinds.sort_by_cached_key(|ObjectKind { resource, count }| {
         let is_built_in = [".k8s.io", ".cluster.microcluster"].iter().any(|group| resource.ends_with(group))
@@ -78,15 +86,24 @@ pub(super) struct ListedObject {
     is_deleting: bool,
 }
 
+#[derive(Serialize)]
+pub(super) struct ObjectList {
+    objects: Vec<ListedObject>,
+    is_truncated: bool,
+}
+
 /// GET `/objects/{resource}`
 pub(super) async fn objects_list(
     State(console): State<Arc<Console>>,
     Path(resource): Path<String>,
-) -> ApiResult<Vec<ListedObject>> {
-    Ok(Json(match ObjectSource::required(&console).await? {
+) -> ApiResult<ObjectList> {
+    let mut objects = match ObjectSource::of(&console, &resource).await? {
         ObjectSource::Database(client) => database::list(&client, &resource).await?,
         ObjectSource::ApiServer(client) => api_server::list(&client, &resource).await?,
-    }))
+    };
+    let is_truncated = objects.len() > OBJECTS_MAX;
+    objects.truncate(OBJECTS_MAX);
+    Ok(Json(ObjectList { objects, is_truncated }))
 }
 
 #[derive(Deserialize)]
@@ -101,7 +118,7 @@ pub(super) async fn object_show(
     Path((resource, name)): Path<(String, String)>,
     Query(ObjectLocation { namespace }): Query<ObjectLocation>,
 ) -> ApiResult<String> {
-    let mut object = match ObjectSource::required(&console).await? {
+    let mut object = match ObjectSource::of(&console, &resource).await? {
         ObjectSource::Database(client) => database::object(&client, &resource, &namespace, &name).await?,
         ObjectSource::ApiServer(client) => api_server::object(&client, &resource, &namespace, &name).await?,
     };

@@ -15,7 +15,8 @@ use serde_json::Value;
 
 use super::Console;
 use super::response::ApiResult;
-use crate::cli::sql::{RESPONSE_TIMEOUT, spreadsheet};
+use crate::cli::output::Format;
+use crate::cli::sql::{RESPONSE_TIMEOUT, csv_file, is_blob};
 
 /// Most rows of a result that the page gets.
 const ROWS_MAX: usize = 1_000;
@@ -46,11 +47,11 @@ pub(super) enum SqlOutcome {
     },
 }
 
-/// A result, with all values as texts, because scripts round large integers.
+/// A result, with `None` for NULL.
 #[derive(Debug, Serialize, PartialEq)]
 pub(super) struct ResultTable {
     columns: Vec<String>,
-    rows: Vec<Vec<Option<String>>>,
+    rows: Vec<Vec<Option<Cell>>>,
     /// Whether a column has only numbers.
     numbers: Vec<bool>,
     /// How many rows were left out.
@@ -58,7 +59,22 @@ pub(super) struct ResultTable {
     /// For a statement without rows, how many it changed.
     changed: Option<u64>,
     /// All rows, so that saving them does not run the statement again.
-    csv: Option<String>,
+    csv: Option<CsvFiles>,
+}
+
+#[derive(Debug, Serialize, PartialEq)]
+#[serde(untagged)]
+enum Cell {
+    /// A string, or a number, because JavaScript rounds large integers.
+    Text(String),
+    /// An SQL literal, such as `x'00ff'`.
+    Blob { blob: String },
+}
+
+#[derive(Debug, Serialize, PartialEq)]
+struct CsvFiles {
+    exact: String,
+    spreadsheet: String,
 }
 
 /// POST `/query`
@@ -68,13 +84,16 @@ pub(super) async fn query_run(State(console): State<Arc<Console>>, Json(query): 
         return Ok(Json(SqlOutcome::Asks { statements: writes }));
     }
     let begun = Instant::now();
-    let results = console.client().timeout(RESPONSE_TIMEOUT).sql(&SqlRequest::new(query.text)).await;
+    let results = console.client().timeout(RESPONSE_TIMEOUT).tagged_text().sql(&SqlRequest::new(query.text)).await;
     let results = results.map_err(|error| match error.code() {
         Some(413) => anyhow!("{error}; select fewer rows or columns"),
         _ => error.into(),
     })?;
     let milliseconds = begun.elapsed().as_secs_f64() * 1e3;
-    let results = results.into_iter().map(|result| ResultTable { csv: Some(spreadsheet(&result)), ..table(result) });
+    let results = results.into_iter().map(|result| {
+        let (exact, spreadsheet) = (csv_file(&result, Format::Csv), csv_file(&result, Format::Spreadsheet));
+        ResultTable { csv: Some(CsvFiles { exact, spreadsheet }), ..table(result) }
+    });
     Ok(Json(SqlOutcome::Done { results: results.collect(), milliseconds }))
 }
 
@@ -99,6 +118,7 @@ fn may_write(statement: &str) -> bool {
     }
 }
 
+/// `result` has tagged text.
 pub(super) fn table(result: SqlResult) -> ResultTable {
     let changed = (result.kind == SqlResultType::Exec).then_some(result.rows_affected);
     let (columns, mut rows) = (result.columns.unwrap_or_default(), result.rows.unwrap_or_default());
@@ -110,12 +130,13 @@ pub(super) fn table(result: SqlResult) -> ResultTable {
         values.peek().is_some() && values.all(Value::is_number)
     };
     let numbers = (0..columns.len()).map(is_number).collect();
-    let text = |value| match value {
+    let cell = |value| match value {
         Value::Null => None,
-        Value::String(text) => Some(text),
-        other => Some(other.to_string()),
+        Value::String(blob) if is_blob(&blob) => Some(Cell::Blob { blob }),
+        Value::String(text) => Some(Cell::Text(text)),
+        other => Some(Cell::Text(other["text"].as_str().map_or_else(|| other.to_string(), str::to_owned))),
     };
-    let rows = rows.into_iter().map(|row| row.into_iter().map(text).collect()).collect();
+    let rows = rows.into_iter().map(|row| row.into_iter().map(cell).collect()).collect();
     ResultTable { columns, rows, numbers, left_out, changed, csv: None }
 }
 
@@ -143,7 +164,7 @@ mod tests {
     fn large_integers_stay_exact_and_long_results_are_cut() {
         let rows = vec![vec![json!(i64::MAX), json!("x")]; ROWS_MAX + 5];
         let table = table(SqlResult::select(vec!["a".into(), "b".into()], rows));
-        assert_eq!(table.rows[0], [Some("9223372036854775807".to_owned()), Some("x".to_owned())]);
+        assert_eq!(json!(table.rows[0]), json!(["9223372036854775807", "x"]));
         assert_eq!((table.rows.len(), table.left_out, table.numbers), (ROWS_MAX, 5, vec![true, false]));
     }
 }

@@ -1,4 +1,5 @@
-//! Console handlers that list and browse tables. The daemon shortens large values, so that a page fits into a response.
+//! Console handlers that list, browse and export tables. The daemon shortens large values, so that a page fits into a
+//! response.
 
 use std::sync::Arc;
 
@@ -13,6 +14,8 @@ use super::Console;
 use super::caller_permissions::Caller;
 use super::response::ApiResult;
 use super::sql::{ResultTable, rows, table};
+use crate::cli::output::Format;
+use crate::cli::sql::table_export::{self, Chunk, Position};
 use crate::cli::sql::{RESPONSE_TIMEOUT, definition, is_system_table};
 
 const TABLES: &str =
@@ -49,6 +52,14 @@ pub(super) struct Page {
     schema: String,
 }
 
+#[derive(Deserialize)]
+pub(super) struct Export {
+    table: String,
+    is_exact: bool,
+    /// From the previous chunk.
+    position: Option<Position>,
+}
+
 /// GET `/tables`
 pub(super) async fn tables_list(State(console): State<Arc<Console>>) -> ApiResult<Tables> {
     let client = console.client();
@@ -77,24 +88,32 @@ pub(super) async fn rows_list(State(console): State<Arc<Console>>, Json(range): 
     Ok(Json(Page { table: table(result), sizes, schema }))
 }
 
-/// An expression that gives a string or a blob as `:VALUE`, or as `SIZE:START` if it is large. A character has up to
-/// four bytes.
+/// POST `/export`: the next chunk of a table's CSV file. The browser collects them, so the console holds only one.
+pub(super) async fn table_export(State(console): State<Arc<Console>>, Json(export): Json<Export>) -> ApiResult<Chunk> {
+    let client = console.client().timeout(RESPONSE_TIMEOUT);
+    let format = if export.is_exact { Format::Csv } else { Format::Spreadsheet };
+    Ok(Json(table_export::chunk(client, &quoted(&export.table), format, export.position).await?))
+}
+
+/// An expression that gives a string or a blob as `TYPE::VALUE`, or as `TYPE:SIZE:START` if it is large. A character
+/// has up to four bytes.
 fn preview(column: &str, length: usize) -> String {
     let (size, start) = (format!("octet_length({column})"), format!("substr({column}, 1, {length})"));
     format!(
         "CASE typeof({column}) \
-         WHEN 'text' THEN iif({size} > 4 * {length}, {size} || ':' || {start}, ':' || {column}) \
-         WHEN 'blob' THEN iif({size} > {length}, {size} || ':x''' || lower(hex({start})), \
+         WHEN 'text' THEN 'text:' || iif({size} > 4 * {length}, {size} || ':' || {start}, ':' || {column}) \
+         WHEN 'blob' THEN 'blob:' || iif({size} > {length}, {size} || ':' || lower(quote({start})), \
          ':' || lower(quote({column}))) \
          ELSE {column} END"
     )
 }
 
-/// Removes the prefix that [`preview`] has added.
+/// Removes the prefix that [`preview`] has added, and tags a string.
 fn take_size(value: &mut Value) -> Option<u64> {
-    let (size, text) = value.as_str()?.split_once(':')?;
+    let (kind, rest) = value.as_str()?.split_once(':')?;
+    let (size, text) = rest.split_once(':')?;
     let size = size.parse().ok();
-    *value = text.into();
+    *value = if kind == "text" { json!({"text": text}) } else { text.into() };
     size
 }
 

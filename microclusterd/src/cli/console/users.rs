@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Console;
 use super::response::ApiResult;
-use crate::cli::users::find;
+use crate::cli::program_name::named;
+use crate::cli::users::{find, typo_warnings};
 
 /// GET `/users`
 pub(super) async fn users_list(State(console): State<Arc<Console>>) -> ApiResult<Vec<UserRecord>> {
@@ -35,6 +36,7 @@ pub(super) struct NewUser {
 #[derive(Serialize)]
 pub(super) struct Credential {
     secret: Secret,
+    warnings: Vec<String>,
 }
 
 /// POST `/users`
@@ -42,8 +44,10 @@ pub(super) async fn user_add(State(console): State<Arc<Console>>, Json(user): Js
     let groups = user.groups.split([',', ' ']).filter(|group| !group.is_empty());
     let groups = groups.map(str::parse).collect::<Result<Vec<Name>, _>>()?;
     let kind = if user.token { UserRequest::token } else { UserRequest::invitation };
-    let secret = console.client().add_user(&kind(user.name.parse()?).groups(groups)).await?;
-    Ok(Json(Credential { secret }))
+    let (client, request) = (console.client(), kind(user.name.parse()?).groups(groups));
+    let secret = client.add_user(&request).await?;
+    let warnings = typo_warnings(&client, &request.name, &request.groups).await;
+    Ok(Json(Credential { secret, warnings: warnings.iter().map(|warning| named(warning)).collect() }))
 }
 
 /// DELETE `/users/{name}`

@@ -20,17 +20,12 @@ pub(super) fn listing(result: &SqlResult, form: Form) -> Listing {
     listing
 }
 
-/// Like `-f spreadsheet`, and also with an apostrophe before a string such as `007`, which would become a number.
-pub(in crate::cli) fn spreadsheet(result: &SqlResult) -> String {
-    let is_numeric = |text: &str| text.contains(|c: char| c.is_ascii_digit()) && text.trim().parse::<f64>().is_ok();
-    let mut listing = Listing::new(result.columns.iter().flatten().map(String::as_str));
-    for row in result.rows.iter().flatten() {
-        listing.row(row.iter().map(|value| match value {
-            Value::String(text) if is_numeric(text) => Field::new(format!("'{text}")),
-            value => field(value, Form { format: Format::Spreadsheet, has_header: true }),
-        }));
-    }
-    listing.spreadsheet()
+/// A result as `-f spreadsheet` writes it, or else as `-f csv --header` does. It needs [tagged text].
+///
+/// [tagged text]: microcluster_client::Client::tagged_text
+pub(in crate::cli) fn csv_file(result: &SqlResult, format: Format) -> String {
+    let listing = listing(result, Form { format, has_header: true });
+    if format == Format::Spreadsheet { listing.spreadsheet() } else { listing.csv() }
 }
 
 fn field(value: &Value, form: Form) -> Field {
@@ -74,7 +69,7 @@ pub(super) fn is_blank(text: &str) -> bool {
 }
 
 /// Whether a string is an SQL blob literal, such as `x'00ff'`.
-pub(super) fn is_blob(text: &str) -> bool {
+pub(in crate::cli) fn is_blob(text: &str) -> bool {
     let digits = text.strip_prefix(['x', 'X']).and_then(|rest| rest.strip_prefix('\'')?.strip_suffix('\''));
     digits.is_some_and(|digits| digits.len().is_multiple_of(2) && digits.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }

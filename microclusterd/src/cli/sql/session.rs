@@ -28,7 +28,7 @@ pub(super) struct Session {
     /// How results are printed. `.mode` changes it.
     pub form: Form,
     /// Names the session in the next request. `ID@MEMBER` if a member holds it.
-    token: Option<String>,
+    pub token: Option<String>,
     /// Whether the last request got no new token, so that the daemon's state is unknown.
     is_lost: bool,
     /// Whether the daemon has reported an open transaction in its last response.
@@ -166,7 +166,8 @@ impl Session {
         self.send(Some(sql)).await
     }
 
-    async fn send(&mut self, query: Option<&str>) -> Result<SqlResults, Error> {
+    /// Sends one request, without the prompt's handling of errors. `None` closes the session.
+    pub async fn send(&mut self, query: Option<&str>) -> Result<SqlResults, Error> {
         (self.is_lost, self.is_in_transaction) = (true, false);
         // A load balancer or a failover may send the request to another member.
         let (target, is_tagged) = (self.holder().unwrap_or_default(), self.form.format == Format::Csv);

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 /// How long a member may take to tell its metrics.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The routes by which these commands look at a cluster. Their requests are not those of its clients.
-const OWN_ROUTES: [&str; 8] = [
+const OWN_ROUTES: [&str; 10] = [
     "/core/1.0/cluster",
     "/core/1.0/cluster/{name}",
     "/core/1.0/daemon/probe",
@@ -19,6 +19,8 @@ const OWN_ROUTES: [&str; 8] = [
     "/core/1.0/events",
     "/core/1.0/metrics",
     "/core/1.0/registrations",
+    "/core/1.0/whoami",
+    "/core/1.0/whoami/routes",
 ];
 
 /// The metrics of all members that respond.

@@ -2,26 +2,24 @@
 
 use microcluster_client::{Client, Name};
 
-use crate::cli::output::note;
-
 const BUILT_IN: [&str; 3] = ["admins", "viewers", "approvers"];
 
-/// Warns of each of the `groups` of `user` that is unknown and resembles a known group.
-pub(super) async fn warn_of_typos(client: &Client, user: &Name, groups: &[Name]) {
+/// A warning for each of the `groups` of `user` that is unknown and resembles a known group.
+pub(in crate::cli) async fn typo_warnings(client: &Client, user: &Name, groups: &[Name]) -> Vec<String> {
     if groups.iter().all(|group| BUILT_IN.contains(&group.as_str())) {
-        return;
+        return Vec::new();
     }
     // Ignores errors, because this is only a hint.
     let grants = client.sql_grants().await.unwrap_or_default();
     let known: Vec<&str> = BUILT_IN.into_iter().chain(grants.iter().map(|grant| grant.group.as_str())).collect();
-    for group in groups {
-        if let Some(meant) = meant(group.as_str(), &known) {
-            note(&format!(
-                "warning: the group {group} is not built in and has no SQL permissions; did you mean {meant}? If so, \
-                 run `microctl users remove {user}` and add the user again"
-            ));
-        }
-    }
+    let warning = |group: &Name| {
+        let meant = meant(group.as_str(), &known)?;
+        Some(format!(
+            "the group {group} is not built in and has no SQL permissions; did you mean {meant}? If so, run \
+             `microctl users remove {user}` and add the user again"
+        ))
+    };
+    groups.iter().filter_map(warning).collect()
 }
 
 /// The known group that an unknown one resembles most.

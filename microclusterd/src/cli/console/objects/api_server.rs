@@ -10,7 +10,7 @@ use microcluster_client::{Client, path_segment};
 use serde_json::Value;
 use tokio::task::JoinSet;
 
-use super::{ListedObject, OBJECTS_MAX, ObjectKind};
+use super::{ListedObject, OBJECTS_MAX, OBJECTS_READ, ObjectKind};
 
 const DISCOVERY: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 const METADATA: &str = "application/json;g=meta.k8s.io;v=v1;as=PartialObjectMetadataList";
@@ -20,24 +20,30 @@ const RESPONSE_BYTES_MAX: usize = 64 << 20;
 pub(super) async fn kinds(client: &Client) -> anyhow::Result<Vec<ObjectKind>> {
     let mut calls = JoinSet::new();
     for (resource, prefix) in discover(client).await? {
-        let (client, path) = (client.clone(), format!("{prefix}/{}?limit=1", plural(&resource)));
-        calls.spawn(async move { (resource, get(&client, &path, METADATA).await) });
+        calls.spawn(kind(client.clone(), format!("{prefix}/{}", plural(&resource)), resource));
     }
-    let mut kinds = Vec::new();
-    for (resource, page) in calls.join_all().await {
+    calls.join_all().await.into_iter().filter_map(Result::transpose).collect()
+}
+
+/// Counts the objects at a path. `None` if there are none that the user may list.
+async fn kind(client: Client, path: String, resource: String) -> anyhow::Result<Option<ObjectKind>> {
+    // The first page usually has the number of the remaining objects.
+    for limit in [1, OBJECTS_MAX] {
         // Forbidden, or deleted since the discovery.
-        let Ok(page) = page? else { continue };
-        let count = match page["metadata"]["continue"].as_str() {
-            None | Some("") => Some(items(&page["items"]).count() as u64),
-            Some(_) => page["metadata"]["remainingItemCount"].as_u64().map(|remaining| remaining + 1),
+        let Ok(page) = get(&client, &format!("{path}?limit={limit}"), METADATA).await? else { return Ok(None) };
+        let remaining = match page["metadata"]["continue"].as_str() {
+            None | Some("") => Some(0),
+            Some(_) => page["metadata"]["remainingItemCount"].as_u64(),
         };
-        kinds.extend((count != Some(0)).then_some(ObjectKind { resource, count }));
+        if let Some(count) = remaining.map(|remaining| remaining + items(&page["items"]).count() as u64) {
+            return Ok((count > 0).then_some(ObjectKind { resource, count: Some(count) }));
+        }
     }
-    Ok(kinds)
+    Ok(Some(ObjectKind { resource, count: None }))
 }
 
 pub(super) async fn list(client: &Client, resource: &str) -> anyhow::Result<Vec<ListedObject>> {
-    let path = format!("{}/{}?limit={OBJECTS_MAX}", prefix(client, resource).await?, plural(resource));
+    let path = format!("{}/{}?limit={OBJECTS_READ}", prefix(client, resource).await?, plural(resource));
     let page = get(client, &path, METADATA).await??;
     let listed = items(&page["items"]).map(|item| &item["metadata"]).map(|metadata| ListedObject {
         namespace: metadata["namespace"].as_str().unwrap_or_default().into(),

@@ -4,11 +4,12 @@ use anyhow::Context as _;
 use microcluster_client::{Client, SqlRequest};
 use serde_json::{Value, json};
 
-use super::{ListedObject, OBJECTS_MAX, ObjectKind};
+use super::{ListedObject, OBJECTS_READ, ObjectKind};
 use crate::cli::console::sql::rows;
 
 const HAS_OBJECTS: &str = "SELECT count(*) FROM sqlite_schema WHERE name = 'apiserver_objects'";
 const KINDS: &str = "SELECT resource, count(*) FROM apiserver_objects GROUP BY resource";
+const HAS_KIND: &str = "SELECT 1 FROM apiserver_objects WHERE resource = ?1 LIMIT 1";
 const LIST: &str = "SELECT namespace, name, json_extract(body, '$.metadata.creationTimestamp'), deleting \
      FROM apiserver_objects WHERE resource = ?1 ORDER BY namespace, name LIMIT ?2";
 const ONE: &str = "SELECT body, version FROM apiserver_objects WHERE resource = ?1 AND namespace = ?2 AND name = ?3";
@@ -22,8 +23,12 @@ pub(super) async fn kinds(client: &Client) -> anyhow::Result<Vec<ObjectKind>> {
     Ok(rows(client, SqlRequest::new(KINDS)).await?.into_iter().filter_map(kind).collect())
 }
 
+pub(super) async fn has_kind(client: &Client, resource: &str) -> anyhow::Result<bool> {
+    Ok(!rows(client, SqlRequest::new(HAS_KIND).with_parameters(vec![resource.into()])).await?.is_empty())
+}
+
 pub(super) async fn list(client: &Client, resource: &str) -> anyhow::Result<Vec<ListedObject>> {
-    let request = SqlRequest::new(LIST).with_parameters(vec![resource.into(), OBJECTS_MAX.into()]);
+    let request = SqlRequest::new(LIST).with_parameters(vec![resource.into(), OBJECTS_READ.into()]);
     let listed = |row: Vec<Value>| {
         let [namespace, name, created, deleting] = <[Value; 4]>::try_from(row).ok()?;
         Some(ListedObject { namespace, name, created, is_deleting: deleting == 1 })

@@ -1,23 +1,20 @@
 // The Activity page: running statements and transactions.
 import { confirm } from "./dialog.js";
-import { ask, button, el, failure, note, pause, show, table } from "./dom.js";
-import { applySearch, search } from "./search.js";
+import { ask, button, el, note, table } from "./dom.js";
+import { poll } from "./poll.js";
+import { search } from "./search.js";
 
 const INTERVAL = 1000;
 const COLUMNS = ["User", "Kind", "Member", { title: "Duration", number: true }, "SQL", "Client", ""];
 
-export async function open(content) {
+export function open(content) {
   const list = el("div", {}, note("Loading…"));
   content.replaceChildren(
     el("div", { class: "heading" }, el("h1", {}, "Activity"), search("Search statements")),
     note("Statements on all reachable members. A write or a transaction holds the write lock, so other writes wait."),
     list);
   const listing = (running) => (running.length ? table(COLUMNS, running.map(row)) : note("No statement is running."));
-  while (content.isConnected) {
-    if (!document.hidden) show(list, await ask("activity").then(listing, failure));
-    applySearch(content);
-    await pause(INTERVAL);
-  }
+  poll(list, () => ask("activity").then(listing), INTERVAL);
 }
 
 function row({ id, member, kind, client, elapsed_ms, sql }) {

@@ -1,28 +1,36 @@
 // The Backups page: the last success, the recoverable time ranges, encryption and problems.
 import { counted, el, note, table, tile, time, verdict } from "./dom.js";
 
-export function live({ cluster, now }) {
-  if (!cluster) return [];
-  const { bucket, local, problems } = cluster.backups;
-  const newest = [bucket?.newest_full, local?.newest].filter(Boolean).sort().at(-1);
+const ADVICE = "Start the daemons with --backup-to s3://BUCKET/PREFIX and --backup-key, or with --backup-dir DIR.";
+
+export function live({ cluster: { backups }, error, now }) {
+  const { bucket, members } = backups;
   return [
-    summary(cluster, problems, newest),
+    summary(backups, error),
     ...(bucket ? ofBucket(bucket, now) : []),
-    ...(local ? [ofFiles(local, cluster.contact)] : []),
+    ...(members.some(({ files }) => files) ? [ofFiles(members)] : []),
   ];
 }
 
-function summary({ backups: { bucket, local }, contact }, problems, newest) {
-  if (problems.length > 0) return verdict("Backups need attention:", problems, "warning");
-  if (newest) return verdict("Backups are up to date.", [], "good");
-  if (bucket || local) return verdict("The first backup is in progress.", [], "accent");
-  const advice = "Start the daemons with --backup-to s3://BUCKET/PREFIX and --backup-key, or with --backup-dir DIR.";
-  return verdict(`No backups are scheduled on ${contact}.`, [advice], "warning");
+function summary({ has_leader, bucket, members, problems }, error) {
+  const unknown = (...reasons) => verdict("The state of the backups is unknown:", reasons, "warning");
+  if (error) return unknown("The details below are from the last response.");
+  const missing = members.filter((member) => !member.has_reported).map(({ name }) => `${name} has not reported.`);
+  if (problems.length > 0) return verdict("Backups need attention:", [...problems, ...missing], "warning");
+  if (bucket && !has_leader) return unknown("Only the leader uploads backups, and no leader has reported.");
+  const files = members.map((member) => member.files).filter(Boolean);
+  if (bucket?.newest_full || files.some(({ newest }) => newest)) {
+    return verdict("Backups are up to date.", missing, "good");
+  }
+  if (missing.length > 0) return unknown(...missing);
+  if (bucket || files.length > 0) return verdict("No backup is known yet.", [], "accent");
+  return verdict("No member has a backup schedule.", [ADVICE], "warning");
 }
 
 function ofBucket(bucket, now) {
   const { settings, ranges = [], newest_full, restorable_until, gap, loss, foreign_writer, deletion_error } = bucket;
-  const ago = (at) => (at ? el("time", { datetime: at, title: at }, `${duration(now - Date.parse(at))} ago`) : "never");
+  const ago = (at) => (
+    at ? el("time", { datetime: at, title: at }, `${duration(now - Date.parse(at))} ago`) : "unknown");
   const facts = [
     ["Location", bucket.address],
     settings && ["Encryption", settings.key_id ? `AES-256-GCM, key ID ${settings.key_id}`
@@ -55,14 +63,21 @@ function ofBucket(bucket, now) {
   ];
 }
 
-function ofFiles({ newest, foreign_files }, member) {
+function ofFiles(members) {
+  const last = ({ has_reported, files }) => {
+    if (!has_reported || files?.is_newest_unknown) return "unknown";
+    if (!files) return "not scheduled";
+    return files.newest ? time(files.newest) : "none yet";
+  };
+  const remark = ({ error, foreign_files }) => [
+    error && `Failing: ${error}.`,
+    foreign_files && `Retention ignores ${counted(foreign_files, "file")} of other clusters.`,
+  ].filter(Boolean).join(" ");
+  const row = (member) => [member.name, last(member), remark(member.files ?? {}) || "–"];
   return el("section", {},
-    el("h2", {}, `Backup files on ${member}`),
-    properties([
-      ["Last backup", newest ? time(newest) : "None yet"],
-      ["Encryption", "None"],
-      foreign_files && ["Other clusters", `${counted(foreign_files, "file")}, which retention ignores`],
-    ]));
+    el("h2", {}, "Backup files"),
+    note("Each file has the whole database, and is not encrypted."),
+    table(["Member", "Last backup", "Remarks"], members.map(row)));
 }
 
 const properties = (rows) => table(["Property", "Value"], rows.filter(Boolean));

@@ -1,11 +1,13 @@
 // The Data page: tables and SQL queries.
 import { confirm } from "./dialog.js";
-import { ask, button, el, failure, note, pause } from "./dom.js";
-import { queryResults, rangeOf, selection, tablePage } from "./results.js";
+import { ask, button, el, failure, note } from "./dom.js";
+import { fill } from "./poll.js";
+import { queryResults, tablePage } from "./results.js";
 import { search } from "./search.js";
 import { session, sqlPermissions } from "./session.js";
 
-const RETRY_INTERVAL = 2000;
+const QUERY_BYTES_MAX = 1 << 20;
+const TOO_LARGE = "Nothing has run: the SQL is larger than 1 MiB. Save it to a file, and run microctl sql - < FILE.";
 
 // These elements stay while other pages are open, and a running query continues.
 const text = el("textarea", { id: "query", rows: 4, spellcheck: "false", placeholder: "SELECT …" });
@@ -37,20 +39,22 @@ export function open(content) {
   listTables(tableList);
 }
 
-/** Retries while the page is open, because the cluster may regain its quorum. */
-async function listTables(list) {
-  const choices = (names) => el("ul", {}, names.map((name) => el("li", {}, button(name, () => run(selection(name))))));
-  while (list.isConnected) {
-    try {
-      const { product, cluster } = await ask("tables");
-      list.replaceChildren(product.length ? choices(product) : note("The application has no tables."));
-      if (cluster.length) list.append(el("details", {}, el("summary", {}, "System tables"), choices(cluster)));
-      return;
-    } catch (error) {
-      list.replaceChildren(note(`The tables cannot be listed: ${error.message}`));
-      await pause(RETRY_INTERVAL);
-    }
-  }
+/** Discards all results, because the user's SQL permissions have changed. */
+export function forget() {
+  supersede(note("Your SQL permissions have changed, so the results were cleared."));
+  lateWrites.replaceChildren();
+}
+
+function listTables(list) {
+  const choices = (names) => el("ul", {}, names.map((name) => el("li", {}, button(name, () => browse(name, 0)))));
+  fill(list, async () => {
+    const { product, cluster } = await ask("tables");
+    const none = session.sql ? "There are no tables that you may read." : "The application has no tables.";
+    return [
+      product.length ? choices(product) : note(none),
+      ...(cluster.length ? [el("details", {}, el("summary", {}, "System tables"), choices(cluster))] : []),
+    ];
+  });
 }
 
 /** Cancels the running read, and shows these nodes. Returns the signal for the new query. */
@@ -61,21 +65,30 @@ function supersede(...nodes) {
   return latest.signal;
 }
 
-async function run(query) {
-  if (!query.trim()) return;
-  text.value = query;
+/** Shows the nodes that `load(signal)` returns, unless a newer query has started. */
+async function showRead(load) {
   const stop = button("Stop", () => supersede(note("The query was cancelled.")));
   const signal = supersede(el("div", { class: "run" }, note("Running…"), stop));
-  const nodes = await read(query, signal).catch((error) => [failure(error)]);
+  const nodes = await load(signal).catch((error) => [failure(error)]);
   if (!signal.aborted) results.replaceChildren(...nodes);
 }
 
+function browse(table, offset) {
+  showRead((signal) => tablePage(table, offset, signal, browse));
+}
+
+function run(query) {
+  if (query.trim()) showRead((signal) => read(query, signal));
+}
+
 async function read(query, signal) {
-  const range = rangeOf(query);
-  if (range) return tablePage(await ask("rows", { method: "POST", body: range, signal }), range, run);
+  if (new Blob([query]).size > QUERY_BYTES_MAX) throw new Error(TOO_LARGE);
   const { done, asks } = await ask("query", { method: "POST", body: { text: query }, signal });
   if (done) return queryResults(done);
   if (session.may.write_sql === false) throw new Error("Nothing has run: your SQL permissions allow only reads.");
+  const unconfirmed = [note("Nothing has run yet.")];
+  // The user has left the page, or has started another query.
+  if (!results.isConnected || signal.aborted) return unconfirmed;
   confirm({
     title: `Run ${asks.statements === 1 ? "a statement" : `${asks.statements} statements`} that may write?`,
     text: "This changes the database on all members. The statements run as one transaction.",
@@ -84,12 +97,12 @@ async function read(query, signal) {
     danger: true,
     change: () => { write(query); },
   });
-  return [note("Nothing has run yet.")];
+  return unconfirmed;
 }
 
 /** A newer query does not cancel a write, and must not hide its outcome. */
 async function write(query) {
-  const signal = supersede(note("Running…"));
+  const signal = supersede(note("Running… The write was sent, and continues if you leave this page."));
   const nodes = await ask("query", { method: "POST", body: { text: query, may_write: true } })
     .then(({ done }) => queryResults(done), (error) => [failure(error)]);
   if (signal.aborted) {

@@ -1,5 +1,8 @@
 // Confirmation and result dialogs.
-import { button, el, failure } from "./dom.js";
+import { button, el, failure, note } from "./dom.js";
+import { notice } from "./notices.js";
+
+const SENT = "The request was sent, and cannot be cancelled. Waiting for its outcome…";
 
 /** What had the focus before the first dialog. */
 let opener = null;
@@ -18,53 +21,73 @@ function dialog(title, ...content) {
   return box;
 }
 
+/** Closes the dialogs that belong to a page. A secret stays, because it is shown only once. */
+export function closeDialogs() {
+  for (const box of document.querySelectorAll("dialog:not(.secret)")) box.close();
+}
+
 /**
- * Asks before a change, and makes it. The dialog stays open with the error if the change fails.
- * `fields` are the inputs of the question, and `change` gets their values by name.
+ * Asks before a change, and makes it. The dialog stays open with the error if the change fails. If it is closed while
+ * the change runs, a notice shows the outcome. `fields` are the inputs, and `change` gets their values by name.
  */
 export function confirm({ title, text, fields = [], action, dismissal = "Cancel", danger = false, change }) {
-  const problem = el("div");
+  const status = el("div", { "aria-live": "polite" });
+  const dismiss = button(dismissal, () => box.close());
+  const submit = el("button", { class: danger ? "danger" : "primary" }, action);
   const form = el("form", { method: "dialog" },
-    text && el("p", {}, text),
-    fields,
-    problem,
-    el("menu", {},
-      button(dismissal, () => box.close()),
-      el("button", { class: danger ? "danger" : "primary" }, action)));
+    text && el("p", {}, text), fields, status, el("menu", {}, dismiss, submit));
   const box = dialog(title, form);
+  let report = null;
+  const reported = () => (report ??= notice(title.replace(/\?$/, "")));
+  const setPending = (isPending, message) => {
+    submit.disabled = isPending;
+    dismiss.textContent = isPending ? "Close" : dismissal;
+    status.replaceChildren(...message);
+  };
+  box.addEventListener("close", () => { if (submit.disabled) reported().progress(SENT); });
   form.addEventListener("submit", async (event) => {
     event.preventDefault();
-    const submit = form.querySelector("menu > :last-child");
-    submit.disabled = true;
-    problem.replaceChildren();
+    setPending(true, [note(SENT)]);
     try {
       await change(Object.fromEntries(new FormData(form)));
-      box.close();
+      setPending(false, []);
+      if (box.open) box.close();
+      else reported().done("Done.");
     } catch (error) {
-      problem.replaceChildren(failure(error));
-      submit.disabled = false;
-      submit.focus();
+      setPending(false, [failure(error)]);
+      // The outcome of a failed request may be unknown, so there may be nothing to cancel.
+      dismiss.textContent = "Close";
+      if (box.open) submit.focus();
+      else reported().failed(error);
     }
   });
 }
 
-/** Shows a secret or a command once, to be copied. */
-export function reveal(title, text, secret) {
+/** Shows a secret or a command once, to be copied. Each of the `paragraphs` is a text or a list of nodes. */
+export function reveal(title, paragraphs, secret) {
   const copy = button("Copy", async () => {
     await navigator.clipboard.writeText(secret);
     copy.textContent = "Copied";
   }, "primary");
   const box = dialog(title,
-    el("p", {}, text),
+    paragraphs.map((paragraph) => el("p", {}, paragraph)),
     el("textarea", { readonly: true, rows: 5, "aria-label": title, onfocus: (event) => event.target.select() }, secret),
     el("menu", {}, button("Close", () => box.close()), copy));
+  box.className = "secret";
 }
 
-/** Shows a long text. */
-export function inspect(title, text) {
-  const close = button("Close", () => box.close(), "primary");
-  const box = dialog(title, el("pre", { tabindex: 0 }, text), el("menu", {}, close));
+/** Shows a long text, whose nodes `load` returns. The dialog opens first, so a second click opens none. */
+export async function inspect(title, load) {
+  const text = el("pre", { tabindex: 0 }, "Loading…");
+  const box = dialog(title, text, el("menu", {}, button("Close", () => box.close(), "primary")));
   box.className = "wide";
+  try {
+    const nodes = await load();
+    text.replaceChildren();
+    for (const node of nodes) text.append(node);
+  } catch (error) {
+    text.replaceWith(failure(error));
+  }
 }
 
 /** An input with its label, and a hint below. */

@@ -42,13 +42,14 @@ function become(old, now) {
 export async function ask(path, { method = "GET", body, signal } = {}) {
   const options = { method, signal, headers: body ? { "Content-Type": "application/json" } : {} };
   if (body) options.body = JSON.stringify(body);
-  let answer;
+  let answer, text;
   try {
     answer = await fetch(`data/${path}`, options);
+    text = await answer.text();
   } catch {
-    throw new Error("microctl console has stopped. Start it again and open the new link.");
+    const outcome = method === "GET" ? "" : ", so the outcome of the request is unknown";
+    throw new Error(`microctl console has stopped${outcome}. Start it again and open the new link.`);
   }
-  const text = await answer.text();
   const isJson = answer.headers.get("Content-Type")?.startsWith("application/json");
   const content = isJson ? JSON.parse(text) : { error: text };
   if (!answer.ok) throw new Error(content.error);

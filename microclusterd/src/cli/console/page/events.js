@@ -20,6 +20,7 @@ export function live({ events }) {
 
 /** Events, the newest first. */
 export function list(events) {
+  if (!events) return note("The events are unknown until a member sends them.");
   if (events.length === 0) return note("No events yet.");
   const item = ({ at, kind, text }) => el("li", { class: KINDS[kind] ?? null }, time(at), el("span", {}, text));
   return el("ol", { class: "events" }, events.toReversed().map(item));

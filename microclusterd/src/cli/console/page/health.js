@@ -4,9 +4,16 @@ const REVOKED = "Your user was removed, or its credential or group is no longer 
   + "then start microctl console again.";
 
 /** `kind` is `good`, `warning` or `bad`, and empty before the first response. */
-export function health({ cluster, error, isDenied }) {
+export function health({ cluster, error, isDisconnected, exclusion }) {
   const bad = (state, headline, ...problems) => ({ kind: "bad", state, headline, problems });
-  if (isDenied) return bad("Access revoked", "Your access to this cluster was revoked:", REVOKED);
+  if (exclusion?.kind === "revoked") return bad("Access revoked", "Your access to this cluster was revoked:", REVOKED);
+  if (exclusion) {
+    const { member, others } = exclusion;
+    const place = others.length ? `one of the remaining members: ${others.join(", ")}` : "a remaining member";
+    return bad("Member removed", `This console runs on ${member}, which was removed from the cluster:`,
+      `Start microctl console on ${place}.`);
+  }
+  if (isDisconnected) return bad("Disconnected", "The console does not respond, so this page may be stale:", error);
   if (error) return bad("No response", "No member responds, so this page may be stale:", error);
   if (!cluster) return { kind: "", state: "Connecting…" };
   const { headline, problems, takes_writes, has_quorum } = cluster;

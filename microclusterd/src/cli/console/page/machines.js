@@ -5,8 +5,9 @@ import { session } from "./session.js";
 
 const STATES = { waiting: ["waiting", "warning"], approved: ["joining", "good"], refused: ["rejected", "bad"] };
 
-/** The section with these machines; nothing if there are none. */
+/** The section with these machines; nothing if there are none. `all` is `null` if they are unknown. */
 export function machines(all, label) {
+  if (!all) return [note("It is unknown whether machines are waiting for approval.")];
   if (all.length === 0) return [];
   const mayDecide = session.may.approve_machines;
   const row = (machine) => {
@@ -27,7 +28,7 @@ export function machines(all, label) {
 
 /** A link to the Members page if machines are waiting; otherwise nothing. */
 export function waitingNotice(all) {
-  const count = all.filter(({ state }) => state === "waiting").length;
+  const count = all?.filter(({ state }) => state === "waiting").length;
   return count ? [note(el("a", { href: "#members" }, `${counted(count, "machine")} waiting for approval`))] : [];
 }
 

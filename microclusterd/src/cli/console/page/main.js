@@ -2,7 +2,8 @@
 import * as activity from "./activity.js";
 import * as backups from "./backups.js";
 import * as data from "./data.js";
-import { ask, el, failure, note, show, verdict } from "./dom.js";
+import { closeDialogs } from "./dialog.js";
+import { ask, el, note, pause, show, verdict } from "./dom.js";
 import * as events from "./events.js";
 import { health } from "./health.js";
 import * as jobs from "./jobs.js";
@@ -23,12 +24,19 @@ const GUARDED = {
   users: ["manage_users", "Only admins can see and manage users."],
 };
 const INTERVAL = 1000;
+const SESSION_INTERVAL = 2000;
+const OBJECTS_INTERVAL = 5000;
 const MOMENTS_MAX = 300;
 const EVENTS_MAX = 200;
 
 const [main, banner, title, contact, state] = ["main", "#banner", "#title", "#contact", "#state"]
   .map((selector) => document.querySelector(selector));
-const seen = { now: Date.now(), cluster: null, error: null, isDenied: false, moments: [], events: [] };
+/** `cluster` and `events` are `null` while they are unknown. */
+const seen = {
+  now: Date.now(), cluster: null, error: null, isDisconnected: false, exclusion: null, moments: [], events: null,
+};
+/** Whether the pages have started, and so may hold data of the cluster. */
+let hasStarted = false;
 /** Each visit to a page gets a new element, so that a late response cannot replace the next page. */
 let content = el("div");
 
@@ -45,20 +53,33 @@ function redraw() {
 
 const isOffered = (name) => !GUARDED[name] || session.may[GUARDED[name][0]];
 
-async function showSession() {
-  if (!await refreshSession()) return;
-  document.querySelector("#user").textContent = signedInAs();
-  for (const name of Object.keys(GUARDED)) document.querySelector(`nav [href='#${name}']`).hidden = !isOffered(name);
-  navigate();
-}
-
 /** Without a quorum, the cluster may not know the user's permissions. The pages do not wait for them. */
-async function awaitSession() {
-  await showSession();
-  if (!session.isKnown) setTimeout(awaitSession, INTERVAL);
+async function followSession() {
+  for (; ; await pause(SESSION_INTERVAL)) {
+    const before = { ...session };
+    if (document.hidden || !await refreshSession()) continue;
+    if (before.isKnown && JSON.stringify(before.sql) !== JSON.stringify(session.sql)) {
+      closeDialogs();
+      data.forget();
+    }
+    document.querySelector("#user").textContent = signedInAs();
+    for (const name of Object.keys(GUARDED)) document.querySelector(`nav [href='#${name}']`).hidden = !isOffered(name);
+    navigate();
+  }
 }
 
-async function navigate() {
+/** Without an API server, and without the permission to list its objects, there is no such page. */
+async function offerObjects() {
+  for (; ; await pause(OBJECTS_INTERVAL)) {
+    const kinds = document.hidden ? null : await ask("objects").catch(() => null);
+    if (!kinds) continue;
+    document.querySelector("nav [href='#objects']").hidden = kinds.length === 0;
+    return;
+  }
+}
+
+function navigate() {
+  if (!hasStarted) return;
   const name = current();
   for (const link of document.querySelectorAll("nav a")) {
     if (link.hash === `#${name}`) link.setAttribute("aria-current", "page");
@@ -74,24 +95,20 @@ async function navigate() {
     content.replaceChildren(el("h1", {}, heading), note(GUARDED[name][1]));
     return;
   }
-  try {
-    await pages[name].open?.(visit);
-  } catch (error) {
-    visit.replaceChildren(failure(error));
-  }
+  pages[name].open?.(visit);
 }
 
 async function look() {
   try {
-    const [moment, event] = [seen.moments.at(-1)?.number ?? 0, seen.events.at(-1)?.number ?? 0];
+    const [moment, event] = [seen.moments.at(-1)?.number ?? 0, seen.events?.at(-1)?.number ?? 0];
     const news = await ask(`live?moment=${moment}&event=${event}`);
     seen.now = Date.parse(news.now);
-    [seen.error, seen.isDenied] = [news.error, news.is_denied];
+    [seen.error, seen.isDisconnected, seen.exclusion] = [news.error, false, news.exclusion];
     seen.cluster = news.cluster ?? seen.cluster;
     seen.moments = [...seen.moments, ...news.moments].slice(-MOMENTS_MAX);
-    seen.events = [...seen.events, ...news.events].slice(-EVENTS_MAX);
+    if (news.events) seen.events = [...seen.events ?? [], ...news.events].slice(-EVENTS_MAX);
   } catch (error) {
-    seen.error = error.message;
+    [seen.error, seen.isDisconnected] = [error.message, true];
   }
   const { cluster } = seen;
   const { kind, state: text } = health(seen);
@@ -107,15 +124,27 @@ async function look() {
   redraw();
 }
 
+/** Continues in a hidden tab, so that a revocation also clears that. */
 async function run() {
-  // A page that nobody sees asks again when it is seen.
-  if (!document.hidden) await look();
-  setTimeout(run, INTERVAL);
+  for (; ; await pause(INTERVAL)) {
+    await look();
+    if (seen.exclusion && hasStarted) {
+      // A reload discards everything: results, dialogs, downloads and responses that are on their way.
+      location.reload();
+      return;
+    }
+    if (seen.exclusion || hasStarted) continue;
+    hasStarted = true;
+    document.querySelector("nav").hidden = false;
+    navigate();
+    followSession();
+    offerObjects();
+  }
 }
 
 addEventListener("hashchange", () => {
+  closeDialogs();
   navigate();
-  showSession();
   main.focus({ preventScroll: true });
   scrollTo(0, 0);
 });
@@ -126,9 +155,3 @@ document.querySelector(".skip").addEventListener("click", (event) => {
 });
 enableSearch(main);
 run();
-awaitSession();
-navigate();
-// Without an API server, and without the right to read its objects, there is no such page.
-ask("objects").then((kinds) => {
-  document.querySelector("nav [href='#objects']").hidden = kinds.length === 0;
-}, () => {});

@@ -1,7 +1,7 @@
 // The Members page.
 import { colour } from "./chart.js";
 import { checkbox, confirm, field, reveal } from "./dialog.js";
-import { ask, button, bytes, el, short, table } from "./dom.js";
+import { ask, button, bytes, el, note, short, table, time } from "./dom.js";
 import { links } from "./links.js";
 import { machines } from "./machines.js";
 import { search } from "./search.js";
@@ -47,12 +47,18 @@ const label = ([key, value]) => el("span", { class: "label" }, `${key}=${value}`
 function add() {
   confirm({
     title: "Add a member",
-    text: "This creates a single-use join token that is valid for three hours.",
+    text: "This creates a single-use join token, unless the name already has one.",
     fields: [field("name", "Name of the new member", { required: true })],
     action: "Create token",
     change: async ({ name }) => {
-      const { command } = await ask("tokens", { method: "POST", body: { name } });
-      reveal(`Join ${name}`, "Run this on the new machine, with its own state directory and address:", command);
+      const { command, expires_at, is_new } = await ask("tokens", { method: "POST", body: { name } });
+      reveal(`Join ${name}`, [
+        [is_new ? "The token was created. " : `No token was created, because ${name} already has this one. `,
+          ...(expires_at ? ["It expires: ", time(expires_at), "."] : ["It never expires."]),
+          is_new ? "" : ` To replace it, first run microctl tokens revoke ${name}.`],
+        "Start the daemon on the new machine, and then run this command there. Replace <DIR> with the daemon's state "
+          + "directory, and <IP:PORT> with the address at which the other members can reach it.",
+      ], command);
     },
   });
 }
@@ -61,12 +67,15 @@ function remove(name, cluster) {
   confirm({
     title: cluster ? `Remove ${name} from ${cluster}?` : `Remove ${name}?`,
     text: `${name} will leave the cluster and keep its data in database.removed.`,
-    fields: [checkbox("force", "Force: remove it even if it is unreachable")],
+    fields: [
+      name === session.depends_on && note(`This console runs on ${name}, so you must then start it on another member.`),
+      checkbox("force", "Force: remove it even if it is unreachable"),
+    ],
     action: "Remove",
     danger: true,
     change: async ({ force }) => {
       const warnings = await ask(`members/${name}?force=${force === "on"}`, { method: "DELETE" });
-      if (warnings.length) reveal(`${name} was removed`, "Some requests may not have finished.", warnings.join("\n"));
+      if (warnings.length) reveal(`${name} was removed`, ["Some requests may not have finished."], warnings.join("\n"));
     },
   });
 }

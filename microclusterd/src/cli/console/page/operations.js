@@ -1,23 +1,19 @@
 // The Operations page: the application's tracked requests and their outcomes.
 import { confirm } from "./dialog.js";
-import { ask, button, el, failure, note, pause, show, table, time } from "./dom.js";
-import { applySearch, search } from "./search.js";
+import { ask, button, el, note, table, time } from "./dom.js";
+import { poll } from "./poll.js";
+import { search } from "./search.js";
 import { session } from "./session.js";
 
-const INTERVAL = 2000;
 const COLUMNS = ["Request", "State", "Caller", "Member", "Started", "Lock", "ID and key", ""];
 
-export async function open(content) {
+export function open(content) {
   const list = el("div", {}, note("Loading…"));
   content.replaceChildren(
     el("div", { class: "heading" }, el("h1", {}, "Operations"), search("Search operations")),
     note("Requests whose outcome the cluster records. Only admins see those of other callers."),
     list);
-  for (; content.isConnected; await pause(INTERVAL)) {
-    if (document.hidden) continue;
-    show(list, await ask("operations").then(listing, failure));
-    applySearch(content);
-  }
+  poll(list, () => ask("operations").then(listing));
 }
 
 function listing({ operations, is_truncated }) {

@@ -17,13 +17,13 @@ export function live(seen, redraw) {
   // All members apply the same entries, so one line is enough.
   const all = [{ name: "", index: 0, of: ({ members: own }) => (Object.keys(own).length ? Object.values(own) : null) }];
   const most = (name) => (figures) => Math.max(...figures.map((one) => one[name]));
-  const elections = seen.events.filter(({ kind }) => kind === "leader").map(({ at }) => Date.parse(at));
+  const elections = seen.events?.filter(({ kind }) => kind === "leader").map(({ at }) => Date.parse(at)) ?? [];
   const common = { moments, now, redraw, elections, series: each };
   return [
     ...waitingNotice(cluster.machines),
     el("dl", { class: "tiles" },
       tile("Members online", error ? "–" : `${online} of ${members.length}`),
-      tile("Leader", error ? "–" : leader?.name ?? "none"),
+      tile("Leader", error ? "–" : leader?.name ?? "unknown"),
       tile("Writes per second", newest.length ? short(Math.max(...rates("entries"))) : "–"),
       tile("Requests per second", newest.length ? short(rates("requests").reduce((sum, rate) => sum + rate, 0)) : "–")),
     el("section", { class: "charts", "aria-label": "Graphs" },
@@ -35,7 +35,7 @@ export function live(seen, redraw) {
       chart({ ...common, title: "CPU", unit: "%", value: (figures) => figures.processor * 100, least: 10 })),
     el("section", {},
       el("h2", {}, "Latest events"),
-      list(seen.events.slice(-EVENTS)),
+      list(seen.events?.slice(-EVENTS)),
       el("p", {}, el("a", { href: "#events" }, "All events"))),
   ];
 }

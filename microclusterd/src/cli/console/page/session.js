@@ -2,7 +2,7 @@
 import { ask } from "./dom.js";
 
 /** `may` is empty until the cluster has responded. */
-export const session = { isKnown: false, user: null, groups: [], may: {} };
+export const session = { isKnown: false, user: null, groups: [], may: {}, sql: null, depends_on: null };
 
 /**
  * Asks again, because an admin can change permissions, and returns whether they have changed. While no member

@@ -1,11 +1,25 @@
 // The Users page: users and their credentials.
 import { checkbox, confirm, field, reveal } from "./dialog.js";
-import { ask, button, day, el, failure, note, table } from "./dom.js";
+import { ask, button, day, el, note, table } from "./dom.js";
+import { poll } from "./poll.js";
 import { search } from "./search.js";
 
-export async function open(content) {
-  const [users, grants] = await Promise.all([ask("users"), ask("grants").then(grantTable, failure)]);
-  const again = () => open(content);
+export function open(content) {
+  const [users, grants] = [el("div", {}, note("Loading…")), el("div", {}, note("Loading…"))];
+  content.replaceChildren(
+    el("div", { class: "heading" }, el("h1", {}, "Users"), search("Search users"),
+      button("Add a user…", () => add(again), "primary")),
+    note("People and services that access this cluster remotely."),
+    users,
+    el("section", { "aria-label": "SQL permissions" },
+      el("h2", {}, "SQL permissions"),
+      note("Admins may use all tables. To set a group's permissions, run microctl users sql grant."),
+      grants));
+  const again = poll(users, async () => userTable(await ask("users"), again));
+  poll(grants, () => ask("grants").then(grantTable));
+}
+
+function userTable(users, again) {
   const credential = (user, { fingerprint, kind, expires_at }) => el("li", {},
     el("span", {}, `${kind} ${fingerprint.slice(0, 8)}`), " until ", day(expires_at),
     button("Revoke…", () => revoke(user, kind, fingerprint, again), "quiet"));
@@ -15,15 +29,7 @@ export async function open(content) {
     credentials.length ? el("ul", { class: "plain" }, credentials.map((one) => credential(name, one))) : "none",
     button("Remove…", () => remove(name, again), "quiet"),
   ];
-  content.replaceChildren(
-    el("div", { class: "heading" }, el("h1", {}, "Users"), search("Search users"),
-      button("Add a user…", () => add(again), "primary")),
-    note("People and services that access this cluster remotely."),
-    users.length ? table(["User", "Groups", "Credentials", ""], users.map(row)) : note("There are no users yet."),
-    el("section", { "aria-label": "SQL permissions" },
-      el("h2", {}, "SQL permissions"),
-      note("Admins may use all tables. To set a group's permissions, run microctl users sql grant."),
-      grants));
+  return users.length ? table(["User", "Groups", "Credentials", ""], users.map(row)) : note("There are no users yet.");
 }
 
 function grantTable(grants) {
@@ -39,15 +45,18 @@ function add(again) {
     fields: [
       field("name", "Name", { required: true }),
       field("groups", "Groups", { hint: "admins, viewers, approvers, or the application's own. New users only." }),
-      checkbox("token", "Create a bearer token instead of an invitation"),
+      checkbox("token", "Create a bearer token for a service, instead of an invitation"),
+      note("A person needs an invitation to use microctl or the console. A token is for HTTP clients and kubectl."),
     ],
     action: "Add",
     change: async ({ name, groups, token }) => {
-      const { secret } = await ask("users", { method: "POST", body: { name, groups, token: token === "on" } });
+      const body = { name, groups, token: token === "on" };
+      const { secret, warnings } = await ask("users", { method: "POST", body });
       const use = token ? "Copy this token now. It will not be shown again:"
         : "The user must accept it within a day, by running microctl remote add CLUSTER INVITATION:";
-      reveal(token ? `Token for ${name}` : `Invitation for ${name}`, use, secret);
-      await again();
+      const remarks = warnings.map((warning) => `Warning: ${warning}.`);
+      reveal(token ? `Token for ${name}` : `Invitation for ${name}`, [...remarks, use], secret);
+      again();
     },
   });
 }
@@ -58,7 +67,7 @@ function remove(name, again) {
     text: "All of this user's credentials are revoked immediately, and their connections are closed.",
     action: "Remove",
     danger: true,
-    change: async () => { await ask(`users/${name}`, { method: "DELETE" }); await again(); },
+    change: async () => { await ask(`users/${name}`, { method: "DELETE" }); again(); },
   });
 }
 
@@ -68,6 +77,6 @@ function revoke(name, kind, fingerprint, again) {
     text: `Its fingerprint starts with ${fingerprint.slice(0, 8)}. Connections that use it are closed immediately.`,
     action: "Revoke",
     danger: true,
-    change: async () => { await ask(`users/${name}/${fingerprint}`, { method: "DELETE" }); await again(); },
+    change: async () => { await ask(`users/${name}/${fingerprint}`, { method: "DELETE" }); again(); },
   });
 }
