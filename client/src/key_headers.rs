@@ -18,6 +18,7 @@ pub const EXECUTED_BY: HeaderName = HeaderName::from_static("microcluster-execut
 /// The headers that describe a request's record, and not the handler's response.
 pub const RECORD_HEADERS: [HeaderName; 4] = [OPERATION, REPLAYED, OUTCOME, EXECUTED_BY];
 /// In a member's call: the locks that the calling request holds, and that the call shares.
+// Only for 0.1.18: the first value is a group without a name, because that release reads names from the second on.
 pub const LOCK_GROUP: HeaderName = HeaderName::from_static("microcluster-lock-group");
 
 /// Names the recovery that a member's database stems from.

@@ -24,23 +24,6 @@ struct Call {
     timeout_ms: u64,
 }
 
-/// Stands in for the methods that 0.1.17 has added, because a type's own methods take precedence.
-#[allow(dead_code)]
-trait LaterMethods {
-    fn is_final(&self) -> &'static str {
-        "unavailable"
-    }
-
-    fn outcome(&self) -> Unavailable {
-        Unavailable
-    }
-}
-
-impl LaterMethods for client::Error {}
-
-#[derive(Debug)]
-struct Unavailable;
-
 pub fn report(call: &str) -> ExitCode {
     let call: Call = serde_json::from_str(call).expect("the scenarios pass a valid PROBE_CALL");
     let report = match tokio::runtime::Runtime::new().expect("a runtime").block_on(call.send()) {

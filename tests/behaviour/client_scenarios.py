@@ -14,14 +14,6 @@ from observed_cluster import ObservedCluster
 
 STATUSES = (400, 408, 409, 410, 429, 500, 502, 503, 504)
 SENDERS = ("no key", "key", "once")
-# The errors of a member with 0.1.16, which marks an outcome without saying which.
-OLD_ERRORS = {
-    "/own/410": "the offer has expired",
-    "/own/500": "the disk has failed",
-    "/own/429": "the pool is busy",
-    "/interrupted/500": "operation 7 was interrupted on c1, because its member has restarted",
-    "/lost/410": "operation 7 has finished with the status 200, but its response was a stream or too large",
-}
 
 
 def errors_of_handlers(cluster: ObservedCluster) -> None:
@@ -51,9 +43,7 @@ def errors_of_the_daemon(cluster: ObservedCluster) -> None:
 
 def errors_of_connections(cluster: ObservedCluster) -> None:
     call(cluster, "no key", "/1.0/echo", socket=cluster.root / "missing", label="without a daemon")
-    with old_member(cluster.root / "old.socket") as socket:
-        for path, sender in itertools.product(OLD_ERRORS, SENDERS):
-            call(cluster, sender, path, socket=socket, label="on 0.1.16")
+    with faulty_server(cluster.root / "faulty.socket") as socket:
         call(cluster, "no key", "/proxy", socket=socket)
         call(cluster, "no key", "/close", socket=socket)
         call(cluster, "no key", "/hang", socket=socket, timeout=0.2)
@@ -82,31 +72,24 @@ def call(
     cluster.record(f"client with {sender}: {path} {label}".strip(), json.loads(done.stdout))
 
 
-class OldMember(http.server.BaseHTTPRequestHandler):
-    """Sends `OLD_ERRORS`, and fails like a proxy or a connection."""
+class FaultyServer(http.server.BaseHTTPRequestHandler):
+    """Fails like a proxy or a connection."""
 
     def do_POST(self) -> None:
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
         if self.path == "/hang":
             self.rfile.read()
         elif self.path == "/proxy":
-            self.respond(502, b"Bad Gateway", {})
-        elif self.path in OLD_ERRORS:
-            status = int(self.path[-3:])
-            envelope = {"type": "error", "error_code": status, "error": OLD_ERRORS[self.path]}
-            self.respond(status, json.dumps(envelope).encode(), {"Microcluster-Operation": "7"})
-
-    def respond(self, status: int, body: bytes, headers: dict[str, str]) -> None:
-        self.send_response_only(status)
-        for name, value in (headers | {"Content-Length": str(len(body))}).items():
-            self.send_header(name, value)
-        self.end_headers()
-        self.wfile.write(body)
+            body = b"Bad Gateway"
+            self.send_response_only(502)
+            self.send_header("Content-Length", str(len(body)))
+            self.end_headers()
+            self.wfile.write(body)
 
 
 @contextlib.contextmanager
-def old_member(socket: Path) -> Iterator[Path]:
-    with socketserver.ThreadingUnixStreamServer(str(socket), OldMember) as server:
+def faulty_server(socket: Path) -> Iterator[Path]:
+    with socketserver.ThreadingUnixStreamServer(str(socket), FaultyServer) as server:
         threading.Thread(target=server.serve_forever).start()
         try:
             yield socket

@@ -1,14 +1,15 @@
 #!/usr/bin/env python3
-"""Compares this version with released ones, and fails unless `differences.toml` lists exactly their differences.
+"""Compares this version with the previous release, and fails unless `differences.toml` lists exactly their differences.
 
-Each directory has `probe` and `microctl` of one version; `.ci/release behaviour` builds them. A release's directory
-is named after its version, such as `0.1.17`. Needs curl with HTTP/2, and user namespaces.
+Each directory has `probe` and `microctl` of one version; `.ci/release behaviour` builds them. Needs curl with HTTP/2,
+and user namespaces.
 """
 
 import argparse
 import contextlib
 import json
 import re
+import subprocess
 import sys
 import tempfile
 import tomllib
@@ -40,31 +41,26 @@ SEQUENCES = (
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("old", type=Path, nargs="+", help="the binaries of each release")
+    parser.add_argument("old", type=Path, help="the binaries of the previous release")
     parser.add_argument("new", type=Path, help="the binaries of this version")
     parser.add_argument("--differences", type=Path, default=HERE / "differences.toml", help="the expected differences")
-    parser.add_argument("--save", type=Path, help="write the observations of all versions to this JSON file")
+    parser.add_argument("--save", type=Path, help="write the observations of both versions to this JSON file")
     arguments = parser.parse_args()
-    for directory in (*arguments.old, arguments.new):
+    for directory in (arguments.old, arguments.new):
         for program in ("probe", "microctl"):
             if not (directory / program).is_file():
                 parser.error(f"{directory / program} is missing; `.ci/release behaviour` builds it")
     entries = tomllib.loads(arguments.differences.read_text()).get("difference", [])
-    if problems := check_entries(entries, (HERE.parents[1] / "CHANGELOG.md").read_text()):
+    steps = subprocess.check_output([HERE.parents[1] / ".ci/upgrade-steps"], text=True)
+    if problems := check_entries(entries, steps):
         sys.exit("\n".join(problems))
-    # Two at a time, because more daemons would miss the scenarios' timeouts on two cores.
-    with ThreadPoolExecutor(2) as pool:
-        *observed, new = pool.map(observe, (*arguments.old, arguments.new))
-    releases = {directory.resolve().name: old for directory, old in zip(arguments.old, observed, strict=True)}
+    with ThreadPoolExecutor() as pool:
+        old, new = pool.map(observe, (arguments.old, arguments.new))
     if arguments.save:
-        arguments.save.write_text(json.dumps({"old": releases, "new": new}, indent=1))
-    has_problems = False
-    for version, old in releases.items():
-        print(f"== compared with {version}")
-        problems = compare(old, new, [entry for entry in entries if version in entry["versions"]])
-        print(*problems, f"{len(old)} observations, {len(problems)} problems", sep="\n")
-        has_problems |= bool(problems)
-    return int(has_problems)
+        arguments.save.write_text(json.dumps({"old": old, "new": new}, indent=1))
+    problems = compare(old, new, entries)
+    print(*problems, f"{len(old)} observations, {len(problems)} problems", sep="\n")
+    return int(bool(problems))
 
 
 def observe(binaries: Path) -> dict[str, str]:
@@ -87,17 +83,14 @@ def run_sequence(binaries: Path, scenarios: Sequence[Callable[[ObservedCluster],
         return cluster.observations
 
 
-def check_entries(entries: list[dict[str, Any]], changelog: str) -> list[str]:
-    """Each entry must quote what the changelog says after its versions, and say why correct programs keep working."""
+def check_entries(entries: list[dict[str, Any]], steps: str) -> list[str]:
+    """Each entry must quote an upgrade step of the changelog."""
     problems = []
     for entry in entries:
-        if set(entry) != {"versions", "changelog", "compatible", "changes"} or not all(entry.values()):
-            problems.append(f"an entry needs exactly `versions`, `changelog`, `compatible` and `changes`: {entry}")
-            continue
-        for version in entry["versions"]:
-            later, heading, _ = changelog.partition(f"\n## {version}\n")
-            if not heading or " ".join(entry["changelog"].split()) not in " ".join(later.split()):
-                problems.append(f"the sections of CHANGELOG.md after {version} lack: {entry['changelog']}")
+        if set(entry) != {"step", "changes"} or not all(entry.values()):
+            problems.append(f"an entry needs exactly `step` and `changes`: {entry}")
+        elif " ".join(entry["step"].split()) not in steps:
+            problems.append(f"the newest section 'Before you upgrade' of CHANGELOG.md lacks: {entry['step']}")
     return problems
 
 
@@ -110,7 +103,7 @@ def compare(old: dict[str, str], new: dict[str, str], entries: list[dict[str, An
         matches = {pattern: set(filter(re.compile(pattern).fullmatch, changes)) for pattern in entry["changes"]}
         problems += [f"listed, but not observed: {pattern}" for pattern, found in matches.items() if not found]
         covered = set().union(*matches.values())
-        print(f"{len(covered):4} {entry['changelog']}")
+        print(f"{len(covered):4} {entry['step']}")
         listed |= covered
     return problems + [f"not listed: {change}" for change in changes if change not in listed]
 

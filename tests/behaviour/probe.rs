@@ -1,4 +1,4 @@
-//! The application that `compare.py` observes. It may use only the API of the oldest release that is compared.
+//! The application that `compare.py` observes. It may use only the API that the previous release has too.
 //!
 //! Handlers record their effects in the table `effects`, and hooks and jobs in the file `STATE_DIR.journal`. The file
 //! `STATE_DIR.NAME` makes the hook or job of that name `fail`, `panic` or `hang`.
