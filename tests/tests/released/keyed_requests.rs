@@ -1,4 +1,4 @@
-//! A rolling upgrade from a release that ignores idempotency keys, while clients repeat keyed requests.
+//! A rolling upgrade from the previous release, while clients repeat keyed requests.
 
 use std::time::Duration;
 
@@ -10,14 +10,12 @@ use microcluster_client::{Client, Error};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use crate::released::programs::released_program;
-
-const VERSION_0_1_15: &str = "4a6f103";
+use crate::released::programs::{PREVIOUS_RELEASE, released_program};
 
 #[tokio::test]
 #[ignore = "builds a released commit once, which takes minutes: run it by hand before a release"]
 async fn no_keyed_request_runs_twice_during_an_upgrade() {
-    let released = released_program(VERSION_0_1_15, "cluster-tests", "transaction-daemon");
+    let released = released_program(PREVIOUS_RELEASE, "cluster-tests", "transaction-daemon");
     for order in [[0, 1, 2], [2, 1, 0]] {
         let directory = tempfile::tempdir().unwrap();
         let journal = EffectJournal(directory.path().join("journal"));
@@ -27,37 +25,28 @@ async fn no_keyed_request_runs_twice_during_an_upgrade() {
             for member in &cluster.members {
                 for target in &cluster.members {
                     let client = member.client().on_member(target.name().clone());
-                    assert_rejected(&client).await;
-                    patient.spawn(send(client, number + 2));
-                    patient.spawn(send(member.client(), number + 1));
-                    number += 2;
+                    for client in [member.client(), client] {
+                        number += 1;
+                        patient.spawn(async move { (number, send(client, number).await) });
+                    }
                 }
-                microctl(member, &["query", "/target/orders/0", "-d", r#"["Write"]"#]).await.done();
             }
-            assert_eq!(cluster.any().sql("SELECT count(*) FROM effects WHERE number > 0").await, [[0]]);
             let member = &mut cluster.members[index];
             member.kill();
             member.run_program(env!("CARGO_BIN_EXE_transaction-daemon"));
             member.start_again().await;
         }
         microctl(cluster.any(), &["cluster", "upgrade", "--wait", "50s", "--check"]).await.done();
-        for response in patient.join_all().await {
-            response.unwrap();
+        for (number, response) in patient.join_all().await {
+            let effects = cluster.any().sql(&format!("SELECT count(*) FROM effects WHERE number = {number}")).await;
+            match response {
+                Ok(_) => assert_eq!(effects, [[1]], "request {number}"),
+                // Its member was killed.
+                Err(error) => assert!(error.is_final() && (effects == [[0]] || effects == [[1]]), "{number}: {error}"),
+            }
         }
-        let counts = cluster.any().sql("SELECT count(*), count(DISTINCT number) FROM effects WHERE number > 0").await;
-        assert_eq!(counts, [[number, number]]);
         cluster.all_same(3).await;
     }
-}
-
-/// An old member responds with 400, and an upgraded one with 503.
-async fn assert_rejected(client: &Client) {
-    let headers = [("idempotency-key", "early"), ("microcluster-require-key", "1")];
-    let keyed = headers
-        .iter()
-        .fold(client.clone(), |it, (name, value)| it.header(name.parse().unwrap(), value.parse().unwrap()));
-    let error = keyed.query::<Value>(Method::POST, "/target/orders/1000", [Step::Write]).await.unwrap_err();
-    assert!(matches!(error.code(), Some(400 | 503)), "{error}");
 }
 
 /// Even numbers are tracked requests, and odd ones short writes.
