@@ -74,6 +74,10 @@ async fn a_member_that_was_cut_off_during_its_removal_is_rejected() {
         }
     })
     .await;
+    // It reaches the other side, so it does not split from it.
+    let second = cluster.member(leader).client().remove_cluster_member(cluster.member(left).name(), true).await;
+    let rejected = second.unwrap_err();
+    assert!(rejected.code() == Some(409) && rejected.to_string().contains("second cluster"), "{rejected}");
     insert(cluster.member(left).state(), 5).await.unwrap();
     assert_eq!(numbers(cluster.member(left).state(), Consistency::Linearizable).await, [1, 3, 5]);
 }

@@ -126,6 +126,14 @@ pub async fn member_remove(
             }
             // Allowed only on the control socket, because the cluster address is closed meanwhile.
             Err(RemoveError::LostPartner { id, .. }) if is_on_socket => {
+                if let Some(other) = node.liveness.continuing_side(id).await? {
+                    return Err(Error::conflict(format!(
+                        "{} is not removed: the cluster continues with {} ({}) on the other side of a quorum recovery, \
+                         and this removal would start a second cluster; follow `microctl status`, or stop that daemon \
+                         if it is a test copy",
+                        removal.name, other.name, other.address
+                    )));
+                }
                 // The member could neither stop nor say why.
                 if let Some(fault) = crate::backup::storage_fault(&node).await {
                     let message = format!("this member cannot write to its disk: {fault}; free space, and try again");

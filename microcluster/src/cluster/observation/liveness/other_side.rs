@@ -4,7 +4,8 @@
 //! a route that is open to any certificate. A member calls the peers that reject its pings. For a health record it also
 //! calls those that it has met before, and the members that a recent recovery has left behind.
 //!
-//! A meeting changes only the advice. It never stops a member, because the other side may be a test copy.
+//! A meeting changes the advice, and prevents a second forced removal. It never stops a member, because the other side
+//! may be a test copy.
 
 mod meetings;
 
@@ -67,6 +68,13 @@ enum Response {
 impl OtherSide {
     pub fn new() -> OtherSide {
         OtherSide { meetings: Meetings::default(), serving_since: Instant::now().into() }
+    }
+}
+
+impl Contact {
+    fn of(row: &MemberRow) -> Option<Contact> {
+        let certificate = Fingerprint::of_pem(&row.identity.certificate).ok()?;
+        Some(Contact { id: row.id, name: row.identity.name.clone(), address: row.identity.address, certificate })
     }
 }
 
@@ -162,15 +170,26 @@ impl Liveness {
         Ok(())
     }
 
+    /// A daemon with which the cluster continues right now, on the other side. Also calls the member `partner`, which
+    /// may have run a recovery since its last ping.
+    pub async fn continuing_side(&self, partner: NodeId) -> Result<Option<OtherSideMember>, db::Error> {
+        let rows = self.system_db.read(Consistency::Local, members::all).await?;
+        if let Some(contact) = rows.iter().find(|row| row.id == partner).and_then(Contact::of) {
+            self.meet(contact).await;
+        }
+        self.revisit_other_side().await?;
+        let continues = |other: &OtherSideMember| other.is_running && (other.has_quorum || other.is_recovered);
+        Ok(self.other_side().await?.into_iter().find(continues))
+    }
+
     /// Draws the conclusions from a ping of a member, which has failed with this error or has succeeded.
     pub async fn note_ping(&self, row: &MemberRow, error: Option<&PingError>) {
         match error {
             None => self.other_side.meetings.note_on_this_side(&self.local, row).await,
             // A side that has removed this member no longer trusts it.
             Some(PingError::OtherRecovery { .. } | PingError::NotTrusted { .. }) => {
-                let Ok(certificate) = Fingerprint::of_pem(&row.identity.certificate) else { return };
-                let name = row.identity.name.clone();
-                self.meet(Contact { id: row.id, name, address: row.identity.address, certificate }).await;
+                let Some(contact) = Contact::of(row) else { return };
+                self.meet(contact).await;
             }
             Some(_) => {}
         }
