@@ -21,7 +21,10 @@ declare_problems! {
             "Two clusters accept writes: {recovered} after a quorum recovery {recovery}, and {old} without that \
              recovery."
         ),
-        next_step: ("{SAVE_AND_STOP} on each of: {stop}. Keep their state directories, and do not start them again."),
+        next_step: (
+            "First stop the clients of {stop}, because a backup lacks later writes. {SAVE_AND_STOP} on each of: \
+             {stop}. Keep their state directories, and do not start them again."
+        ),
     }
     /// The other side of a recovery has a quorum, and this one has none.
     Superseded { others: String, recovery: String, members: String } => {

@@ -19,6 +19,8 @@ use super::{DurationError, parse_duration};
 
 /// How often `waitready` checks whether the daemon waits for an upgrade.
 const UPGRADE_INTERVAL: Duration = Duration::from_secs(1);
+/// How long `shutdown` waits for the status, on which only its advice depends.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often `shutdown` checks whether the daemon has stopped.
 const STOPPED_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -128,6 +130,8 @@ fn forgotten(Forgotten { name, kept, .. }: &Forgotten) -> String {
 }
 
 async fn shut_down(client: &Client, request: ShutdownRequest, timeout: Duration) -> anyhow::Result<()> {
+    let status = client.timeout(timeout.min(STATUS_TIMEOUT)).daemon_status().await;
+    let has_other_side = status.is_ok_and(|status| !status.other_side.is_empty());
     let deadline = Instant::now() + timeout;
     let process = Process::behind(client.server()).await;
     let response = match client.timeout(timeout).shutdown_with(&request).await {
@@ -141,6 +145,10 @@ async fn shut_down(client: &Client, request: ShutdownRequest, timeout: Duration)
         response => response,
     };
     match response {
+        Ok(report) if report.loses_quorum && has_other_side => note(
+            "This side of a quorum recovery has no quorum without this member. Start its members again only if it is \
+             the side that you keep.",
+        ),
         Ok(report) if report.loses_quorum && !report.missing_voters.is_empty() => {
             let voters = report.missing_voters.iter().map(Name::as_str).collect::<Vec<_>>().join(", ");
             note(&format!("The cluster has no quorum without this member. To resume writes, start: {voters}"));

@@ -15,6 +15,7 @@ fn listed(daemons: &[Daemon]) -> String {
 async fn advises_to_stop(asked: &Daemon, stopped: &[Daemon]) -> String {
     let said = status_says(asked, &format!("microctl shutdown on each of: {}. Keep", listed(stopped))).await;
     assert!(said.starts_with("The cluster is split in two:\n- Two clusters accept writes"), "{said}");
+    assert!(said.contains(&format!("First stop the clients of {}", listed(stopped))), "{said}");
     said
 }
 
@@ -60,7 +61,9 @@ async fn a_majority_that_returns_is_reported_on_both_sides_also_after_the_remova
     for daemon in &mut cluster.members {
         let file = daemon.dir().join("saved.tar.gz");
         microctl(daemon, &["backup", "--local", file.to_str().unwrap()]).await.done();
-        microctl(daemon, &["shutdown"]).await.done();
+        let stopped = microctl(daemon, &["shutdown"]).await;
+        assert!(!stopped.stderr.contains("To resume writes"), "{stopped:?}");
+        stopped.done();
         daemon.ended().await;
     }
     status_says(&recovered, "The cluster is healthy").await;
