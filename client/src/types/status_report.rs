@@ -106,6 +106,9 @@ pub struct DaemonStatus {
     /// list of members lacks them.
     #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "Vec::is_empty")]
     pub unlisted_voters: Vec<Name>,
+    /// While the voters are changing: the old and the new ones. A quorum needs a majority of each.
+    #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "Vec::is_empty")]
+    pub joint_voters: Vec<Vec<Name>>,
     /// The daemons that this member has met on the other side of a recovery.
     #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "Vec::is_empty")]
     pub other_side: Vec<OtherSideMember>,
@@ -272,6 +275,7 @@ impl DaemonStatus {
             is_recovered: false,
             missed_recovery: None,
             unlisted_voters: Vec::new(),
+            joint_voters: Vec::new(),
             other_side: Vec::new(),
             failed_hooks: BTreeMap::new(),
             blocked_hook: None,

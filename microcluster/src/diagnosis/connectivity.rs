@@ -146,7 +146,8 @@ fn pings<'a>(survey: &'a Survey, to: &'a Name) -> impl Iterator<Item = (&'a Name
     survey.probes.iter().filter_map(move |(from, probe)| Some((from, probe.links.get(to)?.error.is_none())))
 }
 
-fn is_reached(survey: &Survey, name: &Name) -> bool {
+/// Whether any member has just reached this one.
+pub(super) fn is_reached(survey: &Survey, name: &Name) -> bool {
     pings(survey, name).any(|(_, is_up)| is_up)
 }
 

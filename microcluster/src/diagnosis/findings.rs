@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use microcluster_client::{DaemonStatus, Member, MemberStatus, Name, Role, Timestamp, UpgradeStatus};
 
-use super::declaration::Severity;
+use super::declaration::{Explanation, Severity};
 use super::other_side::OtherSide;
 use super::problem::Problem;
 use super::survey::Survey;
 use super::{
-    backups, connectivity, disks, divergence, evidence, expiry, explanations, member, probes, rebuilds, shortages,
+    backups, connectivity, disks, divergence, evidence, expiry, explanations, lost_quorum, member, probes, rebuilds,
+    shortages,
 };
 
 /// A cluster of so many members can survive the loss of one.
@@ -31,6 +32,10 @@ fn with_severity(survey: &Survey, now: Timestamp, severity: Severity) -> Vec<Pro
     problems.extend(of_cluster(survey, now));
     problems.extend(evidence::of_survey(survey));
     let explanations = explanations::of_cluster(&problems);
+    // Voters that wait before an entry serve no quorum, although they respond. Every member then names that cause.
+    if explanations.contains(&Explanation::WaitingReplay) && !lost_quorum::is_majority_missing(survey) {
+        problems.retain(|problem| !matches!(problem, Problem::NoQuorum { .. } | Problem::PossibleVoters { .. }));
+    }
     problems.retain(|problem| problem.severity() == severity && !problem.is_explained_by(&explanations));
     problems.sort_by_key(Problem::rank);
     problems

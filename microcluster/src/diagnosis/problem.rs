@@ -5,6 +5,8 @@
 //! created, in `findings.rs`, `member.rs` and `probes.rs`. `microctl status` also prints warnings that are
 //! plain text and not problems, such as about the members' different settings (`cli/status.rs`).
 //!
+//! No problem advises a recovery from quorum loss: `lost_quorum.rs` decides that.
+//!
 //! `next_step` is empty where the message itself has the remedy or the reason to remove, or nothing can be done.
 
 use super::declaration::{Declaration, Explanation, Outage, Rank, Severity, Topic, Writes, declare_problems};
@@ -92,10 +94,7 @@ declare_problems! {
         label: "majority_without_data", severity: Error, rank: Rank::Outage, writes: Stop(Voters), topic: Cluster,
         explained_by: [],
         message: ("Too few voters have data: the database is missing or corrupt on {members}."),
-        next_step: (
-            "Follow the disaster recovery guide: stop all daemons, and run on a member that has its data: microctl \
-             cluster edit"
-        ),
+        next_step: ("Unless their files can be brought back, follow the disaster recovery guide."),
     }
     Damaged { member: String, reason: String } => {
         label: "damaged", severity: Error, rank: Rank::Outage, writes: Stop(OnlyDatabase), topic: Cluster,
@@ -107,9 +106,8 @@ declare_problems! {
         label: "awaits_rebuild", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster, explained_by: [],
         message: ("The database of {member} is missing or corrupt: {reason}."),
         next_step: (
-            "It is rebuilt once a majority of the voters runs with their data. If that cannot happen, follow the \
-             disaster recovery guide: run microctl cluster edit on a member that has its data, or bootstrap a new \
-             cluster from a backup."
+            "It is rebuilt once a majority of the voters runs with their data. If that cannot happen, run \
+             microctl status on a member that has its data. If there is none, bootstrap a new cluster from a backup."
         ),
     }
     Corrupt { member: String, reason: String, obstacle: String } => {

@@ -63,6 +63,19 @@ mod tests {
     }
 
     #[test]
+    fn a_member_without_a_quorum_names_the_release_first_while_the_voters_respond() {
+        let mut survey = Survey::example("c2", &["ONLINE"; 3]);
+        survey.report.quorum = false;
+        survey.probes.values_mut().for_each(|record| record.write = ProbeResult::failed("no quorum"));
+        for name in ["c2", "c3"] {
+            let record = survey.probe_mut(name);
+            (record.shortage, record.divergence.waits_before_index) = (Some("it fails".to_owned()), Some(7));
+        }
+        let problems = diagnosis::of(&survey, Timestamp::now());
+        assert!(matches!(problems[..], [Problem::AllWaitForRelease { .. }]), "{problems:?}");
+    }
+
+    #[test]
     fn marked_members_neither_end_the_outage_nor_are_advised_for_a_repair() {
         let problems = advice(["ONLINE"; 3], &["c3"], &["c1", "c2"]);
         assert!(problems[0].starts_with("c3 cannot apply a committed write, and must not drop it"), "{problems:?}");

@@ -1,4 +1,4 @@
-//! The ways out of a lost quorum, for errors and for `status`.
+//! What an error says while there is no quorum. It may be an election, so only `status` advises a recovery.
 
 use std::time::Duration;
 
@@ -8,8 +8,6 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) const LOCAL_READS: &str =
     "Without a quorum, `microctl sql --local QUERY` reads this member's replica, which may be stale.";
-pub(super) const RECOVERY: &str = "If a majority of the voters is permanently lost, recover with `microctl cluster \
-     edit`; read its help first, because recovery can lose acknowledged writes.";
 
 /// Adds the ways out to an error, if the daemon was unavailable and confirms that it has no quorum.
 pub(super) async fn added(client: impl FnOnce() -> Option<Client>, outcome: anyhow::Result<()>) -> anyhow::Result<()> {
@@ -21,7 +19,7 @@ pub(super) async fn added(client: impl FnOnce() -> Option<Client>, outcome: anyh
     {
         *message += &match report.has_unknown_leader || !report.other_side.is_empty() {
             true => format!(". `microctl status` shows how this member can rejoin its cluster. {LOCAL_READS}"),
-            false => format!(". `microctl status` shows which members to start. {LOCAL_READS} {RECOVERY}"),
+            false => format!(". `microctl status` shows the cause and the ways out. {LOCAL_READS}"),
         };
     }
     Err(error)

@@ -65,7 +65,7 @@ impl Arguments {
                 warnings.extend(tolerance.and_then(fault_tolerance::warning));
                 let text = match format {
                     Some(format) => {
-                        cluster_health::ways_out(&problems).iter().for_each(|line| tell(line));
+                        cluster_health::ways_out(&survey, &problems).iter().for_each(|line| tell(line));
                         warnings.iter().for_each(|warning| tell(warning));
                         let details = Details::new(&survey, &problems);
                         format.render(Look::of_stdout(), &details, |details| details.listing(now))?

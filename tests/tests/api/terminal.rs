@@ -24,14 +24,17 @@ async fn without_a_quorum_commands_name_the_ways_out() {
     eventually("the quorum is lost", async || (!daemon.status().await.unwrap().quorum).then_some(()).ok_or("not yet"))
         .await;
     let (status, read, removal, query) = tokio::join!(
-        status_says(daemon, "no quorum"),
+        status_says(daemon, "cluster edit"),
         on_terminal(daemon, "microctl sql 'SELECT * FROM sqlite_schema'"),
         microctl(daemon, &["cluster", "remove", "c3", "--force"]),
         microctl(daemon, &["query", "-d", r#"{"query": "CREATE TABLE t (a)"}"#, "/core/internal/sql"]),
     );
     assert!(read.stdout.contains("Waiting for the result: c1 has no quorum"), "{read:?}");
-    for text in [status, read.stdout, removal.failed(), query.failed()] {
-        assert!(["sql --local", "cluster edit", "can lose"].iter().all(|way| text.contains(way)), "{text}");
+    assert!(["no quorum", "sql --local", "can lose"].iter().all(|way| status.contains(way)), "{status}");
+    // An error cannot tell a lost majority from an election.
+    for text in [read.stdout, removal.failed(), query.failed()] {
+        assert!(text.contains("sql --local") && text.contains("microctl status"), "{text}");
+        assert!(!text.contains("cluster edit"), "{text}");
     }
     microctl(daemon, &["sql", "--local", "SELECT * FROM sqlite_schema"]).await.done();
 }

@@ -216,7 +216,7 @@ async fn a_majority_without_data_is_sent_to_disaster_recovery() {
     let status = status_says(&cluster.members[0], "missing or corrupt on c2, c3").await;
     assert!(status.contains("microctl cluster edit") && !status.contains("Start"), "{status}");
     let status = status_says(&cluster.members[1], "The database of c2 is missing or corrupt").await;
-    assert!(status.contains("microctl cluster edit"), "{status}");
+    assert!(status.contains("microctl status on a member that has its data"), "{status}");
 
     for member in &mut cluster.members {
         assert!(member.stop().await.success());

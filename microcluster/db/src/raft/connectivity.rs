@@ -180,6 +180,7 @@ mod tests {
             has_quorum: true,
             voters: voters.iter().copied().collect(),
             is_joint: false,
+            joint_voters: Vec::new(),
             learners: BTreeSet::new(),
             nodes: BTreeMap::new(),
         };

@@ -53,6 +53,8 @@ pub struct Status {
     pub voters: BTreeSet<NodeId>,
     /// Whether a membership change is in joint consensus, which requires majorities of both the old and new voters.
     pub is_joint: bool,
+    /// In joint consensus, the old and the new voters. Otherwise empty.
+    pub joint_voters: Vec<BTreeSet<NodeId>>,
     /// The non-voting members that replicate the log.
     pub learners: BTreeSet<NodeId>,
     /// The names and addresses of all nodes.
@@ -107,6 +109,7 @@ impl Status {
             RaftState::Leader => quorum_age(metrics, peers).is_some_and(|age| age <= quorum_timeout),
             _ => current_leader.is_some() && heard.is_within(quorum_timeout),
         };
+        let is_joint = membership.get_joint_config().len() > 1;
         // Without messages from it, the leader may no longer lead.
         let leader = current_leader.filter(|_| has_quorum || state == RaftState::Leader);
         Status {
@@ -118,7 +121,8 @@ impl Status {
             applied_index: metrics.last_applied.map_or(0, |log_id| log_id.index),
             has_quorum,
             voters: membership.voter_ids().collect(),
-            is_joint: membership.get_joint_config().len() > 1,
+            is_joint,
+            joint_voters: if is_joint { membership.get_joint_config().to_vec() } else { Vec::new() },
             learners: membership.non_write_voter_ids().collect(),
             nodes: membership.nodes().map(|(id, peer)| (*id, peer.clone())).collect(),
         }

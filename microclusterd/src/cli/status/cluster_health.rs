@@ -1,9 +1,9 @@
 //! Says whether the cluster is healthy, needs attention or cannot accept writes.
 
-use microcluster::diagnosis::{Outage, Problem, Survey, Writes};
+use microcluster::diagnosis::{Outage, Problem, RecoveryAdvice, Survey, Writes};
 use microcluster_client::{Member, Role};
 
-use crate::cli::quorum_advice::{LOCAL_READS, RECOVERY};
+use crate::cli::quorum_advice::LOCAL_READS;
 
 /// Most problems of a response, which has ten lines at most.
 const PROBLEMS_MAX: usize = 7;
@@ -30,28 +30,26 @@ fn is_lost_quorum(problem: &Problem) -> bool {
     matches!(problem.writes(), Writes::Stop(Outage::Voters | Outage::Disks))
 }
 
-/// What works without a quorum. Recovery is no way out while the other members may have one.
-pub(super) fn ways_out(problems: &[Problem]) -> &'static [&'static str] {
-    let Some(Writes::Stop(outage)) = problems.first().map(Problem::writes) else { return &[] };
-    match outage {
-        Outage::Voters => &[LOCAL_READS, RECOVERY],
-        Outage::Disks | Outage::Isolation => &[LOCAL_READS],
-        Outage::OnlyDatabase | Outage::DiskSpace | Outage::Apply | Outage::Upgrade | Outage::Other => &[],
-    }
+/// What works without a quorum.
+pub(super) fn ways_out(survey: &Survey, problems: &[Problem]) -> Vec<String> {
+    let writes = problems.first().map(Problem::writes);
+    let lacks_quorum = matches!(writes, Some(Writes::Stop(Outage::Voters | Outage::Disks | Outage::Isolation)));
+    let recovery = RecoveryAdvice::of(survey, problems).map(|advice| advice.to_string());
+    lacks_quorum.then(|| LOCAL_READS.to_owned()).into_iter().chain(recovery).collect()
 }
 
 /// The response for a member, in ten lines at most.
 pub(in crate::cli) fn verdict(survey: &Survey, problems: &[Problem]) -> String {
     let Survey { report, members, .. } = survey;
     let mut lines = vec![headline(problems).to_owned()];
-    let ways_out = ways_out(problems);
+    let ways_out = ways_out(survey, problems);
     let shown = PROBLEMS_MAX - ways_out.len();
     // A reason may have several lines.
     lines.extend(problems.iter().take(shown).map(|problem| format!("- {problem}").replace('\n', " ")));
     if problems.len() > shown {
         lines.push(format!("- … and {} more: microctl status --details", problems.len() - shown));
     }
-    lines.extend(ways_out.iter().map(ToString::to_string));
+    lines.extend(ways_out);
     let is_online = |member: &&Member| member.status.is_online();
     let voters = members.iter().filter(|member| member.role == Role::Voter).count();
     // The daemon still names the last leader after the quorum is lost.
@@ -94,6 +92,13 @@ mod tests {
         let response = response(["ONLINE", "UNREACHABLE", "UNREACHABLE"]);
         assert!(response.starts_with("The cluster has no quorum") && !response.contains("remove"), "{response}");
         assert!(response.ends_with("; no leader.\n"), "{response}");
+    }
+
+    #[test]
+    fn the_survivor_of_two_is_told_to_remove_the_other() {
+        let survey = Survey::example("c1", &["ONLINE", "UNREACHABLE"]);
+        let response = verdict(&survey, &diagnosis::of(&survey, Timestamp::now()));
+        assert!(response.contains("cluster remove c2 --force") && !response.contains("cluster edit"), "{response}");
     }
 
     #[test]

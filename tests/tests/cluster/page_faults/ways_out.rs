@@ -92,7 +92,7 @@ async fn a_member_with_peers_but_no_quorum_names_the_recoveries_that_work() {
     cluster.members[0].kill();
     let member = &mut cluster.members[1];
     member.spawn();
-    status_says(member, "microctl cluster edit").await;
+    status_says(member, "microctl status on a member that has its data").await;
     member.kill();
     microctl(member, &["reset"]).await.done();
     member.start_again().await;

@@ -15,8 +15,10 @@ pub(crate) fn warning(db: &Connection, member: &MemberConfig) -> rusqlite::Resul
         comparison.differing(|_| true).into_iter().any(|it| Some(it) == comparison.members.get(&member.id));
     let finding = match evidence(db, member, &comparison)? {
         Some(reason) => format!(
-            "the data of {name} has diverged ({reason}), so it may lack acknowledged rows or have wrong ones. Prefer a \
-             survivor without this warning"
+            "the data of {name} has diverged ({reason}), so it may lack acknowledged rows or have wrong ones. Its \
+             log may still have the writes that it has skipped, but a recovery does not repeat them, even with the \
+             right release: they then remain only in the log in its db_backup.TIME.tar.gz. Prefer a survivor without \
+             this warning"
         ),
         None if is_in_doubt => {
             format!("the data of {name} differed from that of other members in the last comparison, with no majority")
