@@ -54,6 +54,8 @@ impl Site {
         let acted_if = |has_acted| if has_acted { Reaction::Acted } else { Reaction::None };
         let done_if = |is_done| if is_done { Reaction::Done } else { Reaction::Acted };
         if let Some((_, listed)) = line.split_once("microctl shutdown on") {
+            let is_complete = !line.contains("Two clusters accept writes") || line.contains("First stop the clients");
+            assert!(is_complete, "the advised backup lacks acknowledged writes: {line}");
             return if self.stop_other_side(listed, line).await { Reaction::Done } else { Reaction::Waiting };
         }
         if self.start_named_daemons(line).await {
@@ -73,7 +75,15 @@ impl Site {
         if line.contains("microctl cluster edit") {
             return acted_if(self.recover_if_majority_is_lost(line).await);
         }
+        if line.contains("microctl status on a member that has its data") {
+            let stopped = (0..self.members.len()).find(|at| !self.members[*at].daemon.is_running());
+            stopped.into_iter().for_each(|at| self.start_daemon(at));
+            return acted_if(stopped.is_some());
+        }
         if let Some(name) = word_after(line, "microctl cluster remove ").filter(|name| self.find(name).is_none()) {
+            if line.contains("continue alone") {
+                return done_if(self.continue_alone(at, name).await);
+            }
             let remove = ["cluster", "remove", name, "--force"];
             return done_if(self.run("operator: remove a lost member", at, &remove).await.code == Some(0));
         }

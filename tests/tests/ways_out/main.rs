@@ -52,10 +52,11 @@ const CI_SEEDS: [u64; 3] = [1, 2, 3];
 /// A search of this many runs must use each of the [`WAYS_OUT`] in so many of them.
 const FULL_SEARCH: usize = 200;
 const USES_MIN: u64 = 5;
-const WAYS_OUT: [&str; 12] = [
+const WAYS_OUT: [&str; 13] = [
     "operator: start a daemon",
     "operator: remove a lost member",
     "operator: recover from quorum loss",
+    "operator: continue alone",
     "operator: run the release that wrote an entry",
     "operator: skip entries",
     "operator: repair",

@@ -51,6 +51,28 @@ impl Site {
         self.write_through_any_member().await;
     }
 
+    /// The joiner survives, and must become a member or abandon its join.
+    pub async fn lose_majority_during_join(&mut self) {
+        let count = self.members.len();
+        if !(2..MEMBERS_MAX).contains(&count) {
+            return self.join().await;
+        }
+        let (through, at) = (self.any(), self.add_machine(self.wanted.clone()));
+        self.note("join before a loss", self.name(at));
+        self.members[at].may_be_outside = true;
+        self.members[at].daemon.wait_ready().await;
+        let joiner = &self.members[at].daemon;
+        let token = self.members[through].daemon.token(joiner.name()).await;
+        // The join continues without its client.
+        let delay = Duration::from_millis(self.random.random_range(20..600));
+        drop(tokio::time::timeout(delay, joiner.join(&token)).await);
+        for left in (1..=count).rev().take((count / 2 + 1).min(count - 1)) {
+            let lost = self.random.random_range(0..left);
+            self.lose_machine(lost);
+        }
+        self.settle().await;
+    }
+
     pub async fn remove(&mut self) {
         let (at, Some(through)) = (self.any(), self.any_working()) else { return };
         let (name, is_forced) = (self.members[at].daemon.name().clone(), !self.members[at].daemon.is_running());

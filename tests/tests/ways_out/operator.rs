@@ -143,6 +143,10 @@ impl Site {
         let Ok(listed) = self.members[at].daemon.member_names().await else { return false };
         if let Some(outside) = (0..self.members.len()).find(|at| !listed.contains(&self.name(*at))) {
             assert!(self.members[outside].may_be_outside, "{} is no longer a member", self.name(outside));
+            // A joiner must give up by itself, or it could never join again.
+            if self.members[outside].is_joining() {
+                return false;
+            }
             self.note("operator: switch off a machine outside the cluster", self.name(outside));
             self.scrap(outside);
             return false;

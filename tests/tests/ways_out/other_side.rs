@@ -82,6 +82,16 @@ impl Site {
         let mut running = self.other_side.machines.iter().filter(|machine| machine.daemon.is_running());
         let Some(machine) = running.next() else { return };
         let status = finished(&mut self.command_on(machine, &["status"])).await.stdout;
+        let target = self.members[0].daemon.client().timeout(self.patience()).on_member(machine.daemon.name().clone());
+        let code = target.daemon_status().await.err().and_then(|error| error.code());
+        assert_ne!(code, Some(412), "a request for a member that has missed the recovery gets a final error");
+        if status.contains("The cluster continues with") && status.contains("; 2 members") {
+            for member in self.members.iter().filter(|member| member.daemon.is_running()) {
+                let remove = ["cluster", "remove", member.daemon.name().as_str(), "--force"];
+                let result = finished(&mut self.command_on(machine, &remove)).await;
+                assert_ne!(result.code, Some(0), "a member has split from the side that it reaches: {status}");
+            }
+        }
         self.log("status of the other side", &status);
         let Some(first) = status.lines().find(|line| line.starts_with("- ")) else { return };
         let stopped = first.split_once("microctl shutdown on").map_or("", |(_, listed)| listed);

@@ -27,6 +27,10 @@ pub enum Step {
     /// One machine is permanently lost.
     LossOfOne,
     LossOfMajority,
+    /// The majority is lost while another machine joins.
+    LossDuringJoin,
+    /// Only the member that has run a restore survives, and undoes it after the recovery.
+    LossAfterRestore,
     /// A new cluster continues from S3.
     LossOfAll,
     /// The second one strikes before the operator is called, or after the operator's first step.
@@ -44,7 +48,7 @@ pub enum Fault {
 }
 
 const OPERATIONS: [(Step, u32); 4] = [(Step::Release, 4), (Step::Join, 2), (Step::Removal, 1), (Step::Restore, 2)];
-const FAULTS: [(Step, u32); 8] = [
+const FAULTS: [(Step, u32); 10] = [
     (Step::Fault(Fault::Crash), 2),
     (Step::Fault(Fault::PowerLoss), 2),
     (Step::Fault(Fault::Blackout), 2),
@@ -52,6 +56,8 @@ const FAULTS: [(Step, u32); 8] = [
     (Step::Fault(Fault::ReadOnlyDisk), 3),
     (Step::LossOfOne, 2),
     (Step::LossOfMajority, 1),
+    (Step::LossDuringJoin, 1),
+    (Step::LossAfterRestore, 1),
     (Step::LossOfAll, 1),
 ];
 const INCIDENTS: [(Incident, u32); 7] = [
@@ -88,7 +94,9 @@ impl Site {
             Step::Release => !self.is_rolling_out,
             Step::Join | Step::Removal | Step::Restore => self.has_quorum(),
             Step::LossOfAll => !(self.is_rolling_out && self.wanted.is_doubtful()),
-            Step::Incidents(..) => !self.is_rolling_out && self.impaired_members() == 0,
+            Step::Incidents(..) | Step::LossDuringJoin | Step::LossAfterRestore => {
+                !self.is_rolling_out && self.impaired_members() == 0
+            }
             Step::Fault(_) | Step::LossOfOne | Step::LossOfMajority => true,
         };
         if !can_start {
@@ -105,6 +113,8 @@ impl Site {
             Step::LossOfOne | Step::LossOfMajority if count == 1 => self.inject(Fault::PowerLoss).await,
             Step::LossOfOne => self.lose(1),
             Step::LossOfMajority => self.lose((count / 2 + 1).min(count - 1)),
+            Step::LossDuringJoin => self.lose_majority_during_join().await,
+            Step::LossAfterRestore => self.undo_after_recovery().await,
             Step::LossOfAll => self.lose_all().await,
             Step::Incidents(first, second) => self.overlap(first, second).await,
         }

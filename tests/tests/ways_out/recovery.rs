@@ -48,6 +48,23 @@ impl Site {
         true
     }
 
+    /// Removes the lost one of two members, which must lose no write. Returns whether that has succeeded.
+    pub async fn continue_alone(&mut self, at: usize, lost: &str) -> bool {
+        self.note_numbers().await;
+        let result = self.run("operator: continue alone", at, &["cluster", "remove", lost, "--force"]).await;
+        if result.code != Some(0) && result.stderr.contains("microctl cluster edit") {
+            self.recover_if_majority_is_lost(&result.stderr).await;
+            return false;
+        }
+        // The removal may also fail after its recovery.
+        if result.code == Some(0) || self.members[at].daemon.status().await.is_ok_and(|status| status.quorum) {
+            self.forget_backups();
+            (self.was_recovered, self.may_have_gap) = (true, true);
+            self.leave_behind([lost.to_owned()]);
+        }
+        result.code == Some(0)
+    }
+
     /// The last resort for members that wait before an entry. It may lose only the writes that it skips.
     pub async fn recover_to_skip(&mut self, waiting: &str, advice: &str) -> bool {
         assert!(advice.contains("may have been acknowledged"), "the loss is not announced: {advice}");

@@ -66,6 +66,25 @@ impl Site {
         }
     }
 
+    pub async fn undo_after_recovery(&mut self) {
+        let backup = self.back_up().await;
+        self.load.spend_requests().await;
+        let (at, before) = (self.any(), self.load.ledger().contents());
+        let name = self.name(at);
+        if !self.replace_tables(at, &[backup.arguments[0].as_str()], &backup.contents, true).await {
+            return;
+        }
+        // The kept tables also have the writes that were running.
+        let contents = Contents { last_key: self.load.ledger().last_key(), ..before };
+        while let Some(other) = (0..self.members.len()).find(|at| self.name(*at) != name) {
+            self.lose_machine(other);
+        }
+        // An outage during the restore can have discarded them.
+        let is_kept = self.members[0].daemon.dir().join("database/state/replaced.done").exists();
+        self.settle().await;
+        self.replace_tables(0, &["--undo"], &contents, is_kept).await;
+    }
+
     pub async fn lose_all(&mut self) {
         let is_uploaded = match self.any_working().filter(|_| self.has_quorum()) {
             Some(at) => self.try_flush(at).await,

@@ -307,6 +307,12 @@ impl Member {
         self.daemon.is_running() && self.disk_fault.is_none()
     }
 
+    /// Whether the daemon runs a join that is no rebuild.
+    pub fn is_joining(&self) -> bool {
+        let has = |file: &str| self.daemon.dir().join(file).exists();
+        self.daemon.is_running() && has("joining.json") && !has("daemon.yaml")
+    }
+
     /// Starts the daemon, unless it runs.
     pub fn start(&mut self) {
         if !self.daemon.is_running() {
