@@ -81,8 +81,12 @@ impl Site {
         }
         // An outage during the restore can have discarded them.
         let is_kept = self.members[0].daemon.dir().join("database/state/replaced.done").exists();
+        let restores = |site: &Site| site.tally.get("operator: restore from the bucket").copied();
+        let before = restores(self);
         self.settle().await;
-        self.replace_tables(0, &["--undo"], &contents, is_kept).await;
+        if restores(self) == before {
+            self.replace_tables(0, &["--undo"], &contents, is_kept).await;
+        }
     }
 
     pub async fn lose_all(&mut self) {

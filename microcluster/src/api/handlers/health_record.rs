@@ -125,8 +125,9 @@ pub(super) async fn status(state: &State, node: &Node) -> Result<DaemonStatus> {
     report.is_recovered = node.peers.recovery().is_some_and(|recovery| recovery != Default::default());
     report.missed_recovery = node.liveness.missed_recovery().await?;
     report.unlisted_voters = node.liveness.unlisted_voters().await?;
-    let name = |id: &crate::db::NodeId| raft.nodes.get(id)?.name.parse().ok();
-    report.joint_voters = raft.joint_voters.iter().map(|voters| voters.iter().filter_map(name).collect()).collect();
+    for voters in &raft.joint_voters {
+        report.joint_voters.push(voters.iter().filter_map(|id| raft.nodes.get(id)?.name.parse().ok()).collect());
+    }
     report.other_side = node.liveness.other_side().await?;
     report.sqlite = Some(rusqlite::version().to_owned());
     report.upgrade = node.upgrades.check_serving().err().map(UpgradeStatus::from);
