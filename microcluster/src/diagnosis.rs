@@ -24,7 +24,6 @@ mod lost_quorum;
 mod member;
 mod metric;
 mod other_side;
-mod previous_release;
 mod probes;
 mod problem;
 mod rebuilds;

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use http::Method;
 use microcluster_client::internal::CallScope;
 
-use crate::db::{AsInternal, Consistency, Database, Level};
+use crate::db::{AsInternal, Consistency, Database};
 use crate::error::{Error, Result};
 use crate::jobs::Job;
 use crate::state::State;
@@ -125,13 +125,10 @@ impl Presence {
             return Err(no_contact());
         }
         let period_ms = i64::try_from(period.as_millis()).unwrap_or(i64::MAX);
-        // The recorded period of a suspect is negative, so its heartbeat is logged.
+        // This also rewrites a negative period, which versions up to 0.1.15 have stored.
         if recorded.is_none_or(|recorded| recorded < period_ms) {
             self.record(&db, name, period_ms).await?;
             memory.note(&self.group, name, period, Instant::now());
-        }
-        if !db.internal().has_version(Level::LEADER_PRESENCE) {
-            return Ok(());
         }
         let (group, names) = (self.group.clone(), vec![name.to_owned()]);
         let beat = PresenceQuery { group, names, beat_period_ms: Some(period_ms.unsigned_abs()) };

@@ -11,7 +11,7 @@
 //!   for another leader. Its PreVote relies on the lease.
 //! - Its leadership transfer would skip the wait for the lease. But it would also bypass the checks in `elections`, and
 //!   replace neither the choice of a successor nor the pause of writes.
-//! - Changing one voter in one entry is unsafe while a member of 0.1.9 or 0.1.10 can still campaign after its demotion.
+//! - Changing one voter in one entry is unsafe if a member can still campaign after its demotion.
 //! - Applying an entry before the local sync would, after a crash, look like a log that has lost entries.
 //!
 //! To become a follower without a new term, a leader without a quorum votes for the reserved node ID 2⁶⁴ − 1. A leader

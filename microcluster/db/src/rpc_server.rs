@@ -111,7 +111,7 @@ async fn converse(service: &Service, stream: PeerStream, followed: &Mutex<Option
                     let number = frame.number;
                     let reply = receive_snapshot::receive(service, frame, &mut frames).await?;
                     put_reply(&mut buffer, &CompletedCall { number, reply, bytes: 0 })?;
-                } else if matches!(frame.kind, kind::RESTORE_FILE | kind::RESTORE_FILE_SHA256) {
+                } else if frame.kind == kind::RESTORE_FILE {
                     let number = frame.number;
                     let reply = restore::receive_file(service, frame, &mut frames).await?;
                     put_reply(&mut buffer, &CompletedCall { number, reply, bytes: 0 })?;
@@ -218,7 +218,6 @@ async fn run(
         }
         Call::Ping => Reply::Pong(Pong { node_id: service.node_id, applied_index: *service.shared.applied.borrow() }),
         Call::Speed => Reply::Speed(service.consensus.link_report(), service.consensus.speed()),
-        Call::Floor => Reply::Floor,
         Call::VersionFloor => Reply::VersionFloor(Level::FLOOR),
         Call::Clock => Reply::Clock(now_ms()),
         Call::Digest(index) => Reply::Digest(service.shared.digest(index)),

@@ -103,8 +103,7 @@ impl From<AdmitError> for Error {
                 Error::unavailable(message).retry_after(10)
             }
             AdmitError::Rejected(_) | AdmitError::AlreadyVotes { .. } => Error::conflict(message),
-            AdmitError::Queued { backs_off: true } => Error::new(StatusCode::TOO_MANY_REQUESTS, message).retry_after(1),
-            AdmitError::Queued { backs_off: false } => Error::timeout(message),
+            AdmitError::Queued => Error::new(StatusCode::TOO_MANY_REQUESTS, message).retry_after(1),
             AdmitError::Database { source, .. } => source.into(),
         }
     }

@@ -290,16 +290,15 @@ async fn replace_tables(
             false => Origin::Other,
         };
         let with_users = takeover == Takeover::Users;
-        let has_level = db.internal().has_version(Level::RESTORED_RECORDS);
         let marks_sql_keys = db.internal().has_version(Level::SAFE_DEFAULTS);
-        let mut records = has_level.then(|| RecordTransfer::new(origin, with_users).with_sql_keys(marks_sql_keys));
+        let mut records = RecordTransfer::new(origin, with_users).with_sql_keys(marks_sql_keys);
         let (mut pending, mut successes) = (Vec::new(), Vec::new());
         let (mut prepared, access) = prepare(&path, with_users, &mut |file| {
             pending = PendingJump::all(file)?;
             if is_bootstrap {
                 successes = last_successes(file)?;
             }
-            records.as_mut().map_or(Ok(()), |records| records.copy(file))
+            records.copy(file)
         })?;
         prepared.rows.extend(successes);
         Ok((backup, origin, migrations, records, pending, (prepared, access)))
@@ -361,16 +360,12 @@ async fn replace_tables(
     }
     warnings.extend(replaced.warnings);
     then.extend(replaced.statements);
-    if let Some(records) = records {
-        then.extend(node.system_db.read(Consistency::Local, move |db| records.statements(db)).await?);
-    }
+    then.extend(node.system_db.read(Consistency::Local, move |db| records.statements(db)).await?);
     then.push(record(backup.as_ref()));
-    if node.system_db.internal().has_version(Level::RESTORE_EPOCHS) {
-        // Undoing a restore would drop the writes of an application that serves the file's schema.
-        let may_be_undone = schema_version.is_some() && !node.upgrades.is_stuck();
-        let is_usable = !is_upgrading || is_bootstrap || !may_be_undone && node.upgrades.serves_at(&file_level);
-        then.push(RestoreEpoch::of_restore(!is_usable || replaced.awaits_migrations));
-    }
+    // Undoing a restore would drop the writes of an application that serves the file's schema.
+    let may_be_undone = schema_version.is_some() && !node.upgrades.is_stuck();
+    let is_usable = !is_upgrading || is_bootstrap || !may_be_undone && node.upgrades.serves_at(&file_level);
+    then.push(RestoreEpoch::of_restore(!is_usable || replaced.awaits_migrations));
     then.extend(backup.as_ref().and_then(|backup| skipped_writes::record(&backup.skipped_writes)));
     let clients = match origin {
         _ if node.upgrades.awaits_import() => Clients::New,
@@ -381,10 +376,9 @@ async fn replace_tables(
     };
     let counters = restores.counters.iter().cloned().chain(node.feeds.counters()).collect();
     let numbers = Numbers { counters, pending, clients, is_upgrading };
-    let numbers::Plan { mut counters, statements, doubts } = numbers.plan(node, file.path()).await?;
+    let numbers::Plan { counters, statements, doubts } = numbers.plan(node, file.path()).await?;
     warnings.extend(doubts);
     then.extend(statements);
-    counters.extend(replaced.guards);
 
     let dropped = file.path().with_file_name(DROPPED_CREDENTIALS);
     let held = OnceLock::new();
@@ -455,9 +449,9 @@ async fn keep_credentials(
         Ok((tables.iter().map(|table| Rows::of_cluster(db, table)).collect::<Result<Vec<_>, _>>()?, access))
     });
     let (rows, current) = read.await?;
-    let file_level = node.system_db.internal().has_version(Level::HELD_TABLES).then(|| file_level.clone());
+    let file_level = file_level.clone();
     let replace = move || -> Result<_, ApplicationFileError> {
-        let replaced = replace_rows(&file, &rows, file_level.as_ref())?;
+        let replaced = replace_rows(&file, &rows, &file_level)?;
         Ok((replaced, Access::read(&Connection::open(&file)?, &credentials.access_queries)?))
     };
     let (replaced, granted) = blocking("credentials", replace).await??;

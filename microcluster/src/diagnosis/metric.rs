@@ -47,7 +47,7 @@ struct Diagnoses {
 }
 
 impl ProblemMetric {
-    /// Marks the requests for which a member may skip its test write. Versions before 0.1.18 ignore it.
+    /// Marks the requests for which a member may skip its test write.
     pub const SCRAPE_HEADER: HeaderName = HeaderName::from_static("microcluster-scrape");
 
     pub fn measure(&self, control_socket: PathBuf, metrics: &Metrics) {

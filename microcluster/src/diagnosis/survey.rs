@@ -10,7 +10,6 @@ use microcluster_client::{
 };
 use tokio::task::JoinSet;
 
-use super::previous_release;
 use super::problem::Problem;
 use crate::error::Chain;
 
@@ -166,12 +165,8 @@ pub async fn damage_without_report(client: &Client, steps: &[StepProgress]) -> O
 
 /// Returns a member's record, or a substitute with the error.
 async fn fetch_record(client: &Client, tests_write: bool) -> (MemberProbe, Option<Error>) {
-    let fetch = async {
-        let path = format!("/core/1.0/daemon/probe?write={tests_write}");
-        let record = client.timeout(RECORD_TIMEOUT).query(Method::GET, &path, ()).await?;
-        previous_release::complete(client, record).await
-    };
-    let error = match fetch.await {
+    let path = format!("/core/1.0/daemon/probe?write={tests_write}");
+    let error = match client.timeout(RECORD_TIMEOUT).query::<MemberProbe>(Method::GET, &path, ()).await {
         Ok(record) => return (record, None),
         Err(error) => error,
     };

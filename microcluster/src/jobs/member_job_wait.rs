@@ -12,7 +12,7 @@ use super::member_job::{CURRENT_JOB, MemberJob, RunOutcome};
 use crate::cluster::Node;
 use crate::cluster::members::{self, MemberRow, RowRole};
 use crate::cluster::phase::Phase;
-use crate::db::{AsInternal, Consistency, Level, ResponseTimeout};
+use crate::db::{AsInternal, Consistency, ResponseTimeout};
 use crate::error::{Error, Result};
 use crate::state::{State, machine_name};
 use crate::tasks::join_all;
@@ -186,9 +186,6 @@ async fn wait_for_member(state: &State, node: &Node, member: &MemberRow, request
 
 async fn wait_for_remote_run(node: &Node, member: &MemberRow, request: &RunRequest) -> Result<RunOutcome> {
     let (name, peer) = (&member.identity.name, member.peer());
-    if member.level().internal < Level::MEMBER_JOBS {
-        return Err(request.no_such_job(name));
-    }
     let down = || Error::unavailable(format!("{name} is down or unreachable; it runs the job when it is back"));
     let client = node.peers.client_of(name, member.identity.address).timeout(request.timeout()).notification();
     let response = tokio::select! {

@@ -1,10 +1,6 @@
 //! Detects a group's absent names. Runs on the job runner.
 //!
 //! The leader's report decides. The other members can only add heartbeats that they could not deliver.
-//!
-//! Below [`Level::LEADER_PRESENCE`], each member keeps its own heartbeats, so all reports must cover a period. If one
-//! does not, the runner marks the name as *suspect* by negating its period in the table, which makes the next heartbeat
-//! a write that clears the mark. A name that stays suspect for a whole period is absent. 0.1.16 can remove suspects.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -15,7 +11,7 @@ use http::Method;
 
 use super::heartbeats::{PresenceQuery, PresenceReport, ROUTE};
 use crate::aligned_timers::due;
-use crate::db::{AsInternal, Consistency, Database, Level, Statement};
+use crate::db::{AsInternal, Consistency, Database, Statement};
 use crate::error::{Error, Result};
 use crate::state::State;
 use crate::tasks::join_all;
@@ -44,7 +40,6 @@ struct Watcher<'a> {
 struct Deadline {
     at: Instant,
     period: Duration,
-    suspect_since: Option<Instant>,
 }
 
 /// Calls the handler for each name that is absent, until this member has to end its jobs. Returns the first error of
@@ -57,10 +52,9 @@ pub(crate) async fn watch(state: State, group: &str, handler: &Handler) -> Resul
     // At first ask for all names, to learn from the members which are there.
     let mut is_first = true;
     loop {
-        let read_at = Instant::now();
         watcher.read_names(is_first).await?;
         is_first = false;
-        let absent = watcher.absent(read_at).await?;
+        let absent = watcher.absent().await;
         watcher.handle(absent, handler).await?;
         let next = watcher.deadlines.values().map(|deadline| deadline.at).min();
         let next = async {
@@ -86,64 +80,37 @@ impl Watcher<'_> {
     /// Follows the table: a name that has come has its first period.
     async fn read_names(&mut self, is_due: bool) -> Result<()> {
         let sql = "SELECT name, period_ms FROM core_cluster_presence WHERE group_name = ?1";
-        // A stale replica could still have a mark that a heartbeat has cleared.
-        let has_suspects = self.deadlines.values().any(|deadline| deadline.suspect_since.is_some());
-        let consistency = if has_suspects { Consistency::Linearizable } else { Consistency::Local };
         let rows: Vec<(String, i64)> =
-            self.db.query(consistency, sql, (self.group,), |row| Ok((row.get(0)?, row.get(1)?))).await?;
+            self.db.query(Consistency::Local, sql, (self.group,), |row| Ok((row.get(0)?, row.get(1)?))).await?;
         let (mut before, now) = (std::mem::take(&mut self.deadlines), Instant::now());
         for (name, period_ms) in rows {
+            // Versions up to 0.1.15 have stored negative periods.
             let (known, period) = (before.remove(&name), Duration::from_millis(period_ms.unsigned_abs()));
             let at = known.map_or(if is_due { now } else { now + period }, |known| known.at);
-            let suspect_since = (period_ms < 0).then(|| known.and_then(|known| known.suspect_since).unwrap_or(now));
-            self.deadlines.insert(name, Deadline { at, period, suspect_since });
+            self.deadlines.insert(name, Deadline { at, period });
         }
         Ok(())
     }
 
-    /// Asks all members for the names that are due, and returns those that are absent. The marks of suspects are known
-    /// to have lasted until `read_at`.
-    async fn absent(&mut self, read_at: Instant) -> Result<Vec<String>> {
+    /// Asks all members for the names that are due, and returns those that are absent.
+    async fn absent(&mut self) -> Vec<String> {
         let now = Instant::now();
         let is_due = |(_, deadline): &(&String, &Deadline)| deadline.at <= now;
         let names: Vec<String> = self.deadlines.iter().filter(is_due).map(|(name, _)| name.clone()).collect();
         let mut absent = Vec::new();
         for names in names.chunks(QUERY_NAMES_MAX) {
             let query = PresenceQuery { group: self.group.to_owned(), names: names.to_vec(), beat_period_ms: None };
-            let has_suspects = !self.db.internal().has_version(Level::LEADER_PRESENCE);
             let reports = self.ask(&query).await;
-            let (now, mut suspects) = (Instant::now(), Vec::new());
+            let now = Instant::now();
             for name in names {
                 let Some(deadline) = self.deadlines.get_mut(name) else { continue };
-                let suspect_for = deadline.suspect_since.map(|since| read_at.saturating_duration_since(since));
-                match verdict(&reports, name, deadline.period, has_suspects.then(|| suspect_for.unwrap_or_default())) {
-                    PresenceVerdict::Unknown(left) if has_suspects && suspect_for.is_none() => {
-                        suspects.push((name.as_str(), left))
-                    }
+                match verdict(&reports, name, deadline.period) {
                     PresenceVerdict::Present(left) | PresenceVerdict::Unknown(left) => deadline.at = now + left,
                     PresenceVerdict::Absent => absent.push(name.clone()),
                 }
             }
-            self.mark_as_suspect(&suspects).await?;
         }
-        Ok(absent)
-    }
-
-    /// Marks each name, and schedules its next check after the given time.
-    async fn mark_as_suspect(&mut self, suspects: &[(&str, Duration)]) -> Result<()> {
-        if suspects.is_empty() {
-            return Ok(());
-        }
-        let sql = "UPDATE core_cluster_presence SET period_ms = -abs(period_ms) WHERE group_name = ?1 AND name = ?2";
-        let marks: Vec<_> = suspects.iter().map(|(name, _)| Statement::new(sql).bind(self.group).bind(*name)).collect();
-        self.db.batch(marks).await?;
-        let now = Instant::now();
-        for (name, left) in suspects {
-            if let Some(deadline) = self.deadlines.get_mut(*name) {
-                *deadline = Deadline { at: now + *left, suspect_since: Some(now), ..*deadline };
-            }
-        }
-        Ok(())
+        absent
     }
 
     /// Asks this member and all others. A member that does not respond counts as one that remembers nothing.
@@ -205,16 +172,12 @@ enum PresenceVerdict {
     Absent,
 }
 
-/// `suspect_for` is `None` if the leader receives all heartbeats.
-fn verdict(reports: &[PresenceReport], name: &str, period: Duration, suspect_for: Option<Duration>) -> PresenceVerdict {
+fn verdict(reports: &[PresenceReport], name: &str, period: Duration) -> PresenceVerdict {
     if let Some(left_ms) = reports.iter().filter_map(|report| report.present.get(name)).max() {
         return PresenceVerdict::Present(Duration::from_millis(*left_ms));
     }
     let known = |report: &PresenceReport| Duration::from_millis(report.known_ms);
-    let covered = match suspect_for {
-        Some(_) => reports.iter().map(known).min().max(suspect_for),
-        None => reports.iter().filter(|report| report.is_complete).map(known).min(),
-    };
+    let covered = reports.iter().filter(|report| report.is_complete).map(known).min();
     let left = covered.map_or(CHECK_INTERVAL, |covered| period.saturating_sub(covered));
     if left.is_zero() { PresenceVerdict::Absent } else { PresenceVerdict::Unknown(left) }
 }
@@ -228,7 +191,7 @@ mod tests {
     fn only_the_uptime_of_a_confirmed_leader_counts() {
         let with = |known_ms, is_complete| {
             let leader = PresenceReport { known_ms, is_complete, ..PresenceReport::default() };
-            verdict(&[PresenceReport::default(), leader], "a", Duration::from_secs(15), None)
+            verdict(&[PresenceReport::default(), leader], "a", Duration::from_secs(15))
         };
         assert_eq!(with(15_000, true), Absent);
         assert_eq!(with(5_000, true), Unknown(Duration::from_secs(10)));
@@ -236,24 +199,9 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_absent_only_if_all_reports_or_its_mark_cover_a_whole_period() {
-        let says = |known_ms, left: Option<u64>| PresenceReport {
-            known_ms,
-            is_complete: false,
-            present: left.map(|left| ("a".to_owned(), left)).into_iter().collect(),
-        };
-        let seconds = Duration::from_secs;
-        for (reports, suspect_for, expected) in [
-            ([says(60_000, None), says(60_000, Some(4_000))], 0, Present(seconds(4))),
-            ([says(60_000, None), says(60_000, None)], 0, Absent),
-            ([says(60_000, None), says(0, None)], 0, Unknown(seconds(15))),
-            ([says(60_000, None), says(14_000, None)], 0, Unknown(seconds(1))),
-            ([says(60_000, None), says(15_000, None)], 0, Absent),
-            ([says(60_000, None), says(0, None)], 14, Unknown(seconds(1))),
-            ([says(60_000, None), says(0, None)], 15, Absent),
-            ([says(60_000, Some(2_000)), says(0, None)], 15, Present(seconds(2))),
-        ] {
-            assert_eq!(verdict(&reports, "a", seconds(15), Some(seconds(suspect_for))), expected, "{reports:?}");
-        }
+    fn a_heartbeat_that_any_member_has_received_counts() {
+        let leader = PresenceReport { known_ms: 60_000, is_complete: true, ..PresenceReport::default() };
+        let other = PresenceReport { present: [("a".to_owned(), 4_000)].into(), ..PresenceReport::default() };
+        assert_eq!(verdict(&[leader, other], "a", Duration::from_secs(15)), Present(Duration::from_secs(4)));
     }
 }

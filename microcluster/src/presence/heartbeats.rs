@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 
 use super::NAMES_MAX;
-use crate::db::{AsInternal, Database, Level, NodeId, Status};
+use crate::db::{AsInternal, Database, Status};
 use crate::supervisor::{Attempt, Period, Periodic, Schedule, Task};
 
 /// The route at which members send each other a [`PresenceQuery`].
@@ -36,8 +36,6 @@ struct Uptime {
     since: Instant,
     until: Instant,
     term: u64,
-    /// The members, while each keeps its own heartbeats and takes them along if it leaves. 0.1.16 can remove this.
-    holders: Vec<NodeId>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -93,26 +91,18 @@ impl RecentHeartbeats {
         }
         let present = self.present(query, now);
         let leads = |current: &Status| current.is_leader() && current.term == status.term;
-        let is_complete = leads(&status)
-            && db.internal().has_version(Level::LEADER_PRESENCE)
-            && db.internal().read_index().await.is_ok()
-            && leads(&db.status());
+        let is_complete = leads(&status) && db.internal().read_index().await.is_ok() && leads(&db.status());
         PresenceReport { known_ms: millis(known), present, is_complete }
     }
 
     /// Extends or restarts the uptime, and returns it with the status that it is valid for.
     fn tick(&self, db: &Database) -> (Status, Duration) {
         let (mut uptime, status, now) = (self.uptime.lock(), db.status(), Instant::now());
-        let is_central = db.internal().has_version(Level::LEADER_PRESENCE);
-        let holders: Vec<NodeId> = if is_central { Vec::new() } else { status.nodes.keys().copied().collect() };
         let continues = |last: &Uptime| {
-            status.has_quorum
-                && last.term == status.term
-                && now.saturating_duration_since(last.until) <= GAP_MAX
-                && last.holders.iter().all(|id| holders.contains(id))
+            status.has_quorum && last.term == status.term && now.saturating_duration_since(last.until) <= GAP_MAX
         };
         let since = uptime.take().filter(continues).map_or(now, |last| last.since);
-        *uptime = status.has_quorum.then_some(Uptime { since, until: now, term: status.term, holders });
+        *uptime = status.has_quorum.then_some(Uptime { since, until: now, term: status.term });
         (status, now.saturating_duration_since(since))
     }
 

@@ -9,7 +9,6 @@ use microcluster_client::internal::PeerCall;
 use microcluster_client::{Address, Client, Name};
 
 use crate::cluster::Node;
-use crate::db::{AsInternal, Level};
 use crate::error::Error;
 
 /// Provides clients for the cluster members, with pooled mutual TLS (mTLS) connections. Returned by
@@ -164,11 +163,7 @@ impl Connect {
     }
 
     fn client(&self, name: Name, address: Address) -> MemberClient {
-        MemberClient { name, address, client: self.detecting_loops(self.node.client(address), PeerCall::Single) }
-    }
-
-    fn detecting_loops(&self, client: Client, kind: PeerCall) -> Client {
-        if self.node.system_db.internal().has_version(Level::CALL_CHAINS) { client.for_peer_call(kind) } else { client }
+        MemberClient { name, address, client: self.node.client(address).for_peer_call(PeerCall::Single) }
     }
 
     /// One call of a fan-out.
@@ -182,7 +177,7 @@ impl Connect {
         F: Fn(MemberClient) -> R,
         R: Future<Output = Result<T, microcluster_client::Error>>,
     {
-        let client = self.detecting_loops(member.client.notification().timeout(timeout), PeerCall::FanOut);
+        let client = member.client.notification().timeout(timeout).for_peer_call(PeerCall::FanOut);
         let (name, server) = (member.name.clone(), client.server().clone());
         let response = call(MemberClient { client, ..member });
         async move {

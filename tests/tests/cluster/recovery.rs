@@ -428,8 +428,9 @@ async fn running_members_ignore_a_member_that_was_recovered_by_mistake() {
         microctl(&apart, &["cluster", "remove", name, "--force"]).await.done();
     }
     eventually("the log says why the others were not told", async || {
-        // On a busy machine, the ping that finds the other recovery may time out.
-        let (log, reasons) = (apart.log(), ["not resetting a removed member", "unresponsive and was not notified"]);
+        // On a busy machine, the request that the other side rejects may time out.
+        let (log, reasons) =
+            (apart.log(), ["cannot tell a removed member to reset", "unresponsive and was not notified"]);
         let logged: usize = reasons.iter().map(|reason| log.matches(reason).count()).sum();
         (logged == 2).then_some(()).ok_or(log)
     })

@@ -1,12 +1,13 @@
-//! Clusters from before 0.1.13, which this version converts, or leaves to their old members.
+//! Clusters from before 0.1.18, which this version converts, or leaves to their old members.
 
 use std::fs;
 use std::path::Path;
 
-use cluster_tests::{Daemon, Finished, TestCluster, Writers, binary, eventually, microctl};
+use cluster_tests::{Daemon, Finished, TestCluster, binary, eventually, microctl};
+use rusqlite::Connection;
 
 use crate::released::manifest::{Released, ran_in_own_network};
-use crate::released::programs::{VERSION_0_1_12, VERSION_0_1_13, released_program};
+use crate::released::programs::{VERSION_0_1_17, released_program};
 
 const WRITE: [&str; 2] = ["sql", "INSERT INTO texts VALUES ('written since')"];
 const WAIT: [&str; 4] = ["cluster", "upgrade", "--wait", "50s"];
@@ -17,28 +18,116 @@ async fn a_majority_converts_the_cluster_and_the_third_member_follows() {
     if ran_in_own_network("conversion::a_majority_converts_the_cluster_and_the_third_member_follows") {
         return;
     }
-    let mut released = Released::unpack("ac453d1").await;
-    released.start(..2).await;
-    released.run("c1", &COMPLETE);
-    released.run("c2", &WRITE);
-    released.start(2..).await;
-    eventually("the third member has the write", async || {
-        let rows = released.daemons[2].try_sql("SELECT 1 FROM texts('since')").await.map_err(|e| e.to_string())?;
-        if rows.len() == 1 { Ok(()) } else { Err(format!("{rows:?}")) }
-    })
-    .await;
-    released.run("c3", &COMPLETE);
-    released.check_responses().await;
+    for commit in ["ac453d1", "ea7dd92"] {
+        let mut released = Released::unpack(commit).await;
+        released.start(..2).await;
+        released.run("c1", &COMPLETE);
+        released.run("c2", &WRITE);
+        released.start(2..).await;
+        wait_for_write(&released.daemons[2]).await;
+        released.run("c3", &COMPLETE);
+        released.check_responses().await;
+    }
 }
 
-/// A power loss can take the write-ahead log, which holds the whole database of these states. Each member then applies
-/// all entries of the released version again.
+#[tokio::test]
+async fn no_task_fails_on_the_tables_of_an_old_cluster() {
+    if ran_in_own_network("conversion::no_task_fails_on_the_tables_of_an_old_cluster") {
+        return;
+    }
+    for commit in ["f2af619", "ea7dd92"] {
+        let mut released = Released::unpack(commit).await;
+        released.start(..3).await;
+        released.run("c1", &COMPLETE);
+        assert_no_failed_task(&released.daemons[..3]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_corrupt_voter_is_rebuilt_after_the_conversion() {
+    if ran_in_own_network("conversion::a_corrupt_voter_is_rebuilt_after_the_conversion") {
+        return;
+    }
+    let mut released = Released::unpack("f2af619").await;
+    fs::write(released.daemons[2].dir().join("database/state/current"), "?").unwrap();
+    released.start(..3).await;
+    released.run("c1", &COMPLETE);
+    released.run("c2", &WRITE);
+    wait_for_write(&released.daemons[2]).await;
+    assert_eq!(released.daemons[0].sql("SELECT id > 3 FROM core_cluster_members WHERE name = 'c3'").await, [[1]]);
+}
+
+#[tokio::test]
+async fn an_unfinished_join_does_not_block_the_conversion() {
+    if ran_in_own_network("conversion::an_unfinished_join_does_not_block_the_conversion") {
+        return;
+    }
+    let mut released = Released::unpack("f2af619").await;
+    let joiner = format!(
+        "INSERT INTO core_cluster_members \
+         (name, address, certificate, role, schema_internal, schema_external, extensions, last_heartbeat) \
+         SELECT 'c9', '127.78.0.9:9443', '{}', 'PENDING', schema_internal, schema_external, extensions, last_heartbeat \
+         FROM core_cluster_members WHERE name = 'c1'",
+        released.daemons[3].read("server.crt")
+    );
+    edit_replicas(&released.daemons[..3], &joiner);
+    released.start(..3).await;
+    released.run("c1", &COMPLETE);
+    released.run("c2", &WRITE);
+    wait_for_write(&released.daemons[2]).await;
+}
+
+/// The first majority needs the member that has moved.
+#[tokio::test]
+async fn a_member_with_a_new_address_takes_part_in_the_conversion() {
+    if ran_in_own_network("conversion::a_member_with_a_new_address_takes_part_in_the_conversion") {
+        return;
+    }
+    for commit in ["f2af619", "ea7dd92"] {
+        let (mut released, address) = (Released::unpack(commit).await, "127.78.0.12:9443");
+        released.run("c2", &["cluster", "readdress", address]);
+        released.start(..2).await;
+        released.run("c2", &COMPLETE);
+        let recorded = released.daemons[0].sql("SELECT address FROM core_cluster_members WHERE name = 'c2'").await;
+        assert_eq!(recorded, [[address]]);
+        released.run("c2", &WRITE);
+        released.start(2..3).await;
+        wait_for_write(&released.daemons[2]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_release_with_other_migrations_does_not_convert_the_cluster() {
+    if ran_in_own_network("conversion::a_release_with_other_migrations_does_not_convert_the_cluster") {
+        return;
+    }
+    let mut released = Released::unpack("ea7dd92").await;
+    let members = &mut released.daemons[..3];
+    edit_replicas(members, "UPDATE core_cluster_migrations SET checksum = 'of another text' WHERE number = 1");
+    members.iter_mut().for_each(Daemon::spawn);
+    for member in &*members {
+        eventually("the member reports the mismatch", async || {
+            let Finished { code, stdout, stderr, .. } = microctl(member, &WAIT).await;
+            let output = (stdout + &stderr).split_whitespace().collect::<Vec<_>>().join(" ");
+            if code != Some(0) && output.contains("has applied another text") { Ok(()) } else { Err(output) }
+        })
+        .await;
+    }
+    members.iter_mut().for_each(Daemon::kill);
+    for member in &*members {
+        let sql = "SELECT version FROM core_schema WHERE kind = 'internal'";
+        assert_eq!(replica(member).query_row(sql, [], |row| row.get::<_, i64>(0)).unwrap(), 23);
+    }
+}
+
+/// A power loss can take the write-ahead log, which holds all or most of the database of these states. Each member then
+/// applies the entries of the released version again.
 #[tokio::test]
 async fn old_logs_replay_to_the_same_rows() {
     if ran_in_own_network("conversion::old_logs_replay_to_the_same_rows") {
         return;
     }
-    for commit in ["38a733a", "ac453d1", "1267e06", "735678b"] {
+    for commit in ["38a733a", "ac453d1", "1267e06", "735678b", "f2af619", "aa50baa", "4a6f103", "36f5300", "ea7dd92"] {
         let mut released = Released::unpack(commit).await;
         for member in &released.daemons[..3] {
             fs::remove_file(member.dir().join("database/state/state-1.db-wal")).unwrap();
@@ -51,8 +140,8 @@ async fn old_logs_replay_to_the_same_rows() {
 
 #[tokio::test]
 #[ignore = "builds a released commit once, which takes minutes: run it by hand before a release"]
-async fn members_that_meet_0_1_12_say_so_never_lead_and_can_go_back() {
-    let (old, new) = (released_program(VERSION_0_1_12, "microclusterd", "microclusterd"), binary("microclusterd"));
+async fn members_that_meet_0_1_17_change_nothing_until_it_stops() {
+    let (old, new) = (released_program(VERSION_0_1_17, "microclusterd", "microclusterd"), binary("microclusterd"));
     let mut cluster = cluster_of(&old).await;
     let versions = "SELECT schema_internal, sqlite_version, (SELECT group_concat(version) FROM core_schema)
                     FROM core_cluster_members";
@@ -75,13 +164,6 @@ async fn members_that_meet_0_1_12_say_so_never_lead_and_can_go_back() {
     let rejected = joiner.join(&cluster.members[2].token(joiner.name()).await).await.unwrap_err();
     assert!(rejected.to_string().contains("install the same version"), "{rejected}");
 
-    // The new members elect a leader during a short outage of the old one, and then make way again.
-    cluster.members[2].suspend().await;
-    wait_for_leader(&cluster.members[0], &["c1", "c2"]).await;
-    cluster.members[2].resume();
-    wait_for_leader(&cluster.members[0], &["c3"]).await;
-    cluster.members[2].sql(WRITE[1]).await;
-
     // The old version opens the files after a crash, and after a clean stop.
     cluster.members[0].kill();
     assert!(cluster.members[1].stop().await.success());
@@ -90,39 +172,53 @@ async fn members_that_meet_0_1_12_say_so_never_lead_and_can_go_back() {
     for member in &cluster.members {
         member.sql(WRITE[1]).await;
     }
-    assert_eq!(cluster.any().sql("SELECT count(*) FROM texts").await, [[6]]);
+    assert_eq!(cluster.members[2].sql(versions).await, before);
+
+    for member in &mut cluster.members {
+        restart_with(member, &new).await;
+    }
+    for member in &mut cluster.members {
+        member.wait_ready().await;
+    }
+    microctl(cluster.any(), &COMPLETE).await.done();
+    assert_eq!(cluster.any().sql("SELECT count(*) FROM texts").await, [[5]]);
     cluster.all_same(3).await;
     assert_not_rebuilt(cluster.any()).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "builds a released commit once, which takes minutes: run it by hand before a release"]
-async fn a_cluster_of_0_1_12_upgrades_through_a_completed_upgrade_to_0_1_13() {
-    let [old, previous] =
-        [VERSION_0_1_12, VERSION_0_1_13].map(|commit| released_program(commit, "microclusterd", "microclusterd"));
-    let (mut cluster, new) = (cluster_of(&old).await, binary("microclusterd"));
-    let mut writers = Writers::start(&cluster, 3).await;
-    let upgrade = async |member: &mut Daemon, program: &Path| {
-        restart_with(member, program).await;
-        microctl(member, &WAIT).await.done();
-    };
-    for member in &mut cluster.members[1..] {
-        upgrade(member, &previous).await;
+/// No task has used a table or a column before the conversion has added it, and none keeps failing.
+pub async fn assert_no_failed_task(members: &[Daemon]) {
+    for member in members {
+        eventually("no task fails", async || {
+            let tasks = member.status().await.map_err(|e| e.to_string())?.tasks;
+            let has_failed = tasks.values().any(|task| task.is_failing || task.restarts > 0);
+            if has_failed { Err(format!("{tasks:?}")) } else { Ok(()) }
+        })
+        .await;
+        let log = member.log();
+        assert!(!["no such table", "no such column", "has no column"].iter().any(|error| log.contains(error)), "{log}");
     }
-    // The last member must not skip 0.1.13.
-    restart_with(&mut cluster.members[0], &new).await;
-    assert_blocked_by_c3(&cluster.members[0]).await;
-    upgrade(&mut cluster.members[0], &previous).await;
-    microctl(cluster.any(), &COMPLETE).await.done();
+}
 
-    for member in &mut cluster.members {
-        upgrade(member, &new).await;
-        writers.advance(10).await;
+async fn wait_for_write(member: &Daemon) {
+    eventually("the member has the write", async || {
+        let rows = member.try_sql("SELECT 1 FROM texts('since')").await.map_err(|e| e.to_string())?;
+        if rows.len() == 1 { Ok(()) } else { Err(format!("{rows:?}")) }
+    })
+    .await;
+}
+
+/// The database of a stopped member.
+fn replica(member: &Daemon) -> Connection {
+    Connection::open(member.dir().join("database/state/state-1.db")).unwrap()
+}
+
+/// Changes the databases of stopped members alike. A member computes missing page checksums again.
+fn edit_replicas(members: &[Daemon], sql: &str) {
+    for member in members {
+        assert!(replica(member).execute(sql, []).unwrap() > 0, "{sql}");
+        fs::remove_file(member.dir().join("database/state/snapshot-sums-1")).ok();
     }
-    microctl(cluster.any(), &COMPLETE).await.done();
-    writers.stop_and_check(&cluster).await;
-    cluster.all_same(3).await;
-    assert_not_rebuilt(cluster.any()).await;
 }
 
 async fn cluster_of(program: &Path) -> TestCluster {
@@ -148,18 +244,6 @@ async fn assert_blocked_by_c3(member: &Daemon) {
         // `status` succeeds, because the cluster is available.
         assert!(has_advice && (code == Some(0)) == (command == ["status"]), "{command:?}: {output}");
     }
-}
-
-async fn wait_for_leader(observer: &Daemon, names: &[&str]) {
-    eventually(&format!("one of {names:?} leads"), async || {
-        let leader = observer.status().await.map_err(|e| e.to_string())?.leader.map(|leader| leader.name);
-        if leader.as_ref().is_some_and(|name| names.contains(&name.as_str())) {
-            Ok(())
-        } else {
-            Err(format!("{leader:?}"))
-        }
-    })
-    .await;
 }
 
 /// A rebuilt member has a new ID.

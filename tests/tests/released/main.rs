@@ -8,13 +8,11 @@
 mod api_server;
 mod bucket;
 mod conversion;
-mod declarations;
 mod health;
 mod keyed_requests;
 mod manifest;
 mod modules;
 mod programs;
-mod restore;
 mod rolling_upgrade;
 mod state;
 mod transactions;

@@ -6,10 +6,8 @@ use std::process::Command;
 
 /// Version 0.1.18.
 pub const PREVIOUS_RELEASE: &str = "254b514";
-/// The version floor.
-pub const VERSION_0_1_13: &str = "f2af619";
 /// The last version below the version floor.
-pub const VERSION_0_1_12: &str = "735678b";
+pub const VERSION_0_1_17: &str = "ea7dd92";
 
 /// The path of a released binary. It is built once, unless `MICROCLUSTER_BINARIES_<commit>` names a directory with it.
 pub fn released_program(commit: &str, package: &str, program: &str) -> PathBuf {

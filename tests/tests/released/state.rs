@@ -10,6 +10,8 @@ use microcluster_client::Change;
 use rusqlite::Connection;
 use rusqlite::types::Value;
 
+use crate::released::conversion::assert_no_failed_task;
+
 /// The sorted rows of a table as text.
 type Rows = Vec<String>;
 
@@ -55,6 +57,7 @@ async fn state_of_4ca4af6_opens_whole() {
     let cluster = TestCluster { members };
     cluster.settled(&["c1", "c2", "c3"]).await;
     cluster.all_same(3).await;
+    assert_no_failed_task(&cluster.members).await;
 
     let mut kv = restored("kv");
     kv.run_program(binary("kvd"));

@@ -13,7 +13,6 @@ mod role_aggregation;
 mod role_evaluation;
 mod rule;
 mod sharded_map;
-mod wildcard_roles;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};

@@ -10,13 +10,12 @@ use microcluster::changes::History;
 use microcluster::{Caller, ClientCertificates, State};
 use tokio::time::Instant;
 
-use crate::ApiServer;
 use crate::auth::client_ca::ClientCaFile;
 use crate::auth::custom_auth::{Authenticate, SignIn};
 use crate::auth::rbac::{Action, Rbac};
 use crate::auth::requester::Requester;
 use crate::kind::crd::Builtin;
-use crate::store::objects::{ADMISSION_SINCE, ObjectEvent, Store};
+use crate::store::objects::{ObjectEvent, Store};
 use crate::store::service_accounts::{self, TokenObjects, bearer_token};
 use crate::wire::api_error::{ApiError, Result};
 
@@ -107,7 +106,6 @@ impl Checks {
         }
         if let Caller::Certificate(certificate) = caller
             && self.builtin == Builtin::Kubernetes
-            && state.module_schema_version(ApiServer::MODULE) >= ADMISSION_SINCE
             && let Some((user, expires_at)) = Store::new(state.database()?).user_of_certificate(*certificate).await?
         {
             return Ok(Identity { user, proof: Proof::Certificate { expires_at } });

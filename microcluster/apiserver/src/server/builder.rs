@@ -335,8 +335,7 @@ impl From<ApiServer> for Module {
         let rejected = api.limits.body_bytes.saturating_mul(REJECTED_FACTOR);
         let mut module = member_tasks::add(module, &auth_filter)
             .schema(objects::schema())
-            // So that a restored backup of 0.1.1 or later is served while it is migrated.
-            .serves_schema_since(4)
+            .serves_schema_since(objects::SERVED_SINCE)
             .credential_table("apiserver_keys")
             .credential_table("apiserver_certificates")
             .on_user_removal(user_removal::withdraw)
@@ -463,18 +462,12 @@ async fn measure(state: State, into: Metrics) -> Result<()> {
 /// Adds the definitions of this release to the cluster, as soon as all members have them.
 async fn release(state: State) -> Result<()> {
     let Some(auth_filter) = state.shared::<AuthFilter>() else { return Ok(()) };
-    let store = objects::Store::new(state.database()?);
     let failed = |failure: api_error::ApiError| Error::unavailable(failure.to_string());
     let mut descriptions = BTreeMap::new();
     loop {
-        let is_recorded = store.records_definitions();
         let waiting = auth_filter.kinds(&state).install(&auth_filter.service, &state).await.map_err(failed)?;
         if waiting.is_empty() {
-            if is_recorded {
-                return Ok(());
-            }
-            store.wait_for_definition_records().await.map_err(failed)?;
-            continue;
+            return Ok(());
         }
         if waiting != descriptions {
             tracing::info!(?waiting, "new CRDs will be installed once all members have them");

@@ -12,7 +12,6 @@ use microcluster::axum::http::{self, Method, StatusCode};
 use microcluster::axum::response::Response;
 use serde_json::Value;
 
-use crate::ApiServer;
 use crate::auth::admission_rules::Admission;
 use crate::auth::non_resource_action::NonResourceAction;
 use crate::auth::object_action::{Invocation, ObjectAction};
@@ -22,7 +21,7 @@ use crate::kind::table_output;
 use crate::server::settings::Settings;
 use crate::store::kinds::pods::PODS;
 use crate::store::kinds::{services, signing_requests};
-use crate::store::objects::{ACCOUNTS, ADMISSION_SINCE, Freshness, NAMESPACES, ObjectHistory, Store, history};
+use crate::store::objects::{ACCOUNTS, Freshness, NAMESPACES, ObjectHistory, Store, history};
 use crate::store::service_accounts::create_token;
 use crate::verb::kind_registry::Registry;
 use crate::verb::kind_visibility::Exposure;
@@ -98,11 +97,6 @@ impl Service {
             ApiError::timeout(format!("the request took more than {} s{outcome}", time.as_secs_f64()))
         };
         self.places.hold(method, user, tokio::time::timeout(time, work)).await?.map_err(late)
-    }
-
-    /// Whether webhooks, policies and quotas are in force.
-    pub fn has_admission(&self, state: &State) -> bool {
-        state.module_schema_version(ApiServer::MODULE) >= ADMISSION_SINCE
     }
 
     /// Whether the path is that of a kind with messages in protobuf.
@@ -340,8 +334,7 @@ impl Request<'_> {
     /// The webhooks and policies for a write of a client.
     async fn admitter(&self) -> Result<Option<Arc<Admitter>>> {
         let Service { registry, configurations, is_bare, .. } = self.service;
-        let admission = self.store.admission.clone().filter(|_| self.service.has_admission(self.state));
-        let Some(admission) = admission else { return Ok(None) };
+        let Some(admission) = self.store.admission.clone() else { return Ok(None) };
         // A member that does not serve these kinds still enforces the objects that other members have stored.
         if registry.builtin != Builtin::Kubernetes && !self.store.has_admission_objects().await? {
             return Ok(None);

@@ -18,14 +18,9 @@ use crate::wire::offload;
 
 /// Between two looks, so that one look covers many changes.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Between two looks at whether an upgrade has brought admission.
-const UPGRADE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Works until the caller cancels it.
 pub(crate) async fn write(service: &Service, state: &State) -> Result<()> {
-    while !service.has_admission(state) {
-        tokio::time::sleep(UPGRADE_PAUSE).await;
-    }
     let store = Store::new(state.database()?);
     let (mut changes, mut seen) = (store.watch_objects(), 0);
     loop {

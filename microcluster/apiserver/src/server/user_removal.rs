@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::ApiServer;
 use crate::auth::rbac::{BINDINGS, CLUSTER_BINDINGS};
-use crate::store::objects::{ADMISSION_SINCE, SignedCertificate, Store, Stored};
+use crate::store::objects::{SignedCertificate, Store, Stored};
 use crate::verb::write::{self, Target};
 use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::{as_map, finalizers, items};
@@ -30,15 +30,9 @@ pub(crate) async fn withdraw(state: State, user: Name) -> microcluster::Result<V
     }
     let store = Store::new(state.database()?);
     let mut withdrawn = unbind_all(&store, user.as_str()).await?;
-    if has_certificates(&state) {
-        let revoked = store.revoke_certificates(user.as_str()).await?;
-        withdrawn.extend(revoked.iter().map(|fingerprint| format!("signed client certificate {fingerprint}")));
-    }
+    let revoked = store.revoke_certificates(user.as_str()).await?;
+    withdrawn.extend(revoked.iter().map(|fingerprint| format!("signed client certificate {fingerprint}")));
     Ok(withdrawn)
-}
-
-fn has_certificates(state: &State) -> bool {
-    state.module_schema_version(ApiServer::MODULE) >= ADMISSION_SINCE
 }
 
 async fn unbind_all(store: &Store, user: &str) -> Result<Vec<String>> {

@@ -11,7 +11,7 @@ use super::Database;
 use crate::entry::{Error, NodeId};
 use crate::raft::{Call, Reply, ResponseTimeout};
 use crate::rpc_server::Service;
-use crate::state::{DivergenceWatch, Level, Substitute, Writer};
+use crate::state::{DivergenceWatch, Substitute, Writer};
 use crate::support::errors::chain;
 use crate::support::internal_handle::Internal;
 use crate::support::tasks::join_all;
@@ -155,12 +155,11 @@ async fn ask_voters(service: &Service) -> Option<Reports> {
     let status = service.consensus.status();
     // A voter that needs this leader's snapshot cannot take over from it.
     let purged = service.log.ends().0.filter(|_| status.is_leader()).map_or(0, |purged| purged.index);
-    let compares_marks = service.shared.has_version(Level::ORDERED_MARKS);
     let mut calls = Vec::new();
     for (id, peer) in status.nodes.iter().filter(|(id, _)| **id != service.node_id && status.voters.contains(id)) {
         calls.push(async move {
-            let call = if compares_marks { Call::DivergenceMark } else { Call::Divergence };
-            let reply = service.consensus.peers.ask(*id, &peer.address, call, ResponseTimeout::LIVENESS).await;
+            let reply =
+                service.consensus.peers.ask(*id, &peer.address, Call::DivergenceMark, ResponseTimeout::LIVENESS).await;
             let (mark, serves_at) = match reply {
                 Ok(Reply::Divergence { has_diverged: false, serves_at }) => (Mark::Unmarked, serves_at),
                 Ok(Reply::Divergence { has_diverged: true, serves_at }) => (Mark::Other, serves_at),

@@ -10,7 +10,7 @@ use crate::entry::{Body, Error, NodeId, Peer};
 use crate::raft::network::progress::steps_of;
 use crate::raft::{Call, Reply, ResponseTimeout};
 use crate::state::execution::authorizer::BOOKKEEPING_PREFIX;
-use crate::state::{Digest, Findings, Level, TableSums};
+use crate::state::{Digest, Findings, TableSums};
 use crate::support::internal_handle::{AsInternal, Internal};
 use crate::support::progress::{done_bytes, unless_stalled};
 use crate::support::tasks::join_all;
@@ -231,9 +231,7 @@ impl Database {
         }
         let (voters, diverged, table_sums) = (self.status().voters, BTreeSet::new(), BTreeMap::new());
         let mut digests = Digests { index, digests, findings, voters, diverged, table_sums };
-        if self.internal().has_version(Level::OUTCOME_CHECKS) {
-            self.add_divergences(&mut digests).await;
-        }
+        self.add_divergences(&mut digests).await;
         Ok(digests)
     }
 
@@ -269,13 +267,9 @@ impl Database {
         }
     }
 
-    /// `None` while some member may run a version without integrity checks.
     async fn findings_of(&self, id: NodeId, peer: &Peer, index: u64) -> Result<Option<Findings>, String> {
         if id == self.inner.service.node_id {
             return Ok(self.inner.shared.digests.findings(index));
-        }
-        if !self.internal().has_version(Level::INTEGRITY_CHECKS) {
-            return Ok(None);
         }
         match self.inner.consensus.peers.ask(id, &peer.address, Call::Findings(index), ResponseTimeout::LONG_WORK).await
         {
@@ -358,20 +352,13 @@ impl Internal<Database> {
     /// Tells the members that this comparison shows to be wrong to rebuild themselves.
     pub async fn condemn(&self, verification: &Verification) {
         let index = verification.index;
-        let corrupt = verification.members.iter().filter(|(_, _, verdict)| matches!(verdict, Verdict::Damaged(_)));
-        let is_minority = corrupt.count() * 2 <= verification.members.len();
-        let uses_permits = self.has_version(Level::INTEGRITY_CHECKS);
         let mut calls = Vec::new();
         for (id, peer, verdict) in &verification.members {
             let is_wrong = verification.internal().wrong().any(|(wrong, ..)| wrong == id);
             calls.push(async move {
                 let reason = match verdict {
-                    Verdict::Damaged(reason) if uses_permits => {
+                    Verdict::Damaged(reason) => {
                         return self.report_corruption(*id, peer, reason.clone()).await;
-                    }
-                    // Up to 0.1.13, a corrupt member does not ask to be rebuilt.
-                    Verdict::Damaged(reason) if is_wrong && is_minority => {
-                        format!("the state cannot be read: {reason}")
                     }
                     Verdict::Different if is_wrong => {
                         format!("its content differed from that of the other members at log entry {index}")
@@ -397,7 +384,7 @@ impl Internal<Database> {
     }
 
     /// Tells one member to move its database aside and rebuild it from the others.
-    pub async fn condemn_member(&self, id: NodeId, peer: &Peer, reason: String) {
+    async fn condemn_member(&self, id: NodeId, peer: &Peer, reason: String) {
         tracing::error!(member = %peer, reason, "a member's database is wrong; rebuilding it from the others");
         if id == self.inner.service.node_id {
             return self.inner.service.condemn(&reason);

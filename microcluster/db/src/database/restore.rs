@@ -12,11 +12,10 @@ use super::Database;
 use crate::entry::{Body, Error, RestoreParameters};
 use crate::raft::ResponseTimeout;
 use crate::raft::is_majority;
-use crate::raft::network::file_checksum::{Checksum, Hasher};
 use crate::raft::network::message::{Call, RestoreFileStart};
 use crate::raft::network::restore_transfer::send_file;
 use crate::state::work_unit::{TIMEOUT_MAX, WorkUnit, without_depth_limit};
-use crate::state::{Level, restore, state_file};
+use crate::state::{restore, state_file};
 use crate::support::files::File;
 use crate::support::internal_handle::Internal;
 use crate::support::progress::Step;
@@ -155,9 +154,8 @@ impl Internal<Database> {
     ) -> Result<Restored, RestoreError> {
         let (path, dir, disk) = (file.path(), file.dir.clone(), Arc::clone(&self.inner.shared.disk));
         let step = self.steps().start("hashing a restore file", state_file::bytes(&path));
-        let hasher = if self.has_version(Level::RESTORE_CRC) { Hasher::crc32c() } else { Hasher::sha256() };
-        let measured = move || -> io::Result<(u64, Checksum)> {
-            let measured = measure(&path, hasher, &step)?;
+        let measured = move || -> io::Result<(u64, u32)> {
+            let measured = measure(&path, &step)?;
             disk.open_and_sync(&dir)?;
             Ok(measured)
         };
@@ -202,14 +200,14 @@ impl Internal<Database> {
 }
 
 /// The size and the checksum of a file, which is on stable storage afterwards.
-fn measure(path: &Path, mut hasher: Hasher, step: &Step) -> io::Result<(u64, Checksum)> {
+fn measure(path: &Path, step: &Step) -> io::Result<(u64, u32)> {
     let mut file = File::open(path)?;
-    let (mut chunk, mut size) = (vec![0; 256 << 10], 0);
+    let (mut chunk, mut size, mut checksum) = (vec![0; 256 << 10], 0, 0);
     while let length @ 1.. = file.read(&mut chunk)? {
         size += length as u64;
         step.advance(length as u64);
-        hasher.update(&chunk[..length]);
+        checksum = crc32c::crc32c_append(checksum, &chunk[..length]);
     }
     file.sync_all()?;
-    Ok((size, hasher.finish()))
+    Ok((size, checksum))
 }

@@ -51,11 +51,9 @@ pub enum Failure {
     },
     /// See [`KeyReused`].
     KeyReused,
-    /// A premise of the write was false. Only in a `Body::Rejected`, from
-    /// [`Level::ACCESS_CHECKS`](crate::Level::ACCESS_CHECKS) on.
+    /// A premise of the write was false. Only in a `Body::Rejected`.
     AccessChanged,
-    /// The request has succeeded in its first run, and failed on this member. From
-    /// [`Level::OUTCOME_CHECKS`](crate::Level::OUTCOME_CHECKS) on.
+    /// The request has succeeded in its first run, and failed on this member.
     Diverged,
     /// Replaces the stored outcome of a keyed write that a restore has undone. From
     /// [`Level::SAFE_DEFAULTS`](crate::Level::SAFE_DEFAULTS) on.

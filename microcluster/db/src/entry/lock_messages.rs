@@ -50,8 +50,7 @@ impl Terms {
 /// A member's call to the leader about the write lock.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum LockCall {
-    /// The request for the lock before level 18, which is always rejected. A member of 0.1.13 sends it only while its
-    /// replica is too far behind to run a transaction.
+    /// Always rejected. Only for 0.1.18: it identifies the other calls by their positions.
     Retired,
     /// Extends a lease.
     Renew { lease: u64 },

@@ -113,7 +113,7 @@ pub(crate) enum Body {
     WithEpilogue(Box<WithEpilogue>),
 }
 
-/// A request with a final statement of the daemon. Members send it only from `Level::TRACKED_REQUESTS` on.
+/// A request with a final statement of the daemon.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct WithEpilogue {
     pub body: Body,

@@ -76,9 +76,8 @@ impl Consensus {
         self.changed(self.when_free(|| self.raft.change_membership(change(), true))).await
     }
 
-    /// Changes the voters by joint consensus. openraft would add or demote a single voter in one entry. But a demoted
-    /// voter of 0.1.9 or 0.1.10 votes for a log that lacks its last entries, which is safe only in a joint
-    /// configuration.
+    /// Changes the voters by joint consensus. openraft would add or demote a single voter in one entry. The joint
+    /// configuration is safe however a demoted voter votes or campaigns.
     async fn change_voters(&self, change: impl Fn(&BTreeSet<NodeId>) -> BTreeSet<NodeId>) -> Changed<()> {
         let stored = self.raft.with_raft_state(|state| state.membership_state.effective().clone()).await?;
         let (before, mut last_membership_log_id) = (stored.get_joint_config(), *stored.log_id());

@@ -5,7 +5,6 @@ mod backpressure;
 mod call_error;
 mod client;
 pub(crate) mod connection;
-pub(crate) mod file_checksum;
 mod link;
 pub(crate) mod message;
 mod open_calls;

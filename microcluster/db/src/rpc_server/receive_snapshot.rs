@@ -7,7 +7,6 @@ use std::sync::Arc;
 use super::Service;
 use crate::entry::{Snapshot, SnapshotData};
 use crate::raft::network::connection::Frames;
-use crate::raft::network::file_checksum::Checksum;
 use crate::raft::network::message::{Frame, Reply, SnapshotStart};
 use crate::raft::network::progress::{note_failure, start_receiving};
 use crate::raft::network::receive_file::receive_file;
@@ -39,7 +38,7 @@ pub(crate) async fn receive(service: &Service, start: Frame, frames: &mut Frames
     if let Err(differs) = service.agree_on_snapshot(start.vote, start.meta.last_log_id).await {
         return Ok(Reply::Failed(differs.to_string()));
     }
-    let (dir, expected) = (service.dir.join(state_files::STATE), (start.size, Checksum::Crc32c(start.checksum)));
+    let (dir, expected) = (service.dir.join(state_files::STATE), (start.size, start.checksum));
     let received = receive_file(frames, &dir, expected, &step, || service.consensus.note_leader(start.vote)).await?;
     let received = received.inspect_err(|error| note_failure(&service.shared, &step, error));
     let incoming = match received.map_err(|error| error.to_string()).and_then(|file| file.intact("snapshot")) {

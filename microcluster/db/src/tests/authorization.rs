@@ -11,7 +11,7 @@ use crate::internal::{
     Authorization, Denial, Premise, Requirement, Review, Revocable, SentKey, WriteForm, WriteOptions,
 };
 use crate::support::internal_handle::AsInternal;
-use crate::{Consistency, Database, Error, Level, Statement};
+use crate::{Consistency, Database, Error, Statement};
 
 const REVOKE: &str = "DELETE FROM core_cluster_example";
 const INSERT: &str = "INSERT INTO t VALUES (1)";
@@ -87,8 +87,8 @@ impl Use {
     }
 }
 
-async fn cluster(size: u64, level: u64) -> Cluster {
-    let cluster = Cluster::at_level(size, level).await;
+async fn cluster(size: u64) -> Cluster {
+    let cluster = Cluster::new(size).await;
     script(&cluster.db(1), "CREATE TABLE t(a)").await.unwrap();
     let keys = "CREATE TABLE core_cluster_idempotency_keys \
                 (id INTEGER PRIMARY KEY, name UNIQUE, number, statements, at, outcome); \
@@ -134,12 +134,10 @@ async fn on_stale_member(
 #[test]
 fn a_stale_member_grants_nothing_by_catching_up() {
     virtual_time::run(async || {
-        for (level, needs_snapshot) in
-            [(Level::ACCESS_CHECKS, false), (Level::ACCESS_CHECKS, true), (Level::ACCESS_CHECKS - 1, false)]
-        {
-            let cluster = cluster(3, level).await;
+        for needs_snapshot in [false, true] {
+            let cluster = cluster(3).await;
             for (one, result) in USES.iter().zip(on_stale_member(&cluster, needs_snapshot, || None).await) {
-                assert!(matches!(result, (Err(Error::Cancelled { .. }), Some(_))), "{one:?} at {level}: {result:?}");
+                assert!(matches!(result, (Err(Error::Cancelled { .. }), Some(_))), "{one:?}: {result:?}");
             }
             assert_eq!(number(&cluster.db(1), COUNT).await, 0);
             cluster.wait_same().await;
@@ -150,7 +148,7 @@ fn a_stale_member_grants_nothing_by_catching_up() {
 #[test]
 fn a_write_whose_access_has_only_changed_runs_once() {
     virtual_time::run(async || {
-        let cluster = cluster(3, Level::ACCESS_CHECKS).await;
+        let cluster = cluster(3).await;
         let results = on_stale_member(&cluster, false, || Some(Reviewer { is_available: true })).await;
         assert!(results.iter().all(|result| matches!(result, (Ok(()), None))), "{results:?}");
         assert_eq!(number(&cluster.db(1), COUNT).await, 4);
@@ -160,7 +158,7 @@ fn a_write_whose_access_has_only_changed_runs_once() {
 #[test]
 fn a_review_without_a_verdict_denies_nothing() {
     virtual_time::run(async || {
-        let cluster = cluster(1, Level::ACCESS_CHECKS).await;
+        let cluster = cluster(1).await;
         let db = cluster.db(1);
         let requests = join_all([(); 2].map(|()| admit(&db, Some(Reviewer { is_available: false })))).await;
         requests[1].clone().scope(Use::Plain.run(&db)).await.unwrap();
@@ -177,7 +175,7 @@ fn a_review_without_a_verdict_denies_nothing() {
 fn a_revocation_stops_a_write_that_waits_for_the_same_turn() {
     virtual_time::run(async || {
         for one in [Use::Plain, Use::Closure] {
-            let cluster = cluster(1, Level::ACCESS_CHECKS).await;
+            let cluster = cluster(1).await;
             let (db, core) = (cluster.db(1), cluster.db(1).internal().core());
             let (request, lock) = (admit(&db, None).await, db.begin().await.unwrap());
             let revoke = async {
@@ -200,7 +198,7 @@ fn a_revocation_stops_a_write_that_waits_for_the_same_turn() {
 #[test]
 fn an_unrelated_change_costs_a_write_no_second_attempt_and_an_operation_outlives_its_caller() {
     virtual_time::run(async || {
-        let cluster = cluster(1, Level::ACCESS_CHECKS).await;
+        let cluster = cluster(1).await;
         let (db, core) = (cluster.db(1), cluster.db(1).internal().core());
         let request = admit(&db, None).await;
         db.execute(INSERT, ()).await.unwrap();
@@ -219,8 +217,8 @@ fn an_unrelated_change_costs_a_write_no_second_attempt_and_an_operation_outlives
 #[test]
 fn a_premise_of_one_database_is_evaluated_again_in_the_next() {
     virtual_time::run(async || {
-        let first = cluster(1, Level::ACCESS_CHECKS).await;
-        let next = cluster(1, Level::ACCESS_CHECKS).await;
+        let first = cluster(1).await;
+        let next = cluster(1).await;
         // The premise has held at a higher index than the next database has.
         for _ in 0..60 {
             first.db(1).execute(INSERT, ()).await.unwrap();

@@ -4,7 +4,6 @@ mod round_trip;
 
 use crate::database::RestoreFile;
 use crate::harness::{Cluster, until};
-use crate::raft::network::file_checksum::{Checksum, Hasher};
 use crate::raft::network::message::{RestoreFileStart, put_frame};
 use crate::raft::network::restore_transfer::send_file;
 use crate::state::restore::file_path;
@@ -126,38 +125,30 @@ async fn a_restore_that_fails_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_stores_a_file_only_if_it_matches_either_kind_of_checksum() {
+async fn a_member_stores_a_file_only_if_it_matches_its_checksum() {
     let cluster = Cluster::new(2).await;
     let (db, mut content) = (cluster.db(1), vec![7; 3 << 20]);
     let (source, address) = (db.internal().restore_file(), db.status().nodes[&2].address.clone());
-    for (file, mut hasher) in [(1, Hasher::crc32c()), (2, Hasher::sha256())] {
-        hasher.update(&content);
-        let start = RestoreFileStart { file, size: content.len() as u64, checksum: hasher.finish() };
-        for expected in [Some("the received file is corrupt"), None] {
-            // The second flip undoes the first.
-            content[2 << 20] ^= 1;
-            std::fs::write(source.path(), &content).unwrap();
-            let sent = send_file(&db.inner.consensus.peers, 2, &address, &start, &source.path()).await;
-            let stored =
-                std::fs::read(file_path(cluster.db(2).internal().restore_file().path().parent().unwrap(), file)).ok();
-            match expected {
-                Some(reason) => assert!(sent.unwrap_err().to_string().contains(reason) && stored.is_none()),
-                None => assert!(sent.is_ok() && stored.as_ref() == Some(&content), "{sent:?}"),
-            }
+    let file = 1;
+    let start = RestoreFileStart { file, size: content.len() as u64, checksum: crc32c::crc32c(&content) };
+    for expected in [Some("the received file is corrupt"), None] {
+        // The second flip undoes the first.
+        content[2 << 20] ^= 1;
+        std::fs::write(source.path(), &content).unwrap();
+        let sent = send_file(&db.inner.consensus.peers, 2, &address, &start, &source.path()).await;
+        let stored =
+            std::fs::read(file_path(cluster.db(2).internal().restore_file().path().parent().unwrap(), file)).ok();
+        match expected {
+            Some(reason) => assert!(sent.unwrap_err().to_string().contains(reason) && stored.is_none()),
+            None => assert!(sent.is_ok() && stored.as_ref() == Some(&content), "{sent:?}"),
         }
     }
 }
 
 #[test]
-fn the_announcement_with_sha256_is_that_of_0_1_16() {
-    #[derive(serde::Serialize)]
-    struct Released {
-        file: u64,
-        size: u64,
-        digest: [u8; 32],
-    }
+fn the_announcement_is_that_of_the_previous_release() {
     let (mut released, mut current) = (Vec::new(), Vec::new());
-    put_frame(&mut released, 15, 1, &Released { file: 1 << 40, size: 300, digest: [200; 32] }).unwrap();
-    RestoreFileStart { file: 1 << 40, size: 300, checksum: Checksum::Sha256([200; 32]) }.put(&mut current).unwrap();
+    put_frame(&mut released, 43, 1, &(1_u64 << 40, 300_u64, 200_u32)).unwrap();
+    RestoreFileStart { file: 1 << 40, size: 300, checksum: 200 }.put(&mut current).unwrap();
     assert_eq!(current, released);
 }

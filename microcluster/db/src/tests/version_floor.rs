@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use openraft::raft::{AppendEntriesRequest, VoteResponse};
 use parking_lot::Mutex;
 
-use crate::entry::{Batch, Body, Outcome, Request, RequestId, Scope, SubmitError, Vote};
+use crate::entry::{Batch, Body, Outcome, Request, RequestId, Scope, Vote};
 use crate::harness::{Cluster, address, number, script, until};
 use crate::raft::network::message::{AppendResponse, Frame, kind};
 use crate::raft::network::testing;
@@ -101,22 +101,6 @@ fn a_leader_of_an_earlier_version_gets_writes_only_from_the_floor_on() {
     });
 }
 
-#[test]
-fn a_member_of_0_1_13_with_an_empty_replica_learns_the_floor_and_gets_no_lock() {
-    virtual_time::run(async || {
-        let cluster = Cluster::new(2).await;
-        let leader = cluster.leader().await;
-        let follower = cluster.db(3 - leader);
-        let send = async |kind: u8, body: &'static [u8]| {
-            let call = Frame { kind, number: 1, body: Bytes::from_static(body) }.call().unwrap();
-            follower.inner.consensus.peers.call(leader, &address(leader), call).await.unwrap()
-        };
-        assert!(matches!(send(23, &[]).await, Reply::Floor));
-        // The old request for the lock, with a timeout of 60 s.
-        assert!(matches!(send(19, &[0, 60, 0]).await, Reply::Lock(Err(SubmitError::Busy))));
-    });
-}
-
 /// Logs a script without running it first, as versions up to 0.1.2 did.
 pub(super) async fn log_unexecuted(leader: &Database, script: String) -> Outcome {
     let (request, (sender, response)) = (request(script), crate::state::ResponseSender::channel());
@@ -180,7 +164,6 @@ impl PeerConnector for Mocks {
             state.calls.push(frame.kind);
             match frame.call().unwrap() {
                 _ if is_c3 && state.is_c3_stopped => None,
-                Call::Floor => Some(Reply::Floor),
                 Call::VersionFloor if is_c3 => Some(Reply::VersionFloor(FLOOR_OF_0_1_18)),
                 Call::VersionFloor => Some(Reply::VersionFloor(Level::FLOOR)),
                 Call::PreVote(_) => Some(Reply::WouldVote(!state.rejects_candidates)),

@@ -35,8 +35,8 @@ use crate::api::rare_headers;
 use crate::api::route::Route;
 use crate::api::streams::stream_shutdown::is_endless;
 use crate::cluster::Node;
-use crate::cluster::proxy_pool::{Destination, SHARED_WINDOW_BODY_MAX, SharedConnection};
-use crate::db::{AsInternal, Level, ResponseTimeout};
+use crate::cluster::proxy_pool::{Destination, SharedConnection};
+use crate::db::ResponseTimeout;
 use crate::error::Error;
 use crate::fair_share::{FairShare, Share};
 
@@ -79,7 +79,7 @@ pub(crate) struct Proxied<'a> {
 struct Relayed {
     body: Incoming,
     is_head: bool,
-    _shares: Vec<Share>,
+    _share: Share,
     _connection: Option<Arc<SharedConnection>>,
 }
 
@@ -102,12 +102,9 @@ impl<'a> Proxied<'a> {
     pub fn new(node: &'a Node, request: Request, replay_bytes_max: usize) -> Result<Proxied<'a>, Error> {
         let (head, body) = request.into_parts();
         let context = RequestContext::of(&head.extensions)?.clone();
-        let has_notices = |_: &_| node.system_db.internal().has_version(Level::DISCONNECT_NOTICES);
         let is_application_user = context.user.as_ref().is_some_and(|credential| credential.is_of_application());
-        let reports_revocation =
-            is_application_user && node.system_db.internal().has_version(Level::REVOCATION_NOTICES);
-        let revocation = context.revocation.as_ref().filter(|_| reports_revocation).cloned();
-        let notice = context.disconnect.clone().filter(has_notices).map(|it| DisconnectNotice::new(it, revocation));
+        let revocation = context.revocation.as_ref().filter(|_| is_application_user).cloned();
+        let notice = context.disconnect.clone().map(|it| DisconnectNotice::new(it, revocation));
         let body = Replay::new(body, replay_bytes_max);
         Ok(Proxied { node, head, timeout: context.forward_timeout, context, body, notice })
     }
@@ -126,11 +123,11 @@ impl<'a> Proxied<'a> {
         self.context.confirm_caller().await.map_err(Failure::Final)?;
         let address = self.node.peers.locations.address(member, recorded);
         let to = Destination { member: member.clone(), address, is_core: self.is_core() };
-        let (shares, is_dedicated) = self.admit().await?;
+        let (share, is_dedicated) = self.admit().await?;
         let effect = Effect::of_call(&self.head.method);
         let sent = match is_dedicated {
-            true => self.over_dedicated(&to, shares).boxed(),
-            false => self.over_shared(&to, shares).boxed(),
+            true => self.over_dedicated(&to, share).boxed(),
+            false => self.over_shared(&to, share).boxed(),
         };
         let sent = async {
             let Some(notice) = &self.notice else { return sent.await };
@@ -162,27 +159,23 @@ impl<'a> Proxied<'a> {
     }
 
     /// Takes the client's share, and decides whether the request needs a connection of its own.
-    async fn admit(&self) -> Result<(Vec<Share>, bool), Failure> {
+    async fn admit(&self) -> Result<(Share, bool), Failure> {
         let shares = self.node.peers.proxy.shares(self.context.state.budgets().memory.limit());
         if self.is_core() {
             let pool = if self.context.is_for_leader { &shares.core_for_leader } else { &shares.core_streams };
-            return Ok((self.take(pool, 1).await?, false));
+            return Ok((self.take(pool).await?, false));
         }
-        // 0.1.14 shares one window among uploads, and reserves no connections for Raft, so all senders divide their
-        // limit. Remove both cases when rolling upgrades start at 0.1.15.
-        let may_fill_window = !self.has_level() && self.body.length().is_none_or(|it| it > SHARED_WINDOW_BODY_MAX);
-        if !self.is_upgrade() && !may_fill_window {
-            return Ok((self.take(&shares.streams, 1).await?, false));
+        if !self.is_upgrade() {
+            return Ok((self.take(&shares.streams).await?, false));
         }
-        let senders = if self.has_level() { 1 } else { self.node.trust.current().iter().skip(1).count().max(1) };
-        Ok((self.take(&shares.dedicated, senders).await?, true))
+        Ok((self.take(&shares.dedicated).await?, true))
     }
 
-    async fn take(&self, pool: &FairShare, count: usize) -> Result<Vec<Share>, Failure> {
+    async fn take(&self, pool: &FairShare) -> Result<Share, Failure> {
         let (client, started) = (client_key(&self.context), Instant::now());
         loop {
-            if let Some(shares) = (0..count).map(|_| pool.take(client)).collect() {
-                return Ok(shares);
+            if let Some(share) = pool.take(client) {
+                return Ok(share);
             }
             if started.elapsed() >= SHARE_TIMEOUT {
                 return Err(Failure::Final(Error::throttled(
@@ -194,14 +187,14 @@ impl<'a> Proxied<'a> {
         }
     }
 
-    async fn over_shared(&self, to: &Destination, shares: Vec<Share>) -> Result<Response, Failure> {
+    async fn over_shared(&self, to: &Destination, share: Share) -> Result<Response, Failure> {
         let (peers, mut is_retry) = (&self.node.peers, false);
         loop {
             let connection = peers.proxy.connection(to);
             let sender = connection.sender(|| peers.dial_proxy(to, "h2").boxed()).await;
             let mut sender = sender.map_err(|e| unreachable(to, e))?;
             let error = match sender.try_send_request(self.outgoing(to, Some(&connection))?).await {
-                Ok(response) => return Ok(self.relay(response, shares, Some(connection))),
+                Ok(response) => return Ok(self.relay(response, share, Some(connection))),
                 Err(error) => error,
             };
             if error.message().is_none() && !is_unprocessed(error.error()) {
@@ -215,10 +208,9 @@ impl<'a> Proxied<'a> {
         }
     }
 
-    async fn over_dedicated(&self, to: &Destination, shares: Vec<Share>) -> Result<Response, Failure> {
+    async fn over_dedicated(&self, to: &Destination, share: Share) -> Result<Response, Failure> {
         let (peers, tasks) = (&self.node.peers, &self.node.transports);
-        let handshake =
-            self.take(&peers.proxy.shares(self.context.state.budgets().memory.limit()).handshakes, 1).await?;
+        let handshake = self.take(&peers.proxy.shares(self.context.state.budgets().memory.limit()).handshakes).await?;
         let stream = peers.dial_proxy(to, "http/1.1").await.map_err(|e| unreachable(to, e))?;
         drop(handshake);
         let opened = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
@@ -234,7 +226,7 @@ impl<'a> Proxied<'a> {
         };
         let client = self.head.extensions.get::<OnUpgrade>().cloned();
         let Some(client) = client.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS) else {
-            return Ok(self.relay(response, shares, None));
+            return Ok(self.relay(response, share, None));
         };
         let protocol = self.head.headers.get(UPGRADE).map(HeaderValue::as_bytes).unwrap_or_default();
         let tunnel = Tunnel {
@@ -245,7 +237,7 @@ impl<'a> Proxied<'a> {
                 .then(|| self.context.connection.stream_owner.clone()),
             revocation: self.context.revocation().map_err(Failure::Unknown)?,
         };
-        tasks.spawn("proxied upgrade", tunnel.run(tasks.clone()).map(|()| drop(shares)));
+        tasks.spawn("proxied upgrade", tunnel.run(tasks.clone()).map(|()| drop(share)));
         Ok(response.map(|_| Body::empty()))
     }
 
@@ -280,7 +272,6 @@ impl<'a> Proxied<'a> {
         }
         headers.insert(PASSED_ON, caller);
         if !to.is_core
-            && self.has_level()
             && let Some(origin) = origin::describe(context.connection.peer, head.version, &head.uri)
         {
             headers.append(PASSED_ON, origin);
@@ -314,7 +305,7 @@ impl<'a> Proxied<'a> {
     fn relay(
         &self,
         response: Response<Incoming>,
-        _shares: Vec<Share>,
+        _share: Share,
         _connection: Option<Arc<SharedConnection>>,
     ) -> Response {
         let (mut head, body) = response.into_parts();
@@ -322,7 +313,7 @@ impl<'a> Proxied<'a> {
         rare_headers::remove(&mut head.headers, &CONNECTION);
         rare_headers::remove(&mut head.headers, &TRANSFER_ENCODING);
         let is_head = self.head.method == Method::HEAD;
-        let response = Response::from_parts(head, Body::new(Relayed { body, is_head, _shares, _connection }));
+        let response = Response::from_parts(head, Body::new(Relayed { body, is_head, _share, _connection }));
         if is_endless(&response) { chunk_framing::unframe(response) } else { response }
     }
 
@@ -333,10 +324,6 @@ impl<'a> Proxied<'a> {
 
     fn is_upgrade(&self) -> bool {
         self.head.extensions.get::<OnUpgrade>().is_some()
-    }
-
-    fn has_level(&self) -> bool {
-        self.node.system_db.internal().has_version(Level::STREAMING_PROXY)
     }
 }
 

@@ -25,7 +25,7 @@ use crate::api::openapi::{Describe, Types};
 use crate::api::route::Outcome;
 use crate::cluster::fleet::filter::members_where;
 use crate::cluster::join::{Claim, JoinerVersions};
-use crate::cluster::{ConfirmError, Confirmation, HookRejection, JoinerState, Membership, Peers, Removal, RemoveError};
+use crate::cluster::{ConfirmError, Confirmation, HookRejection, JoinerState, Membership, Removal, RemoveError};
 use crate::error::{Error, Result};
 use crate::state::State;
 use crate::tasks::blocking;
@@ -203,7 +203,7 @@ pub async fn upgrade_continue(
 }
 
 /// POST `/core/internal/cluster`: a joiner asks for admission with its token. In the query: `answering` if it responds
-/// at its address already, `clock` for its time, `sqlite` for its version of SQLite, `backoff` if it retries a 429.
+/// at its address already, `clock` for its time, `sqlite` for its version of SQLite.
 pub async fn joiner_admit(
     state: State,
     headers: HeaderMap,
@@ -213,7 +213,6 @@ pub async fn joiner_admit(
     go_joiner::reject(&state, &headers, &request.secret).await?;
     let joiner = JoinerState {
         answering: flags.has("answering"),
-        backs_off: flags.has("backoff"),
         clock_ms: flags.number("clock")?,
         sqlite: flags.number("sqlite")?,
         further,
@@ -262,13 +261,7 @@ pub async fn membership_show(
 
 /// PUT `/core/internal/cluster/{name}`: this member was removed and forgets the cluster. Its database stays in
 /// `database.removed`, unless `?delete-data=1` deletes it.
-pub async fn member_reset(
-    state: State,
-    PathName(name): PathName,
-    flags: Flags,
-    Extension(context): Extension<RequestContext>,
-    headers: HeaderMap,
-) -> Result<ApiResponse<Empty>> {
+pub async fn member_reset(state: State, PathName(name): PathName, flags: Flags) -> Result<ApiResponse<Empty>> {
     let node = state.node()?;
     let member_name = &node.name;
     if *member_name != name {
@@ -276,14 +269,6 @@ pub async fn member_reset(
     }
     if flags.number("id")?.is_some_and(|id| id != node.id) {
         return Err(Error::not_found(format!("the member {member_name} has since rejoined with a different ID")));
-    }
-    // Members of earlier versions do not send the recovery that their database stems from.
-    if !headers.contains_key(Peers::RECOVERY)
-        && let Some(certificate) = context.connection.certificate
-        && let Some(reason) = node.trust_refresher.differs_in_recovery(&certificate).await
-    {
-        let message = format!("{member_name} will not reset its cluster state: {reason}");
-        return Err(Error::new(StatusCode::PRECONDITION_FAILED, message));
     }
     // Recorded on disk before the response, so that the next start finishes the reset after a crash.
     let (dir, delete_data) = (state.dir().clone(), flags.has("delete-data"));

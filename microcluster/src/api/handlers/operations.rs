@@ -14,7 +14,7 @@ use crate::api::extract::Flags;
 use crate::api::tracking::{RunningHandlers, owner};
 use crate::cluster::request_records::usage;
 use crate::cluster::{Node, request_records};
-use crate::db::{AsInternal, Consistency, Level};
+use crate::db::Consistency;
 use crate::error::{Error, Result};
 use crate::state::State;
 use crate::tasks::join_all;
@@ -68,8 +68,7 @@ pub async fn key_support_show(state: State, flags: Flags) -> Result<ApiResponse<
     let Some((method, path)) = flags.text("method").zip(flags.text("path")) else {
         return Err(Error::bad_request("name the route with the query parameters method and path"));
     };
-    let has_level = state.node()?.system_db.internal().has_version(Level::TRACKED_REQUESTS);
-    Ok(ApiResponse(has_level && state.components().keyed_routes.contains(&method, &path)))
+    Ok(ApiResponse(state.components().keyed_routes.contains(&method, &path)))
 }
 
 /// POST `/core/1.0/operations/{id}/abandon`
@@ -105,8 +104,6 @@ pub(super) async fn add_running_requests(report: &mut UpgradeReport, node: &Node
     for (name, requests) in join_all(calls).await {
         match requests {
             Ok(requests) => report.running_requests.extend(RunningHandlers::seen_by(caller, requests)),
-            // 0.1.15 keeps no such list.
-            Err(error) if error.code() == Some(404) => {}
             Err(error) => {
                 report.pauses.push(format!("{name} may have running requests, but cannot list them: {error}"))
             }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use axum::body::HttpBody;
 use http::StatusCode;
 use http::header::CONTENT_LENGTH;
-use microcluster_client::internal::QueryString;
 use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -85,9 +84,9 @@ async fn token_slot(exchange: &mut Exchange<'_>) -> Result<OwnedSemaphorePermit,
     let Exchange { context, request, token_slots, .. } = exchange;
     let body = std::mem::take(request.body_mut());
     *request.body_mut() = body_limits::read(context, body).await?.into();
-    // A joiner of 0.1.13 or earlier treats a 429 as a final rejection.
-    let backs_off = QueryString::of(request.uri()).flag("backoff");
-    let status = if backs_off { StatusCode::TOO_MANY_REQUESTS } else { StatusCode::SERVICE_UNAVAILABLE };
+    // A joiner waits longer for its admission after a 429. The other requests with a token are retried after a 503.
+    let is_admission = request.uri().path() == "/core/internal/cluster";
+    let status = if is_admission { StatusCode::TOO_MANY_REQUESTS } else { StatusCode::SERVICE_UNAVAILABLE };
     let slot = Arc::clone(token_slots).try_acquire_owned();
     slot.map_err(|_| Error::new(status, "too many concurrent join requests; try again").retry_after(1))
 }

@@ -12,7 +12,7 @@ use crate::api::request_scope::RequestScope;
 use crate::cluster::Node;
 use crate::cluster::request_records::{self, Ending};
 use crate::config::OperationLimits;
-use crate::db::{self, AsInternal, Consistency, Level, QueryResult, periodic};
+use crate::db::{self, Consistency, QueryResult, periodic};
 use crate::error::Chain;
 use crate::state::State;
 use crate::supervisor::{Attempt, FirstRun, Period, Periodic, Schedule, Task};
@@ -127,9 +127,7 @@ pub(crate) async fn close_records(state: State, node: Arc<Node>, task: Arc<Task>
     // Close no records during a shutdown. A dropped handler's threads can run until the process exits, so its lock must
     // stay held.
     while !state.stopping().is_cancelled() {
-        if node.system_db.internal().has_version(Level::TRACKED_REQUESTS) {
-            task.note(executions.close_due(&node).await);
-        }
+        task.note(executions.close_due(&node).await);
         tokio::time::sleep(COMPARISON_PAUSE).await;
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
@@ -164,10 +162,7 @@ impl Periodic for RecordExpiry {
     async fn run(&mut self) -> Attempt {
         let database = &self.node.system_db;
         let expire = async {
-            while database.status().is_leader()
-                && database.internal().has_version(Level::TRACKED_REQUESTS)
-                && database.local_transaction(request_records::delete_expired).await?
-            {}
+            while database.status().is_leader() && database.local_transaction(request_records::delete_expired).await? {}
             Ok::<_, db::Error>(())
         };
         periodic(expire).await.into()

@@ -12,7 +12,7 @@ use crate::api::idempotency_key::KeySyntax;
 use crate::api::limits::body_limits;
 use crate::api::route::{Route, Tracking};
 use crate::cluster::request_records::{self, Digests, KeyRecord, NewRecord};
-use crate::db::{AsInternal, Consistency, Level};
+use crate::db::Consistency;
 use crate::error::Error;
 use crate::state::State;
 
@@ -45,17 +45,7 @@ impl RequestKey {
         let key = KeySyntax::Opaque.parse(request.headers())?.map(|key| key.name);
         let accepted = request.extensions().get::<AcceptedName>().copied();
         let context = RequestContext::of(request.extensions())?;
-        let database = context.state.node()?.system_db.clone();
-        let has_level = || database.internal().has_version(Level::TRACKED_REQUESTS);
-        if !has_level() && (key.is_some() || route.tracking.lock().is_some()) {
-            database.linearize().await?;
-            if !has_level() {
-                let message = "idempotency keys and exclusive requests are not available until the cluster is \
-                               upgraded; see `microctl cluster upgrade`";
-                return Err(Error::unavailable(message).retry_after(10));
-            }
-        }
-        let is_recorded = has_level() && (key.is_some() || route.tracking != Tracking::InTransaction);
+        let is_recorded = key.is_some() || route.tracking != Tracking::InTransaction;
         let owner = if is_recorded { Some(owner::of(context, accepted).await?) } else { None };
         if key.is_some() && owner.as_deref() == Some(owner::ANONYMOUS) {
             return Err(Error::bad_request(
@@ -84,8 +74,8 @@ impl RequestKey {
         let body = body_limits::read(&context, std::mem::take(request.body_mut())).await?;
         let (method, path, query) = (request.method(), request.uri().path(), request.uri().query().unwrap_or_default());
         let (target, node) = (Sha256::new().chain_update(format!("{method} {path}?{query}\n")), context.state.node()?);
-        let is_compared = self.key.is_some() && node.system_db.internal().has_version(Level::RESTORED_RECORDS);
-        let canonical = is_compared.then(|| canonical_json::digest(target.clone(), request.headers(), &body)).flatten();
+        let canonical =
+            self.key.as_ref().and_then(|_| canonical_json::digest(target.clone(), request.headers(), &body));
         let record = NewRecord {
             owner,
             key: self.key.clone(),

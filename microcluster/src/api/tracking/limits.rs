@@ -9,7 +9,7 @@ use crate::cluster::Node;
 use crate::cluster::request_records::NewRecord;
 use crate::cluster::request_records::usage::{self, Excess, Relief, Usage};
 use crate::config::OperationLimits;
-use crate::db::{AsInternal, Consistency, Level};
+use crate::db::Consistency;
 use crate::error::{Chain, Error, Result};
 use crate::metrics::Metrics;
 use crate::state::State;
@@ -75,7 +75,7 @@ pub(in crate::api) async fn measure(state: &State, node: &Node, into: &Metrics) 
 }
 
 async fn highest(node: &Node, limits: OperationLimits, count: u32) -> Result<Vec<Usage>> {
-    if !node.system_db.internal().has_version(Level::TRACKED_REQUESTS) {
+    if node.upgrades.check_converted().is_err() {
         return Ok(Vec::new());
     }
     Ok(node.system_db.read(Consistency::Local, move |db| usage::highest(db, limits, count)).await?)

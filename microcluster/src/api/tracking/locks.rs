@@ -1,7 +1,6 @@
 //! The locks that a peer call shares with the request that makes it.
 //!
-//! The first value of the header `Microcluster-Lock-Group` is a group, and each further one is `NAME=GROUP` for a lock
-//! that the caller holds. 0.1.16 reads and sends only the first, and joins that group for any lock.
+//! Each value of the header `Microcluster-Lock-Group` after the first is `NAME=GROUP` for a lock that the caller holds.
 
 use http::{HeaderMap, HeaderValue};
 use microcluster_client::internal::key_headers::LOCK_GROUP;
@@ -14,9 +13,6 @@ use crate::cluster::request_records::LockClaim;
 
 #[derive(Debug, Default)]
 pub(in crate::api) struct HeldLocks {
-    /// The group of the newest lock. A caller that sends no lock names runs 0.1.16, and may hold any lock in this
-    /// group.
-    group: Option<i64>,
     /// Percent-encoded.
     named: Vec<(String, i64)>,
 }
@@ -35,30 +31,23 @@ impl HeldLocks {
     }
 
     fn parse<'a>(values: impl Iterator<Item = &'a HeaderValue>) -> HeldLocks {
-        let mut texts = values.filter_map(|value| value.to_str().ok());
-        let group = texts.next().and_then(|group| group.parse().ok());
-        let named = texts.filter_map(|text| text.split_once('='));
+        let named = values.filter_map(|value| value.to_str().ok()?.split_once('='));
         let named = named.filter_map(|(name, group)| Some((name.to_owned(), group.parse().ok()?)));
-        HeldLocks { group, named: named.collect() }
+        HeldLocks { named: named.collect() }
     }
 
     pub fn has_names(&self) -> bool {
         !self.named.is_empty()
     }
 
-    /// Adds a lock. The request shares it if its caller already holds it. Unless `all_read_names`, nested locks get the
-    /// same group, because a member with 0.1.16 reads only one group and must share all of them.
-    pub(super) fn claim(&mut self, lock: &str, all_read_names: bool) -> LockClaim {
+    /// Adds a lock. The request shares it if its caller already holds it.
+    pub(super) fn claim(&mut self, lock: &str) -> LockClaim {
         let (name, encoded) = (lock.to_owned(), path_segment(lock));
-        let shared = match self.has_names() {
-            true => self.named.iter().find(|(held, _)| *held == encoded).map(|(_, group)| *group),
-            false => self.group,
-        };
+        let shared = self.named.iter().find(|(held, _)| *held == encoded).map(|(_, group)| *group);
         if let Some(group) = shared {
             return LockClaim { name, group, is_shared: true };
         }
-        let group = self.group.filter(|_| !all_read_names).unwrap_or_else(rand::random);
-        self.group = Some(group);
+        let group: i64 = rand::random();
         self.named.push((encoded, group));
         LockClaim { name, group, is_shared: false }
     }
@@ -72,7 +61,8 @@ impl HeldLocks {
 
     fn header_values(&self) -> Vec<HeaderValue> {
         let named = self.named.iter().filter_map(|(name, group)| format!("{name}={group}").try_into().ok());
-        self.group.map(HeaderValue::from).into_iter().chain(named).collect()
+        // Only for 0.1.18: it takes the first value for the group of the newest lock, and finds the names after it.
+        self.named.last().map(|(_, group)| HeaderValue::from(*group)).into_iter().chain(named).collect()
     }
 }
 
@@ -85,18 +75,14 @@ mod tests {
     }
 
     #[test]
-    fn members_with_the_previous_release_share_as_before() {
+    fn a_peer_call_shares_only_the_locks_that_it_names() {
         let mut outer = HeldLocks::default();
-        let group = outer.claim("a=1, é", false).group;
+        let group = outer.claim("a=1, é").group;
+        assert_eq!(outer.header_values()[0], HeaderValue::from(group), "the previous release skips the first value");
         let mut inner = called_by(&outer);
-        assert!(!inner.claim("b", false).is_shared);
-        assert!(called_by(&inner).claim("a=1, é", false).is_shared);
-        // An old member reads only the first value, and sends only that.
-        let of_old_member = &inner.header_values()[..1];
-        assert_eq!(of_old_member, [HeaderValue::from(group)]);
-        let mut nested = HeldLocks::parse(of_old_member.iter());
-        for claim in [nested.claim("any", false), called_by(&nested).claim("other", false)] {
-            assert_eq!((claim.group, claim.is_shared), (group, true));
-        }
+        assert!(!inner.claim("b").is_shared);
+        let nested = called_by(&inner).claim("a=1, é");
+        assert_eq!((nested.group, nested.is_shared), (group, true));
+        assert!(!HeldLocks::parse(outer.header_values()[..1].iter()).claim("a=1, é").is_shared);
     }
 }

@@ -23,7 +23,7 @@ use crate::api::route::Handler;
 use crate::api::unknown_outcome;
 use crate::cluster::request_records::{self, Ending, KeyRecord, NewRecord, Obstacle, Reply};
 use crate::config::OperationLimits;
-use crate::db::{self, AsInternal, Level, TransactionBehavior};
+use crate::db::{self, TransactionBehavior};
 use crate::error::{Error, Result};
 use crate::state::State;
 use crate::tasks::panic_message;
@@ -41,8 +41,7 @@ pub(super) async fn run(handler: Handler, mut request: Request, state: State) ->
         return Ok(handler(request, state.clone()).await);
     };
     let mut locks = HeldLocks::of_caller(&tracked.context, request.headers_mut());
-    let all_read_names = state.node()?.system_db.internal().has_version(Level::NAMED_LOCKS);
-    tracked.record.lock = route.tracking.lock().map(|lock| locks.claim(lock, all_read_names));
+    tracked.record.lock = route.tracking.lock().map(|lock| locks.claim(lock));
     let obstacle = if tracked.key.is_repetition {
         Obstacle::Known(tracked.key.find(&state).await?.ok_or_else(never_started)?)
     } else {

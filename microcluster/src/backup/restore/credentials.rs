@@ -2,19 +2,13 @@
 //!
 //! The member that runs the restore writes the cluster's current rows into the file before it distributes the file.
 //! They can change after that, so the log entry carries them over again, as a [`HeldTable`].
-//!
-//! Below [`Level::HELD_TABLES`], each row instead gets a guard that deletes it if it has changed. The guards are
-//! [`Counter`]s, which members of every released version evaluate against the state that they replace.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use rusqlite::Connection;
 
-use crate::db::{Counter, HeldTable, Level, Statement, identifier, level};
-
-/// The size limit of the guards, because they go through the log.
-const GUARD_BYTES_MAX: usize = 4 << 20;
+use crate::db::{HeldTable, Level, Statement, identifier, level};
 
 /// What the modules of a daemon have declared about their credentials.
 #[derive(Clone, Debug, Default)]
@@ -47,7 +41,6 @@ pub(super) struct Rows {
 /// The result of [`replace_rows`].
 #[derive(Debug, Default)]
 pub(super) struct Replaced {
-    pub guards: Vec<Counter>,
     /// For the restore's log entry.
     pub statements: Vec<Statement>,
     /// Whether some rows go back only after the file's missing migrations.
@@ -97,21 +90,19 @@ impl Rows {
     }
 }
 
-/// Replaces the rows of the credential tables in the file with the cluster's current ones. `file_level` is `None` below
-/// [`Level::HELD_TABLES`].
-pub(super) fn replace_rows(file: &Path, current: &[Rows], file_level: Option<&Level>) -> rusqlite::Result<Replaced> {
+/// Replaces the rows of the credential tables in the file with the cluster's current ones.
+pub(super) fn replace_rows(file: &Path, current: &[Rows], file_level: &Level) -> rusqlite::Result<Replaced> {
     let db = Connection::open(file)?;
     db.execute_batch("PRAGMA foreign_keys = OFF; PRAGMA secure_delete = ON; PRAGMA synchronous = OFF; BEGIN")?;
     let mut replaced = Replaced::default();
-    let mut guard_bytes = 0;
     for rows in current {
         let name = &rows.table;
         let table = identifier(name);
         let old = Rows::read(&db, name)?;
-        let held = rows.held.as_ref().zip(file_level);
-        let is_deferred = held.is_some_and(|(held, file_level)| held.version_in(file_level) < held.version);
+        let held = rows.held.as_ref();
+        let is_deferred = held.is_some_and(|held| held.version_in(file_level) < held.version);
         replaced.awaits_migrations |= is_deferred;
-        if let Some((held, _)) = held {
+        if let Some(held) = held {
             held.request_in(&db)?;
             replaced.statements.extend(if is_deferred { Vec::new() } else { held.put_back(&db)? });
         }
@@ -132,25 +123,10 @@ pub(super) fn replace_rows(file: &Path, current: &[Rows], file_level: Option<&Le
             ));
         }
         db.execute_batch(&format!("DELETE FROM {table}"))?;
-        // If the held rows replace these, they only serve the access queries.
-        let insert = if held.is_some() { "INSERT OR IGNORE" } else { "INSERT" };
+        // The held rows replace these, which only serve the access queries.
         for values in kept.iter().filter(|_| !columns.is_empty()) {
-            db.execute_batch(&format!("{insert} INTO {table} ({columns}) VALUES ({values})"))?;
-            if held.is_some() {
-                continue;
-            }
-            let matching = format!("FROM {table} WHERE ({columns}) IS ({values})");
-            let is_revoked = format!("SELECT 1 WHERE NOT EXISTS (SELECT 1 {matching})");
-            let delete = format!("DELETE {matching} AND ?1");
-            guard_bytes += is_revoked.len() + delete.len();
-            if guard_bytes <= GUARD_BYTES_MAX {
-                replaced.guards.push(Counter::new(is_revoked, [delete]));
-            }
+            db.execute_batch(&format!("INSERT OR IGNORE INTO {table} ({columns}) VALUES ({values})"))?;
         }
-    }
-    if guard_bytes > GUARD_BYTES_MAX {
-        let warning = "the cluster has too many credentials to track; repeat any revocation made during the restore";
-        replaced.warnings.push(warning.to_owned());
     }
     db.execute_batch("COMMIT")?;
     Ok(replaced)
@@ -174,11 +150,16 @@ mod tests {
         let old =
             "CREATE TABLE keys(name TEXT PRIMARY KEY, key BLOB); INSERT INTO keys VALUES ('revoked before', x'03')";
         Connection::open(file.path()).unwrap().execute_batch(old).unwrap();
-        let rows = db.read(Consistency::Linearizable, |db| Rows::read(db, "keys")).await.unwrap();
-        let Replaced { guards, .. } = replace_rows(&file.path(), &[rows], None).unwrap();
+        let read = |db: &Connection| {
+            let table = CredentialTable { name: "keys".to_owned(), kind: "external".to_owned() };
+            Ok((Rows::of_cluster(db, &table)?, level(db)?))
+        };
+        let (rows, file_level) = db.read(Consistency::Linearizable, read).await.unwrap();
+        let Replaced { statements, .. } = replace_rows(&file.path(), &[rows], &file_level).unwrap();
 
         db.execute("DELETE FROM keys WHERE name = 'revoked during'", ()).await.unwrap();
-        let restore_parameters = RestoreParameters { file: 0, schema: Vec::new(), counters: guards, then: Vec::new() };
+        let restore_parameters =
+            RestoreParameters { file: 0, schema: Vec::new(), counters: Vec::new(), then: statements };
         db.internal().restore(file, restore_parameters, |_| ()).await.unwrap();
         let names = db.query(Consistency::Linearizable, "SELECT name || hex(key) FROM keys", (), |row| row.get(0));
         let names: Vec<String> = names.await.unwrap();

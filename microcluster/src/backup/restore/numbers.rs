@@ -11,7 +11,7 @@ use rusqlite::Connection;
 use super::RestoreError;
 use crate::cluster::Node;
 use crate::cluster::pending_jumps::{self, PendingJump};
-use crate::db::{ApplicationFileError, AsInternal, Consistency, Counter, Level, Statement};
+use crate::db::{ApplicationFileError, AsInternal, Consistency, Counter, Statement};
 use crate::tasks::blocking;
 
 /// Whose clients use the restored tables, and so which numbers they may know.
@@ -51,15 +51,10 @@ impl Numbers {
             Ok(counters.iter().map(|counter| !matches!(counter.internal().newest_in(db), Ok(None))).collect::<Vec<_>>())
         });
         let in_cluster = in_cluster.await?;
-        let has_level = node.system_db.internal().has_version(Level::RISING_NUMBERS);
         let now = node.system_db.now();
         let plan = move || -> Result<Plan, ApplicationFileError> {
             let file = Connection::open(file)?;
-            Ok(if has_level {
-                self.with_pending_jumps(&file, &in_cluster, now)?
-            } else {
-                self.below_level(&file, now)?
-            })
+            Ok(self.with_pending_jumps(&file, &in_cluster, now)?)
         };
         Ok(blocking("counters", plan).await??)
     }
@@ -97,18 +92,5 @@ impl Numbers {
             }
         }
         Ok(plan)
-    }
-
-    /// The jumps of 0.1.17, which pass only the cluster's numbers. This can go when the version floor reaches
-    /// [`Level::RISING_NUMBERS`].
-    fn below_level(&self, file: &Connection, now: SystemTime) -> rusqlite::Result<Plan> {
-        let mut statements = Vec::new();
-        for counter in self.counters.iter().map(AsInternal::internal).filter(|_| self.clients == Clients::Inherited) {
-            if let Some(newest) = counter.newest_in(file)? {
-                let least = counter.far_above(newest, now).to_string();
-                statements.extend(counter.jump_to(&least).into_iter().map(Statement::new));
-            }
-        }
-        Ok(Plan { counters: self.counters.clone(), statements, doubts: Vec::new() })
     }
 }

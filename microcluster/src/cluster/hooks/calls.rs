@@ -13,7 +13,7 @@ use crate::cluster::local::LocalMember;
 use crate::cluster::observation::liveness::{Liveness, RoleChanges};
 use crate::cluster::tables::departures::Roster;
 use crate::cluster::tables::members::{self, JoinId, MemberRow, RowRole};
-use crate::db::{Consistency, Database, Level, ResponseTimeout};
+use crate::db::{Consistency, Database, ResponseTimeout};
 use crate::error::Error;
 use crate::tasks::join_all;
 
@@ -155,9 +155,6 @@ impl HookCalls {
             return Ok(HookCall::Ran);
         }
         self.wait_for_post_join(row).await;
-        if !force && self.skips_hooks_silently(row).await {
-            return Err(HookError::AWAITS_UPGRADE);
-        }
         match self.run_on(row, &Hook::PreRemove(RemovalHook { force }), None).await {
             Err(e) if force => {
                 tracing::warn!(member = %row.identity.name, error = %e, "removing a member although its hook failed");
@@ -184,16 +181,6 @@ impl HookCalls {
         let rows = self.system_db.read(Consistency::Local, members::all).await.unwrap_or_default();
         let others = rows.iter().filter(|row| row.role.is_full() && row.id != self.local.id);
         first_failure(join_all(others.map(|row| self.run_on(row, hook, None))).await).ok();
-    }
-
-    /// Whether a member waits for an upgrade and may run 0.1.13, which then reports a skipped hook as a success. Remove
-    /// this when rolling upgrades start at 0.1.14.
-    async fn skips_hooks_silently(&self, row: &MemberRow) -> bool {
-        if row.versions.schema_internal >= Level::SKIPPED_HOOK_REPORTS {
-            return false;
-        }
-        let client = self.local.client(row.identity.address).timeout(RESPONSE_TIMEOUT);
-        client.daemon_status().await.is_ok_and(|report| report.upgrade.is_some())
     }
 
     /// Waits while a member that responds is finishing its own join, because it runs no other hook until then.

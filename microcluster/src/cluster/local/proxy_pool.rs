@@ -30,8 +30,6 @@ use crate::fair_share::FairShare;
 /// member has a few large windows, and further ones have many small windows.
 const FIRST: Shape = Shape { streams: 16, window: 1 << 20 };
 const FURTHER: Shape = Shape { streams: 200, window: 64 << 10 };
-/// Bodies up to this size cannot fill the window of 1 MiB that all streams to a member of 0.1.14 share.
-pub(crate) const SHARED_WINDOW_BODY_MAX: u64 = (1 << 20) / FURTHER.streams as u64;
 const STREAMS_MIN: usize = 512;
 const HANDSHAKES_MAX: usize = 16;
 const RESPONSE_HEAD_BYTES_MAX: u32 = 1 << 20;

@@ -126,7 +126,7 @@ impl CertificateRow {
     }
 
     fn from_row(row: &Row<'_>) -> rusqlite::Result<Self> {
-        // The last two columns exist from `Level::BUILT_IN_CA` and `Level::CA_SETTINGS` on.
+        // Before a conversion, the table may lack the last two columns.
         let columns = row.as_ref().column_count();
         let json = if columns > 5 { row.get(5)? } else { "{}".to_owned() };
         let mut ca: CaSettings = serde_json::from_str(&json)

@@ -42,7 +42,7 @@ pub(crate) struct JoinRecord {
     pub failure_domain: u64,
 }
 
-/// Sent in one JSON object with the `JoinRequest`. A 0.1.0 leader ignores it.
+/// Sent in one JSON object with the `JoinRequest`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct JoinerVersions {
     /// How many schema updates of each module the joiner has.
@@ -58,10 +58,10 @@ pub(crate) struct JoinerVersions {
 /// The SQL functions and collations that a joining or rebuilt member declares.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct SentDeclarations {
-    /// Their names. 0.1.15 neither sends nor reads them.
+    /// Their names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     declarations: Option<BTreeSet<String>>,
-    /// The numbers of arguments of the functions. 0.1.16 neither sends nor reads them.
+    /// The numbers of arguments of the functions.
     #[serde(default, skip_serializing_if = "Arities::is_empty")]
     arities: Arities,
 }

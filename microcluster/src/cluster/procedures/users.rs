@@ -26,7 +26,7 @@ use crate::cluster::local::LocalMember;
 use crate::cluster::observation::liveness::Liveness;
 use crate::cluster::observation::shared_read::SharedRead;
 use crate::cluster::tables::schema;
-use crate::db::{self, AsInternal, Consistency, Database, Level, Transaction};
+use crate::db::{self, AsInternal, Consistency, Database, Transaction};
 use crate::error::Chain;
 use crate::join_token;
 use crate::supervisor::{Attempt, Period, Periodic, Schedule, Task};
@@ -274,9 +274,7 @@ impl Users {
     /// Identifies a user as the owner of idempotency keys. It differs from that of each earlier user with this name.
     pub async fn key_owner(&self, user: &User) -> Result<String, db::Error> {
         let (name, sql) = (user.full_name(), "SELECT name || '#' || id FROM core_cluster_user_ids WHERE name = ?1");
-        if self.system_db.internal().has_version(Level::USER_IDS)
-            && let Some(owner) = self.system_db.query_row(Consistency::Local, sql, [name], |row| row.get(0)).await?
-        {
+        if let Some(owner) = self.system_db.query_row(Consistency::Local, sql, [name], |row| row.get(0)).await? {
             return Ok(owner);
         }
         Ok(name.to_owned())

@@ -19,7 +19,7 @@ pub struct PendingJump {
 }
 
 impl PendingJump {
-    /// Empty for a database from before [`Level::RISING_NUMBERS`](crate::db::Level::RISING_NUMBERS).
+    /// Empty for a database of 0.1.17 or earlier, as in a backup.
     pub fn all(db: &Connection) -> rusqlite::Result<Vec<PendingJump>> {
         if !schema::has_table(db, TABLE)? {
             return Ok(Vec::new());

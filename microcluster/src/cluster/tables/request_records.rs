@@ -24,7 +24,7 @@ const FIXED_BYTES: usize = 160;
 const RESERVED_BYTES: i64 = OperationLimits::RESPONSE_BYTES_MAX as i64;
 const EXPIRED_PER_WRITE: i64 = 500;
 
-/// Selects all columns, because some exist only from [`Level::RESTORED_RECORDS`](db::Level::RESTORED_RECORDS) on.
+/// Selects all columns, because a backup of 0.1.16 lacks some.
 macro_rules! select {
     ($filter:literal) => {
         concat!("SELECT * FROM core_cluster_operations WHERE ", $filter)

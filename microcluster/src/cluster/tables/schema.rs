@@ -102,7 +102,7 @@ ALTER TABLE core_cluster_members ADD COLUMN sqlite_since INTEGER NOT NULL DEFAUL
 /// they finished. `error` is NULL while the job works.
 ///
 /// `core_cluster_presence` has the names that are present, with the period within which the next heartbeat must arrive.
-/// That time is negative while the name is suspected to be absent.
+/// In a row of 0.1.15 or earlier, that time can be negative; only its absolute value counts.
 const JOBS: &str = "
 CREATE TABLE core_cluster_runner (
     id INTEGER PRIMARY KEY CHECK (id = 1),
@@ -125,9 +125,8 @@ CREATE TABLE core_cluster_presence (
 ) WITHOUT ROWID;
 ";
 
-/// Version 6, [`Level::MODULE_VERSIONS`](crate::db::Level::MODULE_VERSIONS): how many schema updates of each
-/// module a member has, as a JSON object; NULL if the member has not recorded it. How many the cluster has applied
-/// is in `core_schema`.
+/// Version 6: how many schema updates of each module a member has, as a JSON object; NULL if the member has not
+/// recorded it. How many the cluster has applied is in `core_schema`.
 const MODULES: &str = "
 ALTER TABLE core_cluster_members ADD COLUMN modules TEXT;
 ";
@@ -327,7 +326,7 @@ CREATE TABLE core_cluster_rules (unused);
 DROP TABLE core_cluster_rules;
 ";
 
-/// [`Level::USER_IDS`](crate::db::Level::USER_IDS). Users that are added from now on get an ID that is never reused,
+/// Version 18. Users that are added from now on get an ID that is never reused,
 /// which separates their idempotency keys from those of an earlier user with the same name.
 const USER_IDS: &str = "
 -- The fair write lock, and reports of progress.
@@ -340,7 +339,7 @@ CREATE TRIGGER core_cluster_user_id_removed AFTER DELETE ON core_cluster_users B
 END;
 ";
 
-/// [`Level::JOIN_IDS`](crate::db::Level::JOIN_IDS). It must change the schema, like [`SAVEPOINTS`].
+/// [`Level::SECURE_RANDOM`](crate::db::Level::SECURE_RANDOM). It must change the schema, like [`SAVEPOINTS`].
 ///
 /// `join_id` identifies a member from its join to its departure; NULL stands for `id`. `core_cluster_departures` has
 /// the newest removals. Reservations from before this level are not continued: see `membership/removal.rs`.
@@ -358,7 +357,7 @@ CREATE TABLE IF NOT EXISTS core_cluster_key_probe (
 ) WITHOUT ROWID;
 ";
 
-/// [`Level::ACCESS_CHECKS`](crate::db::Level::ACCESS_CHECKS). `abandoned_joins.rs` describes the table.
+/// Version 20. `abandoned_joins.rs` describes the table.
 const ACCESS_CHECKS: &str = "
 CREATE TABLE core_cluster_abandoned_joins (
     number INTEGER PRIMARY KEY,
@@ -369,7 +368,7 @@ CREATE TABLE core_cluster_abandoned_joins (
 );
 ";
 
-/// [`Level::MIGRATION_CHECKSUMS`](crate::db::Level::MIGRATION_CHECKSUMS). `migrations.rs` describes the table.
+/// Version 21. `migrations.rs` describes the table.
 const MIGRATION_CHECKSUMS: &str = "
 CREATE TABLE core_cluster_migrations (
     module TEXT NOT NULL,
@@ -379,7 +378,7 @@ CREATE TABLE core_cluster_migrations (
 ) WITHOUT ROWID;
 ";
 
-/// [`Level::DECLARATIONS`](crate::db::Level::DECLARATIONS).
+/// Version 22, [`Level::MIGRATION_RUNS`](crate::db::Level::MIGRATION_RUNS).
 ///
 /// `declarations` lists the SQL functions and collations that a member declares, as a JSON array. It is NULL until the
 /// member has recorded them, and after an upgrade has left the member out.
@@ -433,7 +432,7 @@ ALTER TABLE core_cluster_tickets ADD COLUMN failure_domain INTEGER;
 ALTER TABLE core_certificates ADD COLUMN is_ca_enabled INTEGER NOT NULL DEFAULT 0;
 ";
 
-/// [`Level::DECLARED_ARITIES`](crate::db::Level::DECLARED_ARITIES), and the other features of 0.1.17.
+/// Version 23: the features of 0.1.17.
 const DECLARED_ARITIES: &str = "
 ALTER TABLE core_certificates ADD COLUMN ca_settings TEXT NOT NULL DEFAULT '{}';
 -- The numbers of arguments of the functions in `declarations`, as a JSON object. NULL while they are unknown.
@@ -442,7 +441,7 @@ ALTER TABLE core_cluster_operations ADD COLUMN canonical_digest BLOB;
 ALTER TABLE core_cluster_operations ADD COLUMN undone TEXT;
 ";
 
-/// [`Level::RISING_NUMBERS`](crate::db::Level::RISING_NUMBERS), and the other features of 0.1.18.
+/// Version 24: the features of 0.1.18.
 ///
 /// A [pending jump](super::pending_jumps) has a counter as JSON, and the least number that it may issue.
 ///
@@ -516,16 +515,11 @@ mod tests {
     fn each_level_is_the_position_of_its_update() {
         for (update, level) in [
             (SETTINGS, Level::SQLITE_COMPATIBILITY),
-            (MODULES, Level::MODULE_VERSIONS),
             (WORK_LIMITS, Level::WORK_LIMITS),
             (SAVEPOINTS, Level::SAVEPOINTS),
-            (USER_IDS, Level::USER_IDS),
-            (JOIN_IDS, Level::JOIN_IDS),
-            (ACCESS_CHECKS, Level::ACCESS_CHECKS),
-            (MIGRATION_CHECKSUMS, Level::MIGRATION_CHECKSUMS),
-            (DECLARATIONS, Level::DECLARATIONS),
-            (DECLARED_ARITIES, Level::DECLARED_ARITIES),
-            (RISING_NUMBERS, Level::RISING_NUMBERS),
+            (JOIN_IDS, Level::SECURE_RANDOM),
+            (DECLARATIONS, Level::MIGRATION_RUNS),
+            (RISING_NUMBERS, Level::RENEWED_KEYS),
             (SAFE_DEFAULTS, Level::SAFE_DEFAULTS),
         ] {
             assert_eq!(version_of(update), level, "{update}");

@@ -13,7 +13,7 @@ use crate::cluster::rebuild::divergence_check;
 use crate::cluster::rebuild::permits::Obstacle;
 use crate::cluster::rebuild::readmission::RebuildRequest;
 use crate::daemon::TaskMessage;
-use crate::db::{AsInternal, Level, NodeId, ResponseTimeout};
+use crate::db::{AsInternal, NodeId, ResponseTimeout};
 use crate::state::State;
 use crate::tasks::blocking;
 
@@ -52,8 +52,7 @@ pub(in crate::daemon) async fn rebuild_when_permitted(
         }
         state.set_rebuild_obstacle(None);
         // Return the permit even after an error, because the leader may have granted it and only the response was lost.
-        if database.has_version(Level::REBUILD_CHECKS)
-            && !node.system_db.status().is_leader()
+        if !node.system_db.status().is_leader()
             && let Err(error) =
                 ask_leader(&node, RebuildRequest { returns_permit: true, ..permit_request(node.id) }).await
         {
@@ -98,7 +97,7 @@ pub(super) fn permit_request(member_id: NodeId) -> RebuildRequest {
 }
 
 async fn ask_for_permit(state: &State, node: &Node) -> Result<(), String> {
-    let (database, (id, address)) = (node.system_db.internal(), leader(node)?);
+    let (database, (id, _)) = (node.system_db.internal(), leader(node)?);
     let has_diverged = !database.corruption().is_known();
     // This member has offered its leadership to any sound voter.
     if id == node.id && has_diverged {
@@ -108,19 +107,6 @@ async fn ask_for_permit(state: &State, node: &Node) -> Result<(), String> {
         return Err(database.corruption().of_state().map_or(Obstacle::OwnLog, |_| Obstacle::NoSource).to_string());
     }
     let free_bytes = space_for_rebuild(state).await?;
-    // A 0.1.14 leader does not check the free space. Its replica is about as large as this one.
-    if !database.has_version(Level::REBUILD_CHECKS)
-        && let missing @ 1.. = database.space_for_snapshot().await.saturating_sub(free_bytes)
-    {
-        return Err(Obstacle::NoSpace(missing).to_string());
-    }
-    // A 0.1.13 leader would mistake a request for a permit for the rebuild request itself.
-    if !database.has_version(Level::INTEGRITY_CHECKS) {
-        let is_fit = database.lag_of(id, &address, ResponseTimeout::DIAGNOSIS).await.is_some_and(|(is_fit, _)| is_fit);
-        // Before a conversion, even a sound leader reports that it is unfit.
-        let is_converting = !database.has_version(Level::FLOOR);
-        return if is_fit || is_converting { Ok(()) } else { Err(Obstacle::NoSource.to_string()) };
-    }
     ask_leader(node, RebuildRequest { free_bytes: Some(free_bytes), has_diverged, ..permit_request(node.id) }).await
 }
 

@@ -63,19 +63,20 @@ async fn a_peer_call_shares_only_the_locks_that_its_callers_hold() {
 }
 
 #[tokio::test]
-async fn a_group_without_names_is_shared_only_between_members() {
+async fn a_lock_is_shared_only_between_members() {
     let (cluster, workshop) = start(2, |builder| builder).await;
     let member = cluster.member(0);
-    // Unlike a peer call of this version, this client sends the header as 0.1.16 does.
+    // This client has the certificate of a member, and names the lock as a peer call does.
     let read = |file| std::fs::read_to_string(member.dir().join(file)).unwrap();
     let identity = client::Identity::new(read("server.crt"), read("server.key"));
     let trust = ServerTrust::pinned_pem(&member.state().cluster_certificate().unwrap()).unwrap();
-    let old = Client::any_as([cluster.member(1).address()], &identity, &trust).unwrap();
-    let [old, user] = [old, user(member, "alice").await].map(|it| with_header(&it, "microcluster-lock-group", "7"));
+    let peer = Client::any_as([cluster.member(1).address()], &identity, &trust).unwrap();
+    let [peer, user] =
+        [peer, user(member, "alice").await].map(|it| with_header(&it, "microcluster-lock-group", "keys=7"));
     workshop.hold(true);
-    let holder = spawn(old.clone(), ["exclusive", "a", "x"]);
+    let holder = spawn(peer.clone(), ["exclusive", "a", "x"]);
     workshop.started(1).await;
-    post(&old, "exclusive", "b", "hurry").await.unwrap();
+    post(&peer, "exclusive", "b", "hurry").await.unwrap();
     assert_fails(post(&user, "exclusive?target=n2", "c", "hurry").await, 409, "is held by");
     workshop.hold(false);
     holder.await.unwrap().unwrap();

@@ -8,7 +8,6 @@ use serde_json::Value;
 
 use super::Rule;
 use super::built_in_roles::{CustomKinds, built_in_roles, generated_rules};
-use super::wildcard_roles::{are_stored_form, wildcard_roles};
 use crate::kind::selector::Selector;
 use crate::kind::selector_string::label_text;
 use crate::wire::object::{items, name, text};
@@ -68,19 +67,6 @@ impl ClusterRoles {
         let outdated = self.0.into_iter().filter(|(name, _)| stored.get(name) != effective.get(name));
         let outdated = outdated.map(|(name, role)| Outdated { name, version: role.version }).collect();
         (effective, outdated)
-    }
-
-    /// The effective rules by role, before the migration.
-    pub fn resolve_unmigrated(mut self) -> HashMap<String, Vec<Rule>> {
-        let mut missing = Vec::new();
-        for (name, rules) in wildcard_roles() {
-            match self.0.get_mut(name) {
-                Some(role) if are_stored_form(&role.rules, &rules) => role.rules = rules,
-                Some(_) => {}
-                None => missing.push((name.to_owned(), rules)),
-            }
-        }
-        self.aggregate().into_iter().chain(missing).collect()
     }
 
     /// An aggregated role has the rules of the ordinary roles that it selects, directly or through other aggregated

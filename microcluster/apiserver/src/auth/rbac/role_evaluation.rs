@@ -121,7 +121,8 @@ impl Roles {
         let stored = ClusterRoles::clone(&self.stored_cluster);
         let (cluster, outdated) = match custom_kinds {
             Some(kinds) => stored.resolve(kinds),
-            None => (stored.resolve_unmigrated(), Vec::new()),
+            // Nothing is served then. Taken literally, the stored wildcards of 0.1.3 would open Secrets.
+            None => Default::default(),
         };
         (self.cluster, self.outdated) = (cluster.into(), outdated.into());
     }

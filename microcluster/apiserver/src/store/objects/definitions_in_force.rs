@@ -11,20 +11,6 @@ use crate::wire::api_error::{ApiError, Result};
 const LAST_RESTORE: &str = "SELECT ifnull(max(number), 0) FROM core_cluster_restores";
 
 impl Store {
-    /// Whether the cluster has the table. Without it, a restore is followed by an ordinary installation.
-    pub fn records_definitions(&self) -> bool {
-        self.database.internal().has_version(Level::RISING_NUMBERS)
-    }
-
-    /// Waits until the cluster has the table.
-    pub async fn wait_for_definition_records(&self) -> Result<()> {
-        let mut levels = self.database.watch_rows(["core_schema"]);
-        while !self.records_definitions() {
-            levels.changed().await?;
-        }
-        Ok(())
-    }
-
     /// Whether a restored backup still lacks the migration that lets the built-in roles keep the kinds that exist. A
     /// CRD that is installed before it would count as one of them.
     pub async fn awaits_granted_kinds(&self) -> Result<bool> {
@@ -42,9 +28,6 @@ impl Store {
 
     /// Records that the CRD has had this `spec` at some time after the restore with this number.
     pub async fn record_in_force(&self, name: &str, spec: &Value, restore: i64) -> Result<()> {
-        if !self.records_definitions() {
-            return Ok(());
-        }
         let row = (name, spec.to_string(), restore);
         let same = "SELECT 1 FROM core_cluster_definitions WHERE name = ?1 AND spec = ?2 AND restore = ?3";
         if self.database.query_row(Consistency::Local, same, row.clone(), |_| Ok(())).await?.is_none() {
@@ -69,9 +52,6 @@ impl Store {
     where
         T: microcluster::db::rusqlite::types::FromSql + Send + 'static,
     {
-        if !self.records_definitions() {
-            return Ok(None);
-        }
         let sql =
             format!("SELECT {column} FROM core_cluster_definitions WHERE name = ?1 AND restore < ({LAST_RESTORE})");
         Ok(self.database.query_row(Consistency::Local, &sql, [name], |row| row.get(0)).await?)

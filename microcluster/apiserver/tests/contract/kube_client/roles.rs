@@ -272,7 +272,7 @@ async fn copies_edits_and_aggregated_roles_behave_as_they_read() {
 
 /// The second member has only the tables of 0.1.3, which keeps the cluster at that version until it restarts.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_roles_of_0_1_3_are_migrated_once_all_members_are_upgraded() {
+async fn the_roles_of_0_1_3_are_served_only_after_their_migration() {
     let released = [
         include_str!("../../../src/store/objects/schema.sql"),
         include_str!("../../../src/store/objects/owners.sql"),
@@ -288,34 +288,36 @@ async fn the_roles_of_0_1_3_are_migrated_once_all_members_are_upgraded() {
         false => builder.module(Module::new(ApiServer::MODULE).schema(released)),
     })
     .await;
+    // `view` is extended, `edit` only labelled, and `admin` replaced.
+    let database = cluster.member(0).state().database().unwrap();
+    for (role, path, value) in [
+        ("view", "$.rules[#]", get_rule("persistentvolumes")),
+        ("edit", "$.metadata.labels.team", json!("a")),
+        ("admin", "$.rules", json!([get_rule("nodes")])),
+    ] {
+        let sql = "UPDATE apiserver_objects \
+                   SET version = (SELECT max(version) + 1 FROM apiserver_changes), body = json_set(body, ?2, json(?3)) \
+                   WHERE resource = 'clusterroles.rbac.authorization.k8s.io' AND name = ?1";
+        assert_eq!(database.execute(sql, (role, path, value.to_string())).await.unwrap(), 1);
+    }
+    drop(database);
     is_upgraded.store(true, Ordering::SeqCst);
-    let upgrade = async |member: &mut Member| {
-        member.stop().await;
-        member.start().await;
-        let is_ready = async || match client(member).cluster_role("view").await {
-            role if role["kind"] == "ClusterRole" => Ok(()),
-            other => Err(other),
-        };
-        eventually("the member serves", is_ready).await;
-    };
-    upgrade(cluster.member_mut(0)).await;
+    cluster.member_mut(0).stop().await;
+    cluster.member_mut(0).start().await;
+    let view = format!("{ROLES}/clusterroles/view");
+    assert_eq!(client(cluster.member(0)).ask("", "GET", &view, &Value::Null).await.0, 503);
+
+    cluster.member_mut(1).stop().await;
+    cluster.member_mut(1).start().await;
     let server = client(cluster.member(0));
+    let is_ready = async || match server.cluster_role("view").await {
+        role if role["kind"] == "ClusterRole" => Ok(()),
+        other => Err(other),
+    };
+    eventually("the member serves", is_ready).await;
     for role in LEVELS {
         server.bind(None, role, role).await;
     }
-    let wildcard = server.cluster_role("view").await["rules"][0].clone();
-    assert_eq!(wildcard["resources"], json!(["*"]));
-    assert!(server.can("view", "get", "nodes").await && !server.can("view", "get", "secrets").await);
-    // `view` is extended, `edit` only labelled, and `admin` replaced.
-    server.patch_role("view", json!({"rules": [wildcard, get_rule("persistentvolumes")]})).await;
-    server.patch_role("edit", json!({"metadata": {"labels": {"team": "a"}}})).await;
-    server.patch_role("admin", json!({"rules": [get_rule("nodes")]})).await;
-    assert!(
-        server.can("edit", "delete", "resourcequotas").await
-            && !server.can("edit", "get", "roles.rbac.authorization.k8s.io").await
-    );
-
-    upgrade(cluster.member_mut(1)).await;
     server.shows("view", "*", false).await;
     assert_eq!(server.cluster_role("edit").await["metadata"]["labels"]["team"], "a");
     for (verb, resource, expected) in [

@@ -59,7 +59,7 @@ impl From<RaftError<TypeConfig>> for BacklogError {
 }
 
 impl Backlog {
-    /// Holds entries back for half a `heartbeat`, because a leader of 0.1.10 needs a response within a whole one.
+    /// Holds entries back for half a `heartbeat`, so that the leader gets a response within a whole one.
     pub fn new(heartbeat: Duration) -> Backlog {
         Backlog { hold: heartbeat / 2, state: Mutex::default() }
     }

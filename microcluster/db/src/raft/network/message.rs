@@ -11,7 +11,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio_util::codec::LengthDelimitedCodec;
 
-use super::file_checksum::Checksum;
 use crate::entry::{
     Claimant, CodecError, LockCall, LockReply, LogId, NodeId, RecoveryId, Retired, SnapshotMeta, Submission,
     SubmitError, Terms, TypeConfig, Vote, WriteResponse, codec,
@@ -85,27 +84,21 @@ pub(crate) enum Call {
     Activity,
     /// Cancel the statement or transaction with this id, if it runs there.
     Cancel(u32),
-    /// Is your version floor at least 17? A member of 0.1.13 asks this while its replica is still empty. Remove it when
-    /// rolling upgrades start at 0.1.14.
-    Floor,
     /// Send your [version floor](crate::raft::version_floor). Versions up to 0.1.13 reply [`Reply::Failed`].
     VersionFloor,
     /// Send your [`LinkReport`] and your [`Speed`].
     Speed,
-    /// Send the findings that belong to your digest at this index. This call and the next need
-    /// [`Level::INTEGRITY_CHECKS`](crate::Level::INTEGRITY_CHECKS).
+    /// Send the findings that belong to your digest at this index.
     Findings(u64),
     /// A comparison has shown that your replica is corrupt, for this reason.
     Damaged(String),
-    /// Have you diverged? This call and the next need [`Level::OUTCOME_CHECKS`](crate::Level::OUTCOME_CHECKS).
+    /// Have you diverged?
     Divergence,
     /// Send the checksums of the tables that belong to your digest at this index.
     TableSums(u64),
     /// Like [`Call::Divergence`], but a member that has diverged by a failed write replies [`Reply::FailedWrite`].
-    /// Needs [`Level::ORDERED_MARKS`](crate::Level::ORDERED_MARKS).
     DivergenceMark,
-    /// Up to which index have you applied the log, if your replica is neither marked nor corrupt? Needs
-    /// [`Level::WAITING_REPLAY`](crate::Level::WAITING_REPLAY).
+    /// Up to which index have you applied the log, if your replica is neither marked nor corrupt?
     IntactIndex,
 }
 
@@ -136,7 +129,6 @@ impl Call {
             | Call::Activity
             | Call::Cancel(_)
             | Call::Speed
-            | Call::Floor
             | Call::VersionFloor => 0,
         }
     }
@@ -165,24 +157,18 @@ pub(crate) struct RestoreFileStart {
     /// The name of the file in the log.
     pub file: u64,
     pub size: u64,
-    /// The kind of the frame says which algorithm this has.
-    pub checksum: Checksum,
+    /// CRC-32C of all bytes.
+    pub checksum: u32,
 }
 
 impl RestoreFileStart {
     pub fn put(&self, buffer: &mut Vec<u8>) -> Result<(), MessageError> {
         let RestoreFileStart { file, size, checksum } = *self;
-        match checksum {
-            Checksum::Crc32c(sum) => put_frame(buffer, kind::RESTORE_FILE, 1, &(file, size, sum)),
-            Checksum::Sha256(digest) => put_frame(buffer, kind::RESTORE_FILE_SHA256, 1, &(file, size, digest)),
-        }
+        put_frame(buffer, kind::RESTORE_FILE, 1, &(file, size, checksum))
     }
 
     pub fn of(frame: &Frame) -> Result<RestoreFileStart, MessageError> {
-        let (file, size, checksum) = match frame.kind {
-            kind::RESTORE_FILE => frame.decode().map(|(file, size, sum)| (file, size, Checksum::Crc32c(sum)))?,
-            _ => frame.decode().map(|(file, size, digest)| (file, size, Checksum::Sha256(digest)))?,
-        };
+        let (file, size, checksum) = frame.decode()?;
         Ok(RestoreFileStart { file, size, checksum })
     }
 }
@@ -239,13 +225,16 @@ pub(crate) enum Reply {
     Clock(i64),
     /// The file of a restore is on stable storage.
     Stored,
+    /// Only for 0.1.18: it identifies the later replies by their positions.
     HasRoom(Retired),
     Lock(Result<LockReply, SubmitError>),
     Activity(Vec<RunningWorkUnit>),
     /// Whether the member had something to cancel.
     Cancelled(bool),
+    /// Only for 0.1.18: it identifies the later replies by their positions.
     Probe(Retired),
-    Floor,
+    /// Only for 0.1.18: it identifies the later replies by their positions.
+    Floor(Retired),
     Speed(LinkReport, Speed),
     Progress(Vec<Progress>),
     Done,
@@ -262,8 +251,7 @@ pub(crate) enum Reply {
         index: u64,
         serves_at: Option<u64>,
     },
-    /// The response to [`Call::DivergenceMark`] of a member that waits before an entry, which it does from
-    /// [`Level::WAITING_REPLAY`](crate::Level::WAITING_REPLAY) on.
+    /// The response to [`Call::DivergenceMark`] of a member that waits before an entry.
     Waiting,
     IntactIndex(Option<u64>),
 }
@@ -296,7 +284,7 @@ impl Reply {
     }
 }
 
-/// The kinds of frames. Earlier versions used 3, 17 and 22, which must not get another meaning.
+/// The kinds of frames. Earlier versions used 3, 11, 15, 17, 22 and 23, which must not get another meaning.
 pub(crate) mod kind {
     pub const HELLO: u8 = 0;
     pub const APPEND: u8 = 1;
@@ -308,29 +296,24 @@ pub(crate) mod kind {
     pub const CHUNK: u8 = 8;
     pub const DIGEST: u8 = 9;
     pub const CONDEMN: u8 = 10;
-    /// An append without entries, from a leader of 0.1.12 or earlier. A member still replicates its log.
-    pub const COMMIT_INDEX: u8 = 11;
     pub const CONFIRM: u8 = 12;
     pub const PRE_VOTE: u8 = 13;
     pub const CLOCK: u8 = 14;
-    pub const RESTORE_FILE_SHA256: u8 = 15;
     /// Asks for a state at this log index or later.
     pub const STATE: u8 = 16;
     pub const WRITE: u8 = 18;
     pub const LOCK: u8 = 19;
     pub const ACTIVITY: u8 = 20;
     pub const CANCEL: u8 = 21;
-    pub const FLOOR: u8 = 23;
     pub const SPEED: u8 = 24;
     /// A [`WRITE`] that names its claimant.
     pub const CLAIMED_WRITE: u8 = 25;
     pub const VERSION_FLOOR: u8 = 26;
-    /// A [`CLAIMED_WRITE`] with premises. From [`Level::ACCESS_CHECKS`](crate::Level::ACCESS_CHECKS) on.
+    /// A [`CLAIMED_WRITE`] with premises.
     pub const AUTHORIZED_WRITE: u8 = 30;
     pub const PROGRESS: u8 = 40;
     pub const SNAPSHOT_AHEAD: u8 = 41;
     pub const DISCARD_RESTORE: u8 = 42;
-    /// From [`Level::RESTORE_CRC`](crate::Level::RESTORE_CRC) on.
     pub const RESTORE_FILE: u8 = 43;
     pub const FINDINGS: u8 = 50;
     pub const DAMAGED: u8 = 51;
@@ -391,7 +374,7 @@ impl Frame {
     /// The call in the frame.
     pub fn call(self) -> Result<Call, MessageError> {
         Ok(match self.kind {
-            kind::APPEND | kind::COMMIT_INDEX => Call::Append(decode_append(self.body)?),
+            kind::APPEND => Call::Append(decode_append(self.body)?),
             kind::VOTE => self.decode().map(|(vote, last)| Call::Vote(VoteRequest::new(vote, last)))?,
             kind::PRE_VOTE => Call::PreVote(self.decode()?),
             kind::CONFIRM => Call::Confirm(self.decode()?),
@@ -419,7 +402,6 @@ impl Frame {
             kind::LOCK => Call::Lock(self.decode()?),
             kind::ACTIVITY => Call::Activity,
             kind::CANCEL => Call::Cancel(self.decode()?),
-            kind::FLOOR => Call::Floor,
             kind::VERSION_FLOOR => Call::VersionFloor,
             kind::DIGEST => Call::Digest(self.decode()?),
             kind::FINDINGS => Call::Findings(self.decode()?),
@@ -481,7 +463,6 @@ pub(crate) fn put_call(buffer: &mut Vec<u8>, number: u64, call: &Call) -> Result
         Call::Lock(call) => put_frame(buffer, kind::LOCK, number, call),
         Call::Activity => put_frame(buffer, kind::ACTIVITY, number, &()),
         Call::Cancel(id) => put_frame(buffer, kind::CANCEL, number, id),
-        Call::Floor => put_frame(buffer, kind::FLOOR, number, &()),
         Call::VersionFloor => put_frame(buffer, kind::VERSION_FLOOR, number, &()),
         Call::Digest(index) => put_frame(buffer, kind::DIGEST, number, index),
         Call::Findings(index) => put_frame(buffer, kind::FINDINGS, number, index),

@@ -4,7 +4,6 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use super::connection::{Frames, next_frame};
-use super::file_checksum::{Checksum, Hasher};
 use super::message::{MessageError, kind};
 use super::send_snapshot::{CHUNK_TIMEOUT, bounded};
 use crate::entry::IncomingSnapshot;
@@ -16,12 +15,12 @@ use crate::support::tasks;
 /// A synced file, which may have been corrupted on its way.
 pub(crate) struct Received {
     file: IncomingSnapshot,
-    found: (u64, Checksum),
-    expected: (u64, Checksum),
+    found: (u64, u32),
+    expected: (u64, u32),
 }
 
 impl Received {
-    /// The file, if it has the announced size and checksum. The error calls it `name`.
+    /// The file, if it has the announced size and CRC-32C. The error calls it `name`.
     pub fn intact(self, name: &str) -> Result<IncomingSnapshot, String> {
         if self.found != self.expected {
             return Err(format!("the received {name} is corrupt: {} of {} bytes", self.found.0, self.expected.0));
@@ -35,7 +34,7 @@ impl Received {
 pub(crate) async fn receive_file(
     frames: &mut Frames,
     dir: &Path,
-    (size, checksum): (u64, Checksum),
+    (size, checksum): (u64, u32),
     step: &Step,
     on_chunk: impl Fn(),
 ) -> io::Result<io::Result<Received>> {
@@ -45,7 +44,7 @@ pub(crate) async fn receive_file(
         Ok((file, incoming)) => (BulkWriter::new(file), incoming),
         Err(error) => return Ok(Err(error)),
     };
-    let (mut received, mut hasher) = (0_u64, Hasher::like(checksum));
+    let (mut received, mut sum) = (0_u64, 0_u32);
     while received < size {
         let frame = bounded(CHUNK_TIMEOUT, next_frame(frames)).await?;
         if frame.kind != kind::CHUNK {
@@ -54,15 +53,12 @@ pub(crate) async fn receive_file(
         received += frame.body.len() as u64;
         on_chunk();
         step.advance(frame.body.len() as u64);
-        let store = move || {
-            hasher.update(&frame.body);
-            file.write_all(&frame.body).map(|()| (file, hasher))
-        };
-        (file, hasher) = match tasks::io(store).await {
+        let store = move || file.write_all(&frame.body).map(|()| (file, crc32c::crc32c_append(sum, &frame.body)));
+        (file, sum) = match tasks::io(store).await {
             Ok(stored) => stored,
             Err(error) => return Ok(Err(error)),
         };
     }
-    let received = Received { file: incoming, found: (received, hasher.finish()), expected: (size, checksum) };
+    let received = Received { file: incoming, found: (received, sum), expected: (size, checksum) };
     Ok(tasks::io(move || file.file()?.sync_all()).await.map(|()| received))
 }

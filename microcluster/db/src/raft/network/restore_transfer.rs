@@ -9,7 +9,6 @@ use tokio::io::AsyncWriteExt;
 
 use super::client::Peers;
 use super::connection::next_frame;
-use super::file_checksum::Checksum;
 use super::message::{self, Reply, RestoreFileStart, StateStart, kind};
 use super::progress::{note_failure, start_receiving, steps_of};
 use super::receive_file::receive_file;
@@ -81,7 +80,7 @@ async fn fetch_from(
     }
     let start: StateStart = response.decode().map_err(io::Error::other)?;
     let step = start_receiving(shared, dir, start.size)?;
-    let stored = receive_file(&mut frames, dir, (start.size, Checksum::Crc32c(start.checksum)), &step, || ()).await?;
+    let stored = receive_file(&mut frames, dir, (start.size, start.checksum), &step, || ()).await?;
     let incoming =
         stored.inspect_err(|error| note_failure(shared, &step, error))?.intact("state").map_err(io::Error::other)?;
     Ok((start.index, incoming))

@@ -189,8 +189,9 @@ impl Applier {
         Ok(())
     }
 
+    /// Not before the conversion, because the version that has written the cluster may still have to apply the entry.
     fn logs_outcomes(&mut self) -> rusqlite::Result<bool> {
-        let read = || level(self.executor.engine()).map(|level| level.internal >= Level::OUTCOME_CHECKS);
+        let read = || level(self.executor.engine()).map(|level| level.internal >= Level::FLOOR);
         let logs_outcomes = self.logs_outcomes.map_or_else(read, Ok)?;
         Ok(*self.logs_outcomes.insert(logs_outcomes))
     }

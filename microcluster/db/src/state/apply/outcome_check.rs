@@ -6,7 +6,6 @@ use super::{Applier, ApplyError, RequestPosition};
 use crate::entry::{Body, Error, Execution, Failure, LogEntries, Request};
 use crate::state::divergence::Divergence;
 use crate::state::execution::determinism::{lacks_read_name, unknown_name};
-use crate::state::versions::feature_level::{Level, level};
 
 /// What an [`Applier`] does if a request fails that has succeeded in its first run, unless it
 /// [skips](super::Skipping) such requests.
@@ -80,7 +79,7 @@ impl Applier {
         if matches!(self.on_divergence, OnDivergence::Stop) || is_inherited && is_alone {
             return Err(ApplyError::Diverged(Box::new(first_unrepeatable(entry()?, statement, cause))));
         }
-        if is_inherited && level(self.executor.engine())?.internal >= Level::WAITING_REPLAY {
+        if is_inherited {
             return Err(ApplyError::Waits { log_id, statement, cause });
         }
         if self.divergence.is_none() {

@@ -45,93 +45,22 @@ impl Level {
     /// check only in code that replays old entries, reads old backups, or runs before the conversion.
     pub const FLOOR: u64 = 24;
 
-    /// Statements behave as in `sqlite3`, and members record their SQLite version.
+    // These decide what a log entry does, so they stay for as long as old logs and buckets are replayed.
+
+    /// Statements behave as in `sqlite3`.
     pub const SQLITE_COMPATIBILITY: u64 = 4;
-    /// Members record the schema versions of their modules.
-    pub const MODULE_VERSIONS: u64 = 6;
     /// The work of a request is limited, also within an SQL function.
     pub const WORK_LIMITS: u64 = 11;
     /// Writes may use savepoints, temporary tables and more pragmas.
     pub const SAVEPOINTS: u64 = 17;
-    /// New users get an ID that is never reused.
-    pub const USER_IDS: u64 = 18;
     /// A write carries a secret key for its random values, and the other rules of
     /// [`Rules::SecureRandom`](crate::state::Rules::SecureRandom) apply.
     pub const SECURE_RANDOM: u64 = 19;
-    /// Members have join IDs, under which the cluster records their departures.
-    pub const JOIN_IDS: u64 = 19;
-
-    /// The leader checks that a write's authorization is current.
-    pub const ACCESS_CHECKS: u64 = 20;
-    /// Members report corruption to each other, and the leader grants and records each rebuild.
-    pub const INTEGRITY_CHECKS: u64 = 20;
-    /// A voter that stops has its vote moved to another member.
-    pub const VOTE_TRANSFERS: u64 = 20;
-    /// The cluster records the joins that were abandoned.
-    pub const ABANDONED_JOINS: u64 = 20;
-    /// A member that skips a hook tells the caller.
-    pub const SKIPPED_HOOK_REPORTS: u64 = 20;
-    /// Members report the certificates of their additional servers, and such a certificate can be removed.
-    pub const SERVER_CERTIFICATES: u64 = 20;
-
-    /// A forwarded request names its client's address, and members keep forwarded traffic apart from their own.
-    pub const STREAMING_PROXY: u64 = 21;
-    /// The cluster records the checksums of its migrations.
-    pub const MIGRATION_CHECKSUMS: u64 = 21;
-    /// A member can be asked to wait for a member job.
-    pub const MEMBER_JOBS: u64 = 21;
-    /// A peer call lists the calls that have caused it.
-    pub const CALL_CHAINS: u64 = 21;
-    /// One rule places the votes, also for a member that stops.
-    pub const VOTE_PLACEMENT: u64 = 21;
-
-    /// The leader checks the disk space for a rebuild, and takes back a permit that is no longer needed.
-    pub const REBUILD_CHECKS: u64 = 21;
-    /// The leader receives all heartbeats of presence groups.
-    pub const LEADER_PRESENCE: u64 = 21;
-    /// The cluster records how much of a member's absence was its own outage.
-    pub const DISCOUNTED_OUTAGES: u64 = 21;
-
-    /// Members record the SQL functions and collations that their application declares.
-    pub const DECLARATIONS: u64 = 22;
-    /// The cluster records tracked requests, a write can have an epilogue, and members list their running handlers.
-    pub const TRACKED_REQUESTS: u64 = 22;
-    /// Entries say that their SQL has succeeded, and a member that has diverged stores that and waits for its rebuild.
-    pub const OUTCOME_CHECKS: u64 = 22;
-    /// The migration record says which of its texts have run.
-    pub const MIGRATION_RUNS: u64 = 22;
-    /// Members can present certificates from the built-in CA, and accept them where they pin the cluster certificate.
-    pub const BUILT_IN_CA: u64 = 22;
-    /// A ticket can set the failure domain of its members.
-    pub const TICKET_DOMAINS: u64 = 22;
-
-    /// The built-in CA has a mode, added names and machine names.
-    pub const CA_SETTINGS: u64 = 23;
-    /// A member that forwards a request reports the disconnect of its client.
-    pub const DISCONNECT_NOTICES: u64 = 23;
-    /// A request's record has a digest of its canonical JSON, and says whether a restore has undone its write.
-    pub const RESTORED_RECORDS: u64 = 23;
-    /// A peer call names the locks that it shares.
-    pub const NAMED_LOCKS: u64 = 23;
-    /// Members record the number of arguments of each function that they declare.
-    pub const DECLARED_ARITIES: u64 = 23;
-    /// Members that failed writes have marked as diverged tell each other the log indices of these writes.
-    pub const ORDERED_MARKS: u64 = 23;
-    /// The transfer of a restore file is checked with CRC-32C instead of SHA-256.
-    pub const RESTORE_CRC: u64 = 23;
-
-    /// A restore keeps numbers that must not repeat above those of both the backup and the cluster.
-    pub const RISING_NUMBERS: u64 = 24;
-    /// A member waits before an entry that it cannot apply, if the entry was in its log at its start.
-    pub const WAITING_REPLAY: u64 = 24;
     /// A repetition of a keyed write renews its key.
     pub const RENEWED_KEYS: u64 = 24;
-    /// A member tells the one that runs a forwarded request when the application no longer admits its user.
-    pub const REVOCATION_NOTICES: u64 = 24;
-    /// The application waits for the migrations that follow a restore, until the leader ends the restore's epoch.
-    pub const RESTORE_EPOCHS: u64 = 24;
-    /// A restore carries the rows of credential tables over in its log entry, and past the file's missing migrations.
-    pub const HELD_TABLES: u64 = 24;
+
+    /// The migration record says which of its texts have run. It stays for the records in old backups.
+    pub const MIGRATION_RUNS: u64 = 22;
 
     /// All that 0.2.0 sends, logs or stores, and that 0.1.18 cannot handle.
     pub const SAFE_DEFAULTS: u64 = 25;

@@ -8,7 +8,7 @@ use rusqlite::Connection;
 use super::{INSERT, SCHEMA, has_diverged, lead, plant_row, until_serving};
 use crate::harness::{Cluster, number, script, until};
 use crate::raft::network::BACKLOG_ENTRIES_MAX;
-use crate::state::{Duty, Level, state_file};
+use crate::state::{Duty, state_file};
 use crate::support::internal_handle::AsInternal;
 use crate::tests::virtual_time;
 use crate::{Error, NodeId};
@@ -35,8 +35,8 @@ fn install(cluster: &Cluster, id: NodeId, release: &str) {
 
 /// A stopped cluster. The members in `behind` have the wrong release, and [`INSERT`] only in their logs, followed by
 /// `later_writes`. The members in `marked` have failed to apply it.
-async fn after_power_loss(level: u64, behind: &[NodeId], marked: &[NodeId], later_writes: u64) -> Cluster {
-    let mut cluster = Cluster::at_level(3, level).await;
+async fn after_power_loss(behind: &[NodeId], marked: &[NodeId], later_writes: u64) -> Cluster {
+    let mut cluster = Cluster::new(3).await;
     script(&cluster.db(1), SCHEMA).await.unwrap();
     cluster.wait_same().await;
     for id in behind {
@@ -86,7 +86,7 @@ async fn assert_only_correct_member(cluster: &Cluster, correct: NodeId) {
 }
 
 async fn right_release_on_one_member_is_enough(later_writes: u64, takes_leader: bool) {
-    let mut cluster = after_power_loss(Level::WAITING_REPLAY, &[1, 2, 3], &[], later_writes).await;
+    let mut cluster = after_power_loss(&[1, 2, 3], &[], later_writes).await;
     start(&mut cluster, &[1, 2, 3], &[1, 2, 3]).await;
     let chosen = (1..=3).find(|id| cluster.db(*id).status().is_leader() == takes_leader).unwrap();
     cluster.kill(chosen).await;
@@ -113,7 +113,7 @@ fn the_right_release_also_helps_if_the_waiting_members_accept_no_more_entries() 
 #[test]
 fn a_majority_waits_for_the_only_correct_voter() {
     virtual_time::run(async || {
-        let mut cluster = after_power_loss(Level::WAITING_REPLAY, &[1, 2], &[], 0).await;
+        let mut cluster = after_power_loss(&[1, 2], &[], 0).await;
         start(&mut cluster, &[1, 2], &[1, 2]).await;
         cluster.start(3).await;
         assert_only_correct_member(&cluster, 3).await;
@@ -123,7 +123,7 @@ fn a_majority_waits_for_the_only_correct_voter() {
 #[test]
 fn marked_members_do_not_replace_a_waiting_voter_even_while_it_is_down() {
     virtual_time::run(async || {
-        let mut cluster = after_power_loss(Level::WAITING_REPLAY, &[1], &[2, 3], 0).await;
+        let mut cluster = after_power_loss(&[1], &[2, 3], 0).await;
         start(&mut cluster, &[1, 2, 3], &[1]).await;
         cluster.kill(1).await;
         tokio::time::sleep(LONG).await;
@@ -134,15 +134,6 @@ fn marked_members_do_not_replace_a_waiting_voter_even_while_it_is_down() {
         install(&cluster, 1, RIGHT_RELEASE);
         cluster.start(1).await;
         assert_only_correct_member(&cluster, 1).await;
-    });
-}
-
-#[test]
-fn members_do_not_wait_below_the_level() {
-    virtual_time::run(async || {
-        let mut cluster = after_power_loss(Level::WAITING_REPLAY - 1, &[1, 2, 3], &[], 0).await;
-        start(&mut cluster, &[1, 2, 3], &[]).await;
-        assert!((1..=3).all(|id| has_diverged(&cluster.db(id))));
     });
 }
 

@@ -11,7 +11,6 @@ use super::forward_to_leader::{LeaderRequest, Submitting};
 use super::request_numbers::Ticket;
 use super::{BUSY, Forwarder, Recorded};
 use crate::entry::{Body, Error, Failure, Outcome, QueryResult, Submission, Terms, WriteResponse};
-use crate::state::Level;
 use crate::write::Caller;
 use crate::write::authorization::Authorization;
 use crate::write::durations::RETRY_DELAY;
@@ -48,9 +47,7 @@ impl Forwarder {
         let caller = fenced.as_deref().unwrap_or(caller);
         let mut examined = to_examine(&body);
         let (is_guarded, mut body) = match &caller.fence {
-            Some(fence) if body.permissions().is_some() && self.shared.has_version(Level::TRACKED_REQUESTS) => {
-                (false, fence.guard_restricted(body))
-            }
+            Some(fence) if body.permissions().is_some() => (false, fence.guard_restricted(body)),
             fence => (fence.is_some() && !body.is_alone(), caller.guard(body)),
         };
         let (mut terms, started) = (caller.terms(), Instant::now());
@@ -65,8 +62,8 @@ impl Forwarder {
             if let Some(authorization) = &authorization {
                 terms.premises = authorization.begin_write(self.serial(), caller.scope)?;
                 self.learn(&terms.premises);
-                // The leader checks only what it executes first, and 0.1.13 checks nothing.
-                if !terms.premises.is_empty() && (body.is_alone() || !self.shared.has_version(Level::ACCESS_CHECKS)) {
+                // The leader checks only what it executes first.
+                if !terms.premises.is_empty() && body.is_alone() {
                     terms.premises.clear();
                     let confirmed = self.reauthorize(authorization, caller, &mut None).await;
                     confirmed.inspect_err(|error| authorization.end_write(caller.scope, Some(error)))?;

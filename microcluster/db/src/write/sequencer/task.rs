@@ -183,7 +183,8 @@ impl SequencerTask {
             queue.return_overtaken(requests.iter().map(|request| request.id));
             self.sequencer.metrics.requests_per_commit.observe(requests.len() as f64);
             let callers = ids(&requests).into_iter().zip(responders);
-            let has_succeeded = shared.has_version(Level::OUTCOME_CHECKS);
+            // Until the conversion, the version that has written the cluster may still have to apply the entry.
+            let has_succeeded = shared.has_version(Level::FLOOR);
             let command = Batch { requests }.encode_executed(Execution { is_group: true, is_isolated, has_succeeded });
             self.replicate(encoded(command)?, callers).await?;
             index += 1;

@@ -24,8 +24,7 @@ impl SystemTables<'_> {
     }
 
     /// Makes the transaction's last write, outside any savepoint. It must start with `INSERT INTO table`, whose
-    /// watches it wakes, and use neither the time nor random values. The cluster must have
-    /// [`Level::TRACKED_REQUESTS`](crate::state::Level::TRACKED_REQUESTS).
+    /// watches it wakes, and use neither the time nor random values.
     pub fn finish_with(self, write: Statement) -> Result<(), Error> {
         let run = self.0.run;
         run.require_lock()?;

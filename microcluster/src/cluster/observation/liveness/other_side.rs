@@ -57,14 +57,6 @@ pub(crate) struct Introduction {
     since_recovery: Option<Duration>,
 }
 
-/// A version before 0.1.18 ignores the introduction. It responds only if it has a quorum, and names its recovery.
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum Response {
-    Introduction(Box<Introduction>),
-    Membership { recovery: RecoveryId },
-}
-
 impl OtherSide {
     pub fn new() -> OtherSide {
         OtherSide { meetings: Meetings::default(), serving_since: Instant::now().into() }
@@ -81,19 +73,6 @@ impl Contact {
 impl Introduction {
     /// The request header that has the caller's introduction, as JSON.
     pub const HEADER: HeaderName = HeaderName::from_static("microcluster-introduction");
-
-    fn of_earlier_version(contact: Contact, recovery: RecoveryId) -> Introduction {
-        Introduction {
-            contact,
-            recovery,
-            has_quorum: true,
-            serving_for: Duration::ZERO,
-            recovered_on: None,
-            recovered_address: None,
-            recovered_at: None,
-            since_recovery: None,
-        }
-    }
 
     /// Whether this daemon shows that its side was not lost at the recovery of `later`: it has served throughout, or it
     /// is the original of the copy on which the recovery ran.
@@ -208,8 +187,7 @@ impl Liveness {
             Err(error) => return tracing::debug!(%error, "cannot describe this side of a recovery"),
         };
         let other = match self.call(&contact, &own).await {
-            Ok(Response::Introduction(other)) => *other,
-            Ok(Response::Membership { recovery }) => Introduction::of_earlier_version(contact.clone(), recovery),
+            Ok(other) => other,
             // It may still call this member.
             Err(Error::Timeout { .. }) => return,
             Err(Error::Unreachable { source, .. }) if source.kind() != io::ErrorKind::ConnectionRefused => return,
@@ -243,14 +221,14 @@ impl Liveness {
     }
 
     /// Tries the certificates of the two members, and then the cluster's. Either may have been replaced or removed.
-    async fn call(&self, contact: &Contact, own: &Introduction) -> Result<Response, Error> {
+    async fn call(&self, contact: &Contact, own: &Introduction) -> Result<Introduction, Error> {
         // Names and numbers have a JSON form that is valid in a header.
         let json = serde_json::to_string(own).unwrap_or_default();
         let header = HeaderValue::try_from(json).unwrap_or(HeaderValue::from_static(""));
         let timeout = self.system_db.internal().extend_timeout(CALL_TIMEOUT) + self.local.extra_response_time;
         let ask = |client: Client| {
             let client = client.header(Introduction::HEADER, header.clone()).timeout(timeout);
-            async move { client.query::<Response>(Method::GET, MEMBERSHIP_PATH, ()).await }
+            async move { client.query::<Introduction>(Method::GET, MEMBERSHIP_PATH, ()).await }
         };
         match ask(self.local.peers.client_across_recovery(contact.address, contact.certificate)).await {
             Err(Error::Tls { .. } | Error::Status { code: 403, .. }) => {

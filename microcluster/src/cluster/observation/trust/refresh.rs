@@ -237,8 +237,7 @@ async fn ask_if_newer(client: Client, applied: u64) -> Result<(Vec<Member>, u64)
     let failed = |e| if matches!(e, Error::Tls { .. }) { NoResponse::OtherCertificate } else { NoResponse::Failed };
     let (head, body) = response.map_err(failed)?.into_parts();
     let index = head.headers.get(TrustRefresher::LIST_INDEX).and_then(|index| index.to_str().ok()?.parse().ok());
-    // 0.1.17 sends no index. Its list counts until this member has caught up with the leader.
-    let index = index.unwrap_or(u64::MAX);
+    let index: u64 = index.ok_or(NoResponse::Failed)?;
     if !head.status.is_success() || index <= applied {
         return Err(NoResponse::Failed);
     }

@@ -27,8 +27,8 @@ use crate::cluster::observation::liveness::{Contact, MEMBERSHIP_PATH};
 use crate::cluster::observation::peer_rotation::PeerRotation;
 use crate::cluster::observation::trust::TrustRefresher;
 use crate::cluster::tables::members;
-use crate::db::{self, AsInternal, Consistency, PingError};
-use crate::db::{ResponseTimeout, offline_recovery::RecoveryId};
+use crate::db::offline_recovery::RecoveryId;
+use crate::db::{self, AsInternal, Consistency};
 use crate::error::Chain;
 use crate::state_dir::{FileError, MODE_PUBLIC, read_file, write_file};
 use crate::tasks::{blocking, join_all};
@@ -218,18 +218,6 @@ impl TrustRefresher {
         };
         if let Ok(Err(e)) = blocking("last recovery", note).await {
             tracing::warn!(error = %Chain(&e), "cannot record which recovery the database comes from");
-        }
-    }
-
-    /// Asks the member with this certificate, over a connection for Raft, which recovery its database stems from.
-    /// Returns advice for the operator if that is not this member's recovery.
-    pub async fn differs_in_recovery(&self, certificate: &Fingerprint) -> Option<String> {
-        let member = self.local.trust.current().get(certificate).cloned()?;
-        let nodes = self.system_db.status().nodes;
-        let (id, peer) = nodes.iter().find(|(_, peer)| peer.name == member.name.as_str())?;
-        match self.system_db.internal().ping(*id, &peer.address, ResponseTimeout::BEST_EFFORT).await {
-            Err(PingError::OtherRecovery { detail }) => Some(detail),
-            _ => None,
         }
     }
 

@@ -26,7 +26,7 @@ impl Certificates {
         self.describe(self.cluster_row(Consistency::Local).await?)
     }
 
-    /// Changes the settings on all members, like [`Certificates::set`]. Needs `Level::CA_SETTINGS`.
+    /// Changes the settings on all members, like [`Certificates::set`].
     pub async fn change_ca(&self, update: CaUpdate) -> Result<ClusterTrust, RenewError> {
         let row = match update.is_dry_run {
             true => {

@@ -10,7 +10,7 @@ const RECORD_EVENT: &str = "INSERT INTO core_cluster_events (at, kind, detail) \
                             FROM core_certificates WHERE name = ?1";
 
 impl Certificates {
-    /// Undoes [`Certificates::set`] for an additional server. Members before 0.1.14 would keep their files.
+    /// Undoes [`Certificates::set`] for an additional server.
     pub async fn unset(&self, server: &str) -> Result<(), InstallError> {
         let name = server.to_owned();
         let delete = move |tx: &Transaction<'_>| {

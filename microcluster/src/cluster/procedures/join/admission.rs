@@ -64,7 +64,7 @@ pub(crate) enum AdmitError {
     )]
     InProgress { name: Name },
     #[error("the leader is busy with other joins or a long transaction; see `microctl status`, and try again")]
-    Queued { backs_off: bool },
+    Queued,
     #[error("cannot admit {name}")]
     Database { name: Name, source: db::Error },
 }
@@ -87,13 +87,11 @@ pub(crate) enum ConfirmError {
     Database { name: Name, source: db::Error },
 }
 
-/// Additional data that a joiner sends with its request. A 0.1.0 joiner omits all of it.
+/// Additional data that a joiner sends with its request.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct JoinerState {
     /// The joiner is already listening at its address, so the leader can connect to it first.
     pub answering: bool,
-    /// The joiner repeats its request after a 429. Up to 0.1.13, it keeps trying only after a 504.
-    pub backs_off: bool,
     /// The time on its clock, in milliseconds since 1970.
     pub clock_ms: Option<u64>,
     /// The version of its SQLite, as SQLite numbers it.
@@ -184,8 +182,7 @@ impl Joins {
         // This check runs without the lock, so that rejected joiners do not delay others. It precedes the reachability
         // check, because the leader connects only to the holder of a valid token.
         let replaces = matches!(self.check_admission(&joiner).await?.earlier, Some(Earlier::Other(_)));
-        let _place =
-            self.applicants.enter(joiner.fingerprint).ok_or(AdmitError::Queued { backs_off: state.backs_off })?;
+        let _place = self.applicants.enter(joiner.fingerprint).ok_or(AdmitError::Queued)?;
         if state.answering {
             let is_burst = || self.applicants.count() > 1 || !self.membership.confirming.lock().is_empty();
             let mut tried = check_reachability(address, joiner.fingerprint, self.local.extra_response_time).await;

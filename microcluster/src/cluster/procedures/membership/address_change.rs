@@ -40,7 +40,7 @@ pub(crate) struct Moved {
     /// The leader has an earlier request for this address, which waits for another change or for the write lock.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_queued: bool,
-    /// Where the responding member connects to each member. Versions before 0.1.4 omit this.
+    /// Where the responding member connects to each member.
     #[serde(default)]
     pub members: BTreeMap<Name, Address>,
 }

@@ -13,7 +13,7 @@ use crate::cluster::observation::fan_out;
 use crate::cluster::tables::departures::Roster;
 use crate::cluster::tables::members::{MemberRow, RowRole};
 use crate::cluster::tables::settings;
-use crate::db::{self, AsInternal, Consistency, Duty, Level, NodeId, ResponseTimeout};
+use crate::db::{self, AsInternal, Consistency, Duty, NodeId, ResponseTimeout};
 use crate::tasks::join_all;
 
 /// GET responds with a [`Candidacy`]. POST asks the leader to replace the stopping voters.
@@ -24,7 +24,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 /// The maximum number of candidates for a vote that are asked concurrently.
 const CONCURRENT_REQUESTS_MAX: usize = 8;
 
-/// A member's own statement on whether it should vote. 0.1.14 has only the first two fields.
+/// A member's own statement on whether it should vote.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Candidacy {
@@ -167,13 +167,8 @@ impl MembershipChanges {
         if row.id == self.local.id {
             return Some(self.own_candidacy(index, peers).await);
         }
-        let has_version = |version| self.system_db.internal().has_version(version);
-        if !has_version(Level::VOTE_TRANSFERS) {
-            return self.local.responds(row).await.then(|| Candidacy { is_fit: true, ..Candidacy::default() });
-        }
-        let peers = has_version(Level::VOTE_PLACEMENT)
-            .then(|| format!("peers={}", peers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")));
-        let query: Vec<String> = index.map(|index| format!("index={index}")).into_iter().chain(peers).collect();
+        let peers = format!("peers={}", peers.iter().map(ToString::to_string).collect::<Vec<_>>().join(","));
+        let query: Vec<String> = index.map(|index| format!("index={index}")).into_iter().chain([peers]).collect();
         let path = format!("{PATH}?{}", query.join("&"));
         let client = self.local.peers.client_of(&row.identity.name, row.identity.address);
         let client = client.timeout(self.extended(REQUEST_TIMEOUT));

@@ -10,7 +10,7 @@ use crate::cluster::procedures::membership::MembershipChanges;
 use crate::cluster::tables::departures::{self, Roster};
 use crate::cluster::tables::members::{self, MemberRow, RowRole};
 use crate::cluster::tables::{data_deletion, registrations, request_records};
-use crate::db::{self, AsInternal, Consistency, PingError, ResponseTimeout};
+use crate::db::{self, Consistency, ResponseTimeout};
 
 /// Timeout for telling a removed member. A member that was not told finds out by asking (`removal_detection.rs`).
 const NOTIFY_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -64,19 +64,8 @@ impl MembershipChanges {
 
     /// Tells a removed member to forget the cluster. A failure is only logged, because the member may be dead.
     async fn notify_removed(&self, row: &MemberRow, force: bool, delete_data: bool) {
-        // If this cluster was recovered by mistake, the removed member may belong to the original
-        // cluster, which is still running. A member of an earlier version would obey and reset.
+        // A member whose database comes from another recovery rejects the request, and keeps its data.
         let MemberLocal { name, address, .. } = &row.identity;
-        if let Err(PingError::OtherRecovery { detail }) =
-            self.system_db.internal().ping(row.id, &address.to_string(), ResponseTimeout::BEST_EFFORT).await
-        {
-            tracing::warn!(
-                member = %name,
-                reason = detail,
-                "not resetting a removed member, because its database comes from a different recovery"
-            );
-            return;
-        }
         let client = self
             .local
             .peers

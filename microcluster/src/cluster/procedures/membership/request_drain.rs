@@ -7,14 +7,14 @@ use microcluster_client::RunningRequest;
 
 use crate::cluster::local::LocalMember;
 use crate::cluster::tables::members::MemberRow;
-use crate::db::{Level, ResponseTimeout};
+use crate::db::ResponseTimeout;
 
 /// The member limits the wait by its own drain timeout. This only ends a call that it never responds to.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Waits up to the member's drain timeout, and returns a warning for each request that is still running.
 pub(super) async fn drain(local: &LocalMember, row: &MemberRow) -> Vec<String> {
-    if !row.role.is_full() || row.versions.schema_internal < Level::TRACKED_REQUESTS {
+    if !row.role.is_full() {
         return Vec::new();
     }
     let (name, client) = (&row.identity.name, local.client(row.identity.address).timeout(CALL_TIMEOUT));

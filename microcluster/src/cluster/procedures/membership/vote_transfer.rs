@@ -89,7 +89,8 @@ impl MembershipChanges {
         if !(votes || has_offer)
             || raft.learners.is_empty() && !raft.is_joint
             || votes && self.stop_intent() != Some(StopIntent::PassVote)
-            || !self.system_db.internal().has_version(Level::VOTE_TRANSFERS)
+            // No vote moves before the conversion.
+            || !self.system_db.internal().has_version(Level::FLOOR)
         {
             return None;
         }

@@ -11,7 +11,7 @@ use crate::cluster::procedures::upgrade::Upgrades;
 use crate::cluster::procedures::{events, recovery_counters};
 use crate::cluster::tables::comparison::{Rows, StoredComparison};
 use crate::cluster::tables::settings;
-use crate::db::{self, AsInternal, Comparison, Consistency, Database, Divergence, Level, Verdict};
+use crate::db::{self, AsInternal, Comparison, Consistency, Database, Divergence, Verdict};
 use crate::supervisor::{Attempt, FirstRun, Period, Periodic, RetryPolicy, Schedule, Task};
 
 /// The maximum delay from startup to the first comparison, so that it also runs on a daemon that restarts daily.
@@ -96,12 +96,6 @@ pub async fn verify(local: &LocalMember, upgrades: &Upgrades) -> Result<Comparis
     }
     if let Some(findings) = comparison.warnings.get(&local.id) {
         tracing::warn!(findings, "SQLite's integrity check has findings that ordinary SQL can cause");
-    }
-    let database = local.system_db.internal();
-    // A member with 0.1.15 cannot wait for its permit, so condemn the wrong members immediately.
-    if !database.has_version(Level::OUTCOME_CHECKS) {
-        database.condemn(&comparison.verification).await;
-        return Ok(comparison);
     }
     report_corruption(local, &comparison).await;
     let before = stored(local).await?;

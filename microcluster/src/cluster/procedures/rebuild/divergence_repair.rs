@@ -14,7 +14,7 @@ use crate::cluster::procedures::rebuild::divergence_check;
 use crate::cluster::procedures::upgrade::Upgrades;
 use crate::cluster::tables::comparison::{RepairOrder, Rows, StoredComparison};
 use crate::cluster::tables::members::RowRole;
-use crate::db::{self, AsInternal, Comparison, Level, NodeId, Verdict};
+use crate::db::{self, AsInternal, Comparison, NodeId, Verdict};
 use crate::error::Error;
 
 /// Why a repair cannot proceed.
@@ -96,10 +96,7 @@ pub async fn repair(
         return Err(RepairError::NeverVotes { name: source });
     }
     divergence_check::report_corruption(local, &comparison).await;
-    let uses_permits = database.has_version(Level::OUTCOME_CHECKS);
-    if uses_permits {
-        order_rebuilds(local, &before, &comparison, source_id).await?;
-    }
+    order_rebuilds(local, &before, &comparison, source_id).await?;
     if needs_transfer {
         // Keeps the reconciler from taking the vote back. The next leader drops the extra voter.
         let _membership = membership.changes.lock().await;
@@ -108,16 +105,12 @@ pub async fn repair(
         database.transfer_leadership_to(&successor).await?;
         return Ok(RepairProgress::pending(format!("transferring leadership to {source}")));
     }
-    let Some((id, peer, verdict)) = by_source.members.iter().find(|(.., verdict)| *verdict != Verdict::Same) else {
+    let Some((_, peer, _)) = by_source.members.iter().find(|(.., verdict)| *verdict != Verdict::Same) else {
         return Ok(match comparison.replicas.values().any(|replica| replica.has_diverged) {
             true => RepairProgress::pending(format!("accepting the data of {source}")),
             false => RepairProgress::complete(),
         });
     };
-    // A member of 0.1.15 asks for its rebuild only if it is corrupt, and one of 0.1.13 never does.
-    if !uses_permits && (*verdict == Verdict::Different || !database.has_version(Level::INTEGRITY_CHECKS)) {
-        database.condemn_member(*id, peer, format!("an operator is repairing the cluster from {source}")).await;
-    }
     Ok(RepairProgress::pending(format!("rebuilding {}", peer.name)))
 }
 

@@ -21,16 +21,16 @@ use crate::join_token;
 pub(crate) struct RebuildRequest {
     /// The id that the corrupt files belong to.
     pub member_id: NodeId,
-    /// What is wrong with them. 0.1.13 neither sends nor reads it.
+    /// What is wrong with them.
     #[serde(default)]
     pub reason: Option<String>,
-    /// Only asks whether the rebuild can start. Needs [`Level::INTEGRITY_CHECKS`].
+    /// Only asks whether the rebuild can start.
     #[serde(default, rename = "asks_for_turn")]
     pub asks_for_permit: bool,
-    /// With `asks_for_permit`, gives the permit back instead. Needs [`Level::REBUILD_CHECKS`].
+    /// With `asks_for_permit`, gives the permit back instead.
     #[serde(default, rename = "returns_turn")]
     pub returns_permit: bool,
-    /// The disk space for the new database, from a member that still votes. 0.1.14 neither sends nor reads it.
+    /// The disk space for the new database, from a member that still votes.
     #[serde(default)]
     pub free_bytes: Option<u64>,
     /// Its files are intact, but its rows are wrong.
@@ -51,7 +51,7 @@ impl RebuildRequest {
 pub(crate) struct Readmission {
     pub welcome: JoinResponse,
     pub secret: Secret,
-    /// The disk space that the snapshot needs. 0.1.15 does not send it.
+    /// The disk space that the snapshot needs.
     #[serde(default)]
     pub needed_bytes: u64,
 }

@@ -86,7 +86,6 @@ fn call() -> impl Strategy<Value = Call> {
         Just(()).prop_map(|()| Call::Ping),
         Just(()).prop_map(|()| Call::Campaign),
         Just(()).prop_map(|()| Call::Clock),
-        Just(()).prop_map(|()| Call::Floor),
         Just(()).prop_map(|()| Call::VersionFloor),
         Just(()).prop_map(|()| Call::Activity),
         any::<u32>().prop_map(Call::Cancel),
@@ -242,8 +241,14 @@ fn messages_keep_their_released_discriminants() {
     let replies =
         [LockReply::Committed(Outcomes::default()), LockReply::Done, claimed, LockReply::Renewed { waited: None }];
     assert_eq!(replies.map(|reply| encoded(reply)[0]), [1, 2, 3, 4]);
-    let replies = [Reply::Stored, Reply::Lock(Ok(LockReply::Done)), Reply::Cancelled(true), Reply::Floor, Reply::Done];
-    assert_eq!(replies.map(|reply| encoded(reply)[0]), [13, 15, 17, 19, 22]);
+    let replies = [
+        Reply::Stored,
+        Reply::Lock(Ok(LockReply::Done)),
+        Reply::Cancelled(true),
+        Reply::Progress(Vec::new()),
+        Reply::Done,
+    ];
+    assert_eq!(replies.map(|reply| encoded(reply)[0]), [13, 15, 17, 21, 22]);
 
     let (id, body) = (RequestId { origin: 1, sequence: 1 }, Body::Mark);
     let request = Request { id, completed_below: 1, time_ms: 0, seed: 0, only_in_term: None, scope: Scope::User, body };
