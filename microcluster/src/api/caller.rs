@@ -84,8 +84,7 @@ impl ClientCertificates {
     }
 
     /// The certificates in DER: the client's own, followed by any intermediates. Empty if the client presented none,
-    /// and on the control socket. A forwarded request has its caller's chain, unless that exceeds 16 KiB, or one of the
-    /// two members runs a version before 0.1.16.
+    /// and on the control socket. A forwarded request has its caller's chain, unless that exceeds 16 KiB.
     #[must_use]
     pub fn chain(&self) -> &[Vec<u8>] {
         self.0.as_deref().unwrap_or_default()

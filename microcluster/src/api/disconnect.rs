@@ -24,8 +24,7 @@ use tokio_util::sync::CancellationToken;
 /// ```
 ///
 /// The client can still disconnect just after the check, so a claim also needs a lease. A GET handler and a mounted
-/// service need no signal, because a disconnect cancels them. For a forwarded request, the signal needs all members at
-/// version 0.1.17.
+/// service need no signal, because a disconnect cancels them.
 ///
 /// Over HTTP/1.1, the daemon notices a disconnect only after the request's body. It discards up to 64 KiB that the
 /// handler ignores; the handler must read a longer body, or one that waits for `100 Continue`. A pipelined request also

@@ -26,7 +26,7 @@ pub(super) struct Connectivity(Mutex<BTreeMap<NodeId, Probed>>);
 #[derive(Debug, Clone)]
 enum Probed {
     Unreachable,
-    /// Without a report if the peer has rejected the probe, as versions up to 0.1.7 do.
+    /// Without a report if the peer has rejected the probe.
     Reachable(Option<(LinkReport, Speed)>),
 }
 

@@ -163,8 +163,7 @@ impl Revocation {
             match (&context.caller, ForwardedCredential::read(headers)) {
                 (Some(Caller::Member(name)), named) if is_forwarded => {
                     members[1] = node.trust.current().named(name).map(|member| member.fingerprint);
-                    // Prefer the forwarded fingerprint, because another member may have the name by now. 0.1.13 sends
-                    // only the name.
+                    // Prefer the forwarded fingerprint, because another member may have the name by now.
                     sender = named.map(|named| named.fingerprint).or(members[1]);
                 }
                 (_, Some(named)) if credential.is_none() => {

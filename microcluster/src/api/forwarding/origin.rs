@@ -2,7 +2,6 @@
 //!
 //! They are the second and third value of the header that names the caller. Every version replaces all values of that
 //! header when it forwards a request, and removes it from the requests of clients, so only a member can state them.
-//! 0.1.15 ignores the third value.
 
 use std::fmt::{Display, Write};
 use std::sync::Arc;

@@ -8,7 +8,7 @@ use crate::db::Value;
 use crate::error::{Error, Result};
 
 pub(super) const AFTER: &str = "after";
-/// No ordinary column has this name, so 0.1.14 rejects it as an unknown filter.
+/// No ordinary column has this name.
 pub(super) const AFTER_KEY: &str = "after-key";
 
 /// The key of the last row that the client has seen.

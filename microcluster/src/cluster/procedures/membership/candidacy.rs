@@ -34,8 +34,7 @@ pub(crate) struct Candidacy {
     keeps_vote: bool,
     /// It lacks the resources for writes, or has not applied the requested entry.
     is_unready: bool,
-    /// Why the member is unfit, as the rest of a sentence that starts with its name. A member with 0.1.16 sends this
-    /// only while it is unready.
+    /// Why the member is unfit, as the rest of a sentence that starts with its name.
     obstacle: Option<String>,
     /// The requested peers that it cannot connect to.
     unreachable: Vec<NodeId>,
