@@ -70,7 +70,7 @@ impl<'a> OtherSide<'a> {
     pub fn may_have_missed_recovery(&self, listed: &Member) -> bool {
         match &self.survey.report.missed_recovery {
             Some(missed) => missed.contains(&listed.name),
-            // A recovery by 0.1.17 or earlier has left no record.
+            // The report has no list, so the roles decide.
             None => self.survey.report.is_recovered && listed.role != Role::Voter,
         }
     }
