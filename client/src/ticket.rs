@@ -26,6 +26,9 @@ pub struct Ticket {
     /// The failure domain of the members that register with it. Omitted if it sets none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure_domain: Option<u64>,
+    /// Whether the members that register with it may vote and lead. Omitted if it sets no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<crate::RoleWish>,
 }
 
 /// An error from parsing a [`Ticket`].
@@ -44,7 +47,7 @@ impl Ticket {
     /// Creates a ticket.
     #[must_use]
     pub fn new(ticket: Name, secret: Secret, fingerprint: Fingerprint, addresses: Vec<HostAddress>) -> Self {
-        Ticket { ticket, secret, fingerprint, addresses, failure_domain: None }
+        Ticket { ticket, secret, fingerprint, addresses, failure_domain: None, role: None }
     }
 
     /// Encodes the ticket as the string to put in a machine image.

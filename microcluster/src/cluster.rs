@@ -57,5 +57,5 @@ pub(crate) use procedures::vacuum::vacuum_when_due;
 pub(crate) use procedures::{certificates, fleet, join, member_config, rebuild, recovery_members};
 pub(crate) use tables::versions::Versions;
 pub(crate) use tables::{
-    departures, members, migrations, pending_jumps, request_records, schema, settings, skipped_writes, tokens,
+    departures, marks, members, migrations, pending_jumps, request_records, schema, settings, skipped_writes, tokens,
 };

@@ -6,6 +6,9 @@
 //! job's writes carry its generation as a fencing token, and every member rejects writes from an older generation when
 //! it applies them (`db::Fence`). A former runner that has not yet learned of its successor therefore cannot write.
 //!
+//! A member that never leads takes the role only after it has been vacant for a while, and any other member takes it
+//! from such a member.
+//!
 //! A job that the runner lacks runs on one of the members that have it, under the same generation (`deputy`).
 
 mod active_jobs;

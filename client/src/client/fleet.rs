@@ -36,10 +36,10 @@ impl Client {
         self.query(Method::PATCH, &format!("/core/1.0/cluster/{name}"), update).await
     }
 
-    /// Sets whether a member may become a voter.
+    /// Sets whether a member may vote and lead. For the name of an unused join token, this applies from the join on.
     ///
     /// # Errors
-    /// See [`Error`]; 409 when no other member may vote.
+    /// See [`Error`]; 409 when no other member may vote, 503 while some members run an earlier version.
     #[doc(alias = "set_voter_eligibility")]
     pub async fn wish_role(&self, name: &Name, wish: RoleWish) -> Result<(), Error> {
         self.empty(Method::PUT, &format!("/core/1.0/cluster/{name}/role"), wish).await

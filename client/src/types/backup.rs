@@ -75,6 +75,9 @@ impl BackupDescription {
 pub struct RestoreOptions {
     /// Whether a backup also brings its users, and the cluster certificate that they trust.
     pub with_users: bool,
+    /// Only for a bootstrap: whether the new cluster keeps the backup's settings of placement, and gives each member
+    /// the labels, "never vote" and "never lead" that its name had.
+    pub with_members: bool,
     /// How many of the application's migrations an SQLite database or an SQL script has. Inferred by default.
     pub schema_version: Option<u64>,
     /// The IDs of the migrations that the release has only edited since the backup, from the error of an earlier
@@ -90,6 +93,7 @@ impl RestoreOptions {
     pub(crate) fn query(&self) -> String {
         let mut query = format!("users={}", u8::from(self.with_users));
         query.extend(self.schema_version.map(|version| format!("&schema_version={version}")));
+        query.extend(self.with_members.then_some("&members=1"));
         query.extend(self.accepts_access.then_some("&accept_access=1"));
         if !self.accepted_changes.is_empty() {
             let encode = |byte: u8| match byte.is_ascii_alphanumeric() {
@@ -132,6 +136,9 @@ pub struct RestoreReport {
     /// role bindings.
     #[serde(deserialize_with = "lenient::null_default")]
     pub restored_access: Vec<String>,
+    /// For a bootstrap that keeps the members: the failure domains that they had, which each needs for its join.
+    #[serde(deserialize_with = "lenient::null_default", skip_serializing_if = "BTreeMap::is_empty")]
+    pub failure_domains: BTreeMap<Name, u64>,
 }
 
 /// The status of the cluster's S3 backups, as seen by the leader.

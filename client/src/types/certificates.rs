@@ -38,6 +38,9 @@ pub struct BootstrapOptions {
     /// The failure domain of the new member. Defaults to the one that the application sets.
     #[serde(rename = "failure-domain", skip_serializing_if = "Option::is_none")]
     pub failure_domain: Option<u64>,
+    /// Whether the new member may vote and lead. Overrides its join token. The first member of a cluster must vote.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub role: Option<crate::RoleWish>,
     /// The DNS name and port of the new member, instead of `address`. The member follows the name whenever its IP
     /// address changes.
     #[serde(skip_serializing_if = "Option::is_none")]

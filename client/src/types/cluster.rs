@@ -58,6 +58,9 @@ pub struct Member {
     /// An operator has excluded the member from voting. Omitted if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub never_votes: bool,
+    /// The member leads and runs cluster-wide jobs only while no other member can. Omitted if false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub never_leads: bool,
     /// The member responds, but its disk is stalled and it persists nothing. Omitted if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub disk_hangs: bool,
@@ -97,6 +100,7 @@ impl Member {
             failure_domain: None,
             labels: Labels::new(),
             never_votes: false,
+            never_leads: false,
             disk_hangs: false,
             reaches_others: false,
             lacks_data: false,

@@ -26,7 +26,7 @@ pub struct MemberUpdate {
     pub labels: BTreeMap<LabelText, Option<LabelText>>,
 }
 
-/// Whether a member may become a voter.
+/// Whether a member may become a voter, and the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
@@ -34,6 +34,9 @@ pub struct MemberUpdate {
 pub struct RoleWish {
     /// The member never becomes a voter or a stand-by.
     pub never_votes: bool,
+    /// The member votes, but leads and runs cluster-wide jobs only while no other member can. Omitted if false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub never_leads: bool,
 }
 
 impl MemberUpdate {
@@ -54,7 +57,9 @@ impl MemberUpdate {
 
 impl RoleWish {
     /// The member never votes.
-    pub const NEVER_VOTE: RoleWish = RoleWish { never_votes: true };
+    pub const NEVER_VOTE: RoleWish = RoleWish { never_votes: true, never_leads: false };
+    /// The member may vote, but leaves leadership and cluster-wide jobs to the others.
+    pub const NEVER_LEAD: RoleWish = RoleWish { never_votes: false, never_leads: true };
     /// The cluster chooses the role of the member.
-    pub const MAY_VOTE: RoleWish = RoleWish { never_votes: false };
+    pub const MAY_VOTE: RoleWish = RoleWish { never_votes: false, never_leads: false };
 }

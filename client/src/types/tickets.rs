@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::labels::Labels;
+use super::labels::{Labels, RoleWish};
 use super::lenient;
 use super::timestamp::Timestamp;
 use crate::{HostAddress, LabelText, Name};
@@ -40,6 +40,9 @@ pub struct TicketRequest {
     /// The failure domain of the members that register with it. Omitted if it sets none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure_domain: Option<u64>,
+    /// Whether the members that register with it may vote and lead. Omitted if it sets no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<RoleWish>,
     /// The addresses at which machines contact the cluster. Defaults to those of the current members.
     #[serde(default, deserialize_with = "lenient::null_default")]
     pub addresses: Vec<HostAddress>,
@@ -70,6 +73,9 @@ pub struct TicketRecord {
     /// The failure domain of the members that register with it. Omitted if it sets none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure_domain: Option<u64>,
+    /// Whether the members that register with it may vote and lead. Omitted if it sets no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<RoleWish>,
     /// Whether machines are approved automatically.
     pub approve: bool,
 }
@@ -78,8 +84,8 @@ impl TicketRequest {
     /// Creates a request for a ticket with unlimited uses that expires after 30 days.
     #[must_use]
     pub fn new(name: Name) -> Self {
-        let (labels, addresses) = (Labels::new(), Vec::new());
-        TicketRequest { name, expire_after: None, uses: 0, labels, failure_domain: None, addresses, approve: false }
+        let (labels, addresses, failure_domain, role) = (Labels::new(), Vec::new(), None, None);
+        TicketRequest { name, expire_after: None, uses: 0, labels, failure_domain, role, addresses, approve: false }
     }
 
     /// Sets the ticket's lifetime. With [`Duration::ZERO`], it never expires.
@@ -140,6 +146,7 @@ impl TicketRecord {
             waiting: 0,
             labels,
             failure_domain: None,
+            role: None,
             approve: false,
         }
     }

@@ -166,6 +166,7 @@ impl From<MarkError> for Error {
             MarkError::NotFound { .. } => Error::not_found(message),
             MarkError::TooManyLabels { .. } => Error::bad_request(message),
             MarkError::LastVoter { .. } => Error::conflict(message),
+            MarkError::Upgrading => Error::unavailable(message),
             MarkError::Database(source) => source.into(),
         }
     }
@@ -180,6 +181,7 @@ impl From<TicketError> for Error {
             TicketError::NoLimits | TicketError::ExpiresTooLate | TicketError::TooMany { .. } => {
                 Error::bad_request(message)
             }
+            TicketError::Upgrading => Error::unavailable(message),
             TicketError::KeyPair(_) => Error::internal(message).caused_by(error),
             TicketError::Database(source) => source.into(),
         }
@@ -245,6 +247,7 @@ impl From<LeaderError> for Error {
         match error {
             LeaderError::NotFound { .. } => Error::not_found(message),
             LeaderError::NotVoter { .. } | LeaderError::OtherDomain { .. } => Error::conflict(message),
+            LeaderError::NeverLeads { .. } => Error::conflict(message),
             LeaderError::Unfit { .. } | LeaderError::Lost { .. } => Error::unavailable(message),
             LeaderError::Database(source) => source.into(),
         }
@@ -419,6 +422,7 @@ impl From<InitError> for Error {
             | InitError::Listen { .. }
             | InitError::Import { .. }
             | InitError::Migration { .. }
+            | InitError::Role(_)
             | InitError::CertificateFiles { .. }
             | InitError::CertificateName { .. }
             | InitError::CertificateDates { .. } => Error::bad_request(message),

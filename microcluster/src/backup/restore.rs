@@ -9,6 +9,7 @@ mod revived_access;
 mod schema_compatibility;
 #[cfg(feature = "internal")]
 mod setup;
+mod topology;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -45,6 +46,7 @@ use numbers::{Clients, Numbers};
 use request_records::{Origin, RecordTransfer};
 use revived_access::{Access, RevivedAccess};
 use schema_compatibility::{check_recorded_version, level_of_tables, schema_versions};
+use topology::Topology;
 
 pub(crate) use credentials::{CredentialTable, Credentials};
 
@@ -134,6 +136,8 @@ pub(super) struct Versioning {
     pub accepted_changes: Vec<String>,
     /// Whether the operator also accepts the access that the file brings back.
     pub accepts_access: bool,
+    /// Whether a new cluster keeps the file's [`Topology`].
+    pub keeps_members: bool,
 }
 
 impl Restores {
@@ -166,6 +170,7 @@ pub(crate) async fn restore(
         version: version.map(FileVersion::from).or_else(of_application),
         accepted_changes,
         accepts_access: options.accepts_access,
+        keeps_members: options.with_members,
     };
     let fill = move |path: &Path| {
         let backup = source.write_to(path)?;
@@ -293,7 +298,9 @@ async fn replace_tables(
         let marks_sql_keys = db.internal().has_version(Level::SAFE_DEFAULTS);
         let mut records = RecordTransfer::new(origin, with_users).with_sql_keys(marks_sql_keys);
         let (mut pending, mut successes) = (Vec::new(), Vec::new());
+        let mut topology = Ok(Topology::default());
         let (mut prepared, access) = prepare(&path, with_users, &mut |file| {
+            topology = Topology::read(file);
             pending = PendingJump::all(file)?;
             if is_bootstrap {
                 successes = last_successes(file)?;
@@ -301,7 +308,7 @@ async fn replace_tables(
             records.copy(file)
         })?;
         prepared.rows.extend(successes);
-        Ok((backup, origin, migrations, records, pending, (prepared, access)))
+        Ok((backup, origin, migrations, records, pending, topology, (prepared, access)))
     };
     // The task owns the file, so that it is removed only after the work if the caller is cancelled.
     let db = node.system_db.clone();
@@ -318,12 +325,22 @@ async fn replace_tables(
         (file, corrupt.map_or(prepared, |corrupt| Ok(Err(corrupt.into()))))
     };
     let (file, prepared) = blocking("restore file", prepare_file).await?;
-    let (backup, origin, migrations, records, pending, (prepared, mut access)) = prepared??;
+    let (backup, origin, migrations, records, pending, topology, (prepared, mut access)) = prepared??;
     let PreparedFile { level: file_level, rows: mut then, mut warnings } = prepared;
     let migrations = match file_level {
         Some(_) => migrations.map_err(ApplicationFileError::from)?,
         None => MigrationRecord::default(),
     };
+    let mut report = RestoreReport::default();
+    if versioning.keeps_members {
+        let topology = topology.map_err(ApplicationFileError::from)?;
+        then.extend(topology.keep(&node.name, &mut warnings));
+        report.failure_domains = topology.failure_domains();
+    } else {
+        // Unreadable rows of members must not prevent the restore of the application's tables.
+        let now = node.system_db.read(Consistency::Linearizable, Topology::read).await?;
+        warnings.extend(topology.unwrap_or_default().difference(&now, matches!(origin, Origin::OwnPast)));
+    }
     // A dump has no credentials to take over.
     let takes_credentials = if file_level.is_some() { takeover } else { Takeover::Nothing };
     let cluster = match node.upgrades.awaits_import() {
@@ -401,7 +418,6 @@ async fn replace_tables(
     {
         warnings.push(format!("{}; once that is fixed, take join tokens from `microctl tokens list`", Chain(&error)));
     }
-    let mut report = RestoreReport::default();
     (report.log_index, report.late_members) = (index, without_file);
     (report.backup, report.is_upgrading, report.schema_version) = (backup, is_upgrading, schema_version);
     (report.warnings, report.restored_access) = (bounded(warnings), bounded(revived.descriptions()));

@@ -78,6 +78,7 @@ impl CoreShared {
             cluster_name: None,
             owner: None,
             failure_domain: None,
+            role: None,
         };
         self.state.set_lifecycle(Lifecycle::Initialising(None));
         self.bootstrap_or_join(request, None).await

@@ -16,7 +16,7 @@ use crate::backup::PendingRestore;
 use crate::cluster::Node;
 use crate::cluster::certificates::{self, CLUSTER, CertificateRow, cluster_pair};
 use crate::cluster::members::{self, NewMember, RowRole};
-use crate::cluster::{QUEUE_TIMEOUT, settings};
+use crate::cluster::{QUEUE_TIMEOUT, marks, settings};
 use crate::config::MemberConfig;
 use crate::db::progress::{done_bytes, unless_stalled};
 use crate::db::{self, AsInternal, Consistency, NodeId, Peer};
@@ -266,6 +266,7 @@ impl CoreShared {
         let cluster = CertificateRow::new(CLUSTER, &SharedPair::own(node.cluster_certificate.current()));
         let counts = self.state.settings().role_flags.counts();
         let (owner, cluster_name) = (request.owner.clone(), request.cluster_name);
+        let never_leads = request.role.is_some_and(|role| role.never_leads);
         let entry = node.system_db.local_transaction(move |tx| {
             settings::set_first(tx, counts)?;
             if let Some(name) = &cluster_name {
@@ -273,7 +274,9 @@ impl CoreShared {
             }
             certificates::put_first(tx, &cluster)?;
             owner.iter().try_for_each(|owner| owner.insert(tx))?;
-            members::set_declarations(tx, members::insert(tx, &first)?, Some(&db::Declarations::of_process()?))
+            let id = members::insert(tx, &first)?;
+            marks::store_role(tx, id, false, never_leads)?;
+            members::set_declarations(tx, id, Some(&db::Declarations::of_process()?))
         });
         entry.await?;
         node.users.refresh().await?;

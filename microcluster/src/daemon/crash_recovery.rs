@@ -140,6 +140,7 @@ mod tests {
             is_rebuild: false,
             is_agreed: false,
             failure_domain: 0,
+            role: None,
         }
     }
 

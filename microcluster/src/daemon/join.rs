@@ -23,7 +23,7 @@ use super::member_tasks::{MemberIdentity, versions};
 use crate::cluster::certificates::CLUSTER;
 use crate::cluster::join::{Claim, JoinRecord, JoinerVersions, SentDeclarations};
 use crate::cluster::members;
-use crate::cluster::{HookError, Node, Versions, serves_since};
+use crate::cluster::{HookError, MarkError, Node, Versions, serves_since};
 use crate::config::MemberConfig;
 use crate::db::AsInternal;
 use crate::db::Consistency;
@@ -123,6 +123,7 @@ impl CoreShared {
             is_rebuild: false,
             is_agreed: false,
             failure_domain: request.failure_domain.unwrap_or(self.application.failure_domain),
+            role: request.role,
         })
     }
 
@@ -188,7 +189,7 @@ impl Joining<'_> {
                 let outcome = match e {
                     InitError::Gone | InitError::NotTakenIn { .. } | InitError::Recovered => StepOutcome::Gone,
                     InitError::Hook(HookError::Stopped { .. }) => StepOutcome::Failed,
-                    InitError::Hook(_) | InitError::Migration { .. } => StepOutcome::Rejected,
+                    InitError::Hook(_) | InitError::Migration { .. } | InitError::Role(_) => StepOutcome::Rejected,
                     _ => StepOutcome::Failed,
                 };
                 // An error during the withdrawal must not replace the error that caused it, unless it ends the join.
@@ -241,7 +242,7 @@ impl Joining<'_> {
         Ok(())
     }
 
-    /// Gets the log, and runs `on_joining`.
+    /// Gets the log, sets the role before this joiner can get a vote, and runs `on_joining`.
     async fn prepare(&self) -> Result<(), InitError> {
         if self.record.is_agreed || self.record.is_rebuild {
             return Ok(());
@@ -260,6 +261,12 @@ impl Joining<'_> {
         let prepared = async {
             node.system_db.linearize().await?;
             self.wait_for_schema(&node).await?;
+            if let Some(role) = self.record.role {
+                node.fleet.set_role(self.record.name.clone(), role).await.map_err(|error| match error {
+                    MarkError::Database(error) => error.into(),
+                    rejected => InitError::Role(rejected),
+                })?;
+            }
             self.core.run_hook(Some(&node), Event::OnJoining { config: self.record.config.clone() }).await
         };
         tokio::select! {

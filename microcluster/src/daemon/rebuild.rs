@@ -161,6 +161,7 @@ impl CoreShared {
             is_agreed: false,
             // Ignored: a rebuilt member keeps its failure domain.
             failure_domain: 0,
+            role: None,
         };
         self.write_record(&record).await?;
         self.is_rebuilding.store(false, Ordering::Relaxed);

@@ -192,6 +192,7 @@ async fn register(state: &State, requests: &mut Requests, ticket: &Ticket, port:
             cluster_name: None,
             owner: None,
             failure_domain: ticket.failure_domain,
+            role: ticket.role,
             is_unattended: false,
         };
         return Ok(state.initialise(request).await?);

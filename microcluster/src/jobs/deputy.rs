@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::active_jobs::{ActiveJobs, JobHost};
 use super::definition::Job;
 use super::progress::{RunningJobs, ask};
-use super::runner_election::{CHECK_INTERVAL, RunnerLease};
+use super::runner_election::{CHECK_INTERVAL, LAST_RESORT_DELAY, RunnerLease, last_resorts};
 use super::tenure::Claim;
 use crate::db::{AsInternal, Error, Level, NodeId};
 use crate::tasks::join_all;
@@ -25,13 +25,15 @@ pub(super) struct Deputy {
     active: BTreeMap<String, ActiveJobs>,
     /// The claims at the previous check. A newer one is not doubted yet, because its member may be about to start.
     claims: BTreeMap<String, Claim>,
+    /// Since when all checks have found a job vacant.
+    vacant_since: BTreeMap<String, Instant>,
     next_check: Instant,
 }
 
 impl Deputy {
     pub fn new(host: JobHost, runner: RunnerLease) -> Deputy {
-        let (active, claims) = Default::default();
-        Deputy { host, runner, lacking: None, active, claims, next_check: Instant::now() }
+        let (active, claims, vacant_since) = Default::default();
+        Deputy { host, runner, lacking: None, active, claims, vacant_since, next_check: Instant::now() }
     }
 
     /// The generation of the runner.
@@ -79,7 +81,9 @@ impl Deputy {
         }
         let (node, mut responses) = (self.host.node.clone(), BTreeMap::new());
         let claims = Claim::all(&node.system_db).await?;
+        let is_last_resort = last_resorts(&node.system_db).await?.contains(&node.id);
         for job in lacking {
+            let vacant_since = self.vacant_since.remove(&*job.name).unwrap_or_else(Instant::now);
             let name = job.name.to_string();
             let claim = claims.get(&name).copied().unwrap_or_default();
             if let Some(active) = self.active.get(&name) {
@@ -88,11 +92,14 @@ impl Deputy {
                     self.active.remove(&name);
                     tracing::info!(job = name, "another member has taken over a job");
                 }
-            } else if self.is_vacant(&name, claim, &mut responses).await
-                && let Some(tenure) = claim.take(&node.system_db, &name, node.id, self.runner.generation).await?
-            {
-                tracing::info!(job = name, "this member runs a job that the job runner lacks");
-                self.active.insert(name, ActiveJobs::start(&self.host, tenure, vec![job]));
+            } else if self.is_vacant(&name, claim, &mut responses).await {
+                if is_last_resort && vacant_since.elapsed() < LAST_RESORT_DELAY {
+                    self.vacant_since.insert(name, vacant_since);
+                } else if let Some(tenure) = claim.take(&node.system_db, &name, node.id, self.runner.generation).await?
+                {
+                    tracing::info!(job = name, "this member runs a job that the job runner lacks");
+                    self.active.insert(name, ActiveJobs::start(&self.host, tenure, vec![job]));
+                }
             }
         }
         self.claims = claims;

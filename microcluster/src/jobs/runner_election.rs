@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-use crate::db::{Consistency, Database, Error, NodeId, Status};
+use crate::db::{AsInternal, Consistency, Database, Error, Level, NodeId, Status};
 
 /// The table that records the job runner.
 pub(super) const TABLE: &str = "core_cluster_runner";
 /// How long other members wait for a new leader to become the job runner, and how often they check that a job runs
 /// while the leader does not run it.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(300);
+/// How long a member that never leads leaves a vacant job to the others, which may just be starting.
+pub(super) const LAST_RESORT_DELAY: Duration = Duration::from_secs(5);
 /// The job for the absent names of a presence group: this, and the name of the group.
 pub(super) const ABSENCE_PREFIX: &str = "on_absent ";
 
@@ -39,20 +41,30 @@ pub(super) enum ElectionStep {
 }
 
 /// The next step of a member that serves, and that runs the jobs of `generation`, if any.
-pub(super) fn step(part: RunnerLease, generation: Option<u64>, raft: &Status) -> ElectionStep {
+pub(super) fn step(part: RunnerLease, generation: Option<u64>, raft: &Status, last_resorts: &[NodeId]) -> ElectionStep {
     if !raft.has_quorum {
         // Another member may have taken over.
         return ElectionStep::Leave;
     }
     let runs = generation == Some(part.generation);
-    let leader_has_it = part.term == raft.term && raft.leader == Some(part.member);
-    match (raft.is_leader(), runs, leader_has_it) {
+    let leader_has_it =
+        part.term == raft.term && raft.leader == Some(part.member) && !last_resorts.contains(&part.member);
+    match (raft.is_leader() && !last_resorts.contains(&raft.node_id), runs, leader_has_it) {
         (true, true, true) | (false, true, false) => ElectionStep::Run,
         (true, true, false) => ElectionStep::Record,
         (true, false, _) => ElectionStep::Take,
         (false, false, false) => ElectionStep::TakeIfFree,
         (false, _, true) => ElectionStep::Leave,
     }
+}
+
+/// The members that never lead, in the local replica. As the leader, they act like followers here.
+pub(super) async fn last_resorts(db: &Database) -> Result<Vec<NodeId>, Error> {
+    if !db.internal().has_version(Level::SAFE_DEFAULTS) {
+        return Ok(Vec::new());
+    }
+    let sql = "SELECT id FROM core_cluster_members WHERE never_leads";
+    db.query(Consistency::Local, sql, (), |row| row.get::<_, i64>(0).map(i64::cast_unsigned)).await
 }
 
 impl RunnerLease {
@@ -95,6 +107,19 @@ mod tests {
         status.state = if leader == Some(OWN) { RaftState::Leader } else { RaftState::Follower };
         (status.last_log_index, status.applied_index) = (9, 9);
         status
+    }
+
+    fn step(part: RunnerLease, generation: Option<u64>, raft: &Status) -> ElectionStep {
+        super::step(part, generation, raft, &[])
+    }
+
+    #[test]
+    fn a_leader_that_never_leads_has_no_claim_to_the_jobs() {
+        let step = |part, generation, leader| super::step(part, generation, &raft(Some(leader), 5), &[leader]);
+        let of = |member| RunnerLease { member, term: 5, generation: 3 };
+        assert_eq!(step(of(2), None, OWN), ElectionStep::TakeIfFree);
+        assert_eq!(step(of(OWN), Some(3), OWN), ElectionStep::Run, "until another member takes them");
+        assert_eq!(step(of(2), None, 2), ElectionStep::TakeIfFree);
     }
 
     #[test]

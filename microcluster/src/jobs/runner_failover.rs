@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use super::active_jobs::{ActiveJobs, JobHost};
 use super::definition::{Job, JobKind};
 use super::deputy::Deputy;
 use super::progress::{ask, of_deputies};
-use super::runner_election::{CHECK_INTERVAL, ElectionStep, RunnerLease, TABLE, step};
+use super::runner_election::{CHECK_INTERVAL, ElectionStep, LAST_RESORT_DELAY, RunnerLease, TABLE, last_resorts, step};
 use super::tenure::Tenure;
 use crate::cluster::Node;
 use crate::db;
@@ -27,6 +29,8 @@ struct JobRunner {
     held: Option<ActiveJobs>,
     /// While another member is.
     deputy: Option<Deputy>,
+    /// Since when all checks have found the role vacant.
+    vacant_since: Option<Instant>,
 }
 
 /// Runs the jobs whenever this member is the job runner or a deputy, until its node drains.
@@ -37,7 +41,7 @@ pub(crate) async fn run_jobs(jobs: Vec<Job>, state: State, node: Arc<Node>, task
     }
     let progress = state.components().job_progress.clone();
     let host = JobHost { state, node: node.clone(), progress, tasks: tasks.clone() };
-    let mut runner = JobRunner { jobs, host, held: None, deputy: None };
+    let mut runner = JobRunner { jobs, host, held: None, deputy: None, vacant_since: None };
     tokio::select! {
         // Everything ends with the tasks.
         () = tasks.stopping() => return,
@@ -76,7 +80,11 @@ impl JobRunner {
     /// Takes the next step, and returns after which time to look again without a change.
     async fn go_on(&mut self, raft: &db::Status, is_due: bool) -> Result<Option<Duration>, db::Error> {
         let part = RunnerLease::read(&self.host.node.system_db).await?;
-        let next = step(part, self.held.as_ref().map(|held| held.tenure.generation), raft);
+        let last_resorts = last_resorts(&self.host.node.system_db).await?;
+        let next = step(part, self.held.as_ref().map(|held| held.tenure.generation), raft, &last_resorts);
+        let is_last_resort = last_resorts.contains(&raft.node_id);
+        let relieves = !is_last_resort && last_resorts.contains(&part.member);
+        let vacant_since = self.vacant_since.take().unwrap_or_else(Instant::now);
         if !matches!(next, ElectionStep::Run | ElectionStep::Record) {
             self.end().await;
         }
@@ -90,8 +98,12 @@ impl JobRunner {
             ElectionStep::Take => self.take(part, raft.term).await,
             // First the leader has its time.
             ElectionStep::TakeIfFree if !is_due => Ok(Some(CHECK_INTERVAL)),
-            ElectionStep::TakeIfFree if self.runs_elsewhere(part).await => {
+            ElectionStep::TakeIfFree if !relieves && self.runs_elsewhere(part).await => {
                 self.deputise(part).await.map(|_| Some(CHECK_INTERVAL))
+            }
+            ElectionStep::TakeIfFree if is_last_resort && vacant_since.elapsed() < LAST_RESORT_DELAY => {
+                self.vacant_since = Some(vacant_since);
+                Ok(Some(CHECK_INTERVAL))
             }
             ElectionStep::TakeIfFree => self.take(part, 0).await,
             ElectionStep::Leave if raft.has_quorum => self.deputise(part).await,

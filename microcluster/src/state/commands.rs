@@ -89,6 +89,8 @@ pub(crate) struct InitRequest {
     pub owner: Option<FirstAdminCredential>,
     /// The failure domain of the new member, if it is not the one that the application gives.
     pub failure_domain: Option<u64>,
+    /// Whether the new member may vote and lead.
+    pub role: Option<microcluster_client::RoleWish>,
     /// The request comes from a bootstrap file, so no operator has decided that a new cluster is needed now.
     pub is_unattended: bool,
 }
@@ -280,6 +282,8 @@ pub(crate) enum InitError {
     Restore(crate::error::Error),
     #[error("this daemon's migrations differ from the cluster's: {reason}")]
     Migration { reason: String },
+    #[error(transparent)]
+    Role(crate::cluster::MarkError),
     #[error("the join is still in progress; see `microctl status`")]
     StillJoining,
     #[error(

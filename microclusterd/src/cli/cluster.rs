@@ -18,7 +18,7 @@ use microcluster::{RaftMember, Readdressed};
 use microcluster_client::{Client, Fingerprint, HostAddress, Member, MemberStatus, Name};
 
 use super::Context;
-pub(super) use labels::{pair as label_pair, text as labels_text};
+pub(super) use labels::{InitialRole, pair as label_pair, text as labels_text};
 
 use super::exit_code::about_member;
 use super::output::{Field, Format, Listing, Output, note, print, tell, time_or_never};
@@ -49,7 +49,7 @@ pub enum Command {
     Upgrade(upgrade::Arguments),
     /// Set or remove a member's labels
     Label(labels::Label),
-    /// Set whether a member can become a voter
+    /// Set whether a member may vote and lead
     Role(labels::Role),
     /// List the machines that registered with a ticket and are awaiting approval
     Waiting(registrations::Waiting),
@@ -213,8 +213,9 @@ fn listing(members: &[Member], leader: Option<&Name>, shows_labels: bool, format
     let shows_domains = format != Format::Csv && members.iter().any(|member| member.failure_domain.is_some());
     let shows_votes = members.iter().any(|member| member.never_votes);
     let shows_hosts = members.iter().any(|member| member.host.is_some());
+    let shows_leads = members.iter().any(|member| member.never_leads);
     let further = [(shows_votes, "VOTES"), (shows_labels, "LABELS"), (shows_hosts, "HOST"), (shows_domains, "DOMAIN")];
-    let further = further.into_iter().filter(|(shown, _)| *shown);
+    let further = further.into_iter().chain([(shows_leads, "LEADS")]).filter(|(shown, _)| *shown);
     let columns = ["NAME", "ADDRESS", "ROLE", "FINGERPRINT", "STATUS"].into_iter().chain(further.map(|(_, name)| name));
     let mut listing = Listing::new(columns);
     for member in members {
@@ -229,6 +230,7 @@ fn listing(members: &[Member], leader: Option<&Name>, shows_labels: bool, format
         row.extend(shows_labels.then(|| Field::new(labels::text(&member.labels))));
         row.extend(shows_hosts.then(|| Field::new(member.host.as_ref().map_or("", HostAddress::as_str))));
         row.extend(shows_domains.then(|| Field::new(domain_text(member.failure_domain))));
+        row.extend(shows_leads.then(|| Field::new(if member.never_leads { "never" } else { "" })));
         listing.row(row);
     }
     listing
@@ -255,6 +257,9 @@ fn details(member: &Member, leader: Option<&Name>) -> Listing {
     row("role", role(member, leader));
     if member.never_votes {
         row("votes", Field::new("never"));
+    }
+    if member.never_leads {
+        row("leads", Field::new("never"));
     }
     if !member.labels.is_empty() {
         row("labels", Field::new(labels::text(&member.labels)));

@@ -13,6 +13,7 @@ use microcluster_client::{
 
 use super::backup::RestorePoint;
 use super::certificates::{built_in_ca, read};
+use super::cluster::InitialRole;
 use super::declarations::warn_after_join;
 use super::exit_code::{AlreadyMember, Usage};
 use super::output::{note, tell};
@@ -76,8 +77,8 @@ pub struct Arguments {
     schema_version: Option<u32>,
     #[command(flatten)]
     accepted: Box<AcceptedChanges>,
-    /// With --restore: `users` also restores the users and the cluster certificate that they trust; `members` prints a
-    /// new join token for each other member in the backup
+    /// With --restore: `users` also restores the users and the cluster certificate that they trust; `members` keeps
+    /// their roles, labels and placement, and prints a join command for each other member in the backup
     #[arg(long, value_name = "WHAT", value_delimiter = ',', requires = "restore", hide_short_help = true)]
     keep: Vec<Kept>,
     /// Allow --keep while the source cluster is still running; both clusters then have the same users
@@ -86,6 +87,8 @@ pub struct Arguments {
     /// Failure domain of this member; members in the same domain are expected to fail together
     #[arg(long, value_name = "NUMBER")]
     failure_domain: Option<u64>,
+    #[command(flatten)]
+    role: InitialRole,
     /// Settings for the application's hooks, as comma-separated KEY=VALUE pairs; a comma that is not followed by KEY=
     /// is part of the value
     #[arg(long, value_name = "K=V", value_parser = settings)]
@@ -127,7 +130,9 @@ impl Arguments {
                 let file = moment.local_file(&source).await?;
                 let mut options = accepted.options(schema_version.map(u64::from));
                 options.with_users = keep.contains(&Kept::Users);
-                Some(Restored { file, options, keep, beside, first: name.clone() })
+                options.with_members = keep.contains(&Kept::Members);
+                let has_domain = self.failure_domain.is_some();
+                Some(Restored { file, options, keep, beside, first: name.clone(), has_domain })
             }
             None if !accepted.is_empty() => return Err(Usage::new("--accept-change needs --restore").into()),
             None if moment.is_empty() => None,
@@ -157,7 +162,7 @@ impl Arguments {
         let request = ControlRequest { name: Some(name), address: address.address(), config, ..request };
         let mut options = BootstrapOptions::default().certificate_names(self.cert_names).owner(owner);
         options.built_in_ca = self.built_in_ca;
-        options.failure_domain = self.failure_domain;
+        (options.failure_domain, options.role) = (self.failure_domain, self.role.wish());
         options.host = request.address.is_none().then_some(address);
         options.cluster_name = self.cluster_name.map(|name| *name);
         let mut call = Box::pin(async {

@@ -6,7 +6,7 @@ use anyhow::bail;
 use clap::{Args, Subcommand};
 use microcluster_client::{Client, HostAddress, LabelText, Name, TicketRecord, TicketRequest};
 
-use super::cluster::{domain_text, label_pair, labels_text};
+use super::cluster::{InitialRole, domain_text, label_pair, labels_text};
 use super::output::{Field, Format, Listing, Output, print, time_or_never};
 use super::parse_duration;
 
@@ -46,6 +46,8 @@ pub struct Add {
     /// Failure domain of the new members
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
     failure_domain: Option<u64>,
+    #[command(flatten)]
+    role: InitialRole,
     /// Address at which machines contact the cluster, as HOST:PORT [default: the current members]
     ///
     /// If the ticket should outlive the current members, use a TCP load balancer or a DNS name that resolves to all
@@ -84,7 +86,7 @@ impl Add {
     fn request(self) -> TicketRequest {
         let mut request = TicketRequest::new(self.name).uses(self.uses.unwrap_or_default()).addresses(self.address);
         request = self.label.into_iter().fold(request, |request, (key, value)| request.label(key, value));
-        request.failure_domain = self.failure_domain;
+        (request.failure_domain, request.role) = (self.failure_domain, self.role.wish());
         request = request.expire_after(self.expire_after);
         if self.approve { request.approve() } else { request }
     }
@@ -105,6 +107,8 @@ fn details(ticket: &TicketRecord) -> Listing {
     let names = ["name", "expires at", "uses", "waiting", "approval", "labels"];
     let rows = names.into_iter().zip(fields(ticket)).chain([("created at", ticket.created_at.to_string())]);
     let rows = rows.chain(ticket.failure_domain.map(|domain| ("failure domain", domain.to_string())));
+    let rows = rows.chain(ticket.role.filter(|role| role.never_votes).map(|_| ("votes", "never".to_owned())));
+    let rows = rows.chain(ticket.role.filter(|role| role.never_leads).map(|_| ("leads", "never".to_owned())));
     Listing::of_one_object(["FIELD", "VALUE"]).with_rows(rows.map(|(name, value)| [name.to_owned(), value]))
 }
 

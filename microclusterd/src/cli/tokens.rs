@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::Subcommand;
 use microcluster_client::{Client, Error, Name, Secret, TokenRecord, TokenRequest};
 
+use super::cluster::InitialRole;
 use super::output::{Listing, Output, print, time_or_never};
 use super::parse_duration;
 
@@ -17,6 +18,8 @@ pub enum Command {
         /// How long the token is valid, such as 3h or 1h30m; 0 means that it never expires
         #[arg(short, long, value_name = "DURATION", default_value = "3h", value_parser = parse_duration)]
         expire_after: Duration,
+        #[command(flatten)]
+        role: InitialRole,
     },
     /// List the unused join tokens
     List(Output),
@@ -30,8 +33,15 @@ pub enum Command {
 impl Command {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         match self {
-            Command::Add { name, expire_after } => {
-                print(&format!("{}\n", add(client, &name, expire_after).await?.expose()))
+            Command::Add { name, expire_after, role } => {
+                let token = add(client, &name, expire_after).await?;
+                if let Some(role) = role.wish()
+                    && let Err(error) = client.wish_role(&name, role).await
+                {
+                    client.revoke_token(&name).await?;
+                    return Err(error.into());
+                }
+                print(&format!("{}\n", token.expose()))
             }
             Command::List(output) => {
                 let tokens = client.tokens().await?;

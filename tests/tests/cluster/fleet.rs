@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use cluster_tests::{Daemon, eventually, microctl, reserved_port, until_held};
-use microcluster_client::{Member, RegistrationRecord, RegistrationState, TicketRequest};
+use microcluster_client::{Member, RegistrationRecord, RegistrationState, RoleWish, TicketRequest};
 use tempfile::TempDir;
 
 /// The first member of a cluster, and the folder with its tickets. Only this member votes, so that machines can be
@@ -88,7 +88,9 @@ fn machine(ticket: &Path) -> Daemon {
 #[tokio::test]
 async fn machines_join_after_one_approval() {
     let fleet = Fleet::start().await;
-    let ticket = fleet.ticket(TicketRequest::new("rack-a".parse().unwrap()).uses(3).failure_domain(7)).await;
+    let mut request = TicketRequest::new("rack-a".parse().unwrap()).uses(3).failure_domain(7);
+    request.role = Some(RoleWish::NEVER_VOTE);
+    let ticket = fleet.ticket(request).await;
     let mut machines: Vec<Daemon> = (0..3).map(|_| machine(&ticket)).collect();
     machines.iter_mut().for_each(Daemon::spawn);
     let waiting = fleet.wait_registered(3, RegistrationState::Waiting).await;
@@ -105,7 +107,7 @@ async fn machines_join_after_one_approval() {
 
     let command = ["cluster", "approve", "--filter", "machine.labels['rack'] == 'a1'"];
     assert_eq!(microctl(&fleet.first, &command).await.done(), "");
-    fleet.wait_members(4).await;
+    assert_eq!(fleet.wait_members(4).await.iter().filter(|member| member.never_votes).count(), 3);
     fleet.wait_nothing_left().await;
     let listed = microctl(&fleet.first, &["cluster", "list", "-l", "rack=a1", "--format", "csv"]).await.done();
     assert_eq!(listed.lines().count(), 3, "{listed}");

@@ -1,8 +1,8 @@
 //! Where the leader is: the operator's choice, distant members, and networks that fail in one direction.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use cluster_tests::{Daemon, Distance, Network, TestCluster, eventually, microctl};
+use cluster_tests::{DEADLINE, Daemon, Distance, Network, TestCluster, eventually, microctl};
 use microcluster_client::DaemonConfigUpdate;
 
 async fn leads(cluster: &TestCluster, index: usize) {
@@ -44,6 +44,55 @@ async fn an_operator_moves_the_leader_and_keeps_it_in_a_failure_domain() {
     assert!(code == 409 && message.contains("--leader-domain"), "{code} {message}");
     microctl(&cluster.members[0], &["cluster", "settings", "--leader-domain", "0"]).await.done();
     microctl(&cluster.members[0], &["cluster", "leader", "c1"]).await.done();
+}
+
+/// Returns for how long the small machine leads, until `server` leads in a term after `term`.
+async fn tenure(small: &Daemon, server: &Daemon, term: u64) -> Duration {
+    let (deadline, mut elected_at) = (Instant::now() + DEADLINE, None);
+    loop {
+        if let Ok(status) = small.status().await
+            && let Some(leader) = status.leader.filter(|_| status.database.term > term)
+        {
+            if leader.name == *server.name() {
+                return elected_at.map_or(Duration::ZERO, |at: Instant| at.elapsed());
+            }
+            elected_at = elected_at.or((leader.name == *small.name()).then(Instant::now));
+        }
+        assert!(Instant::now() < deadline, "{} does not lead", server.name());
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// `FAILOVERS` sets the number of rounds. In two of three, only the small machine can win the election.
+#[tokio::test]
+async fn a_small_machine_leads_for_at_most_ten_seconds_after_a_failover() {
+    let rounds: usize = std::env::var("FAILOVERS").map_or(3, |count| count.parse().expect("a number"));
+    let mut cluster = TestCluster::start(2).await;
+    let small = Daemon::start("c3").await;
+    let (token, address) = (cluster.any().token(small.name()).await, small.address().to_string());
+    microctl(&small, &["init", "c3", &address, "--token", token.expose(), "--never-lead"]).await.done();
+    cluster.members.push(small);
+    for round in 0..rounds {
+        cluster.settled(&["c1", "c2", "c3"]).await;
+        let is_server = async || Some(cluster.leader().await).filter(|leader| *leader < 2).ok_or("c3 leads");
+        let leader = eventually("a server leads", is_server).await;
+        let (other, has_newest_entry) = (1 - leader, round % 3 != 1);
+        if has_newest_entry {
+            cluster.members[other].kill();
+        }
+        accepts_writes(&cluster.members[leader]).await;
+        let term = cluster.members[2].status().await.unwrap().database.term;
+        cluster.members[leader].kill();
+        if has_newest_entry {
+            cluster.members[other].spawn();
+        }
+        let tenure = tenure(&cluster.members[2], &cluster.members[other], term).await;
+        eprintln!("failover {round}: c3 led for {tenure:?}");
+        assert!(tenure <= Duration::from_secs(10), "c3 led for {tenure:?}");
+        assert!(!has_newest_entry || !tenure.is_zero(), "a server won without the newest entry");
+        accepts_writes(&cluster.members[other]).await;
+        cluster.start_all().await;
+    }
 }
 
 #[tokio::test]

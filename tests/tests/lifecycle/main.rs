@@ -14,4 +14,5 @@ mod outages;
 mod placement;
 mod search;
 mod stops;
+mod topology;
 mod upgrades;

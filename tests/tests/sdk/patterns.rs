@@ -2,6 +2,7 @@
 
 mod cache;
 mod divided_work;
+mod member_rows;
 mod outbox;
 mod retention;
 mod scale;
@@ -21,6 +22,7 @@ use tokio::net::UnixStream;
 use tokio::time::{sleep, timeout};
 
 use super::member_jobs::{DEADLINE, NEVER};
+use crate::lifecycle::journal::microctl_at;
 use work_queue::Task;
 
 /// Longer than every interval of the patterns.
@@ -31,12 +33,50 @@ fn the_handbook_shows_these_patterns() {
     for pattern in [
         include_str!("patterns/cache.rs"),
         include_str!("patterns/divided_work.rs"),
+        include_str!("patterns/member_rows.rs"),
         include_str!("patterns/outbox.rs"),
         include_str!("patterns/retention.rs"),
         include_str!("patterns/work_queue.rs"),
     ] {
         assert!(include_str!("../../../doc/patterns.md").contains(pattern), "doc/patterns.md lacks:\n{pattern}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_names_the_members_that_differ_and_their_rows_stay_right() {
+    let mut cluster = start(3, member_rows::application).await;
+    let (client, database) = (cluster.member(0).client(), cluster.member(0).state().database().unwrap());
+    let has_machines = async |expected: &str| {
+        eventually(expected, async || {
+            let machines = member_rows::machines(&database).await.map_err(|error| error.to_string())?;
+            let found = machines.iter().map(|(name, kind)| format!("{name}={kind}")).collect::<Vec<_>>().join(" ");
+            if found == expected { Ok(()) } else { Err(found) }
+        })
+        .await;
+    };
+    has_machines("n1=server n2=server n3=server").await;
+    let backup = cluster.member(0).dir().join("backup.tar.gz");
+    microctl_at(cluster.member(0).dir(), &["backup", backup.to_str().unwrap()]).await.done();
+    let restore = async |cluster: &Cluster, source: &str| {
+        let restored = microctl_at(cluster.member(0).dir(), &["restore", source]).await;
+        assert_eq!(restored.code, Some(0), "{restored:?}");
+        restored.stderr
+    };
+    assert!(!restore(&cluster, backup.to_str().unwrap()).await.contains("differ"));
+
+    for (index, name) in [(1, "n2"), (2, "n4")] {
+        client.remove_cluster_member(cluster.member(index).name(), false).await.unwrap();
+        let token = cluster.member(0).app().new_join_token(name.parse().unwrap(), None).await.unwrap();
+        let (joiner, config) = (cluster.add_uninitialised().await, [("kind".to_owned(), "small".to_owned())]);
+        joiner.app().join(name.parse().unwrap(), joiner.address(), token, config.into()).await.unwrap();
+    }
+    has_machines("n1=server n2=small n4=small").await;
+    has_rows(cluster.member(0), "machines", 3).await;
+    let output = restore(&cluster, backup.to_str().unwrap()).await;
+    assert!(output.contains("(only in the backup: n3; only in the cluster: n4; replaced: n2)"), "{output}");
+    has_rows(cluster.member(0), "machines", 4).await;
+    has_machines("n1=server n2=small n4=small").await;
+    appends_nothing(cluster.member(0)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

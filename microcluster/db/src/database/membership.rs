@@ -87,9 +87,9 @@ impl Internal<Database> {
         self.change(|raft| async move { raft.transfer_leadership(Successor::OneOf(&successor)).await }).await
     }
 
-    /// Sets the members that should lead if they can. Empty for no preference.
-    pub fn prefer_leaders(&self, members: BTreeSet<NodeId>) {
-        self.inner.consensus.prefer_leaders(members);
+    /// Sets the members that should lead if they can, and those that should lead only if no other can.
+    pub fn prefer_leaders(&self, members: BTreeSet<NodeId>, last_resorts: BTreeSet<NodeId>) {
+        self.inner.consensus.prefer_leaders(members, last_resorts);
     }
 
     /// Extends a timeout for a LAN by the distance to the leader and its quorum.

@@ -13,8 +13,8 @@
 //!   the others may need its vote, and its log may be the longest.
 //! - **Poor candidates** delay their elections by [`POOR_CANDIDATE_DELAY`]. A member that is waiting for an upgrade
 //!   would run none of the application's actions, one that cannot apply an entry would serve no writes, a slow one
-//!   would slow all writes down, one that most voters cannot connect to would get no requests, and a demoted one would
-//!   have to transfer leadership again.
+//!   would slow all writes down, one that most voters cannot connect to would get no requests, and a demoted one or a
+//!   last resort would have to transfer leadership again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -109,7 +109,7 @@ impl Elections {
     }
 
     fn avoids_leadership(&self) -> bool {
-        !self.condition().may(Duty::Lead)
+        !self.condition().may(Duty::Lead) || self.leadership.last_resorts.lock().contains(&self.node_id)
     }
 
     /// Starts an election whenever there is no leader, until Raft shuts down.

@@ -6,6 +6,9 @@
 //! - **The leader cannot serve writes**, according to its condition (`state/condition.rs`), and another voter can.
 //! - **Another voter is much faster**, or is connected to more voters, whose clients the leader cannot serve.
 //! - **The leader is not a preferred voter**, and one of those has been fit to lead for some time.
+//! - **The leader is a last resort**, and another voter is fit to lead.
+//!
+//! The last two never choose a slower or worse connected voter, so they do not undo the other transfers.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -34,6 +37,8 @@ const BETTER_FOR: Duration = Duration::from_secs(4);
 const LAG_LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a preferred voter must have been fit to lead, so that one that is stopping or flapping is not chosen.
 const FIT_FOR: Duration = Duration::from_secs(5);
+/// The same for any other voter while a last resort leads. It is shorter, because that member may be overloaded.
+const RELIEF_FOR: Duration = Duration::from_secs(2);
 /// Each attempt pauses writes, so it doubles the wait before the next, at most this often.
 const DOUBLINGS_MAX: u32 = 6;
 /// Attempts are forgotten after this long.
@@ -69,12 +74,18 @@ impl Consensus {
         let (mut unreachable, mut misplaced) = (Hysteresis::default(), Hysteresis::default());
         let (mut short, mut worse, mut logged) = (Hysteresis::default(), Hysteresis::default(), None);
         let (mut changes, mut term) = (self.status_watch.clone(), 0);
+        let (mut relief, mut failovers) = (Hysteresis::default(), 0);
         loop {
             let (before, voters) = (self.connectivity.unreachable(), changes.borrow_and_update().voters.clone());
             self.probe_all().count().await;
             let status = self.status_watch.borrow().clone();
             if std::mem::replace(&mut term, status.term) != status.term {
                 (unreachable, short, worse) = Default::default();
+            }
+            // A failover does not undo an earlier transfer, so it must not lengthen the wait.
+            let candidacies = self.leadership.unplanned_candidacies.load(Ordering::Relaxed);
+            if std::mem::replace(&mut failovers, candidacies) != candidacies {
+                relief = Hysteresis::default();
             }
             let speed = self.speed();
             self.last_apply.note(speed.applied_index);
@@ -93,6 +104,7 @@ impl Consensus {
             }
             self.leave_if_worse(&status, &speed, &mut worse).await;
             self.leave_if_misplaced(&status, &speed, &mut misplaced).await;
+            self.leave_if_last_resort(&status, &speed, &mut relief).await;
             if unreachable.since.or(short.since).is_some() || self.connectivity.unreachable() != before {
                 tokio::time::sleep(PROBE_INTERVAL_SHORT).await;
                 continue;
@@ -131,13 +143,27 @@ impl Consensus {
     async fn leave_if_misplaced(&self, status: &Status, own: &Speed, hysteresis: &mut Hysteresis) {
         let preferred = self.leadership.preferred.lock().clone();
         let is_misplaced = status.is_leader() && !preferred.contains(&self.node_id);
-        let connected = self.voters_where(status, |report| is_misplaced && !report.unreachable.contains(&self.node_id));
-        let fit = self.fit_voters(status, |other| !is_better(own, other));
-        let successors = &(&fit & &connected) & &preferred;
+        let successors = if is_misplaced { &self.equal_voters(status, own) & &preferred } else { BTreeSet::new() };
         if hysteresis.is_due(!successors.is_empty(), FIT_FOR, Instant::now()) && self.catches_up(&successors).await {
             tracing::info!(to = ?successors, "transferring leadership to the preferred failure domain");
             self.transfer(Successor::OneOf(&successors)).await;
         }
+    }
+
+    async fn leave_if_last_resort(&self, status: &Status, own: &Speed, hysteresis: &mut Hysteresis) {
+        let last_resorts = self.leadership.last_resorts.lock().clone();
+        let is_misplaced = status.is_leader() && last_resorts.contains(&self.node_id);
+        let successors = if is_misplaced { &self.equal_voters(status, own) - &last_resorts } else { BTreeSet::new() };
+        if hysteresis.is_due(!successors.is_empty(), RELIEF_FOR, Instant::now()) && self.catches_up(&successors).await {
+            tracing::info!(to = ?successors, "transferring leadership, because this member is set never to lead");
+            self.transfer(Successor::OneOf(&successors)).await;
+        }
+    }
+
+    /// The other voters that can connect to this member, and would lead at least as well.
+    fn equal_voters(&self, status: &Status, own: &Speed) -> BTreeSet<NodeId> {
+        let connected = self.voters_where(status, |report| !report.unreachable.contains(&self.node_id));
+        &self.fit_voters(status, |other| !is_better(own, other)) & &connected
     }
 
     /// The other voters whose last report satisfies `condition`.

@@ -23,6 +23,8 @@ pub(crate) struct Leadership {
     pub transferring: AtomicBool,
     /// The members that should lead if they can. Empty without a preference.
     pub preferred: Mutex<BTreeSet<NodeId>>,
+    /// The members that lead only while no other voter can.
+    pub last_resorts: Mutex<BTreeSet<NodeId>>,
     /// Whether another voter is connected to a majority in both directions, and this member is not.
     pub is_poorly_connected: AtomicBool,
     /// Whether this member lags or lacks disk space, and another follower would make a better leader.
@@ -42,6 +44,7 @@ impl Default for Leadership {
             agreed: watch::Sender::new(None),
             transferring: AtomicBool::new(false),
             preferred: Mutex::default(),
+            last_resorts: Mutex::default(),
             is_poorly_connected: AtomicBool::new(false),
             has_faster_peer: AtomicBool::new(false),
             read_rounds: AtomicU64::new(0),

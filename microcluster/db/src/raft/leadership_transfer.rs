@@ -184,6 +184,7 @@ impl Consensus {
         reachable: &BTreeMap<NodeId, Duration>,
     ) -> Option<NodeId> {
         let (stored, preferred) = (self.stored_by_followers(), self.leadership.preferred.lock().clone());
+        let last_resorts = self.leadership.last_resorts.lock().clone();
         let most = reachable.keys().map(|id| stored.get(id)).max().flatten();
         // A voter that does not respond may have the newest log, but cannot be asked.
         let can_win = |id: &NodeId| reachable.contains_key(id) && stored.get(id) >= most;
@@ -198,7 +199,8 @@ impl Consensus {
             let quorum = report.map_or(response_time, |report| report.quorum_round_trip);
             let speed = self.connectivity.speed_of(*id).unwrap_or_default();
             let lag = Reverse(speed.lag.map(|_| speed.delay));
-            let serves = (quorum.is_some(), is_fit, lag, preferred.contains(id), speed.connected);
+            let preference = (!last_resorts.contains(id), preferred.contains(id));
+            let serves = (quorum.is_some(), is_fit, lag, preference, speed.connected);
             let progress = (stored.get(id), speed.applied_index);
             (can_win(id), wanted.contains(id), serves, quorum.map(steps), response_time.map(steps), progress)
         })

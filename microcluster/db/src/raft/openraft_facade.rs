@@ -294,9 +294,10 @@ impl Consensus {
         self.elections.floor.survey().await
     }
 
-    /// Sets the members that should lead if they can.
-    pub fn prefer_leaders(&self, members: BTreeSet<NodeId>) {
+    /// Sets the members that should lead if they can, and those that should lead only if no other can.
+    pub fn prefer_leaders(&self, members: BTreeSet<NodeId>, last_resorts: BTreeSet<NodeId>) {
         *self.leadership.preferred.lock() = members;
+        *self.leadership.last_resorts.lock() = last_resorts;
     }
 
     /// For tests that force openraft to do something that it would otherwise do later, or never.

@@ -133,7 +133,7 @@ fn a_transfer_prefers_the_preferred_voters() {
     virtual_time::run(async || {
         let (cluster, _) = with_far_member(3, 2, 80).await;
         let leader = cluster.db(cluster.leader().await);
-        (1..=3).for_each(|id| cluster.db(id).internal().prefer_leaders(BTreeSet::from([1, 2])));
+        (1..=3).for_each(|id| cluster.db(id).internal().prefer_leaders(BTreeSet::from([1, 2]), BTreeSet::new()));
         leader.internal().transfer_leadership().await.unwrap();
         assert_ne!(cluster.leader().await, 3, "although it has the fastest quorum");
     });

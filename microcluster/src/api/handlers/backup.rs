@@ -84,6 +84,9 @@ pub async fn backup_restore(state: State, flags: Flags, request: Request) -> Res
         return Ok(ApiResponse(restored));
     }
     let options = restore_options(&flags)?;
+    if options.with_members {
+        return Err(Error::bad_request("only a bootstrap can keep a backup's members; restore without that option"));
+    }
     let (upload, send) = Upload::of(Bytes::new(), request.into_body().into_data_stream());
     let restore = backup::restore(&state, &node, Source::Stream(Box::new(upload)), options);
     let ((), restored) = tokio::join!(send.map(drop), restore);
@@ -95,7 +98,7 @@ pub async fn backup_restore(state: State, flags: Flags, request: Request) -> Res
 pub(super) fn restore_options(flags: &Flags) -> Result<RestoreOptions> {
     let mut options = RestoreOptions::default();
     (options.with_users, options.schema_version) = (flags.has("users"), flags.number("schema_version")?);
-    options.accepts_access = flags.has("accept_access");
+    (options.accepts_access, options.with_members) = (flags.has("accept_access"), flags.has("members"));
     let ids = flags.text("accept_change").unwrap_or_default();
     options.accepted_changes = ids.split(',').filter(|id| !id.is_empty()).map(str::to_owned).collect();
     Ok(options)

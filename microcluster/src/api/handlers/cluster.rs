@@ -85,13 +85,13 @@ pub async fn member_change(
     member_show(state, PathName(name)).await
 }
 
-/// PUT `/core/1.0/cluster/{name}/role`: whether the member may vote.
+/// PUT `/core/1.0/cluster/{name}/role`: whether the member may vote and lead.
 pub async fn member_role_set(
     state: State,
     PathName(name): PathName,
     StrictBody(wish): StrictBody<RoleWish>,
 ) -> Result<ApiResponse<Empty>> {
-    state.node()?.fleet.set_voter_eligibility(name, wish).await?;
+    state.node()?.fleet.set_role(name, wish).await?;
     Ok(EMPTY)
 }
 

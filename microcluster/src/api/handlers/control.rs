@@ -124,6 +124,9 @@ fn parse(request: ControlRequest, options: BootstrapOptions) -> Result<InitReque
             "cluster_name applies only to a bootstrap; rename a cluster with `microctl cluster settings --name`",
         ));
     }
+    if token.is_none() && options.role.is_some_and(|role| role.never_votes) {
+        return Err(Error::bad_request("the first member must vote; bootstrap another machine, and join this one"));
+    }
     let owner = match &*options.owner {
         "" => None,
         _ if token.is_some() => {
@@ -150,6 +153,7 @@ fn parse(request: ControlRequest, options: BootstrapOptions) -> Result<InitReque
         cluster_name,
         owner,
         failure_domain,
+        role: options.role,
         is_unattended,
     })
 }
@@ -167,6 +171,7 @@ mod tests {
         let rejected = |json: &str| parsed(json).unwrap_err();
         for (json, words) in [
             ("{}", "neither"),
+            (r#"{"bootstrap":true,"role":{"never_votes":true}}"#, "must vote"),
             (r#"{"bootstrap":true,"address":"127.0.0.1:9001"}"#, "name"),
             (r#"{"bootstrap":true,"name":"c1"}"#, "address"),
             (r#"{"bootstrap":true,"name":"c1","address":"127.0.0.1:0"}"#, "port 0"),

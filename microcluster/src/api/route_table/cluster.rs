@@ -59,10 +59,10 @@ pub(super) fn routes() -> Vec<Route> {
             .details("`null` removes a label. Omitted labels are unchanged.")
             .fails(400, "The member would have too many labels.")
             .fails(404, "There is no member of that name."),
-        put("/core/1.0/cluster/{name}/role", "Set whether a member may vote", cluster::member_role_set)
+        put("/core/1.0/cluster/{name}/role", "Set whether a member may vote and lead", cluster::member_role_set)
             .body_max(CONTROL_BODY_MAX)
-            .details("The cluster chooses its voters and stand-bys from the members that may vote.")
-            .fails(404, "There is no member of that name.")
+            .details("For the name of an unused join token, the setting applies to the member that joins with it.")
+            .fails(404, "There is no member or join token of that name.")
             .fails(409, "No other member may vote."),
         delete("/core/1.0/cluster/{name}", "Remove a member", cluster::member_remove)
             .without_quorum()
@@ -96,7 +96,7 @@ pub(super) fn routes() -> Vec<Route> {
             .leader()
             .details("Returns when the member leads. Writes and linearizable reads wait during the transfer.")
             .fails(404, "There is no member of that name.")
-            .fails(409, "The member is not a voter, or is outside the preferred failure domain.")
+            .fails(409, "The member is not a voter, never leads, or is outside the preferred failure domain.")
             .fails(503, "The member is unreachable, is behind, or cannot serve as the leader now."),
         get("/core/1.0/settings", "Show the cluster settings", cluster::settings_show).groups(&[VIEWERS]).details(
             "The target numbers of voters and stand-bys, which apply once the cluster has enough members, and the \

@@ -52,6 +52,7 @@ pub(super) fn routes() -> Vec<Route> {
                  later, the bootstrap is rolled back.",
             )
             .flag("users", "Also restore a backup's users and the cluster certificate that they trust.")
+            .flag("members", "Keep a backup's settings of placement, and its members' labels and roles by their names.")
             .query("schema_version", "The number of migrations that an SQLite file or SQL script already has.")
             .query("accept_change", "The IDs of edited migrations that the error of a restore names, with commas.")
             .fails(400, "The request is invalid, or the file cannot be restored.")

@@ -9,7 +9,7 @@ pub mod tokens;
 
 use std::collections::BTreeSet;
 
-use microcluster_client::{Address, InitConfig, MemberLocal, Name, Secret};
+use microcluster_client::{Address, InitConfig, MemberLocal, Name, RoleWish, Secret};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::admission::{AdmitError, ConfirmError, JoinerState};
@@ -40,6 +40,9 @@ pub(crate) struct JoinRecord {
     pub is_agreed: bool,
     #[serde(default)]
     pub failure_domain: u64,
+    /// Overrides the role that the leader has taken from the token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<RoleWish>,
 }
 
 /// Sent in one JSON object with the `JoinRequest`.

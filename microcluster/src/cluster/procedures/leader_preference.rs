@@ -1,4 +1,4 @@
-//! The operator's choice of the leader: a transfer to a named member, and the preferred failure domain.
+//! The operator's choice of the leader: a transfer to a named member, the preferred failure domain, and "never lead".
 
 use std::collections::BTreeSet;
 
@@ -16,6 +16,8 @@ pub(crate) enum LeaderError {
     NotFound { name: Name },
     #[error("{name} cannot lead, because it is not a voter; `microctl cluster list` shows the voters")]
     NotVoter { name: Name },
+    #[error("{name} is set never to lead; change that first with `microctl cluster role {name} --may-vote`")]
+    NeverLeads { name: Name },
     #[error(
         "{name} is not in the preferred failure domain {domain}, so leadership would move back; change that first \
          with `microctl cluster settings --leader-domain`"
@@ -39,6 +41,9 @@ pub async fn make_leader(local: &LocalMember, name: Name) -> Result<(), LeaderEr
     if status.leader == Some(id) {
         return Ok(());
     }
+    if rows.iter().any(|row| row.id == id && row.marks.never_leads) {
+        return Err(LeaderError::NeverLeads { name });
+    }
     if !status.voters.contains(&id) || !rows.iter().any(|row| row.id == id && can_lead(row)) {
         return Err(LeaderError::NotVoter { name });
     }
@@ -53,10 +58,11 @@ pub async fn make_leader(local: &LocalMember, name: Name) -> Result<(), LeaderEr
     if local.system_db.internal().make_leader(id).await? == id { Ok(()) } else { Err(LeaderError::Lost { name }) }
 }
 
-/// Tells Raft which members are in the preferred failure domain, from the local replica.
+/// Tells Raft which members are in the preferred failure domain and which should not lead, from the local replica.
 pub(super) async fn update_preferred_leaders(local: &LocalMember) -> Result<(), db::Error> {
     let (rows, domain) = rows_and_leader_domain(local, Consistency::Local).await?;
-    local.system_db.internal().prefer_leaders(in_domain(&rows, domain));
+    let last_resorts = rows.iter().filter(|row| row.marks.never_leads || row.marks.never_votes).map(|row| row.id);
+    local.system_db.internal().prefer_leaders(in_domain(&rows, domain), last_resorts.collect());
     Ok(())
 }
 
@@ -73,7 +79,7 @@ fn in_domain(rows: &[MemberRow], domain: u64) -> BTreeSet<NodeId> {
     rows.iter().filter(|row| domain != 0 && row.failure_domain == domain && can_lead(row)).map(|row| row.id).collect()
 }
 
-/// Excludes members that are leaving or may not vote, because they would immediately transfer leadership again.
+/// Excludes members that are leaving, or may not vote or lead, because they would soon transfer leadership again.
 fn can_lead(row: &MemberRow) -> bool {
-    row.role.is_full() && row.may_vote()
+    row.may_vote() && !row.marks.never_leads
 }

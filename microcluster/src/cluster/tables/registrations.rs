@@ -6,7 +6,7 @@ use microcluster_client::{Fingerprint, Name, RegistrationRecord, RegistrationSta
 use rusqlite::{Connection, Row};
 
 use crate::cluster::tables::columns::{labels, parsed, time};
-use crate::cluster::tables::marks::{Marks, labels_json};
+use crate::cluster::tables::marks::{self, Marks, labels_json};
 use crate::cluster::tables::members;
 use crate::db::{self, NodeId, Transaction};
 
@@ -103,13 +103,16 @@ pub fn forget_ticket(tx: &Transaction<'_>, ticket: &Name) -> Result<(), db::Erro
     tx.execute(sql, [ticket.as_str()]).map(drop)
 }
 
-/// Gives a new member the labels and the key of the machine that has its token.
+/// Gives a new member the marks for its token, with the labels and the key of the machine that has that token.
 pub fn mark_member(tx: &Transaction<'_>, token: i64, member: NodeId) -> Result<(), db::Error> {
     let sql = "SELECT machine, labels FROM core_cluster_registrations WHERE token = ?1";
     let machines = tx.query(sql, [token], |row| Ok((parsed::<Fingerprint>(row, 0)?, labels(row, 1)?)))?;
-    machines.into_iter().try_for_each(|(machine, labels)| {
-        Marks { labels, machine: Some(machine), ..Marks::default() }.store(tx, member)
-    })
+    let mut marks = marks::of_joiner(tx, token)?;
+    for (machine, labels) in machines {
+        marks.labels.extend(labels);
+        marks.machine = Some(machine);
+    }
+    marks.store(tx, member)
 }
 
 /// Deletes the registration whose join token was spent, because its machine is now a member.

@@ -472,6 +472,12 @@ CREATE TABLE core_cluster_job_claims (
 -- The application's kinds that the built-in roles keep covering, also after the restore of a backup that lacks them.
 CREATE TABLE core_cluster_granted_kinds (name TEXT PRIMARY KEY) WITHOUT ROWID;
 INSERT INTO core_cluster_granted_kinds SELECT name FROM core_cluster_definitions;
+-- The operator's choice for a member, and as JSON for the members that join with a token or a ticket.
+ALTER TABLE core_cluster_members ADD COLUMN never_leads INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE core_token_records ADD COLUMN role TEXT;
+ALTER TABLE core_cluster_tickets ADD COLUMN role TEXT;
+-- The marks of a backup's members that have not joined this cluster yet.
+CREATE TABLE core_cluster_kept_marks (name TEXT PRIMARY KEY, labels, never_votes, never_leads) WITHOUT ROWID;
 ";
 
 /// The error message for a call that needs an upgrade first.

@@ -6,7 +6,7 @@ use subtle::ConstantTimeEq;
 
 use crate::cluster::tables::columns::parsed;
 use crate::cluster::tables::members::{self, RowRole};
-use crate::cluster::tables::registrations;
+use crate::cluster::tables::{marks, registrations};
 use crate::db::{self, Transaction};
 
 /// Expired tokens stay, because the clock may be wrong. Beyond this number, each new token evicts the two oldest.
@@ -114,6 +114,7 @@ pub(crate) fn replace(tx: &Transaction<'_>, name: &Name, secret: &Secret) -> Res
 /// Deletes a token after its use.
 pub(crate) fn spend(tx: &Transaction<'_>, id: i64) -> Result<(), db::Error> {
     registrations::spent(tx, id)?;
+    marks::spent(tx, id)?;
     delete(tx, id)
 }
 

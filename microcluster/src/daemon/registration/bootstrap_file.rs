@@ -61,6 +61,7 @@ impl BootstrapFile {
             cluster_name: None,
             owner,
             failure_domain: failure_domain.value().copied(),
+            role: None,
             is_unattended,
         }
     }

@@ -30,9 +30,24 @@ struct Eligibility {
     /// Never make this member a voter or a stand-by
     #[arg(long)]
     never_vote: bool,
-    /// Let the cluster assign this member's role
+    /// Let this member vote, but lead and run cluster-wide jobs only while no other member can
+    #[arg(long)]
+    never_lead: bool,
+    /// Let this member vote and lead
     #[arg(long)]
     may_vote: bool,
+}
+
+/// The role of a member from its start.
+#[derive(Debug, Clone, Copy, Args)]
+#[group(multiple = false)]
+pub struct InitialRole {
+    /// Never make the new member a voter or a stand-by
+    #[arg(long, hide_short_help = true)]
+    never_vote: bool,
+    /// Let the new member vote, but lead and run cluster-wide jobs only while no other member can
+    #[arg(long, hide_short_help = true)]
+    never_lead: bool,
 }
 
 /// A new value for a label, or none.
@@ -64,8 +79,14 @@ impl Label {
 
 impl Role {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
-        let wish = if self.wish.never_vote { RoleWish::NEVER_VOTE } else { RoleWish::MAY_VOTE };
-        Ok(client.wish_role(&self.name, wish).await?)
+        let wish = InitialRole { never_vote: self.wish.never_vote, never_lead: self.wish.never_lead }.wish();
+        Ok(client.wish_role(&self.name, wish.unwrap_or(RoleWish::MAY_VOTE)).await?)
+    }
+}
+
+impl InitialRole {
+    pub(in crate::cli) fn wish(self) -> Option<RoleWish> {
+        self.never_vote.then_some(RoleWish::NEVER_VOTE).or(self.never_lead.then_some(RoleWish::NEVER_LEAD))
     }
 }
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use clap::ValueEnum;
 use microcluster_client::{
-    Address, BackupDescription, BootstrapOptions, Client, ControlRequest, Name, RestoreOptions, RestoreReport,
-    ServerTrust, TokenRequest,
+    Address, BackupDescription, BootstrapOptions, Client, ControlRequest, DaemonConfigUpdate, Name, RestoreOptions,
+    RestoreReport, ServerTrust, TokenRequest,
 };
 use tokio::task::JoinSet;
 
@@ -36,6 +36,8 @@ pub(super) struct Restored {
     pub beside: bool,
     /// The first member of the new cluster.
     pub first: Name,
+    /// The command line gives that member a failure domain, which overrides the backup's.
+    pub has_domain: bool,
 }
 
 impl Restored {
@@ -98,13 +100,19 @@ impl Restored {
                  check `microctl users list` and `microctl users sql list`.",
             );
         }
+        if let Some(domain) = report.failure_domains.get(&self.first).filter(|_| !self.has_domain) {
+            let update = DaemonConfigUpdate { failure_domain: Some(*domain), ..DaemonConfigUpdate::default() };
+            let failed = || format!("the cluster is restored, but this member lacks its failure domain {domain}");
+            client.change_daemon_config(&update).await.with_context(failed)?;
+        }
         let members = report.backup.map(|backup| backup.members).unwrap_or_default();
         let others = members.into_iter().filter(|(name, _)| *name != self.first);
         for (name, address) in others.filter(|_| self.keep.contains(&Kept::Members)) {
             let request = TokenRequest { name: name.clone(), expire_after: Some(TOKEN_LIFETIME) };
             let again = || format!("the cluster is restored, but {name} has no join token; run `microctl tokens add`");
             let token = client.add_token(&request).await.with_context(again)?;
-            advise(&format!("microctl init {name} {address} --token {}\n", token.expose()))?;
+            let domain = report.failure_domains.get(&name).map_or(String::new(), |n| format!(" --failure-domain {n}"));
+            advise(&format!("microctl init {name} {address} --token {}{domain}\n", token.expose()))?;
         }
         Ok(())
     }

@@ -59,7 +59,8 @@ async fn kept_handles_wait_for_the_migrations_of_a_backup() {
     while_working(&cluster, async {
         for member in cluster.members() {
             let report = member.client().restore(Cursor::new(backup.clone()), false).await.unwrap();
-            assert!(report.is_upgrading && report.warnings.is_empty(), "{report:?}");
+            let is_about_members = report.warnings.iter().all(|warning| warning.contains("the members differ"));
+            assert!(report.is_upgrading && is_about_members, "{report:?}");
             assert_eq!(number(member, WRONG_UNITS).await, 0, "a new row was migrated");
         }
     })

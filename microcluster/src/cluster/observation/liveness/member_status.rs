@@ -42,12 +42,12 @@ impl Liveness {
                 status => status,
             };
             let clock = clocks.get(&row.id).map(|difference| difference.ahead_ms);
-            let (row_id, Marks { labels, never_votes, .. }) = (row.id, row.marks.clone());
+            let (row_id, Marks { labels, never_votes, never_leads, .. }) = (row.id, row.marks.clone());
             let (host, is_rebuilding) = (row.host.clone(), row.role == RowRole::Rebuilding);
             let domain = Some(row.failure_domain).filter(|domain| *domain != 0);
             let is_left_behind = row.level().is_behind(&cluster);
             let mut report = row.public(&raft, status);
-            report.is_left_behind = is_left_behind;
+            (report.is_left_behind, report.never_leads) = (is_left_behind, never_leads);
             (report.host, report.is_rebuilding, report.failure_domain) = (host, is_rebuilding, domain);
             (report.clock_ahead_ms, report.labels, report.never_votes) = (clock, labels, never_votes);
             report.disk_hangs = stalled.contains(report.name.as_str());

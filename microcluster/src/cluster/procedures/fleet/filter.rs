@@ -116,6 +116,7 @@ mod engine {
                     ("status", text()),
                     labels,
                     ("never_votes", Type::bool()),
+                    ("never_leads", Type::bool()),
                     ("time_since_heartbeat", Type::duration()),
                     ("last_heartbeat", Type::timestamp()),
                     ("clock_ahead_ms", Type::int()),
@@ -224,7 +225,7 @@ mod engine {
         fn filters_know_all_fields_of_the_api() {
             let member: Member = serde_json::from_value(json!({
                 "name": "c1", "address": "10.0.0.1:1", "certificate": "", "clock_ahead_ms": 1, "labels": {"a": "b"},
-                "never_votes": true,
+                "never_votes": true, "never_leads": true,
             }))
             .unwrap();
             let address = "10.0.0.1:1".parse().unwrap();

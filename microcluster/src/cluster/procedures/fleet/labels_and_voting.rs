@@ -1,17 +1,18 @@
-//! Member settings that operators control: labels and voter eligibility.
+//! Member settings that operators control: labels, and whether a member may vote and lead.
 
 use microcluster_client::{MemberUpdate, Name, RoleWish};
 
 use crate::cluster::procedures::fleet::Fleet;
 use crate::cluster::tables::departures::Roster;
-use crate::cluster::tables::marks::labels_json;
+use crate::cluster::tables::marks::{labels_json, role_json, store_role};
 use crate::cluster::tables::members::{self, MemberRow};
-use crate::db::{self, Transaction};
+use crate::cluster::tables::{schema, tokens};
+use crate::db::{self, Level, Transaction};
 
 /// The maximum number of labels of a member.
 pub const LABELS_MAX: usize = 64;
 
-/// Why the labels or the voter eligibility of a member were not changed.
+/// Why the labels or the role of a member were not changed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MarkError {
     #[error("there is no member named {name}; `microctl cluster list` shows the members")]
@@ -20,6 +21,8 @@ pub(crate) enum MarkError {
     TooManyLabels { name: Name, count: usize },
     #[error("{name} is the only member that may vote; first add another member, or allow another one to vote")]
     LastVoter { name: Name },
+    #[error("cannot set this role: {}", schema::UPGRADING)]
+    Upgrading,
     #[error("cannot change the member")]
     Database(#[source] db::Error),
 }
@@ -51,19 +54,32 @@ impl Fleet {
         Ok(self.system_db.local_transaction(change).await?)
     }
 
-    /// Decides whether a member may vote. The reconciler then changes the roles.
-    pub async fn set_voter_eligibility(&self, name: Name, wish: RoleWish) -> Result<(), MarkError> {
-        let (never_votes, member) = (wish.never_votes, name.clone());
+    /// Decides whether a member may vote and lead, or else the one that will join with the token for that name. The
+    /// reconciler then changes the roles.
+    pub async fn set_role(&self, name: Name, wish: RoleWish) -> Result<(), MarkError> {
+        let (RoleWish { never_votes, never_leads, .. }, member) = (wish, name.clone());
         let change = move |tx: &Transaction<'_>| {
-            let row = named(tx, &name)?;
+            let row = members::all_in(tx)?.into_iter().find(|row| row.identity.name == name);
+            let token = tokens::all_in(tx)?.into_iter().find(|token| token.name == name);
+            let token = token.filter(|token| row.as_ref().is_none_or(|row| row.token_id != Some(token.id)));
+            if (never_leads || token.is_some()) && db::level_in(tx)?.internal < Level::SAFE_DEFAULTS {
+                return Err(db::Error::other(MarkError::Upgrading));
+            }
+            if let Some(token) = token {
+                let sql = "UPDATE core_token_records SET role = ?2 WHERE id = ?1";
+                return tx.execute(sql, (token.id, role_json(wish))).map(drop);
+            }
+            let row = row.ok_or_else(|| db::Error::other(MarkError::NotFound { name: name.clone() }))?;
             if never_votes && !Roster::read_in(tx)?.staying_without(&row).any(MemberRow::may_vote) {
                 return Err(db::Error::other(MarkError::LastVoter { name: name.clone() }));
             }
-            let sql = "UPDATE core_cluster_members SET never_votes = ?2 WHERE id = ?1";
-            tx.execute(sql, (row.id.cast_signed(), never_votes)).map(drop)
+            // Makes the members decide again who runs the jobs.
+            let sql = "UPDATE core_cluster_runner SET term = 0 WHERE member = ?1 AND ?2";
+            tx.execute(sql, (row.id.cast_signed(), never_leads))?;
+            store_role(tx, row.id, never_votes, never_leads)
         };
         self.system_db.local_transaction(change).await?;
-        tracing::info!(%member, never_votes, "an operator changed whether a member may vote");
+        tracing::info!(%member, never_votes, never_leads, "an operator changed whether a member may vote and lead");
         self.local.wake_reconciler();
         Ok(())
     }

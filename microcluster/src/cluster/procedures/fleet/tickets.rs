@@ -12,9 +12,9 @@ use rusqlite::{Connection, Row};
 use crate::cluster::procedures::fleet::Fleet;
 use crate::cluster::procedures::fleet::labels_and_voting::LABELS_MAX;
 use crate::cluster::tables::columns::{labels, parsed, time};
-use crate::cluster::tables::marks::labels_json;
-use crate::cluster::tables::registrations;
-use crate::db::{self, Consistency, Transaction};
+use crate::cluster::tables::marks::{self, labels_json, role_json};
+use crate::cluster::tables::{registrations, schema};
+use crate::db::{self, AsInternal, Consistency, Level, Transaction};
 use crate::join_token;
 use crate::tls::{Generate, KeyPair, KeyPairError, TICKET_SERVER_NAME};
 
@@ -42,6 +42,8 @@ pub(crate) enum TicketError {
     NotFound { name: Name },
     #[error("a ticket with automatic approval needs an expiry and a number of uses")]
     NoLimits,
+    #[error("cannot give a ticket a role: {}", schema::UPGRADING)]
+    Upgrading,
     #[error("the ticket would expire after the year 9999; give a shorter time, or 0 for one that never expires")]
     ExpiresTooLate,
     #[error("too many {what}: {count}; at most {max} are allowed")]
@@ -94,6 +96,9 @@ impl Fleet {
             return Err(TicketError::TooMany { what: "labels", count, max });
         }
         let domain = request.failure_domain.filter(|domain| *domain != 0);
+        if request.role.is_some() && !self.system_db.internal().has_version(Level::SAFE_DEFAULTS) {
+            return Err(TicketError::Upgrading);
+        }
         // The column is a signed integer.
         let too_many = TicketError::TooMany { what: "uses", count: request.uses, max: i64::MAX.unsigned_abs() };
         let uses_max = i64::try_from(request.uses).map_err(|_| too_many)?;
@@ -136,6 +141,10 @@ impl Fleet {
                     domain.map(u64::cast_signed),
                 ],
             )?;
+            if let Some(role) = wanted.role {
+                let sql = "UPDATE core_cluster_tickets SET role = ?2 WHERE name = ?1";
+                tx.execute(sql, (name.as_str(), role_json(role)))?;
+            }
             Ok(certificate)
         };
         let certificate = self.system_db.local_transaction(add).await?;
@@ -150,7 +159,7 @@ impl Fleet {
         }
         tracing::info!(ticket = %request.name, approve = request.approve, "a ticket was created");
         let mut ticket = Ticket::new(request.name, secret, fingerprint, addresses);
-        ticket.failure_domain = domain;
+        (ticket.failure_domain, ticket.role) = (domain, request.role);
         Ok(ticket.encode())
     }
 
@@ -172,7 +181,8 @@ impl Fleet {
 }
 
 const SELECT_KEY: &str = "SELECT certificate, key FROM core_cluster_tickets ORDER BY created_at, name LIMIT 1";
-const SELECT: &str = "SELECT name, secret, created_at, expires_at, uses_max, uses, labels, approve, failure_domain \
+/// `*` is for the column `role`, which the table may not have yet.
+const SELECT: &str = "SELECT name, secret, created_at, expires_at, uses_max, uses, labels, approve, failure_domain, * \
                       FROM core_cluster_tickets ORDER BY name";
 
 /// All tickets, by name.
@@ -218,6 +228,7 @@ fn from_row(row: &Row<'_>) -> rusqlite::Result<TicketRow> {
     record.labels = labels(row, 6)?;
     record.approve = row.get(7)?;
     record.failure_domain = row.get::<_, Option<i64>>(8)?.map(i64::cast_unsigned);
+    record.role = marks::role(row)?;
     Ok(TicketRow { record, secret: parsed(row, 1)? })
 }
 

@@ -188,7 +188,8 @@ pub(super) fn candidate(row: &MemberRow) -> Candidate {
         RowRole::Pending | RowRole::Rebuilding => Rank::Joiner,
         RowRole::Spare | RowRole::Leaving => Rank::Spare,
     };
-    Candidate { rank, failure_domain: row.failure_domain, never_votes: row.marks.never_votes, ..Candidate::default() }
+    let (never_votes, never_leads) = (row.marks.never_votes, row.marks.never_leads);
+    Candidate { rank, failure_domain: row.failure_domain, never_votes, never_leads, ..Candidate::default() }
 }
 
 /// The role of each member, given the voters.

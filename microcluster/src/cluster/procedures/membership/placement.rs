@@ -44,6 +44,8 @@ pub(super) struct Candidate {
     pub health: Health,
     /// An operator has excluded it from voting.
     pub never_votes: bool,
+    /// It leads only while no other voter can.
+    pub never_leads: bool,
 }
 
 /// A member's present role, in the order in which otherwise equal members are promoted.
@@ -107,6 +109,8 @@ struct Cost {
     crowding: usize,
     leader_domain_lacks_majority: bool,
     leader_domain_lacks_voter: bool,
+    /// The number of voters that never lead.
+    last_resorts: usize,
 }
 
 impl Layout {
@@ -222,6 +226,7 @@ impl Layout {
             crowding: voters.iter().map(|id| self.count_in(voters, self.domain(*id)).saturating_sub(1)).sum(),
             leader_domain_lacks_majority: 2 * preferred <= voters.len(),
             leader_domain_lacks_voter: preferred == 0,
+            last_resorts: voters.iter().filter(|id| self.members.get(id).is_some_and(|it| it.never_leads)).count(),
         }
     }
 

@@ -41,6 +41,15 @@ fn a_stop_moves_the_majority_only_to_keep_the_quorum() {
 }
 
 #[test]
+fn a_member_that_never_leads_yields_its_vote_unless_its_domain_needs_it() {
+    for (domains, expected) in [([0, 0, 0, 0], [1, 3, 4]), ([1, 2, 3, 3], [1, 2, 3])] {
+        let mut cluster = layout(&domains, &[1, 2, 3]);
+        cluster.member(2).never_leads = true;
+        assert_eq!(cluster.settled(), expected);
+    }
+}
+
+#[test]
 fn the_leader_domain_regains_its_majority_or_its_voter() {
     let sites = layout(&[1, 1, 2, 2], &[1, 3, 4]);
     assert_eq!(sites.settled(), [1, 3, 4]);
