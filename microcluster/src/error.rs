@@ -48,6 +48,8 @@ pub struct Error {
     retry_after_seconds: Option<u32>,
     /// Set if the error describes the final outcome of a request with a key.
     pub(crate) outcome: Option<Outcome>,
+    /// Set by [`State::needs_schema`](crate::State::needs_schema).
+    pub(crate) awaits_upgrade: bool,
     #[source]
     source: Option<Box<dyn StdError + Send + Sync>>,
 }
@@ -59,7 +61,8 @@ impl Error {
     /// Creates an error with any HTTP status.
     #[must_use]
     pub fn new(status: StatusCode, message: impl Into<String>) -> Self {
-        Error { status, message: message.into(), retry_after_seconds: None, outcome: None, source: None }
+        let message = message.into();
+        Error { status, message, retry_after_seconds: None, outcome: None, awaits_upgrade: false, source: None }
     }
 
     /// 400: the request is invalid.

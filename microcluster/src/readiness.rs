@@ -73,6 +73,8 @@ impl Check {
         let checked = AssertUnwindSafe(run_on(&app, async move { run(state).await })).catch_unwind();
         let failure = match tokio::time::timeout(TIMEOUT, checked).await {
             Ok(Ok(Some(Ok(())))) => None,
+            // Otherwise a rolling update that waits for `/readyz` would never complete the upgrade.
+            Ok(Ok(Some(Err(error)))) if error.awaits_upgrade => None,
             Ok(Ok(None)) => Some(LifecycleError::ShuttingDown.to_string()),
             Ok(Ok(Some(Err(error)))) => Some(error.message().to_owned()),
             Ok(Err(panic)) => Some(format!("the check panicked: {}", panic_message(&*panic))),

@@ -15,9 +15,16 @@ pub struct UpgradeReport {
     /// The cluster is at the newest versions that any member has, and there are no `declaration_differences`. Members
     /// that the upgrade skipped may still be behind.
     pub is_complete: bool,
-    /// The responding member has finished its step and no migration is about to be applied. The next member can
-    /// restart if there are also no `quorum_risks`.
+    /// The responding member has finished its step, it has no `application_problems`, and no migration is about to be
+    /// applied. The next member can restart if there are also no `quorum_risks`.
     pub is_settled: bool,
+    /// The readiness checks, member jobs and caches that fail on the responding member or have not succeeded yet, in
+    /// human-readable form. They are listed once the member has otherwise finished its step.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub application_problems: Vec<String>,
+    /// Why parts of the responding member's application run only after the upgrade, in human-readable form.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub untested: Vec<String>,
     /// Why the next restart could cost a quorum that the complete cluster would keep, in human-readable form. Empty if
     /// it cannot.
     #[serde(skip_serializing_if = "Option::is_none")]

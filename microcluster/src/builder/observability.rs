@@ -29,7 +29,7 @@ impl Builder {
     ///
     /// A check times out after two seconds. It runs at most once per second: when `/readyz` is requested, and while
     /// network clients are connected. Members, users and control socket clients see its error message; other clients
-    /// see only its name.
+    /// see only its name. `microctl cluster upgrade --wait` waits for it; see [`State::needs_schema`].
     #[doc(alias("health_check", "readiness"))]
     pub fn check<F, R>(mut self, name: &str, check: F) -> Self
     where

@@ -27,6 +27,8 @@ pub(super) struct Ended {
     pub error: Option<String>,
     /// The message of an error that the job returned, without its private causes.
     pub message: Option<String>,
+    /// It failed only because it needs the pending upgrade.
+    pub awaits_upgrade: bool,
     /// It was dropped before it finished, so one of its writes may still be in flight.
     pub is_cut_off: bool,
     /// It succeeded, and cannot have returned early because of a cancellation.
@@ -78,6 +80,7 @@ pub(super) async fn run_once(
     };
     let is_cut_off = !matches!(ended, Some(Ok(_)));
     let message = if let Some(Ok(Err(error))) = &ended { Some(cut(error.message().to_owned())) } else { None };
+    let awaits_upgrade = too_long.is_none() && matches!(&ended, Some(Ok(Err(error))) if error.awaits_upgrade);
     let error = match (too_long, ended) {
         (Some(limit), _) => Some(format!("it was stopped, because it took longer than {limit:?}")),
         (None, Some(Ok(Ok(())))) => None,
@@ -88,7 +91,7 @@ pub(super) async fn run_once(
     let may_have_skipped = cancelled.is_cancelled() && job_run.watches_cancellation.load(Ordering::Relaxed);
     let is_complete = error.is_none() && !may_have_skipped;
     let loaded = job_run.loaded.lock().take().filter(|_| is_complete);
-    Ended { error: error.map(cut), message, is_cut_off, is_complete, loaded }
+    Ended { error: error.map(cut), message, awaits_upgrade, is_cut_off, is_complete, loaded }
 }
 
 /// Completes when a cancelled run has to return.

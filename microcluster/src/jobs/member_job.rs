@@ -54,6 +54,8 @@ pub(super) struct RunProgress {
     pub is_running: bool,
     /// The last finished run, with the applied log index at its start.
     pub last_run: Option<(u64, RunOutcome)>,
+    /// That run has failed only because it needs the pending upgrade.
+    pub awaits_upgrade: bool,
     /// The log index up to which the tables are known to be as that run has seen them.
     pub covers: u64,
     /// The result of a cache's last successful run.
@@ -181,13 +183,11 @@ impl MemberJob {
             };
             let error = ended.as_ref().map(|ended| ended.error.as_deref());
             let has_succeeded = error == Some(None);
+            let awaits_upgrade = ended.as_ref().is_some_and(|ended| ended.awaits_upgrade);
+            let is_scheduled = interval.is_some() && (has_succeeded || awaits_upgrade);
             match error {
-                // The cache's table does not exist before the upgrade, so this is no failure that needs an operator.
-                Some(Some(error)) if is_upgrading && is_cache && self.check_tables(node).await.is_err() => {
-                    tracing::debug!(error, "a cache waits for the upgrade");
-                }
-                Some(Some(error)) => task.failed(error),
-                Some(None) => task.succeeded(),
+                Some(Some(error)) if !awaits_upgrade => task.failed(error),
+                Some(_) => task.succeeded(),
                 None => {}
             }
             let mut detected = node.app_db.internal().watch_rows_since(self.job.detected_tables(), index);
@@ -222,7 +222,7 @@ impl MemberJob {
                 _ = join(changed, sleep(throttle.coalescing_time())) => {}
                 () = self.requested.notified() => {}
                 () = task.retry_due() => {}
-                () = due(interval.unwrap_or_default()), if has_succeeded && interval.is_some() => is_periodic = true,
+                () = due(interval.unwrap_or_default()), if is_scheduled => is_periodic = true,
             }
             throttle.note(is_retriggered, idle_since.elapsed(), task);
         }
@@ -245,7 +245,7 @@ impl MemberJob {
 
     /// Publishes the result of a run. One that was cancelled has none.
     fn end_run(&self, index: u64, ended: Option<Ended>) -> Option<RunOutcome> {
-        let Some(Ended { error, message, mut loaded, .. }) = ended else {
+        let Some(Ended { error, message, awaits_upgrade, mut loaded, .. }) = ended else {
             self.progress.send_modify(|progress| progress.is_running = false);
             return None;
         };
@@ -253,6 +253,7 @@ impl MemberJob {
         self.progress.send_modify(|progress| {
             progress.is_running = false;
             progress.last_run = Some((index, outcome.clone()));
+            progress.awaits_upgrade = awaits_upgrade;
             progress.covers = index;
             // The previous value may be large, so it is dropped outside the lock.
             if loaded.is_some() {
@@ -291,7 +292,14 @@ impl MemberJob {
         if !is_upgrading && let Err(error) = self.check_tables(node).await {
             return Some(Ended { error: Some(error), ..Ended::default() });
         }
-        CURRENT_JOB.scope(self.job.name.clone(), self.run_until_stop(state, node)).await
+        let mut ended = CURRENT_JOB.scope(self.job.name.clone(), self.run_until_stop(state, node)).await?;
+        // A cache needs no declaration for a table that the upgrade creates.
+        if is_upgrading && ended.error.is_some() && self.job.cache().is_some() {
+            ended.awaits_upgrade |= self.check_tables(node).await.is_err();
+        }
+        // Without a pending upgrade, only the retry of a failure would start another run.
+        ended.awaits_upgrade &= is_upgrading;
+        Some(ended)
     }
 
     fn previous_run(&self) -> PreviousRun {

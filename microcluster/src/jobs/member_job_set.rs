@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use microcluster_client::UpgradeReport;
 use tokio::time::Instant;
 use tracing::Instrument;
 
@@ -69,6 +70,23 @@ impl MemberJobs {
                     hook,
                     "a member job is still running after {OVERLAP_WAIT:?}; it overlaps the hook, and may undo it"
                 );
+            }
+        }
+    }
+
+    /// Adds the member jobs whose last run has not succeeded, and the caches that have never loaded, to the report.
+    pub fn add_unproven(&self, report: &mut UpgradeReport, is_upgrading: bool) {
+        for job in self.all.iter().filter(|job| job.job.kind != JobKind::MemberTask) {
+            let progress = job.progress.borrow();
+            let subject = format!("the {} {:?}", job.job.member_noun().unwrap_or("job"), job.job.name);
+            match progress.last_run.as_ref().map(|(_, outcome)| &outcome.error) {
+                _ if progress.value.is_some() => {}
+                Some(None) => {}
+                Some(Some(_)) if progress.awaits_upgrade && is_upgrading => {
+                    report.untested.push(format!("{subject} needs the new schema"));
+                }
+                Some(Some(error)) => report.application_problems.push(format!("{subject} fails: {error}")),
+                None => report.application_problems.push(format!("{subject} has not finished its first run")),
             }
         }
     }

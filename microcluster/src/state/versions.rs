@@ -15,6 +15,39 @@ impl State {
         self.cluster_level().map_or(self.settings().schema_external_version, |level| level.external)
     }
 
+    /// Declares that the rest of a member job, a cache's load or a readiness check needs this many of the application's
+    /// schema migrations. Return the error with `?`. Until the upgrade is complete, the check then passes, and the job
+    /// or load is postponed: it is not reported as failing, and `microctl cluster upgrade --wait` does not wait for it.
+    ///
+    /// ```
+    /// use microcluster::db::Consistency;
+    /// use microcluster::{Result, State};
+    ///
+    /// async fn render(state: State) -> Result<()> {
+    ///     state.needs_schema(2)?;
+    ///     let sql = "SELECT rack FROM hosts";
+    ///     let racks: Vec<String> = state.database()?.query_as(Consistency::Local, sql, ()).await?;
+    ///     Ok(std::fs::write(state.state_dir().join("racks.conf"), racks.join("\n"))?)
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    /// 503 while this member [serves an older schema](crate::Builder::serves_schema_since), and 500 if this release has
+    /// fewer migrations.
+    pub fn needs_schema(&self, version: u64) -> Result<(), Error> {
+        if self.schema_version() >= version {
+            return Ok(());
+        }
+        let (what, migrations) = (format!("version {version} of the schema"), self.settings().schema_external_version);
+        if version > migrations {
+            return Err(Error::internal(format!("{what} is needed, but this release ends at version {migrations}")));
+        }
+        let node = self.node()?;
+        let mut error = comes_with_upgrade(&node, &what);
+        error.awaits_upgrade = true;
+        Err(error)
+    }
+
     /// Returns how many of a [module](crate::Module)'s schema migrations the cluster has applied, like
     /// [`State::schema_version`].
     #[must_use]

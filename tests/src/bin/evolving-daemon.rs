@@ -4,12 +4,13 @@ use std::error::Error;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use cluster_tests::evolving::{Function, Migration, Release, shop};
 use microcluster::db::rusqlite::functions::FunctionFlags;
 use microcluster::db::{self, rusqlite};
-use microcluster::{Endpoint, Json, Resources, SchemaUpdate, Server, State};
+use microcluster::{Builder, Endpoint, Json, Resources, SchemaUpdate, Server, State};
 
 /// A daemon for tests of an application that changes
 #[derive(Parser)]
@@ -23,8 +24,21 @@ struct Arguments {
     /// Runs the migrations as functions, and defines `for_reads()` and `only_once()`
     #[arg(long, env = "FUNCTION_MIGRATIONS")]
     function_migrations: bool,
+    /// Adds the member job `apply` and the check `resolver`, which behave like this
+    #[arg(long)]
+    service: Option<Service>,
     #[command(flatten)]
     options: microclusterd::daemon::Options,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Service {
+    Works,
+    JobFails,
+    JobHangs,
+    CheckFails,
+    /// Both declare that they need the second migration, and then fail.
+    FailsOnNewSchema,
 }
 
 fn main() -> Result<ExitCode, Box<dyn Error>> {
@@ -34,7 +48,7 @@ fn main() -> Result<ExitCode, Box<dyn Error>> {
         return Ok(microclusterd::cli::main());
     }
     let shop = shop::Shop::from_environment()?;
-    let Arguments { state_dir, release, function_migrations, options } = Arguments::parse();
+    let Arguments { state_dir, release, function_migrations, service, options } = Arguments::parse();
     let Release { version, functions, migrations, serves_older_schemas } = serde_json::from_str(&release)?;
     functions.into_iter().try_for_each(|(name, function)| define(name, function))?;
     if function_migrations {
@@ -43,12 +57,30 @@ fn main() -> Result<ExitCode, Box<dyn Error>> {
     Ok(options.run(state_dir, |builder| {
         let resources = Resources::at("1.0").endpoint(Endpoint::new("transaction").post(transaction_run));
         let builder = if serves_older_schemas { builder.serves_schema_since(1) } else { builder };
+        let builder = service.into_iter().fold(builder, add_service);
         shop.into_iter()
             .fold(builder, shop::application)
             .version(version.to_string())
             .schema(migrations.into_iter().map(|migration| schema_update(migration, function_migrations)))
             .server("evolving", Server::core_api().serve_unix().resources(resources))
     }))
+}
+
+fn add_service(builder: Builder, service: Service) -> Builder {
+    let run = move |state: State, fails_in: Service| async move {
+        if service == Service::FailsOnNewSchema {
+            state.needs_schema(2)?;
+        } else if service == Service::JobHangs && fails_in == Service::JobFails {
+            state.cancelled().await;
+        }
+        match service == fails_in || service == Service::FailsOnNewSchema {
+            true => Err(microcluster::Error::unavailable("the resolver did not start")),
+            false => Ok(()),
+        }
+    };
+    builder
+        .member_job("apply", [""; 0], Duration::from_secs(3600), move |state| run(state, Service::JobFails))
+        .check("resolver", move |state| run(state, Service::CheckFails))
 }
 
 fn define(name: String, Function { offset, wording }: Function) -> Result<(), db::Error> {

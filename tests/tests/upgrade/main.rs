@@ -1,6 +1,7 @@
 //! Zero-downtime upgrades of real daemons, and renewal of member certificates.
 
 mod absent_members;
+mod broken_release;
 mod declarations;
 mod functions;
 mod migration_lists;

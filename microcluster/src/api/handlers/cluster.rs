@@ -25,7 +25,7 @@ use crate::api::openapi::{Describe, Types};
 use crate::api::route::Outcome;
 use crate::cluster::fleet::filter::members_where;
 use crate::cluster::join::{Claim, JoinerVersions};
-use crate::cluster::{ConfirmError, Confirmation, HookRejection, JoinerState, Membership, Removal, RemoveError};
+use crate::cluster::{ConfirmError, Confirmation, HookRejection, JoinerState, Membership, Node, Removal, RemoveError};
 use crate::error::{Error, Result};
 use crate::state::State;
 use crate::tasks::blocking;
@@ -188,8 +188,24 @@ pub async fn settings_change(
 pub async fn upgrade_show(state: State, caller: Caller) -> Result<ApiResponse<UpgradeReport>> {
     let node = state.node()?;
     let mut report = node.upgrades.report().await?;
+    if report.is_settled && report.error.is_none() {
+        check_application(&mut report, &state, &node).await;
+    }
     add_running_requests(&mut report, &node, &caller).await;
     Ok(ApiResponse(report))
+}
+
+/// A member has finished its step only once its application works, unless it has to wait for the others.
+async fn check_application(report: &mut UpgradeReport, state: &State, node: &Node) {
+    if node.upgrades.check_serving().is_err() {
+        report.untested.push("the member waits for the others, so its member jobs have not run".to_owned());
+        return;
+    }
+    let checks = state.components().health.failed_checks(state).await;
+    state.components().member_jobs.add_unproven(report, node.upgrades.coming().is_some());
+    let failures = checks.into_iter().map(|(name, reason)| format!("the readiness check {name:?} fails: {reason}"));
+    report.application_problems.extend(failures);
+    report.is_settled = report.application_problems.is_empty();
 }
 
 /// POST `/core/1.0/upgrade`: continues the upgrade without unresponsive members.

@@ -25,6 +25,8 @@ Examples:
   microctl cluster upgrade --without c3")]
 pub struct Arguments {
     /// After restarting this member, wait up to this long (such as 5m) until it has finished its step
+    ///
+    /// The application's readiness checks must pass, and each of its member jobs must have succeeded.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     wait: Option<Duration>,
     /// With --wait: also wait until the next member can restart without a loss of the quorum
@@ -33,6 +35,9 @@ pub struct Arguments {
     /// --check, after which no restart follows.
     #[arg(long, requires = "wait")]
     require_quorum: bool,
+    /// With --wait: continue although the application's readiness checks or member jobs fail
+    #[arg(long, requires = "wait")]
+    force: bool,
     /// Continue the upgrade without these unreachable members
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     without: Vec<Name>,
@@ -53,8 +58,8 @@ impl Arguments {
     /// What the command waits for with `--wait`.
     pub(super) fn awaited(&self) -> Option<&'static str> {
         self.wait.map(|_| match self.require_quorum {
-            true => "this member to start, and for enough working voters",
-            false => "this member to start and apply its migrations",
+            true => "this member and its application to start, and for enough working voters",
+            false => "this member to start, apply its migrations and run its application",
         })
     }
 
@@ -87,7 +92,7 @@ impl Arguments {
 /// The report; with a time to wait, the first one in which this member has settled or the upgrade fails.
 async fn ask(
     client: &Client,
-    Arguments { wait, target, .. }: &Arguments,
+    Arguments { wait, force, target, .. }: &Arguments,
     requires_quorum: bool,
 ) -> anyhow::Result<UpgradeReport> {
     let (client, begun) = (target.if_named(client), Instant::now());
@@ -96,10 +101,17 @@ async fn ask(
         let timeout = left().map_or(TIMEOUT_DEFAULT, |left| left.clamp(RESPONSE_TIME_MIN, TIMEOUT_DEFAULT));
         let reason = match client.timeout(timeout).upgrade_report().await {
             Ok(report) if wait.is_none() || report.error.is_some() => return Ok(report),
-            Ok(report) if report.is_settled => match risk(&report).filter(|_| requires_quorum) {
-                Some(risk) => anyhow!("{risk}; see `microctl status`, or omit --require-quorum"),
-                None => return Ok(report),
-            },
+            Ok(report) if !report.application_problems.is_empty() && !force => anyhow!(
+                "{}; fix the cause or start the previous version on this member, or continue with --force",
+                report.application_problems.join(", and ")
+            ),
+            // Only a member that has otherwise settled reports such problems.
+            Ok(report) if report.is_settled || !report.application_problems.is_empty() => {
+                match risk(&report).filter(|_| requires_quorum) {
+                    Some(risk) => anyhow!("{risk}; see `microctl status`, or omit --require-quorum"),
+                    None => return Ok(report),
+                }
+            }
             Ok(_) => {
                 anyhow!(
                     "the application has not started, or the migrations or this member's new address are not applied \
@@ -156,6 +168,9 @@ fn sentences(report: &UpgradeReport, status: Option<&DaemonStatus>) -> String {
         false => vec![format!("An upgrade is in progress.\n  from {}\n  to   {}", report.cluster, report.target)],
     };
     lines.extend(report.declaration_differences.iter().map(declarations::warning));
+    let member = report.reported_by.as_ref().map_or("this member", Name::as_str);
+    lines.extend(report.application_problems.iter().map(|problem| format!("Warning: on {member}, {problem}.")));
+    lines.extend(report.untested.iter().map(|reason| format!("Untested on {member}: {reason}.")));
     lines.extend(report.next.iter().map(|name| format!("Next: install the new version on {name}, and restart it.")));
     lines.extend(report.blocked_by.iter().map(|name| {
         if status.is_some_and(|status| unsafe_to_start(status, name)) {
