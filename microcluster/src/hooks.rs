@@ -57,10 +57,10 @@ pub(crate) use runner::Runner;
 ///   this rolls back the event on every member, but not the hooks' own side effects.
 /// - **Idempotency.** Hooks must be idempotent, because they run again after a retry, and after a crash that
 ///   interrupted the event.
-/// - **Upgrades.** A member that is waiting for an upgrade runs no hooks except `on_upgrade_needed`. It runs
-///   `on_start` after the upgrade.
-/// - **Database.** Not available in `pre_init`, `pre_join` and `on_init_failed`, nor in `post_remove` on the removed
-///   member. In `on_start` and `on_stop` it is available if the daemon is a member.
+/// - **Upgrades.** A member that is waiting for an upgrade runs no hooks except `pre_start` and `on_upgrade_needed`.
+///   It runs `on_start` after the upgrade.
+/// - **Database.** Not available in `pre_start`, `pre_init`, `pre_join` and `on_init_failed`, nor in `post_remove` on
+///   the removed member. In `on_start` and `on_stop` it is available if the daemon is a member.
 /// - **Missed calls.** A member that was down runs the `on_new_member` and `post_remove` that it has missed, after
 ///   `on_start`. See [`Builder::reconcile_hooks`](crate::Builder::reconcile_hooks).
 #[allow(unused_variables)]
@@ -107,6 +107,15 @@ pub trait Hooks: Send + Sync + 'static {
         bootstrap: bool,
         config: &InitConfig,
     ) -> impl Future<Output = Result<()>> + Send {
+        async { Ok(()) }
+    }
+
+    /// Runs first at every start, whether or not the daemon is a member, and waits neither for a quorum nor for an
+    /// upgrade. Use it to start a service from the files in [`State::state_dir`]. The database is not open yet, and
+    /// [`State::name`] is `None`. If this hook fails, the daemon does not start.
+    ///
+    /// End the tasks that it spawns when [`State::cancelled`] completes, because `on_stop` runs only after `on_start`.
+    fn pre_start(&self, state: &State) -> impl Future<Output = Result<()>> + Send {
         async { Ok(()) }
     }
 
@@ -241,6 +250,10 @@ impl<H: Hooks> Hooks for Arc<H> {
 
     fn post_join(&self, state: &State, config: &InitConfig) -> impl Future<Output = Result<()>> + Send {
         H::post_join(self, state, config)
+    }
+
+    fn pre_start(&self, state: &State) -> impl Future<Output = Result<()>> + Send {
+        H::pre_start(self, state)
     }
 
     fn on_start(&self, state: &State) -> impl Future<Output = Result<()>> + Send {

@@ -41,6 +41,11 @@ impl Hooks for LoggingHooks {
         Ok(())
     }
 
+    async fn pre_start(&self, _state: &State) -> Result<()> {
+        info!("pre_start: before the daemon opens its database");
+        Ok(())
+    }
+
     async fn on_start(&self, state: &State) -> Result<()> {
         info!(name = ?state.name(), "on_start: the daemon has started");
         Ok(())

@@ -118,6 +118,12 @@ pub enum StartError {
         /// Which migration, and what is wrong with it.
         reason: String,
     },
+    /// The application's hook [`pre_start`](crate::Hooks::pre_start) failed.
+    #[error("{reason}")]
+    Hook {
+        /// The hook's error, with its causes.
+        reason: String,
+    },
     /// The daemon was stopped during startup.
     #[error("the daemon was stopped during startup")]
     Stopped,

@@ -27,14 +27,14 @@ use crate::api::{Api, Description, Executions, KeyedRoutes, ListenerKind, OtherL
 use crate::audit::AuditLog;
 use crate::backup::{Backups, Restores};
 use crate::changes::Feeds;
-use crate::cluster::{ModuleTables, Node, Peers, Standing};
+use crate::cluster::{HookError, ModuleTables, Node, Peers, Standing};
 use crate::components::Components;
 use crate::config::{MemberConfig, Settings};
 use crate::db;
 use crate::db::AsInternal;
 use crate::error::Chain;
 use crate::extension::{self, Described};
-use crate::hooks::Runner;
+use crate::hooks::{Event, Runner};
 use crate::jobs::{self, Job, MemberJobs};
 use crate::listener::{self, Listener, Proxies, group_id, raise_files_max};
 use crate::memory_release::release_free_memory;
@@ -257,6 +257,7 @@ fn socket_group_id(settings: &Settings) -> Result<Option<u32>, StartError> {
 impl CoreShared {
     /// Starts as a member, a joiner or an uninitialised daemon, according to the state directory.
     async fn begin(self: &Arc<Self>, stored: Stored) -> Result<(), StartError> {
+        Box::pin(self.pre_start()).await?;
         match stored {
             Stored::Nothing => {
                 registration::check(&self.state).await?;
@@ -281,6 +282,15 @@ impl CoreShared {
             }
         }
         self.note_auto_init().await
+    }
+
+    async fn pre_start(&self) -> Result<(), StartError> {
+        let reason = match self.application.hooks.run(&self.state, None, Event::PreStart).await {
+            Ok(()) => return Ok(()),
+            Err(HookError::Failed { hook, error }) => format!("the hook {hook} failed: {}", Chain(&error)),
+            Err(other) => other.to_string(),
+        };
+        Err(StartError::Hook { reason })
     }
 
     /// Starts the member that the state directory holds. `tcp` is its listener, if that is already open.

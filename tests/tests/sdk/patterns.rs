@@ -1,11 +1,13 @@
 //! Runs the code of `doc/patterns.md` under crashes and pauses, and checks that it writes nothing while idle.
 
 mod cache;
+mod child_process;
 mod divided_work;
 mod member_rows;
 mod outbox;
 mod retention;
 mod scale;
+mod service;
 mod work_queue;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,6 +38,7 @@ fn the_handbook_shows_these_patterns() {
         include_str!("patterns/member_rows.rs"),
         include_str!("patterns/outbox.rs"),
         include_str!("patterns/retention.rs"),
+        include_str!("patterns/service.rs"),
         include_str!("patterns/work_queue.rs"),
     ] {
         assert!(include_str!("../../../doc/patterns.md").contains(pattern), "doc/patterns.md lacks:\n{pattern}");
