@@ -148,7 +148,8 @@ pub trait Hooks: Send + Sync + 'static {
     /// [`State::departure`] returns the member that left.
     ///
     /// A removal does not wait for the removed member's own call. That call is repeated until it succeeds, also
-    /// after a restart, and the daemon cannot bootstrap or join before.
+    /// after a restart, and the daemon cannot bootstrap or join before. It also follows `microctl reset`; a daemon that
+    /// was stopped then runs it at its next start.
     ///
     /// With [`Builder::restart_hooks`](crate::Builder::restart_hooks), the removed member also runs `on_stop` before it
     /// leaves and `on_start` afterwards.

@@ -49,8 +49,14 @@ pub(crate) fn reset(path: &Path, request: ResetRequest) -> Result<Forgotten, Rec
         dir.set_aside_cluster_pair()?;
     }
     let place = dir.kept_database();
+    // The daemon's next start runs the hook. Either file shows a member, because the other may be lost.
+    let was_member = dir.daemon_config().exists() || dir.known_members().exists();
+    let record_hook = || if was_member { dir.set_pending_post_remove(Some(true)) } else { Ok(()) };
+    let recorded = record_hook();
     if request.delete_data { dir.mark_reset() } else { dir.mark_reset_keeping_database() }?;
     dir.reset()?;
+    // A full disk must not prevent the reset, which may free space.
+    recorded.or_else(|_| record_hook())?;
     Ok(Forgotten { name, kept: Some(place).filter(|_| has_database && !request.delete_data) })
 }
 

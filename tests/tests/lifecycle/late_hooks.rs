@@ -4,6 +4,7 @@ use std::io::Cursor;
 
 use cluster_tests::address_free;
 use microcluster::testing::{Cluster, eventually};
+use microcluster_client::ResetRequest;
 
 use crate::lifecycle::journal::{Journal, join, remove, status_shows, token, wait_for_reset};
 
@@ -150,6 +151,28 @@ async fn the_removed_member_repeats_its_own_post_remove_until_it_succeeds() {
     journal.heal();
     join(cluster.member(1), &token).await.unwrap();
     assert!(!cluster.member(1).dir().join("post_remove.pending").exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_is_reset_runs_its_own_post_remove_once_whether_it_was_running_or_not() {
+    for is_running in [true, false] {
+        let (mut cluster, journal) = Journal::cluster(1, true).await;
+        let app = cluster.member(0).app();
+        if !is_running {
+            cluster.member_mut(0).stop().await;
+        }
+        // The second reset finds no member, and must neither add nor lose a call.
+        for _ in 0..2 {
+            eventually("the reset succeeds", async || app.reset(ResetRequest::default().force(true)).await).await;
+        }
+        if !is_running {
+            cluster.member_mut(0).start().await;
+        }
+        journal.wait_for("n1 post_remove").await;
+        let pending = cluster.member(0).dir().join("post_remove.pending");
+        eventually("the call is recorded", async || if pending.exists() { Err("it is due") } else { Ok(()) }).await;
+        assert_eq!(journal.lines("n1 post_remove"), ["n1 post_remove force=true (no member)"]);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
