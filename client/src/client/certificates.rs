@@ -28,11 +28,11 @@ impl Client {
         self.long_post::<Empty>("/core/control", Bootstrap { request, options }).await.map(drop)
     }
 
-    /// Returns a certificate as PEM: `cluster` for the cluster certificate, or `server` for the
-    /// responding member's own.
+    /// Returns a certificate as PEM: `cluster` for the cluster certificate, `server` for the responding member's own,
+    /// or the name of one of that member's additional servers.
     ///
     /// # Errors
-    /// See [`Error`]; 404 for any other name.
+    /// See [`Error`]; 404 if there is no such server, or it has no certificate of its own.
     pub async fn certificate(&self, name: &Name) -> Result<String, Error> {
         self.query(Method::GET, &format!("/core/1.0/cluster/certificates/{name}"), ()).await
     }

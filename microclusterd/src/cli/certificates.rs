@@ -3,7 +3,7 @@
 pub(super) mod built_in_ca;
 pub(super) mod mismatches;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
@@ -39,6 +39,13 @@ pub enum Command {
         /// Print only the built-in CA's certificate, which verifies every member in the full mode
         #[arg(long)]
         ca: bool,
+    },
+    /// Print the certificates of all members as one CA file, or only that of the member in --target
+    Show {
+        /// Name of an additional server, `cluster`, or `server` for the member certificates
+        name: Name,
+        #[command(flatten)]
+        target: Target,
     },
     #[command(flatten)]
     Change(Change),
@@ -102,9 +109,24 @@ impl Command {
         match self {
             Command::Ca(arguments) => arguments.run(client).await,
             Command::Trust { ca } => built_in_ca::print_trust(client, ca).await,
+            Command::Show { name, target } if target.is_named() => {
+                print(&target.if_named(client).certificate(&name).await?)
+            }
+            Command::Show { name, .. } => print_bundle(client, &name).await,
             Command::Change(change) => change.run(client).await,
         }
     }
+}
+
+/// Prints nothing unless every member responds, because clients would reject the missing ones.
+async fn print_bundle(client: &Client, name: &Name) -> anyhow::Result<()> {
+    let mut bundle = BTreeSet::new();
+    for member in client.cluster_members().await? {
+        let pem = client.on_member(member.name.clone()).certificate(name).await;
+        let pem = pem.with_context(|| format!("cannot get the certificate of {}", member.name))?;
+        bundle.insert(format!("{}\n", pem.trim_end()));
+    }
+    print(&String::from_iter(bundle))
 }
 
 impl Change {
@@ -193,8 +215,8 @@ async fn unset(client: &Client, name: &Name) -> anyhow::Result<()> {
     print(
         &match server.filter(|server| Some(*server) != servers_before.get(name)).and_then(|server| server.certificate) {
             Some(CertificateKind::Dedicated) => format!(
-                "The server {name} has a new dedicated certificate. Its clients need certificates/{name}.crt from each \
-             member's state directory.\n"
+                "The server {name} has a new dedicated certificate. Its clients need the output of `microctl \
+                 certificates show {name}`.\n"
             ),
             Some(_) => format!("The server {name} now presents the cluster certificate.\n"),
             None => format!("The server {name} has no custom certificate.\n"),

@@ -22,7 +22,14 @@ pub async fn certificate_show(state: State, PathName(name): PathName) -> Result<
     match name.as_str() {
         CLUSTER => Ok(ApiResponse(node.cluster_certificate.current().certificate.pem)),
         SERVER => Ok(ApiResponse(state.server_certificate().current().certificate.pem)),
-        other => Err(Error::not_found(format!("{other} is neither {CLUSTER} nor {SERVER}"))),
+        _ => match state.server_certificates().selected(&name) {
+            Some((CertificateKind::Dedicated | CertificateKind::Custom, Some(pair))) => {
+                Ok(ApiResponse(pair.certificate.pem))
+            }
+            _ => Err(Error::not_found(format!(
+                "this member has no server {name} with a certificate of its own; see `microctl servers list`"
+            ))),
+        },
     }
 }
 

@@ -11,10 +11,11 @@ pub(super) fn routes() -> Vec<Route> {
             .target()
             .all_users()
             .details(
-                "Returns the certificate as PEM: `cluster` is the cluster certificate, `server` the member's own. A \
-                 client that pins the member's certificate can fetch a new cluster certificate here.",
+                "Returns the certificate as PEM: `cluster` is the cluster certificate, `server` the member's own, and \
+                 any other name that of an additional server on this member. A client that pins the member's \
+                 certificate can fetch a new cluster certificate here.",
             )
-            .fails(404, "The name is neither `cluster` nor `server`."),
+            .fails(404, "The member has no such server, or the server has no certificate of its own."),
         // Before initialisation the handler replaces only the daemon's own certificate.
         put("/core/1.0/cluster/certificates/{name}", "Replace a certificate", certificates::certificate_set)
             .target()

@@ -183,3 +183,28 @@ async fn a_change_succeeds_with_a_warning_if_the_check_after_it_fails() {
         assert!(changed.code == Some(0) && changed.stderr.contains(warning), "{changed:?}");
     }
 }
+
+#[tokio::test]
+async fn the_dedicated_certificates_of_all_members_can_be_fetched() {
+    let mut cluster = Cluster::start(2, |builder| {
+        let [dedicated, fallback] = distinct_addresses();
+        builder.server("api", server(dedicated).dedicated_certificate()).server("web", server(fallback))
+    })
+    .await;
+    let (first, second) = (cluster.member(0), cluster.member(1));
+    let bundle = microctl(first, "certificates show api").await.done();
+    assert_eq!(bundle.matches("BEGIN").count(), 2, "{bundle}");
+    for member in cluster.members() {
+        assert!(curl_accepts(member.server_address("api"), &bundle).await, "{}", member.name());
+    }
+    let one = microctl(first, &format!("certificates show api --target {}", second.name())).await.done();
+    assert_eq!(one.trim(), file(second, "certificates/api.crt").trim());
+    for name in ["web", "nothing"] {
+        let rejected = first.client().certificate(&name.parse().unwrap()).await.unwrap_err();
+        assert_eq!(rejected.code(), Some(404), "{name}: {rejected}");
+    }
+
+    cluster.member_mut(1).kill();
+    let partial = microctl(cluster.member(0), "certificates show api").await;
+    assert!(partial.code != Some(0) && partial.stdout.is_empty(), "{partial:?}");
+}
