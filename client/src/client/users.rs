@@ -73,6 +73,15 @@ impl Client {
         self.query(Method::POST, "/core/1.0/users", request).await
     }
 
+    /// Replaces a user's groups. The user keeps their credentials, but their open requests stop.
+    ///
+    /// # Errors
+    /// See [`Error`]; 404 if there is no such user.
+    pub async fn set_user_groups(&self, name: &Name, groups: &[Name]) -> Result<(), Error> {
+        let path = format!("/core/1.0/users/{name}/groups");
+        self.empty(Method::PUT, &path, serde_json::json!({ "groups": groups })).await
+    }
+
     /// Removes a user with all their credentials and role bindings, and closes the user's open connections.
     ///
     /// # Errors

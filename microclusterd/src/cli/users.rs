@@ -22,6 +22,17 @@ pub enum Command {
     Token(Add),
     /// List the users and their credentials
     List(Output),
+    /// Replace a user's groups; their credentials stay valid
+    SetGroups {
+        /// Name of the user
+        name: Name,
+        /// All groups of the user
+        #[arg(value_name = "GROUP", value_delimiter = ',', required_unless_present = "none")]
+        groups: Vec<Name>,
+        /// Remove the user from all groups
+        #[arg(long, conflicts_with = "groups")]
+        none: bool,
+    },
     /// Remove a user with all their credentials and role bindings, and close their open connections
     Remove {
         /// Name of the user
@@ -87,6 +98,12 @@ impl Command {
                 granted_access::note_signed_certificates(client).await;
                 output.format.print(&users, |users| listing(users))
             }
+            Command::SetGroups { name, none: true, .. } => Ok(client.set_user_groups(&name, &[]).await?),
+            Command::SetGroups { name, groups, .. } => {
+                client.set_user_groups(&name, &groups).await?;
+                warn_of_typos(client, &name, &groups).await;
+                Ok(())
+            }
             Command::Remove { name, keep_access } => granted_access::remove(client, &name, keep_access).await,
             Command::Revoke { name, fingerprint } => {
                 let users = client.users().await?;
@@ -105,10 +122,14 @@ impl Add {
         let mut request = kind(self.name).groups(self.group);
         request.expire_after = self.expire_after;
         let secret = client.add_user(&request).await?;
-        for warning in typo_warnings(client, &request.name, &request.groups).await {
-            note(&format!("warning: {warning}"));
-        }
+        warn_of_typos(client, &request.name, &request.groups).await;
         Ok(secret)
+    }
+}
+
+async fn warn_of_typos(client: &Client, user: &Name, groups: &[Name]) {
+    for warning in typo_warnings(client, user, groups).await {
+        note(&format!("warning: {warning}"));
     }
 }
 

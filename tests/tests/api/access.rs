@@ -94,6 +94,7 @@ pub(super) const ROUTES: &[Row] = &[
     ("POST /core/1.0/users/session", "", [400, 400, 403, 403, 403, 503]),
     ("DELETE /core/1.0/users/session", "", [400, 400, 403, 403, 403, 503]),
     ("DELETE /core/1.0/users/nobody", "", [404, 404, 403, 403, 403, 503]),
+    ("PUT /core/1.0/users/nobody/groups", r#"{"groups":[]}"#, [404, 404, 403, 403, 403, 503]),
     ("DELETE /core/1.0/users/nobody/credentials/nothing", "", [400, 400, 403, 403, 403, 503]),
     ("POST /core/control", "{}", [409, 404, 404, 404, 404, 400]),
     ("GET /core/control/restore", "", [200, 404, 404, 404, 404, 200]),

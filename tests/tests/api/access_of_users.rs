@@ -82,6 +82,7 @@ const USERS: &[(&str, [u16; 5])] = &[
     ("POST /core/1.0/users/session", [400, 200, 200, 200, 401]),
     ("DELETE /core/1.0/users/session", [400, 400, 400, 400, 401]),
     ("DELETE /core/1.0/users/nobody", [404, 403, 403, 403, 401]),
+    ("PUT /core/1.0/users/nobody/groups", [404, 403, 403, 403, 401]),
     ("DELETE /core/1.0/users/nobody/credentials/nothing", [400, 403, 403, 403, 401]),
     ("POST /core/control", [404, 404, 404, 404, 404]),
     ("GET /core/control/restore", [404, 404, 404, 404, 404]),

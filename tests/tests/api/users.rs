@@ -4,7 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_tests::{DEADLINE, Daemon, Finished, Payload, Target, TestCluster, microctl, microctl_command, untrusted};
+use cluster_tests::{
+    DEADLINE, Daemon, Finished, Payload, Target, TestCluster, eventually, microctl, microctl_command, untrusted,
+};
 use microcluster_client::{Client, CredentialKind, Invitation, Name, Secret, ServerTrust, UserRequest, client_config};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -98,6 +100,34 @@ async fn a_user_with_a_certificate_runs_sql_within_the_permissions_of_a_group() 
 
     let typo = microctl(daemon, &["users", "token", "bob", "-g", "admin"]).await;
     assert!(typo.code == Some(0) && typo.stderr.contains("did you mean admins?"), "{}", typo.stderr);
+}
+
+#[tokio::test]
+async fn a_user_changes_its_groups_and_keeps_its_credentials() {
+    let cluster = TestCluster::start(2).await;
+    let (first, second) = (&cluster.members[0], &cluster.members[1]);
+    let token = token(first, UserRequest::token(name("ci")).groups([name("viewers")])).await;
+    let user = Client::any([second.address()], &second.trust()).unwrap().bearer(token);
+    let status = async |expected: Option<u16>| {
+        eventually("the member has the new groups", async || {
+            let code = user.users().await.err().and_then(|error| error.code());
+            if code == expected { Ok(()) } else { Err(format!("{code:?}")) }
+        })
+        .await;
+    };
+    assert_eq!(user.set_user_groups(&name("ci"), &[name("admins")]).await.unwrap_err().code(), Some(403));
+    microctl(first, &["users", "set-groups", "ci", "viewers,admins", "admins"]).await.done();
+    status(None).await;
+    assert_eq!(user.who_am_i().await.unwrap().groups, ["admins", "viewers"]);
+
+    assert_eq!(microctl(first, &["users", "set-groups", "ci"]).await.code, Some(2), "that must be explicit");
+    microctl(first, &["users", "set-groups", "ci", "--none"]).await.done();
+    status(Some(403)).await;
+    assert!(user.who_am_i().await.unwrap().groups.is_empty());
+
+    let too_many: Vec<_> = (0..33).map(|number| name(&format!("g{number}"))).collect();
+    assert_eq!(first.client().set_user_groups(&name("ci"), &too_many).await.unwrap_err().code(), Some(400));
+    assert!(microctl(first, &["users", "set-groups", "nobody", "admins"]).await.failed().contains("no user nobody"));
 }
 
 #[tokio::test]

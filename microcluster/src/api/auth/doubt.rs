@@ -12,7 +12,7 @@ use microcluster_client::{CredentialKind, Fingerprint};
 use super::member_authentication::CLIENT_TIMEOUT;
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
-use crate::cluster::Node;
+use crate::cluster::{Credential, Node};
 use crate::error::Error;
 use crate::trust_store::TrustedAs;
 
@@ -45,11 +45,10 @@ impl RequestContext {
         }
     }
 
-    /// Called before a user is rejected for its groups. Unlike a token, a certificate can be registered again with
-    /// other groups.
+    /// Called before a user is rejected for its groups, because this member may have missed a change of them.
     pub(in crate::api) async fn confirm_groups(&self) -> Result<(), Error> {
-        let is_certificate = |fingerprint| self.connection.certificate == Some(fingerprint);
-        let Some(credential) = self.user.as_ref().filter(|it| is_certificate(it.fingerprint)) else { return Ok(()) };
+        let stored = self.user.as_ref().filter(|it| Credential::is_stored(&it.user, it.fingerprint));
+        let Some(credential) = stored else { return Ok(()) };
         let node = self.state.joined_node()?;
         if node.users.is_current(credential).await? {
             return Ok(());
@@ -77,5 +76,5 @@ async fn is_known(node: &Node, certificate: Fingerprint) -> Result<bool, Error> 
 }
 
 fn outdated() -> Error {
-    Error::unavailable("this member has only just learned who owns the client's certificate; try again").retry_after(1)
+    Error::unavailable("this member has only just learned of a change to the client's access; try again").retry_after(1)
 }

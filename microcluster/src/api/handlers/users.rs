@@ -7,6 +7,8 @@ use microcluster_client::{
     CredentialKind, Empty, Fingerprint, InvitationRequest, Issuer, Name, Secret, SignedIn, SqlPermissions,
     TablePattern, UserRecord, UserRemoval, UserRequest, WhoAmI,
 };
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 use crate::api::auth::session_cookies::{COOKIE_BYTES_MAX, with_cookie};
 use crate::api::auth::user_authentication::issued_token;
@@ -17,6 +19,13 @@ use crate::api::extract::{Body, Flags, PathName, StrictBody};
 use crate::cluster::{Revoked, SESSION_LIFETIME, UserError};
 use crate::error::{Error, Result};
 use crate::state::State;
+
+/// The new groups of a user.
+#[derive(Deserialize, JsonSchema)]
+pub(in crate::api) struct UserGroups {
+    /// All groups of the user; it leaves the others.
+    groups: Vec<Name>,
+}
 
 /// GET `/core/1.0/issuers`
 pub async fn issuers_list(state: State) -> ApiResponse<Vec<Issuer>> {
@@ -60,6 +69,16 @@ pub async fn users_list(state: State) -> Result<ApiResponse<Vec<UserRecord>>> {
 /// POST `/core/1.0/users`
 pub async fn user_add(state: State, StrictBody(request): StrictBody<UserRequest>) -> Result<ApiResponse<Secret>> {
     Ok(ApiResponse(state.add_user(request).await?))
+}
+
+/// PUT `/core/1.0/users/{name}/groups`
+pub async fn user_groups_set(
+    state: State,
+    PathName(name): PathName,
+    StrictBody(request): StrictBody<UserGroups>,
+) -> Result<ApiResponse<Empty>> {
+    state.node()?.users.set_groups(name, request.groups).await?;
+    Ok(EMPTY)
 }
 
 /// DELETE `/core/1.0/users/{name}`

@@ -87,6 +87,7 @@ const EXPECTED: &[(&str, &str, &str, Access, Phase, Done)] = &[
     ("/core/1.0/users/session", "POST", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/users/session", "DELETE", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/users/{name}", "DELETE", "ut", Access::Member, Phase::Member, Done::Here),
+    ("/core/1.0/users/{name}/groups", "PUT", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/users/{name}/credentials/{fingerprint}", "DELETE", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/control", "POST", "u", Access::Socket, Phase::Always, Done::Here),
     ("/core/control/restore", "GET", "u", Access::Socket, Phase::Always, Done::Here),

@@ -61,6 +61,11 @@ pub(super) fn routes() -> Vec<Route> {
             )
             .flag("keep_access", "`1` or `true`: keep the access that modules have granted to the name.")
             .fails(404, "There is no such user."),
+        put("/core/1.0/users/{name}/groups", "Replace the groups of a user", users::user_groups_set)
+            .body_max(CONTROL_BODY_MAX)
+            .details("The user keeps its credentials. If the groups differ, all members stop its open requests.")
+            .fails(400, "There are over 32 groups.")
+            .fails(404, "There is no such user."),
         delete("/core/1.0/users/{name}/credentials/{fingerprint}", "Revoke a credential", users::credential_revoke)
             .details("Also revokes the sessions created from it. All members close its open connections.")
             .fails(404, "The user has no such credential."),

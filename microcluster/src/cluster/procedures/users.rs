@@ -61,7 +61,7 @@ const SLEEP_MAX: Duration = Duration::from_secs(60);
 pub(crate) enum UserError {
     #[error("a user cannot be named {name}: the API reserves this name")]
     Reserved { name: Name },
-    #[error("the user {name} exists, and is in {groups}; to change its groups, remove the user and add it again")]
+    #[error("the user {name} exists, and is in {groups}; `microctl users set-groups` changes its groups")]
     OtherGroups { name: Name, groups: String },
     #[error("there is no user {name}; `microctl users list` shows the users")]
     NotFound { name: Name },
@@ -164,6 +164,16 @@ impl Users {
         let mut invitation = Invitation::new(name, secret, fingerprint, addresses);
         invitation.hosts = rows.into_iter().filter_map(|row| row.host).collect();
         Ok(invitation.encode())
+    }
+
+    /// Replaces a user's groups. Its credentials stay valid, but the requests that the old groups have admitted stop.
+    pub async fn set_groups(&self, name: Name, groups: Vec<Name>) -> Result<(), UserError> {
+        let user_name = name.clone();
+        let write = self.system_db.local_transaction(move |tx| table::set_groups(tx, &user_name, &groups));
+        self.revoking(Some(Revoked::User(name.clone())), write).await?;
+        tracing::info!(user = %name, "the groups of a user were replaced");
+        self.notify_members().await;
+        Ok(())
     }
 
     /// Removes a user with all credentials.

@@ -16,7 +16,7 @@ pub(in crate::cli) async fn typo_warnings(client: &Client, user: &Name, groups: 
         let meant = meant(group.as_str(), &known)?;
         Some(format!(
             "the group {group} is not built in and has no SQL permissions; did you mean {meant}? If so, run \
-             `microctl users remove {user}` and add the user again"
+             `microctl users set-groups {user}` with the right groups"
         ))
     };
     groups.iter().filter_map(warning).collect()

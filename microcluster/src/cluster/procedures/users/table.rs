@@ -61,17 +61,12 @@ pub(super) fn all(db: &Connection) -> rusqlite::Result<Rows> {
 pub(super) fn grant(tx: &Transaction<'_>, grant: &CredentialGrant, now: Timestamp) -> Result<Option<Name>, db::Error> {
     let mut evicted = None;
     delete_expired(tx, &grant.user, now)?;
-    let mut wanted = grant.groups.clone();
-    wanted.sort();
-    wanted.dedup();
+    let wanted = normalised(&grant.groups)?;
     match groups_of(tx, &grant.user)? {
         Some(present) if wanted.is_empty() || wanted == present => {}
         Some(present) => {
             let groups = if present.is_empty() { "no group".to_owned() } else { joined(&present) };
             return Err(db::Error::other(UserError::OtherGroups { name: grant.user.clone(), groups }));
-        }
-        None if wanted.len() > GROUPS_MAX => {
-            return Err(db::Error::other(UserError::TooManyGroups { count: wanted.len(), max: GROUPS_MAX }));
         }
         None => {
             evicted = limits::admit_user(tx, now)?;
@@ -110,6 +105,14 @@ pub(super) fn begin_session(tx: &Transaction<'_>, session: &CredentialGrant, now
         (session.user.as_str(), OWN_CREDENTIALS_MAX / 2 - 1),
     )?;
     grant(tx, session, now).map(drop)
+}
+
+pub(super) fn set_groups(tx: &Transaction<'_>, name: &Name, groups: &[Name]) -> Result<(), db::Error> {
+    let values = (name.as_str(), joined(&normalised(groups)?));
+    match tx.execute("UPDATE core_cluster_users SET member_of = ?2 WHERE name = ?1", values)? {
+        0 => Err(db::Error::other(UserError::NotFound { name: name.clone() })),
+        _ => Ok(()),
+    }
 }
 
 pub(super) fn remove(tx: &Transaction<'_>, name: &Name) -> Result<(), db::Error> {
@@ -215,6 +218,16 @@ fn delete_expired(tx: &Transaction<'_>, user: &Name, now: Timestamp) -> Result<(
 fn groups_of(tx: &Transaction<'_>, user: &Name) -> Result<Option<Vec<Name>>, db::Error> {
     let sql = "SELECT member_of FROM core_cluster_users WHERE name = ?1";
     Ok(tx.query(sql, [user.as_str()], |row| groups(row, 0))?.pop())
+}
+
+fn normalised(groups: &[Name]) -> Result<Vec<Name>, db::Error> {
+    let mut groups = groups.to_vec();
+    groups.sort();
+    groups.dedup();
+    if groups.len() > GROUPS_MAX {
+        return Err(db::Error::other(UserError::TooManyGroups { count: groups.len(), max: GROUPS_MAX }));
+    }
+    Ok(groups)
 }
 
 /// The groups in their stored, comma-separated form. No name contains a comma.
