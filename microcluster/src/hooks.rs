@@ -57,10 +57,10 @@ pub(crate) use runner::Runner;
 ///   this rolls back the event on every member, but not the hooks' own side effects.
 /// - **Idempotency.** Hooks must be idempotent, because they run again after a retry, and after a crash that
 ///   interrupted the event.
-/// - **Upgrades.** A member that is waiting for an upgrade runs no hooks except `on_upgrade_needed`. It runs
-///   `on_start` after the upgrade.
-/// - **Database.** Not available in `pre_init`, `pre_join` and `on_init_failed`, nor in `post_remove` on the removed
-///   member. In `on_start` and `on_stop` it is available if the daemon is a member.
+/// - **Upgrades.** A member that is waiting for an upgrade runs no hooks except `pre_start` and `on_upgrade_needed`.
+///   It runs `on_start` after the upgrade.
+/// - **Database.** Not available in `pre_start`, `pre_init`, `pre_join` and `on_init_failed`, nor in `post_remove` on
+///   the removed member. In `on_start` and `on_stop` it is available if the daemon is a member.
 /// - **Missed calls.** A member that was down runs the `on_new_member` and `post_remove` that it has missed, after
 ///   `on_start`. See [`Builder::reconcile_hooks`](crate::Builder::reconcile_hooks).
 #[allow(unused_variables)]
@@ -110,6 +110,15 @@ pub trait Hooks: Send + Sync + 'static {
         async { Ok(()) }
     }
 
+    /// Runs first at every start, whether or not the daemon is a member, and waits neither for a quorum nor for an
+    /// upgrade. Use it to start a service from the files in [`State::state_dir`]. The database is not open yet, and
+    /// [`State::name`] is `None`. If this hook fails, the daemon does not start.
+    ///
+    /// End the tasks that it spawns when [`State::cancelled`] completes, because `on_stop` runs only after `on_start`.
+    fn pre_start(&self, state: &State) -> impl Future<Output = Result<()>> + Send {
+        async { Ok(()) }
+    }
+
     /// Runs when the daemon has started, whether or not it is a member. The daemon is ready after this hook. A member
     /// first waits for a quorum and any pending upgrade; a daemon that is joining or being rebuilt finishes that first.
     /// If this hook fails, the daemon stops.
@@ -139,7 +148,8 @@ pub trait Hooks: Send + Sync + 'static {
     /// [`State::departure`] returns the member that left.
     ///
     /// A removal does not wait for the removed member's own call. That call is repeated until it succeeds, also
-    /// after a restart, and the daemon cannot bootstrap or join before.
+    /// after a restart, and the daemon cannot bootstrap or join before. It also follows `microctl reset`; a daemon that
+    /// was stopped then runs it at its next start.
     ///
     /// With [`Builder::restart_hooks`](crate::Builder::restart_hooks), the removed member also runs `on_stop` before it
     /// leaves and `on_start` afterwards.
@@ -241,6 +251,10 @@ impl<H: Hooks> Hooks for Arc<H> {
 
     fn post_join(&self, state: &State, config: &InitConfig) -> impl Future<Output = Result<()>> + Send {
         H::post_join(self, state, config)
+    }
+
+    fn pre_start(&self, state: &State) -> impl Future<Output = Result<()>> + Send {
+        H::pre_start(self, state)
     }
 
     fn on_start(&self, state: &State) -> impl Future<Output = Result<()>> + Send {

@@ -56,7 +56,7 @@ impl Client {
     }
 
     /// Like [`Client::restore`], with all options. If they name the schema version of an SQLite database or an SQL
-    /// script, the cluster applies the later migrations. Daemons before 0.1.5 ignore the version, and report none.
+    /// script, the cluster applies the later migrations.
     ///
     /// # Errors
     /// Same as [`Client::restore`]; also 400 if the file does not have the named version, or a migration fails.
@@ -68,25 +68,10 @@ impl Client {
         self.restore_at(&format!("/core/1.0/restore?{}", options.query()), file).await
     }
 
-    /// [`Client::restore_with`], with only a schema version.
-    ///
-    /// # Errors
-    /// Same as [`Client::restore_with`].
-    #[deprecated(since = "0.1.18", note = "use `restore_with`, and set `RestoreOptions::schema_version`")]
-    #[doc(hidden)]
-    pub async fn restore_at_version(
-        &self,
-        file: impl AsyncRead + Send + 'static,
-        schema_version: u64,
-    ) -> Result<RestoreReport, Error> {
-        let options = RestoreOptions { schema_version: Some(schema_version), ..RestoreOptions::default() };
-        self.restore_with(file, &options).await
-    }
-
     /// Bootstraps a cluster and restores `file` into it, as one operation on the control socket.
     ///
     /// # Errors
-    /// As [`Client::bootstrap`] and [`Client::restore_with`]; 404 from a daemon before 0.1.14. After an error response,
+    /// As [`Client::bootstrap`] and [`Client::restore_with`]. After an error response,
     /// a daemon that was uninitialised still is, and a member is unchanged.
     pub async fn bootstrap_and_restore_with(
         &self,
@@ -99,24 +84,6 @@ impl Client {
         let line = serde_json::to_string(&Bootstrap { request, options });
         let line = line.map_err(|e| Error::Request { path: path.clone(), source: e.into() })? + "\n";
         self.upload(&path, Upload { first: Some(line.into()), file: Box::pin(file) }).await
-    }
-
-    /// [`Client::bootstrap_and_restore_with`], with two of the options of a restore.
-    ///
-    /// # Errors
-    /// Same as [`Client::bootstrap_and_restore_with`].
-    #[deprecated(since = "0.1.18", note = "use `bootstrap_and_restore_with`")]
-    #[doc(hidden)]
-    pub async fn bootstrap_and_restore(
-        &self,
-        request: &ControlRequest,
-        options: &BootstrapOptions,
-        file: impl AsyncRead + Send + 'static,
-        users: bool,
-        schema_version: Option<u64>,
-    ) -> Result<RestoreReport, Error> {
-        let restore = RestoreOptions { with_users: users, schema_version, ..RestoreOptions::default() };
-        self.bootstrap_and_restore_with(request, options, file, &restore).await
     }
 
     /// Atomically undoes the last restore. The member that handled that restore keeps the replaced
@@ -162,8 +129,6 @@ impl Client {
 
     async fn upload(&self, path: &str, body: Upload<impl AsyncRead + Send + 'static>) -> Result<RestoreReport, Error> {
         let client = self.timeout(self.timeout.unwrap_or(RESTORE_TIMEOUT));
-        // One member gets the whole file.
-        let shared = client.current();
         let mut request = Request::builder()
             .method(Method::POST)
             .uri(client.uri(path)?)
@@ -173,7 +138,7 @@ impl Client {
             .map_err(|e| Error::Request { path: path.into(), source: e.into() })?;
         client.put_headers(request.headers_mut());
         let response = async {
-            let response = shared.request(request).await?;
+            let response = client.ask_current(request).await?;
             client.content(response).await
         };
         let body = client.within_timeout(response).await?;

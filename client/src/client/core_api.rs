@@ -7,14 +7,13 @@ use http::Method;
 
 use super::{Client, TIMEOUT_DEFAULT, TIMEOUT_INIT};
 use crate::{
-    Backoff, ClusterSettings, ClusterSettingsUpdate, ControlRequest, DaemonConfig, DaemonConfigUpdate, DaemonReport,
-    DaemonStatus, Empty, Error, Hook, Member, MemberReport, Name, RepairProgress, Secret, Server, ServerConfig,
-    ServerStatus, ShutdownReport, ShutdownRequest, SqlDump, SqlRequest, SqlResults, TokenRecord, TokenRequest,
-    Verification,
+    Backoff, ClusterSettings, ClusterSettingsUpdate, ControlRequest, DaemonConfig, DaemonConfigUpdate, DaemonStatus,
+    Empty, Error, Hook, Member, Name, RepairProgress, Secret, Server, ServerConfig, ServerStatus, ShutdownReport,
+    ShutdownRequest, SqlDump, SqlRequest, SqlResults, TokenRecord, TokenRequest, Verification,
 };
 
 /// The size limit of a dump, which holds the whole database in one response.
-pub(super) const DUMP_BYTES_MAX: usize = 1 << 30;
+const DUMP_BYTES_MAX: usize = 1 << 30;
 /// Bounds of the exponential backoff in [`Client::wait_ready`].
 const READY_INTERVAL_MIN: Duration = Duration::from_millis(2);
 const READY_INTERVAL_MAX: Duration = Duration::from_millis(50);
@@ -60,20 +59,11 @@ impl Client {
         }
     }
 
-    /// Returns the member's status: role, leader, quorum, database and certificates.
+    /// Returns the member's status: role, leader, quorum, database, certificates, pending upgrade and more.
     ///
     /// # Errors
     /// See [`Error`].
     pub async fn daemon_status(&self) -> Result<DaemonStatus, Error> {
-        self.query(Method::GET, "/core/1.0/daemon/status", ()).await
-    }
-
-    /// Like [`Client::daemon_status`], with additional fields such as a pending upgrade, the SQLite
-    /// version and the additional servers that are not listening.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn daemon_report(&self) -> Result<DaemonReport, Error> {
         self.query(Method::GET, "/core/1.0/daemon/status", ()).await
     }
 }
@@ -147,8 +137,7 @@ impl Client {
     /// Like [`Client::shutdown`], but with options. The daemon responds once it has passed its vote on or kept it.
     ///
     /// # Errors
-    /// See [`Error`]; 409 if a required quorum would not remain, and 404 before version 0.1.15. The daemon then keeps
-    /// running.
+    /// See [`Error`]; 409 if a required quorum would not remain. The daemon then keeps running.
     pub async fn shutdown_with(&self, request: &ShutdownRequest) -> Result<ShutdownReport, Error> {
         self.with_hook_timeout().query(Method::POST, "/core/control/stop", request).await
     }
@@ -156,19 +145,11 @@ impl Client {
 
 /// # Members and cluster settings
 impl Client {
-    /// Lists the cluster's members with their live status.
+    /// Lists the cluster's members with their live status, and with diagnostics such as clock skew.
     ///
     /// # Errors
     /// See [`Error`].
     pub async fn cluster_members(&self) -> Result<Vec<Member>, Error> {
-        self.query(Method::GET, "/core/1.0/cluster", ()).await
-    }
-
-    /// Like [`Client::cluster_members`], with diagnostics for each member, such as clock skew.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn cluster_report(&self) -> Result<Vec<MemberReport>, Error> {
         self.query(Method::GET, "/core/1.0/cluster", ()).await
     }
 
@@ -180,14 +161,6 @@ impl Client {
         self.query(Method::GET, &format!("/core/1.0/cluster/{name}"), ()).await
     }
 
-    /// Like [`Client::cluster_member`], with diagnostics such as clock skew.
-    ///
-    /// # Errors
-    /// See [`Error`]; 404 when no member has this name.
-    pub async fn cluster_member_report(&self, name: &Name) -> Result<MemberReport, Error> {
-        self.query(Method::GET, &format!("/core/1.0/cluster/{name}"), ()).await
-    }
-
     /// Removes a member, which keeps its data in the directory `database.removed`. With `force`, an
     /// unresponsive member is removed too. This runs the application's hooks, so the default timeout is
     /// [`TIMEOUT_INIT`].
@@ -196,17 +169,6 @@ impl Client {
     /// See [`Error`]; 404 when no member has this name.
     pub async fn remove_cluster_member(&self, name: &Name, force: bool) -> Result<(), Error> {
         self.remove_cluster_member_with_warnings(name, force, false).await.map(drop)
-    }
-
-    /// [Removes a member](Client::remove_cluster_member) and deletes its data. An unreachable member
-    /// keeps its data.
-    ///
-    /// # Errors
-    /// See [`Error`]; 404 when no member has this name.
-    #[deprecated(since = "0.1.18", note = "use `remove_cluster_member_with_warnings`, with `delete_data`")]
-    #[doc(hidden)]
-    pub async fn remove_cluster_member_and_data(&self, name: &Name, force: bool) -> Result<(), Error> {
-        self.remove_cluster_member_with_warnings(name, force, true).await.map(drop)
     }
 
     /// [Removes a member](Client::remove_cluster_member), and returns a warning for each of the application's requests
@@ -257,7 +219,7 @@ impl Client {
     /// Updates the cluster-wide settings and returns the result.
     ///
     /// # Errors
-    /// See [`Error`]; 400 for an even number of voters, 503 while some members run an earlier version.
+    /// See [`Error`]; 400 for an even number of voters.
     pub async fn change_cluster_settings(&self, update: &ClusterSettingsUpdate) -> Result<ClusterSettings, Error> {
         self.query(Method::PATCH, "/core/1.0/settings", update).await
     }
@@ -350,7 +312,6 @@ impl Client {
         self.response_limit(DUMP_BYTES_MAX).query(Method::GET, &format!("/core/internal/sql{schema}"), ()).await
     }
 
-    /// Version 0.1.0 serves the tokens only on the control socket.
     fn tokens_path(&self) -> &'static str {
         match self.server() {
             Server::Unix(_) => "/core/control/tokens",

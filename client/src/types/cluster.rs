@@ -13,6 +13,7 @@ use crate::{Address, HostAddress, Name, Secret};
 /// One member of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
 pub struct Member {
     /// Its name.
     pub name: Name,
@@ -41,16 +42,6 @@ pub struct Member {
     /// Always empty in responses.
     #[serde(default)]
     pub secret: Secret,
-}
-
-/// A cluster member with diagnostics.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
-pub struct MemberReport {
-    /// The member.
-    #[serde(flatten)]
-    pub member: Member,
     /// Its DNS name and port, from which its `address` is resolved. Omitted if it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<HostAddress>,
@@ -67,6 +58,9 @@ pub struct MemberReport {
     /// An operator has excluded the member from voting. Omitted if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub never_votes: bool,
+    /// The member leads and runs cluster-wide jobs only while no other member can. Omitted if false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub never_leads: bool,
     /// The member responds, but its disk is stalled and it persists nothing. Omitted if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub disk_hangs: bool,
@@ -86,15 +80,27 @@ pub struct MemberReport {
     pub is_left_behind: bool,
 }
 
-impl From<Member> for MemberReport {
-    fn from(member: Member) -> Self {
-        MemberReport {
-            member,
+impl Member {
+    /// Creates a member about which only its identity is known.
+    #[must_use]
+    pub fn new(MemberLocal { name, address, certificate }: MemberLocal) -> Self {
+        Member {
+            name,
+            address,
+            certificate,
+            role: Role::Unset,
+            schema_internal_version: 0,
+            schema_external_version: 0,
+            last_heartbeat: Timestamp::ZERO,
+            status: MemberStatus::Unset,
+            extensions: Vec::new(),
+            secret: Secret::default(),
             host: None,
             clock_ahead_ms: None,
             failure_domain: None,
             labels: Labels::new(),
             never_votes: false,
+            never_leads: false,
             disk_hangs: false,
             reaches_others: false,
             lacks_data: false,
@@ -107,6 +113,7 @@ impl From<Member> for MemberReport {
 /// The details needed to reach and authenticate a member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
 pub struct MemberLocal {
     /// Its name.
     pub name: Name,
@@ -114,6 +121,14 @@ pub struct MemberLocal {
     pub address: Address,
     /// Its certificate, PEM.
     pub certificate: String,
+}
+
+impl MemberLocal {
+    /// Creates a member's identity.
+    #[must_use]
+    pub fn new(name: Name, address: Address, certificate: String) -> Self {
+        MemberLocal { name, address, certificate }
+    }
 }
 
 /// Makes an enum of texts: serde names, `as_str`, `Display`.

@@ -81,7 +81,8 @@ pub(super) fn of_given_sql(error: db::Error) -> Error {
     match error {
         db::Error::Sql { message } | db::Error::Refused { message } => Error::bad_request(message),
         db::Error::TooLong { what: "the write", .. } => Error::bad_request(format!(
-            "{error}; nothing was changed. To allow more time, set timeout_ms, or use microctl sql --timeout"
+            "{error}; nothing was changed. To allow more time, run it with microctl sql --timeout, or set the REST \
+             parameter timeout_ms"
         )),
         other => other.into(),
     }
@@ -102,8 +103,7 @@ impl From<AdmitError> for Error {
                 Error::unavailable(message).retry_after(10)
             }
             AdmitError::Rejected(_) | AdmitError::AlreadyVotes { .. } => Error::conflict(message),
-            AdmitError::Queued { backs_off: true } => Error::new(StatusCode::TOO_MANY_REQUESTS, message).retry_after(1),
-            AdmitError::Queued { backs_off: false } => Error::timeout(message),
+            AdmitError::Queued => Error::new(StatusCode::TOO_MANY_REQUESTS, message).retry_after(1),
             AdmitError::Database { source, .. } => source.into(),
         }
     }
@@ -166,6 +166,7 @@ impl From<MarkError> for Error {
             MarkError::NotFound { .. } => Error::not_found(message),
             MarkError::TooManyLabels { .. } => Error::bad_request(message),
             MarkError::LastVoter { .. } => Error::conflict(message),
+            MarkError::Upgrading => Error::unavailable(message),
             MarkError::Database(source) => source.into(),
         }
     }
@@ -246,6 +247,7 @@ impl From<LeaderError> for Error {
         match error {
             LeaderError::NotFound { .. } => Error::not_found(message),
             LeaderError::NotVoter { .. } | LeaderError::OtherDomain { .. } => Error::conflict(message),
+            LeaderError::NeverLeads { .. } => Error::conflict(message),
             LeaderError::Unfit { .. } | LeaderError::Lost { .. } => Error::unavailable(message),
             LeaderError::Database(source) => source.into(),
         }
@@ -343,7 +345,6 @@ impl From<RenewalError> for Error {
     fn from(error: RenewalError) -> Error {
         let message = error.to_string();
         match error {
-            RenewalError::Upgrading => Error::unavailable(message),
             RenewalError::Given { .. } | RenewalError::OtherName { .. } | RenewalError::Taken { .. } => {
                 Error::conflict(message)
             }
@@ -407,6 +408,7 @@ impl From<InitError> for Error {
             InitError::AlreadyInitialised { .. }
             | InitError::AddressTaken { .. }
             | InitError::PreviousCluster { .. }
+            | InitError::Recovered
             | InitError::Gone => Error::conflict(message),
             InitError::NotNow(reason) => reason.into(),
             InitError::Server { is_taken: true, .. } => Error::conflict(message),
@@ -420,6 +422,7 @@ impl From<InitError> for Error {
             | InitError::Listen { .. }
             | InitError::Import { .. }
             | InitError::Migration { .. }
+            | InitError::Role(_)
             | InitError::CertificateFiles { .. }
             | InitError::CertificateName { .. }
             | InitError::CertificateDates { .. } => Error::bad_request(message),

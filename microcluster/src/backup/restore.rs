@@ -9,6 +9,7 @@ mod revived_access;
 mod schema_compatibility;
 #[cfg(feature = "internal")]
 mod setup;
+mod topology;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -45,6 +46,7 @@ use numbers::{Clients, Numbers};
 use request_records::{Origin, RecordTransfer};
 use revived_access::{Access, RevivedAccess};
 use schema_compatibility::{check_recorded_version, level_of_tables, schema_versions};
+use topology::Topology;
 
 pub(crate) use credentials::{CredentialTable, Credentials};
 
@@ -103,8 +105,8 @@ pub(crate) enum RestoreError {
     Access(#[from] RevivedAccess),
     #[error("the file has {found}, and the cluster has {cluster}: upgrade the cluster first")]
     TooNew { found: Level, cluster: Level },
-    #[error("this member keeps no tables that a restore has replaced{}", asked(.member.as_deref()))]
-    NothingReplaced { member: Option<String> },
+    #[error("this member keeps no tables that a restore has replaced{hint}")]
+    NothingReplaced { hint: String },
     #[error("cannot read the tables that the last restore replaced")]
     Replaced(#[from] SnapshotError),
     #[error(transparent)]
@@ -134,6 +136,8 @@ pub(super) struct Versioning {
     pub accepted_changes: Vec<String>,
     /// Whether the operator also accepts the access that the file brings back.
     pub accepts_access: bool,
+    /// Whether a new cluster keeps the file's [`Topology`].
+    pub keeps_members: bool,
 }
 
 impl Restores {
@@ -166,6 +170,7 @@ pub(crate) async fn restore(
         version: version.map(FileVersion::from).or_else(of_application),
         accepted_changes,
         accepts_access: options.accepts_access,
+        keeps_members: options.with_members,
     };
     let fill = move |path: &Path| {
         let backup = source.write_to(path)?;
@@ -210,14 +215,15 @@ pub(crate) async fn restore_replaced(
         // Another member may have run a restore since this one has kept its tables.
         match db.internal().copy_replaced(path)? && before()? + 1 >= last {
             true => Ok(None),
-            false => Err(RestoreError::NothingReplaced { member: None }),
+            false => Err(RestoreError::NothingReplaced { hint: String::new() }),
         }
     });
     match restored.await {
         Err(RestoreError::NothingReplaced { .. }) => {
             let events = node.events.newest(u64::MAX).await.unwrap_or_default();
             let last = events.into_iter().rfind(|event| event.kind == EventKind::Restore);
-            Err(RestoreError::NothingReplaced { member: last.and_then(|event| event.member) })
+            let hint = last.and_then(|event| event.member).map(|member| whereabouts(node, &member));
+            Err(RestoreError::NothingReplaced { hint: hint.unwrap_or_default() })
         }
         restored => restored,
     }
@@ -289,19 +295,20 @@ async fn replace_tables(
             false => Origin::Other,
         };
         let with_users = takeover == Takeover::Users;
-        let has_level = db.internal().has_version(Level::RESTORED_RECORDS);
         let marks_sql_keys = db.internal().has_version(Level::SAFE_DEFAULTS);
-        let mut records = has_level.then(|| RecordTransfer::new(origin, with_users).with_sql_keys(marks_sql_keys));
+        let mut records = RecordTransfer::new(origin, with_users).with_sql_keys(marks_sql_keys);
         let (mut pending, mut successes) = (Vec::new(), Vec::new());
+        let mut topology = Ok(Topology::default());
         let (mut prepared, access) = prepare(&path, with_users, &mut |file| {
+            topology = Topology::read(file);
             pending = PendingJump::all(file)?;
             if is_bootstrap {
                 successes = last_successes(file)?;
             }
-            records.as_mut().map_or(Ok(()), |records| records.copy(file))
+            records.copy(file)
         })?;
         prepared.rows.extend(successes);
-        Ok((backup, origin, migrations, records, pending, (prepared, access)))
+        Ok((backup, origin, migrations, records, pending, topology, (prepared, access)))
     };
     // The task owns the file, so that it is removed only after the work if the caller is cancelled.
     let db = node.system_db.clone();
@@ -318,12 +325,22 @@ async fn replace_tables(
         (file, corrupt.map_or(prepared, |corrupt| Ok(Err(corrupt.into()))))
     };
     let (file, prepared) = blocking("restore file", prepare_file).await?;
-    let (backup, origin, migrations, records, pending, (prepared, mut access)) = prepared??;
+    let (backup, origin, migrations, records, pending, topology, (prepared, mut access)) = prepared??;
     let PreparedFile { level: file_level, rows: mut then, mut warnings } = prepared;
     let migrations = match file_level {
         Some(_) => migrations.map_err(ApplicationFileError::from)?,
         None => MigrationRecord::default(),
     };
+    let mut report = RestoreReport::default();
+    if versioning.keeps_members {
+        let topology = topology.map_err(ApplicationFileError::from)?;
+        then.extend(topology.keep(&node.name, &mut warnings));
+        report.failure_domains = topology.failure_domains();
+    } else {
+        // Unreadable rows of members must not prevent the restore of the application's tables.
+        let now = node.system_db.read(Consistency::Linearizable, Topology::read).await?;
+        warnings.extend(topology.unwrap_or_default().difference(&now, matches!(origin, Origin::OwnPast)));
+    }
     // A dump has no credentials to take over.
     let takes_credentials = if file_level.is_some() { takeover } else { Takeover::Nothing };
     let cluster = match node.upgrades.awaits_import() {
@@ -360,16 +377,12 @@ async fn replace_tables(
     }
     warnings.extend(replaced.warnings);
     then.extend(replaced.statements);
-    if let Some(records) = records {
-        then.extend(node.system_db.read(Consistency::Local, move |db| records.statements(db)).await?);
-    }
+    then.extend(node.system_db.read(Consistency::Local, move |db| records.statements(db)).await?);
     then.push(record(backup.as_ref()));
-    if node.system_db.internal().has_version(Level::RESTORE_EPOCHS) {
-        // Undoing a restore would drop the writes of an application that serves the file's schema.
-        let may_be_undone = schema_version.is_some() && !node.upgrades.is_stuck();
-        let is_usable = !is_upgrading || is_bootstrap || !may_be_undone && node.upgrades.serves_at(&file_level);
-        then.push(RestoreEpoch::of_restore(!is_usable || replaced.awaits_migrations));
-    }
+    // Undoing a restore would drop the writes of an application that serves the file's schema.
+    let may_be_undone = schema_version.is_some() && !node.upgrades.is_stuck();
+    let is_usable = !is_upgrading || is_bootstrap || !may_be_undone && node.upgrades.serves_at(&file_level);
+    then.push(RestoreEpoch::of_restore(!is_usable || replaced.awaits_migrations));
     then.extend(backup.as_ref().and_then(|backup| skipped_writes::record(&backup.skipped_writes)));
     let clients = match origin {
         _ if node.upgrades.awaits_import() => Clients::New,
@@ -380,10 +393,9 @@ async fn replace_tables(
     };
     let counters = restores.counters.iter().cloned().chain(node.feeds.counters()).collect();
     let numbers = Numbers { counters, pending, clients, is_upgrading };
-    let numbers::Plan { mut counters, statements, doubts } = numbers.plan(node, file.path()).await?;
+    let numbers::Plan { counters, statements, doubts } = numbers.plan(node, file.path()).await?;
     warnings.extend(doubts);
     then.extend(statements);
-    counters.extend(replaced.guards);
 
     let dropped = file.path().with_file_name(DROPPED_CREDENTIALS);
     let held = OnceLock::new();
@@ -406,7 +418,6 @@ async fn replace_tables(
     {
         warnings.push(format!("{}; once that is fixed, take join tokens from `microctl tokens list`", Chain(&error)));
     }
-    let mut report = RestoreReport::default();
     (report.log_index, report.late_members) = (index, without_file);
     (report.backup, report.is_upgrading, report.schema_version) = (backup, is_upgrading, schema_version);
     (report.warnings, report.restored_access) = (bounded(warnings), bounded(revived.descriptions()));
@@ -454,9 +465,9 @@ async fn keep_credentials(
         Ok((tables.iter().map(|table| Rows::of_cluster(db, table)).collect::<Result<Vec<_>, _>>()?, access))
     });
     let (rows, current) = read.await?;
-    let file_level = node.system_db.internal().has_version(Level::HELD_TABLES).then(|| file_level.clone());
+    let file_level = file_level.clone();
     let replace = move || -> Result<_, ApplicationFileError> {
-        let replaced = replace_rows(&file, &rows, file_level.as_ref())?;
+        let replaced = replace_rows(&file, &rows, &file_level)?;
         Ok((replaced, Access::read(&Connection::open(&file)?, &credentials.access_queries)?))
     };
     let (replaced, granted) = blocking("credentials", replace).await??;
@@ -472,11 +483,18 @@ fn bounded(mut list: Vec<String>) -> Vec<String> {
     list
 }
 
-/// Names the member that has the replaced tables.
-fn asked(member: Option<&str>) -> String {
-    member.map_or_else(String::new, |member| {
-        format!("; the last restore was done by {member}: ask that member, with --target {member}")
-    })
+/// Says where the replaced tables are, if `member` has run the last restore.
+fn whereabouts(node: &Node, member: &str) -> String {
+    if node.name.as_str() == member {
+        return "; it ran the last restore, but has since discarded them. After a quorum recovery, unpack its \
+                db_backup.*.tar.gz, and restore database/state/replaced.db from there; otherwise restore a backup"
+            .to_owned();
+    }
+    let is_member = node.trust.current().members().any(|it| it.name.as_str() == member);
+    match is_member {
+        true => format!("; the last restore was done by {member}: ask that member, with --target {member}"),
+        false => format!("; the last restore was done by {member}, which has left the cluster: restore a backup"),
+    }
 }
 
 fn last_restore_number(db: &Connection) -> rusqlite::Result<i64> {

@@ -86,13 +86,6 @@ pub enum StartError {
         /// Which setting, and how to correct it.
         reason: String,
     },
-    /// No longer returned. Earlier versions failed with this when an additional server could not be
-    /// opened; the daemon now starts without that server and retries.
-    #[error("{reason}")]
-    Server {
-        /// Which server, and why.
-        reason: String,
-    },
     /// TLS cannot be set up.
     #[error("cannot set up TLS: {reason}")]
     Tls {
@@ -123,6 +116,12 @@ pub enum StartError {
     #[error("{reason}")]
     Migration {
         /// Which migration, and what is wrong with it.
+        reason: String,
+    },
+    /// The application's hook [`pre_start`](crate::Hooks::pre_start) failed.
+    #[error("{reason}")]
+    Hook {
+        /// The hook's error, with its causes.
         reason: String,
     },
     /// The daemon was stopped during startup.

@@ -23,7 +23,7 @@ use super::member_tasks::{MemberIdentity, versions};
 use crate::cluster::certificates::CLUSTER;
 use crate::cluster::join::{Claim, JoinRecord, JoinerVersions, SentDeclarations};
 use crate::cluster::members;
-use crate::cluster::{HookError, Node, Versions, serves_since};
+use crate::cluster::{HookError, MarkError, Node, Versions, serves_since};
 use crate::config::MemberConfig;
 use crate::db::AsInternal;
 use crate::db::Consistency;
@@ -123,6 +123,7 @@ impl CoreShared {
             is_rebuild: false,
             is_agreed: false,
             failure_domain: request.failure_domain.unwrap_or(self.application.failure_domain),
+            role: request.role,
         })
     }
 
@@ -186,13 +187,13 @@ impl Joining<'_> {
             Err(e) => {
                 tracing::warn!(?step, error = %Chain(&e), "a step of the join failed");
                 let outcome = match e {
-                    InitError::Gone | InitError::NotTakenIn { .. } => StepOutcome::Gone,
+                    InitError::Gone | InitError::NotTakenIn { .. } | InitError::Recovered => StepOutcome::Gone,
                     InitError::Hook(HookError::Stopped { .. }) => StepOutcome::Failed,
-                    InitError::Hook(_) | InitError::Migration { .. } => StepOutcome::Rejected,
+                    InitError::Hook(_) | InitError::Migration { .. } | InitError::Role(_) => StepOutcome::Rejected,
                     _ => StepOutcome::Failed,
                 };
-                // An error during the withdrawal must not replace the error that caused it.
-                if step != JoinStep::Withdraw {
+                // An error during the withdrawal must not replace the error that caused it, unless it ends the join.
+                if step != JoinStep::Withdraw || outcome == StepOutcome::Gone {
                     self.cause = Some(e);
                 }
                 outcome
@@ -241,7 +242,7 @@ impl Joining<'_> {
         Ok(())
     }
 
-    /// Gets the log, and runs `on_joining`.
+    /// Gets the log, sets the role before this joiner can get a vote, and runs `on_joining`.
     async fn prepare(&self) -> Result<(), InitError> {
         if self.record.is_agreed || self.record.is_rebuild {
             return Ok(());
@@ -260,6 +261,12 @@ impl Joining<'_> {
         let prepared = async {
             node.system_db.linearize().await?;
             self.wait_for_schema(&node).await?;
+            if let Some(role) = self.record.role {
+                node.fleet.set_role(self.record.name.clone(), role).await.map_err(|error| match error {
+                    MarkError::Database(error) => error.into(),
+                    rejected => InitError::Role(rejected),
+                })?;
+            }
             self.core.run_hook(Some(&node), Event::OnJoining { config: self.record.config.clone() }).await
         };
         tokio::select! {
@@ -386,7 +393,10 @@ impl Joining<'_> {
                         return Err(InitError::StillJoining);
                     }
                     Ok(Empty {}) => {}
-                    Err(e) => tracing::debug!(%address, error = %Chain(&e), "not removed yet"),
+                    Err(e) => {
+                        tracing::debug!(%address, error = %Chain(&e), "not removed yet");
+                        contacts::check_recovery(&self.record, &node, address, &e).await?;
+                    }
                 }
             }
             tokio::time::sleep(RETRY_PAUSE).await;
@@ -397,11 +407,15 @@ impl Joining<'_> {
     /// Asks the members to drop this joiner, unless the cluster has done so already, and removes the join's local
     /// state.
     async fn undo(&self) {
+        let is_recovered = matches!(self.cause, Some(InitError::Recovered));
         let is_dropped = matches!(
             self.cause,
             Some(InitError::Gone | InitError::NotTakenIn { .. } | InitError::Hook(_) | InitError::Migration { .. })
         );
-        if !is_dropped && let Some(node) = &self.node {
+        if !is_dropped
+            && !is_recovered
+            && let Some(node) = &self.node
+        {
             let path = format!("/core/internal/cluster/{}/drop", self.record.name);
             let claim = self.claim();
             let mut calls = HedgedCalls::new(contacts::addresses(&self.record, node));
@@ -411,6 +425,10 @@ impl Joining<'_> {
         let JoinRecord { name, address, config, is_rebuild, .. } = self.record.clone();
         // The corrupt database may be the last copy of some data.
         if is_rebuild && let Err(fatal) = self.core.mark_removed_in_rebuild().await {
+            return self.core.give_up(fatal).await;
+        }
+        // This log may have acknowledged writes that the recovered cluster lacks.
+        if is_recovered && let Err(fatal) = self.core.mark_reset_keeping_database().await {
             return self.core.give_up(fatal).await;
         }
         let failure = Event::OnInitFailed { bootstrap: false, config, member: NewIdentity { name, address } };
@@ -427,11 +445,11 @@ impl Joining<'_> {
 
     /// The members from the admission, and this node.
     fn trusted(&self) -> Result<TrustSet, InitError> {
-        let local = MemberLocal {
-            name: self.record.name.clone(),
-            address: self.record.address,
-            certificate: self.core.state.server_certificate().current().certificate.pem,
-        };
+        let local = MemberLocal::new(
+            self.record.name.clone(),
+            self.record.address,
+            self.core.state.server_certificate().current().certificate.pem,
+        );
         let all = self.record.members.iter().cloned().chain([local]);
         all.map(|member| TrustedMember::new(member).map_err(|e| InitError::BadResponse { reason: e.to_string() }))
             .collect()

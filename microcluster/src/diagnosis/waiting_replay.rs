@@ -16,10 +16,9 @@ pub(super) fn of_member(name: &Name, record: &MemberProbe) -> Option<Problem> {
 pub(super) fn of_cluster(survey: &Survey) -> Option<Problem> {
     let (mut waiting, mut absent) = (Vec::new(), Vec::new());
     let other_side = OtherSide::of(survey);
-    for listed in survey.members.iter().filter(|listed| listed.member.role == Role::Voter) {
-        let member = &listed.member;
+    for member in survey.members.iter().filter(|member| member.role == Role::Voter) {
         let Some(record) = survey.probes.get(&member.name) else {
-            absent.extend(other_side.is_safe_to_start(listed).then_some(&member.name));
+            absent.extend(other_side.is_safe_to_start(member).then_some(&member.name));
             continue;
         };
         match record.divergence.waits_before_index.zip(record.shortage.as_ref()) {
@@ -61,6 +60,19 @@ mod tests {
         let steps = ["able to apply it: c3.", "the release that wrote the entry on: c1, c2.", "edit --skip-entry"];
         let positions = steps.map(|step| outage.find(step).expect(outage));
         assert!(positions.is_sorted(), "{outage}");
+    }
+
+    #[test]
+    fn a_member_without_a_quorum_names_the_release_first_while_the_voters_respond() {
+        let mut survey = Survey::example("c2", &["ONLINE"; 3]);
+        survey.report.quorum = false;
+        survey.probes.values_mut().for_each(|record| record.write = ProbeResult::failed("no quorum"));
+        for name in ["c2", "c3"] {
+            let record = survey.probe_mut(name);
+            (record.shortage, record.divergence.waits_before_index) = (Some("it fails".to_owned()), Some(7));
+        }
+        let problems = diagnosis::of(&survey, Timestamp::now());
+        assert!(matches!(problems[..], [Problem::AllWaitForRelease { .. }]), "{problems:?}");
     }
 
     #[test]

@@ -9,7 +9,6 @@ use microcluster_client::internal::PeerCall;
 use microcluster_client::{Address, Client, Name};
 
 use crate::cluster::Node;
-use crate::db::{AsInternal, Level};
 use crate::error::Error;
 
 /// Provides clients for the cluster members, with pooled mutual TLS (mTLS) connections. Returned by
@@ -33,6 +32,7 @@ pub struct Connect {
 
 /// A client for one member.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct MemberClient {
     /// The name of the member.
     pub name: Name,
@@ -162,37 +162,8 @@ impl Connect {
         Ok(results)
     }
 
-    /// With `concurrent`, the same as [`Connect::fan_out`]. Otherwise it calls one member after the other, and
-    /// continues after a failure.
-    #[deprecated(since = "0.1.15", note = "use `fan_out`, or `fan_out_in_order`, which stops at the first failure")]
-    #[doc(hidden)]
-    pub async fn query_all<T, F, R>(
-        &self,
-        concurrent: bool,
-        timeout: Duration,
-        query: F,
-    ) -> Vec<(Name, Result<T, microcluster_client::Error>)>
-    where
-        F: Fn(MemberClient) -> R,
-        R: Future<Output = Result<T, microcluster_client::Error>>,
-    {
-        let calls = self.cluster().into_iter().map(|member| self.notify(member, timeout, &query));
-        if concurrent {
-            return join_all(calls).await;
-        }
-        let mut responses = Vec::new();
-        for calls in calls {
-            responses.push(calls.await);
-        }
-        responses
-    }
-
     fn client(&self, name: Name, address: Address) -> MemberClient {
-        MemberClient { name, address, client: self.detecting_loops(self.node.client(address), PeerCall::Single) }
-    }
-
-    fn detecting_loops(&self, client: Client, kind: PeerCall) -> Client {
-        if self.node.system_db.internal().has_version(Level::CALL_CHAINS) { client.for_peer_call(kind) } else { client }
+        MemberClient { name, address, client: self.node.client(address).for_peer_call(PeerCall::Single) }
     }
 
     /// One call of a fan-out.
@@ -206,7 +177,7 @@ impl Connect {
         F: Fn(MemberClient) -> R,
         R: Future<Output = Result<T, microcluster_client::Error>>,
     {
-        let client = self.detecting_loops(member.client.notification().timeout(timeout), PeerCall::FanOut);
+        let client = member.client.notification().timeout(timeout).for_peer_call(PeerCall::FanOut);
         let (name, server) = (member.name.clone(), client.server().clone());
         let response = call(MemberClient { client, ..member });
         async move {

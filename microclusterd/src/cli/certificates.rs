@@ -3,7 +3,7 @@
 pub(super) mod built_in_ca;
 pub(super) mod mismatches;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
@@ -18,7 +18,6 @@ use super::exit_code::Usage;
 use super::member_selection::Target;
 use super::output::{advise, note, print, tell};
 use super::servers;
-use super::yielding_switch::CaAlone;
 
 /// The limit for the bytes of a certificate file.
 const FILE_BYTES_MAX: usize = 128 << 10;
@@ -37,8 +36,16 @@ pub enum Command {
     ///
     /// Do not add it to a system's or browser's trust store: every member can sign a certificate for any name.
     Trust {
+        /// Print only the built-in CA's certificate, which verifies every member in the full mode
+        #[arg(long)]
+        ca: bool,
+    },
+    /// Print the certificates of all members as one CA file, or only that of the member in --target
+    Show {
+        /// Name of an additional server, `cluster`, or `server` for the member certificates
+        name: Name,
         #[command(flatten)]
-        ca: CaAlone,
+        target: Target,
     },
     #[command(flatten)]
     Change(Change),
@@ -101,10 +108,25 @@ impl Command {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         match self {
             Command::Ca(arguments) => arguments.run(client).await,
-            Command::Trust { ca } => built_in_ca::print_trust(client, ca.is_set).await,
+            Command::Trust { ca } => built_in_ca::print_trust(client, ca).await,
+            Command::Show { name, target } if target.is_named() => {
+                print(&target.if_named(client).certificate(&name).await?)
+            }
+            Command::Show { name, .. } => print_bundle(client, &name).await,
             Command::Change(change) => change.run(client).await,
         }
     }
+}
+
+/// Prints nothing unless every member responds, because clients would reject the missing ones.
+async fn print_bundle(client: &Client, name: &Name) -> anyhow::Result<()> {
+    let mut bundle = BTreeSet::new();
+    for member in client.cluster_members().await? {
+        let pem = client.on_member(member.name.clone()).certificate(name).await;
+        let pem = pem.with_context(|| format!("cannot get the certificate of {}", member.name))?;
+        bundle.insert(format!("{}\n", pem.trim_end()));
+    }
+    print(&String::from_iter(bundle))
 }
 
 impl Change {
@@ -147,8 +169,8 @@ impl Change {
                         }
                         mismatches::check_member(client).await;
                     }
-                    _ => match servers::reports(client).await {
-                        Ok(reports) => servers::warn(reports.unwrap_or_default().get(&name)),
+                    _ => match client.server_reports().await {
+                        Ok(reports) => servers::warn(reports.get(&name)),
                         Err(error) => note(&format!("Cannot check the server: {error}. Run `microctl servers list`.")),
                     },
                 }
@@ -175,9 +197,6 @@ async fn links(client: &Client, name: &Name) -> Option<BTreeMap<String, String>>
 }
 
 async fn unset(client: &Client, name: &Name) -> anyhow::Result<()> {
-    let Some(servers_before) = servers::reports(client).await? else {
-        bail!("this member runs a version before 0.1.14, which cannot remove certificates; upgrade all members first");
-    };
     if matches!(name.as_str(), "cluster" | "server") {
         // Nothing is read afterwards, because a remote does not trust the new cluster certificate yet.
         let tokens = if name.as_str() == "cluster" { client.tokens().await? } else { Vec::new() };
@@ -189,14 +208,15 @@ async fn unset(client: &Client, name: &Name) -> anyhow::Result<()> {
              directory.\n{tokens}"
         ));
     }
+    let servers_before = client.server_reports().await?;
     client.unset_certificate(name).await?;
     let servers = client.server_reports().await.context("the certificate was removed, but its successor is unknown")?;
     let server = servers.get(name);
     print(
         &match server.filter(|server| Some(*server) != servers_before.get(name)).and_then(|server| server.certificate) {
             Some(CertificateKind::Dedicated) => format!(
-                "The server {name} has a new dedicated certificate. Its clients need certificates/{name}.crt from each \
-             member's state directory.\n"
+                "The server {name} has a new dedicated certificate. Its clients need the output of `microctl \
+                 certificates show {name}`.\n"
             ),
             Some(_) => format!("The server {name} now presents the cluster certificate.\n"),
             None => format!("The server {name} has no custom certificate.\n"),
@@ -336,7 +356,7 @@ mod tests {
         }
         assert!(!text.contains("tokens"), "{text}");
         let name = "c4".parse().unwrap();
-        let token = TokenRecord { name, token: "x".into(), expires_at: Timestamp::ZERO };
+        let token = TokenRecord::new(name, "x".into(), Timestamp::ZERO);
         assert!(consequences(&renewed, &[token]).contains("tokens for c4"));
     }
 }

@@ -5,15 +5,15 @@ mod from_backup;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::Context as _;
 use clap::{Arg, Args};
 use microcluster_client::{
-    BootstrapOptions, CertificateName, Client, ClusterName, ClusterSettingsUpdate, ControlRequest, Error, HostAddress,
-    InitConfig, MemberStatus, Name, Secret,
+    BootstrapOptions, CertificateName, Client, ClusterName, ControlRequest, Error, HostAddress, InitConfig,
+    MemberStatus, Name, Secret,
 };
 
 use super::backup::RestorePoint;
 use super::certificates::{built_in_ca, read};
+use super::cluster::InitialRole;
 use super::declarations::warn_after_join;
 use super::exit_code::{AlreadyMember, Usage};
 use super::output::{note, tell};
@@ -77,8 +77,8 @@ pub struct Arguments {
     schema_version: Option<u32>,
     #[command(flatten)]
     accepted: Box<AcceptedChanges>,
-    /// With --restore: `users` also restores the users and the cluster certificate that they trust; `members` prints a
-    /// new join token for each other member in the backup
+    /// With --restore: `users` also restores the users and the cluster certificate that they trust; `members` keeps
+    /// their roles, labels and placement, and prints a join command for each other member in the backup
     #[arg(long, value_name = "WHAT", value_delimiter = ',', requires = "restore", hide_short_help = true)]
     keep: Vec<Kept>,
     /// Allow --keep while the source cluster is still running; both clusters then have the same users
@@ -87,6 +87,8 @@ pub struct Arguments {
     /// Failure domain of this member; members in the same domain are expected to fail together
     #[arg(long, value_name = "NUMBER")]
     failure_domain: Option<u64>,
+    #[command(flatten)]
+    role: InitialRole,
     /// Settings for the application's hooks, as comma-separated KEY=VALUE pairs; a comma that is not followed by KEY=
     /// is part of the value
     #[arg(long, value_name = "K=V", value_parser = settings)]
@@ -125,21 +127,21 @@ impl Arguments {
         let from_file = how.token_file.map(|path| secret_file::read(&path, "join token")).transpose()?;
         let restored = match self.restore {
             Some(source) => {
-                let version = schema_version.map(|version| format!(" --schema-version {version}")).unwrap_or_default();
                 let file = moment.local_file(&source).await?;
-                let arguments = format!("{}{}{version}", source.display(), moment.flags());
                 let mut options = accepted.options(schema_version.map(u64::from));
                 options.with_users = keep.contains(&Kept::Users);
-                Some(Restored { file, arguments, options, keep, beside, first: name.clone() })
+                options.with_members = keep.contains(&Kept::Members);
+                let has_domain = self.failure_domain.is_some();
+                Some(Restored { file, options, keep, beside, first: name.clone(), has_domain })
             }
             None if !accepted.is_empty() => return Err(Usage::new("--accept-change needs --restore").into()),
-            None if moment.flags().is_empty() => None,
+            None if moment.is_empty() => None,
             None => {
                 return Err(Usage::new("--at, --backup-key and --skip-entry need --restore s3://BUCKET/PREFIX").into());
             }
         };
         if let Some(restored) = &restored {
-            restored.check(client).await?;
+            restored.check().await?;
         }
         let owner = self.owner.as_deref().map(read).transpose()?.unwrap_or_default();
         let config = self.config.into_iter().flat_map(|settings| settings.0).collect::<InitConfig>();
@@ -160,7 +162,7 @@ impl Arguments {
         let request = ControlRequest { name: Some(name), address: address.address(), config, ..request };
         let mut options = BootstrapOptions::default().certificate_names(self.cert_names).owner(owner);
         options.built_in_ca = self.built_in_ca;
-        options.failure_domain = self.failure_domain;
+        (options.failure_domain, options.role) = (self.failure_domain, self.role.wish());
         options.host = request.address.is_none().then_some(address);
         options.cluster_name = self.cluster_name.map(|name| *name);
         let mut call = Box::pin(async {
@@ -189,16 +191,6 @@ impl Arguments {
             }
         };
         drop(call);
-        // A daemon before 0.1.14 has ignored the name.
-        if let Some(name) = options.cluster_name
-            && !client.daemon_report().await.is_ok_and(|report| report.cluster_name == Some(name))
-        {
-            let again = || {
-                format!("the new cluster is running but has no name yet; run `microctl cluster settings --name {name}`")
-            };
-            let settings = client.change_cluster_settings(&ClusterSettingsUpdate::default().name(name)).await;
-            settings.with_context(again)?.name.with_context(again)?;
-        }
         if let Some((restored, report)) = restored.zip(report) {
             restored.finish(client, report).await?;
         }
@@ -220,7 +212,7 @@ async fn failure(client: &Client, (name, address): (Name, HostAddress), error: E
         && match (client.status().await, address.address()) {
             (Ok(status), _) if status.name != name.as_str() => false,
             (Ok(status), Some(address)) => status.address == Some(address),
-            (Ok(_), None) => client.cluster_member_report(&name).await.is_ok_and(|own| own.host == Some(address)),
+            (Ok(_), None) => client.cluster_member(&name).await.is_ok_and(|own| own.host == Some(address)),
             (Err(_), _) => false,
         };
     if is_member && is_rejected_by_peers(client).await {

@@ -14,6 +14,7 @@ mod prompt_commands;
 mod prompt_pragmas;
 mod script_chunks;
 mod session;
+pub(super) mod table_export;
 
 use std::io::{self, IsTerminal};
 use std::num::NonZeroUsize;
@@ -31,7 +32,7 @@ use super::member_selection::Target;
 use super::output::{Format, Listing, Look, Output, Rendered, note, print, print_bytes};
 use catalog::Lookup;
 pub(super) use catalog::{definition, is_system_table};
-pub(super) use export::spreadsheet;
+pub(super) use export::{csv_file, is_blob};
 
 const HELP: &str = "\
 .tables [TABLE]   list the tables and views
@@ -297,7 +298,7 @@ mod tests {
 
     fn rendered(results: Vec<SqlResult>, format: Format) -> String {
         let form = Form { format, has_header: false };
-        render(&SqlResults { results: Some(results) }, form, Look::PLAIN).unwrap().into_text()
+        render(&SqlResults::from(results), form, Look::PLAIN).unwrap().into_text()
     }
 
     #[test]
@@ -314,7 +315,7 @@ mod tests {
         assert_eq!(rendered(vec![select()], Format::Table), table);
         assert_eq!(rendered(vec![select()], Format::Csv), "a,9223372036854775807\nx'00ff',\n");
         let form = Form { format: Format::Csv, has_header: true };
-        let with_header = render(&SqlResults { results: Some(vec![select()]) }, form, Look::PLAIN).unwrap();
+        let with_header = render(&SqlResults::from(vec![select()]), form, Look::PLAIN).unwrap();
         assert_eq!(with_header.into_text(), "k,n\na,9223372036854775807\nx'00ff',\n");
     }
 

@@ -44,9 +44,9 @@ pub struct Arguments {
 impl Arguments {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         let format = self.format.or(self.details.then_some(Format::Table));
-        let (text, is_fine) = match self.target.if_named(client).daemon_report().await {
+        let (text, is_fine) = match self.target.if_named(client).daemon_status().await {
             Ok(report) => {
-                self.target.announce(client, &report.status.name);
+                self.target.announce(client, &report.name);
                 let (survey, now) = (Survey::take(client, report).await, Timestamp::now());
                 let problems = diagnosis::of(&survey, now);
                 // They would distract from an outage.
@@ -58,14 +58,14 @@ impl Arguments {
                 warnings.extend(changed_migrations::warnings(&survey.probes));
                 warnings.extend(if is_outage { Vec::new() } else { declarations::warnings(&survey) });
                 // All members have the same records.
-                let contact = survey.probes.get(&survey.report.status.name).filter(|_| !is_outage);
+                let contact = survey.probes.get(&survey.report.name).filter(|_| !is_outage);
                 let near_limit = contact.into_iter().flat_map(|probe| &probe.operation_limit_warnings);
                 warnings.extend(near_limit.map(|warning| format!("Warning: {}", crate::escape::line(warning))));
                 let tolerance = fault_tolerance::of(&survey, &problems);
                 warnings.extend(tolerance.and_then(fault_tolerance::warning));
                 let text = match format {
                     Some(format) => {
-                        cluster_health::ways_out(&problems).iter().for_each(|line| tell(line));
+                        cluster_health::ways_out(&survey, &problems).iter().for_each(|line| tell(line));
                         warnings.iter().for_each(|warning| tell(warning));
                         let details = Details::new(&survey, &problems);
                         format.render(Look::of_stdout(), &details, |details| details.listing(now))?
@@ -142,10 +142,9 @@ mod tests {
 
     #[test]
     fn only_a_daemon_that_is_not_initialised_is_said_to_have_no_cluster() {
-        let status = ServerStatus { name: "c1".to_owned(), ..ServerStatus::default() };
-        let said = |message: &str| {
-            without_cluster(&status, &Error::Status { code: 503, message: message.to_owned(), retry_after: None })
-        };
+        let mut status = ServerStatus::default();
+        status.name = "c1".into();
+        let said = |message: &str| without_cluster(&status, &Error::status(503, message));
         assert!(said(NOT_INITIALIZED).starts_with("c1 is not in a cluster: "));
         assert!(said("the daemon is starting").starts_with("c1 is not ready: the daemon is starting"));
     }

@@ -8,8 +8,9 @@ use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, Parser};
 
-use super::global_flags::{GlobalFlags, matches_of};
+use super::global_flags::GlobalFlags;
 use super::program_name;
+use crate::escape;
 
 /// Commands that stop or replace something. Those in [`REMOVALS`] are destructive too.
 const DESTRUCTIVE: [&str; 11] =
@@ -48,8 +49,7 @@ const SYNONYMS: [&[&str]; 7] = [
 /// Help and messages then use the name of the running binary instead of `microctl` for the commands that it includes.
 ///
 /// A global flag of the application may have the name of an argument of those commands. After such a command, the name
-/// means the command's argument. Only a global `--ca` or `--dry-run` with a value also wins after `certificates trust`
-/// and `certificates ca`.
+/// means the command's argument.
 #[must_use]
 pub fn parse<P: Parser>() -> P {
     let arguments: Vec<OsString> = std::env::args_os().collect();
@@ -61,14 +61,39 @@ pub fn parse<P: Parser>() -> P {
 
 /// `with_help` prepares the help, which only a command line that does not run needs.
 pub(super) fn parse_from<P: Parser>(arguments: &[OsString], with_help: fn(Command) -> Command) -> P {
-    let matches = matches_of(P::command, arguments);
+    let matches = P::command().without_collisions().try_get_matches_from(arguments);
     let parse = |mut matches| P::from_arg_matches_mut(&mut matches).map_err(|it| it.format(&mut P::command()));
     matches.and_then(parse).unwrap_or_else(|error| {
         let command = with_help(P::command().without_collisions());
         // clap gives the help as an error.
         let error = command.clone().try_get_matches_from(arguments).err().unwrap_or(error);
-        with_tips(error, &command, arguments).exit()
+        escaped(with_tips(error, &command, arguments)).exit()
     })
+}
+
+/// Escapes the arguments that a usage error repeats.
+fn escaped(mut error: clap::Error) -> clap::Error {
+    let changed = |text: &str| Some(escape::line(text).into_owned()).filter(|line| line != text);
+    let values = error.context().filter_map(|(kind, value)| match value {
+        ContextValue::String(text) => Some((kind, changed(text)?)),
+        _ => None,
+    });
+    let values: Vec<_> = values.collect();
+    let plain = error.to_string();
+    if !error.use_stderr() || values.is_empty() && escape::text(&plain) == plain {
+        return error;
+    }
+    // The tips of clap repeat the argument too.
+    error.remove(ContextKind::Suggested);
+    for (kind, value) in values {
+        error.insert(kind, ContextValue::String(value));
+    }
+    let mut text = error.render().ansi().to_string();
+    if let Some(reason) = std::error::Error::source(&error).map(ToString::to_string) {
+        text = text.replace(&reason, &escape::line(&reason));
+    }
+    let text = StyledStr::from(text).to_string();
+    clap::Error::raw(error.kind(), escape::text(text.strip_prefix("error: ").unwrap_or(&text)))
 }
 
 fn with_tips(error: clap::Error, program: &Command, arguments: &[OsString]) -> clap::Error {

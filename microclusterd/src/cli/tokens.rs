@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use clap::Subcommand;
-use microcluster_client::{Client, Error, Name, TokenRecord, TokenRequest};
+use microcluster_client::{Client, Error, Name, Secret, TokenRecord, TokenRequest};
 
+use super::cluster::InitialRole;
 use super::output::{Listing, Output, print, time_or_never};
 use super::parse_duration;
 
@@ -17,6 +18,8 @@ pub enum Command {
         /// How long the token is valid, such as 3h or 1h30m; 0 means that it never expires
         #[arg(short, long, value_name = "DURATION", default_value = "3h", value_parser = parse_duration)]
         expire_after: Duration,
+        #[command(flatten)]
+        role: InitialRole,
     },
     /// List the unused join tokens
     List(Output),
@@ -30,20 +33,15 @@ pub enum Command {
 impl Command {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         match self {
-            Command::Add { name, expire_after } => {
-                let expire_after = Some(expire_after);
-                match client.add_token(&TokenRequest { name: name.clone(), expire_after }).await {
-                    Ok(token) => print(&format!("{}\n", token.expose())),
-                    // The daemon calls the member a "remote", which clients of the Go daemon expect.
-                    Err(error) if error.code() == Some(409) && client.cluster_member_report(&name).await.is_ok() => {
-                        let message = format!(
-                            "a member named {name} already exists; use another name, or remove it first with \
-                             `microctl cluster remove {name}`"
-                        );
-                        Err(Error::Status { code: 409, message, retry_after: None }.into())
-                    }
-                    Err(error) => Err(error.into()),
+            Command::Add { name, expire_after, role } => {
+                let token = add(client, &name, expire_after).await?;
+                if let Some(role) = role.wish()
+                    && let Err(error) = client.wish_role(&name, role).await
+                {
+                    client.revoke_token(&name).await?;
+                    return Err(error.into());
                 }
+                print(&format!("{}\n", token.expose()))
             }
             Command::List(output) => {
                 let tokens = client.tokens().await?;
@@ -51,6 +49,20 @@ impl Command {
             }
             Command::Revoke { name } => Ok(client.revoke_token(&name).await?),
         }
+    }
+}
+
+/// Creates a join token. The daemon calls an existing member a "remote", which clients of the Go daemon expect.
+pub(super) async fn add(client: &Client, name: &Name, expire_after: Duration) -> Result<Secret, Error> {
+    match client.add_token(&TokenRequest { name: name.clone(), expire_after: Some(expire_after) }).await {
+        Err(error) if error.code() == Some(409) && client.cluster_member(name).await.is_ok() => {
+            let message = format!(
+                "a member named {name} already exists; use another name, or remove it first with `microctl cluster \
+                 remove {name}`"
+            );
+            Err(Error::status(409, message))
+        }
+        response => response,
     }
 }
 

@@ -1,9 +1,9 @@
 //! Disaster recovery after permanent quorum loss: the cluster resumes from one member's disk, and the other members
 //! import its recovery archive.
 
-mod unfit_survivors;
-
+mod dead_ends;
 mod two_clusters;
+mod unfit_survivors;
 
 use std::fs;
 use std::path::Path;
@@ -419,18 +419,18 @@ async fn running_members_ignore_a_member_that_was_recovered_by_mistake() {
         // On a busy machine, the handshake may time out first.
         let rejected = eventually(&format!("{to} rejects the request"), async || {
             let error = from.client().on_member(to.parse().unwrap()).daemon_status().await.unwrap_err();
-            if error.code() == Some(503) { Err(error.to_string()) } else { Ok(error) }
+            if error.to_string().contains("another recovery") { Ok(error) } else { Err(error.to_string()) }
         })
         .await;
-        assert_eq!(rejected.code(), Some(412), "{to}: {rejected}");
-        assert!(rejected.to_string().contains("another recovery"), "{rejected}");
+        assert_eq!(rejected.code(), Some(503), "{to}: {rejected}");
     }
     for name in ["c1", "c2"] {
         microctl(&apart, &["cluster", "remove", name, "--force"]).await.done();
     }
     eventually("the log says why the others were not told", async || {
-        // On a busy machine, the ping that finds the other recovery may time out.
-        let (log, reasons) = (apart.log(), ["not resetting a removed member", "unresponsive and was not notified"]);
+        // On a busy machine, the request that the other side rejects may time out.
+        let (log, reasons) =
+            (apart.log(), ["cannot tell a removed member to reset", "unresponsive and was not notified"]);
         let logged: usize = reasons.iter().map(|reason| log.matches(reason).count()).sum();
         (logged == 2).then_some(()).ok_or(log)
     })

@@ -150,7 +150,7 @@ impl Site {
         let first = &site.members[0].daemon;
         first.bootstrap().await;
         first.sql(&format!("CREATE INDEX by_key ON rows ({INDEXED}(key))")).await;
-        let trust = eventually("the CA is enabled", async || first.client().set_built_in_ca(true).await).await;
+        let trust = eventually("the CA is known", async || first.client().cluster_trust().await).await;
         let token = eventually("a user is added", async || first.client().add_user(&token_request(None)).await).await;
         site.credentials = Some((trust.certificates, token));
         for Member { daemon, .. } in &site.members[1..] {
@@ -305,6 +305,12 @@ impl Site {
 impl Member {
     pub fn is_working(&self) -> bool {
         self.daemon.is_running() && self.disk_fault.is_none()
+    }
+
+    /// Whether the daemon runs a join that is no rebuild.
+    pub fn is_joining(&self) -> bool {
+        let has = |file: &str| self.daemon.dir().join(file).exists();
+        self.daemon.is_running() && has("joining.json") && !has("daemon.yaml")
     }
 
     /// Starts the daemon, unless it runs.

@@ -87,9 +87,9 @@ impl Internal<Database> {
         self.change(|raft| async move { raft.transfer_leadership(Successor::OneOf(&successor)).await }).await
     }
 
-    /// Sets the members that should lead if they can. Empty for no preference.
-    pub fn prefer_leaders(&self, members: BTreeSet<NodeId>) {
-        self.inner.consensus.prefer_leaders(members);
+    /// Sets the members that should lead if they can, and those that should lead only if no other can.
+    pub fn prefer_leaders(&self, members: BTreeSet<NodeId>, last_resorts: BTreeSet<NodeId>) {
+        self.inner.consensus.prefer_leaders(members, last_resorts);
     }
 
     /// Extends a timeout for a LAN by the distance to the leader and its quorum.
@@ -97,10 +97,10 @@ impl Internal<Database> {
         self.inner.consensus.timeouts.extend(timeout)
     }
 
-    /// The names of the running members of version 0.1.13 or earlier. While there is one, this member neither leads nor
-    /// writes in a cluster below [`Level::FLOOR`](crate::internal::Level::FLOOR).
-    pub async fn earlier_members(&self) -> Vec<String> {
-        self.inner.consensus.earlier_members().await
+    /// Asks which members run this version, and which an earlier one. While an earlier one runs, this member neither
+    /// leads nor writes in a cluster below [`Level::FLOOR`](crate::internal::Level::FLOOR).
+    pub async fn survey_versions(&self) -> crate::raft::VersionSurvey {
+        self.inner.consensus.survey_versions().await
     }
 
     /// Sets whether this member leaves the lead to other voters if possible.

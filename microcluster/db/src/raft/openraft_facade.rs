@@ -289,14 +289,15 @@ impl Consensus {
         self.elections.avoid_leadership(avoids_leadership);
     }
 
-    /// The names of the running members that have a lower version floor.
-    pub async fn earlier_members(&self) -> Vec<String> {
-        self.elections.floor.survey().await.earlier.into_values().collect()
+    /// Asks the other members for their version floors.
+    pub async fn survey_versions(&self) -> super::VersionSurvey {
+        self.elections.floor.survey().await
     }
 
-    /// Sets the members that should lead if they can.
-    pub fn prefer_leaders(&self, members: BTreeSet<NodeId>) {
+    /// Sets the members that should lead if they can, and those that should lead only if no other can.
+    pub fn prefer_leaders(&self, members: BTreeSet<NodeId>, last_resorts: BTreeSet<NodeId>) {
         *self.leadership.preferred.lock() = members;
+        *self.leadership.last_resorts.lock() = last_resorts;
     }
 
     /// For tests that force openraft to do something that it would otherwise do later, or never.

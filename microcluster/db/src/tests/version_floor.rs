@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use openraft::raft::{AppendEntriesRequest, VoteResponse};
 use parking_lot::Mutex;
 
-use crate::entry::{Batch, Body, Outcome, Request, RequestId, Scope, SubmitError, Vote};
+use crate::entry::{Batch, Body, Outcome, Request, RequestId, Scope, Vote};
 use crate::harness::{Cluster, address, number, script, until};
 use crate::raft::network::message::{AppendResponse, Frame, kind};
 use crate::raft::network::testing;
@@ -23,11 +23,12 @@ use crate::{
 };
 
 pub(super) const LEVEL_OF_0_1_2: u64 = 12;
+const FLOOR_OF_0_1_18: u64 = 19;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn transactions_lose_no_update_before_during_and_after_the_conversion() {
-    for released in [3, 10, LEVEL_OF_0_1_2, 16, 18] {
+    for released in [3, 10, LEVEL_OF_0_1_2, 16, 18, Level::FLOOR - 1] {
         let cluster = Cluster::at_level(3, released).await;
         let db = cluster.db(1);
         script(&db, "CREATE TABLE c(n INTEGER, at); INSERT INTO c VALUES (0, NULL)").await.unwrap();
@@ -60,7 +61,8 @@ fn a_member_leads_below_the_floor_only_while_no_earlier_version_responds() {
         let (_cluster, db, peers) = among_mocks(Level::FLOOR - 1).await;
         until("the member has tried twice", async || peers.count(kind::VERSION_FLOOR) > 4).await;
         db.inner.consensus.campaign().await;
-        assert_eq!(db.internal().earlier_members().await, ["c3"]);
+        let survey = db.internal().survey_versions().await;
+        assert_eq!((survey.earlier, survey.upgraded), ([(3, "c3".to_owned())].into(), [1, 2].into()));
         assert_eq!(peers.count(kind::PRE_VOTE) + peers.count(kind::VOTE), 0, "although c1 and c2 are a majority");
 
         peers.0.lock().is_c3_stopped = true;
@@ -70,7 +72,6 @@ fn a_member_leads_below_the_floor_only_while_no_earlier_version_responds() {
 
         peers.0.lock().is_c3_stopped = false;
         until("the member steps down", async || !db.status().is_leader()).await;
-        assert!(peers.count(kind::CAMPAIGN) > 0, "it has offered the leadership to c3");
         let votes = peers.count(kind::VOTE);
         tokio::time::sleep(Duration::from_secs(10)).await;
         assert_eq!(peers.count(kind::VOTE), votes);
@@ -97,22 +98,6 @@ fn a_leader_of_an_earlier_version_gets_writes_only_from_the_floor_on() {
             assert_eq!(matches!(written, Err(Error::NoQuorum { .. })), calls == 0, "{written:?}");
             db.internal().shutdown().await;
         }
-    });
-}
-
-#[test]
-fn a_member_of_0_1_13_with_an_empty_replica_learns_the_floor_and_gets_no_lock() {
-    virtual_time::run(async || {
-        let cluster = Cluster::new(2).await;
-        let leader = cluster.leader().await;
-        let follower = cluster.db(3 - leader);
-        let send = async |kind: u8, body: &'static [u8]| {
-            let call = Frame { kind, number: 1, body: Bytes::from_static(body) }.call().unwrap();
-            follower.inner.consensus.peers.call(leader, &address(leader), call).await.unwrap()
-        };
-        assert!(matches!(send(23, &[]).await, Reply::Floor));
-        // The old request for the lock, with a timeout of 60 s.
-        assert!(matches!(send(19, &[0, 60, 0]).await, Reply::Lock(Err(SubmitError::Busy))));
     });
 }
 
@@ -179,8 +164,8 @@ impl PeerConnector for Mocks {
             state.calls.push(frame.kind);
             match frame.call().unwrap() {
                 _ if is_c3 && state.is_c3_stopped => None,
-                Call::Floor => Some(Reply::Floor),
-                Call::VersionFloor if !is_c3 => Some(Reply::VersionFloor(Level::FLOOR)),
+                Call::VersionFloor if is_c3 => Some(Reply::VersionFloor(FLOOR_OF_0_1_18)),
+                Call::VersionFloor => Some(Reply::VersionFloor(Level::FLOOR)),
                 Call::PreVote(_) => Some(Reply::WouldVote(!state.rejects_candidates)),
                 Call::Vote(request) => Some(Reply::Vote(VoteResponse::new(request.vote, request.last_log_id, true))),
                 Call::Append(_) => Some(Reply::Append(AppendResponse::Success)),

@@ -1,8 +1,8 @@
 //! Handlers that show, replace, renew and remove the certificates of the cluster, the member and its servers.
 
+use microcluster_client::internal::ClusterTrustUpdate;
 use microcluster_client::{
-    CaUpdate, CertificateKind, CertificateRenewal, ClusterTrust, ClusterTrustUpdate, Empty, KeyPair, Name,
-    RenewedCertificate, Timestamp,
+    CaUpdate, CertificateKind, CertificateRenewal, ClusterTrust, Empty, KeyPair, Name, RenewedCertificate, Timestamp,
 };
 
 use crate::api::envelope::{ApiResponse, EMPTY};
@@ -22,7 +22,14 @@ pub async fn certificate_show(state: State, PathName(name): PathName) -> Result<
     match name.as_str() {
         CLUSTER => Ok(ApiResponse(node.cluster_certificate.current().certificate.pem)),
         SERVER => Ok(ApiResponse(state.server_certificate().current().certificate.pem)),
-        other => Err(Error::not_found(format!("{other} is neither {CLUSTER} nor {SERVER}"))),
+        _ => match state.server_certificates().selected(&name) {
+            Some((CertificateKind::Dedicated | CertificateKind::Custom, Some(pair))) => {
+                Ok(ApiResponse(pair.certificate.pem))
+            }
+            _ => Err(Error::not_found(format!(
+                "this member has no server {name} with a certificate of its own; see `microctl servers list`"
+            ))),
+        },
     }
 }
 
@@ -33,6 +40,7 @@ pub async fn certificate_set(
     Body(given): Body<KeyPair>,
 ) -> Result<ApiResponse<Empty>> {
     check_name(&state, &name)?;
+    check_converted(&state)?;
     let shared = check(&given.cert, &given.key, &given.ca, Timestamp::now())?;
     match (name.as_str(), state.node()) {
         (SERVER, Ok(node)) => node.certificates.set_own(shared).await?,
@@ -69,6 +77,7 @@ pub async fn certificate_renew(
     PathName(name): PathName,
     StrictBody(renewal): StrictBody<CertificateRenewal>,
 ) -> Result<ApiResponse<RenewedCertificate>> {
+    check_converted(&state)?;
     let (replaced, renewed) = match (name.as_str(), renewal.names) {
         (CLUSTER, names) => {
             return Ok(ApiResponse(state.node()?.certificates.renew_cluster(names, state.fallback_names()).await?));
@@ -96,10 +105,9 @@ pub async fn trust_show(state: State) -> Result<ApiResponse<ClusterTrust>> {
     Ok(ApiResponse(state.node()?.certificates.trust().await?))
 }
 
-/// PUT `/core/1.0/trust`
+/// PUT `/core/1.0/trust`. Only for 0.1.18: its `microctl` and client enable and disable the CA with this route.
 pub async fn trust_set(state: State, Body(update): Body<ClusterTrustUpdate>) -> Result<ApiResponse<ClusterTrust>> {
-    state.node()?.certificates.set_ca_enabled(update.is_ca_enabled).await?;
-    trust_show(state).await
+    trust_update(state, Body(CaUpdate::default().enabled(update.is_ca_enabled))).await
 }
 
 /// PATCH `/core/1.0/trust`
@@ -116,6 +124,14 @@ pub async fn certificates_nudge(state: State) -> Result<ApiResponse<Empty>> {
     state.reload_server_certificates().await;
     followed?;
     Ok(EMPTY)
+}
+
+/// For the routes that also serve a daemon which is not a member.
+fn check_converted(state: &State) -> Result<()> {
+    if let Ok(node) = state.node() {
+        node.upgrades.check_converted()?;
+    }
+    Ok(())
 }
 
 /// Renews the daemon's own certificate for the listeners that present it until bootstrap or join.

@@ -9,7 +9,7 @@ use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use microcluster_client::{
-    ClusterSettings, ClusterSettingsUpdate, Empty, JoinRequest, JoinResponse, MemberReport, MemberUpdate, RoleWish,
+    ClusterSettings, ClusterSettingsUpdate, Empty, JoinRequest, JoinResponse, Member, MemberUpdate, RoleWish,
     UpgradeReport, UpgradeRequest,
 };
 
@@ -25,7 +25,7 @@ use crate::api::openapi::{Describe, Types};
 use crate::api::route::Outcome;
 use crate::cluster::fleet::filter::members_where;
 use crate::cluster::join::{Claim, JoinerVersions};
-use crate::cluster::{ConfirmError, Confirmation, HookRejection, JoinerState, Membership, Peers, Removal, RemoveError};
+use crate::cluster::{ConfirmError, Confirmation, HookRejection, JoinerState, Membership, Node, Removal, RemoveError};
 use crate::error::{Error, Result};
 use crate::state::State;
 use crate::tasks::blocking;
@@ -47,7 +47,7 @@ pub async fn members_list(state: State, flags: Flags) -> Result<MemberList> {
 
 /// The members, with the header that tells another member how new the list is.
 pub struct MemberList {
-    members: Vec<MemberReport>,
+    members: Vec<Member>,
     index: (HeaderName, HeaderValue),
 }
 
@@ -59,12 +59,12 @@ impl IntoResponse for MemberList {
 
 impl Describe for MemberList {
     fn describe_response(types: &mut Types) {
-        ApiResponse::<Vec<MemberReport>>::describe_response(types);
+        ApiResponse::<Vec<Member>>::describe_response(types);
     }
 }
 
 /// GET `/core/1.0/cluster/{name}`
-pub async fn member_show(state: State, PathName(name): PathName) -> Result<ApiResponse<MemberReport>> {
+pub async fn member_show(state: State, PathName(name): PathName) -> Result<ApiResponse<Member>> {
     let node = state.node()?;
     let mut member = node.liveness.member(&name).await?;
     if member.is_none() {
@@ -80,18 +80,18 @@ pub async fn member_change(
     state: State,
     PathName(name): PathName,
     StrictBody(update): StrictBody<MemberUpdate>,
-) -> Result<ApiResponse<MemberReport>> {
+) -> Result<ApiResponse<Member>> {
     state.node()?.fleet.update_labels(name.clone(), update).await?;
     member_show(state, PathName(name)).await
 }
 
-/// PUT `/core/1.0/cluster/{name}/role`: whether the member may vote.
+/// PUT `/core/1.0/cluster/{name}/role`: whether the member may vote and lead.
 pub async fn member_role_set(
     state: State,
     PathName(name): PathName,
     StrictBody(wish): StrictBody<RoleWish>,
 ) -> Result<ApiResponse<Empty>> {
-    state.node()?.fleet.set_voter_eligibility(name, wish).await?;
+    state.node()?.fleet.set_role(name, wish).await?;
     Ok(EMPTY)
 }
 
@@ -126,6 +126,14 @@ pub async fn member_remove(
             }
             // Allowed only on the control socket, because the cluster address is closed meanwhile.
             Err(RemoveError::LostPartner { id, .. }) if is_on_socket => {
+                if let Some(other) = node.liveness.continuing_side(id).await? {
+                    return Err(Error::conflict(format!(
+                        "{} is not removed: the cluster continues with {} ({}) on the other side of a quorum recovery, \
+                         and this removal would start a second cluster; follow `microctl status`, or stop that daemon \
+                         if it is a test copy",
+                        removal.name, other.name, other.address
+                    )));
+                }
                 // The member could neither stop nor say why.
                 if let Some(fault) = crate::backup::storage_fault(&node).await {
                     let message = format!("this member cannot write to its disk: {fault}; free space, and try again");
@@ -180,8 +188,24 @@ pub async fn settings_change(
 pub async fn upgrade_show(state: State, caller: Caller) -> Result<ApiResponse<UpgradeReport>> {
     let node = state.node()?;
     let mut report = node.upgrades.report().await?;
+    if report.is_settled && report.error.is_none() {
+        check_application(&mut report, &state, &node).await;
+    }
     add_running_requests(&mut report, &node, &caller).await;
     Ok(ApiResponse(report))
+}
+
+/// A member has finished its step only once its application works, unless it has to wait for the others.
+async fn check_application(report: &mut UpgradeReport, state: &State, node: &Node) {
+    if node.upgrades.check_serving().is_err() {
+        report.untested.push("the member waits for the others, so its member jobs have not run".to_owned());
+        return;
+    }
+    let checks = state.components().health.failed_checks(state).await;
+    state.components().member_jobs.add_unproven(report, node.upgrades.coming().is_some());
+    let failures = checks.into_iter().map(|(name, reason)| format!("the readiness check {name:?} fails: {reason}"));
+    report.application_problems.extend(failures);
+    report.is_settled = report.application_problems.is_empty();
 }
 
 /// POST `/core/1.0/upgrade`: continues the upgrade without unresponsive members.
@@ -195,7 +219,7 @@ pub async fn upgrade_continue(
 }
 
 /// POST `/core/internal/cluster`: a joiner asks for admission with its token. In the query: `answering` if it responds
-/// at its address already, `clock` for its time, `sqlite` for its version of SQLite, `backoff` if it retries a 429.
+/// at its address already, `clock` for its time, `sqlite` for its version of SQLite.
 pub async fn joiner_admit(
     state: State,
     headers: HeaderMap,
@@ -205,7 +229,6 @@ pub async fn joiner_admit(
     go_joiner::reject(&state, &headers, &request.secret).await?;
     let joiner = JoinerState {
         answering: flags.has("answering"),
-        backs_off: flags.has("backoff"),
         clock_ms: flags.number("clock")?,
         sqlite: flags.number("sqlite")?,
         further,
@@ -254,13 +277,7 @@ pub async fn membership_show(
 
 /// PUT `/core/internal/cluster/{name}`: this member was removed and forgets the cluster. Its database stays in
 /// `database.removed`, unless `?delete-data=1` deletes it.
-pub async fn member_reset(
-    state: State,
-    PathName(name): PathName,
-    flags: Flags,
-    Extension(context): Extension<RequestContext>,
-    headers: HeaderMap,
-) -> Result<ApiResponse<Empty>> {
+pub async fn member_reset(state: State, PathName(name): PathName, flags: Flags) -> Result<ApiResponse<Empty>> {
     let node = state.node()?;
     let member_name = &node.name;
     if *member_name != name {
@@ -268,14 +285,6 @@ pub async fn member_reset(
     }
     if flags.number("id")?.is_some_and(|id| id != node.id) {
         return Err(Error::not_found(format!("the member {member_name} has since rejoined with a different ID")));
-    }
-    // Members of earlier versions do not send the recovery that their database stems from.
-    if !headers.contains_key(Peers::RECOVERY)
-        && let Some(certificate) = context.connection.certificate
-        && let Some(reason) = node.trust_refresher.differs_in_recovery(&certificate).await
-    {
-        let message = format!("{member_name} will not reset its cluster state: {reason}");
-        return Err(Error::new(StatusCode::PRECONDITION_FAILED, message));
     }
     // Recorded on disk before the response, so that the next start finishes the reset after a crash.
     let (dir, delete_data) = (state.dir().clone(), flags.has("delete-data"));

@@ -13,7 +13,7 @@ use crate::cluster::local::LocalMember;
 use crate::cluster::observation::liveness::{Liveness, RoleChanges};
 use crate::cluster::tables::departures::Roster;
 use crate::cluster::tables::members::{self, JoinId, MemberRow, RowRole};
-use crate::db::{Consistency, Database, Level, ResponseTimeout};
+use crate::db::{Consistency, Database, ResponseTimeout};
 use crate::error::Error;
 use crate::tasks::join_all;
 
@@ -91,8 +91,7 @@ pub(crate) struct HookRejection {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Departed {
     pub force: bool,
-    /// The member, if the cluster has stored its departure.
-    pub join: Option<JoinId>,
+    pub join: JoinId,
 }
 
 /// Whether a member has run a hook.
@@ -156,9 +155,6 @@ impl HookCalls {
             return Ok(HookCall::Ran);
         }
         self.wait_for_post_join(row).await;
-        if !force && self.skips_hooks_silently(row).await {
-            return Err(HookError::AWAITS_UPGRADE);
-        }
         match self.run_on(row, &Hook::PreRemove(RemovalHook { force }), None).await {
             Err(e) if force => {
                 tracing::warn!(member = %row.identity.name, error = %e, "removing a member although its hook failed");
@@ -177,7 +173,7 @@ impl HookCalls {
             HookError::Failed { hook: "post_remove", error: Error::internal(format!("cannot list the members: {e}")) }
         })?;
         let members = rows.iter().filter(|row| row.role.is_full());
-        first_failure(join_all(members.map(|row| self.run_while_member(row, &hook, join))).await)
+        first_failure(join_all(members.map(|row| self.run_while_member(row, &hook, Some(join)))).await)
     }
 
     /// Runs a hook on all other members at the same time. Failures are only logged.
@@ -187,20 +183,10 @@ impl HookCalls {
         first_failure(join_all(others.map(|row| self.run_on(row, hook, None))).await).ok();
     }
 
-    /// Whether a member waits for an upgrade and may run 0.1.13, which then reports a skipped hook as a success. Remove
-    /// this when rolling upgrades start at 0.1.14.
-    async fn skips_hooks_silently(&self, row: &MemberRow) -> bool {
-        if row.versions.schema_internal >= Level::SKIPPED_HOOK_REPORTS {
-            return false;
-        }
-        let client = self.local.client(row.identity.address).timeout(RESPONSE_TIMEOUT);
-        client.daemon_report().await.is_ok_and(|report| report.upgrade.is_some())
-    }
-
     /// Waits while a member that responds is finishing its own join, because it runs no other hook until then.
     async fn wait_for_post_join(&self, row: &MemberRow) {
         let finished = async {
-            let mut changes = self.system_db.watch(["core_cluster_members", "core_token_records"]);
+            let mut changes = self.system_db.watch_rows(["core_cluster_members", "core_token_records"]);
             while let Ok(roster) = self.system_db.read(Consistency::Local, Roster::read).await
                 && roster.unfinished.contains(&row.id)
                 && roster.find(row.join).is_some_and(|row| row.role.is_full())

@@ -26,7 +26,7 @@ use crate::cluster::local::LocalMember;
 use crate::cluster::observation::liveness::Liveness;
 use crate::cluster::observation::shared_read::SharedRead;
 use crate::cluster::tables::schema;
-use crate::db::{self, AsInternal, Consistency, Database, Level, Transaction};
+use crate::db::{self, AsInternal, Consistency, Database, Transaction};
 use crate::error::Chain;
 use crate::join_token;
 use crate::supervisor::{Attempt, Period, Periodic, Schedule, Task};
@@ -61,7 +61,7 @@ const SLEEP_MAX: Duration = Duration::from_secs(60);
 pub(crate) enum UserError {
     #[error("a user cannot be named {name}: the API reserves this name")]
     Reserved { name: Name },
-    #[error("the user {name} exists, and is in {groups}; to change its groups, remove the user and add it again")]
+    #[error("the user {name} exists, and is in {groups}; `microctl users set-groups` changes its groups")]
     OtherGroups { name: Name, groups: String },
     #[error("there is no user {name}; `microctl users list` shows the users")]
     NotFound { name: Name },
@@ -164,6 +164,16 @@ impl Users {
         let mut invitation = Invitation::new(name, secret, fingerprint, addresses);
         invitation.hosts = rows.into_iter().filter_map(|row| row.host).collect();
         Ok(invitation.encode())
+    }
+
+    /// Replaces a user's groups. Its credentials stay valid, but the requests that the old groups have admitted stop.
+    pub async fn set_groups(&self, name: Name, groups: Vec<Name>) -> Result<(), UserError> {
+        let user_name = name.clone();
+        let write = self.system_db.local_transaction(move |tx| table::set_groups(tx, &user_name, &groups));
+        self.revoking(Some(Revoked::User(name.clone())), write).await?;
+        tracing::info!(user = %name, "the groups of a user were replaced");
+        self.notify_members().await;
+        Ok(())
     }
 
     /// Removes a user with all credentials.
@@ -274,9 +284,7 @@ impl Users {
     /// Identifies a user as the owner of idempotency keys. It differs from that of each earlier user with this name.
     pub async fn key_owner(&self, user: &User) -> Result<String, db::Error> {
         let (name, sql) = (user.full_name(), "SELECT name || '#' || id FROM core_cluster_user_ids WHERE name = ?1");
-        if self.system_db.internal().has_version(Level::USER_IDS)
-            && let Some(owner) = self.system_db.query_row(Consistency::Local, sql, [name], |row| row.get(0)).await?
-        {
+        if let Some(owner) = self.system_db.query_row(Consistency::Local, sql, [name], |row| row.get(0)).await? {
             return Ok(owner);
         }
         Ok(name.to_owned())
@@ -331,7 +339,7 @@ fn records((users, credentials): table::Rows, filter: impl Fn(&CredentialRow) ->
 
 /// Keeps the cached users in sync with the tables, and invalidates credentials when they expire.
 pub(crate) async fn refresh_users(users: Arc<Users>, liveness: Arc<Liveness>, task: Arc<Task>) {
-    task.repeat(UserRefresh { changes: users.system_db.watch(table::TABLES), users, liveness }).await;
+    task.repeat(UserRefresh { changes: users.system_db.watch_rows(table::TABLES), users, liveness }).await;
 }
 
 struct UserRefresh {

@@ -24,7 +24,7 @@ const FIXED_BYTES: usize = 160;
 const RESERVED_BYTES: i64 = OperationLimits::RESPONSE_BYTES_MAX as i64;
 const EXPIRED_PER_WRITE: i64 = 500;
 
-/// Selects all columns, because some exist only from [`Level::RESTORED_RECORDS`](db::Level::RESTORED_RECORDS) on.
+/// Selects all columns, because a backup of 0.1.16 lacks some.
 macro_rules! select {
     ($filter:literal) => {
         concat!("SELECT * FROM core_cluster_operations WHERE ", $filter)
@@ -248,9 +248,6 @@ pub fn close(run: i64, ending: &Ending) -> Vec<Statement> {
 
 /// Closes the records of a member that has left the cluster.
 pub fn close_all_of(tx: &Transaction<'_>, join: u64) -> Result<(), db::Error> {
-    if db::level_in(tx)?.internal < db::Level::TRACKED_REQUESTS {
-        return Ok(());
-    }
     tx.execute(&interrupt("join_id"), (join.cast_signed(), "its member was removed"))?;
     tx.execute(&release("join_id"), [join.cast_signed()]).map(drop)
 }

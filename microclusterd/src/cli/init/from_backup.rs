@@ -4,14 +4,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::ValueEnum;
-use microcluster::axum::http::Method;
 use microcluster_client::{
-    Address, BackupDescription, BootstrapOptions, Client, ControlRequest, Empty, Name, RestoreOptions, RestoreReport,
-    ServerTrust, TokenRequest,
+    Address, BackupDescription, BootstrapOptions, Client, ControlRequest, DaemonConfigUpdate, Name, RestoreOptions,
+    RestoreReport, ServerTrust, TokenRequest,
 };
 use tokio::task::JoinSet;
 
-use crate::cli::backup::{LocalFile, checked};
+use crate::cli::backup::LocalFile;
 use crate::cli::exit_code::Usage;
 use crate::cli::output::{advise, note, whole_seconds};
 use crate::cli::restore::{described, send, show_restored_access, tell_rest};
@@ -31,19 +30,19 @@ pub(super) enum Kept {
 /// A file whose tables a new cluster begins with.
 pub(super) struct Restored {
     pub file: LocalFile,
-    /// What `microctl restore` needs for the same tables.
-    pub arguments: String,
     pub options: RestoreOptions,
     pub keep: Vec<Kept>,
     /// The old cluster may still run.
     pub beside: bool,
     /// The first member of the new cluster.
     pub first: Name,
+    /// The command line gives that member a failure domain, which overrides the backup's.
+    pub has_domain: bool,
 }
 
 impl Restored {
-    /// Makes sure that a corrupt backup fails before the new cluster begins, and before any hook runs.
-    pub(super) async fn check(&self, client: &Client) -> anyhow::Result<()> {
+    /// Checks that the file and the old cluster allow `--keep`. The daemon checks the file's content.
+    pub(super) async fn check(&self) -> anyhow::Result<()> {
         let Some(backup) = described(&self.file.path).await? else {
             if self.keep.is_empty() {
                 return Ok(());
@@ -53,11 +52,7 @@ impl Restored {
         if !self.keep.is_empty() && !self.beside {
             self.check_old_cluster(&backup).await?;
         }
-        // The daemon unpacks a backup before anything else, so a second pass would only take time.
-        if client.query::<Empty>(Method::GET, "/core/control/restore", ()).await.is_ok() {
-            return Ok(());
-        }
-        checked(&self.file.path).await.map(drop)
+        Ok(())
     }
 
     /// Fails if the cluster of the backup still runs. Its users would not know which of the two they use.
@@ -88,21 +83,7 @@ impl Restored {
         request: &ControlRequest,
         options: &BootstrapOptions,
     ) -> anyhow::Result<RestoreReport> {
-        let arguments = &self.arguments;
-        // An empty request finds out whether the daemon has the route, because a pipe can be sent only once.
-        let empty = ControlRequest::default();
-        let probed =
-            client.bootstrap_and_restore_with(&empty, options, tokio::io::empty(), &RestoreOptions::default()).await;
-        if probed.err().and_then(|error| error.code()) != Some(404) {
-            return send(client, &self.file.path, &self.options, Some((request, options))).await;
-        }
-        // A daemon before 0.1.14 needs two requests.
-        client.bootstrap(request, options).await?;
-        let again =
-            || format!("the new cluster is running but has no data yet; try again with `microctl restore {arguments}`");
-        let restored = send(client, &self.file.path, &self.options, None).await;
-        // Only the text is kept, so that the caller cannot take a 409 of the restore for "already a member".
-        restored.map_err(|error| anyhow::anyhow!("{error:#}")).with_context(again)
+        send(client, &self.file.path, &self.options, Some((request, options))).await
     }
 
     /// Describes the restore, and prints the commands that join the other members.
@@ -119,13 +100,19 @@ impl Restored {
                  check `microctl users list` and `microctl users sql list`.",
             );
         }
+        if let Some(domain) = report.failure_domains.get(&self.first).filter(|_| !self.has_domain) {
+            let update = DaemonConfigUpdate { failure_domain: Some(*domain), ..DaemonConfigUpdate::default() };
+            let failed = || format!("the cluster is restored, but this member lacks its failure domain {domain}");
+            client.change_daemon_config(&update).await.with_context(failed)?;
+        }
         let members = report.backup.map(|backup| backup.members).unwrap_or_default();
         let others = members.into_iter().filter(|(name, _)| *name != self.first);
         for (name, address) in others.filter(|_| self.keep.contains(&Kept::Members)) {
             let request = TokenRequest { name: name.clone(), expire_after: Some(TOKEN_LIFETIME) };
             let again = || format!("the cluster is restored, but {name} has no join token; run `microctl tokens add`");
             let token = client.add_token(&request).await.with_context(again)?;
-            advise(&format!("microctl init {name} {address} --token {}\n", token.expose()))?;
+            let domain = report.failure_domains.get(&name).map_or(String::new(), |n| format!(" --failure-domain {n}"));
+            advise(&format!("microctl init {name} {address} --token {}{domain}\n", token.expose()))?;
         }
         Ok(())
     }

@@ -28,7 +28,7 @@ pub(super) struct Session {
     /// How results are printed. `.mode` changes it.
     pub form: Form,
     /// Names the session in the next request. `ID@MEMBER` if a member holds it.
-    token: Option<String>,
+    pub token: Option<String>,
     /// Whether the last request got no new token, so that the daemon's state is unknown.
     is_lost: bool,
     /// Whether the daemon has reported an open transaction in its last response.
@@ -147,7 +147,6 @@ impl Session {
             let is_rolled_back = was_open && !self.is_in_transaction && !error.outcome_unknown();
             let error = match (error.code(), self.holder()) {
                 (Some(404), Some(member)) => anyhow!("cannot reach {member}, which has the transaction"),
-                (Some(404), None) => anyhow!("the prompt needs a daemon of 0.1.9 or later; pass SQL as an argument"),
                 _ => hints::explain(error, sql),
             };
             match (self.has_failed, is_rolled_back) {
@@ -167,7 +166,8 @@ impl Session {
         self.send(Some(sql)).await
     }
 
-    async fn send(&mut self, query: Option<&str>) -> Result<SqlResults, Error> {
+    /// Sends one request, without the prompt's handling of errors. `None` closes the session.
+    pub async fn send(&mut self, query: Option<&str>) -> Result<SqlResults, Error> {
         (self.is_lost, self.is_in_transaction) = (true, false);
         // A load balancer or a failover may send the request to another member.
         let (target, is_tagged) = (self.holder().unwrap_or_default(), self.form.format == Format::Csv);
@@ -184,7 +184,7 @@ impl Session {
         let envelope = serde_json::from_slice::<Envelope>(&body);
         if !head.status.is_success() {
             let message = envelope.map_or_else(|_| head.status.to_string(), |envelope| envelope.error);
-            return Err(Error::Status { code: head.status.as_u16(), message, retry_after: None });
+            return Err(Error::status(head.status.as_u16(), message));
         }
         if self.is_lost && query.is_some() {
             let source = "a proxy has removed the header Microcluster-Session".into();

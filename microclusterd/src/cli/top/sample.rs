@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use microcluster_client::{Client, MemberReport, MemberStatus, Name};
+use microcluster_client::{Client, Member, MemberStatus, Name};
 use serde::Serialize;
 use tokio::task::JoinSet;
 
 /// How long a member may take to tell its metrics.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The routes by which these commands look at a cluster. Their requests are not those of its clients.
-const OWN_ROUTES: [&str; 8] = [
+const OWN_ROUTES: [&str; 10] = [
     "/core/1.0/cluster",
     "/core/1.0/cluster/{name}",
     "/core/1.0/daemon/probe",
@@ -19,13 +19,15 @@ const OWN_ROUTES: [&str; 8] = [
     "/core/1.0/events",
     "/core/1.0/metrics",
     "/core/1.0/registrations",
+    "/core/1.0/whoami",
+    "/core/1.0/whoami/routes",
 ];
 
 /// The metrics of all members that respond.
-pub async fn samples(client: &Client, members: &[MemberReport]) -> BTreeMap<Name, Sample> {
+pub async fn samples(client: &Client, members: &[Member]) -> BTreeMap<Name, Sample> {
     let mut calls = JoinSet::new();
-    for member in members.iter().filter(|member| member.member.status != MemberStatus::Unreachable) {
-        let name = member.member.name.clone();
+    for member in members.iter().filter(|member| member.status != MemberStatus::Unreachable) {
+        let name = member.name.clone();
         let client = client.on_member(name.clone()).timeout(RESPONSE_TIMEOUT);
         calls.spawn(async move { Some((name, Sample::parse(&client.metrics().await.ok()?))) });
     }

@@ -15,6 +15,7 @@ fn listed(daemons: &[Daemon]) -> String {
 async fn advises_to_stop(asked: &Daemon, stopped: &[Daemon]) -> String {
     let said = status_says(asked, &format!("microctl shutdown on each of: {}. Keep", listed(stopped))).await;
     assert!(said.starts_with("The cluster is split in two:\n- Two clusters accept writes"), "{said}");
+    assert!(said.contains(&format!("First stop the clients of {}", listed(stopped))), "{said}");
     said
 }
 
@@ -60,7 +61,9 @@ async fn a_majority_that_returns_is_reported_on_both_sides_also_after_the_remova
     for daemon in &mut cluster.members {
         let file = daemon.dir().join("saved.tar.gz");
         microctl(daemon, &["backup", "--local", file.to_str().unwrap()]).await.done();
-        microctl(daemon, &["shutdown"]).await.done();
+        let stopped = microctl(daemon, &["shutdown"]).await;
+        assert!(!stopped.stderr.contains("To resume writes"), "{stopped:?}");
+        stopped.done();
         daemon.ended().await;
     }
     status_says(&recovered, "The cluster is healthy").await;
@@ -132,7 +135,7 @@ async fn a_recovered_member_that_is_rolled_back_is_no_original_of_a_test_copy() 
     cluster.members[1].spawn();
     let client = cluster.members[2].client();
     let met = eventually("the two sides meet", async || {
-        let sides = client.daemon_report().await.map_err(|error| error.to_string())?.other_side;
+        let sides = client.daemon_status().await.map_err(|error| error.to_string())?.other_side;
         sides.into_iter().next().ok_or_else(|| "not yet".to_owned())
     });
     assert!(!met.await.was_recovery_needless);

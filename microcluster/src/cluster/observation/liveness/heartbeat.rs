@@ -17,6 +17,7 @@ const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A member's role in the last two heartbeat rounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct RoleStatus {
     /// The role in the previous round. `None` for a new member, and in a leader's first round.
     pub before: Option<Role>,
@@ -119,10 +120,7 @@ impl Liveness {
             Statement::new(settings::PUT).bind(settings::absence_note(row.id)).bind(since.to_string())
         });
         let notes: Vec<Statement> = notes.collect();
-        if !notes.is_empty()
-            && settings::upgrade_without_after(&stored).is_some()
-            && self.system_db.internal().has_version(Level::DISCOUNTED_OUTAGES)
-        {
+        if !notes.is_empty() && settings::upgrade_without_after(&stored).is_some() {
             self.system_db.batch(notes).await?;
         }
         *self.recorded_term.lock() = term;

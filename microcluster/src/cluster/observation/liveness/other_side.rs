@@ -4,7 +4,8 @@
 //! a route that is open to any certificate. A member calls the peers that reject its pings. For a health record it also
 //! calls those that it has met before, and the members that a recent recovery has left behind.
 //!
-//! A meeting changes only the advice. It never stops a member, because the other side may be a test copy.
+//! A meeting changes the advice, and prevents a second forced removal. It never stops a member, because the other side
+//! may be a test copy.
 
 mod meetings;
 
@@ -56,36 +57,22 @@ pub(crate) struct Introduction {
     since_recovery: Option<Duration>,
 }
 
-/// A version before 0.1.18 ignores the introduction. It responds only if it has a quorum, and names its recovery.
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum Response {
-    Introduction(Box<Introduction>),
-    Membership { recovery: RecoveryId },
-}
-
 impl OtherSide {
     pub fn new() -> OtherSide {
         OtherSide { meetings: Meetings::default(), serving_since: Instant::now().into() }
     }
 }
 
+impl Contact {
+    fn of(row: &MemberRow) -> Option<Contact> {
+        let certificate = Fingerprint::of_pem(&row.identity.certificate).ok()?;
+        Some(Contact { id: row.id, name: row.identity.name.clone(), address: row.identity.address, certificate })
+    }
+}
+
 impl Introduction {
     /// The request header that has the caller's introduction, as JSON.
     pub const HEADER: HeaderName = HeaderName::from_static("microcluster-introduction");
-
-    fn of_earlier_version(contact: Contact, recovery: RecoveryId) -> Introduction {
-        Introduction {
-            contact,
-            recovery,
-            has_quorum: true,
-            serving_for: Duration::ZERO,
-            recovered_on: None,
-            recovered_address: None,
-            recovered_at: None,
-            since_recovery: None,
-        }
-    }
 
     /// Whether this daemon shows that its side was not lost at the recovery of `later`: it has served throughout, or it
     /// is the original of the copy on which the recovery ran.
@@ -162,15 +149,26 @@ impl Liveness {
         Ok(())
     }
 
+    /// A daemon with which the cluster continues right now, on the other side. Also calls the member `partner`, which
+    /// may have run a recovery since its last ping.
+    pub async fn continuing_side(&self, partner: NodeId) -> Result<Option<OtherSideMember>, db::Error> {
+        let rows = self.system_db.read(Consistency::Local, members::all).await?;
+        if let Some(contact) = rows.iter().find(|row| row.id == partner).and_then(Contact::of) {
+            self.meet(contact).await;
+        }
+        self.revisit_other_side().await?;
+        let continues = |other: &OtherSideMember| other.is_running && (other.has_quorum || other.is_recovered);
+        Ok(self.other_side().await?.into_iter().find(continues))
+    }
+
     /// Draws the conclusions from a ping of a member, which has failed with this error or has succeeded.
     pub async fn note_ping(&self, row: &MemberRow, error: Option<&PingError>) {
         match error {
             None => self.other_side.meetings.note_on_this_side(&self.local, row).await,
             // A side that has removed this member no longer trusts it.
             Some(PingError::OtherRecovery { .. } | PingError::NotTrusted { .. }) => {
-                let Ok(certificate) = Fingerprint::of_pem(&row.identity.certificate) else { return };
-                let name = row.identity.name.clone();
-                self.meet(Contact { id: row.id, name, address: row.identity.address, certificate }).await;
+                let Some(contact) = Contact::of(row) else { return };
+                self.meet(contact).await;
             }
             Some(_) => {}
         }
@@ -189,8 +187,7 @@ impl Liveness {
             Err(error) => return tracing::debug!(%error, "cannot describe this side of a recovery"),
         };
         let other = match self.call(&contact, &own).await {
-            Ok(Response::Introduction(other)) => *other,
-            Ok(Response::Membership { recovery }) => Introduction::of_earlier_version(contact.clone(), recovery),
+            Ok(other) => other,
             // It may still call this member.
             Err(Error::Timeout { .. }) => return,
             Err(Error::Unreachable { source, .. }) if source.kind() != io::ErrorKind::ConnectionRefused => return,
@@ -224,14 +221,14 @@ impl Liveness {
     }
 
     /// Tries the certificates of the two members, and then the cluster's. Either may have been replaced or removed.
-    async fn call(&self, contact: &Contact, own: &Introduction) -> Result<Response, Error> {
+    async fn call(&self, contact: &Contact, own: &Introduction) -> Result<Introduction, Error> {
         // Names and numbers have a JSON form that is valid in a header.
         let json = serde_json::to_string(own).unwrap_or_default();
         let header = HeaderValue::try_from(json).unwrap_or(HeaderValue::from_static(""));
         let timeout = self.system_db.internal().extend_timeout(CALL_TIMEOUT) + self.local.extra_response_time;
         let ask = |client: Client| {
             let client = client.header(Introduction::HEADER, header.clone()).timeout(timeout);
-            async move { client.query::<Response>(Method::GET, MEMBERSHIP_PATH, ()).await }
+            async move { client.query::<Introduction>(Method::GET, MEMBERSHIP_PATH, ()).await }
         };
         match ask(self.local.peers.client_across_recovery(contact.address, contact.certificate)).await {
             Err(Error::Tls { .. } | Error::Status { code: 403, .. }) => {

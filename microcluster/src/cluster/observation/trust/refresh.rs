@@ -37,7 +37,7 @@ const LIST_BYTES_MAX: usize = 64 << 20;
 
 /// Follows the member table until the tasks are stopped.
 pub(crate) async fn refresh_trust_store(refresher: Arc<TrustRefresher>, task: Arc<Task>) {
-    let changes = refresher.system_db.watch(["core_cluster_members"]);
+    let changes = refresher.system_db.watch_rows(["core_cluster_members"]);
     let mut trusted = refresher.local.trust.watch();
     // The members that are trusted at the start may not be on disk yet.
     trusted.mark_changed();
@@ -172,7 +172,7 @@ impl TrustRefresher {
         let known = self.local.trust.current();
         let learned = members.into_iter().filter_map(|member| {
             let Member { name, address, certificate, role, .. } = member;
-            let mut member = TrustedMember::new(MemberLocal { name, address, certificate }).ok()?;
+            let mut member = TrustedMember::new(MemberLocal::new(name, address, certificate)).ok()?;
             if let Some(before) = known.get(&member.fingerprint) {
                 (member.id, member.host) = (before.id, before.host.clone());
             }
@@ -237,8 +237,7 @@ async fn ask_if_newer(client: Client, applied: u64) -> Result<(Vec<Member>, u64)
     let failed = |e| if matches!(e, Error::Tls { .. }) { NoResponse::OtherCertificate } else { NoResponse::Failed };
     let (head, body) = response.map_err(failed)?.into_parts();
     let index = head.headers.get(TrustRefresher::LIST_INDEX).and_then(|index| index.to_str().ok()?.parse().ok());
-    // 0.1.17 sends no index. Its list counts until this member has caught up with the leader.
-    let index = index.unwrap_or(u64::MAX);
+    let index: u64 = index.ok_or(NoResponse::Failed)?;
     if !head.status.is_success() || index <= applied {
         return Err(NoResponse::Failed);
     }

@@ -342,7 +342,7 @@ fn approve(
 
 /// Keeps the ticket key up to date.
 pub(crate) async fn track_registrations(fleet: Arc<Fleet>, task: Arc<Task>) {
-    task.repeat(TicketKeyRefresh { changes: fleet.system_db.watch([tickets::TABLE]), fleet }).await;
+    task.repeat(TicketKeyRefresh { changes: fleet.system_db.watch_rows([tickets::TABLE]), fleet }).await;
 }
 
 struct TicketKeyRefresh {
@@ -387,7 +387,6 @@ impl Periodic for RegistrationExpiry {
     async fn run(&mut self) -> Attempt {
         let fleet = &self.0;
         if fleet.system_db.status().is_leader()
-            && fleet.is_enabled()
             && let Err(e) = fleet.delete_stale_registrations().await
         {
             return Attempt::Failed(format!("cannot delete stale registrations: {}", Chain(&e)));
