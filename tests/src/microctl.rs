@@ -42,6 +42,16 @@ impl Finished {
         assert_eq!(line.lines().count(), 1, "{line}");
         line.trim_end().to_owned()
     }
+
+    /// The warnings and the error of a command that failed.
+    ///
+    /// # Panics
+    /// Unless the program ended with code 1, and printed nothing on standard output.
+    #[must_use]
+    pub fn failed_after_warnings(self) -> String {
+        assert_eq!((self.code, self.stdout.as_str()), (Some(1), ""), "{self:?}");
+        self.stderr
+    }
 }
 
 /// The command `microctl` without a daemon to talk to.

@@ -75,7 +75,7 @@ mod tests {
         let of = |group: &str| {
             let is_for = |users: &Users| matches!(users, Users::In(groups) if groups.iter().any(|name| name == group));
             let routes = table().into_iter().filter(|route| route.access != Access::Open && is_for(&route.users));
-            let text = |route: &crate::api::Route| Some(format!("{} {}", route.method.as_ref()?, route.path));
+            let text = |route: &Route| Some(format!("{} {}", route.method.as_ref()?, route.path));
             routes.filter_map(|route| text(&route)).collect::<BTreeSet<_>>()
         };
         let viewers = [

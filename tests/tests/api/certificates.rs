@@ -31,7 +31,7 @@ async fn an_invalid_key_pair_is_rejected_and_changes_nothing() {
         (with(&|pair| pair.cert.clear()), "certificate is missing"),
         (with(&|pair| pair.key = "".into()), "private key is missing"),
         (with(&|pair| pair.key = other.key.clone()), "private key"),
-        (with(&|pair| pair.cert = "garbage".into()), "no certificate"),
+        (with(&|pair| pair.cert = "garbage".into()), "expected PEM certificates"),
         (with(&|pair| pair.key = "garbage".into()), "no private key"),
         (with(&|pair| pair.cert += good.key.expose()), "a private key"),
         (with(&|pair| pair.ca = format!("{}{}", authority.pem(), good.key.expose())), "CA"),

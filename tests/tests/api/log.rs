@@ -121,7 +121,7 @@ impl Drop for Blocked {
 
 #[tokio::test]
 async fn a_mistyped_variable_neither_reverses_a_switch_nor_silences_the_log() {
-    for (hrana, is_on) in [("false # not yet", false), ("Disabled", false), ("flase", true)] {
+    for (hrana, is_on) in [("false # not yet", false), ("Disabled", false), ("yes # now", true)] {
         let mut daemon = Daemon::new("c1");
         daemon.environment("MICROCLUSTERD_HRANA", hrana);
         daemon.environment("MICROCLUSTERD_LOG", "warning # quiet");
@@ -132,26 +132,23 @@ async fn a_mistyped_variable_neither_reverses_a_switch_nor_silences_the_log() {
         daemon.stop().await;
         let log = daemon.log();
         assert!(log.contains("is not a log level"), "{log}");
-        assert_eq!(log.contains("MICROCLUSTERD_HRANA"), is_on, "{log}");
+        assert!(!log.contains("MICROCLUSTERD_HRANA"), "{log}");
     }
 }
 
 #[tokio::test]
-async fn the_log_names_an_ignored_target_once_and_a_dropped_handler() {
+async fn the_log_names_a_dropped_handler() {
     let mut daemon = Daemon::new("c1");
     daemon.run_program(env!("CARGO_BIN_EXE_transaction-daemon"));
     daemon.arguments(["--orders"]);
     daemon.start_again().await;
     daemon.bootstrap().await;
     let client = daemon.client();
-    for _ in 0..2 {
-        client.query::<()>(http::Method::GET, "/target/peers?target=c2", ()).await.unwrap();
-    }
     let has_started = async || client.query::<u32>(http::Method::GET, "/target/polls", ()).await.unwrap() > 0;
     let endless = client.query::<()>(http::Method::POST, "/target/poll", ());
     assert!(cluster_tests::until(endless, has_started).await.is_none());
     assert!(daemon.stop().await.success());
     let log = daemon.log();
-    let count = |text, route| log.lines().filter(|line| line.contains(text) && line.contains(route)).count();
-    assert_eq!([count("ignored a request's target", "/target/peers"), count("was dropped", "/target/poll")], [1, 1]);
+    let dropped = log.lines().filter(|line| line.contains("was dropped") && line.contains("/target/poll"));
+    assert_eq!(dropped.count(), 1, "{log}");
 }

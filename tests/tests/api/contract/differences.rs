@@ -47,6 +47,11 @@ pub(super) const DIFFERENCES: &[Difference] = &[
         reason: "an unsupported method gets 405 with `Allow`, not 501",
     },
     Difference {
+        exchanges: &["init-target-c2", "init-target-missing"],
+        ours: Ours::Status(400),
+        reason: "a member does not give its own name and address in response to a request for another member",
+    },
+    Difference {
         exchanges: &["preinit-control-no-addr", "init-control-badjson", "init-heartbeat-badjson"],
         ours: Ours::Status(400),
         reason: "an incomplete or unreadable request is a mistake of the client",

@@ -14,7 +14,7 @@ async fn a_repair_names_a_time_with_all_writes_and_waits_for_s3_only_briefly() {
     let (daemon, repair) = (cluster.any(), ["cluster", "repair", "--from", "c1", "--yes"]);
     begin(daemon).await;
     daemon.sql("INSERT INTO notes (text) VALUES ('latest')").await;
-    let said = microctl(daemon, &repair[..4]).await.failed();
+    let said = microctl(daemon, &repair[..4]).await.failed_after_warnings();
     assert!(said.contains("the repair discards") && said.contains("add --yes"), "{said}");
 
     let repaired = microctl(daemon, &repair).await;

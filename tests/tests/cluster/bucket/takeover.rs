@@ -69,7 +69,7 @@ async fn a_takeover_says_what_it_displaces_and_keeps_it() {
     site.s3.store().objects.insert(overdue.clone(), content);
     survivor.start_again().await;
     let before = site.s3.store().objects.clone();
-    let said = microctl(&survivor, &["backup", "take-over"]).await.failed();
+    let said = microctl(&survivor, &["backup", "take-over"]).await.failed_after_warnings();
     assert!(said.contains("add --yes") && site.s3.store().objects == before, "{said}");
     let takeover = microctl(&survivor, &["backup", "take-over", "--yes"]).await;
     let warning = takeover.stderr.clone();
