@@ -31,6 +31,8 @@ mod upgrade;
 
 mod diagnostics;
 mod events;
+#[cfg(feature = "worker")]
+pub(crate) mod known_cluster;
 mod log;
 mod metrics;
 mod pool;

@@ -60,6 +60,8 @@ pub mod text;
 mod ticket;
 mod tls;
 mod types;
+#[cfg(feature = "worker")]
+mod worker;
 
 /// For the other crates of this project. Not a stable API.
 #[doc(hidden)]
@@ -71,6 +73,10 @@ pub mod internal {
     pub use crate::call_scope::{CallScope, Effect};
     pub use crate::client::UNKNOWN_ROUTE;
     pub use crate::client::call_chain::PeerCall;
+    #[cfg(feature = "worker")]
+    pub use crate::client::known_cluster::{
+        KnownCluster, MEMBER_SERVER_NAME, RESPONSE_TIMEOUT, accept, generate_identity,
+    };
     pub use crate::client::target::REQUIRE_TARGET;
     pub use crate::query_string::QueryString;
     pub use crate::types::ClusterTrustUpdate;
@@ -124,3 +130,5 @@ pub use types::{
     UserRemoval, UserRequest, Verdict, Verification, WhoAmI,
 };
 pub use types::{CaMode, CaUpdate};
+#[cfg(feature = "worker")]
+pub use worker::{Worker, WorkerError};

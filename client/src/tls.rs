@@ -81,7 +81,7 @@ fn handshake_advice(error: &rustls::Error) -> &'static str {
 /// # Ok(())
 /// # }
 /// ```
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Identity {
     /// The certificate, PEM.
     pub cert_pem: String,

@@ -100,7 +100,7 @@ impl Client {
         self.query(Method::DELETE, &format!("/core/1.0/users/{name}{query}"), ()).await
     }
 
-    /// Revokes one of a user's credentials and closes the connections that use it.
+    /// Revokes one of a user's credentials and its successors, and closes the connections that use them.
     ///
     /// # Errors
     /// See [`Error`]; 404 if the user has no such credential.

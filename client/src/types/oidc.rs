@@ -44,6 +44,9 @@ pub struct WhoAmI {
     /// When the user's credential expires.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<Timestamp>,
+    /// Whether the caller's certificate is renewable, and a third of its lifetime has passed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_renewal_due: bool,
     /// A problem with the credential that the user should know about, such as groups that the issuer has omitted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,

@@ -81,6 +81,9 @@ pub struct UserRequest {
     #[serde(default, with = "lenient::nanoseconds")]
     #[cfg_attr(feature = "schema", schemars(schema_with = "crate::schema::nanoseconds"))]
     pub expire_after: Option<Duration>,
+    /// Whether the holder of the invited certificate may renew it, each time for the same lifetime.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub renewable: bool,
 }
 
 /// A request to accept an invitation. The connection's client certificate becomes a credential of the user.
@@ -156,7 +159,7 @@ impl UserRequest {
     /// Creates a request for an invitation.
     #[must_use]
     pub fn invitation(name: Name) -> Self {
-        UserRequest { name, groups: Vec::new(), token: false, expire_after: None }
+        UserRequest { name, groups: Vec::new(), token: false, expire_after: None, renewable: false }
     }
 
     /// Creates a request for a bearer token.

@@ -281,12 +281,16 @@ impl From<UserError> for Error {
             UserError::Reserved { .. }
             | UserError::TooManyGroups { .. }
             | UserError::TooLong
+            | UserError::SeveralCredentials { .. }
+            | UserError::RenewableToken
             | UserError::NoCertificate => Error::bad_request(message),
             UserError::OtherGroups { .. }
             | UserError::TooMany { .. }
             | UserError::Evicts { .. }
+            | UserError::NotRenewable
             | UserError::MemberCertificate => Error::conflict(message),
             UserError::NotFound { .. } | UserError::NoCredential { .. } => Error::not_found(message),
+            UserError::Upgrading => Error::unavailable(message).retry_after(10),
             UserError::Invitation => Error::forbidden(message),
             UserError::Database(source) => source.into(),
         }

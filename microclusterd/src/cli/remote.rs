@@ -3,10 +3,10 @@
 //! Each remote has a directory under `~/.config/microcluster/remotes` that holds its credential: a private key that
 //! never leaves the machine, or OpenID Connect tokens.
 
-mod endpoints;
 mod login;
 mod oauth;
 mod oidc;
+mod resolver;
 mod token_refresh;
 
 use std::fs::{self, DirBuilder};
@@ -14,15 +14,15 @@ use std::io::{self, IsTerminal, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::{ArgGroup, Args, Subcommand};
 use microcluster::NewFile;
+use microcluster_client::internal::{KnownCluster, MEMBER_SERVER_NAME, RESPONSE_TIMEOUT, accept, generate_identity};
 use microcluster_client::{
-    Address, Client, ClusterAuthority, Fingerprint, HostAddress, Identity, Invitation, Name, PinnedVerifier, Secret,
-    ServerTrust, Timestamp, TlsError, UserRequest, client_config, client_config_with_verifier,
+    Address, Client, Fingerprint, HostAddress, Identity, Invitation, Name, Secret, ServerTrust, Timestamp, TlsError,
+    UserRequest, client_config,
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -32,8 +32,8 @@ use super::confirmation::is_confirmed;
 use super::exit_code::Usage;
 use super::output::{Listing, Output, tell};
 use super::secret_file;
-use endpoints::Endpoints;
 use login::LoginFlags;
+use resolver::resolve;
 use token_refresh::{Account, Tokens};
 
 pub(super) use oauth::needs_consent;
@@ -43,12 +43,6 @@ const FILE: &str = "remote.json";
 /// The user that a bootstrap makes for the certificate in `init --owner`, and its group.
 const OWNER: &str = "owner";
 const ADMINS: &str = "admins";
-/// How often a client accepts an invitation if the responses are lost. The cluster gives the same response each time.
-const ATTEMPTS_MAX: usize = 3;
-/// A member shows its own certificate to clients that ask for this name, and otherwise that of the cluster.
-const MEMBER_SERVER_NAME: &str = "member.microcluster";
-/// How long a member may take to tell of a certificate.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a finished command waits for the members' current addresses.
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -124,15 +118,7 @@ pub(super) struct Remote {
     dir: PathBuf,
     user: String,
     #[serde(flatten)]
-    endpoints: Endpoints,
-    /// The certificate of the cluster.
-    fingerprint: Fingerprint,
-    /// The operator's CA that has issued it. Its successors from that CA are trusted too.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    authority: Option<ClusterAuthority>,
-    /// The members' own certificates. They prove a new certificate of the cluster.
-    #[serde(default)]
-    members: Vec<(Address, Fingerprint)>,
+    cluster: KnownCluster,
     expires_at: Timestamp,
     /// Both are empty for the user of an issuer.
     certificate: String,
@@ -194,24 +180,21 @@ impl Add {
             }
             _ => self.target().parse::<Invitation>().map_err(|e| Usage::new(e.to_string()))?,
         };
-        let made = generate_identity(invitation.user.as_ref()).context("cannot generate a key")?;
+        let identity = generate_identity(invitation.user.as_ref()).context("cannot generate a key")?;
         let mut remote = Remote {
             dir: dir.clone(),
             user: invitation.user.to_string(),
-            endpoints: Endpoints::of(&invitation),
-            fingerprint: invitation.fingerprint,
-            authority: None,
-            members: Vec::new(),
+            cluster: KnownCluster::of(&invitation),
             expires_at: Timestamp::ZERO,
-            certificate: made.cert.pem(),
-            key: Secret::new(made.signing_key.serialize_pem()),
+            certificate: identity.cert_pem,
+            key: identity.key_pem,
             account: None,
         };
         // Stored first, because an invitation is accepted once.
         remote.store()?;
-        let accepted = async { accept(&remote.client()?, &invitation).await }.await;
+        let accepted = async { anyhow::Ok(accept(&remote.client()?, &invitation.secret).await?) }.await;
         match accepted {
-            Ok(expires_at) => remote.expires_at = expires_at,
+            Ok(user) => remote.expires_at = user.expires_at,
             Err(error) => {
                 // The key is of no use without the invitation.
                 fs::remove_dir_all(&dir).ok();
@@ -233,7 +216,7 @@ impl Add {
     /// Has the first admin invite itself, so that the key of the owner need not stay on this machine.
     async fn invitation_of_owner(&self, owner: &Identity) -> anyhow::Result<Invitation> {
         let (address, shown) = self.confirmed_cluster().await?;
-        let client = Client::any_as(Endpoints::at(address.clone()).resolve()?, owner, &ServerTrust::Pinned(shown))?;
+        let client = Client::any_as(resolve(std::slice::from_ref(&address))?, owner, &ServerTrust::Pinned(shown))?;
         let request = UserRequest::invitation(OWNER.parse()?).groups([ADMINS.parse()?]);
         let mut invitation: Invitation = client.add_user(&request).await?.expose().parse()?;
         invitation.load_balancers = vec![address];
@@ -270,7 +253,7 @@ impl Remote {
 
     /// A client that tries one address after the other.
     pub fn client(&self) -> anyhow::Result<Client> {
-        let (addresses, trust) = (self.endpoints.resolve()?, self.trust());
+        let (addresses, trust) = (resolve(&self.cluster.endpoints())?, self.trust());
         Ok(match self.proof()? {
             Proof::Certificate(identity) => Client::any_as(addresses, &identity, &trust)?,
             Proof::Token(token) => Client::any(addresses, &trust)?.renewed_bearer(token),
@@ -279,14 +262,7 @@ impl Remote {
 
     /// How this machine verifies the cluster certificate.
     pub fn trust(&self) -> ServerTrust {
-        self.authority.clone().map_or(ServerTrust::Pinned(self.fingerprint), ServerTrust::PinnedOrAuthority)
-    }
-
-    /// Adopts the CA that a verified member has named. A member that names none may just have an earlier version.
-    fn follow_authority(&mut self, authority: Option<ClusterAuthority>) {
-        if let Some(authority) = authority {
-            (self.fingerprint, self.authority) = (authority.issued, Some(authority));
-        }
+        self.cluster.trust()
     }
 
     pub fn proof(&self) -> anyhow::Result<Proof> {
@@ -296,41 +272,13 @@ impl Remote {
         }
     }
 
-    /// Updates the members' addresses, and asks each member for its own certificate. A member that does not respond is
-    /// left out.
+    /// Updates the members' addresses and certificates, if the cluster responds.
     async fn learn_members(&mut self) {
         if let Ok(client) = self.client()
             && let Ok(caller) = client.timeout(RESPONSE_TIMEOUT).who_am_i().await
         {
-            self.endpoints.follow(&caller.members);
-            self.follow_authority(caller.cluster_authority);
+            self.cluster.follow(&caller);
         }
-        let Ok(proof) = self.proof() else { return };
-        let trust = self.trust();
-        let mut members = Vec::new();
-        for address in self.endpoints.members() {
-            if let Ok(client) = proof.client(|identity| Ok(Client::tls(*address, identity, &trust)?))
-                && let Ok(fingerprint) = certificate(&client.timeout(RESPONSE_TIMEOUT), "server").await
-            {
-                members.push((*address, fingerprint));
-            }
-        }
-        self.members = members;
-    }
-
-    /// The cluster's certificate, as the server at this address says. It must be one of the known members, which may
-    /// have moved.
-    async fn ask_member(&self, address: Address, server_name: String) -> anyhow::Result<Fingerprint> {
-        let known: Vec<Fingerprint> = self.members.iter().map(|(_, certificate)| *certificate).collect();
-        let verifier = PinnedVerifier::with_check(move |presented| match known.contains(&presented) {
-            true => Ok(()),
-            false => Err(io::Error::other("its certificate is not that of a known member")),
-        });
-        let client = self.proof()?.client(|identity| {
-            let config = client_config_with_verifier(identity, Arc::new(verifier))?;
-            Ok(Client::tls_with_name(address, server_name.try_into()?, config))
-        })?;
-        certificate(&client.timeout(RESPONSE_TIMEOUT), "cluster").await
     }
 
     /// Stores the members' current addresses and certificates, and the cluster's CA.
@@ -338,17 +286,9 @@ impl Remote {
         let caller = self.client()?.who_am_i().await?;
         // Read again, because another command may have changed or removed the remote meanwhile.
         let mut remote = Remote::read(&self.dir)?;
-        let before = (remote.endpoints.clone(), remote.members.clone(), remote.trust());
-        remote.follow_authority(caller.cluster_authority);
-        remote.endpoints.follow(&caller.members);
-        if !caller.member_certificates.is_empty() {
-            remote.members = caller.member_certificates.into_iter().collect();
-        }
-        if remote.endpoints == before.0 && remote.members == before.1 && remote.trust() == before.2 {
-            Ok(())
-        } else {
-            remote.store()
-        }
+        let before = remote.cluster.clone();
+        remote.cluster.follow(&caller);
+        if remote.cluster == before { Ok(()) } else { remote.store() }
     }
 
     fn read(dir: &Path) -> anyhow::Result<Remote> {
@@ -371,11 +311,10 @@ impl Remote {
     }
 
     fn public(&self, name: &Name) -> ListedRemote {
-        let Remote { user, endpoints, fingerprint, .. } = self;
-        let (user, addresses) = (user.clone(), endpoints.all());
+        let (user, addresses, fingerprint) = (self.user.clone(), self.cluster.endpoints(), self.cluster.fingerprint);
         let expires_at = Tokens::read(&self.dir).map_or(self.expires_at, |tokens| tokens.expires_at);
         let expires_at = Timestamp::from_unix_seconds(expires_at.unix_seconds()).unwrap_or(expires_at);
-        ListedRemote { name: name.clone(), user, addresses, fingerprint: *fingerprint, expires_at }
+        ListedRemote { name: name.clone(), user, addresses, fingerprint, expires_at }
     }
 }
 
@@ -428,19 +367,17 @@ pub(super) fn member_client(
 /// Learns the present certificate of a cluster from a member that this machine knows.
 async fn renew(dir: &Path) -> anyhow::Result<()> {
     let mut remote = Remote::read(dir)?;
-    let mut failed = None;
-    let current = remote.endpoints.resolve()?.into_iter().map(|address| (address, MEMBER_SERVER_NAME.to_owned()));
-    let former: Vec<_> = remote.members.iter().map(|(address, known)| (*address, known.former_server_name())).collect();
-    for (address, server_name) in current.chain(former) {
-        match remote.ask_member(address, server_name).await {
-            Ok(fingerprint) => {
-                (remote.fingerprint, remote.authority) = (fingerprint, None);
+    let (proof, mut failed) = (remote.proof()?, None::<anyhow::Error>);
+    let identity = if let Proof::Certificate(identity) = &proof { Some(identity) } else { None };
+    for member in remote.cluster.member_clients(identity)? {
+        match remote.cluster.pin_certificate(&proof.client(|_| Ok(member))?).await {
+            Ok(()) => {
                 remote.learn_members().await;
                 remote.store()?;
-                tell(&format!("the cluster certificate is now {fingerprint}"));
+                tell(&format!("the cluster certificate is now {}", remote.cluster.fingerprint));
                 return Ok(());
             }
-            Err(error) => failed = failed.or(Some(error)),
+            Err(error) => failed = failed.or(Some(error.into())),
         }
     }
     let error = failed.unwrap_or_else(|| anyhow!("this machine knows no member of the cluster"));
@@ -448,10 +385,6 @@ async fn renew(dir: &Path) -> anyhow::Result<()> {
         "no known member confirmed the cluster certificate; remove this remote cluster and add it again with a new \
              invitation",
     ))
-}
-
-async fn certificate(client: &Client, name: &str) -> anyhow::Result<Fingerprint> {
-    Ok(Fingerprint::of_pem(&client.certificate(&name.parse()?).await?)?)
 }
 
 /// A remote cluster in the listing.
@@ -472,22 +405,11 @@ fn listing(remotes: &[ListedRemote]) -> Listing {
     Listing::new(["NAME", "USER", "ADDRESSES", "EXPIRES AT"]).with_rows(rows)
 }
 
-/// Accepts an invitation, and returns when the access ends.
-async fn accept(client: &Client, invitation: &Invitation) -> anyhow::Result<Timestamp> {
-    let mut attempts = 1;
-    loop {
-        match client.accept_invitation(&invitation.secret).await {
-            Err(e) if e.outcome_unknown() && attempts < ATTEMPTS_MAX => attempts += 1,
-            response => return Ok(response?.expires_at),
-        }
-    }
-}
-
 /// The certificate that a server shows.
 async fn shown_certificate(address: &HostAddress) -> anyhow::Result<Fingerprint> {
     let nothing = ServerTrust::Pinned(Fingerprint::of_der(b""));
     let mut failure = None;
-    for resolved in Endpoints::at(address.clone()).resolve()? {
+    for resolved in resolve(std::slice::from_ref(address))? {
         match Client::tls(resolved, None, &nothing)?.status().await {
             Err(microcluster_client::Error::Tls { source: TlsError::WrongCertificate { presented, .. }, .. }) => {
                 return Ok(presented);
@@ -537,20 +459,4 @@ fn remotes() -> anyhow::Result<PathBuf> {
     let config = config
         .context("cannot locate the configuration of remote clusters: neither HOME nor XDG_CONFIG_HOME is set")?;
     Ok(config.join("microcluster/remotes"))
-}
-
-/// Names the curve, because rcgen's default differs between its versions, and the cluster must accept the key.
-fn generate_identity(user: &str) -> Result<rcgen::CertifiedKey<rcgen::KeyPair>, rcgen::Error> {
-    let signing_key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
-    let cert = rcgen::CertificateParams::new([user.to_owned()])?.self_signed(&signing_key)?;
-    Ok(rcgen::CertifiedKey { cert, signing_key })
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn a_users_key_is_on_p256() {
-        let identity = super::generate_identity("ann").unwrap();
-        assert_eq!(identity.signing_key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
-    }
 }

@@ -8,7 +8,10 @@ use std::time::Duration;
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
-use microcluster_client::{Client, CredentialRecord, HostAddress, Invitation, Name, Secret, UserRecord, UserRequest};
+use microcluster::axum::http::Method;
+use microcluster_client::{
+    Client, CredentialRecord, HostAddress, Invitation, Name, Secret, UserRecord, UserRequest, path_segment,
+};
 
 use super::output::{Field, Listing, Output, note, print, tell};
 use super::parse_duration;
@@ -45,7 +48,7 @@ pub enum Command {
     Revoke {
         /// Name of the user
         name: Name,
-        /// Fingerprint of the credential, or a unique prefix
+        /// Fingerprint of the credential or of a certificate that it has replaced, or a unique prefix
         fingerprint: String,
     },
     /// Manage the SQL permissions of groups
@@ -73,24 +76,30 @@ pub struct Invite {
     /// Load balancer or other stable address of the cluster, as HOST:PORT; the user tries it before the members
     #[arg(short, long, value_name = "ADDRESS", value_delimiter = ',')]
     address: Vec<HostAddress>,
+    /// Let a worker renew its certificate, each time for the same duration, until you revoke it
+    #[arg(long)]
+    renewable: bool,
 }
 
 impl Command {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         match self {
-            Command::Add(Invite { user: add, address }) => {
+            Command::Add(Invite { user: add, address, renewable }) => {
                 let name = add.name.clone();
-                let invitation = add.send(client, UserRequest::invitation).await?;
+                let invitation = add.send(client, UserRequest::invitation, renewable).await?;
                 let mut invitation: Invitation = invitation.expose().parse()?;
                 invitation.load_balancers = address;
                 print(&format!("{}\n", invitation.encode().expose()))?;
-                tell(&format!(
-                    "to accept it, {name} runs this on their machine: microctl remote add CLUSTER INVITATION"
-                ));
+                tell(&match renewable {
+                    true => "pass it to `Worker::open` on the worker; microctl does not renew certificates".to_owned(),
+                    false => format!(
+                        "to accept it, {name} runs this on their machine: microctl remote add CLUSTER INVITATION"
+                    ),
+                });
                 Ok(())
             }
             Command::Token(add) => {
-                let token = add.send(client, UserRequest::token).await?;
+                let token = add.send(client, UserRequest::token, false).await?;
                 print(&format!("{}\n", token.expose()))
             }
             Command::List(output) => {
@@ -107,7 +116,10 @@ impl Command {
             Command::Remove { name, keep_access } => granted_access::remove(client, &name, keep_access).await,
             Command::Revoke { name, fingerprint } => {
                 let users = client.users().await?;
-                let credential = find(&users, &name, &fingerprint)?;
+                let credential = match find(&users, &name, &fingerprint) {
+                    Ok(credential) => credential,
+                    Err(unlisted) => return revoke_replaced(client, &name, &fingerprint, unlisted).await,
+                };
                 client.revoke_credential(&name, credential).await?;
                 note(&format!("revoked {} {}", credential.kind.as_str(), credential.fingerprint));
                 Ok(())
@@ -118,9 +130,9 @@ impl Command {
 }
 
 impl Add {
-    async fn send(self, client: &Client, kind: fn(Name) -> UserRequest) -> anyhow::Result<Secret> {
+    async fn send(self, client: &Client, kind: fn(Name) -> UserRequest, renewable: bool) -> anyhow::Result<Secret> {
         let mut request = kind(self.name).groups(self.group);
-        request.expire_after = self.expire_after;
+        (request.expire_after, request.renewable) = (self.expire_after, renewable);
         let secret = client.add_user(&request).await?;
         warn_of_typos(client, &request.name, &request.groups).await;
         Ok(secret)
@@ -131,6 +143,17 @@ async fn warn_of_typos(client: &Client, user: &Name, groups: &[Name]) {
     for warning in typo_warnings(client, user, groups).await {
         note(&format!("warning: {warning}"));
     }
+}
+
+/// Only the cluster knows the certificates that a worker has replaced.
+async fn revoke_replaced(client: &Client, name: &Name, prefix: &str, unlisted: anyhow::Error) -> anyhow::Result<()> {
+    let path = format!("/core/1.0/users/{name}/credentials/{}", path_segment(prefix));
+    match client.query::<()>(Method::DELETE, &path, ()).await {
+        Err(error) if error.code() == Some(404) => return Err(unlisted),
+        revoked => revoked?,
+    }
+    note(&format!("revoked {prefix} and its successors"));
+    Ok(())
 }
 
 /// The one credential whose fingerprint begins with a text.

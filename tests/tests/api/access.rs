@@ -84,6 +84,7 @@ pub(super) const ROUTES: &[Row] = &[
     ("DELETE /core/1.0/registrations/nobody", "", [400, 400, 403, 403, 403, 503]),
     ("GET /core/1.0/issuers", "", [200, 200, 200, 200, 200, 200]),
     ("GET /core/1.0/whoami/routes", "", [200, 200, 403, 403, 403, 503]),
+    ("POST /core/1.0/whoami/renewal", "", [409, 409, 403, 403, 403, 503]),
     ("GET /core/1.0/whoami", "", [200, 200, 403, 403, 403, 503]),
     ("GET /core/1.0/sql-grants", "", [200, 200, 403, 403, 403, 503]),
     ("PUT /core/1.0/sql-grants/nobody", "{}", [400, 400, 403, 403, 403, 503]),

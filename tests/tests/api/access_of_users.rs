@@ -72,6 +72,7 @@ const USERS: &[(&str, [u16; 5])] = &[
     ("DELETE /core/1.0/registrations/nobody", [400, 403, 400, 403, 401]),
     ("GET /core/1.0/issuers", [200, 200, 200, 200, 200]),
     ("GET /core/1.0/whoami/routes", [200, 200, 200, 200, 401]),
+    ("POST /core/1.0/whoami/renewal", [409, 409, 409, 409, 401]),
     ("GET /core/1.0/whoami", [200, 200, 200, 200, 401]),
     ("GET /core/1.0/sql-grants", [200, 403, 403, 403, 401]),
     ("PUT /core/1.0/sql-grants/nobody", [400, 403, 403, 403, 401]),

@@ -51,4 +51,5 @@ mod subscribers;
 mod tools;
 mod verify;
 mod watches;
+mod workers;
 mod writes;

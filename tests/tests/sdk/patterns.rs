@@ -9,13 +9,14 @@ mod retention;
 mod scale;
 mod service;
 mod work_queue;
+mod worker;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use http::Method;
-use microcluster::client::{Client, Error as ClientError};
+use microcluster::client::{Client, Error as ClientError, Invitation, UserRequest};
 use microcluster::db::{Consistency, Database};
 use microcluster::testing::{Cluster, Member, eventually};
 use microcluster::{Builder, Error};
@@ -40,6 +41,7 @@ fn the_handbook_shows_these_patterns() {
         include_str!("patterns/retention.rs"),
         include_str!("patterns/service.rs"),
         include_str!("patterns/work_queue.rs"),
+        include_str!("patterns/worker.rs"),
     ] {
         assert!(include_str!("../../../doc/patterns.md").contains(pattern), "doc/patterns.md lacks:\n{pattern}");
     }
@@ -80,6 +82,25 @@ async fn a_restore_names_the_members_that_differ_and_their_rows_stay_right() {
     has_rows(cluster.member(0), "machines", 4).await;
     has_machines("n1=server n2=small n4=small").await;
     appends_nothing(cluster.member(0)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_is_present_until_its_user_is_removed() {
+    let (cluster, dir) = (start(1, worker::application).await, tempfile::tempdir().unwrap());
+    let (member, name) = (cluster.member(0), "w1".parse::<microcluster::Name>().unwrap());
+    let request = UserRequest::invitation(name.clone()).groups(["workers".parse().unwrap()]);
+    let invitation: Invitation = member.client().add_user(&request).await.unwrap().expose().parse().unwrap();
+    let remove = async {
+        eventually("the worker is present", async || match member.state().presence("workers").list().await {
+            Ok(present) if present == ["w1"] => Ok(()),
+            other => Err(format!("{other:?}")),
+        })
+        .await;
+        member.client().remove_user(&name).await.unwrap();
+    };
+    let (stopped, ()) = tokio::join!(timeout(Duration::from_secs(60), worker::work(dir.path(), &invitation)), remove);
+    let error = stopped.unwrap().unwrap_err().to_string();
+    assert!(error.contains("no member or user"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,8 +4,8 @@ use axum::Extension;
 use axum::extract::{Path, Request};
 use axum::response::{IntoResponse, Response};
 use microcluster_client::{
-    CredentialKind, Empty, Fingerprint, InvitationRequest, Issuer, Name, Secret, SignedIn, SqlPermissions,
-    TablePattern, UserRecord, UserRemoval, UserRequest, WhoAmI,
+    CredentialKind, Empty, InvitationRequest, Issuer, Name, Secret, SignedIn, SqlPermissions, TablePattern, UserRecord,
+    UserRemoval, UserRequest, WhoAmI,
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -33,7 +33,10 @@ pub async fn issuers_list(state: State) -> ApiResponse<Vec<Issuer>> {
 }
 
 /// GET `/core/1.0/whoami`
-pub async fn caller_show(Extension(context): Extension<RequestContext>) -> Result<ApiResponse<WhoAmI>> {
+pub async fn caller_show(Extension(context): Extension<RequestContext>, flags: Flags) -> Result<ApiResponse<WhoAmI>> {
+    if flags.has("linearizable") {
+        context.state.node()?.users.catch_up().await?;
+    }
     let mut caller = WhoAmI::default();
     match context.caller() {
         Caller::User(user) => {
@@ -51,6 +54,8 @@ pub async fn caller_show(Extension(context): Extension<RequestContext>) -> Resul
     }
     caller.warning = context.user.as_ref().and_then(|credential| credential.warning).map(str::to_owned);
     if let Ok(node) = context.state.node() {
+        let due_at = context.user.as_ref().and_then(|credential| credential.renewal_due_at);
+        caller.is_renewal_due = due_at.is_some_and(|due_at| due_at <= node.now());
         caller.members = node.contact_addresses();
         caller.cluster_authority = node.certificates.authority();
         let trusted = node.trust.current();
@@ -59,6 +64,13 @@ pub async fn caller_show(Extension(context): Extension<RequestContext>) -> Resul
     }
     caller.expires_at = context.user.map(|credential| credential.expires_at);
     Ok(ApiResponse(caller))
+}
+
+/// POST `/core/1.0/whoami/renewal`
+pub async fn caller_renew(Extension(context): Extension<RequestContext>) -> Result<ApiResponse<Secret>> {
+    let credential = context.user.as_ref().filter(|credential| credential.renewal_due_at.is_some());
+    let credential = credential.ok_or(UserError::NotRenewable)?;
+    Ok(ApiResponse(context.state.node()?.users.invite_successor(credential).await?))
 }
 
 /// GET `/core/1.0/users`
@@ -103,8 +115,10 @@ pub async fn credential_revoke(
     Path((name, fingerprint)): Path<(String, String)>,
 ) -> Result<ApiResponse<Empty>> {
     let name = name.parse::<Name>().map_err(|e| Error::bad_request(e.to_string()))?;
-    let fingerprint = fingerprint.parse::<Fingerprint>().map_err(|e| Error::bad_request(e.to_string()))?;
-    state.node()?.users.revoke_credential(name, fingerprint).await?;
+    if fingerprint.is_empty() || fingerprint.len() > 64 || !fingerprint.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return Err(Error::bad_request("a fingerprint has up to 64 hexadecimal digits; see `microctl users list`"));
+    }
+    state.node()?.users.revoke_by_prefix(name, fingerprint.to_ascii_lowercase()).await?;
     Ok(EMPTY)
 }
 
@@ -147,7 +161,7 @@ pub async fn session_end(state: State, Extension(context): Extension<RequestCont
     }
     let session = context.user.filter(|credential| credential.kind == CredentialKind::Session);
     let session = session.ok_or_else(|| Error::bad_request("the request has no session cookie"))?;
-    state.node()?.users.revoke_credential(session.user.name.clone(), session.fingerprint).await?;
+    state.node()?.users.revoke_credential(session.user.name.clone(), session.fingerprint, session.fingerprint).await?;
     Ok(with_cookie(EMPTY.into_response(), "", 0))
 }
 

@@ -77,6 +77,7 @@ const EXPECTED: &[(&str, &str, &str, Access, Phase, Done)] = &[
     ("/core/1.0/registrations/{fingerprint}", "DELETE", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/issuers", "GET", "ut", Access::Open, Phase::Always, Done::Here),
     ("/core/1.0/whoami", "GET", "ut", Access::Member, Phase::Member, Done::Here),
+    ("/core/1.0/whoami/renewal", "POST", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/whoami/routes", "GET", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/sql-grants", "GET", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/sql-grants/{group}", "PUT", "ut", Access::Member, Phase::Member, Done::Here),

@@ -15,10 +15,17 @@ pub(super) fn routes() -> Vec<Route> {
             .access(Access::Open)
             .phase(Phase::Always)
             .details("Returns the settings that a client needs to obtain a token that this member accepts."),
-        get("/core/1.0/whoami", "Show the caller", users::caller_show).all_users().details(
-            "Returns the name and groups with which this member authenticated the caller, and the caller's SQL \
+        get("/core/1.0/whoami", "Show the caller", users::caller_show)
+            .all_users()
+            .details(
+                "Returns the name and groups with which this member authenticated the caller, and the caller's SQL \
                  permissions.",
-        ),
+            )
+            .flag("linearizable", "`1` or `true`: first catch up with the cluster, which needs a quorum."),
+        post("/core/1.0/whoami/renewal", "Start the renewal of the caller's certificate", users::caller_renew)
+            .all_users()
+            .details("Returns the secret of an invitation. The certificate that accepts it replaces the caller's.")
+            .fails(409, "The caller has no renewable certificate, or less than a third of its lifetime has passed."),
         get("/core/1.0/whoami/routes", "List the routes that the caller may use", permitted_routes::routes_list)
             .all_users()
             .details("Returns the permitted routes of this reference, each as `METHOD PATH`."),
@@ -32,6 +39,7 @@ pub(super) fn routes() -> Vec<Route> {
                  only once.",
             )
             .fails(400, "The name is reserved by the API, there are over 32 groups, or the lifetime exceeds ten years.")
+            .fails(400, "A token is to be renewable.")
             .fails(409, "The user exists with different groups, or there are too many users or credentials."),
         post("/core/1.0/users/accept", "Accept an invitation", users::invitation_accept)
             .access(Access::Token)
@@ -67,7 +75,10 @@ pub(super) fn routes() -> Vec<Route> {
             .fails(400, "There are over 32 groups.")
             .fails(404, "There is no such user."),
         delete("/core/1.0/users/{name}/credentials/{fingerprint}", "Revoke a credential", users::credential_revoke)
-            .details("Also revokes the sessions created from it. All members close its open connections.")
+            .details(
+                "Also revokes the sessions created from it, and the certificates that have replaced it. All members \
+                 close their open connections. A unique prefix of the fingerprint is enough.",
+            )
             .fails(404, "The user has no such credential."),
         get("/core/1.0/sql-grants", "List the SQL permissions of groups", sql_grants::sql_grants_list)
             .details("Sorted by group."),

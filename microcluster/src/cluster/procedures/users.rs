@@ -9,6 +9,7 @@ mod first_admin;
 mod limits;
 mod member_requirements;
 mod pending_revocation;
+mod renewal;
 mod sql_grants;
 mod table;
 mod token_hashing;
@@ -26,7 +27,7 @@ use crate::cluster::local::LocalMember;
 use crate::cluster::observation::liveness::Liveness;
 use crate::cluster::observation::shared_read::SharedRead;
 use crate::cluster::tables::schema;
-use crate::db::{self, AsInternal, Consistency, Database, Transaction};
+use crate::db::{self, AsInternal, Consistency, Database, Level, Transaction};
 use crate::error::Chain;
 use crate::join_token;
 use crate::supervisor::{Attempt, Period, Periodic, Schedule, Task};
@@ -40,7 +41,7 @@ pub(crate) use first_admin::FirstAdminCredential;
 use member_requirements::MemberRequirements;
 pub(crate) use pending_revocation::Revoked;
 pub(crate) use sql_grants::{GrantError, GrantTable, ModuleTables, includes};
-use table::{CredentialGrant, CredentialRow};
+use table::{CredentialGrant, CredentialRow, Renewal};
 pub(crate) use token_hashing::TOKEN_PREFIX;
 use token_hashing::hash;
 
@@ -66,7 +67,15 @@ pub(crate) enum UserError {
     #[error("there is no user {name}; `microctl users list` shows the users")]
     NotFound { name: Name },
     #[error("{name} has no credential {fingerprint}; `microctl users list` shows the credentials")]
-    NoCredential { name: Name, fingerprint: Fingerprint },
+    NoCredential { name: Name, fingerprint: String },
+    #[error("{name} has or had several credentials that start with {prefix}; use a longer prefix")]
+    SeveralCredentials { name: Name, prefix: String },
+    #[error("only a certificate from `microctl users add --renewable` is renewable, after a third of its lifetime")]
+    NotRenewable,
+    #[error("a token cannot be renewable; create an invitation instead")]
+    RenewableToken,
+    #[error("certificates can be renewable once all members have this version; see `microctl cluster list`")]
+    Upgrading,
     #[error("there are already {max} {what}, which is the maximum; revoke some first")]
     TooMany { what: &'static str, max: i64 },
     #[error("the limit of users is reached, and other requests have taken the places of expired users; try again")]
@@ -132,20 +141,24 @@ impl Users {
     /// At the limit of users, it evicts only `evictable`, whose access the caller has withdrawn. If another user is
     /// due, it changes nothing, and fails with [`UserError::Evicts`].
     pub async fn add(&self, request: UserRequest, evictable: Option<Name>) -> Result<Secret, UserError> {
-        let UserRequest { name, groups, token: is_token, expire_after, .. } = request;
+        let UserRequest { name, groups, token: is_token, expire_after, renewable, .. } = request;
         if RESERVED.contains(&name.as_str()) {
             return Err(UserError::Reserved { name });
         }
-        let usual = if is_token { TOKEN_LIFETIME } else { CERTIFICATE_LIFETIME };
+        if renewable && (is_token || !self.has_renewals()) {
+            return Err(if is_token { UserError::RenewableToken } else { UserError::Upgrading });
+        }
+        let lifetime = expire_after.unwrap_or(if is_token { TOKEN_LIFETIME } else { CERTIFICATE_LIFETIME });
         let now = self.local.now();
-        let access_until = until(now, expire_after.unwrap_or(usual))?;
+        let access_until = until(now, lifetime)?;
         let secret = join_token::new_secret();
         let credential = if is_token {
             CredentialRow::new(CredentialKind::Token, hash(&secret), now, access_until)
         } else {
             let ends_at = until(now, INVITATION_LIFETIME)?;
             let invitation = CredentialRow::new(CredentialKind::Invitation, hash(&secret), now, ends_at);
-            CredentialRow { access_until: Some(access_until), ..invitation }
+            let renewal = renewable.then_some(Renewal { origin: invitation.fingerprint, lifetime });
+            CredentialRow { access_until: Some(access_until), renewal, ..invitation }
         };
         let grant = CredentialGrant { user: name.clone(), groups, credential };
         let write = self.system_db.local_transaction(move |tx| match table::grant(tx, &grant, now)? {
@@ -186,11 +199,17 @@ impl Users {
         Ok(())
     }
 
-    /// Revokes one credential of a user.
-    pub async fn revoke_credential(&self, name: Name, fingerprint: Fingerprint) -> Result<(), UserError> {
+    /// Revokes one credential of a user, and its successors. `current` is the latest of them, or the credential itself.
+    pub async fn revoke_credential(
+        &self,
+        name: Name,
+        fingerprint: Fingerprint,
+        current: Fingerprint,
+    ) -> Result<(), UserError> {
         let user_name = name.clone();
-        let write = self.system_db.local_transaction(move |tx| table::revoke(tx, &user_name, fingerprint));
-        self.revoking(Some(Revoked::Credential(fingerprint)), write).await?;
+        let revoke = if self.has_renewals() { table::revoke_with_successors } else { table::revoke };
+        let write = self.system_db.local_transaction(move |tx| revoke(tx, &user_name, fingerprint));
+        self.revoking(Some(Revoked::Credential(current)), write).await?;
         tracing::info!(user = %name, %fingerprint, "a credential was revoked");
         self.notify_members().await;
         Ok(())
@@ -316,6 +335,10 @@ impl Users {
         if let Err(e) = followed {
             tracing::debug!(error = %Chain(&e), "cannot read the users yet");
         }
+    }
+
+    fn has_renewals(&self) -> bool {
+        self.system_db.internal().has_version(Level::SAFE_DEFAULTS)
     }
 
     /// Whether the cluster has the tables of users.

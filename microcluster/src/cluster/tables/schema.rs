@@ -457,6 +457,20 @@ CREATE TABLE core_cluster_definitions (name TEXT PRIMARY KEY, restore INTEGER NO
 /// [`Level::SAFE_DEFAULTS`](crate::db::Level::SAFE_DEFAULTS): the features of 0.2.0.
 const SAFE_DEFAULTS: &str = "
 -- Members follow the rules of 0.2.0.
+-- For a credential that its holder may renew: the admin's invitation that it descends from, and the granted seconds.
+ALTER TABLE core_cluster_credentials ADD COLUMN origin TEXT;
+ALTER TABLE core_cluster_credentials ADD COLUMN lifetime INTEGER;
+-- The predecessors of such a credential, by which it can still be revoked.
+CREATE TABLE core_cluster_replaced_credentials (
+    origin TEXT NOT NULL,
+    fingerprint TEXT NOT NULL,
+    PRIMARY KEY (origin, fingerprint)
+) WITHOUT ROWID;
+CREATE TRIGGER core_cluster_credential_removed AFTER DELETE ON core_cluster_credentials
+WHEN OLD.origin IS NOT NULL
+    AND NOT EXISTS (SELECT 1 FROM core_cluster_credentials WHERE user = OLD.user AND origin = OLD.origin) BEGIN
+    DELETE FROM core_cluster_replaced_credentials WHERE origin = OLD.origin;
+END;
 -- A row if an earlier version, which did not overwrite deleted rows, has written the database.
 CREATE TABLE core_cluster_uncleared (unused);
 INSERT INTO core_cluster_uncleared SELECT NULL FROM core_cluster_members LIMIT 1;

@@ -3,11 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
-use microcluster_client::{Client, Fingerprint, HostAddress, Issuer, Name, Secret, ServerTrust, Timestamp};
+use microcluster_client::internal::KnownCluster;
+use microcluster_client::{Client, Fingerprint, HostAddress, Issuer, Name, Secret, Timestamp};
 
 use super::Remote;
-use super::endpoints::Endpoints;
 use super::login::LoginFlags;
+use super::resolver::resolve;
 use super::token_refresh::Account;
 use crate::cli::exit_code::Usage;
 use crate::cli::output::note;
@@ -23,16 +24,13 @@ pub(super) async fn add(
     ca_file: Option<PathBuf>,
     way: &LoginFlags,
 ) -> anyhow::Result<()> {
-    let endpoints = Endpoints::at(address);
-    let issuer = chosen_issuer(&Client::any(endpoints.resolve()?, &ServerTrust::Pinned(fingerprint))?, name).await?;
+    let cluster = KnownCluster::at(address, fingerprint);
+    let issuer = chosen_issuer(&Client::any(resolve(&cluster.endpoints())?, &cluster.trust())?, name).await?;
     let ca_file = ca_file.map(std::path::absolute).transpose()?;
     let remote = Remote {
         dir: dir.to_owned(),
         user: String::new(),
-        endpoints,
-        fingerprint,
-        authority: None,
-        members: Vec::new(),
+        cluster,
         expires_at: Timestamp::ZERO,
         certificate: String::new(),
         key: Secret::default(),
@@ -47,7 +45,7 @@ pub(super) async fn login(mut remote: Remote, way: &LoginFlags) -> anyhow::Resul
     let Some(account) = &mut remote.account else {
         bail!("this remote cluster uses a client certificate, so there is no need to sign in");
     };
-    let client = Client::any(remote.endpoints.resolve()?, &trust)?;
+    let client = Client::any(resolve(&remote.cluster.endpoints())?, &trust)?;
     // The operator may have changed the client, its secret or the scopes.
     if let Some(current) = client.issuers().await?.into_iter().find(|issuer| issuer.url == account.issuer.url) {
         account.issuer = current;

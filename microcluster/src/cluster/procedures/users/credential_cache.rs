@@ -58,6 +58,8 @@ pub(crate) struct Credential {
     pub kind: CredentialKind,
     pub fingerprint: Fingerprint,
     pub expires_at: Timestamp,
+    /// From when the holder may renew it.
+    pub renewal_due_at: Option<Timestamp>,
     /// Why the user of an issuer's token may have fewer permissions than expected.
     pub warning: Option<&'static str>,
     /// Cancelled when the credential is revoked or expires, and when the groups of its user change.
@@ -136,7 +138,7 @@ impl User {
 impl Credential {
     fn new(user: User, kind: CredentialKind, fingerprint: Fingerprint, expires_at: Timestamp) -> Self {
         let (ended, premise) = (CancellationToken::new(), Some(OnceLock::new()));
-        Self { user, kind, fingerprint, expires_at, warning: None, ended, ends_at: None, premise }
+        Self { user, kind, fingerprint, expires_at, renewal_due_at: None, warning: None, ended, ends_at: None, premise }
     }
 
     /// What a request with this credential depends on. `None` if the cluster cannot revoke the credential.
@@ -230,7 +232,10 @@ impl CredentialCache {
             }
             let user = User::new(name, (*groups).clone());
             let known = current.get(&row.fingerprint).filter(|known| known.user == user);
-            let new = || Arc::new(Credential::new(user, row.kind, row.fingerprint, row.expires_at));
+            let new = || {
+                let credential = Credential::new(user, row.kind, row.fingerprint, row.expires_at);
+                Arc::new(Credential { renewal_due_at: row.renewal_due_at(), ..credential })
+            };
             valid.insert(row.fingerprint, known.cloned().unwrap_or_else(new));
         }
         for (fingerprint, credential) in current.iter() {

@@ -1,11 +1,14 @@
 //! The tables of users and credentials.
 
+use std::time::Duration;
+
 use microcluster_client::{CredentialKind, CredentialRecord, Fingerprint, Name, SignedIn, Timestamp};
 use rusqlite::{Connection, Row};
 
 use super::UserError;
+use super::credential_expiry::until;
 use super::limits::{self, CREDENTIALS_MAX, GROUPS_MAX, OWN_CREDENTIALS_MAX, check_count};
-use crate::cluster::tables::columns::{bad_text, parsed};
+use crate::cluster::tables::columns::{bad_text, new_column, new_parsed, parsed};
 use crate::db::{self, Statement, Transaction};
 
 pub(super) const TABLES: [&str; 3] = ["core_cluster_users", "core_cluster_credentials", "core_cluster_sql_grants"];
@@ -22,6 +25,15 @@ pub(crate) struct CredentialRow {
     pub access_until: Option<Timestamp>,
     /// For a session: the token that it was made from. Both are revoked together.
     pub made_from: Option<Fingerprint>,
+    pub renewal: Option<Renewal>,
+}
+
+/// An admin's permission to renew a certificate. Each successor inherits it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Renewal {
+    /// The admin's invitation.
+    pub origin: Fingerprint,
+    pub lifetime: Duration,
 }
 
 /// A credential for a user, who may be new.
@@ -35,7 +47,13 @@ pub(super) struct CredentialGrant {
 
 impl CredentialRow {
     pub fn new(kind: CredentialKind, fingerprint: Fingerprint, created_at: Timestamp, expires_at: Timestamp) -> Self {
-        CredentialRow { kind, fingerprint, created_at, expires_at, access_until: None, made_from: None }
+        CredentialRow { kind, fingerprint, created_at, expires_at, access_until: None, made_from: None, renewal: None }
+    }
+
+    /// From when the holder may renew this certificate. The rest of its lifetime is the reserve for an outage.
+    pub fn renewal_due_at(&self) -> Option<Timestamp> {
+        let renewal = self.renewal.filter(|_| self.kind == CredentialKind::Certificate)?;
+        self.created_at.checked_add(renewal.lifetime / 3)
     }
 
     pub fn public(&self) -> CredentialRecord {
@@ -49,11 +67,8 @@ pub(super) type Rows = (Vec<(Name, Vec<Name>)>, Vec<(Name, CredentialRow)>);
 pub(super) fn all(db: &Connection) -> rusqlite::Result<Rows> {
     let mut users = db.prepare_cached("SELECT name, member_of FROM core_cluster_users ORDER BY name")?;
     let users = users.query_map((), |row| Ok((parsed(row, 0)?, groups(row, 1)?)))?.collect::<rusqlite::Result<_>>()?;
-    let mut credentials = db.prepare_cached(
-        "SELECT user, kind, fingerprint, created_at, expires_at, access_until, made_from FROM core_cluster_credentials \
-         ORDER BY created_at, rowid",
-    )?;
-    let credentials = credentials.query_map((), |row| Ok((parsed(row, 0)?, credential(row)?)))?;
+    let mut credentials = db.prepare_cached("SELECT * FROM core_cluster_credentials ORDER BY created_at, rowid")?;
+    let credentials = credentials.query_map((), credential)?;
     Ok((users, credentials.collect::<rusqlite::Result<_>>()?))
 }
 
@@ -128,9 +143,30 @@ pub(super) fn revoke(tx: &Transaction<'_>, name: &Name, fingerprint: Fingerprint
     let values = (name.as_str(), fingerprint.to_string());
     tx.execute("DELETE FROM core_cluster_credentials WHERE user = ?1 AND made_from = ?2", values.clone())?;
     match tx.execute("DELETE FROM core_cluster_credentials WHERE user = ?1 AND fingerprint = ?2", values)? {
-        0 => Err(db::Error::other(UserError::NoCredential { name: name.clone(), fingerprint })),
+        0 => {
+            Err(db::Error::other(UserError::NoCredential { name: name.clone(), fingerprint: fingerprint.to_string() }))
+        }
         _ => Ok(()),
     }
+}
+
+/// Like [`revoke`], but also deletes what has replaced the credential, or is about to.
+pub(super) fn revoke_with_successors(tx: &Transaction<'_>, name: &Name, named: Fingerprint) -> Result<(), db::Error> {
+    let sql = "DELETE FROM core_cluster_credentials WHERE user = ?1 AND (?2 IN (fingerprint, made_from) OR origin IN ( \
+               SELECT origin FROM core_cluster_credentials c WHERE user = ?1 AND (?2 IN (fingerprint, made_from) \
+               OR EXISTS (SELECT 1 FROM core_cluster_replaced_credentials \
+               WHERE origin = c.origin AND fingerprint = ?2))))";
+    if tx.execute(sql, (name.as_str(), named.to_string()))? == 0 { revoke(tx, name, named) } else { Ok(()) }
+}
+
+/// A valid credential, with the name of its user.
+pub(super) fn find(
+    tx: &Transaction<'_>,
+    fingerprint: Fingerprint,
+    now: Timestamp,
+) -> Result<Option<(Name, CredentialRow)>, db::Error> {
+    let sql = "SELECT * FROM core_cluster_credentials WHERE fingerprint = ?1 AND expires_at > ?2";
+    tx.query_optional(sql, (fingerprint.to_string(), now.unix_seconds()), credential)
 }
 
 /// Whether there is such a credential, and it is valid.
@@ -167,23 +203,21 @@ pub(super) fn accept(
     certificate: Fingerprint,
     now: Timestamp,
 ) -> Result<SignedIn, db::Error> {
-    let find = |fingerprint: Fingerprint| {
-        let sql = "SELECT user, kind, fingerprint, created_at, expires_at, access_until, made_from \
-                   FROM core_cluster_credentials WHERE fingerprint = ?1 AND expires_at > ?2";
-        let values = (fingerprint.to_string(), now.unix_seconds());
-        tx.query_optional(sql, values, |row| Ok((parsed::<Name>(row, 0)?, credential(row)?)))
-    };
     let rejected = || db::Error::other(UserError::Invitation);
-    let (user, expires_at) = match find(certificate)? {
+    let (user, expires_at) = match find(tx, certificate, now)? {
         Some((user, accepted)) if accepted.made_from == Some(invitation) => (user, accepted.expires_at),
         Some(_) => return Err(rejected()),
         None => {
-            let found = find(invitation)?.filter(|(_, row)| row.kind == CredentialKind::Invitation);
-            let (user, expires_at) =
-                found.and_then(|(user, row)| Some((user, row.access_until?))).ok_or_else(rejected)?;
-            revoke(tx, &user, invitation)?;
+            let found = find(tx, invitation, now)?.filter(|(_, row)| row.kind == CredentialKind::Invitation);
+            let (user, CredentialRow { access_until, renewal, .. }) = found.ok_or_else(rejected)?;
+            let renewed_until = renewal.and_then(|renewal| until(now, renewal.lifetime).ok());
+            let expires_at = renewed_until.or(access_until).ok_or_else(rejected)?;
             let row = CredentialRow::new(CredentialKind::Certificate, certificate, now, expires_at);
-            insert(tx, &user, &CredentialRow { made_from: Some(invitation), ..row })?;
+            insert(tx, &user, &CredentialRow { made_from: Some(invitation), renewal, ..row })?;
+            if let Some(renewal) = renewal {
+                delete_predecessors(tx, &user, renewal.origin, certificate)?;
+            }
+            tx.execute("DELETE FROM core_cluster_credentials WHERE fingerprint = ?1", [invitation.to_string()])?;
             (user, expires_at)
         }
     };
@@ -191,7 +225,22 @@ pub(super) fn accept(
     Ok(SignedIn::new(user, groups, expires_at))
 }
 
-fn insert(tx: &Transaction<'_>, user: &Name, row: &CredentialRow) -> Result<(), db::Error> {
+/// Remembers the replaced certificate, or the admin's invitation, so that it can still be named in a revocation.
+fn delete_predecessors(
+    tx: &Transaction<'_>,
+    user: &Name,
+    origin: Fingerprint,
+    certificate: Fingerprint,
+) -> Result<(), db::Error> {
+    let rows = "FROM core_cluster_credentials WHERE user = ?1 AND origin = ?2 AND fingerprint <> ?3 \
+                AND (kind = 'certificate' OR fingerprint = origin)";
+    let values = (user.as_str(), origin.to_string(), certificate.to_string());
+    let remember = format!("REPLACE INTO core_cluster_replaced_credentials SELECT origin, fingerprint {rows}");
+    tx.execute(&remember, values.clone())?;
+    tx.execute(&format!("DELETE {rows}"), values).map(drop)
+}
+
+pub(super) fn insert(tx: &Transaction<'_>, user: &Name, row: &CredentialRow) -> Result<(), db::Error> {
     let values = (
         user.as_str(),
         row.kind.as_str(),
@@ -204,7 +253,11 @@ fn insert(tx: &Transaction<'_>, user: &Name, row: &CredentialRow) -> Result<(), 
     let sql = "INSERT INTO core_cluster_credentials \
                (user, kind, fingerprint, created_at, expires_at, access_until, made_from) \
                VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7)";
-    tx.execute(sql, values).map(|_| ())
+    tx.execute(sql, values)?;
+    // A statement of its own, because the columns are missing until the upgrade from 0.1.18 has finished.
+    let Some(Renewal { origin, lifetime }) = row.renewal else { return Ok(()) };
+    let sql = "UPDATE core_cluster_credentials SET origin = ?2, lifetime = ?3 WHERE fingerprint = ?1";
+    tx.execute(sql, (row.fingerprint.to_string(), origin.to_string(), lifetime.as_secs().cast_signed())).map(drop)
 }
 
 /// Deletes a user's expired credentials beyond the limit, starting with those that expired first.
@@ -241,9 +294,9 @@ fn groups(row: &Row<'_>, index: usize) -> rusqlite::Result<Vec<Name>> {
     names.collect::<Result<_, _>>().map_err(|e| bad_text(index, e))
 }
 
-/// Parses the columns that follow the user's name.
-fn credential(row: &Row<'_>) -> rusqlite::Result<CredentialRow> {
-    let kind = match row.get::<_, String>(1)?.as_str() {
+/// Parses all columns of a credential.
+fn credential(row: &Row<'_>) -> rusqlite::Result<(Name, CredentialRow)> {
+    let kind = match row.get::<_, String>(2)?.as_str() {
         "certificate" => CredentialKind::Certificate,
         "token" => CredentialKind::Token,
         "session" => CredentialKind::Session,
@@ -256,20 +309,22 @@ fn credential(row: &Row<'_>) -> rusqlite::Result<CredentialRow> {
     };
     let made_from: Option<String> = row.get(6)?;
     let made_from = made_from.map(|text| text.parse::<Fingerprint>().map_err(|e| bad_text(6, e)));
-    Ok(CredentialRow {
+    let origin = new_parsed(row, "origin", str::parse::<Fingerprint>)?;
+    let lifetime = new_column::<i64>(row, "lifetime")?.map(|seconds| Duration::from_secs(seconds.unsigned_abs()));
+    let credential = CredentialRow {
         kind,
-        fingerprint: parsed(row, 2)?,
+        fingerprint: parsed(row, 0)?,
         created_at: time(3)?.unwrap_or_default(),
         expires_at: time(4)?.unwrap_or_default(),
         access_until: time(5)?,
         made_from: made_from.transpose()?,
-    })
+        renewal: origin.zip(lifetime).map(|(origin, lifetime)| Renewal { origin, lifetime }),
+    };
+    Ok((parsed(row, 1)?, credential))
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use crate::cluster::tables::schema;
     use crate::db::{Consistency, Database};
