@@ -1,6 +1,6 @@
 //! Notices when files of the log or the state are deleted or replaced. The open descriptors keep working, so the member
-//! would acknowledge writes that a restart loses. Also repeats failed reads, and a failed checkpoint, which no
-//! request may trigger.
+//! would acknowledge writes that a restart loses. Also does the work that no request may trigger: it repeats failed
+//! reads and a failed checkpoint, and closes expired connections.
 
 use std::io;
 use std::sync::Arc;
@@ -59,6 +59,10 @@ impl Periodic for FileWatch {
     async fn run(&mut self) -> Attempt {
         let (log, shared) = (&self.log, &self.shared);
         self.is_calm = false;
+        let expired = shared.readers.take_expired();
+        if !expired.is_empty() {
+            drop(tasks::caught(move || drop(expired)).await);
+        }
         let pages = unreadable_page(shared).await.map(|unreadable| {
             // Twice, because a short fault is no reason for a rebuild.
             let is_lasting = std::mem::replace(&mut self.was_unreadable, unreadable.is_some());

@@ -133,9 +133,11 @@ impl Readers {
     /// Called by the writer thread after a commit and its part of a checkpoint.
     pub fn resume_view(&self) {
         self.kept_view.resume();
-        // The cluster's heartbeat is a write, so this also runs on an idle member.
-        let expired = self.pool.lock().idle.take_expired();
-        drop(expired);
+    }
+
+    /// Removes the connections that a burst has left in the pool. Dropping them blocks.
+    pub fn take_expired(&self) -> Vec<Reader> {
+        self.pool.lock().idle.take_expired()
     }
 
     /// Closes all idle connections, and keeps no view any more.
@@ -463,9 +465,22 @@ mod tests {
         burst.into_iter().for_each(|reader| readers.put_back(reader));
         for (pause, expected) in [(9, 32), (2, 8)] {
             tokio::time::advance(Duration::from_secs(pause)).await;
-            readers.resume_view();
+            drop(readers.take_expired());
             assert_eq!(readers.pool.lock().idle.len(), expected);
         }
+    }
+
+    #[test]
+    fn connections_expire_without_a_write() {
+        crate::tests::virtual_time::run(async || {
+            let cluster = crate::harness::Cluster::new(1).await;
+            let db = cluster.db(1);
+            let readers = &db.inner.shared.readers;
+            let burst: Vec<Reader> = (0..32).map(|_| readers.take().unwrap()).collect();
+            burst.into_iter().for_each(|reader| readers.put_back(reader));
+            tokio::time::sleep(Duration::from_secs(25)).await;
+            assert!(readers.pool.lock().idle.len() <= 8);
+        });
     }
 
     /// The index has an entry for a missing row. A read finds the corruption, but a check of the pages alone would not.
