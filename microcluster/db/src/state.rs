@@ -59,6 +59,7 @@ pub(crate) use execution::replay::{NumberedWrite, Rules};
 pub(crate) use execution::schema_copy::SchemaCopy;
 pub(crate) use file_lock::{Entered, Preemptible};
 pub use integrity::Findings;
+pub(crate) use outcomes::deduplication::Deduplication;
 pub(crate) use outcomes::waiters::{Recipient, ResponseSender};
 pub(crate) use position::{Position, put_position, read_applied_index, read_position};
 pub(crate) use reads::local_queries::Read;

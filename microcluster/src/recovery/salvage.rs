@@ -3,8 +3,6 @@
 
 use std::path::Path;
 
-use microcluster_client::Timestamp;
-
 use super::reset_and_address::hold_member;
 use super::{PreparedRecovery, RecoverError, member_config};
 use crate::cluster::members;
@@ -22,15 +20,14 @@ const FROM_BACKUP: &str = "run `microctl reset`, start the daemon, and bootstrap
 struct Salvageable {
     state: Outline,
     log_damage: Option<String>,
-    last_heartbeat: Option<Timestamp>,
 }
 
 /// Says what corruption has affected.
 pub(crate) fn inspect_database(path: &Path) -> Result<DamageReport, RecoverError> {
     let dir = hold_member(path)?;
-    let Salvageable { state, log_damage, last_heartbeat } = examine(&dir)?;
+    let Salvageable { state, log_damage } = examine(&dir)?;
     let mut report = salvage::inspect(&dir.database())?;
-    (report.log_damage, report.complete_until) = (log_damage, last_heartbeat);
+    report.log_damage = log_damage;
     report.applied_index = state.last.map_or(0, |last| last.index);
     Ok(report)
 }
@@ -38,7 +35,7 @@ pub(crate) fn inspect_database(path: &Path) -> Result<DamageReport, RecoverError
 /// Accepts the database file as it is. Blocks, and needs a runtime.
 pub(crate) fn salvage_database(path: &Path) -> Result<(), RecoverError> {
     let dir = hold_member(path)?;
-    let Salvageable { state, log_damage, .. } = examine(&dir)?;
+    let Salvageable { state, log_damage } = examine(&dir)?;
     if log_damage.is_none() {
         return Ok(salvage::accept(&dir.database())?);
     }
@@ -83,6 +80,5 @@ fn examine(dir: &StateDir) -> Result<Salvageable, RecoverError> {
             return Err(hopeless("it lists no member"));
         }
     }
-    let last_heartbeat = rows.iter().map(|row| row.last_heartbeat).max().filter(|at| *at != Timestamp::ZERO);
-    Ok(Salvageable { state, log_damage, last_heartbeat })
+    Ok(Salvageable { state, log_damage })
 }

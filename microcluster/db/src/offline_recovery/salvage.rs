@@ -3,6 +3,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use microcluster_client::Timestamp;
 use rusqlite::Connection;
@@ -14,7 +15,7 @@ use crate::state::disk::corruption::verdict_of;
 use crate::state::disk::page_checksums::{PageChecksums, sidecar_of};
 use crate::state::integrity::{Findings, table_names};
 use crate::state::work_unit::attempt;
-use crate::state::{ApplyError, open_read_only, read_position};
+use crate::state::{ApplyError, Deduplication, open_read_only, read_position};
 use crate::support::errors::{chain, ignore_missing};
 use crate::support::files;
 use crate::support::state_files;
@@ -32,7 +33,7 @@ pub struct DamageReport {
     pub log_damage: Option<String>,
     /// The last log entry that the database contains.
     pub applied_index: u64,
-    /// The last heartbeat in the database, if there is one. The database contains all writes before it.
+    /// The time of the last write in the database, if it is known. The database contains all writes before it.
     pub complete_until: Option<Timestamp>,
 }
 
@@ -98,6 +99,7 @@ pub fn inspect(dir: &Path) -> Result<DamageReport, OfflineError> {
             report.malformed_tables.push(table.clone());
         }
     }
+    report.complete_until = last_write(&unverified);
     drop(unverified);
     let _checksums = match PageChecksums::attach(&path, &Arc::default()) {
         // It is unknown which pages have changed.
@@ -128,6 +130,11 @@ pub fn accept(dir: &Path) -> Result<(), OfflineError> {
             .map_err(file_error("remove", &file))?;
     }
     condemnation::pardon(dir).map_err(file_error("cancel the rebuild of", dir))
+}
+
+fn last_write(connection: &Connection) -> Option<Timestamp> {
+    let time_ms = Deduplication::load(connection).ok()?.last_request_ms()?;
+    SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(time_ms.try_into().ok()?)).map(Timestamp::from)
 }
 
 fn has_changed(connection: &Connection, table: &str) -> rusqlite::Result<bool> {

@@ -71,6 +71,11 @@ impl Deduplication {
         Ok(Deduplication { sessions, changed: BTreeSet::new() })
     }
 
+    /// The time of the last request in the log. The highest time could come from a wrong clock.
+    pub fn last_request_ms(&self) -> Option<i64> {
+        self.sessions.values().max_by_key(|session| session.last_request_index).map(|session| session.last_request_ms)
+    }
+
     /// The outcome of an earlier attempt, if there was one.
     pub fn earlier_outcome(&self, id: RequestId) -> Option<Outcome> {
         let session = self.sessions.get(&id.origin)?;
