@@ -12,12 +12,15 @@ use crate::supervisor::{Attempt, Period, Periodic, Schedule, Task};
 
 /// The pause between two runs of the hook.
 const INTERVAL: Duration = Duration::from_secs(60);
+/// The pause after a failed read of the versions.
+const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
 /// Watches the versions of the other members until this one stops.
 pub(super) async fn watch_versions(hooks: Runner, state: State, node: Arc<Node>, task: Arc<Task>) {
     state.has_started().await;
     let changes = node.system_db.watch_rows(["core_cluster_members"]);
-    task.repeat(VersionCheck { hook: UpgradeHook { hooks, state }, node, changes, is_behind: false }).await;
+    let hook = UpgradeHook { hooks, state };
+    task.repeat(VersionCheck { hook, node, changes, is_behind: false, has_failed: false }).await;
 }
 
 /// Repeats the hook until the daemon stops, on a member that an upgrade has skipped.
@@ -65,13 +68,21 @@ struct VersionCheck {
     node: Arc<Node>,
     changes: Watch,
     is_behind: bool,
+    /// Whether the last read of the versions has failed.
+    has_failed: bool,
 }
 
 impl Periodic for VersionCheck {
     const SCHEDULE: Schedule = UpgradeHook::SCHEDULE;
 
     fn period(&self) -> Period {
-        if self.is_behind { self.hook.period() } else { Period::Never }
+        if self.is_behind {
+            self.hook.period()
+        } else if self.has_failed {
+            Period::After(RETRY_PAUSE)
+        } else {
+            Period::Never
+        }
     }
 
     async fn triggered(&mut self) -> bool {
@@ -80,8 +91,7 @@ impl Periodic for VersionCheck {
 
     async fn run(&mut self) -> Attempt {
         let compared = is_behind(&self.node).await;
-        // A failed read is retried when the next heartbeat changes the table.
-        self.is_behind = matches!(compared, Ok(true));
+        (self.is_behind, self.has_failed) = (matches!(compared, Ok(true)), compared.is_err());
         if self.is_behind { self.hook.run().await } else { compared.into() }
     }
 }
