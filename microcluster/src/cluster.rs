@@ -28,7 +28,7 @@ pub(crate) use metrics::{measure, measure_certificate};
 pub(crate) use node::{Node, NodeParts};
 pub(crate) use observation::fan_out;
 pub use observation::liveness::RoleStatus;
-pub(crate) use observation::liveness::{Introduction, RoleChanges, correct_clock_skew};
+pub(crate) use observation::liveness::{Introduction, RoleChanges, correct_clock_skew, probe_disk};
 pub(crate) use observation::trust::{Membership, discover_peers, refresh_trust_store, removal_found, was_removed};
 pub(crate) use procedures::certificates::{
     InstallError, RenewalError, install_certificates, rotate_member_certificate,

@@ -222,6 +222,12 @@ impl LogStore {
         self.shared().closing.cancel();
     }
 
+    /// Has the writer thread check the disk without a write. [`Self::pace`] and [`Self::disk`] show a fault.
+    pub(crate) fn probe(&self) {
+        // A full queue has writes, which check the disk too.
+        let _ = self.owner.requests.try_send(WriterRequest::Probe);
+    }
+
     /// While Raft starts, a failed read is not repeated. The member could not report the cause yet.
     pub(crate) fn set_starting(&self, is_starting: bool) {
         self.shared().is_starting.store(is_starting, Ordering::Relaxed);

@@ -20,7 +20,7 @@ use crate::changes::{Feeds, Histories};
 use crate::cluster::rebuild::divergence_check::{detect_divergence, follow_comparisons};
 use crate::cluster::{
     LocalMember, Node, NodeParts, Peers, Versions, announce_address, coordinate_upgrades, correct_clock_skew,
-    discover_peers, expire_registrations, install_certificates, maintain_feeds, publish_failure_domain,
+    discover_peers, expire_registrations, install_certificates, maintain_feeds, probe_disk, publish_failure_domain,
     reconcile_membership, record_recovery_counters, refresh_trust_store, refresh_users, removal_found,
     rotate_member_certificate, run_event_log, schema, send_heartbeats, serves_since, track_registrations,
     vacuum_when_due,
@@ -198,9 +198,14 @@ impl CoreShared {
             .spawn("membership", &context, |it, task| reconcile_membership(it.node.membership.clone(), it.tasks, task));
         let Runtimes { app, control, .. } = self.state.runtimes();
         let heartbeats = supervisor.restarting("heartbeats", &context, move |it, task| {
-            send_heartbeats(it.node.hooks.clone(), it.state.settings().heartbeat_interval, it.tasks, app.clone(), task)
+            let interval = it.state.settings().heartbeat_interval;
+            let ships_log = it.state.components().optional.shipping.is_some();
+            send_heartbeats(it.node.hooks.clone(), interval, ships_log, it.tasks, app.clone(), task)
         });
         tasks.spawn_on(&control, "heartbeats", converted.delay(heartbeats));
+        supervisor.spawn(tasks, "disk probe", &context, |it, task| async move {
+            probe_disk(&it.node.system_db, it.state.settings().heartbeat_interval, &task).await;
+        });
         let interval = self.state.settings().verify_interval;
         converted.spawn("verification", node, move |node, task| {
             detect_divergence(node.local.clone(), node.upgrades.clone(), interval, task)

@@ -295,3 +295,15 @@ async fn a_large_backup_is_sent_whole_or_not_at_all() {
     untrusted.envs(site.s3.environment()).env("AWS_ACCESS_KEY_ID", "other").args(["backup", "list", ADDRESS]);
     assert!(finished(&mut untrusted).await.failed().contains("check AWS_ACCESS_KEY_ID"));
 }
+
+/// A restore finds the steps of the clock by the times of these entries.
+#[tokio::test]
+async fn an_idle_cluster_with_a_bucket_logs_its_heartbeats() {
+    let site = Site::new().await;
+    let cluster = TestCluster::of(vec![site.daemon("c1", &[])]).await;
+    let stored = async || cluster.any().sql("SELECT last_heartbeat FROM core_cluster_members").await;
+    for _ in 0..3 {
+        let before = stored().await;
+        eventually("another round is logged", async || (stored().await != before).then_some(()).ok_or("none")).await;
+    }
+}

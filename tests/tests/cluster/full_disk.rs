@@ -90,6 +90,30 @@ async fn a_stand_by_takes_the_vote_of_a_voter_whose_disk_hangs() {
     status_says(&cluster.members[leader], "The cluster is healthy.").await;
 }
 
+/// Nothing here writes: unlike `microctl status`, the member list sends no test write.
+#[tokio::test]
+async fn an_idle_cluster_notices_a_disk_that_hangs() {
+    let mut daemons = ["c1", "c2", "c3"].map(Daemon::new);
+    let machines = daemons.each_mut().map(Machine::under);
+    let cluster = TestCluster::of(daemons.into()).await;
+    let (leader, hung) = (&cluster.members[cluster.leader().await], cluster.follower().await);
+    let index = async || leader.status().await.unwrap().database.last_log_index;
+    eventually("the log stays as it is", async || {
+        let before = index().await;
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        (index().await == before).then_some(()).ok_or("it grows")
+    })
+    .await;
+    for is_hung in [true, false] {
+        machines[hung].set(Setting::DiskHung, is_hung.into());
+        eventually("the list shows the state of the disk", async || {
+            let members = leader.members().await.map_err(|e| e.to_string())?;
+            if members[hung].disk_hangs == is_hung { Ok(()) } else { Err(format!("{members:?}")) }
+        })
+        .await;
+    }
+}
+
 #[tokio::test]
 async fn a_joiner_waits_for_space_on_the_leader_and_is_not_blamed() {
     let cluster = TestCluster::start(1).await;

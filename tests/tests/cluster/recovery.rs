@@ -114,6 +114,33 @@ async fn the_last_of_three_members_continues_alone() {
     assert_eq!(files(&cluster.members[0], ARCHIVE), [ARCHIVE], "the member that made the archive keeps it for others");
 }
 
+/// The leader records a lost member as absent, which must not look like a response after the recovery.
+#[tokio::test]
+async fn a_member_has_missed_the_recovery_until_it_responds() {
+    let mut cluster = TestCluster::start(2).await;
+    let rounds = "SELECT count(DISTINCT last_heartbeat) FROM core_cluster_members";
+    let until_times = async |daemon: &Daemon, count: u64| {
+        eventually("the leader records a round", async || match daemon.try_sql(rounds).await {
+            Ok(rows) if rows == [[json!(count)]] => Ok(()),
+            other => Err(format!("{other:?}")),
+        })
+        .await;
+    };
+    until_times(cluster.any(), 1).await;
+    cluster.replicas_agree().await;
+    cluster.members.iter_mut().for_each(Daemon::kill);
+    let members = voters(&cluster.members[0], &["c1"]).await;
+    microctl_with(&cluster.members[0], &["cluster", "edit"], &members).await.done();
+    cluster.members[0].start_again().await;
+    until_times(cluster.any(), 2).await;
+    let missed = async |daemon: &Daemon| daemon.status().await.unwrap().missed_recovery.unwrap();
+    assert_eq!(missed(cluster.any()).await, [cluster.members[1].name().clone()]);
+
+    bring_archive(&cluster.members[0], &cluster.members[1]);
+    cluster.members[1].start_again().await;
+    eventually("c2 has the recovery", async || missed(cluster.any()).await.is_empty().then_some(()).ok_or("no")).await;
+}
+
 /// Two of three voters are lost. A stand-by takes the archive, and both remaining members vote.
 /// Later a lost voter comes back with its old state.
 #[tokio::test]

@@ -71,7 +71,7 @@ async fn many_callers_share_one_test_write() {
     for _ in 0..100 {
         assert_eq!(client.probe().await.unwrap().write.error, None);
     }
-    // The rest are heartbeats.
+    // The rest are the cluster's own writes.
     assert!((1..50).contains(&(index().await - before)));
 }
 

@@ -10,6 +10,7 @@ use microcluster_client::{DaemonConfigUpdate, Hook, InitConfig, RemovalHook};
 use crate::lifecycle::journal::{
     Fault, Journal, heartbeat, join, join_as, names, remove, token, wait_for_reset, wait_ready,
 };
+use crate::sdk::idle::next_logged_round;
 
 fn zone(zone: &str) -> InitConfig {
     [("zone", zone)].into_iter().collect()
@@ -201,10 +202,8 @@ async fn heartbeats_continue_while_their_hook_hangs() {
     journal.hold("n1 on_heartbeat");
     journal.record_periodic_hooks();
     journal.wait_for("n1 on_heartbeat").await;
-    let latest = async || cluster.member(0).app().members().await.unwrap()[0].last_heartbeat;
     for _ in 0..4 {
-        let before = latest().await;
-        eventually("another heartbeat", async || (latest().await > before).then_some(()).ok_or("none yet")).await;
+        next_logged_round(cluster.member(0)).await;
     }
     assert_eq!(journal.take().len(), 1, "the hook ran again while it hung");
 }

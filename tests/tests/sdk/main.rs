@@ -16,6 +16,7 @@ mod from_go;
 mod go_hooks;
 mod go_sequences;
 mod handlers;
+pub(crate) mod idle;
 mod invalid_configuration;
 mod job_recipes;
 mod job_schedules;

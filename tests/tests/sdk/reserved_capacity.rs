@@ -6,13 +6,14 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use cluster_tests::DEADLINE;
 use http::Method;
-use microcluster::db::Consistency;
-use microcluster::testing::{Cluster, Member, address_free, eventually};
+use microcluster::testing::{Cluster, Member, address_free};
 use microcluster::{Access, Endpoint, MemoryReservation, Path, Resources, Result, Server, State};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
+
+use crate::sdk::idle::next_logged_round;
 
 /// One client's share of it is 14 MiB.
 const BUDGET: u64 = 32 << 20;
@@ -78,16 +79,9 @@ async fn health_checks_and_heartbeats_continue_while_a_handler_blocks_the_only_t
         let status = status_from(1, member, path).await;
         assert!([200, 503].contains(&status), "{path}: {status}");
     }
-    let (database, sql) = (member.state().database().unwrap(), "SELECT last_heartbeat FROM core_cluster_members");
-    let last_heartbeat =
-        async || -> Option<String> { database.query_row_as(Consistency::Local, sql, ()).await.unwrap() };
     // The first heartbeat may have started before the handler.
     for _ in 0..2 {
-        let before = last_heartbeat().await;
-        eventually("a heartbeat is recorded", async || {
-            (last_heartbeat().await != before).then_some(()).ok_or("none is")
-        })
-        .await;
+        next_logged_round(member).await;
     }
 }
 

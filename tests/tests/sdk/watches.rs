@@ -101,7 +101,7 @@ async fn a_cached_statement_reports_its_tables_after_a_failed_run_and_a_new_trig
     notifies("second", &format!("{insert} ")).await;
     notifies("second", insert).await;
 
-    // The next heartbeat would wake a watch too, so this compares indexes.
+    // Another write would wake a watch too, so this compares indexes.
     let before = database.seen_index();
     database.execute("INSERT OR IGNORE INTO counted VALUES (100, NULL)", ()).await.unwrap();
     database.linearize().await.unwrap();

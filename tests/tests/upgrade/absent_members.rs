@@ -2,6 +2,7 @@
 
 use cluster_tests::machine::{Machine, Setting};
 use cluster_tests::{Daemon, eventually, microctl, status_says};
+use microcluster_client::Timestamp;
 use serde_json::json;
 
 use crate::upgrade::{assert_has, cluster_of, install, restart};
@@ -77,5 +78,39 @@ async fn an_outage_of_the_cluster_is_no_absence_of_a_member() {
     cluster.members.iter_mut().for_each(|member| install(member, 2));
     cluster.start_all().await;
     wait_for(cluster.any(), query, 2).await;
+    assert_has(&microctl(cluster.any(), &["cluster", "upgrade"]).await.done(), &["c3 is unreachable and blocks"]);
+}
+
+#[tokio::test]
+async fn idle_time_before_a_restart_is_no_absence_of_a_member() {
+    let mut cluster = cluster_of(3, 1).await;
+    microctl(cluster.any(), &["cluster", "settings", "--upgrade-without-after", "1h"]).await.done();
+    cluster.members.iter_mut().for_each(Daemon::kill);
+    let machines: Vec<_> = cluster.members.iter_mut().map(Machine::under).collect();
+    cluster.members[..2].iter_mut().for_each(|member| install(member, 2));
+    cluster.start_all().await;
+    let wait_for = async |daemon: &Daemon, query: &str| {
+        eventually(query, async || match daemon.try_sql(query).await {
+            Ok(rows) if rows == [[json!(1)]] => Ok(()),
+            other => Err(format!("{other:?}")),
+        })
+        .await;
+    };
+    wait_for(cluster.any(), "SELECT count(DISTINCT last_heartbeat) FROM core_cluster_members").await;
+
+    // Two hours pass without a recorded round.
+    let later = Timestamp::now().unix_seconds() + 7000;
+    machines.iter().for_each(|machine| machine.set(Setting::ClockAhead, 7200));
+    for member in &cluster.members {
+        eventually("the cluster time follows the clocks", async || {
+            let members = member.members().await.map_err(|error| error.to_string())?;
+            let is_later = members.iter().all(|listed| listed.last_heartbeat.unix_seconds() > later);
+            if is_later { Ok(()) } else { Err(format!("{members:?}")) }
+        })
+        .await;
+    }
+    cluster.members[2].kill();
+    wait_for(cluster.any(), "SELECT count(*) FROM core_cluster_silent WHERE member = 'c3'").await;
+    wait_for(cluster.any(), "SELECT count(DISTINCT last_heartbeat) > 1 FROM core_cluster_members").await;
     assert_has(&microctl(cluster.any(), &["cluster", "upgrade"]).await.done(), &["c3 is unreachable and blocks"]);
 }

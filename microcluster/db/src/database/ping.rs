@@ -88,6 +88,12 @@ impl Internal<Database> {
         self.inner.consensus.peers.gone(id, address, time_limit).await;
     }
 
+    /// How long a call to a member has been waiting for a response. `None` if the member has not responded since this
+    /// database was opened.
+    pub fn silence_of(&self, id: NodeId) -> Option<Duration> {
+        self.inner.consensus.peers.silence(id)
+    }
+
     /// Whether a call to a member has been waiting for a response for at least `limit`.
     pub fn is_unresponsive(&self, id: NodeId, address: &str, limit: Duration) -> bool {
         id != self.inner.service.node_id && self.inner.consensus.peers.is_unresponsive(id, address, limit)

@@ -63,12 +63,15 @@ impl Internal<Database> {
         (!consensus.transfers.is_recent()).then(|| consensus.stored_by_followers())
     }
 
-    /// Whether this member has applied a write within `window`, and knows of nothing that would delay or reject an
-    /// application's next one.
-    pub fn has_unhindered_writes(&self, window: Duration) -> bool {
+    /// Starts a check of the disk that writes nothing. A hung or read-only disk then shows as it does after a write.
+    pub fn probe_disk(&self) {
+        self.inner.log.probe();
+    }
+
+    /// Whether this member knows of nothing that would delay or reject an application's next write.
+    pub fn has_unhindered_writes(&self) -> bool {
         let consensus = &self.inner.consensus;
-        consensus.has_applied_within(window)
-            && consensus.condition() == Condition::default()
+        consensus.condition() == Condition::default()
             && consensus.speed().lag.is_none()
             && self.inner.shared.disk.failures().is_empty()
             && self.waiting_writes() == 0

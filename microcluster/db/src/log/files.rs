@@ -6,6 +6,8 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use rustix::fs::StatVfsMountFlags;
+
 use crate::support::bulk_io;
 
 /// A directory of segments.
@@ -22,6 +24,10 @@ pub(crate) trait Storage: Send + Sync + 'static {
     fn sync_dir(&self) -> io::Result<()>;
     /// The path of a file, for messages.
     fn path(&self, name: &str) -> PathBuf;
+    /// Whether the file system says that it is read-only.
+    fn is_read_only(&self) -> bool {
+        false
+    }
 }
 
 /// One open segment.
@@ -90,6 +96,10 @@ impl Storage for Directory {
 
     fn path(&self, name: &str) -> PathBuf {
         self.0.join(name)
+    }
+
+    fn is_read_only(&self) -> bool {
+        rustix::fs::statvfs(&self.0).is_ok_and(|disk| disk.f_flag.contains(StatVfsMountFlags::RDONLY))
     }
 }
 

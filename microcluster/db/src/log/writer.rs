@@ -34,6 +34,8 @@ pub(super) const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(2),
 pub(super) enum WriterRequest {
     /// Makes the change with this ticket durable, and then responds.
     Change(Change, u64, Done),
+    /// Checks the disk without a write.
+    Probe,
     /// Ends the thread after all earlier requests.
     Close,
 }
@@ -152,11 +154,14 @@ impl Serve for Writer {
         waiting: &mut mpsc::Receiver<WriterRequest>,
     ) -> Option<Box<Self>> {
         for request in std::iter::once(first).chain(std::iter::from_fn(|| waiting.try_recv().ok())).take(QUEUE_MAX) {
-            let WriterRequest::Change(change, ticket, done) = request else {
-                self.flush();
-                return None;
-            };
-            self.change(change, ticket, done);
+            match request {
+                WriterRequest::Change(change, ticket, done) => self.change(change, ticket, done),
+                WriterRequest::Probe => self.probe(),
+                WriterRequest::Close => {
+                    self.flush();
+                    return None;
+                }
+            }
         }
         self.flush();
         Some(self)
@@ -201,6 +206,22 @@ impl Writer {
         self.ticket = ticket;
         self.waiting.push(done);
         self.close_large_group();
+    }
+
+    /// Syncs the newest segment, which has no unsynced data. So the device gets a flush, and no bytes.
+    fn probe(&self) {
+        let (Some(tail), Ok(())) = (&self.tail, self.check()) else { return };
+        let (storage, disk) = (self.shared.storage(), &self.shared.disk);
+        // First, because a sync may fail on a read-only file system, and that would be final.
+        if storage.is_read_only() {
+            return disk.note_failure(WRITE_LOG, &io::Error::from_raw_os_error(libc::EROFS));
+        }
+        disk.note_success(WRITE_LOG);
+        let begun = Instant::now();
+        match tail.file.sync().map_err(LogError::io("sync", storage.path(&segment_name(tail.segment)))) {
+            Ok(()) => self.shared.sync_times.observe(begun.elapsed().as_secs_f64()),
+            Err(error) => disk.stop(error.with_causes()),
+        }
     }
 
     fn open_group(&mut self) {

@@ -88,7 +88,6 @@ impl Consensus {
                 relief = Hysteresis::default();
             }
             let speed = self.speed();
-            self.last_apply.note(speed.applied_index);
             log_lag(speed.lag, &mut logged);
             let condition = self.condition();
             let is_stuck = !condition.may(Duty::KeepLeadership);

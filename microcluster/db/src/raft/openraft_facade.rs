@@ -24,7 +24,7 @@ use super::network::{
 };
 use super::read_index::{Quorum, ReadIndex};
 use super::reconfiguration_lock::ReconfigurationLock;
-use super::speed::{CommitDelay, LastApply};
+use super::speed::CommitDelay;
 use super::status::{self, Status};
 use super::{AppendRequest, Raft, SYNC_MAX, log_compaction};
 use crate::entry::{Command, Error, LogId, NodeId, Peer, Snapshot, TypeConfig, Vote};
@@ -62,7 +62,6 @@ pub(crate) struct Consensus {
     pub(super) elections: Arc<Elections>,
     pub(super) connectivity: Connectivity,
     pub(super) commit_delay: CommitDelay,
-    pub(super) last_apply: LastApply,
     /// Held during a leadership transfer.
     pub(super) transfer: tokio::sync::Mutex<()>,
     pub(super) log: LogStore,
@@ -187,7 +186,6 @@ impl Consensus {
             status_watch,
             reconfiguration: ReconfigurationLock::default(),
             commit_delay: CommitDelay::default(),
-            last_apply: LastApply::default(),
             raft,
             backlog: Backlog::new(timings.heartbeat),
             timings,

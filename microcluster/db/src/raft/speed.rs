@@ -56,28 +56,6 @@ struct Commits {
     last_delay: Duration,
 }
 
-/// When this member last applied an entry. It is sampled with each round of probes, so that writes pay nothing for it.
-#[derive(Default)]
-pub(super) struct LastApply(Mutex<Sample>);
-
-#[derive(Default)]
-struct Sample {
-    applied_index: Option<u64>,
-    raised_at: Option<Instant>,
-}
-
-impl LastApply {
-    /// Returns when the index was last seen to rise.
-    pub fn note(&self, applied_index: u64) -> Option<Instant> {
-        let mut sample = self.0.lock();
-        let before = *sample.applied_index.get_or_insert(applied_index);
-        if applied_index > before {
-            *sample = Sample { applied_index: Some(applied_index), raised_at: Some(Instant::now()) };
-        }
-        sample.raised_at
-    }
-}
-
 impl Speed {
     /// Whether this member lags, and `other` is much faster.
     pub(crate) fn is_slower_than(&self, other: &Speed) -> bool {
@@ -151,12 +129,6 @@ impl Consensus {
         // A shortage has its own report.
         let lag = lag.filter(|_| !self.shared.has_shortage());
         Speed { lag, delay: latency.max(behind), applied_index, connected: self.connected_voters() }
-    }
-
-    /// Whether this member has applied an entry within `window`.
-    pub fn has_applied_within(&self, window: Duration) -> bool {
-        let applied_index = *self.shared.applied.borrow();
-        self.last_apply.note(applied_index).is_some_and(|applied_at| applied_at.elapsed() < window)
     }
 
     /// Everything that the database knows to be wrong with this member.

@@ -19,8 +19,6 @@ use crate::error::{Error, Result};
 use crate::state::State;
 use crate::tasks::blocking;
 
-/// For how long an applied write spares a scrape its test write. It bounds the delay of an alert.
-const RECENT_WRITE: Duration = Duration::from_secs(30);
 /// How long a scrape waits for the leader before it sends a test write after all.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(900);
 const PROFILE_SECONDS_DEFAULT: u64 = 10;
@@ -42,10 +40,10 @@ pub async fn probe_run(
     Ok(ApiResponse(record))
 }
 
-/// The evidence that a test write would succeed, without its wear of all disks. A recent write alone proves too little,
-/// because it may be a heartbeat, which is exempt from several checks and which no follower sends.
+/// The evidence that a test write would succeed, without its wear of all disks. It misses a disk that completes
+/// syncs and reports free space, but rejects writes.
 async fn instead_of_test_write(node: &Node) -> Option<ProbeResult> {
-    if node.upgrades.check_serving().is_err() || !node.app_db.internal().has_unhindered_writes(RECENT_WRITE) {
+    if node.upgrades.check_serving().is_err() || !node.app_db.internal().has_unhindered_writes() {
         return None;
     }
     let started_at = Instant::now();

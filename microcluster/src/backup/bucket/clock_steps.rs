@@ -293,8 +293,8 @@ pub(super) fn check_cut(part: &Part, times_ms: &[i64], at_ms: i64) -> Result<(),
     Err(start.min(at_ms)..=after.iter().copied().fold(at_ms, i64::max))
 }
 
-/// Checks that the clock did not pass `at_ms` during a segment that precedes it. A running cluster logs a heartbeat
-/// every few seconds.
+/// Checks that the clock did not pass `at_ms` during a segment that precedes it. A cluster that ships its log
+/// logs every heartbeat.
 pub(super) fn check_not_passed(_: &Part, times_ms: &[i64], at_ms: i64) -> Result<(), Ambiguous> {
     let soon = at_ms + 1..=at_ms.saturating_add(PAUSE_MAX_MS);
     times_ms.iter().filter(|time_ms| soon.contains(time_ms)).max().map_or(Ok(()), |time_ms| Err(at_ms..=*time_ms))

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 use super::calls::{HookCalls, HookError};
+use crate::cluster::observation::liveness::Round;
 use crate::db;
 use crate::error::chain;
 use crate::supervisor::{Attempt, FirstRun, Period, Periodic, Schedule, Task};
@@ -27,16 +28,19 @@ pub(crate) enum HeartbeatError {
 pub(crate) async fn send_heartbeats(
     hooks: Arc<HookCalls>,
     interval: Duration,
+    ships_log: bool,
     tasks: Tasks,
     app: Handle,
     task: Arc<Task>,
 ) {
-    task.repeat(HeartbeatRounds { hooks, interval, tasks, app, is_hook_running: Arc::default() }).await;
+    let round = if ships_log { Round::Shipped } else { Round::Periodic };
+    task.repeat(HeartbeatRounds { hooks, interval, round, tasks, app, is_hook_running: Arc::default() }).await;
 }
 
 struct HeartbeatRounds {
     hooks: Arc<HookCalls>,
     interval: Duration,
+    round: Round,
     tasks: Tasks,
     app: Handle,
     is_hook_running: Arc<AtomicBool>,
@@ -55,7 +59,7 @@ impl Periodic for HeartbeatRounds {
             hooks.liveness.forget_heartbeats();
             return Attempt::Succeeded;
         }
-        let roles = match hooks.liveness.heartbeat(true).await {
+        let roles = match hooks.liveness.heartbeat(self.round).await {
             Ok(roles) => roles,
             Err(error) => return Attempt::Failed(chain(&error)),
         };
@@ -79,7 +83,7 @@ impl HookCalls {
         if !self.system_db.status().is_leader() {
             return Err(HeartbeatError::NotLeader);
         }
-        let roles = self.liveness.heartbeat(false).await?;
+        let roles = self.liveness.heartbeat(Round::Requested).await?;
         Ok(self.runner.heartbeat(roles).await?)
     }
 }

@@ -4,6 +4,7 @@
 mod clock_skew;
 mod failure_detector;
 mod heartbeat;
+mod heartbeat_record;
 mod member_status;
 mod other_side;
 mod stalled_disk;
@@ -21,8 +22,10 @@ pub(crate) use self::clock_skew::{ClockDifference, correct_clock_skew};
 use self::failure_detector::FailureDetector;
 pub(crate) use self::heartbeat::RoleChanges;
 pub use self::heartbeat::RoleStatus;
+pub(crate) use self::heartbeat_record::Round;
 use self::other_side::OtherSide;
 pub(crate) use self::other_side::{Contact, Introduction};
+pub(crate) use self::stalled_disk::probe_disk;
 use self::stalled_disk::{LogProgress, StalledDisks};
 pub(crate) use self::unknown_leader::MEMBERSHIP_PATH;
 use crate::cluster::local::LocalMember;
@@ -52,8 +55,10 @@ pub(crate) struct Liveness {
     wrong_clocks: Mutex<BTreeSet<NodeId>>,
     /// The roles in this leader's last heartbeat round.
     last_roles: Mutex<BTreeMap<Name, Role>>,
-    /// The last term in which this leader has recorded heartbeats.
+    /// The last term in which this leader has excluded an outage from the members' absences.
     recorded_term: Mutex<u64>,
+    /// The term and the unfit members of the last heartbeat round that this leader has logged.
+    logged_round: Mutex<(u64, BTreeSet<NodeId>)>,
     /// This member's last log index, and the time, at the most recent call from a leader that it does not trust.
     unknown_leader: Mutex<Option<(u64, Instant)>>,
     /// The daemons on the other side of a recovery.
@@ -76,6 +81,7 @@ impl Liveness {
             wrong_clocks: Mutex::default(),
             last_roles: Mutex::default(),
             recorded_term: Mutex::default(),
+            logged_round: Mutex::default(),
             unknown_leader: Mutex::default(),
             other_side: OtherSide::new(),
             time_changed: Notify::new(),

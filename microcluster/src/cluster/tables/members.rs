@@ -49,6 +49,7 @@ pub(crate) struct MemberRow {
     /// The last log entry that the member applied with the cluster's SQLite version before it switched to another. 0 if
     /// it never switched, or if its tables have since been found to match the other members'.
     pub sqlite_since: u64,
+    /// The last response that the leader has recorded. It can be old for the [`responding`] members.
     pub last_heartbeat: Timestamp,
     /// The token that the member joined with.
     pub token_id: Option<i64>,
@@ -164,6 +165,13 @@ pub(crate) fn all_in(tx: &Transaction<'_>) -> Result<Vec<MemberRow>, Error> {
 /// The newest versions of any member.
 pub(crate) fn highest(rows: &[MemberRow]) -> Level {
     rows.iter().map(MemberRow::level).fold(Level::default(), |highest, level| highest.highest(&level))
+}
+
+/// The members that responded in the last recorded heartbeat round, which gave them all the same time. The leader
+/// records another round when that set changes.
+pub(crate) fn responding(rows: &[MemberRow]) -> BTreeSet<NodeId> {
+    let last_round = rows.iter().map(|row| row.last_heartbeat).max().filter(|time| !time.is_zero());
+    rows.iter().filter(|row| Some(row.last_heartbeat) == last_round).map(|row| row.id).collect()
 }
 
 /// Adds a row and returns its id.

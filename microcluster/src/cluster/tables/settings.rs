@@ -66,7 +66,7 @@ pub fn upgrade_without_after(rows: &BTreeMap<String, String>) -> Option<Duration
     rows.get(UPGRADE_WITHOUT_AFTER)?.parse().ok().filter(|seconds| *seconds > 0).map(Duration::from_secs)
 }
 
-/// The name of the row with a member's last heartbeat, moved forward by the cluster's outages since then.
+/// The name of the row with the start of a member's absence, moved forward by the cluster's outages since then.
 pub fn absence_note(id: db::NodeId) -> String {
     format!("absent_since_{id}")
 }

@@ -45,6 +45,7 @@ struct State {
     log_options: Option<LogOptions>,
     faults: Vec<(FileOperation, io::ErrorKind)>,
     is_full: bool,
+    is_read_only: bool,
     syncs_held: bool,
     syncs_waiting: usize,
     syncs: u64,
@@ -169,6 +170,11 @@ impl Disk {
     /// Whether the power has failed.
     pub(crate) fn is_dark(&self) -> bool {
         *self.lock().power() == Some(0)
+    }
+
+    /// Changes only the status of the file system.
+    pub(super) fn set_read_only(&self, is_read_only: bool) {
+        self.lock().is_read_only = is_read_only;
     }
 
     /// Lets the next operation of that kind fail, and only that one.
@@ -423,6 +429,10 @@ impl Storage for Disk {
 
     fn path(&self, name: &str) -> PathBuf {
         PathBuf::from(name)
+    }
+
+    fn is_read_only(&self) -> bool {
+        self.lock().is_read_only
     }
 }
 

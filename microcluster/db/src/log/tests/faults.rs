@@ -12,6 +12,7 @@ use rand::rngs::StdRng;
 use super::disk::FileOperation;
 use super::{Content, Disk, LogError, append, content, entry, log_id, open, tiny};
 use crate::entry::Vote;
+use crate::harness::until;
 
 #[tokio::test]
 async fn changes_that_wait_share_one_sync() {
@@ -132,6 +133,27 @@ async fn a_sync_that_finds_the_disk_full_stops_the_log() {
 #[tokio::test]
 async fn a_failed_sync_stops_the_log() {
     stops_after(FileOperation::Sync, ErrorKind::Other, "cannot sync 0000000000000000000").await;
+}
+
+#[tokio::test]
+async fn a_probe_finds_a_read_only_disk_and_a_failed_sync_without_a_write() {
+    let disk = Disk::default();
+    let log = open(&disk, tiny()).unwrap();
+    append(&log, 1, 0..1).await;
+    let contents = || disk.names().iter().map(|name| disk.contents(name)).collect::<Vec<_>>();
+    let before = contents();
+
+    disk.set_read_only(true);
+    log.probe();
+    until("the disk is reported", async || log.disk().failures().concat().contains("Read-only")).await;
+    disk.set_read_only(false);
+    log.probe();
+    until("the report ends", async || log.disk().failures().is_empty()).await;
+
+    disk.fail(FileOperation::Sync, ErrorKind::Other);
+    log.probe();
+    until("the log stops", async || log.disk().failed_sync().is_some()).await;
+    assert_eq!(contents(), before);
 }
 
 #[tokio::test]

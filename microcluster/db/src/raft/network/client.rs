@@ -160,6 +160,11 @@ impl Peers {
         self.peer(id, address, Route::Prompt).1.is_unresponsive(self.extend(id, limit), Instant::now())
     }
 
+    /// How long the peer has had an unanswered call. `None` if it has never responded.
+    pub fn silence(&self, id: NodeId) -> Option<Duration> {
+        self.peers.lock().get(&id)?.silence.duration(Instant::now())
+    }
+
     /// Waits for a slot for a call by `route` to node `id` at `address`. Bound it with a timeout.
     pub async fn slot(&self, id: NodeId, address: &str, route: Route) -> Result<CallSlot, CallError> {
         let (calls, silence) = self.peer(id, address, route);

@@ -46,6 +46,8 @@ struct CallTimes {
     called_at: Option<Instant>,
     /// The last timeout since then.
     timed_out: Option<Instant>,
+    /// Whether the member has ever sent a message.
+    has_responded: bool,
 }
 
 impl PeerTimeout {
@@ -56,7 +58,7 @@ impl PeerTimeout {
 
     /// Notes a message of the member.
     pub fn note_message(&self) {
-        *self.0.lock() = CallTimes::default();
+        *self.0.lock() = CallTimes { has_responded: true, ..CallTimes::default() };
     }
 
     /// Notes that a caller's wait for the member timed out.
@@ -74,6 +76,12 @@ impl PeerTimeout {
     /// Whether the member has had an unanswered call for `limit`.
     pub fn is_unresponsive(&self, limit: Duration, now: Instant) -> bool {
         self.0.lock().called_at.is_some_and(|sent_at| now.saturating_duration_since(sent_at) >= limit)
+    }
+
+    /// How long the member has had an unanswered call. `None` if it has never responded.
+    pub fn duration(&self, now: Instant) -> Option<Duration> {
+        let state = self.0.lock();
+        state.has_responded.then(|| now.saturating_duration_since(state.called_at.unwrap_or(now)))
     }
 
     /// When a wait since `begun` times out, if the member sends nothing until then.

@@ -1,19 +1,15 @@
 //! Heartbeats: the leader pings all members, and records which ones respond.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use microcluster_client::{Name, Role};
 
 use crate::cluster::observation::fan_out;
 use crate::cluster::observation::liveness::Liveness;
+use crate::cluster::observation::liveness::heartbeat_record::{Responses, Round};
 use crate::cluster::observation::liveness::stalled_disk::LogProgress;
 use crate::cluster::tables::members::{self, MemberRow};
-use crate::cluster::tables::settings;
-use crate::db::{self, AsInternal, Consistency, DiskSpace, Lag, Level, NodeId, PingError, ResponseTimeout, Statement};
-
-/// How long a periodic round waits for its write. A transaction may hold the write lock for a minute.
-const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
+use crate::db::{self, AsInternal, Consistency, Lag, Level, NodeId, PingError, ResponseTimeout, Statement};
 
 /// A member's role in the last two heartbeat rounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,9 +32,8 @@ impl Liveness {
         self.lagging.lock().clear();
     }
 
-    /// Pings all members at the same time and records the responses in one statement. Returns the roles in the last
-    /// round and now.
-    pub async fn heartbeat(&self, is_periodic: bool) -> Result<RoleChanges, db::Error> {
+    /// Pings all members at the same time and records what has changed. Returns the roles in the last round and now.
+    pub async fn heartbeat(&self, round: Round) -> Result<RoleChanges, db::Error> {
         let rows = self.system_db.read(Consistency::Local, members::all).await?;
         let (stored, last) = (self.system_db.internal().stored(), self.system_db.status().last_log_index);
         let time_limit = self.local.lengthened(ResponseTimeout::LIVENESS);
@@ -82,49 +77,15 @@ impl Liveness {
         self.store_unreachable(&rows, &alive).await?;
         self.store_stalled(&rows).await?;
         self.compare_clocks(&responding, ResponseTimeout::LIVENESS).await;
-        // Without disk space for the log, the write would block Raft.
-        let has_space = *self.system_db.internal().space().borrow() > DiskSpace::None;
-        if has_space && !alive.is_empty() {
-            self.discount_outage(&rows, &alive).await?;
-            let ids: Vec<String> = alive.iter().map(ToString::to_string).collect();
-            let sql = format!("UPDATE core_cluster_members SET last_heartbeat = ?1 WHERE id IN ({})", ids.join(", "));
-            let mut write = std::pin::pin!(self.system_db.execute(&sql, [self.local.now().to_string()]));
-            if !is_periodic {
-                write.await?;
-            } else if let Ok(written) = tokio::time::timeout(RECORD_TIMEOUT, db::periodic(&mut write)).await {
-                written?;
-            } else if !self.system_db.status().has_quorum {
-                write.await?;
-            }
-        }
+        let is_unfit = |id: &NodeId| matches!(lags.get(id), Some((false, _)));
+        let unfit = alive.iter().copied().filter(is_unfit).collect();
+        let has_stall = alive.iter().copied().any(reports_stall);
+        self.record_round(round, &rows, &Responses { alive, unfit, has_stall }).await?;
         let voters = self.system_db.status().voters;
         let now: BTreeMap<Name, Role> =
             rows.into_iter().map(|row| (row.identity.name.clone(), row.role(&voters))).collect();
         let before = std::mem::replace(&mut *self.last_roles.lock(), now.clone());
         Ok(changes(&before, &now))
-    }
-
-    /// In a leader's first round, excludes the time since the last round from each member's absence. An upgrade skips
-    /// members that have been absent for too long.
-    async fn discount_outage(&self, rows: &[MemberRow], alive: &[NodeId]) -> Result<(), db::Error> {
-        let term = self.system_db.status().term;
-        if *self.recorded_term.lock() == term {
-            return Ok(());
-        }
-        let stored = self.system_db.read(Consistency::Local, settings::all).await?.unwrap_or_default();
-        let (now, last_round) = (self.local.now(), rows.iter().map(|row| row.last_heartbeat).max());
-        let outage = last_round.and_then(|last| now.since(last)).unwrap_or_default();
-        let notes = rows.iter().filter(|row| !alive.contains(&row.id)).map(|row| {
-            let since = settings::absent_since(&stored, row.id, row.last_heartbeat).unix_seconds();
-            let since = since.saturating_add_unsigned(outage.as_secs()).min(now.unix_seconds());
-            Statement::new(settings::PUT).bind(settings::absence_note(row.id)).bind(since.to_string())
-        });
-        let notes: Vec<Statement> = notes.collect();
-        if !notes.is_empty() && settings::upgrade_without_after(&stored).is_some() {
-            self.system_db.batch(notes).await?;
-        }
-        *self.recorded_term.lock() = term;
-        Ok(())
     }
 
     /// Stores changes to the set of unresponsive members. Triggers turn them into events.

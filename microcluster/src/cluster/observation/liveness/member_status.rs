@@ -30,7 +30,7 @@ impl Liveness {
             self.clock_differences(&all, ResponseTimeout::REQUEST)
         );
         let mut rows = self.system_db.read(Consistency::Local, members::all).await?;
-        let highest = members::highest(&rows);
+        let (highest, responding) = (members::highest(&rows), members::responding(&rows));
         rows.retain(wanted);
         let new: Vec<MemberRow> = rows.iter().filter(|row| !statuses.contains_key(&row.id)).cloned().collect();
         statuses.extend(self.probe_all(&new).await);
@@ -50,6 +50,13 @@ impl Liveness {
             (report.is_left_behind, report.never_leads) = (is_left_behind, never_leads);
             (report.host, report.is_rebuilding, report.failure_domain) = (host, is_rebuilding, domain);
             (report.clock_ahead_ms, report.labels, report.never_votes) = (clock, labels, never_votes);
+            if status.is_online() {
+                report.last_heartbeat = self.local.now();
+            } else if responding.contains(&row_id) {
+                // The stored time may be old. With a quorum, the leader would have recorded a longer absence.
+                let recent = self.last_response(row_id).or_else(|| raft.has_quorum.then(|| self.local.now()));
+                report.last_heartbeat = recent.unwrap_or(report.last_heartbeat);
+            }
             report.disk_hangs = stalled.contains(report.name.as_str());
             report.reaches_others = report.status == MemberStatus::Unreachable && self.has_heard_from(row_id);
             report.lacks_data = report.status == MemberStatus::Unreachable && self.awaits_rebuild(&report.name);

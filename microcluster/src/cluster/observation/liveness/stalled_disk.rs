@@ -4,12 +4,20 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
-use crate::db::NodeId;
+use crate::db::{AsInternal, Database, NodeId};
+use crate::supervisor::Task;
 
 /// For how many consecutive heartbeats a member must persist nothing to count as stalled.
 const ROUNDS: u32 = 2;
 /// The minimum duration of a stall. A disk that is merely slow finishes a sync sooner.
 const STALL_DURATION_MIN: Duration = Duration::from_secs(8);
+/// The longest time between two probes of a member's disk.
+const PROBE_INTERVAL_MAX: Duration = Duration::from_secs(10);
+
+/// Probes this member's disk periodically, because an idle cluster has no write that would reveal a fault.
+pub(crate) async fn probe_disk(db: &Database, heartbeat_interval: Duration, task: &Task) {
+    task.every(heartbeat_interval.min(PROBE_INTERVAL_MAX), || db.internal().probe_disk()).await;
+}
 
 /// A member's position in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -66,10 +66,15 @@ pub(super) fn find(
     let absence = |row: &&MemberRow| {
         // The setting applies to one target level, and not to later upgrades.
         let is_named = settings.get(&note(row.id)) == Some(&target.to_string());
-        let silence = now.since(settings::absent_since(&settings, row.id, row.last_heartbeat));
-        Some((row.id, absence(row, cluster, is_named, idle_timeout, silence)?))
+        Some((row.id, absence(row, cluster, is_named, idle_timeout, silence(row, rows, &settings, now))?))
     };
     Ok(behind.iter().filter_map(absence).collect())
+}
+
+/// How long a member has been absent. `None` until the leader has recorded that, because its stored time may be old.
+fn silence(row: &MemberRow, rows: &[MemberRow], stored: &BTreeMap<String, String>, now: Timestamp) -> Option<Duration> {
+    let is_absent = !members::responding(rows).contains(&row.id);
+    now.since(settings::absent_since(stored, row.id, row.last_heartbeat)).filter(|_| is_absent)
 }
 
 fn absence(
@@ -163,8 +168,8 @@ impl Upgrades {
         let settings = self.system_db.read(Consistency::Local, settings::all).await?.unwrap_or_default();
         let Some(idle_timeout) = settings::upgrade_without_after(&settings) else { return Ok(()) };
         for row in view.rows.iter().filter(|row| !row.role.is_joining() && view.only_declarations_wait_for(row)) {
-            let (id, since) = (row.id, settings::absent_since(&settings, row.id, row.last_heartbeat));
-            if self.local.now().since(since).is_some_and(|silence| silence >= idle_timeout)
+            let id = row.id;
+            if silence(row, &view.rows, &settings, self.local.now()).is_some_and(|silence| silence >= idle_timeout)
                 && self.is_unresponsive(row).await
             {
                 self.system_db.local_transaction(move |tx| skip_declarations(tx, id)).await?;
@@ -220,6 +225,16 @@ mod tests {
     use super::super::version_compatibility::tests::{level_of, view};
     use super::*;
     use crate::cluster::tables::members::RowRole;
+
+    #[test]
+    fn an_old_stored_time_is_no_silence_until_a_later_round_lacks_the_member() {
+        let at = |seconds| Timestamp::from_unix_seconds(seconds).unwrap();
+        let mut rows = view(1, &[(1, RowRole::Voter, 1), (2, RowRole::Voter, 1)], &[]).rows;
+        rows.iter_mut().for_each(|row| row.last_heartbeat = at(100));
+        assert_eq!(silence(&rows[1], &rows, &BTreeMap::new(), at(9_000)), None);
+        (rows[0].last_heartbeat, rows[1].last_heartbeat) = (at(8_995), at(8_990));
+        assert_eq!(silence(&rows[1], &rows, &BTreeMap::new(), at(9_000)), Some(Duration::from_secs(10)));
+    }
 
     #[test]
     fn a_member_is_absent_by_name_by_silence_or_since_an_earlier_upgrade() {
