@@ -1,7 +1,6 @@
 //! Makes a backup on one member, while the cluster keeps serving.
 
 use std::io::{self, BufWriter, Write};
-use std::time::Instant;
 
 use bytes::Bytes;
 use futures_util::{Stream, stream};
@@ -25,12 +24,13 @@ use crate::tasks::blocking;
 const CHUNKS_MAX: usize = 4;
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// A copy of the database with its description.
+/// `None` marks the end of a complete backup.
+type Chunk = io::Result<Option<Bytes>>;
+
+/// A snapshot of the database with its description.
 #[derive(Debug)]
 pub(crate) struct CreatedBackup {
     pub description: BackupDescription,
-    /// The log entries per second that this member applied while it made the copy.
-    pub entry_rate: f64,
     copy: DatabaseCopy,
     step: Step,
 }
@@ -51,7 +51,7 @@ pub(super) async fn check_source(node: &Node) -> Result<(), CreateError> {
     node.source_check.run().await.map_err(|error| CreateError::Unsound(error.to_string()))
 }
 
-/// Copies the database with all writes that the cluster has acknowledged, or this member's replica if `is_local`.
+/// Pins the database with all writes that the cluster has acknowledged, or this member's replica if `is_local`.
 pub(crate) async fn take(state: &State, node: &Node, is_local: bool) -> Result<CreatedBackup, CreateError> {
     if !is_local {
         // `--local` may rescue a last copy whose indexes are corrupt. Checksums are verified in either case.
@@ -66,7 +66,6 @@ pub(crate) async fn take(state: &State, node: &Node, is_local: bool) -> Result<C
         None if !is_local => ClusterIdentity::establish(node).await.ok(),
         identity => identity,
     };
-    let started = Instant::now();
     let (copy, (rows, level)) = match node.system_db.internal().copy(|db| Ok((members::all(db)?, level(db)?))).await {
         Ok(copied) => copied,
         Err(error) => {
@@ -81,8 +80,6 @@ pub(crate) async fn take(state: &State, node: &Node, is_local: bool) -> Result<C
             return Err(CreateError::Copy { cause, is_disk_full });
         }
     };
-    let entries = node.system_db.status().applied_index.saturating_sub(copy.log.1);
-    let entry_rate = entries as f64 / started.elapsed().as_secs_f64();
     let cluster = node.cluster_certificate.current().fingerprint();
     let mut description = BackupDescription::new(FORMAT, node.now(), node.name.clone(), cluster);
     description.version = state.version().to_owned();
@@ -91,7 +88,7 @@ pub(crate) async fn take(state: &State, node: &Node, is_local: bool) -> Result<C
     (description.log_term, description.log_index) = copy.log;
     describe_state(&mut description, rows, &level, copy.bytes);
     let step = node.system_db.internal().steps().start("writing a backup", 0);
-    Ok(CreatedBackup { description, entry_rate, copy, step })
+    Ok(CreatedBackup { description, copy, step })
 }
 
 /// Puts the members, the level and the size of a database into the description of its backup.
@@ -104,8 +101,8 @@ pub(super) fn describe_state(description: &mut BackupDescription, members: Vec<M
 
 impl CreatedBackup {
     /// Writes the backup. Blocks.
-    pub fn write<W: Write>(&self, to: W, hash_on: HashOn) -> io::Result<W> {
-        Ok(checksummed_archive::write(Counted(to, &self.step), &self.description, self.copy.reader()?, hash_on)?.0)
+    pub fn write<W: Write>(self, to: W, hash_on: HashOn) -> io::Result<W> {
+        Ok(checksummed_archive::write(Counted(to, &self.step), &self.description, self.copy, hash_on)?.0)
     }
 
     /// Returns the backup as a stream, and the task that feeds it. An incomplete stream ends with an error.
@@ -117,17 +114,19 @@ impl CreatedBackup {
         let pipe = BufWriter::with_capacity(CHUNK_BYTES, Pipe(sender.clone()));
         let write = async move {
             let written = blocking("backup", move || self.write(pipe, hash_on).and_then(|mut pipe| pipe.flush())).await;
-            written.map_err(io::Error::other)??;
+            let written = written.map_err(io::Error::other).and_then(|written| written);
+            let end = written.as_ref().map(|()| None).map_err(|error| io::Error::other(Chain(error).to_string()));
             // The reader may be gone.
-            drop(sender.send(None).await);
-            Ok(())
+            drop(sender.send(end).await);
+            written
         };
         // A channel that closes without the end marker has lost its writer.
-        let next = |chunks: Option<mpsc::Receiver<Option<Bytes>>>| async {
+        let next = |chunks: Option<mpsc::Receiver<Chunk>>| async {
             let mut chunks = chunks?;
             match chunks.recv().await {
-                Some(chunk) => Some((Ok(chunk?), Some(chunks))),
-                None => Some((Err(io::Error::other("cannot read the copy of the database")), None)),
+                Some(Ok(chunk)) => Some((Ok(chunk?), Some(chunks))),
+                Some(Err(error)) => Some((Err(error), None)),
+                None => Some((Err(io::Error::other("the backup was cancelled")), None)),
             }
         };
         (stream::unfold(Some(chunks), next), write)
@@ -148,11 +147,11 @@ impl<W: Write> Write for Counted<'_, W> {
 }
 
 /// Sends each write as a chunk. Blocks while the reader is slower.
-struct Pipe(mpsc::Sender<Option<Bytes>>);
+struct Pipe(mpsc::Sender<Chunk>);
 
 impl Write for Pipe {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let sent = self.0.blocking_send(Some(Bytes::copy_from_slice(bytes)));
+        let sent = self.0.blocking_send(Ok(Some(Bytes::copy_from_slice(bytes))));
         sent.map_err(|_| io::Error::new(io::ErrorKind::BrokenPipe, "the reader of the backup has disconnected"))?;
         Ok(bytes.len())
     }

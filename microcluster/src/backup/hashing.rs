@@ -2,17 +2,19 @@
 
 use std::io::{self, Read};
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::Duration;
 use std::{panic, thread};
 
 // Faster than `sha2` on a CPU without SHA instructions.
 use ring::digest::{Context, Digest, SHA256};
+use tokio::sync::watch;
 
 use crate::tar_gz::BUFFER_BYTES;
 
 /// The number of buffers that circulate between the two threads, which bounds the memory.
 const BUFFERS: usize = 4;
-/// From this many log entries per second, a member counts as busy. Heartbeats alone stay well below it.
-const BUSY_ENTRY_RATE: f64 = 10.0;
+/// A member counts as busy if it applies a log entry within this time.
+const BUSY_WINDOW: Duration = Duration::from_millis(50);
 
 /// The thread that hashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,14 +26,16 @@ pub(crate) enum HashOn {
 }
 
 impl HashOn {
-    /// For a backup that a client waits for, on a member that applies this many log entries per second.
-    pub fn beside_writes(entry_rate: f64) -> HashOn {
-        HashOn::with_cores(cores(), entry_rate)
+    /// For a backup that a client waits for, on a member with this applied log index.
+    pub async fn beside_writes(applied: watch::Receiver<u64>) -> HashOn {
+        HashOn::with_cores(cores(), applied).await
     }
 
     /// On two cores, a backup with two threads would raise the latency of writes, which matters more than its duration.
-    fn with_cores(cores: usize, entry_rate: f64) -> HashOn {
-        if cores > 2 || entry_rate < BUSY_ENTRY_RATE { HashOn::Helper } else { HashOn::Caller }
+    async fn with_cores(cores: usize, mut applied: watch::Receiver<u64>) -> HashOn {
+        applied.mark_unchanged();
+        let is_busy = cores == 2 && tokio::time::timeout(BUSY_WINDOW, applied.changed()).await.is_ok();
+        if is_busy { HashOn::Caller } else { HashOn::Helper }
     }
 }
 
@@ -148,10 +152,15 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_backup_leaves_a_core_to_steady_writes() {
-        let chosen = [(2, 2.0), (2, 200.0), (3, 200.0)].map(|(cores, rate)| HashOn::with_cores(cores, rate));
-        assert_eq!(chosen, [HashOn::Helper, HashOn::Caller, HashOn::Helper]);
+    #[tokio::test]
+    async fn a_backup_leaves_a_core_to_steady_writes() {
+        let applied = watch::Sender::new(0);
+        assert_eq!(HashOn::with_cores(2, applied.subscribe()).await, HashOn::Helper);
+        for (cores, expected) in [(2, HashOn::Caller), (3, HashOn::Helper)] {
+            let write = async { applied.send_modify(|index| *index += 1) };
+            let (chosen, ()) = futures_util::future::join(HashOn::with_cores(cores, applied.subscribe()), write).await;
+            assert_eq!(chosen, expected, "{cores} cores");
+        }
     }
 
     #[test]

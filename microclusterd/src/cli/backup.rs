@@ -297,7 +297,7 @@ async fn take(client: &Client, local: bool, write: &mut dyn FnMut(&[u8]) -> anyh
     let mut meter = Meter::new();
     let mut bytes = 0;
     while let Some(chunk) = backup.next().await {
-        let chunk = chunk.context("the backup is incomplete")?;
+        let chunk = chunk.context("the backup is incomplete; the member's log has the cause")?;
         write(&chunk)?;
         bytes += chunk.len() as u64;
         meter.count(&chunk);

@@ -96,6 +96,10 @@ impl Site {
             }
             _ => {}
         }
+        if matches!(activity, Activity::Backup | Activity::LogShipping) {
+            // No disk has space for such a write-ahead log, so each backup starts with a temporary file.
+            daemon.add_arguments(["--wal-limit", "100TiB"]);
+        }
         // It shows whether the first member is still trusted.
         let peer = (activity == Activity::MemberRenewal).then(|| Daemon::new("c2"));
         let cluster = TestCluster::of([daemon].into_iter().chain(peer).collect()).await;

@@ -6,29 +6,24 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use rusqlite::Connection;
+use tokio_util::sync::DropGuard;
 
 use super::Database;
-use crate::entry::IncomingSnapshot;
-use crate::state::{Holder, OwnState, PinnedPages, SnapshotError, state_file};
-use crate::support::files::File;
+use crate::state::{BackupSource, Holder, PinnedPages, SnapshotError};
 use crate::support::internal_handle::Internal;
 use crate::support::state_files;
 use crate::support::tasks::{TaskLost, blocking};
 
-/// A copy of the database at one log index. Dropping it frees its disk space.
+/// The database at one log index, which reads as a SQLite file. Reads block. Dropping it frees what it holds.
 pub struct DatabaseCopy {
-    content: Content,
+    source: Arc<BackupSource>,
+    page: io::Cursor<Vec<u8>>,
     /// The size of the SQLite file.
     pub bytes: u64,
     /// The term and the index of the last log entry in the copy.
     pub log: (u64, u64),
-}
-
-enum Content {
-    /// Lets SQLite reset its write-ahead log while a client reads slowly.
-    File(IncomingSnapshot),
-    /// Needs no disk space.
-    Pages(Box<PinnedPages>),
+    /// Stops the task that watches the write-ahead log.
+    _watch: DropGuard,
 }
 
 /// Why the database was not copied.
@@ -41,13 +36,19 @@ pub enum CopyError {
     Lost(#[from] TaskLost),
 }
 
-impl DatabaseCopy {
-    /// Reads the SQLite file from its start. Blocks.
-    pub fn reader(&self) -> io::Result<Box<dyn Read + '_>> {
-        Ok(match &self.content {
-            Content::File(file) => Box::new(File::open(file.path())?),
-            Content::Pages(pages) => Box::new(pages.reader()),
-        })
+impl Read for DatabaseCopy {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.page.position() == self.page.get_ref().len() as u64 {
+            self.page = io::Cursor::new(self.source.next_page(std::mem::take(&mut self.page).into_inner())?);
+        }
+        self.page.read(buffer)
+    }
+}
+
+impl Drop for DatabaseCopy {
+    /// Closing a large file that was removed takes long, so the task on Raft's runtime must not be its last owner.
+    fn drop(&mut self) {
+        self.source.abandon("the backup is closed".to_owned());
     }
 }
 
@@ -66,7 +67,7 @@ impl Database {
 
 /// Copies the local replica.
 impl Internal<Database> {
-    /// Copies this replica as it is now, and reads from the same state. Writes continue meanwhile.
+    /// Pins this replica as it is now, and reads from the same state. Writes continue meanwhile.
     pub async fn copy<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Connection) -> rusqlite::Result<T> + Send + 'static,
@@ -74,20 +75,19 @@ impl Internal<Database> {
         let (shared, dir) = (Arc::clone(&self.inner.shared), self.state_dir());
         let step = shared.steps.start("copying its database for a backup", shared.state_bytes());
         let meter = step.meter();
-        let copy = move || -> Result<_, SnapshotError> {
-            let state = OwnState::new(Arc::clone(&shared));
-            let (meta, bytes, content, read_value) = if state.has_space_for_copy(&dir)? {
-                let (meta, file, read_value) = state.copy(&dir, &meter, read)?;
-                // A single file, that is read where nothing can be written.
-                state_file::set_journal_mode(&state_file::connect(file.path())?, "delete")?;
-                (meta, std::fs::metadata(file.path())?.len(), Content::File(file), read_value)
-            } else {
-                let (meta, pages, read_value) = PinnedPages::take(&shared, Holder::Copy, read)?;
-                (meta, pages.bytes(), Content::Pages(Box::new(pages)), read_value)
-            };
-            let log = meta.last_log_id.map_or((0, 0), |log_id| (log_id.leader_id.term, log_id.index));
-            Ok((DatabaseCopy { content, bytes, log }, read_value))
+        let pin = move || -> Result<_, SnapshotError> {
+            let (meta, view, read_value) = PinnedPages::take(&shared, Holder::Copy, read)?;
+            Ok((meta, Arc::new(BackupSource::new(shared, dir, view, &meter)?), read_value))
         };
-        Ok(blocking("copy of the database", copy).await??)
+        let (meta, source, read_value) = blocking("copy of the database", pin).await??;
+        let (watched, stop) = (Arc::clone(&source), self.inner.cancelled.child_token());
+        let _watch = stop.clone().drop_guard();
+        self.inner.own_tasks.spawn(async move {
+            if stop.run_until_cancelled(watched.release_for_wal()).await.is_none() {
+                watched.abandon("the member is stopping".to_owned());
+            }
+        });
+        let log = meta.last_log_id.map_or((0, 0), |log_id| (log_id.leader_id.term, log_id.index));
+        Ok((DatabaseCopy { bytes: source.bytes(), source, page: io::Cursor::default(), log, _watch }, read_value))
     }
 }

@@ -40,8 +40,8 @@ pub(super) async fn find_unrepeatable_writes(
     let mut log = shared.log.get().ok_or("the log is not open")?.clone();
     let state = OwnState::new(Arc::clone(shared));
     let state_dir = dir.to_owned();
-    let copied = blocking("copy of the state", move || state.copy(&state_dir, &Meter::default(), |_| Ok(())));
-    let (meta, copy, ()) = copied.await??;
+    let copied = blocking("copy of the state", move || state.copy(&state_dir, &Meter::default()));
+    let (meta, copy) = copied.await??;
     let path = copy.path().to_owned();
     let mut applier = blocking("dry run", move || Applier::open(&path)).await??;
     applier.skipping = Some(Skipping::within(&[]));

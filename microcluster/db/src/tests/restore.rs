@@ -14,9 +14,9 @@ use crate::{Consistency, Counter, Database, Error, RestoreError, RestoreParamete
 /// The file for a restore of the present tables.
 pub(super) async fn taken(db: &Database) -> RestoreFile {
     db.linearize().await.unwrap();
-    let (copy, ()) = db.internal().copy(|_| Ok(())).await.unwrap();
+    let (mut copy, ()) = db.internal().copy(|_| Ok(())).await.unwrap();
     let file = db.internal().restore_file();
-    std::io::copy(&mut copy.reader().unwrap(), &mut std::fs::File::create(file.path()).unwrap()).unwrap();
+    std::io::copy(&mut copy, &mut std::fs::File::create(file.path()).unwrap()).unwrap();
     keep_application_tables(&file.path(), &[], &[]).unwrap();
     file
 }

@@ -150,14 +150,14 @@ fn a_backup_on_a_full_disk_is_a_consistent_snapshot() {
             if round % 2 == 0 {
                 cluster.shorten_log_now(1).await;
             }
-            let (copy, expected) =
+            let (mut copy, expected) =
                 db.internal().copy(move |view| view.query_row(sum, [], |row| row.get::<_, String>(0))).await.unwrap();
             for _ in 0..2 {
                 script(&db, change).await.unwrap();
                 cluster.shorten_log_now(1).await;
             }
             let file = tempfile::NamedTempFile::new().unwrap();
-            assert_eq!(std::io::copy(&mut copy.reader().unwrap(), &mut file.as_file()).unwrap(), copy.bytes);
+            assert_eq!(std::io::copy(&mut copy, &mut file.as_file()).unwrap(), copy.bytes);
             let file = rusqlite::Connection::open(file.path()).unwrap();
             let text = |sql| file.query_row(sql, [], |row| row.get::<_, String>(0)).unwrap();
             assert_eq!(
@@ -174,9 +174,9 @@ fn a_member_that_is_short_of_space_leaves_deleted_rows_to_a_vacuum() {
         let cluster = Cluster::with_schema(1, "CREATE TABLE t(a)").await;
         let (db, free) = (cluster.db(1), cluster.dir(1).join("free-bytes"));
         let has_secret = async || {
-            let (copy, ()) = db.internal().copy(|_| Ok(())).await.unwrap();
+            let (mut copy, ()) = db.internal().copy(|_| Ok(())).await.unwrap();
             let mut bytes = Vec::new();
-            copy.reader().unwrap().read_to_end(&mut bytes).unwrap();
+            copy.read_to_end(&mut bytes).unwrap();
             String::from_utf8_lossy(&bytes).contains("secret")
         };
         let insert = "INSERT INTO t VALUES (replace(hex(zeroblob(9000)), '00', 'secret'))";

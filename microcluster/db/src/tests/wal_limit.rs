@@ -1,9 +1,10 @@
 //! The limit of the write-ahead log.
 
+use std::io::Read;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::harness::{Cluster, number, until};
+use crate::harness::{Cluster, is_copy, number, until};
 use crate::state::PinnedSnapshot;
 use crate::support::internal_handle::AsInternal;
 use crate::{Budgets, Consistency, Contents, Database, Error};
@@ -181,6 +182,51 @@ async fn a_copy_of_the_database_may_exceed_the_limit() {
     copy.unwrap();
     until("the WAL shrinks", || async { cluster.state_bytes(1, ".db-wal") == 0 }).await;
     assert_eq!(number(&db, "SELECT length(a) FROM t").await, ROW_BYTES.cast_signed());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_stalled_backup_is_copied_and_it_does_not_hold_the_wal() {
+    let cluster = cluster_with_limit::<LIMIT>().await;
+    let db = cluster.db(1);
+    write(&cluster).await;
+    let (mut fast, ()) = db.internal().copy(|_| Ok(())).await.unwrap();
+    let (mut slow, ()) = db.internal().copy(|_| Ok(())).await.unwrap();
+    assert_eq!(fast.log, slow.log);
+    let mut expected = Vec::new();
+    fast.read_to_end(&mut expected).unwrap();
+    drop(fast);
+    assert_eq!(cluster.state_files(1, is_copy).len(), 0);
+
+    // It stalls in the middle of a page.
+    let mut received = vec![0; 1_000_001];
+    slow.read_exact(&mut received).unwrap();
+    db.execute("DELETE FROM big WHERE rowid > 3900", ()).await.unwrap();
+    for _ in 0..LIMIT / ROW_BYTES {
+        write(&cluster).await;
+    }
+    until("the WAL is reset", || async { write(&cluster).await < LIMIT / 2 }).await;
+    assert_eq!(cluster.state_files(1, is_copy).len(), 1);
+    slow.read_to_end(&mut received).unwrap();
+    assert!(received == expected && slow.bytes == expected.len() as u64);
+    drop(slow);
+    until("the copy is removed", || async { cluster.state_files(1, is_copy).is_empty() }).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stalled_backup_without_space_for_a_copy_fails_before_the_wal_fills_the_disk() {
+    let cluster = cluster_with_limit::<LIMIT>().await;
+    let db = cluster.db(1);
+    let set_free = |mib: u64| {
+        std::fs::write(cluster.dir(1).join("new"), (mib << 20).to_string()).unwrap();
+        std::fs::rename(cluster.dir(1).join("new"), cluster.dir(1).join("free-bytes")).unwrap();
+    };
+    set_free(100);
+    let (mut stalled, ()) = db.internal().copy(|_| Ok(())).await.unwrap();
+    while write(&cluster).await < 3 * LIMIT {}
+    set_free(70);
+    until("the WAL is reset", || async { cluster.state_bytes(1, ".db-wal") < LIMIT }).await;
+    let error = stalled.read_exact(&mut [0]).unwrap_err().to_string();
+    assert!(error.contains("concurrent writes need the free disk space"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -32,11 +32,11 @@ pub async fn backup_take(
     Extension(context): Extension<RequestContext>,
 ) -> Result<Response> {
     let node = state.node()?;
+    let hash_on = HashOn::beside_writes(node.system_db.applied_index_watch()).await;
     let taken = backup::take(&state, &node, flags.has("local")).await?;
     let time = taken.description.made_at.to_string().replace(':', "");
     let name = format!("attachment; filename=\"{}.{time}.tar.gz\"", taken.description.made_by);
     let made_at = taken.description.made_at.to_string();
-    let hash_on = HashOn::beside_writes(taken.entry_rate);
     let (chunks, written) = taken.chunks(hash_on);
     context.tasks.spawn("backup", async move {
         match written.await {

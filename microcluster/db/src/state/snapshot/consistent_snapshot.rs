@@ -1,5 +1,5 @@
-//! Builds the snapshots for Raft and for online backups: a read transaction pins a view of the state, which is copied
-//! page by page while writes continue.
+//! Builds the snapshots for Raft: a read transaction pins a view of the state, which is copied page by page while
+//! writes continue.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,7 +10,6 @@ use rusqlite::backup::{Backup, StepResult};
 
 use super::disk_space::check_space;
 use crate::entry::{IncomingSnapshot, SnapshotMeta, SnapshotSource};
-use crate::state::disk::free_space::HEADROOM_BYTES;
 use crate::state::error::SnapshotError;
 use crate::state::position::{Position, read_position};
 use crate::state::reads::reader_pool::{Readers, open_read_only};
@@ -38,37 +37,20 @@ impl OwnState {
         Ok(PinnedSnapshot::take(&self.0.readers)?.meta())
     }
 
-    /// Whether `dir` has space for a copy for a client. The client decides how long that lives, so it has to leave the
-    /// headroom free.
-    pub(crate) fn has_space_for_copy(&self, dir: &Path) -> Result<bool, SnapshotError> {
-        let size = PinnedSnapshot::take(&self.0.readers)?.bytes()?;
-        match check_space(dir, size.saturating_add(HEADROOM_BYTES)) {
-            Err(SnapshotError::DiskFull { .. }) => Ok(false),
-            checked => checked.map(|()| !self.0.has_shortage()),
-        }
-    }
-
-    /// Copies the present state into a new file in `dir`, and reads from the same view.
-    pub(crate) fn copy<T>(
-        &self,
-        dir: &Path,
-        meter: &Meter,
-        read: impl FnOnce(&Connection) -> rusqlite::Result<T>,
-    ) -> Result<(SnapshotMeta, IncomingSnapshot, T), SnapshotError> {
+    /// Copies the present state into a new file in `dir`.
+    pub(crate) fn copy(&self, dir: &Path, meter: &Meter) -> Result<(SnapshotMeta, IncomingSnapshot), SnapshotError> {
         let _hold = self.0.wal.hold(Holder::Copy);
         let pinned = PinnedSnapshot::take(&self.0.readers)?;
         check_space(dir, pinned.bytes()?)?;
-        let read_value = pinned.read(read)?;
-        Ok((pinned.meta(), pinned.copy_to(dir, meter)?, read_value))
+        Ok((pinned.meta(), pinned.copy_to(dir, meter)?))
     }
 }
 
 impl SnapshotSource for OwnState {
     fn copy_to(&self, dir: &Path, meter: &Meter) -> io::Result<(SnapshotMeta, IncomingSnapshot)> {
-        let copied = self.0.check_source().and_then(|()| self.copy(dir, meter, |_| Ok(())));
+        let copied = self.0.check_source().and_then(|()| self.copy(dir, meter));
         // The copy or a check may have found corruption meanwhile.
-        let (meta, file, ()) = self.0.check_source().and(copied).map_err(io::Error::other)?;
-        Ok((meta, file))
+        self.0.check_source().and(copied).map_err(io::Error::other)
     }
 
     fn announced_bytes(&self) -> u64 {

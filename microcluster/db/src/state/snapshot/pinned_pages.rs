@@ -1,11 +1,11 @@
-//! Reads a pinned view of the state as a SQLite file, for a scrub, or a backup on a disk without space for a copy.
+//! Reads a pinned view of the state as a SQLite file, for a scrub or a backup.
 //!
 //! While a read transaction is open, SQLite changes neither the frames of the write-ahead log (WAL) that it sees, nor
 //! the pages of the file that are in none of them. A page of the view is therefore its last such frame, or else the
 //! page of the file.
 
 use std::collections::HashMap;
-use std::io::{self, Read};
+use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -48,14 +48,6 @@ pub(crate) struct PinnedPages {
     _hold: Hold,
 }
 
-/// Reads [`PinnedPages`] from the start.
-struct PageReader<'a> {
-    pages: &'a PinnedPages,
-    /// The number of the page in `page`, from 1 on.
-    number: u64,
-    page: io::Cursor<Vec<u8>>,
-}
-
 impl PinnedPages {
     /// Pins the present state, and reads from the same view.
     pub fn take<T>(
@@ -74,8 +66,8 @@ impl PinnedPages {
         self.pages * self.page_bytes
     }
 
-    pub fn reader(&self) -> impl Read + '_ {
-        PageReader { pages: self, number: 0, page: io::Cursor::default() }
+    pub fn page_bytes(&self) -> u64 {
+        self.page_bytes
     }
 
     fn open(path: &Path, hold: Hold) -> Result<PinnedPages, SnapshotError> {
@@ -110,8 +102,8 @@ impl PinnedPages {
         result
     }
 
-    /// The outer error is a lack of disk space.
-    fn read_page(&self, number: u64, page: &mut [u8]) -> io::Result<Result<(), SnapshotError>> {
+    /// Pages are numbered from 1 on. The outer error is a lack of disk space.
+    pub fn read_page(&self, number: u64, page: &mut [u8]) -> io::Result<Result<(), SnapshotError>> {
         if number.is_multiple_of(PAGES_PER_CHECK) {
             self.check_growth()?;
         }
@@ -125,14 +117,15 @@ impl PinnedPages {
         Ok(read)
     }
 
-    /// The view keeps all later writes in the WAL, and their checkpoint may need as much space again.
-    fn check_growth(&self) -> io::Result<()> {
+    /// The view keeps all later writes in the WAL, and their checkpoint may need as much space again. Returns
+    /// their size.
+    pub fn check_growth(&self) -> io::Result<u64> {
         let growth = self.wal.metadata()?.len().saturating_sub(self.wal_bytes);
         if growth > GROWTH_BYTES_FREE && free_bytes(&self.dir)? < growth + RESERVE_BYTES {
             let message = "concurrent writes need the free disk space; free some, or write less meanwhile";
             return Err(io::Error::new(io::ErrorKind::StorageFull, message));
         }
-        Ok(())
+        Ok(growth)
     }
 }
 
@@ -154,16 +147,4 @@ fn pin(path: &Path) -> Result<(PinnedSnapshot, u64), SnapshotError> {
         }
     }
     Err(rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_BUSY), None).into())
-}
-
-impl Read for PageReader<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.page.position() == self.page.get_ref().len() as u64 && self.number < self.pages.pages {
-            let mut page = std::mem::take(&mut self.page).into_inner();
-            page.resize(self.pages.page_bytes as usize, 0);
-            self.pages.read_page(self.number + 1, &mut page)?.map_err(io::Error::other)?;
-            (self.number, self.page) = (self.number + 1, io::Cursor::new(page));
-        }
-        self.page.read(buffer)
-    }
 }

@@ -32,6 +32,7 @@ fn a_lone_member_fails_only_what_meets_the_damage_until_it_is_salvaged() {
         let spread = "INSERT INTO other SELECT a FROM t";
         assert!(matches!(db.execute(spread, ()).await, Err(Error::Busy { .. })));
         assert!(db.local_transaction(move |tx| tx.execute(spread, ())).await.is_err());
+        until("the member knows of the damage", async || db.internal().corruption().is_known()).await;
         assert!(
             db.internal().copy(|_| Ok(())).await.is_err()
                 && db.internal().shrink().await.is_err()

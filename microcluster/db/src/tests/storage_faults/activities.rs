@@ -9,6 +9,7 @@ use crate::NodeId;
 use crate::database::RestoreFile;
 use crate::harness::script;
 use crate::state::PinnedSnapshot;
+use crate::state::disk::free_space::{HEADROOM_BYTES, RESERVE_BYTES};
 use crate::support::internal_handle::AsInternal;
 use crate::tests::restore::{restore_parameters, taken};
 
@@ -64,6 +65,11 @@ impl Activity {
                 script(&db, "INSERT INTO other VALUES (zeroblob(40000)); DELETE FROM other").await.unwrap();
                 site.settle().await;
             }
+            Activity::Backup => {
+                // Enough for a copy now, but not after the write-ahead log has grown. So the backup starts with it.
+                let free = RESERVE_BYTES + HEADROOM_BYTES + site.cluster.db(FOLLOWER).inner.shared.budgets.wal_bytes;
+                std::fs::write(site.cluster.dir(FOLLOWER).join("free-bytes"), free.to_string()).unwrap();
+            }
             Activity::StreamedBackup => {
                 site.compact_everywhere().await;
                 site.write(LEADER, 2).await;
@@ -77,7 +83,7 @@ impl Activity {
                 return (FOLLOWER, Prepared::File(file));
             }
             Activity::Start => site.crash(FOLLOWER).await,
-            Activity::Compaction | Activity::Backup | Activity::Shutdown => {}
+            Activity::Compaction | Activity::Shutdown => {}
         }
         (
             if matches!(self, Activity::SendSnapshot | Activity::Compaction) { LEADER } else { FOLLOWER },
@@ -108,9 +114,8 @@ impl Activity {
             (Activity::Vacuum, _) => drop(timeout(TIME_LIMIT, site.cluster.db(subject).internal().shrink()).await),
             (Activity::Backup | Activity::StreamedBackup, _) => {
                 let file = tempfile::NamedTempFile::new().unwrap();
-                if let Ok((copy, ())) = site.cluster.db(subject).internal().copy(|_| Ok(())).await
-                    && let Ok(bytes) =
-                        copy.reader().and_then(|mut reader| std::io::copy(&mut reader, &mut file.as_file()))
+                if let Ok((mut copy, ())) = site.cluster.db(subject).internal().copy(|_| Ok(())).await
+                    && let Ok(bytes) = std::io::copy(&mut copy, &mut file.as_file())
                 {
                     assert_eq!(bytes, copy.bytes);
                     site.check_file(&rusqlite::Connection::open(file.path()).unwrap());
