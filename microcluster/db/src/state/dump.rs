@@ -273,14 +273,19 @@ pub(super) fn rowid_name(
     columns: &[DumpedColumn],
 ) -> rusqlite::Result<Option<&'static str>> {
     // The primary key is the rowid if it has no index.
-    let has_none = "SELECT (SELECT wr FROM pragma_table_list WHERE schema = 'main' AND name = ?1) OR (
-        EXISTS (SELECT 1 FROM pragma_table_xinfo(?1) WHERE pk > 0)
-        AND NOT EXISTS (SELECT 1 FROM pragma_index_list(?1) WHERE origin = 'pk'))";
-    if connection.query_row(has_none, [table], |row| row.get(0))? {
+    let has_alias = "SELECT EXISTS (SELECT 1 FROM pragma_table_xinfo(?1) WHERE pk > 0)
+        AND NOT EXISTS (SELECT 1 FROM pragma_index_list(?1) WHERE origin = 'pk')";
+    if is_without_rowid(connection, table)? || connection.query_row(has_alias, [table], |row| row.get(0))? {
         return Ok(None);
     }
     let is_free = |name: &&str| !columns.iter().any(|column| column.name.eq_ignore_ascii_case(name));
     Ok(["rowid", "_rowid_", "oid"].into_iter().find(is_free))
+}
+
+/// Whether a table of the main database is WITHOUT ROWID. Only such a table is also an index. `PRAGMA table_list` would
+/// visit all tables for each one.
+pub(super) fn is_without_rowid(connection: &Connection, table: &str) -> rusqlite::Result<bool> {
+    connection.prepare(&format!("PRAGMA main.index_info({})", identifier(table)))?.exists([])
 }
 
 fn quoted(text: &str) -> String {

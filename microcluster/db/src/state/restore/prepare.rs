@@ -13,7 +13,7 @@ use super::kept_cluster_tables::{drop_reserved, is_reserved};
 use super::{go_daemon, integrity, warnings};
 use crate::entry::{Statement, Value, is_corruption};
 use crate::sql::identifier;
-use crate::state::dump::{columns, rowid_name};
+use crate::state::dump::{columns, is_without_rowid, rowid_name};
 use crate::state::execution::determinism::add_clock_to_checks;
 use crate::state::execution::determinism::allow_list::TABLE_MODULES;
 use crate::state::execution::executor::rejected_key;
@@ -142,8 +142,7 @@ fn check_module(table: &RestoredTable) -> Result<(), ApplicationFileError> {
 
 /// Whether the table has the largest rowid, which the cluster does not let any statement write.
 fn has_largest_rowid(connection: &Connection, table: &str) -> rusqlite::Result<bool> {
-    let without_rowid = "SELECT wr FROM pragma_table_list(?1) WHERE schema = 'main'";
-    if connection.query_row(without_rowid, [table], |row| row.get(0))? {
+    if is_without_rowid(connection, table)? {
         return Ok(false);
     }
     let columns = columns(connection, table)?;
@@ -202,4 +201,30 @@ fn rows(connection: &Connection, table: &str) -> Result<Vec<Statement>, Applicat
         Ok(Statement { sql: sql.clone(), parameters })
     })?;
     Ok(rows.collect::<rusqlite::Result<_>>()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    use super::*;
+
+    #[test]
+    fn the_work_for_one_table_does_not_grow_with_the_number_of_tables() {
+        let steps_among = |others: usize| {
+            let mut connection = Connection::open_in_memory().unwrap();
+            let others: String = (0..others).map(|number| format!("CREATE TABLE other{number} (a);")).collect();
+            connection.execute_batch(&format!("{others} CREATE TABLE t (a)")).unwrap();
+            let steps = Arc::new(AtomicU64::new(0));
+            let counted = Arc::clone(&steps);
+            let count = move || {
+                counted.fetch_add(1, Ordering::Relaxed);
+                false
+            };
+            connection.progress_handler(1, Some(count)).unwrap();
+            assert!(!has_largest_rowid(&connection, "t").unwrap());
+            steps.load(Ordering::Relaxed)
+        };
+        assert_eq!(steps_among(200), steps_among(2));
+    }
 }

@@ -15,7 +15,7 @@ use crate::entry::is_local_fault;
 use crate::sql::identifier;
 use crate::state::disk::corruption::means_corruption;
 use crate::state::divergence;
-use crate::state::dump::columns;
+use crate::state::dump::{columns, is_without_rowid};
 use crate::state::replica::Replica;
 use crate::state::replica::digests::{Digest, TableSums};
 use crate::state::replica::wal_status::Holder;
@@ -175,11 +175,9 @@ fn feed_rows(
     hash: &mut Hashes,
     step: &Step,
 ) -> rusqlite::Result<()> {
-    let has_no_rowid = "SELECT wr FROM pragma_table_list WHERE schema = 'main' AND name = ?1";
-    let without_rowid: bool = connection.query_row(has_no_rowid, [table], |row| row.get(0))?;
     let name = identifier(table);
     // NOT INDEXED reads the table itself instead of an index. Tables without a rowid are in the order of their key.
-    let sql = if without_rowid {
+    let sql = if is_without_rowid(connection, table)? {
         format!("SELECT {columns} FROM {name}")
     } else if table.starts_with("sqlite_stat") {
         // ANALYZE visits the tables in an order that depends on the connection. So the rows are the same on all
