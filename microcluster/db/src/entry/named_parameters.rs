@@ -16,6 +16,8 @@ use super::value::Value;
 ///
 /// Closures can also use `rusqlite::named_params!`. Async handlers and hooks cannot, because it is not `Send`.
 ///
+/// SQLite compares each name with all earlier ones when it compiles a statement. For thousands of parameters, use `?`.
+///
 /// ```
 /// # mod microcluster { pub use microcluster_db as db; }
 /// use microcluster::db::{Database, Error, Named};
@@ -163,6 +165,15 @@ mod tests {
             }
         }
         assert_eq!(found("INSERT INTO nowhere VALUES (:a, :b)"), [Some(":a".into()), Some(":b".into())]);
+    }
+
+    /// The comparisons cannot be counted, but a search of all earlier names would make 10^11 of them.
+    #[test]
+    fn finding_the_names_takes_linear_time() {
+        let sql: String = (0..450_000).map(|number| format!(":p{number},")).collect();
+        let (done, found) = std::sync::mpsc::channel();
+        std::thread::spawn(move || done.send(places(&sql).len()));
+        assert_eq!(found.recv_timeout(std::time::Duration::from_secs(30)), Ok(450_000));
     }
 
     proptest! {

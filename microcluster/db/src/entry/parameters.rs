@@ -1,5 +1,6 @@
 //! Converts the caller's values to the parameters of a statement.
 
+use std::collections::HashSet;
 use std::num::TryFromIntError;
 
 use rusqlite::{Connection, ParamsFromIter, Row, Statement, ToSql};
@@ -190,6 +191,7 @@ tuple!(A, B, C, D, E, F, G, H);
 /// The name of each parameter of a statement, in SQLite's order; `None` for a parameter without a name.
 pub(crate) fn places(sql: &str) -> Vec<Option<&str>> {
     let mut places: Vec<Option<&str>> = Vec::new();
+    let mut names = HashSet::new();
     for (_, token) in tokens(sql) {
         match token.as_bytes() {
             [b'?', ..] => match token[1..].parse::<usize>() {
@@ -198,7 +200,7 @@ pub(crate) fn places(sql: &str) -> Vec<Option<&str>> {
                 Ok(_) => {}
                 Err(_) => places.push(None),
             },
-            [b':' | b'@' | b'$', _, ..] if !places.contains(&Some(token)) => places.push(Some(token)),
+            [b':' | b'@' | b'$', _, ..] if names.insert(token) => places.push(Some(token)),
             _ => {}
         }
     }
