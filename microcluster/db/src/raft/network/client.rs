@@ -31,6 +31,9 @@ const PING_INTERVAL: Duration = Duration::from_millis(100);
 const CALLS_MAX: usize = 1_024;
 /// How long the connections to a node that is no member stay without a call. Joiners get calls too.
 const UNUSED_MAX: Duration = Duration::from_secs(60);
+/// The same for a former member, to which only the last calls of its removal go.
+const FORMER_UNUSED_MAX: Duration = Duration::from_secs(5);
+const _: () = assert!(RESPONSE_MAX.as_millis() < FORMER_UNUSED_MAX.as_millis());
 /// Calls of more bytes are large.
 const PROMPT_BYTES_MAX: usize = 256 << 10;
 
@@ -51,6 +54,7 @@ struct Peer {
     bulk: Calls,
     /// Since when it has been no member, and has had no call.
     unused_since: Option<Instant>,
+    has_been_member: bool,
 }
 
 /// The queue of one connection.
@@ -190,11 +194,20 @@ impl Peers {
         connection::dedicated(&*self.connector, &self.generation, id, address).await
     }
 
+    /// Notes a member, which may be removed again before the next [`Peers::forget_former_members`].
+    pub fn note_member(&self, id: NodeId, address: &str) {
+        self.peers.lock().entry(id).or_insert_with(|| self.new_peer(id, address)).has_been_member = true;
+    }
+
     /// Drops the connections and observations of nodes that are no members, once nothing calls them any more.
     pub fn forget_former_members(&self, is_member: impl Fn(NodeId) -> bool) {
         let now = Instant::now();
         let mut peers = self.peers.lock();
-        peers.retain(|id, peer| is_member(*id) || now - *peer.unused_since.get_or_insert(now) < UNUSED_MAX);
+        peers.retain(|id, peer| {
+            peer.has_been_member |= is_member(*id);
+            let unused_max = if peer.has_been_member { FORMER_UNUSED_MAX } else { UNUSED_MAX };
+            is_member(*id) || now - *peer.unused_since.get_or_insert(now) < unused_max
+        });
         self.links.lock().retain(|id, _| is_member(*id) || peers.contains_key(id));
     }
 
@@ -235,7 +248,7 @@ impl Peers {
         };
         let prompt = calls(None);
         let bulk = calls(Some(&prompt));
-        Peer { address: address.to_owned(), silence, prompt, bulk, unused_since: None }
+        Peer { address: address.to_owned(), silence, prompt, bulk, unused_since: None, has_been_member: false }
     }
 }
 

@@ -76,6 +76,7 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
     type Network = Network;
 
     async fn new_client(&mut self, target: NodeId, peer: &Peer) -> Network {
+        self.peers.note_member(target, &peer.address);
         let (shared, address) = (self.clone(), peer.address.clone());
         Network { shared, target, address, sends_heartbeats: false, snapshot_backoff: SNAPSHOT_BACKOFF }
     }

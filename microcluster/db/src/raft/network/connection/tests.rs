@@ -86,6 +86,24 @@ async fn nothing_stays_of_a_former_member() {
     assert_eq!(links.map(|link| link.strong_count() > 0), [true, true, false]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_removed_member_is_forgotten_sooner_than_a_joiner() {
+    let (sender, _ends) = mpsc::unbounded_channel();
+    let peers = Peers::new(Arc::new(Far(sender)), Arc::default());
+    let [joiner, removed, brief] = [2, 3, 4];
+    let links = [joiner, removed, brief].map(|id| {
+        drop(peers.start(id, "127.0.0.1:2", Call::Ping).unwrap());
+        Arc::downgrade(&peers.link(id))
+    });
+    peers.forget_former_members(|id| id == removed);
+    peers.note_member(brief, "127.0.0.1:2");
+    for _ in 0..7 {
+        peers.forget_former_members(|_| false);
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    assert_eq!(links.map(|link| link.strong_count() > 0), [true, false, false]);
+}
+
 fn response(number: u64, reply: Reply) -> Vec<u8> {
     let mut frame = Vec::new();
     message::put_frame(&mut frame, kind::REPLY, number, &reply).unwrap();
