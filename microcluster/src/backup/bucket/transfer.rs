@@ -11,8 +11,8 @@ use super::{BackupBucket, BucketError};
 use crate::s3::{Multipart, Object};
 
 const UPLOAD_PART_BYTES_MIN: u64 = 8 << 20;
-/// S3 allows 10,000 parts. The rest is a margin for a database that does not compress.
-const UPLOAD_PARTS_PLANNED: u64 = 9_000;
+/// S3 allows 10,000 parts. The rest is a margin for a database that compression enlarges, by at most an eighth.
+const UPLOAD_PARTS_PLANNED: u64 = 8_800;
 /// Space in the buffer for the chunk that completes a part.
 const UPLOAD_SLACK_BYTES: usize = 512 << 10;
 /// The size of one ranged read, and how many run concurrently.
@@ -116,7 +116,7 @@ mod tests {
     fn an_incompressible_database_fits_into_the_parts_of_one_upload() {
         assert_eq!(part_bytes(0), 8 << 20);
         for bytes in [8_u64 << 30, 80 << 30, 1 << 40] {
-            assert!((bytes + bytes / 20).div_ceil(part_bytes(bytes) as u64) <= 10_000);
+            assert!((bytes + bytes / 8).div_ceil(part_bytes(bytes) as u64) <= 10_000);
         }
     }
 }
