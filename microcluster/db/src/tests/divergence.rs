@@ -7,9 +7,10 @@ use std::time::Duration;
 use rusqlite::Connection;
 
 use super::virtual_time;
-use crate::entry::{Batch, Body, Execution, command_of};
+use crate::entry::{Batch, Body, Claimant, Execution, LockCall, LockReply, command_of};
 use crate::harness::{Cluster, number, peer, script, until};
 use crate::state::{Duty, Fact, state_file};
+use crate::support::client_key::ClientKey;
 use crate::support::internal_handle::AsInternal;
 use crate::{Database, Error, NodeId, Verdict};
 
@@ -197,6 +198,36 @@ fn a_transaction_that_fails_only_on_the_leader_has_an_unknown_outcome() {
         assert!(matches!(db.execute("INSERT INTO t VALUES (1)", ()).await, Err(Error::Constraint { .. })));
         assert_eq!(number(&db, "SELECT count(*) FROM other").await, 1);
         assert_eq!([1, 2, 3].map(|id| has_diverged(&cluster.db(id))), [true, false, false]);
+    });
+}
+
+#[test]
+fn a_diverged_leader_grants_the_application_no_lock_and_commits_none_of_its_transactions() {
+    virtual_time::run(async || {
+        let mut cluster = Cluster::with_schema(3, SCHEMA).await;
+        // The leader's next rowid differs from that of the other members.
+        alter_file(&mut cluster, 1, "INSERT INTO other VALUES (0)").await;
+        lead(&cluster, 1).await;
+        let (leader, db) = (cluster.db(1), cluster.db(2));
+        let insert = "INSERT INTO other VALUES (1)";
+        let open = db.begin().await.unwrap();
+        open.execute(insert, ()).await.unwrap();
+        leader.internal().mark_diverged(leader.seen_index(), "it differed".to_owned()).await.unwrap();
+        let committed = open.commit().await;
+        assert!(matches!(committed, Err(Error::RolledBack { .. })), "{committed:?}");
+
+        let is_granted = async |claimant| {
+            let claim = LockCall::Claim { origin: 9, waiting: vec![claimant], queue: Duration::from_secs(5) };
+            let sequencer = &leader.inner.service.sequencer;
+            let Ok(LockReply::Claimed(grant, _)) = sequencer.lock(claim, None).await else { return false };
+            sequencer.lock(LockCall::Release { lease: grant.lease }, None).await.is_ok()
+        };
+        assert!(!is_granted(Claimant::Client(ClientKey::APPLICATION)).await);
+        assert!(is_granted(Claimant::Cluster).await, "the repair needs the lock");
+
+        assert_eq!(db.local_transaction(move |tx| tx.execute(insert, ())).await.unwrap(), 1);
+        assert_eq!(number(&db, "SELECT count(*) FROM other").await, 1);
+        assert_eq!(db.internal().result_mismatches(), 0);
     });
 }
 

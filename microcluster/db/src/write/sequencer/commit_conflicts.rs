@@ -27,6 +27,10 @@ impl Sequencer {
             self.consensus.read_index.on_leader().await?;
             return if self.consensus.term() == term { Ok(Outcomes::default()) } else { Err(SubmitError::Conflict) };
         }
+        // The lock was granted for the cluster's own transactions, or before this leader diverged.
+        if requests.iter().any(|request| self.shared.divergence.check(request.scope).is_err()) {
+            return Err(SubmitError::Conflict);
+        }
         requests.iter().try_for_each(|request| self.check_space(request.scope, &request.body))?;
         requests.iter_mut().for_each(|request| request.only_in_term = Some(lease.term));
         let (responders, receivers): (Vec<_>, Vec<_>) = requests.iter().map(|_| ResponseSender::channel()).unzip();

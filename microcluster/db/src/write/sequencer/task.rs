@@ -151,6 +151,15 @@ impl SequencerTask {
             self.settle().await.filter(|settled| *settled == term)?;
             handover.has_pending_entry = false;
         }
+        // The application's transactions wait for a leader with correct rows. The repair needs the cluster's own.
+        let is_client = |claimant: &Claimant| matches!(claimant, Claimant::Client(_));
+        if shared.divergence.is_withdrawn()
+            && member.claimants.iter().any(is_client)
+            && !member.claimants.contains(&Claimant::Cluster)
+        {
+            drop(member.grant.send(Err(NOT_LEADER)));
+            return Some(());
+        }
         // A flush and its retry can be waiting.
         let (id, (groups, mut committed)) = (rand::random(), mpsc::channel(2));
         debug_assert!(self.settled_term == Some(term), "the lock is granted on a state with all earlier entries");
@@ -268,6 +277,9 @@ impl SequencerTask {
     }
 
     /// Proposes an entry, and returns once it is applied. The writer thread responds to the callers.
+    ///
+    /// Members conclude from a write in their log that the previous one of its leader is committed. Two writes in
+    /// flight would make an ordinary election look like a rollback.
     async fn replicate(
         &mut self,
         command: Command,
