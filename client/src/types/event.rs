@@ -56,7 +56,7 @@ pub enum EventKind {
     Backup,
     /// The application's data was restored from a backup.
     Restore,
-    /// A member had applied log entries that the leader lacks, because other members were restored from an older
+    /// A member had committed log entries that the leader lacks, because other members were restored from an older
     /// copy. Acknowledged writes may be lost.
     MemberDiverged,
     /// The rebuild of a member has started. The detail is the reason.

@@ -304,6 +304,21 @@ impl Cluster {
         self.dirs[&id].path()
     }
 
+    /// Copies the files in a folder of a member that is down, such as `log` or `state`.
+    pub fn save(&self, id: NodeId, folder: &str) {
+        let saved = self.dir(id).join(format!("{folder}.saved"));
+        std::fs::create_dir(&saved).unwrap();
+        for file in std::fs::read_dir(self.dir(id).join(folder)).unwrap().map(Result::unwrap) {
+            std::fs::copy(file.path(), saved.join(file.file_name())).unwrap();
+        }
+    }
+
+    /// Replaces that folder with the copy of [`Self::save`].
+    pub fn roll_back(&self, id: NodeId, folder: &str) {
+        std::fs::remove_dir_all(self.dir(id).join(folder)).unwrap();
+        std::fs::rename(self.dir(id).join(format!("{folder}.saved")), self.dir(id).join(folder)).unwrap();
+    }
+
     pub async fn restart(&mut self, id: NodeId) {
         self.kill(id).await;
         self.start(id).await;

@@ -17,7 +17,7 @@ pub use crate::raft::{
 };
 pub use crate::sql::{MIGRATION_MARKER, Pragma, Verb, created_tables, identifier, tokens};
 pub use crate::state::activity;
-pub use crate::state::disk::condemnation::{LOG_DIVERGENCE_NOTE, condemn_for_corruption, condemned};
+pub use crate::state::disk::condemnation::{LOG_DIVERGENCE_NOTE, condemn_for_corruption, condemned, condemned_node};
 pub use crate::state::disk::free_space::free_bytes;
 pub use crate::state::dump::DUMP_BYTES_MAX;
 pub use crate::state::execution::authorizer::is_reserved;

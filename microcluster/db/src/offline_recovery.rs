@@ -222,25 +222,43 @@ impl Draft {
         skip: &[LogEntries],
     ) -> Result<(Draft, Outline), OfflineError> {
         let log = open_log(from)?;
-        let corrupt = |reason| OfflineError::Corrupt { dir: from.to_owned(), reason };
         let condemned = condemnation::condemned(from, node_id).map_err(file_error("check for corruption in", from))?;
         if let Some(reason) = condemned {
-            return Err(corrupt(reason));
+            return Err(OfflineError::Corrupt { dir: from.to_owned(), reason });
         }
         let (path, corruption) = (current(from)?, Arc::<Corruption>::default());
         let _checksums = PageChecksums::attach(&path, &corruption).map_err(file_error("read", &path))?;
         let copied = Draft::of_state(from, dir);
         // The copy would get new checksums, and no verdict.
         let mut draft = corruption.verdict().map_or(copied, |reason| Err(needs_salvage(from, &reason)))?;
+        let outline = draft.replay(from, &log, skip)?;
+        Ok((draft, outline))
+    }
 
-        let mut applier = Applier::open(draft.path()).map_err(draft.state_error())?;
+    /// Like [`Draft::copy`], for a database that a rebuild has replaced. The copy is a single SQLite file.
+    pub fn of_replaced(from: &Path, dir: &Path, skip: &[LogEntries]) -> Result<Draft, OfflineError> {
+        let (path, log) = (current(from)?, open_log(from)?);
+        let mut draft = read_verified(&path, |_| Ok(Draft::of_state(from, dir)))??;
+        draft.replay(from, &log, skip)?;
+        let to_single_file = || -> Result<(), ApplyError> {
+            state_file::set_journal_mode(&state_file::connect(draft.path())?, "delete")?;
+            Ok(())
+        };
+        to_single_file().map_err(draft.state_error())?;
+        Ok(draft)
+    }
+
+    /// Applies the entries that this copy of the state in `from` lacks.
+    fn replay(&mut self, from: &Path, log: &LogView, skip: &[LogEntries]) -> Result<Outline, OfflineError> {
+        let corrupt = |reason| OfflineError::Corrupt { dir: from.to_owned(), reason };
+        let mut applier = Applier::open(self.path()).map_err(self.state_error())?;
         // No binary could apply all later entries to a diverged state.
         let has_diverged = applier.divergence().is_some();
         applier.skipping = Some(if has_diverged { Skipping::everywhere() } else { Skipping::within(skip) });
         let position = applier.position().clone();
         let (last, applied) = (log.ends().1, position.last_applied);
-        standing(from, &log, applied)?.check().map_err(corrupt)?;
-        let outline = outline(from, &log, &position)?;
+        standing(from, log, applied)?.check().map_err(corrupt)?;
+        let outline = outline(from, log, &position)?;
         let mut next = applied.map_or(0, |applied| applied.index + 1);
         while last.is_some_and(|last| next <= last.index) {
             let entries = log.entries(next..u64::MAX, APPLY_BYTES).map_err(log_error(from))?;
@@ -248,19 +266,19 @@ impl Draft {
                 return Err(corrupt(format!("the log has no entry {next}")));
             };
             next = newest.log_id.index + 1;
-            let replayed = apply_to_copy(applier, draft.path(), &from.join(state_files::STATE), &entries);
+            let replayed = apply_to_copy(applier, self.path(), &from.join(state_files::STATE), &entries);
             applier = replayed.map_err(|error| match error {
                 ApplyError::LacksFile { index } => {
                     OfflineError::LacksRestoreFile { index, applied: applied.map_or(0, |applied| applied.index) }
                 }
-                error => draft.state_error()(error),
+                error => self.state_error()(error),
             })?;
         }
         let mut skipping = applier.skipping.take().unwrap_or_default();
-        draft.skipped = std::mem::take(&mut skipping.skipped);
+        self.skipped = std::mem::take(&mut skipping.skipped);
         match skipping.into_forbidden() {
-            Some(writes) => Err(draft.state_error()(ApplyError::Diverged(Box::new(writes)))),
-            None => Ok((draft, outline)),
+            Some(writes) => Err(self.state_error()(ApplyError::Diverged(Box::new(writes)))),
+            None => Ok(outline),
         }
     }
 

@@ -188,10 +188,7 @@ async fn run(
         Call::Append(request) => {
             let vote = request.vote;
             service.consensus.note_leader(vote);
-            if let Err(differs) = service.agree_on_entries(&request).await {
-                return Reply::Failed(differs.to_string());
-            }
-            let reply = service.consensus.append(request, has_next).await;
+            let reply = service.append(request, has_next).await;
             if let Some(followed) = followed.filter(|_| reply.accepts_leader()) {
                 *followed.lock() = Some(vote);
             }

@@ -31,6 +31,7 @@ mod reads;
 mod rebuilds;
 mod recovery;
 mod restore;
+mod rollback;
 mod routine_sql;
 mod schemas;
 mod seeds;

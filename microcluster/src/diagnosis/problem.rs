@@ -178,7 +178,10 @@ declare_problems! {
     LogDiverged { member: String } => {
         label: "diverged", severity: Error, rank: Rank::Cause, writes: Continue, topic: Cluster, explained_by: [],
         message: ("Acknowledged writes may be lost: members were rolled back to an older copy."),
-        next_step: ("The lost writes are in database.damaged on {member}."),
+        next_step: (
+            "The lost writes are in database.damaged on {member}. To get the rows as an SQLite file, run in its parent \
+             directory: microctl backup fetch database.damaged FILE"
+        ),
     }
     WrongRows { member: String, reason: String, obstacle: String } => {
         label: "replicas_differ", severity: Error, rank: Rank::Replica, writes: Continue, topic: Cluster,

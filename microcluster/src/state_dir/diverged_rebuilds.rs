@@ -1,13 +1,14 @@
 //! The notes of the rebuilds for differing data, and the databases that they have replaced.
 //!
-//! Such a database may hold rows that no other member has. A later rebuild therefore renames `database.damaged` to
-//! `database.damaged.ID`, and deletes it only if it needs the space.
+//! Such a database may hold rows that no other member has, as does one whose writes the cluster has lost in a rollback.
+//! A later rebuild therefore renames `database.damaged` to `database.damaged.ID`, and deletes it only if it needs the
+//! space.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::{fs, io};
 
-use microcluster_db::internal::condemned;
+use microcluster_db::internal::{condemned, condemned_node};
 use serde::{Deserialize, Serialize};
 
 use super::StateDir;
@@ -83,10 +84,16 @@ impl StateDir {
         if !latest.exists() {
             return Ok(());
         }
-        for DivergedRebuild { node_id, has_diverged, .. } in self.diverged_rebuilds()? {
-            if has_diverged && condemned(&latest, node_id).map_err(failed("read", &latest))?.is_some() {
-                return fs::rename(&latest, self.older_database(node_id)).map_err(failed("rename", &latest));
-            }
+        let notes = [state_files::DIVERGED, state_files::DIVERGED_REPORTED];
+        let has_lost_writes = notes.iter().any(|note| latest.join(note).exists());
+        let rebuilds = self.diverged_rebuilds()?;
+        let has_diverged = |node_id| rebuilds.iter().any(|it| it.has_diverged && it.node_id == node_id);
+        // The marker of a corrupt database may be unreadable.
+        if (has_lost_writes || rebuilds.iter().any(|it| it.has_diverged))
+            && let Some(node_id) = condemned_node(&latest).map_err(failed("read", &latest))?
+            && (has_lost_writes || has_diverged(node_id))
+        {
+            return fs::rename(&latest, self.older_database(node_id)).map_err(failed("rename", &latest));
         }
         remove_directory(&latest)
     }
@@ -130,5 +137,18 @@ mod tests {
         assert_eq!(kept(), [Some(dir.path().join("database.damaged.1")), None, Some(dir.corrupt_database())]);
         dir.make_space_for_rebuild(u64::MAX).unwrap();
         assert_eq!(kept(), [None, None, Some(dir.corrupt_database())]);
+    }
+
+    #[test]
+    fn so_does_a_database_with_writes_that_a_rollback_has_lost() {
+        let parent = tempfile::tempdir().unwrap();
+        let dir = StateDir::open(parent.path()).unwrap();
+        for (node_id, note) in (1..).zip([state_files::DIVERGED, state_files::DIVERGED_REPORTED, "other", "other"]) {
+            fs::create_dir_all(dir.database().join("log/segment")).unwrap();
+            condemn_for_corruption(&dir.database(), node_id, "reason").unwrap();
+            dir.set_aside_corrupt_database().unwrap();
+            fs::write(dir.corrupt_database().join(note), "").unwrap();
+        }
+        assert_eq!([1, 2, 3].map(|id| dir.replaced_database(id).is_some()), [true, true, false]);
     }
 }

@@ -2,6 +2,7 @@
 
 mod bucket;
 mod progress;
+mod replaced_database;
 mod takeover;
 
 use std::fmt::Display;
@@ -85,8 +86,11 @@ enum Command {
         output: Output,
     },
     /// Download the state at a point in time from S3 to an unencrypted backup file; needs no daemon
+    ///
+    /// From a database that a rebuild has replaced, such as database.damaged, it writes an SQLite file instead. That
+    /// file includes the writes that are only in the log. TMPDIR needs space for a copy of the database.
     Fetch {
-        /// Location of the backups, as s3://BUCKET/PREFIX
+        /// Location of the backups, as s3://BUCKET/PREFIX, or the directory of a replaced database
         address: PathBuf,
         /// File to write
         file: PathBuf,
@@ -157,6 +161,12 @@ impl Command {
             Command::List { address, output } => {
                 let times = BackupBucket::open(&address)?.restorable().await?;
                 output.format.print(&times, |times| bucket::listing(times))
+            }
+            Command::Fetch { address, file, moment, yes } if address.is_dir() => {
+                let fetched = replaced_database::fetch(&address, &file, moment.into_skipped_entries()?);
+                replacing(file.display(), has_content(&file), yes, fetched).await?;
+                note(&format!("{} is an SQLite file with all rows of {}", file.display(), address.display()));
+                Ok(())
             }
             Command::Fetch { address, file, moment, yes } => {
                 let cannot = || format!("cannot write {}", file.display());

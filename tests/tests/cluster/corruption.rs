@@ -222,6 +222,44 @@ async fn a_snapshot_does_not_overwrite_entries_that_the_cluster_has_lost() {
     assert!(cluster.members[2].dir().join("database.damaged").exists());
 }
 
+/// After a power loss, the third member has the lost writes only in its log.
+#[tokio::test]
+async fn a_rollback_after_a_power_loss_is_reported_with_a_way_to_get_the_rows() {
+    let mut cluster = TestCluster::start(3).await;
+    cluster.settled(&["c1", "c2", "c3"]).await;
+    cluster.members[0].sql("CREATE TABLE t (a)").await;
+    let mut copies = Vec::new();
+    for member in &cluster.members {
+        copies.push(copy(member).await);
+    }
+    for row in 0..40 {
+        cluster.members[0].sql(&format!("INSERT INTO t VALUES ({row})")).await;
+    }
+    let count = "SELECT count(*) FROM t";
+    assert_eq!(cluster.members[2].sql(count).await, [[json!(40)]]);
+    cluster.members.iter_mut().for_each(Daemon::kill);
+    let state = cluster.members[2].dir().join("database/state");
+    fs::remove_dir_all(&state).unwrap();
+    fs::create_dir(&state).unwrap();
+    cp(&copies[2].path().join("database/state"), &state);
+    for (member, copy) in cluster.members[..2].iter_mut().zip(&copies) {
+        restore(member, copy.path());
+        member.spawn();
+    }
+    for member in &mut cluster.members[..2] {
+        member.wait_ready().await;
+    }
+
+    cluster.members[2].spawn();
+    status_says(&cluster.members[0], "microctl backup fetch database.damaged FILE").await;
+    let (last, scratch) = (&cluster.members[2], tempfile::tempdir().unwrap());
+    let (kept, file) = (last.dir().join("database.damaged"), scratch.path().join("lost.db"));
+    microctl(last, &["backup", "fetch", kept.to_str().unwrap(), file.to_str().unwrap()]).await.done();
+    assert_eq!(rusqlite::Connection::open(&file).unwrap().query_row(count, [], |row| row.get(0)), Ok(40));
+    microctl(last, &["restore", file.to_str().unwrap(), "--yes"]).await.done();
+    assert_eq!(cluster.members[0].sql(count).await, [[json!(40)]]);
+}
+
 /// Until its rebuild, only that member has the lost writes. So the others must not advise a repair of its disk.
 #[tokio::test]
 async fn the_other_members_report_a_rollback_while_the_rebuild_waits() {

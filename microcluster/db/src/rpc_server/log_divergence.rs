@@ -1,31 +1,35 @@
 //! Detects log divergence by comparing this member's log with that of each new leader.
 //!
-//! Raft guarantees that the leader's log contains every entry that any member has applied. The guarantee breaks if
-//! machines are restored from snapshots taken at different times, or if disks lose synced data. A majority then
-//! continues from an older state, while the member with the newest copy has applied entries that the others lack.
-//! openraft would append the leader's later entries after these, and the replicas would diverge.
+//! Raft guarantees that the leader's log contains every committed entry. The guarantee breaks if machines are restored
+//! from snapshots taken at different times, or if disks lose synced data. A majority then continues from an older
+//! state, while the member with the newest copy has committed entries that the others lack. openraft would truncate
+//! those that this member has not applied, and append the leader's later entries after the rest.
 //!
-//! A leader's entries therefore reach openraft only after the comparison. One common log id is enough, because it
+//! A leader's message therefore changes the log only after the comparison. It covers the entries up to Raft's commit
+//! index, and those that the [log proves](proven_commit) to be committed. One common log id is enough, because it
 //! implies that all earlier entries match. A member whose log has diverged is treated as corrupt: it is rebuilt from
-//! its peers, and its database is preserved in `database.damaged`. Until the comparison, the replica serves only
-//! `Consistency::Local` reads.
+//! its peers, and its log and its database are preserved in `database.damaged`. Until the comparison, the replica
+//! serves only `Consistency::Local` reads.
+
+mod proven_commit;
 
 use std::time::Duration;
 
 use super::Service;
 use crate::entry::{LogId, Vote};
-use crate::raft::AppendRequest;
+use crate::raft::network::message::AppendResponse;
+use crate::raft::{AppendRequest, Reply};
 use crate::state::disk::condemnation;
 
 /// How long to delay the response that the logs differ, because the leader asks again immediately.
 const RESPONSE_DELAY: Duration = Duration::from_millis(50);
 
-/// This member has applied an entry that the leader's log does not have.
+/// This member has a committed entry that the leader's log does not have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this member has applied log entry {} of term {}, and the leader's log has entry {} of term {}: one of them was \
-     restored from an older copy, such as a machine snapshot; delete none of this member's files, because only \
-     they may have the later writes; its rebuild moves them to database.damaged",
+    "this member has the committed log entry {} of term {}, and the leader's log has entry {} of term {}: one of \
+     them was restored from an older copy, such as a machine snapshot; delete none of this member's files, because \
+     only they may have the later writes; its rebuild moves them to database.damaged",
     .local.index, .local.leader_id.term, .leaders.index, .leaders.leader_id.term
 )]
 pub(crate) struct LogDivergence {
@@ -39,31 +43,42 @@ enum Compared {
     /// The leader's log has all entries that are committed here.
     Same,
     Different(LogDivergence),
+    /// The logs differ after the committed entries, and perhaps earlier too.
+    Conflict,
     /// This log id does not show it. A later message of the leader will.
     Unknown,
 }
 
 impl Service {
-    /// Compares this member's log with the entries of a leader, until both are known to agree.
-    ///
-    /// # Errors
-    /// If the logs differ. Then Raft must not get the entries, and this member is rebuilt.
-    pub(super) async fn agree_on_entries(&self, request: &AppendRequest) -> Result<(), LogDivergence> {
-        self.agree(request.vote, |committed| telling(request, committed.index)).await
+    /// Passes a leader's message to Raft, unless that could cost entries which the leader should have.
+    pub(crate) async fn append(&self, request: AppendRequest, has_next: bool) -> Reply {
+        match self.agree(request.vote, |committed| telling(&request, committed.index)).await {
+            Err(differs) => Reply::Failed(differs.to_string()),
+            // Raft would truncate the log at the conflict, although the rest of the comparison may find a rollback.
+            Ok(Compared::Conflict) => {
+                let only_vote =
+                    AppendRequest { prev_log_id: None, entries: Vec::new(), leader_commit: None, ..request };
+                match self.consensus.append(only_vote, has_next).await {
+                    Reply::Append(AppendResponse::Success) => Reply::Append(AppendResponse::Conflict),
+                    rejection => rejection,
+                }
+            }
+            Ok(_) => self.consensus.append(request, has_next).await,
+        }
     }
 
-    /// The same for a snapshot up to `last`. A snapshot beyond the committed entries shows nothing yet.
+    /// Compares the log with a snapshot up to `last`. A snapshot beyond the committed entries shows nothing yet.
     ///
     /// # Errors
-    /// As [`Service::agree_on_entries`].
+    /// If the logs differ. Then Raft must not get the snapshot, and this member is rebuilt.
     pub(super) async fn agree_on_snapshot(&self, vote: Vote, last: Option<LogId>) -> Result<(), LogDivergence> {
-        self.agree(vote, |_| last).await
+        self.agree(vote, |_| last).await.map(drop)
     }
 
     /// The same for the entries that a received snapshot has recorded.
     ///
     /// # Errors
-    /// As [`Service::agree_on_entries`].
+    /// As [`Service::agree_on_snapshot`].
     pub(super) async fn agree_on_history(&self, vote: Vote, history: Vec<LogId>) -> Result<(), LogDivergence> {
         for id in history {
             self.agree(vote, |_| Some(id)).await?;
@@ -71,14 +86,20 @@ impl Service {
         Ok(())
     }
 
+    /// Compares this member's log with that of the leader of `vote`, until both are known to agree.
+    ///
     /// `leaders` gets the last committed log id here, and returns the log id of the leader to compare.
-    async fn agree(&self, vote: Vote, leaders: impl FnOnce(LogId) -> Option<LogId>) -> Result<(), LogDivergence> {
+    async fn agree(&self, vote: Vote, leaders: impl FnOnce(LogId) -> Option<LogId>) -> Result<Compared, LogDivergence> {
         if *self.consensus.leadership.agreed.borrow() == Some(vote) {
-            return Ok(());
+            return Ok(Compared::Same);
         }
+        let applied = *self.shared.applied.borrow();
+        // Before the vote is read, because an earlier leader may lack what a later one appends meanwhile.
+        let proven = proven_commit::last_in(&self.log, applied).await;
         // Raft itself rejects the messages of an earlier leader, and all messages once it has stopped.
         let position = self.consensus.vote_and_committed().await;
-        let Some((_, committed)) = position.filter(|(stored, _)| vote >= *stored) else { return Ok(()) };
+        let Some((_, committed)) = position.filter(|(stored, _)| vote >= *stored) else { return Ok(Compared::Unknown) };
+        let committed = committed.max(proven);
         let compared = match committed {
             None => Compared::Same,
             Some(committed) => match leaders(committed) {
@@ -88,21 +109,21 @@ impl Service {
         };
         match compared {
             Compared::Same => _ = self.consensus.leadership.agreed.send_replace(Some(vote)),
-            Compared::Unknown => {}
+            Compared::Conflict | Compared::Unknown => {}
             Compared::Different(differs) => {
+                let last = self.log.ends().1.unwrap_or(differs.local);
+                let detail = format!("up to log entry {} of term {}", last.index, last.leader_id.term);
+                if let Err(error) = condemnation::note_log_divergence(&self.dir, &detail) {
+                    tracing::error!(%error, "cannot record that this member's log has diverged");
+                }
                 if self.shared.condemnation.borrow().is_none() {
-                    let last = committed.unwrap_or(differs.local);
-                    let detail = format!("up to log entry {} of term {}", last.index, last.leader_id.term);
-                    if let Err(error) = condemnation::note_log_divergence(&self.dir, &detail) {
-                        tracing::error!(%error, "cannot record that this member's log has diverged");
-                    }
                     self.condemn(&differs.to_string());
                 }
                 tokio::time::sleep(RESPONSE_DELAY).await;
                 return Err(differs);
             }
         }
-        Ok(())
+        Ok(compared)
     }
 }
 
@@ -121,10 +142,11 @@ fn compare(committed: LogId, leaders: LogId, local: Option<LogId>) -> Compared {
         // Both logs agree up to here, but the later committed entries are still to be compared.
         Some(local) if local == leaders => Compared::Unknown,
         Some(local) if is_committed => Compared::Different(LogDivergence { local, leaders }),
+        Some(_) => Compared::Conflict,
         // Log ids grow within a log, so the leader's cannot come before the last committed one here.
         None if is_committed && leaders > committed => Compared::Different(LogDivergence { local: committed, leaders }),
-        // Raft replaces uncommitted entries, and asks for missing ones.
-        _ => Compared::Unknown,
+        // Raft asks for missing entries.
+        None => Compared::Unknown,
     }
 }
 
@@ -167,7 +189,6 @@ mod tests {
     fn different_uncommitted_entries_are_no_difference() {
         for (previous, sent) in [
             (None, &[][..]),
-            (Some((3, 25)), &[]),
             (Some((2, 40)), &[(2, 41)]),
             (Some((2, 12)), &[(2, 13)]),
             // The log no longer has these entries.
@@ -176,6 +197,7 @@ mod tests {
         ] {
             assert_eq!(compared(previous, sent), Compared::Unknown, "{previous:?}, {sent:?}");
         }
+        assert_eq!(compared(Some((3, 25)), &[]), Compared::Conflict);
     }
 
     #[test]

@@ -53,6 +53,7 @@ names! {
     CONDEMNED = "condemned";
     CONDEMNED_FOR_DAMAGE = "condemned-for-damage";
     DIVERGED = "diverged";
+    DIVERGED_REPORTED = "diverged-reported";
     MOVING = "database.moving";
 
     // In `database/state/`. A start deletes all `snapshot-` files except the two that belong to the live database.

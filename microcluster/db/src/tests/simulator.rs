@@ -17,7 +17,8 @@
 //!   errors and tables. An aborted one must fit a state of its time. No random value appears twice.
 //! - **Safety:** the history is strictly serializable, a rejected write has no effect, and the replicas are equal. No
 //!   task panics, and no daemon would exit. No commit differs from what its client saw. The database itself asserts the
-//!   order of log writes, leases and applied entries.
+//!   order of log writes, leases and applied entries. No disk loses synced data, so no member may report a rollback or
+//!   need a rebuild.
 //! - **Progress:** after each storm of faults, only a majority is healed. A client on each of its members must complete
 //!   every kind of call, each within 32 s including its retries.
 //!
@@ -91,8 +92,14 @@ fn a_faulty_cluster_stays_serializable_and_makes_progress() {
     total.iter().for_each(|(event, count)| println!("{count:>10} {event}"));
     assert!(failures.is_empty(), "these seeds have failed: {failures:?}");
     if seeds.len() as u64 * RUN.as_secs() >= 3_600 {
-        let events =
-            ["unknown outcomes", "snapshots installed", "changes of the voters", "members replaced", "parked calls"];
+        let events = [
+            "unknown outcomes",
+            "snapshots installed",
+            "changes of the voters",
+            "members replaced",
+            "parked calls",
+            "starts with several unapplied entries",
+        ];
         events.iter().for_each(|event| assert!(total.contains_key(*event), "the runs have tested no {event}"));
     }
 }

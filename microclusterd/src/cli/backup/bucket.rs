@@ -29,7 +29,7 @@ pub(in crate::cli) struct RestorePoint {
     /// Decrypt the backups with the key in this file (S3 only)
     #[arg(long, value_name = "FILE")]
     backup_key: Option<PathBuf>,
-    /// Drop the writes in these log entries that this binary cannot apply (S3 only); copy the value from the error.
+    /// Drop the writes in these log entries that this binary cannot apply; copy the value from the error.
     /// INDEX can be a range, FIRST-LAST. Can be repeated
     #[arg(long, value_name = "CLUSTER:TERM:INDEX")]
     skip_entry: Vec<LogEntries>,
@@ -81,6 +81,14 @@ impl RestorePoint {
     /// Whether none of these flags is given.
     pub fn is_empty(&self) -> bool {
         self.at.is_none() && self.backup_key.is_none() && self.skip_entry.is_empty()
+    }
+
+    /// The entries to skip in the log of a database directory, to which the other flags do not apply.
+    pub fn into_skipped_entries(self) -> Result<Vec<LogEntries>, Usage> {
+        if self.at.is_some() || self.backup_key.is_some() {
+            return Err(Usage::new("--at and --backup-key need s3://BUCKET/PREFIX"));
+        }
+        Ok(self.skip_entry)
     }
 }
 

@@ -15,7 +15,7 @@ const MARKER: &str = state_files::CONDEMNED;
 /// An empty file next to it, if the reason is a corrupt state file, which an operator may accept.
 const PARDONABLE: &str = state_files::CONDEMNED_FOR_DAMAGE;
 
-/// A file in the folder of a database that has applied entries which the leader lacks. It describes them.
+/// A file in the folder of a database that has committed entries which the leader lacks. It describes them.
 pub const LOG_DIVERGENCE_NOTE: &str = state_files::DIVERGED;
 
 /// The ends of a member's log and of its state.
@@ -78,18 +78,31 @@ pub(crate) fn pardon(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Leaves a note for the member that replaces this database. The caller syncs `dir`, by condemning the database.
+/// Leaves a note for the member that replaces this database, unless there is one.
 pub(crate) fn note_log_divergence(dir: &Path, detail: &str) -> io::Result<()> {
     let path = dir.join(LOG_DIVERGENCE_NOTE);
+    if path.metadata().is_ok_and(|note| note.len() > 0) {
+        return Ok(());
+    }
     fs::write(&path, detail)?;
-    files::sync(&path)
+    files::sync(&path)?;
+    files::sync(dir)
+}
+
+/// The node whose database in `dir` was condemned, if there is one.
+pub fn condemned_node(dir: &Path) -> io::Result<Option<NodeId>> {
+    Ok(read_marker(dir)?.map(|(node_id, _)| node_id))
 }
 
 /// The reason why the database of this node in `dir` must not be used; `None` if it may be used. Ignores the reason of
 /// an earlier node.
 pub fn condemned(dir: &Path, node_id: NodeId) -> io::Result<Option<String>> {
+    Ok(read_marker(dir)?.filter(|(condemned, _)| *condemned == node_id).map(|(_, reason)| reason))
+}
+
+fn read_marker(dir: &Path) -> io::Result<Option<(NodeId, String)>> {
     match fs::read_to_string(dir.join(MARKER)) {
-        Ok(text) => Ok(text.strip_prefix(&format!("{node_id} ")).map(str::to_owned)),
+        Ok(text) => Ok(text.split_once(' ').and_then(|(id, reason)| Some((id.parse().ok()?, reason.to_owned())))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
     }

@@ -1,6 +1,5 @@
 //! Members that cannot repeat a write which was in their log at their start.
 
-use std::path::Path;
 use std::time::Duration;
 
 use rusqlite::Connection;
@@ -19,13 +18,6 @@ const RIGHT_RELEASE: &str = "DELETE FROM t";
 /// Longer than any timeout after which a member gives up on another.
 const LONG: Duration = Duration::from_secs(30);
 
-fn copy_files(from: &Path, to: &Path) {
-    std::fs::create_dir(to).unwrap();
-    for file in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
-        std::fs::copy(file.path(), to.join(file.file_name())).unwrap();
-    }
-}
-
 /// Changes the state of a stopped member.
 fn install(cluster: &Cluster, id: NodeId, release: &str) {
     let path = state_file::current(&cluster.dir(id).join("state")).unwrap();
@@ -41,7 +33,7 @@ async fn after_power_loss(behind: &[NodeId], marked: &[NodeId], later_writes: u6
     cluster.wait_same().await;
     for id in behind {
         cluster.kill(*id).await;
-        copy_files(&cluster.dir(*id).join("state"), &cluster.dir(*id).join("synced"));
+        cluster.save(*id, "state");
         cluster.start(*id).await;
     }
     for id in marked {
@@ -58,8 +50,7 @@ async fn after_power_loss(behind: &[NodeId], marked: &[NodeId], later_writes: u6
         cluster.kill(id).await;
     }
     for id in behind {
-        std::fs::remove_dir_all(cluster.dir(*id).join("state")).unwrap();
-        std::fs::rename(cluster.dir(*id).join("synced"), cluster.dir(*id).join("state")).unwrap();
+        cluster.roll_back(*id, "state");
         install(&cluster, *id, WRONG_RELEASE);
     }
     cluster

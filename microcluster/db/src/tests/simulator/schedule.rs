@@ -106,6 +106,7 @@ impl World {
         self.heal_all().await;
         until("the last membership change ends", async || self.operator.is_idle()).await;
         self.check_progress(self.operator.members()).await;
+        self.supervise();
         self.members.values_mut().for_each(|member| member.clients.clear());
         // The calls that were just dropped may still commit.
         sleep(Duration::from_secs(5)).await;

@@ -14,6 +14,7 @@ use super::operator::Operator;
 use super::steps;
 use crate::harness::simulated_network::{Blocked, Links};
 use crate::harness::{Cluster, peer, script};
+use crate::state::disk::condemnation::LOG_DIVERGENCE_NOTE;
 use crate::support::client_key::ClientKey;
 use crate::support::internal_handle::AsInternal;
 use crate::support::requester::Requester;
@@ -103,6 +104,9 @@ impl World {
                 std::fs::create_dir_all(self.cluster.dir(id).join("log")).unwrap();
             }
             self.cluster.try_start(id).await.unwrap_or_else(|error| panic!("member {id} cannot start: {error}"));
+            let db = self.cluster.db(id);
+            let (last, applied) = (db.inner.log.ends().1, *db.applied_index_watch().borrow());
+            self.count("starts with several unapplied entries", last.is_some_and(|it| it.index > applied + 1).into());
         }
     }
 
@@ -133,8 +137,13 @@ impl World {
         Client { member, db, history, disk, is_erratic, may_defer: true }
     }
 
-    /// Starts the clients of the members that have just come up, and checks that no daemon would have exited.
+    /// Starts the clients of the members that have just come up, and checks that no daemon would have exited, started
+    /// a rebuild or reported a rollback.
     pub fn supervise(&mut self) {
+        for id in self.members.keys() {
+            let note = self.cluster.dir(*id).join(LOG_DIVERGENCE_NOTE);
+            assert!(!note.exists(), "member {id} reports a rollback: {:?}", std::fs::read_to_string(note));
+        }
         for id in self.operator.members().into_iter().filter(|id| self.is_up(*id)).collect::<Vec<_>>() {
             let db = self.cluster.db(id);
             assert!(!db.status().is_shut_down(), "Raft has stopped on member {id}: {}", db.internal().stop_reason());

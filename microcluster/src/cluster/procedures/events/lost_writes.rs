@@ -10,7 +10,8 @@ use microcluster_client::{ClusterEvent, EventKind};
 use crate::cluster::procedures::events::Events;
 use crate::db::{self, Consistency, LOG_DIVERGENCE_NOTE};
 use crate::events::{self, TABLE};
-use crate::state_dir::{read_file, remove_file};
+use crate::state_dir::read_file;
+use crate::state_files::DIVERGED_REPORTED;
 use crate::supervisor::Task;
 use crate::tasks::blocking;
 
@@ -36,8 +37,10 @@ impl Events {
         while task.note(self.add(EventKind::MemberDiverged, &detail).await).is_none() {
             task.retry_due().await;
         }
-        if let Ok(Err(error)) = blocking("divergence note", move || remove_file(&path)).await {
-            tracing::warn!(%error, "cannot remove the note of a recorded divergence");
+        // Under its new name, the note still keeps a later rebuild from deleting the database.
+        let rename = move || std::fs::rename(&path, path.with_file_name(DIVERGED_REPORTED));
+        if let Ok(Err(error)) = blocking("divergence note", rename).await {
+            tracing::warn!(%error, "cannot rename the note of a recorded divergence");
         }
     }
 }
