@@ -66,7 +66,6 @@ pub(crate) use raft_types::{
 pub use raft_types::{NodeId, Peer};
 pub(crate) use receipt::Receipt;
 pub use recovery_id::RecoveryId;
-#[cfg(test)]
 pub(crate) use request::command_of;
 pub(crate) use request::{
     Batch, Body, ClientWrite, DecodeError, IdempotencyKey, NO_SPACE, Outcome, Request, RequestId, Scope, Seeded,
