@@ -16,7 +16,7 @@ const ATTEMPTS_MAX: usize = 10;
 
 /// GET /apiserver/1.0/certificates: the valid client certificates that the API server has signed.
 pub(crate) async fn certificates_list(state: State) -> microcluster::Result<Json<Vec<SignedCertificate>>> {
-    if !has_certificates(&state) {
+    if state.module_schema_version(ApiServer::MODULE) == 0 {
         return Ok(Json(Vec::new()));
     }
     Ok(Json(Store::new(state.database()?).certificates().await?))
