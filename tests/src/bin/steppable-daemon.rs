@@ -60,7 +60,7 @@ fn main() -> ExitCode {
             builder = builder.sqlite_version(number);
         }
         if let Some(number) = serves_sqlite_since {
-            let part = |unit: u64| u8::try_from(number / unit % 1_000).expect("a version of SQLite");
+            let part = |unit: u64| u8::try_from(number / unit % 1_000).unwrap_or(u8::MAX);
             builder = builder.serves_sqlite_since_version(part(1_000_000), part(1_000), part(1));
         }
         if let Some(release) = release {
