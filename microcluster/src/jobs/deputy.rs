@@ -13,7 +13,7 @@ use super::definition::Job;
 use super::progress::{RunningJobs, ask};
 use super::runner_election::{CHECK_INTERVAL, LAST_RESORT_DELAY, RunnerLease, last_resorts};
 use super::tenure::Claim;
-use crate::db::{AsInternal, Error, Level, NodeId};
+use crate::db::{AsInternal, Consistency, Error, Level, NodeId};
 use crate::tasks::join_all;
 
 /// This member as a deputy of one job runner.
@@ -80,7 +80,8 @@ impl Deputy {
             return Ok(());
         }
         let (node, mut responses) = (self.host.node.clone(), BTreeMap::new());
-        let claims = Claim::all(&node.system_db).await?;
+        // At least as new as this member's own claims.
+        let claims = Claim::all(&node.system_db, Consistency::AtLeast(node.system_db.seen_index())).await?;
         let is_last_resort = last_resorts(&node.system_db).await?.contains(&node.id);
         for job in lacking {
             let vacant_since = self.vacant_since.remove(&*job.name).unwrap_or_else(Instant::now);

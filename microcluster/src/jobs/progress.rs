@@ -137,7 +137,8 @@ pub(super) async fn of_deputies(
     progress: &JobProgress,
     generation: u64,
 ) -> Result<BTreeMap<String, JobStatus>, Error> {
-    let mut claims = Claim::all(&node.system_db).await?;
+    // The status must not need a quorum.
+    let mut claims = Claim::all(&node.system_db, Consistency::Local).await?;
     claims.retain(|_, claim| claim.generation == generation);
     let members: BTreeSet<NodeId> = claims.values().map(|claim| claim.member).collect();
     let mut jobs = BTreeMap::new();

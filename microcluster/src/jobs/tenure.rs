@@ -68,13 +68,13 @@ impl Tenure {
 }
 
 impl Claim {
-    /// The latest claim of each job, at least as new as this member's own writes.
-    pub async fn all(db: &Database) -> Result<BTreeMap<String, Claim>, Error> {
+    /// The latest claim of each job.
+    pub async fn all(db: &Database, consistency: Consistency) -> Result<BTreeMap<String, Claim>, Error> {
         if !db.internal().has_version(Level::SAFE_DEFAULTS) {
             return Ok(BTreeMap::new());
         }
         let sql = "SELECT job, member, generation, number FROM core_cluster_job_claims";
-        let rows = db.query(Consistency::AtLeast(db.seen_index()), sql, (), |row| {
+        let rows = db.query(consistency, sql, (), |row| {
             let number = |column| row.get::<_, i64>(column).map(i64::cast_unsigned);
             Ok((row.get::<_, String>(0)?, Claim { member: number(1)?, generation: number(2)?, number: number(3)? }))
         });
