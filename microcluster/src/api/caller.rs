@@ -94,6 +94,11 @@ impl ClientCertificates {
 /// Marks a request that a member forwarded, and names the caller. It is trusted only in requests from members.
 pub(super) const PASSED_ON: HeaderName = HeaderName::from_static("microcluster-passed-on");
 
+/// Whether another member has forwarded the request to this one.
+pub(crate) fn is_forwarded(request: &axum::extract::Request) -> bool {
+    super::rare_headers::contains(request.headers(), &PASSED_ON)
+}
+
 impl Caller {
     pub(super) fn to_header(&self) -> HeaderValue {
         let text = match self {

@@ -17,7 +17,6 @@ use super::auth::doubt::Doubt;
 use super::auth::revocation::Revocation;
 use super::caller::{Caller, ClientAddress, ClientCertificates, Notification};
 use super::disconnect::Disconnect;
-use super::forwarding::target_forwarding::IgnoredTarget;
 use super::origin_policy::OriginPolicy;
 use super::release_signal::ReleaseSignal;
 use super::route::{Connection, Peer};
@@ -108,6 +107,13 @@ pub(super) struct SqlClient {
     user: Option<Arc<Credential>>,
     /// The user of a request that another member has forwarded.
     forwarded_for: Option<String>,
+}
+
+/// A target that the route does not follow. The request fails unless one of the handler's `Query` types has that field.
+pub(crate) struct IgnoredTarget {
+    /// The type name of the extractor that has the last chance to read it.
+    pub last_query: &'static str,
+    pub rejection: String,
 }
 
 impl SqlClient {

@@ -11,8 +11,8 @@ use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use microcluster_client::Name;
 
+use super::caller::is_forwarded;
 use super::cors::{self, AllowedOrigin};
-use super::forwarding::proxy::is_forwarded;
 use super::route::Connection;
 use crate::error::Error;
 

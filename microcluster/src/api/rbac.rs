@@ -1,6 +1,5 @@
 //! The built-in groups for role-based access control (RBAC) of the Core API. The route table assigns routes to them.
 
-use super::route::Route;
 use crate::cluster::Credential;
 use crate::error::Error;
 
@@ -31,9 +30,9 @@ impl Users {
 }
 
 /// Whether a user may use a route.
-pub(super) fn check(route: &Route, credential: &Credential) -> Result<(), Error> {
+pub(super) fn check(users: &Users, is_core: bool, credential: &Credential) -> Result<(), Error> {
     let user = &credential.user;
-    match &route.users {
+    match users {
         Users::None => Err(Error::forbidden(
             "only members of the cluster may do this, not users: use a member's control socket; an application admits \
              users with `Access::User` or `Access::group`",
@@ -43,7 +42,7 @@ pub(super) fn check(route: &Route, credential: &Credential) -> Result<(), Error>
         // `check_access` looks up the SQL permissions of other users itself.
         Users::WithSql => Err(Error::forbidden("this is for admins, and for users with SQL permissions")),
         Users::In(groups) if user.cluster_groups().any(|own| groups.iter().any(|group| group == own)) => Ok(()),
-        Users::In(groups) if groups.iter().any(|group| user.is_in(group)) => match route.is_core() {
+        Users::In(groups) if groups.iter().any(|group| user.is_in(group)) => match is_core {
             true => Err(Error::forbidden(
                 "the groups of an application's own user do not count on the Core API; use a user of the cluster, or \
                  call `Builder::grants_built_in_groups` in the application",
@@ -75,7 +74,7 @@ mod tests {
         let of = |group: &str| {
             let is_for = |users: &Users| matches!(users, Users::In(groups) if groups.iter().any(|name| name == group));
             let routes = table().into_iter().filter(|route| route.access != Access::Open && is_for(&route.users));
-            let text = |route: &Route| Some(format!("{} {}", route.method.as_ref()?, route.path));
+            let text = |route: &crate::api::Route| Some(format!("{} {}", route.method.as_ref()?, route.path));
             routes.filter_map(|route| text(&route)).collect::<BTreeSet<_>>()
         };
         let viewers = [

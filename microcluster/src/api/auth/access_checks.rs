@@ -43,7 +43,7 @@ async fn check_access(route: &Route, context: &RequestContext, headers: &HeaderM
                 if route.users == Users::WithSql && !user.user.is_admin() {
                     return Box::pin(sql_access::granted(&context.state, &user.user)).await.map(drop);
                 }
-                let checked = rbac::check(route, user);
+                let checked = rbac::check(&route.users, route.is_core(), user);
                 if checked.is_err() && route.is_for_users() {
                     Box::pin(context.confirm_groups()).await?;
                 }

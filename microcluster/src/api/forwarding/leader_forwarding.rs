@@ -10,8 +10,8 @@ use http::{HeaderValue, Method, StatusCode};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::proxy::{Failure, Proxied, is_forwarded, no_leader};
-use crate::api::caller::PASSED_ON;
+use super::proxy::{Failure, Proxied, no_leader};
+use crate::api::caller::{PASSED_ON, is_forwarded};
 pub(crate) use crate::api::route::Outcome;
 use crate::cluster::Node;
 use crate::db::{Attempt, LeaderCall, NoResponse, ResponseTimeout, Status, call_leader};

@@ -92,11 +92,6 @@ pub(crate) fn timeout(route: &Route, hook_timeout: Duration) -> Duration {
     }
 }
 
-/// Whether another member has forwarded the request to this one.
-pub(crate) fn is_forwarded(request: &Request) -> bool {
-    rare_headers::contains(request.headers(), &PASSED_ON)
-}
-
 impl<'a> Proxied<'a> {
     /// Keeps up to `replay_bytes_max` of the body for a retry.
     pub fn new(node: &'a Node, request: Request, replay_bytes_max: usize) -> Result<Proxied<'a>, Error> {

@@ -8,8 +8,9 @@ use http::{Method, Uri};
 use microcluster_client::internal::{QueryString, REQUIRE_TARGET};
 use microcluster_client::{Address, Name};
 
-use super::proxy::{Proxied, is_forwarded};
-use crate::api::context::RequestContext;
+use super::proxy::Proxied;
+use crate::api::caller::is_forwarded;
+use crate::api::context::{IgnoredTarget, RequestContext};
 use crate::api::route::{Outcome, Route};
 use crate::cluster::Node;
 use crate::error::Error;
@@ -19,13 +20,6 @@ use crate::state::State;
 /// result does not depend on the member.
 const CLUSTER_WIDE_GO_PATHS: [&str; 4] =
     ["/core/1.0/cluster", "/core/1.0/cluster/{name}", "/core/1.0/tokens/{name}", "/core/control/tokens"];
-
-/// A target that the route does not follow. The request fails unless one of the handler's `Query` types has that field.
-pub(crate) struct IgnoredTarget {
-    /// The type name of the extractor that has the last chance to read it.
-    pub last_query: &'static str,
-    pub rejection: String,
-}
 
 /// Rejects a request whose target neither the route nor its handler would honour.
 pub(crate) fn check_ignored(route: &Route, state: &State, request: &mut Request) -> Result<(), Error> {

@@ -19,7 +19,7 @@ pub(crate) async fn routes_list(Extension(context): Extension<RequestContext>) -
     let is_permitted = |route: &Route| match (route.access, &context.user) {
         _ if !route.listeners.contains(&context.connection.listener) => false,
         _ if route.users == Users::WithSql => has_sql,
-        (Access::Member | Access::Joiner, Some(user)) => rbac::check(route, user).is_ok(),
+        (Access::Member | Access::Joiner, Some(user)) => rbac::check(&route.users, route.is_core(), user).is_ok(),
         (Access::Socket, Some(_)) => false,
         // Any other caller of this route is a member, or uses the control socket.
         _ => true,

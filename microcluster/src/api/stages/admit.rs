@@ -3,7 +3,7 @@
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::exchange::Exchange;
-use crate::api::forwarding::proxy::is_forwarded;
+use crate::api::caller::is_forwarded;
 use crate::api::limits::admission_control::{is_reserved, on_connection};
 use crate::api::origin_policy::OriginPolicy;
 use crate::api::route::WhileStopping;

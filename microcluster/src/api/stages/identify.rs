@@ -4,8 +4,8 @@ use microcluster_client::internal::key_headers::{KEY, LOCK_GROUP, REQUIRE_KEY, r
 use microcluster_client::internal::{PeerCall, QueryString};
 
 use super::exchange::Call;
+use crate::api::caller::is_forwarded;
 use crate::api::context::RequestContext;
-use crate::api::forwarding::proxy::is_forwarded;
 use crate::api::rare_headers;
 use crate::api::route::{Placement, Tracking};
 use crate::api::tracking::key::RequestKey;

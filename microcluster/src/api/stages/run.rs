@@ -8,7 +8,7 @@ use http::StatusCode;
 
 use super::exchange::Call;
 use crate::api::auth::revocation::Revocation;
-use crate::api::forwarding::proxy::is_forwarded;
+use crate::api::caller::is_forwarded;
 use crate::api::limits::body_limits;
 use crate::api::route::{Confirmation, Visibility};
 use crate::api::streams::file_ranges::RangeRequest;

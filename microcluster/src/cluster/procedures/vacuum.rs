@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use microcluster_client::Backoff;
 use tokio::sync::watch;
 
-use crate::cluster::schema::has_table;
+use crate::cluster::tables::schema::has_table;
 use crate::db::{AsInternal, Consistency, Database, DiskSpace, NodeId, StateSize};
 use crate::error::Chain;
 use crate::supervisor::{Attempt, FirstRun, Period, Periodic, RetryPolicy, Schedule, Task};

@@ -19,9 +19,10 @@ use microcluster_client::internal::QueryString;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::api::caller::is_forwarded;
 use crate::api::envelope::EMPTY;
 use crate::api::forwarding::leader_forwarding::{self, Forwarded, LEADER_WAIT, Tried, misdirected, unknown};
-use crate::api::forwarding::proxy::{is_forwarded, no_leader};
+use crate::api::forwarding::proxy::no_leader;
 use crate::api::route::Outcome;
 use crate::cluster::{Node, QUEUE_TIMEOUT, was_removed};
 use crate::db::{Attempt, LeaderCall, Status};
