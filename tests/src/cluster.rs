@@ -20,7 +20,14 @@ impl TestCluster {
 
     /// Starts these daemons, bootstraps the first, joins the others to it one after the other, and
     /// waits as [`TestCluster::start`] does.
-    pub async fn of(mut daemons: Vec<Daemon>) -> Self {
+    pub async fn of(daemons: Vec<Daemon>) -> Self {
+        let (mut cluster, watchdog) = (TestCluster::unwatched(daemons).await, Watchdog::new());
+        cluster.members.iter_mut().for_each(|member| member.watch(&watchdog));
+        cluster
+    }
+
+    /// Like [`TestCluster::of`], without the test writes that check the status during faults.
+    pub async fn unwatched(mut daemons: Vec<Daemon>) -> Self {
         daemons.iter_mut().for_each(Daemon::spawn);
         let mut cluster = TestCluster { members: Vec::new() };
         for mut daemon in daemons {
@@ -37,8 +44,6 @@ impl TestCluster {
         let mut names: Vec<_> = cluster.members.iter().map(|member| member.name().as_str()).collect();
         names.sort_unstable();
         cluster.settled(&names).await;
-        let watchdog = Watchdog::new();
-        cluster.members.iter_mut().for_each(|member| member.watch(&watchdog));
         cluster
     }
 

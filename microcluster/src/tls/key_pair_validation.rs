@@ -248,9 +248,10 @@ mod tests {
         let (issuer, _) = authority();
         let made = signed(&issuer, &["a.example"], (-1, 30));
         let body = made.key.expose().lines().nth(1).unwrap().to_owned();
-        // Mistakes in a key that was copied by hand: all on one line, or without its end.
-        for broken in [made.key.expose().replace('\n', ""), made.key.expose().replace("-----END PRIVATE KEY-----", "")]
-        {
+        let one_line = made.key.expose().replace('\n', "");
+        check(&made.certificate, &Secret::new(one_line.clone()), "", Timestamp::now()).unwrap();
+        // A key that was copied by hand without its end.
+        for broken in [one_line.as_str(), made.key.expose()].map(|key| key.replace("-----END PRIVATE KEY-----", "")) {
             let message = check(&made.certificate, &Secret::new(broken), "", Timestamp::now()).unwrap_err().to_string();
             assert!(!message.contains(&body[..20]), "{message}");
         }

@@ -31,6 +31,9 @@ pub(super) fn read(path: &Path, what: &str) -> anyhow::Result<Secret> {
     if read.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::FileTooLarge) {
         return Err(not_a_secret());
     }
+    if let Some(error) = read.as_ref().err().filter(|error| error.kind() == io::ErrorKind::InvalidData) {
+        return Err(Usage::new(format!("{source} must contain only the {what}: {error}")).into());
+    }
     match read.with_context(|| format!("cannot read the {what} from {source}"))?.trim() {
         "" => Err(Usage::new(format!("{source} is empty; it must contain the {what}")).into()),
         secret if !secret.contains(char::is_whitespace) => Ok(Secret::new(secret)),

@@ -157,7 +157,8 @@ async fn a_large_dump_is_streamed() {
     let text = std::str::from_utf8(&dump.body).unwrap();
     assert!(text.ends_with("COMMIT;\n") && !text.contains("core_cluster_members"));
     assert_eq!(text.lines().filter(|line| line.starts_with("INSERT")).count(), 400);
-    let all = target.send("GET /core/internal/sql?stream=1", Payload::none()).await;
+    assert_eq!(target.send("GET /core/internal/sql?stream=1", Payload::none()).await.body, dump.body);
+    let all = target.send("GET /core/internal/sql?stream=1&schema=1", Payload::none()).await;
     assert!(std::str::from_utf8(&all.body).unwrap().contains("CREATE TABLE core_cluster_members"));
     let schema = target.send("GET /core/internal/sql?stream=1&schema=1&product=1", Payload::none()).await;
     assert_eq!(schema.body, "CREATE TABLE t (a);\n");

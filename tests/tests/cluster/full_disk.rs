@@ -95,7 +95,7 @@ async fn a_stand_by_takes_the_vote_of_a_voter_whose_disk_hangs() {
 async fn an_idle_cluster_notices_a_disk_that_hangs() {
     let mut daemons = ["c1", "c2", "c3"].map(Daemon::new);
     let machines = daemons.each_mut().map(Machine::under);
-    let cluster = TestCluster::of(daemons.into()).await;
+    let cluster = TestCluster::unwatched(daemons.into()).await;
     let (leader, hung) = (&cluster.members[cluster.leader().await], cluster.follower().await);
     let index = async || leader.status().await.unwrap().database.last_log_index;
     eventually("the log stays as it is", async || {

@@ -50,7 +50,12 @@ async fn a_blocking_hook_times_out_while_its_member_serves() {
     let (blocker, release) = Blocker::of("on_new_member");
     let hooks = blocker.clone();
     let mut cluster = Cluster::start_each(1, move |index, builder| match index {
-        0 => builder.hooks(hooks.clone()).hook_timeout(TIMEOUT).extra_response_time(EXTRA_RESPONSE_TIME),
+        // Otherwise the second join would succeed, and the hook would run later.
+        0 => builder
+            .hooks(hooks.clone())
+            .reconcile_hooks(false)
+            .hook_timeout(TIMEOUT)
+            .extra_response_time(EXTRA_RESPONSE_TIME),
         _ => builder,
     })
     .await;

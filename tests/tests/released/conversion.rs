@@ -1,7 +1,7 @@
 //! Clusters from before 0.1.18, which this version converts, or leaves to their old members.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use cluster_tests::{Daemon, Finished, TestCluster, binary, eventually, microctl};
 use rusqlite::Connection;
@@ -130,7 +130,7 @@ async fn old_logs_replay_to_the_same_rows() {
     for commit in ["38a733a", "ac453d1", "1267e06", "735678b", "f2af619", "aa50baa", "4a6f103", "36f5300", "ea7dd92"] {
         let mut released = Released::unpack(commit).await;
         for member in &released.daemons[..3] {
-            fs::remove_file(member.dir().join("database/state/state-1.db-wal")).unwrap();
+            fs::remove_file(state_file(member, "state-N.db-wal")).unwrap();
         }
         released.start(..).await;
         released.check_responses().await;
@@ -210,14 +210,21 @@ async fn wait_for_write(member: &Daemon) {
 
 /// The database of a stopped member.
 fn replica(member: &Daemon) -> Connection {
-    Connection::open(member.dir().join("database/state/state-1.db")).unwrap()
+    Connection::open(state_file(member, "state-N.db")).unwrap()
+}
+
+/// A file of the live database, whose number replaces the `N` in `name`.
+fn state_file(member: &Daemon, name: &str) -> PathBuf {
+    let dir = member.dir().join("database/state");
+    let current = fs::read_to_string(dir.join("current")).unwrap();
+    dir.join(name.replace('N', current.split(['-', '.']).nth(1).unwrap()))
 }
 
 /// Changes the databases of stopped members alike. A member computes missing page checksums again.
 fn edit_replicas(members: &[Daemon], sql: &str) {
     for member in members {
         assert!(replica(member).execute(sql, []).unwrap() > 0, "{sql}");
-        fs::remove_file(member.dir().join("database/state/snapshot-sums-1")).ok();
+        fs::remove_file(state_file(member, "snapshot-sums-N")).ok();
     }
 }
 

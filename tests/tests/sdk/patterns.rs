@@ -73,11 +73,7 @@ async fn a_restore_names_the_members_that_differ_and_their_rows_stay_right() {
         client.remove_cluster_member(cluster.member(index).name(), false).await.unwrap();
         let token = cluster.member(0).app().new_join_token(name.parse().unwrap(), None).await.unwrap();
         let (joiner, config) = (cluster.add_uninitialised().await, [("kind".to_owned(), "small".to_owned())]);
-        joiner
-            .app()
-            .join(name.parse().unwrap(), joiner.address(), token, std::collections::BTreeMap::from(config).into())
-            .await
-            .unwrap();
+        joiner.app().join(name.parse().unwrap(), joiner.address(), token, BTreeMap::from(config).into()).await.unwrap();
     }
     has_machines("n1=server n2=small n4=small").await;
     has_rows(cluster.member(0), "machines", 3).await;

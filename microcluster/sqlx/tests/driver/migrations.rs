@@ -29,11 +29,12 @@ fn write_old_file(dir: &Path, change: &str) {
 }
 
 async fn start(dir: &Path, migrator: &Migrator) -> Result<(Handle, SqlitePool), Box<dyn Error>> {
-    let daemon = Daemon::builder(dir.join("state"))
-        .schema(sqlx::cluster::schema(migrator))
-        .import(format!("sqlite://{}/old.db?mode=rwc", dir.display()), sqlx::cluster::file_version(migrator))
-        .auto_init(address_free().to_string());
-    Ok(sqlx::cluster::start(daemon).await?)
+    let mut daemon = Daemon::builder(dir.join("state")).schema(sqlx::cluster::schema(migrator));
+    if dir.join("old.db").exists() {
+        let url = format!("sqlite://{}/old.db?mode=rwc", dir.display());
+        daemon = daemon.import(url, sqlx::cluster::file_version(migrator));
+    }
+    Ok(sqlx::cluster::start(daemon.auto_init(address_free().to_string())).await?)
 }
 
 async fn stop(daemon: Handle) {

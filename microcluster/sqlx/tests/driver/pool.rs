@@ -140,6 +140,7 @@ async fn only_a_migration_may_have_a_double_quoted_string() {
     let mut transaction = pool.begin().await.unwrap();
     folder(&files).run(&mut *transaction).await.unwrap();
     transaction.commit().await.unwrap();
-    assert!(pool.execute(insert).await.unwrap_err().to_string().contains("single quotes"));
+    let error = pool.execute(r#"INSERT INTO notes VALUES ("other")"#).await.unwrap_err();
+    assert!(error.to_string().contains("single quotes"), "{error}");
     assert_eq!(count(&pool, "notes").await, 2);
 }

@@ -113,7 +113,7 @@ async fn an_idle_transaction_is_rolled_back() {
 
     // A pool reports the loss of a transaction that was left open, and then recovers.
     let single = SqlitePoolOptions::new().max_connections(1).connect_lazy_with((*pool.connect_options()).clone());
-    single.execute("BEGIN IMMEDIATE").await.unwrap();
+    single.acquire().await.unwrap().execute("BEGIN IMMEDIATE").await.unwrap();
     add(&pool, "c").await.unwrap();
     add(&single, "late").await.unwrap_err();
     assert_eq!(names(&single).await, ["a", "b", "c"]);

@@ -15,7 +15,7 @@ async fn a_member_starts_with_them_and_denies_the_access_in_doubt() {
     let rules = "apiVersion: audit.k8s.io/v1\nkind: Policy\nrules:\n- level: None\n";
     fs::write(&policy, rules).unwrap();
     let mut daemon = site.daemon("c1", address_free());
-    daemon.arguments(["--audit-policy", policy.to_str().unwrap()]);
+    daemon.add_arguments(["--audit-policy", policy.to_str().unwrap()]);
     let mut cluster = TestCluster::of(vec![daemon]).await;
     let daemon = &mut cluster.members[0];
     assert!(daemon.stop().await.success());

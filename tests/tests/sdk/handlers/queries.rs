@@ -49,24 +49,16 @@ async fn the_database_and_transactions_have_the_same_methods() {
 }
 
 #[test]
-fn a_column_that_differs_from_a_field_in_spelling_is_logged_once() {
+fn a_column_that_differs_from_a_field_in_spelling_is_an_error() {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
     struct Task {
         due_at: Option<i64>,
     }
-    let log = tempfile::NamedTempFile::new().unwrap();
-    let _guard =
-        tracing::subscriber::set_default(tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).finish());
     let connection = rusqlite::Connection::open_in_memory().unwrap();
-    for (sql, due_at, warnings) in [
-        ("SELECT 1 AS other", None, 0),
-        ("SELECT 1 AS due_at, 2 AS dueAt", Some(2), 0),
-        ("SELECT 1 AS due_at", None, 1),
-        ("SELECT 2 AS due_at", None, 1),
-    ] {
-        assert_eq!(connection.query_row(sql, (), from_row::<Task>).unwrap().due_at, due_at);
-        let log = std::fs::read_to_string(&log).unwrap();
-        assert_eq!(log.matches(r#"the field "dueAt" of Task"#).count(), warnings, "{sql}: {log}");
-    }
+    let due_at = |sql| connection.query_row(sql, (), from_row::<Task>).map(|task| task.due_at);
+    assert_eq!(due_at("SELECT 1 AS other").unwrap(), None);
+    assert_eq!(due_at("SELECT 1 AS due_at, 2 AS dueAt").unwrap(), Some(2));
+    let error = due_at("SELECT 1 AS due_at").unwrap_err().to_string();
+    assert!(error.contains(r#"the field "dueAt" of Task"#), "{error}");
 }

@@ -54,7 +54,6 @@ struct Row {
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Next {
     Repeats,
-    AboveBackup,
     AboveCluster,
     Time,
 }
@@ -68,15 +67,15 @@ enum Repetition {
 }
 
 fn expected(kind: Kind) -> Row {
-    use Next::{AboveBackup, AboveCluster, Time};
+    use Next::{AboveCluster, Time};
     use Repetition::{PossiblyUndone, Replayed, Runs, Undone};
     let (tables, counter, histories, autoincrement, users, own_keys, keyed_requests, job_runs) = match kind {
         Kind::InPlace | Kind::InPlaceFromS3 => ("early", 3, AboveCluster, 3, "late", "late", [Replayed, Undone], 0),
         Kind::InPlaceFromScript => ("script", 3, AboveCluster, 1, "late", "late", [PossiblyUndone; 2], 0),
         // The job has run at that cluster's bootstrap.
-        Kind::IntoAnotherCluster => ("early", 2, AboveBackup, 2, "", "", [Replayed, Runs], 1),
+        Kind::IntoAnotherCluster => ("early", 1_000_000_001, Time, 2, "", "", [Replayed, Runs], 1),
         Kind::Undo => ("early,late", 3, AboveCluster, 3, "late", "late", [Replayed; 2], 0),
-        Kind::Copy | Kind::CopyFromS3 => ("early", 2, AboveBackup, 2, "", "", [Replayed, Runs], 0),
+        Kind::Copy | Kind::CopyFromS3 => ("early", 1_000_000_001, Time, 2, "", "", [Replayed, Runs], 0),
         Kind::KeepUsers | Kind::KeepUsersFromS3 => {
             ("early", 1_000_000_001, Time, 2, "early", "early", [Replayed, Runs], 0)
         }
@@ -225,20 +224,17 @@ async fn observe(kind: Kind) -> Row {
     let histories = [0, 1].map(|history| match numbers[history] {
         number if number >= micros && number < 1 << 53 => Next::Time,
         number if number > late.histories[history] && number < 1000 => Next::AboveCluster,
-        number if number > early.histories[history] && number < 1000 => Next::AboveBackup,
         _ => Next::Repeats,
     });
     assert_eq!(histories[0], histories[1], "{kind:?}: {numbers:?}");
-    if histories[0] != Next::AboveBackup {
-        let watch = format!("{HOSTS}?watch=1&timeoutSeconds=5&resourceVersion={}", late.histories[1]);
-        let (_, event) = call(member, Method::GET, &watch, serde_json::Value::Null).await;
-        assert!(event["code"] == 410 || event["object"]["code"] == 410, "{kind:?}: {event}");
-        let next = async {
-            Ok::<_, microcluster::Error>(member.state().feed_after("items", late.histories[0]).await?.next().await?)
-        };
-        let next = tokio::time::timeout(cluster_tests::DEADLINE, next).await.unwrap();
-        assert_eq!(next.unwrap_err().status(), 410, "{kind:?}");
-    }
+    let watch = format!("{HOSTS}?watch=1&timeoutSeconds=5&resourceVersion={}", late.histories[1]);
+    let (_, event) = call(member, Method::GET, &watch, serde_json::Value::Null).await;
+    assert!(event["code"] == 410 || event["object"]["code"] == 410, "{kind:?}: {event}");
+    let next = async {
+        Ok::<_, microcluster::Error>(member.state().feed_after("items", late.histories[0]).await?.next().await?)
+    };
+    let next = tokio::time::timeout(cluster_tests::DEADLINE, next).await.unwrap();
+    assert_eq!(next.unwrap_err().status(), 410, "{kind:?}");
     let mut keyed_requests = Vec::new();
     for (name, written) in [("early", early), ("late", late)] {
         keyed_requests.push(match add_item(member, name).await.map_err(|error| error.outcome()) {

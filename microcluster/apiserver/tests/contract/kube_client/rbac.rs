@@ -74,9 +74,10 @@ async fn users(cluster: &Cluster) -> Users {
     let hosts = json!([{"apiGroups": ["fleet.example"], "resources": ["hosts"], "verbs": ["get", "list", "watch"]}]);
     let one = json!([{"apiGroups": ["fleet.example"], "resources": ["hosts", "hosts/status"], "resourceNames": ["h1"],
         "verbs": ["get", "patch"]}]);
+    let verbs = ["get", "list", "watch", "create", "update", "patch", "delete", "deletecollection"];
     let access = json!([{"nonResourceURLs": ["/metrics"], "verbs": ["get"]}]);
     for (path, object) in [
-        (format!("{ROLES}/clusterroles"), aggregated_to("edit", &["*"], "fleet.example", &["hosts", "hosts/status"])),
+        (format!("{ROLES}/clusterroles"), aggregated_to("edit", &verbs, "fleet.example", &["hosts", "hosts/status"])),
         (format!("{ROLES}/clusterroles"), role("ClusterRole", "hosts:read", hosts)),
         (format!("{ROLES}/clusterroles"), role("ClusterRole", "metrics", access)),
         (format!("{ROLES}/namespaces/a/roles"), role("Role", "one-host", one)),
