@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
 """Checks the built-in CA's names and its full mode against Java and the previous release.
 
-Usage: names.py BINARIES BINARIES_OF_0.1.16
+Usage: names.py BINARIES BINARIES_OF_0.1.18
 
-An upgrade must change no certificate, also where 0.1.16 has derived the CA from a converted key. In the full mode, a
-trust store from keytool and a remote of 0.1.16 must accept every member. It needs java, keytool and openssl in the
+An upgrade must change no certificate, also if the cluster key has been converted to another form. In the full mode, a
+trust store from keytool and a remote of 0.1.18 must accept every member. It needs java, keytool and openssl in the
 PATH. All servers are on loopback.
 """
 
@@ -36,10 +36,6 @@ def upgrade(stack: contextlib.ExitStack, root: Path, binaries: Path, released: P
 
     second.binaries = binaries
     second.restart()
-    for member, reason in [(second, "once all members have this version"), (first, "before 0.1.17")]:
-        words = "--state-dir", member.state, "certificates", "ca", "--add-names", "lb.example"
-        done = subprocess.run([binaries / "microctl", *words], capture_output=True, text=True, timeout=60, check=False)
-        assert done.returncode and reason in done.stderr, done
     second.microctl("certificates", "ca", "enable")
     first.binaries = binaries
     first.restart()
@@ -69,7 +65,7 @@ def check_full_mode(root: Path, members: list[Member], released: Path) -> None:
     invitation = members[0].microctl("users", "add", "operator", "--group", "admins")
     run(root, released / "microctl", "remote", "add", "db", invitation)
     run(root, released / "microctl", "--remote", "db", "cluster", "list")
-    print("full mode: Java and a remote of 0.1.16 accept the members")
+    print("full mode: Java and a remote of 0.1.18 accept the members")
 
 
 def certificates(member: Member) -> tuple[str, str]:
