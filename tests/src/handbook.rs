@@ -9,49 +9,28 @@ struct Concepts;
 struct Tutorial;
 #[doc = include_str!("../../doc/porting.md")]
 struct Porting;
-#[doc = include_str!("../../doc/sqlx.md")]
-struct Sqlx;
-
-#[doc = include_str!("../../doc/rusqlite.md")]
-struct Rusqlite;
 #[doc = include_str!("../../doc/database.md")]
 struct Database;
-#[doc = include_str!("../../doc/transactions.md")]
-struct Transactions;
-#[doc = include_str!("../../doc/database-reference.md")]
-struct DatabaseReference;
-#[doc = include_str!("../../doc/sessions.md")]
-struct Sessions;
 #[doc = include_str!("../../doc/sql.md")]
 struct Sql;
 #[doc = include_str!("../../doc/migrations.md")]
 struct Migrations;
-#[doc = include_str!("../../doc/migration-changes.md")]
-struct MigrationChanges;
 #[doc = include_str!("../../doc/endpoints.md")]
 struct Endpoints;
 #[doc = include_str!("../../doc/retries.md")]
 struct Retries;
 #[doc = include_str!("../../doc/servers.md")]
 struct Servers;
-#[doc = include_str!("../../doc/embedding.md")]
-struct Embedding;
 #[doc = include_str!("../../doc/feeds.md")]
 struct Feeds;
 #[doc = include_str!("../../doc/jobs.md")]
 struct Jobs;
-#[doc = include_str!("../../doc/presence.md")]
-struct Presence;
 #[doc = include_str!("../../doc/patterns.md")]
 struct Patterns;
 #[doc = include_str!("../../doc/hooks.md")]
 struct Hooks;
-#[doc = include_str!("../../doc/modules.md")]
-struct Modules;
 #[doc = include_str!("../../doc/testing.md")]
 struct Testing;
-#[doc = include_str!("../../doc/application-cli.md")]
-struct ApplicationCli;
 #[doc = include_str!("../../doc/client.md")]
 struct Client;
 #[doc = include_str!("../../doc/hrana.md")]

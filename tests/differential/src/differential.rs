@@ -1,4 +1,4 @@
-//! Checks that SQL gives the same results as on plain SQLite, except as the table in `doc/sessions.md` says.
+//! Checks that SQL gives the same results as on plain SQLite, except as the table in `doc/sql.md` says.
 //!
 //! `PROGRAMS` sets the number of random programs, and `TEST_SEED` the first seed, which may be `random`.
 //!

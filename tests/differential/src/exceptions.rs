@@ -1,6 +1,6 @@
 //! The handbook's table of differences from SQLite.
 
-const PAGE: &str = include_str!("../../../doc/sessions.md");
+const PAGE: &str = include_str!("../../../doc/sql.md");
 
 /// For each row of the table, a program whose last call shows the difference.
 pub const EXAMPLES: &[(&str, &[&str])] = &[

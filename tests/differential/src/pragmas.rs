@@ -5,7 +5,7 @@ use serde_json::Value;
 use crate::client::Client;
 use crate::plain_sqlite;
 
-const PAGE: &str = include_str!("../../../doc/sessions.md");
+const PAGE: &str = include_str!("../../../doc/sql.md");
 
 const EFFECTS: [&str; 5] = ["holds", "replicated", "reports", "ignored", "rejected"];
 

@@ -26,7 +26,7 @@ use tower_http::{catch_panic::CatchPanicLayer, cors::CorsLayer, timeout::Timeout
 const SHORT: Duration = Duration::from_millis(50);
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
 
-/// Without the headers that `doc/endpoint-reference.md` allows to differ.
+/// Without the headers that the documentation of `Action::proxy_target` allows to differ.
 fn comparable(headers: &HeaderMap) -> BTreeSet<String> {
     let differs = |name: &str| {
         ["connection", "transfer-encoding", "expect", "date", "x-request-id"].contains(&name)

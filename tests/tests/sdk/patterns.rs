@@ -1,4 +1,4 @@
-//! Runs the code of `doc/patterns.md` under crashes and pauses, and checks that it writes nothing while idle.
+//! Runs the code that `doc/patterns.md` links under crashes and pauses, and checks that it writes nothing while idle.
 
 mod cache;
 mod child_process;
@@ -32,18 +32,10 @@ use work_queue::Task;
 const IDLE_TIME: Duration = Duration::from_millis(1500);
 
 #[test]
-fn the_handbook_shows_these_patterns() {
-    for pattern in [
-        include_str!("patterns/cache.rs"),
-        include_str!("patterns/divided_work.rs"),
-        include_str!("patterns/member_rows.rs"),
-        include_str!("patterns/outbox.rs"),
-        include_str!("patterns/retention.rs"),
-        include_str!("patterns/service.rs"),
-        include_str!("patterns/work_queue.rs"),
-        include_str!("patterns/worker.rs"),
-    ] {
-        assert!(include_str!("../../../doc/patterns.md").contains(pattern), "doc/patterns.md lacks:\n{pattern}");
+fn the_handbook_links_these_patterns() {
+    let page = include_str!("../../../doc/patterns.md");
+    for name in ["cache", "divided_work", "member_rows", "outbox", "retention", "service", "work_queue", "worker"] {
+        assert!(page.contains(&format!("(../tests/tests/sdk/patterns/{name}.rs)")), "doc/patterns.md lacks {name}");
     }
 }
 

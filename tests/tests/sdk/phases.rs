@@ -1,4 +1,4 @@
-//! Each kind of background work does at each event what the table in `doc/lifecycle.md` says.
+//! Each kind of background work does at each event what the table in `doc/hooks.md` says.
 
 mod hooks;
 
@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::member_jobs::NEVER;
 
-const PAGE: &str = include_str!("../../../doc/lifecycle.md");
+const PAGE: &str = include_str!("../../../doc/hooks.md");
 const WRITE: &str = "INSERT INTO items DEFAULT VALUES";
 /// Long enough for a run that must not start.
 const QUIET: Duration = Duration::from_millis(200);

@@ -1,3 +1,11 @@
+//! Restarts a service on one member at a time.
+//!
+//! To start a rolling restart, insert a row for each member. If a step fails, the later ones wait, `status` reports the
+//! failure, and the task retries it. Delete the step's row to skip it.
+//!
+//! After a timeout or a failover, the task sends its request again, but the member does not restart twice. The one
+//! exception is a member that stops or loses the quorum after its restart, but before it has marked the step as done.
+
 use std::sync::Arc;
 use std::time::Duration;
 

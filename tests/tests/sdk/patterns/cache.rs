@@ -1,3 +1,8 @@
+//! A deny list that every member keeps in memory.
+//!
+//! A member without a quorum responds with 503, because its list may be outdated. For a value that is better stale than
+//! unavailable, use `stale_cache`.
+
 use std::collections::HashSet;
 
 use microcluster::db::Consistency;

@@ -1,3 +1,11 @@
+//! Divides periodic work among the members. No member coordinates the others, and only a member's arrival or departure
+//! is written to the log.
+//!
+//! - While the list of members changes, a target can briefly have two owners or none. If results must not repeat, give
+//!   them a unique key, such as the target and the start of its interval.
+//! - All members must compute the same hash, also during an upgrade, so do not use Rust's `DefaultHasher`.
+//! - The heartbeat is a separate job, so that a slow probe does not make its member absent.
+
 use std::time::Duration;
 
 use microcluster::db::Consistency;

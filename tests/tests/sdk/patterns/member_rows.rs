@@ -1,3 +1,5 @@
+//! Keeps one row for each member correct, also after a restore. A member that is down corrects its row when it returns.
+
 use std::time::Duration;
 
 use microcluster::db::{Consistency, Database};

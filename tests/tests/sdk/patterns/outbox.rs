@@ -1,3 +1,14 @@
+// An outbox, which delivers webhooks at least once and in order for each URL.
+//
+// - Send the `id` with each event. After a failover, a receiver can get an event again, even after later ones.
+// - A failing receiver is retried with a backoff of up to 17 minutes, and `error` says why. Its events wait, but those
+//   of other receivers do not. Delete its rows to give up.
+// - The task sends to 256 receivers concurrently, and each gets its turn, whatever the backlogs of the others. A
+//   receiver that hangs holds one of those places for 5 s per attempt. One receiver gets at most one event per commit.
+// - The IDs keep rising through every kind of restore, if a new cluster's clock is right. `AUTOINCREMENT` alone would
+//   repeat IDs there, and the receiver would ignore the new events. Receivers need 64 bits for an ID, or a JavaScript
+//   number.
+
 use std::time::{Duration, UNIX_EPOCH};
 
 use microcluster::db::{Consistency, Database};

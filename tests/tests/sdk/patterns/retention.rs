@@ -1,3 +1,5 @@
+//! Deletes old rows in small batches. An interval of a minute suits most tables.
+
 use std::time::{Duration, UNIX_EPOCH};
 
 use microcluster::db::Consistency;

@@ -1,3 +1,7 @@
+//! Keeps a child process running, also without a quorum. Replace `sh service.sh` with your program.
+//!
+//! After a crash, the child restarts immediately. One that exits within a second restarts once per second.
+
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -1,3 +1,16 @@
+//! A work queue, from which workers claim tasks with a long poll.
+//!
+//! - `attempts` is the lease's fencing token. Once another worker has claimed the task, the previous one gets 409.
+//! - A POST handler continues after its client has disconnected. Without `Disconnect`, the poll of a worker that has
+//!   crashed would still claim the next task, and no other worker would get that task until its lease expired.
+//! - Tasks run in the order in which they became due, so neither retries nor new tasks starve. A member's idle workers
+//!   take turns, and start on a burst of tasks one commit at a time.
+//! - A failed task is retried after 1, 2, 4 and 8 s. After five attempts, it stays in the table as a dead letter; set
+//!   `attempts` to 0 to run it again.
+//! - A worker polls again after `null`, and switches to another member after an error. A producer sends an idempotency
+//!   key, so that its retry adds no second task.
+//! - Each waiting worker occupies one of the member's concurrent requests.
+
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 

@@ -1,3 +1,5 @@
+//! A worker outside the cluster, which reports its presence with heartbeats.
+
 use std::path::Path;
 use std::time::Duration;
 
