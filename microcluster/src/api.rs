@@ -9,6 +9,7 @@
 //! - **Authorization.** The caches that admit a request can be stale. The request's scope therefore carries what it
 //!   was admitted by, and `db` confirms that on each state that the request reads or writes.
 
+pub(crate) mod action;
 mod auth;
 mod behind_layers;
 mod caller;

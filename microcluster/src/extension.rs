@@ -1,10 +1,7 @@
 //! The application's HTTP API: servers, resources, endpoints and actions.
 
-mod access;
-mod action;
 mod extract;
 mod feed;
-mod layers;
 mod metrics;
 mod operation;
 mod pagination;
@@ -16,8 +13,6 @@ mod server_validation;
 mod version_gate;
 mod websocket;
 
-pub use access::{Access, RequestHead};
-pub use action::{Action, IntoAction, action, service};
 pub use extract::{Cached, Json, Path, Query, Shared};
 pub use feed::feed;
 pub use metrics::metrics;
@@ -28,6 +23,8 @@ pub use response::Response;
 pub use server::{AdditionalServer, CoreApiServer, Server};
 pub use websocket::{WebSocket, WebSocketUpgrade};
 
+pub use crate::api::action::access::{Access, RequestHead};
+pub use crate::api::action::{Action, IntoAction, action, service};
 pub use crate::api::{Describe, IntoOperation};
 
 pub(crate) use server_validation::{Additional, Described, check};

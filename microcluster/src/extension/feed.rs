@@ -6,9 +6,9 @@ use microcluster_client::Change;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::action::{Action, action};
 use super::extract::Query;
 use super::response::Response;
+use crate::api::action::{Action, action};
 use crate::api::{OpenApiOperation, ServerSent, Success, begins_after, stream_events};
 use crate::changes::FeedChange;
 use crate::error::Error;

@@ -1,7 +1,7 @@
 //! Serves the daemon's metrics at a path that the application chooses.
 
-use super::action::{Action, action};
 use super::response::Response;
+use crate::api::action::{Action, action};
 use crate::api::metrics_show;
 use crate::state::State;
 

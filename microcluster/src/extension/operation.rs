@@ -2,11 +2,11 @@
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
-use super::action::Action;
 use super::extract::{Cached, Json, Path, Query, Shared};
 use super::pagination::List;
 use super::response::Response;
 use super::websocket::WebSocketUpgrade;
+use crate::api::action::Action;
 use crate::api::{Describe, IntoOperation, Success, Types};
 
 /// Creates an action that appears in `GET /core/1.0/openapi.json`, alongside the Core API. You write the summary; the

@@ -11,9 +11,9 @@ use http::{Method, StatusCode, Uri};
 use microcluster_client::NameError;
 use tower::{Layer, Service};
 
-use super::access::Access;
-use super::action::{Action, IntoAction, action};
-use super::layers::{Layers, wrap};
+use crate::api::action::access::Access;
+use crate::api::action::layers::{Layers, wrap};
+use crate::api::action::{Action, IntoAction, action};
 use crate::api::{self, ListenerKind, Route, WhileStopping};
 use crate::error::Error;
 

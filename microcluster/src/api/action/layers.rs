@@ -15,7 +15,7 @@ type Wrap = dyn Fn(Handler) -> Handler + Send + Sync;
 
 /// The layers of some resources, the innermost first.
 #[derive(Clone, Default)]
-pub(super) struct Layers(Vec<Arc<Wrap>>);
+pub(crate) struct Layers(Vec<Arc<Wrap>>);
 
 impl Layers {
     pub fn add(&mut self, layer: impl Fn(Handler) -> Handler + Send + Sync + 'static) {
@@ -45,7 +45,7 @@ impl fmt::Debug for Layers {
     }
 }
 
-pub(super) fn wrap<L>(layer: L, handler: Handler) -> Handler
+pub(crate) fn wrap<L>(layer: L, handler: Handler) -> Handler
 where
     L: Layer<Route> + Clone + Send + Sync + 'static,
     L::Service: Service<Request> + Clone + Send + Sync + 'static,

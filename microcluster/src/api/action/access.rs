@@ -191,7 +191,7 @@ impl Access {
     }
 
     /// The name of a group that no user can be in. A group at an issuer can have any name after that of the issuer.
-    pub(super) fn impossible_group(&self) -> Option<(&str, NameError)> {
+    pub(crate) fn impossible_group(&self) -> Option<(&str, NameError)> {
         match self {
             Access::Group(Group(name)) => {
                 let issuer = name.split_once(':').filter(|(_, group)| !group.is_empty()).map(|(issuer, _)| issuer);
@@ -201,7 +201,7 @@ impl Access {
         }
     }
 
-    pub(super) fn into_parts(self) -> (CoreAccess, Users, Option<AccessCheck>) {
+    pub(crate) fn into_parts(self) -> (CoreAccess, Users, Option<AccessCheck>) {
         match self {
             Access::Member => (CoreAccess::Member, Users::None, None),
             Access::Open => (CoreAccess::Open, Users::None, None),

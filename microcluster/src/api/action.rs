@@ -1,5 +1,8 @@
 //! Actions: an application's handlers with their access rules and options.
 
+pub(crate) mod access;
+pub(crate) mod layers;
+
 use std::borrow::Cow;
 use std::convert::Infallible;
 use std::fmt;
@@ -13,8 +16,8 @@ use http::Method;
 use microcluster_client::internal::Effect;
 use tower::{Service, ServiceExt};
 
-use super::access::Access;
-use super::layers::Layers;
+use self::access::Access;
+use self::layers::Layers;
 use crate::api::{
     self, BODY_MAX, BodyRules, Capacity, Confirmation, ErrorForm, ListenerKind, OnDisconnect, OnceEvidence,
     OpenApiOperation, OwnInputs, Owner, Phase, Placement, Route, Tracking, Visibility, WhileStopping, erase,
@@ -42,10 +45,10 @@ use crate::state::State;
 pub struct Action {
     handler: api::Handler,
     /// Reject a request before the handler starts.
-    pub(super) gates: Layers,
+    pub(crate) gates: Layers,
     /// `None` for that of the resources.
-    pub(super) access: Option<Access>,
-    pub(super) placement: Placement,
+    pub(crate) access: Option<Access>,
+    pub(crate) placement: Placement,
     before_init: bool,
     is_idempotent: bool,
     tracking: Tracking,
@@ -53,7 +56,7 @@ pub struct Action {
     has_two_locks: bool,
     during_shutdown: bool,
     /// `None` for that of the resources.
-    pub(super) body_max: Option<usize>,
+    pub(crate) body_max: Option<usize>,
     body_timeout: Option<Duration>,
     takes_raw_body: bool,
     own_inputs: OwnInputs,
@@ -275,7 +278,7 @@ impl Action {
     }
 
     /// A GET cannot use `Once`, so an alignment alone must not keep its daemon from starting.
-    pub(super) fn for_method(self, method: &Method) -> Action {
+    pub(crate) fn for_method(self, method: &Method) -> Action {
         if method == Method::GET && self.once == OnceEvidence::Alignment && !self.tracking.is_tracked() {
             return Action { tracking: Tracking::None, once: OnceEvidence::None, ..self };
         }
@@ -283,7 +286,7 @@ impl Action {
     }
 
     /// Why the action cannot honour idempotency keys. `method` is `None` for a mounted service.
-    pub(super) fn tracking_mistake(&self, method: Option<&Method>) -> Option<&'static str> {
+    pub(crate) fn tracking_mistake(&self, method: Option<&Method>) -> Option<&'static str> {
         let is_tracked = self.tracking.is_tracked();
         let takes_once = self.once != OnceEvidence::None;
         let mistakes = [
@@ -300,11 +303,11 @@ impl Action {
     }
 
     /// Adds what the description of the API says.
-    pub(super) fn described(self, operation: OpenApiOperation) -> Action {
+    pub(crate) fn described(self, operation: OpenApiOperation) -> Action {
         Action { openapi: Some(Arc::new(operation)), ..self }
     }
 
-    pub(super) fn of(takes_raw_body: bool, own_inputs: OwnInputs, once: OnceEvidence, handler: api::Handler) -> Action {
+    pub(crate) fn of(takes_raw_body: bool, own_inputs: OwnInputs, once: OnceEvidence, handler: api::Handler) -> Action {
         Action {
             handler,
             access: None,
@@ -328,7 +331,7 @@ impl Action {
         }
     }
 
-    pub(super) fn route(
+    pub(crate) fn route(
         &self,
         access: Access,
         method: Option<Method>,
