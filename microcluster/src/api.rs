@@ -1,6 +1,7 @@
 //! The Core API: routes, access control and handlers.
 //!
-//! - **Routes.** Each core route is a row in `api/route_table`, from which the OpenAPI document is generated.
+//! - **Routes.** Each core route is an `Action` beside its handler in `api/handlers`. The OpenAPI document is generated
+//!   from them.
 //! - **Memory.** `api/limits/memory_metering.rs` charges both bodies of every request to the budget. Code that expands
 //!   data in between takes a `MemoryReservation` first.
 //! - **Revocation.** Handlers, bodies and WebSockets all wait for the request's `Revocation`
@@ -13,8 +14,10 @@ pub(crate) mod action;
 mod auth;
 mod behind_layers;
 mod caller;
+mod chapter;
 mod connection_user;
 mod context;
+pub(crate) mod core_action;
 mod cors;
 mod disconnect;
 mod dispatch;
@@ -35,7 +38,6 @@ mod reader_pause;
 mod release_signal;
 mod request_scope;
 mod route;
-mod route_table;
 mod slots;
 mod stages;
 mod streams;
@@ -56,8 +58,11 @@ pub(crate) use envelope::{enveloped, fit_to_status};
 pub(crate) use extract::parse_json;
 pub(crate) use forwarding::disconnect_notice::ForwardedClients;
 pub(crate) use forwarding::proxy::FORWARDING_HEADER_BYTES;
+pub(crate) use handlers::description::Description;
 pub(crate) use handlers::metrics::metrics_show;
 pub(crate) use handlers::sql::HeldSessions;
+#[cfg(any(test, feature = "test-util"))]
+pub(crate) use handlers::table;
 pub(crate) use limits::admission_control::{application_key, user_key};
 pub(crate) use limits::backlog::Backlog;
 pub(crate) use limits::body_limits::read_body;
@@ -77,13 +82,10 @@ pub(crate) use release_signal::ReleaseSignal;
 pub(crate) use request_scope::RequestScope;
 pub(crate) use route::Access as CoreAccess;
 pub(crate) use route::{
-    AcceptedClient, AccessCheck, BODY_MAX, BodyRules, Capacity, Confirmation, Connection, ErrorForm, Handler, Head,
-    ListenerKind, OnDisconnect, OwnInputs, Owner, Peer, Phase, Placement, Route, Tracking, Visibility, WhileStopping,
-    erase, takes_raw_body,
+    AcceptedClient, AccessCheck, BodyRules, Capacity, Confirmation, Connection, Handler, Head, ListenerKind,
+    OnDisconnect, OwnInputs, Owner, Peer, Phase, Placement, Route, Tracking, Visibility, WhileStopping, erase,
+    takes_raw_body,
 };
-pub(crate) use route_table::description::Description;
-#[cfg(any(test, feature = "test-util"))]
-pub(crate) use route_table::table;
 pub(crate) use slots::{Admission, ConnectionSlot};
 pub use stages::audit::OwnAuditLine;
 pub(crate) use streams::file_ranges::ServedFile;

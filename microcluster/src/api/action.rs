@@ -1,4 +1,4 @@
-//! Actions: an application's handlers with their access rules and options.
+//! Actions: handlers with their access rules and options. Every route is built from one.
 
 pub(crate) mod access;
 pub(crate) mod layers;
@@ -19,8 +19,8 @@ use tower::{Service, ServiceExt};
 use self::access::Access;
 use self::layers::Layers;
 use crate::api::{
-    self, BODY_MAX, BodyRules, Capacity, Confirmation, ErrorForm, ListenerKind, OnDisconnect, OnceEvidence,
-    OpenApiOperation, OwnInputs, Owner, Phase, Placement, Route, Tracking, Visibility, WhileStopping, erase,
+    self, BodyRules, Capacity, Confirmation, CoreAccess, IntoOperation, ListenerKind, OnDisconnect, OnceEvidence,
+    OpenApiOperation, OwnInputs, Owner, Phase, Placement, Route, Tracking, Users, Visibility, WhileStopping, erase,
 };
 use crate::error::Error;
 use crate::state::State;
@@ -43,28 +43,16 @@ use crate::state::State;
 #[derive(Clone)]
 #[must_use]
 pub struct Action {
-    handler: api::Handler,
+    /// Its method, path and listeners are set when the action is bound to them.
+    pub(super) route: Route,
     /// Reject a request before the handler starts.
     pub(crate) gates: Layers,
     /// `None` for that of the resources.
     pub(crate) access: Option<Access>,
-    pub(crate) placement: Placement,
-    before_init: bool,
-    is_idempotent: bool,
-    tracking: Tracking,
+    /// Otherwise that of the resources applies.
+    pub(crate) has_body_limit: bool,
     once: OnceEvidence,
     has_two_locks: bool,
-    during_shutdown: bool,
-    /// `None` for that of the resources.
-    pub(crate) body_max: Option<usize>,
-    body_timeout: Option<Duration>,
-    takes_raw_body: bool,
-    own_inputs: OwnInputs,
-    has_typed_body: bool,
-    traced: bool,
-    timeout: Option<Duration>,
-    errors: Option<ErrorForm>,
-    openapi: Option<Arc<OpenApiOperation>>,
 }
 
 /// A handler, or an [`Action`] with options.
@@ -137,35 +125,36 @@ where
 impl Action {
     /// Sets who may use the action. Default: [`Access::Member`].
     pub fn access(self, access: Access) -> Action {
-        Action { access: Some(access), ..self }
+        let (callers, users, check) = access.clone().into_parts();
+        Action { access: Some(access), route: Route { access: callers, users, check, ..self.route }, ..self }
     }
 
     /// Lets clients choose the member that runs the action with `?target=NAME`. Other members forward the request,
     /// including WebSockets. Without this option, a request for another member receives a 400, unless the handler reads
     /// the parameter itself.
     pub fn proxy_target(self) -> Action {
-        Action { placement: Placement::Target, ..self }
+        self.with(|route| route.placement = Placement::Target)
     }
 
     /// Runs the action on the leader. Other members forward the request, including WebSockets.
     ///
     /// This is no lock: a handler continues after a change of leader, while the new leader starts others.
     pub fn leader_only(self) -> Action {
-        Action { placement: Placement::Leader(None), ..self }
+        self.with(|route| route.placement = Placement::Leader(None))
     }
 
     /// Declares effects that the daemon cannot see: the handler runs programs, writes files, spawns tasks or uses the
     /// rusqlite adapter. Once it has started for a mutating request, a 408, a 503 or the daemon's own 429 becomes a
     /// 504, so that no client repeats the request. Database writes and peer calls count without this option.
     pub fn side_effects(self) -> Action {
-        let inner = self.handler;
+        let inner = self.route.handler.clone();
         let handler: api::Handler = Arc::new(move |request, state| {
             // Through the request, because a middleware may run the handler in another task.
             let context = api::RequestContext::of(request.extensions()).ok();
             Effect::begin_in(context.and_then(|context| context.calls.clone()));
             inner(request, state)
         });
-        Action { handler, ..self }
+        self.with(|route| route.handler = handler)
     }
 
     /// Runs a request at most once, and records its outcome. A repetition with the same `Idempotency-Key` waits for the
@@ -189,10 +178,10 @@ impl Action {
     /// [`allowed_before_init`](Action::allowed_before_init).
     #[doc(alias = "idempotency")]
     pub fn tracked(self) -> Action {
-        if self.tracking.is_tracked() {
+        if self.route.tracking.is_tracked() {
             return self;
         }
-        Action { tracking: Tracking::Tracked { lock: None }, ..self.side_effects() }
+        self.side_effects().with(|route| route.tracking = Tracking::Tracked { lock: None })
     }
 
     /// Makes the action [`tracked`](Action::tracked), and lets only one request with this lock run in the cluster.
@@ -203,20 +192,21 @@ impl Action {
     /// operation. The handler's database writes are rejected from then on.
     #[doc(alias("lock", "mutex"))]
     pub fn exclusive(self, lock: impl Into<String>) -> Action {
-        let has_two_locks = self.tracking.lock().is_some();
-        Action { tracking: Tracking::Tracked { lock: Some(lock.into()) }, has_two_locks, ..self.tracked() }
+        let has_two_locks = self.route.tracking.lock().is_some();
+        let tracking = Tracking::Tracked { lock: Some(lock.into()) };
+        Action { has_two_locks, ..self.tracked() }.with(|route| route.tracking = tracking)
     }
 
     /// Declares that repeating a request does no harm. A 408, 429 or 503 then keeps its status and `Retry-After`,
     /// whatever effects the request has had, even with [`side_effects`](Action::side_effects). The action also accepts
     /// an `Idempotency-Key`, which it does not need.
     pub fn idempotent(self) -> Action {
-        Action { is_idempotent: true, ..self }
+        self.with(|route| route.is_idempotent = true)
     }
 
     /// Allows the action to run before the daemon is a member. By default such requests receive a 503.
     pub fn allowed_before_init(self) -> Action {
-        Action { before_init: true, ..self }
+        self.with(|route| route.phase = Phase::Always)
     }
 
     /// Allows the action to run during shutdown, until the listener closes: during
@@ -224,39 +214,39 @@ impl Action {
     /// as soon as shutdown starts. A [`leader_only`](Action::leader_only) action still runs for other members until
     /// there is a new leader.
     pub fn allowed_during_shutdown(self) -> Action {
-        Action { during_shutdown: true, ..self }
+        self.with(|route| route.stop = WhileStopping::Allowed)
     }
 
     /// Sets the maximum body size in bytes. A request with a larger body receives a 413. Default:
     /// [that of the resources](crate::Resources::body_limit), or 1 MiB.
     pub fn body_limit(self, bytes: usize) -> Action {
-        Action { body_max: Some(bytes), ..self }
+        Action { has_body_limit: true, ..self }.with(|route| route.body.bytes_max = bytes)
     }
 
     /// Sets how long an extractor waits for the body before the client receives a 408. Default: 30 s. A body that
     /// sustains 8 KiB/s may take longer. A handler that takes the raw `Body` or `Request` keeps its own pace. So does a
     /// mounted service for authenticated clients, unless this option is set.
     pub fn body_timeout(self, timeout: Duration) -> Action {
-        Action { body_timeout: Some(timeout), ..self }
+        self.with(|route| route.body.timeout = Some(timeout))
     }
 
     /// Declares that the handler parses the objects of a JSON body into structs, never into maps or a
     /// `serde_json::Value`. A body with many objects then needs about a fifth as much of the
     /// [memory budget](crate::Builder::memory_budget), which otherwise counts the size of such a tree.
     pub fn typed_body(self) -> Action {
-        Action { has_typed_body: true, ..self }
+        self.with(|route| route.body.is_typed = true)
     }
 
     /// Gives a mutating request no tracing span, like the SDK's own SQL routes. Errors still name their request.
     #[doc(hidden)]
     #[cfg(feature = "internal")]
     pub fn untraced(self) -> Action {
-        Action { traced: false, ..self }
+        self.unlogged()
     }
 
     /// Sets a timeout, after which the handler is cancelled and the client receives a 504. By default there is none.
     pub fn timeout(self, timeout: Duration) -> Action {
-        Action { timeout: Some(timeout), ..self }
+        self.with(|route| route.timeout = Some(timeout))
     }
 
     /// Renders every [`Error`] in a custom format, for clients that expect one. This covers the handler's errors and
@@ -274,114 +264,111 @@ impl Action {
     /// # let _ = action;
     /// ```
     pub fn errors(self, form: impl Fn(&Method, &Error) -> axum::response::Response + Send + Sync + 'static) -> Action {
-        Action { errors: Some(Arc::new(form)), ..self }
+        self.with(|route| route.errors = Some(Arc::new(form)))
     }
 
     /// A GET cannot use `Once`, so an alignment alone must not keep its daemon from starting.
     pub(crate) fn for_method(self, method: &Method) -> Action {
-        if method == Method::GET && self.once == OnceEvidence::Alignment && !self.tracking.is_tracked() {
-            return Action { tracking: Tracking::None, once: OnceEvidence::None, ..self };
+        if method == Method::GET && self.once == OnceEvidence::Alignment && !self.route.tracking.is_tracked() {
+            return Action { once: OnceEvidence::None, ..self }.with(|route| route.tracking = Tracking::None);
         }
         self
     }
 
     /// Why the action cannot honour idempotency keys. `method` is `None` for a mounted service.
     pub(crate) fn tracking_mistake(&self, method: Option<&Method>) -> Option<&'static str> {
-        let is_tracked = self.tracking.is_tracked();
+        let is_tracked = self.route.tracking.is_tracked();
         let takes_once = self.once != OnceEvidence::None;
         let mistakes = [
             (method.is_none(), "a mounted service is cancelled when its client leaves; use an endpoint"),
             (method == Some(&Method::GET), "a GET changes nothing; use POST, PUT, PATCH or DELETE"),
-            (self.before_init, "records need a cluster; remove allowed_before_init()"),
-            (is_tracked && self.is_idempotent, "idempotent() contradicts tracked() and exclusive(); remove one"),
+            (self.route.phase == Phase::Always, "records need a cluster; remove allowed_before_init()"),
+            (is_tracked && self.route.is_idempotent, "idempotent() contradicts tracked() and exclusive(); remove one"),
             (is_tracked && takes_once, "`Once` and tracked() would both record the key; remove one"),
             (self.has_two_locks, "an action can have only one lock; remove one exclusive()"),
-            (self.tracking.lock() == Some(""), "its lock has no name; give exclusive() one"),
+            (self.route.tracking.lock() == Some(""), "its lock has no name; give exclusive() one"),
         ];
         let found = mistakes.into_iter().find_map(|(applies, mistake)| applies.then_some(mistake));
-        found.filter(|_| self.tracking != Tracking::None)
+        found.filter(|_| self.route.tracking != Tracking::None)
     }
 
     /// Adds what the description of the API says.
     pub(crate) fn described(self, operation: OpenApiOperation) -> Action {
-        Action { openapi: Some(Arc::new(operation)), ..self }
+        self.with(|route| route.openapi = Some(Arc::new(operation)))
     }
 
-    pub(crate) fn of(takes_raw_body: bool, own_inputs: OwnInputs, once: OnceEvidence, handler: api::Handler) -> Action {
-        Action {
-            handler,
-            access: None,
+    /// An action with the description that follows from its handler's types.
+    pub(crate) fn operation<M>(summary: String, handler: impl IntoOperation<M>) -> Action {
+        let described = handler.into_operation(summary);
+        Action::of(described.takes_raw_body, described.own_inputs, described.once, described.handler)
+            .described(described.operation)
+    }
+
+    /// An action with an application's defaults.
+    fn of(takes_raw_body: bool, own_inputs: OwnInputs, once: OnceEvidence, handler: api::Handler) -> Action {
+        let route = Route {
+            owner: Owner::Application,
+            method: None,
+            path: Cow::Borrowed(""),
+            listeners: Cow::Borrowed(&[]),
+            access: CoreAccess::Member,
+            users: Users::None,
+            check: None,
+            preflight: None,
+            phase: Phase::Current,
+            stop: WhileStopping::Rejected,
             placement: Placement::Here,
-            before_init: false,
+            own_inputs,
+            on_disconnect: OnDisconnect::Cancel,
+            confirmation: Confirmation::WithData,
+            capacity: Capacity::Shared,
+            body: BodyRules { may_be_collected: !takes_raw_body, ..BodyRules::default() },
             is_idempotent: false,
             tracking: if once == OnceEvidence::None { Tracking::None } else { Tracking::InTransaction },
-            once,
-            has_two_locks: false,
-            during_shutdown: false,
-            gates: Layers::default(),
-            body_max: None,
-            body_timeout: None,
-            takes_raw_body,
-            own_inputs,
-            has_typed_body: false,
-            traced: true,
             timeout: None,
+            visibility: Visibility::Listed,
+            has_secrets: false,
+            handler,
+            watched: None,
             errors: None,
             openapi: None,
-        }
+        };
+        Action { route, gates: Layers::default(), access: None, has_body_limit: false, once, has_two_locks: false }
     }
 
-    pub(crate) fn route(
-        &self,
-        access: Access,
-        method: Option<Method>,
-        path: String,
-        listeners: &[ListenerKind],
-    ) -> Route {
-        let (access, users, check) = access.into_parts();
+    pub(super) fn with(mut self, change: impl FnOnce(&mut Route)) -> Action {
+        change(&mut self.route);
+        self
+    }
+
+    pub(crate) fn placement(&self) -> Placement {
+        self.route.placement
+    }
+
+    /// Keeps the requests out of the log, because the route has a high rate.
+    pub(crate) fn unlogged(self) -> Action {
+        self.with(|route| route.visibility = Visibility::Hidden)
+    }
+
+    /// Binds an application's action to a path. `method` is `None` for a mounted service.
+    pub(crate) fn bind(self, method: Option<Method>, path: String, listeners: &[ListenerKind]) -> Route {
+        let route = self.into_route();
         let (on_disconnect, confirmation) = match method {
             None | Some(Method::GET) => (OnDisconnect::Cancel, Confirmation::WithData),
-            Some(_) if self.placement.may_forward() => (OnDisconnect::Continue, Confirmation::AlsoIfForwarded),
+            Some(_) if route.placement.may_forward() => (OnDisconnect::Continue, Confirmation::AlsoIfForwarded),
             Some(_) => (OnDisconnect::Continue, Confirmation::WithData),
         };
-        let visibility = match (self.traced, self.tracking.is_tracked()) {
-            (false, _) => Visibility::Hidden,
-            // A tracked request lists itself later, once it has its record, so that its repetitions are not listed.
-            (true, true) => Visibility::Logged,
-            (true, false) => Visibility::Listed,
-        };
-        Route {
-            on_disconnect,
-            confirmation,
-            method,
-            path: Cow::Owned(path),
-            listeners: Cow::Owned(listeners.to_vec()),
-            access,
-            users,
-            check,
-            preflight: None,
-            is_idempotent: self.is_idempotent,
-            tracking: self.tracking.clone(),
-            phase: if self.before_init { Phase::Always } else { Phase::Current },
-            owner: Owner::Application,
-            capacity: Capacity::Shared,
-            stop: if self.during_shutdown { WhileStopping::Allowed } else { WhileStopping::Rejected },
-            placement: self.placement,
-            own_inputs: self.own_inputs,
-            body: BodyRules {
-                bytes_max: self.body_max.unwrap_or(BODY_MAX),
-                timeout: self.body_timeout,
-                may_be_collected: !self.takes_raw_body,
-                is_typed: self.has_typed_body,
-            },
-            timeout: self.timeout,
-            visibility,
-            has_secrets: false,
-            watched: None,
-            handler: self.gates.around(api::with_tracking(&self.tracking, self.handler.clone()), false),
-            errors: self.errors.clone(),
-            openapi: self.openapi.clone(),
+        Route { on_disconnect, confirmation, method, path: path.into(), listeners: listeners.to_vec().into(), ..route }
+    }
+
+    pub(super) fn into_route(self) -> Route {
+        let mut route = self.route;
+        // A tracked request lists itself later, once it has its record, so that its repetitions are not listed.
+        if route.tracking.is_tracked() && route.visibility == Visibility::Listed {
+            route.visibility = Visibility::Logged;
         }
+        route.handler = self.gates.around(api::with_tracking(&route.tracking, route.handler), false);
+        route
     }
 }
 

@@ -33,12 +33,12 @@ use super::caller::is_forwarded;
 use super::context::{BodySizeLimit, RequestContext, RequestId};
 use super::envelope::log_error;
 use super::forwarding::leader_forwarding::mark_handled;
+use super::handlers::{health, table};
 use super::limits::admission_control::{is_member, is_reserved};
 use super::limits::unread_body::Unread;
 use super::origin_policy::OriginPolicy;
 use super::release_signal::ReleaseSignal;
 use super::route::{Capacity, Connection, ListenerKind, Peer, Route, Visibility};
-use super::route_table::{health_routes, table};
 use super::stages::{self, Exchange};
 use crate::cluster::Credential;
 use crate::components::Components;
@@ -100,7 +100,7 @@ impl Api {
     pub fn of(routes: impl IntoIterator<Item = Route>, state: &State, tasks: &Tasks) -> Api {
         let mut paths: BTreeMap<String, Vec<Arc<Route>>> = BTreeMap::new();
         let routes: Vec<Route> = routes.into_iter().map(watched).collect();
-        for route in health_routes(&routes).into_iter().chain(routes) {
+        for route in health::routes_beside(&routes).into_iter().chain(routes) {
             paths.entry(route.path.clone().into_owned()).or_default().push(Arc::new(route));
         }
         let mut router = Router::new();
@@ -391,7 +391,8 @@ mod tests {
     use futures_util::{FutureExt, stream};
 
     use super::*;
-    use crate::api::route::{Access, Phase};
+    use crate::api::core_action::core_action;
+    use crate::api::route::Access;
     use crate::state::Lifecycle;
     use crate::tls::{Generate, KeyPair};
 
@@ -428,15 +429,15 @@ mod tests {
             drop(gate.acquire().await);
             StatusCode::OK
         };
-        let route = Route::new(Method::POST, "/token", handler);
-        let route = route.access(Access::Token).phase(Phase::Always).body_max(100);
+        let action = core_action(Method::POST, "/token", handler);
+        let route = action.callers(Access::Token).allowed_before_init().body_limit(100).into_route();
         (dir, Api::of([route], &state, &Tasks::new("test")))
     }
 
     #[tokio::test]
     async fn a_request_waits_for_a_daemon_that_starts() {
         let (_dir, open) = token_api(&Arc::new(Semaphore::new(0)), &Arc::default());
-        let route = Route::new(Method::POST, "/member", async || StatusCode::OK).access(Access::Open);
+        let route = core_action(Method::POST, "/member", async || StatusCode::OK).callers(Access::Open).into_route();
         let api = Api::of([route], &open.state, &open.tasks);
         api.state.set_lifecycle(Lifecycle::Starting);
         let mut response = std::pin::pin!(api.router.clone().call(request(&api, "/member", Body::empty())));

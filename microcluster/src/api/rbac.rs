@@ -1,4 +1,4 @@
-//! The built-in groups for role-based access control (RBAC) of the Core API. The route table assigns routes to them.
+//! The built-in groups for role-based access control (RBAC) of the Core API. Each route names its groups.
 
 use crate::cluster::Credential;
 use crate::error::Error;
@@ -18,9 +18,9 @@ pub(crate) enum Users {
 const ADMINS: &str = "admins";
 /// May read everything that holds no secret. That excludes tokens, and SQL because the database contains the cluster's
 /// key.
-pub(super) const VIEWERS: &str = "viewers";
+pub(crate) const VIEWERS: &str = "viewers";
 /// May list, approve, reject and label machines.
-pub(super) const APPROVERS: &str = "approvers";
+pub(crate) const APPROVERS: &str = "approvers";
 
 impl Users {
     /// Admins, and the users in `groups`.
@@ -65,8 +65,8 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+    use crate::api::handlers::table;
     use crate::api::route::Access;
-    use crate::api::route_table::table;
 
     /// A reviewer has to see which routes a group gets, so a change of the table must change this copy too.
     #[test]

@@ -291,9 +291,9 @@ pub(crate) struct Route {
 }
 
 /// All listeners of the Core API.
-pub(super) const EVERYWHERE: &[ListenerKind] = &[ListenerKind::Unix, ListenerKind::Tls, ListenerKind::PreInit];
+pub(crate) const EVERYWHERE: &[ListenerKind] = &[ListenerKind::Unix, ListenerKind::Tls, ListenerKind::PreInit];
 pub(super) const UNIX_AND_TLS: &[ListenerKind] = &[ListenerKind::Unix, ListenerKind::Tls];
-pub(super) const TLS: &[ListenerKind] = &[ListenerKind::Tls];
+pub(crate) const TLS: &[ListenerKind] = &[ListenerKind::Tls];
 pub(super) const UNIX: &[ListenerKind] = &[ListenerKind::Unix];
 
 impl Route {
@@ -334,16 +334,16 @@ impl Route {
     }
 
     /// Sets the OpenAPI tag of the route's operation.
-    pub fn tag(self, tag: &str) -> Route {
-        self.describe(|operation| tag.clone_into(&mut operation.tag))
+    pub fn tag(mut self, tag: &str) -> Route {
+        self.describe(|operation| tag.clone_into(&mut operation.tag));
+        self
     }
 
     /// Changes the route's OpenAPI operation, if it has one.
-    pub(super) fn describe(mut self, change: impl FnOnce(&mut OpenApiOperation)) -> Route {
+    pub(super) fn describe(&mut self, change: impl FnOnce(&mut OpenApiOperation)) {
         if let Some(operation) = &mut self.openapi {
             change(Arc::make_mut(operation));
         }
-        self
     }
 }
 

@@ -41,9 +41,7 @@ use crate::api::{Describe, IntoOperation, Success, Types};
 /// `impl IntoResponse` hides its type, so wrap it in [`Response::raw`].
 #[doc(alias = "openapi")]
 pub fn operation<M>(summary: impl Into<String>, handler: impl IntoOperation<M>) -> Action {
-    let described = handler.into_operation(summary.into());
-    Action::of(described.takes_raw_body, described.own_inputs, described.once, described.handler)
-        .described(described.operation)
+    Action::operation(summary.into(), handler)
 }
 
 impl<T: JsonSchema> Describe for Json<T> {

@@ -226,7 +226,7 @@ impl Resources {
 
     /// The path of the first action that may run on another member than the one that gets the request.
     pub(super) fn forwarded(&self) -> Option<String> {
-        self.first_path(|action| self.proxies_target || action.placement.may_forward())
+        self.first_path(|action| self.proxies_target || action.placement().may_forward())
     }
 
     /// The path of the first action that is only for members.
@@ -274,11 +274,10 @@ impl Resources {
     /// Not for the daemon's own OPTIONS actions, which anyone may call.
     fn with_defaults(&self, action: &Action) -> Action {
         let mut action = action.clone();
-        action.body_max = action.body_max.or(self.body_max);
-        if self.proxies_target && !action.placement.is_leader() {
-            action.placement = api::Placement::Target;
+        if let Some(bytes) = self.body_max.filter(|_| !action.has_body_limit) {
+            action = action.body_limit(bytes);
         }
-        action
+        if self.proxies_target && !action.placement().is_leader() { action.proxy_target() } else { action }
     }
 
     fn access_of<'a>(&'a self, action: &'a Action) -> &'a Access {
@@ -286,7 +285,7 @@ impl Resources {
     }
 
     fn route(&self, action: &Action, method: Option<Method>, path: String, listeners: &[ListenerKind]) -> Route {
-        let route = action.route(self.access_of(action).clone(), method, path, listeners);
+        let route = action.clone().access(self.access_of(action).clone()).bind(method, path, listeners);
         if self.during_shutdown { Route { stop: WhileStopping::Allowed, ..route } } else { route }
     }
 }

@@ -369,8 +369,8 @@ impl HttpBody for Relayed {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::handlers::table;
     use crate::api::route::Owner;
-    use crate::api::route_table::table;
 
     #[test]
     fn forwarding_takes_longer_than_the_handler_may_take() {

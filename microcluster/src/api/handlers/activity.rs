@@ -4,6 +4,7 @@ use axum::extract::Path;
 use microcluster_client::{Empty, RunningStatement, StatementKind};
 
 use crate::api::caller::Caller;
+use crate::api::core_action::{Chapter, Route, delete, get};
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::cluster::Node;
 use crate::db::AsInternal;
@@ -11,13 +12,24 @@ use crate::db::activity::{ActivityKind, RunningWorkUnit, SLOW};
 use crate::error::{Error, Result};
 use crate::state::State;
 
-/// GET `/core/1.0/database/activity`
-pub async fn activity_list(state: State) -> Result<ApiResponse<Vec<RunningStatement>>> {
+pub(crate) fn routes() -> Vec<Route> {
+    Chapter::Database.routes([
+        get("/core/1.0/database/activity", "List running statements and transactions", activity_list).details(
+            "From all reachable members, longest first. A `write` or a `transaction` holds the cluster's write \
+                 lock. Reads are listed once they have run for a few milliseconds.",
+        ),
+        delete("/core/1.0/database/activity/{id}", "Cancel a statement or transaction", statement_cancel)
+            .without_quorum()
+            .details("Its client gets a 400, and nothing is changed.")
+            .fails(404, "It has finished, or is already committed."),
+    ])
+}
+
+async fn activity_list(state: State) -> Result<ApiResponse<Vec<RunningStatement>>> {
     Ok(ApiResponse(state.node()?.system_db.internal().activity().await.into_iter().map(public).collect()))
 }
 
-/// DELETE `/core/1.0/database/activity/{id}`
-pub async fn statement_cancel(state: State, Path(id): Path<String>) -> Result<ApiResponse<Empty>> {
+async fn statement_cancel(state: State, Path(id): Path<String>) -> Result<ApiResponse<Empty>> {
     let node = state.node()?;
     let number = u32::from_str_radix(&id, 16).map_err(|_| {
         Error::bad_request(format!("{id:?} is not the id of a statement; see `microctl sql --running`"))

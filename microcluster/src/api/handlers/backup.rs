@@ -9,28 +9,90 @@ use axum::extract::Request;
 use axum::response::Response;
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt};
-use http::HeaderValue;
 use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
+use http::{HeaderValue, Method};
 use microcluster_client::{BucketStatus, EventKind, RestoreOptions, RestoreReport};
 use tokio::sync::mpsc;
 
 use crate::api::context::RequestContext;
+use crate::api::core_action::{Chapter, Route, Success, core_action, get, post};
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::Flags;
-use crate::backup::{self, HashOn, Shipping, Source};
+use crate::backup::{self, BackupPhase, HashOn, Shipping, Source};
 use crate::error::{Chain, Error, Result};
 use crate::state::State;
 
 /// How many chunks of an upload may wait for the restore.
 const CHUNKS_MAX: usize = 4;
 
-/// GET `/core/1.0/backup`: the response is the file. With `local=1` it comes from the local replica, and needs no
-/// quorum.
-pub async fn backup_take(
-    state: State,
-    flags: Flags,
-    Extension(context): Extension<RequestContext>,
-) -> Result<Response> {
+pub(crate) fn routes() -> Vec<Route> {
+    Chapter::Database.routes([
+        get("/core/1.0/backup", "Back up the whole cluster", backup_take)
+            .proxy_target()
+            .long()
+            .with_secrets()
+            .details(
+                "Returns one file with a consistent snapshot of the database at one log entry. Writes continue during \
+                 the backup. The file contains the cluster's private keys.",
+            )
+            .flag("local", "`1` or `true`: back up this member's local replica, even without a quorum.")
+            .returns(Success::File(
+                "application/gzip",
+                "The backup as `tar.gz`. An incomplete transfer is aborted with an error.",
+            ))
+            .fails(503, "There is no quorum.")
+            .fails(507, "The member's disk has filled up during the copy."),
+        post("/core/1.0/backup/flush", "Upload the remaining log to S3", backup_flush)
+            .leader_only()
+            .long()
+            .details("Returns once the bucket can restore all writes that were acknowledged before the request.")
+            .fails(409, "The leader has no bucket.")
+            .fails(502, "S3 fails, or the prefix belongs to another cluster."),
+        post("/core/1.0/backup/take-over", "Make this cluster the owner of its S3 prefix", backup_take_over)
+            .leader_only()
+            .long()
+            .details(
+                "The previous owner stops writing to the prefix, and this cluster's retention applies to the existing \
+                 backups. Returns once the bucket has a full backup of this cluster.",
+            )
+            .fails(409, "The leader has no bucket.")
+            .fails(502, "S3 fails, or the leader lacks the key that the prefix needs."),
+        // Phase::Member, because a restore can fix an application that waits for an upgrade.
+        post("/core/1.0/restore", "Restore the application's tables", backup_restore)
+            .proxy_target()
+            .long()
+            .body_limit(usize::MAX)
+            .details(
+                "The body is a backup, an SQLite file or an SQL script of any size. All members replace their tables \
+                 atomically. Membership, certificates and keys are unchanged.",
+            )
+            .flag(
+                "users",
+                "`1` or `true`: also restore the backup's users, and the cluster certificate that they trust.",
+            )
+            .query(
+                "schema_version",
+                "How many of the application's migrations an SQLite file or SQL script has. The cluster applies the \
+                 rest. By default the number is inferred from the file.",
+            )
+            .query("accept_change", "The IDs of edited migrations that the error of a restore names, with commas.")
+            .flag("accept_access", "`1` or `true`: accept that access returns which the cluster does not grant now.")
+            .flag(
+                "replaced",
+                "`1` or `true`, without a body: undo the last restore on this member by bringing back the tables that \
+                 it replaced.",
+            )
+            .fails(400, "The file cannot be restored; the message says why. Nothing was changed.")
+            .fails(404, "This member has no replaced tables.")
+            .fails(409, "The tables are too new or bring back access, or another restore is running on this member.")
+            .fails(503, "Too few members are reachable.")
+            .fails(507, "The member has too little free disk space for the file."),
+        core_action(Method::GET, "/core/internal/backup", backup_phase_show),
+    ])
+}
+
+/// The response is the file. With `local=1` it comes from the local replica, and needs no quorum.
+async fn backup_take(state: State, flags: Flags, Extension(context): Extension<RequestContext>) -> Result<Response> {
     let node = state.node()?;
     let hash_on = HashOn::beside_writes(node.system_db.applied_index_watch()).await;
     let taken = backup::take(&state, &node, flags.has("local")).await?;
@@ -56,14 +118,12 @@ pub async fn backup_take(
     Ok(response)
 }
 
-/// POST `/core/1.0/backup/flush`
-pub async fn backup_flush(state: State) -> Result<ApiResponse<BucketStatus>> {
+async fn backup_flush(state: State) -> Result<ApiResponse<BucketStatus>> {
     let node = state.node()?;
     shipping(&state)?.flush(&node).await.map(ApiResponse)
 }
 
-/// POST `/core/1.0/backup/take-over`
-pub async fn backup_take_over(state: State) -> Result<ApiResponse<BucketStatus>> {
+async fn backup_take_over(state: State) -> Result<ApiResponse<BucketStatus>> {
     let node = state.node()?;
     shipping(&state)?.take_over(&node).await.map(ApiResponse)
 }
@@ -73,10 +133,10 @@ fn shipping(state: &State) -> Result<Arc<Shipping>> {
     state.components().optional.shipping.clone().ok_or_else(missing)
 }
 
-/// POST `/core/1.0/restore`: the body is a backup, an SQLite file, or an SQL script. `users=1` also restores a backup's
-/// users, and the certificate by which they recognise the cluster. `replaced=1` without a body brings back the tables
-/// that the last restore on this member replaced.
-pub async fn backup_restore(state: State, flags: Flags, request: Request) -> Result<ApiResponse<RestoreReport>> {
+/// The body is a backup, an SQLite file, or an SQL script. `users=1` also restores a backup's users, and the
+/// certificate by which they recognise the cluster. `replaced=1` without a body brings back the tables that the last
+/// restore on this member replaced.
+async fn backup_restore(state: State, flags: Flags, request: Request) -> Result<ApiResponse<RestoreReport>> {
     let node = state.node()?;
     if flags.has("replaced") {
         let restored = backup::restore_replaced(&state, &node, flags.has("accept_access")).await?;
@@ -140,6 +200,11 @@ impl Read for Upload {
         buffer[..length].copy_from_slice(&self.chunk.split_to(length));
         Ok(length)
     }
+}
+
+/// Whether this member is taking a scheduled backup. Other members wait for their turn.
+async fn backup_phase_show(state: State) -> ApiResponse<BackupPhase> {
+    ApiResponse(state.components().backups.phase())
 }
 
 #[cfg(test)]

@@ -3,14 +3,24 @@
 
 use microcluster_client::Empty;
 
+use crate::api::core_action::{Chapter, Route, post};
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::Flags;
 use crate::api::internal_error_mapping::of_given_sql;
 use crate::error::{Error, Result};
 use crate::state::State;
 
-/// POST `/core/control/bench?row=ID`
-pub async fn bench_increment(state: State, flags: Flags) -> Result<ApiResponse<Empty>> {
+pub(crate) fn routes() -> Vec<Route> {
+    Chapter::Database.routes([post("/core/control/bench", "Run one transaction of `microctl bench`", bench_increment)
+        .on_socket()
+        .bounded()
+        .attached()
+        .unlogged()
+        .details("Reads and increments a row of the table `microctl_bench` in a closure transaction.")
+        .query("row", "The row's id.")])
+}
+
+async fn bench_increment(state: State, flags: Flags) -> Result<ApiResponse<Empty>> {
     let row =
         flags.number("row")?.ok_or_else(|| Error::bad_request("the query parameter row is missing"))?.cast_signed();
     let node = state.node()?;

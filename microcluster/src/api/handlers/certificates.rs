@@ -1,10 +1,14 @@
 //! Handlers that show, replace, renew and remove the certificates of the cluster, the member and its servers.
 
+use http::Method;
 use microcluster_client::internal::ClusterTrustUpdate;
 use microcluster_client::{
     CaUpdate, CertificateKind, CertificateRenewal, ClusterTrust, Empty, KeyPair, Name, RenewedCertificate, Timestamp,
 };
 
+use crate::api::core_action::{
+    CERTIFICATE_BODY_MAX, Chapter, Phase, Route, core_action, delete, get, patch, post, put,
+};
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, PathName, StrictBody};
 use crate::cluster::certificates::{CLUSTER, SERVER};
@@ -16,8 +20,78 @@ use crate::tls::{self, Certificate, SharedPair, check, listener_names};
 /// Longest name of a server with its own certificate, because files are named after the server.
 const NAME_LENGTH_MAX: usize = 200;
 
-/// GET `/core/1.0/cluster/certificates/{name}`
-pub async fn certificate_show(state: State, PathName(name): PathName) -> Result<ApiResponse<String>> {
+pub(crate) fn routes() -> Vec<Route> {
+    Chapter::Certificates.routes([
+        get("/core/1.0/cluster/certificates/{name}", "Show a certificate", certificate_show)
+            .proxy_target()
+            .all_users()
+            .details(
+                "Returns the certificate as PEM: `cluster` is the cluster certificate, `server` the member's own, and \
+                 any other name that of an additional server on this member. A client that pins the member's \
+                 certificate can fetch a new cluster certificate here.",
+            )
+            .fails(404, "The member has no such server, or the server has no certificate of its own."),
+        // Before initialisation the handler replaces only the daemon's own certificate.
+        put("/core/1.0/cluster/certificates/{name}", "Replace a certificate", certificate_set)
+            .proxy_target()
+            .allowed_before_init()
+            .body_limit(CERTIFICATE_BODY_MAX)
+            .details(
+                "The name is `cluster`, the name of an additional server, or `server` for this daemon's own \
+                 certificate. All members use the new certificate without a restart. A member that is down receives \
+                 it when it returns.",
+            )
+            .fails(400, "The daemon has no certificate of that name.")
+            .fails(
+                400,
+                "The key pair is invalid: it is not PEM, the key does not match, or the certificate has expired or is \
+                 not signed by the CA.",
+            )
+            .fails(
+                409,
+                "The name is `server`, and the certificate lacks this member's name or belongs to another member.",
+            ),
+        post("/core/1.0/cluster/certificates/{name}", "Renew a generated certificate", certificate_renew)
+            .proxy_target()
+            .allowed_before_init()
+            .body_limit(CERTIFICATE_BODY_MAX)
+            .details(
+                "The name is `cluster`, `server` for this daemon's own certificate, or an additional server for its \
+                 dedicated certificate on this daemon. The new certificate contains the current addresses of the \
+                 listeners that present it. Clients that pin the old one then reject them. After renewing `cluster`, \
+                 list the join tokens to get the valid ones with the new certificate. The built-in CA changes with it.",
+            )
+            .fails(400, "The daemon has no certificate of that name.")
+            .fails(409, "The certificate was supplied by an operator, or the server has no dedicated certificate."),
+        delete("/core/1.0/cluster/certificates/{name}", "Remove a custom certificate", certificate_unset)
+            .proxy_target()
+            .details(
+                "On all members, an additional server returns to the cluster certificate or gets a new dedicated \
+                 one. `cluster` and `server` get a new generated certificate. Without a custom certificate, nothing \
+                 changes.",
+            )
+            .fails(400, "The daemon has no certificate of that name."),
+        get("/core/1.0/trust", "Show what clients must trust", trust_show)
+            .all_users()
+            .details("Returns the content of `trust.pem`, and the state of the built-in CA."),
+        put("/core/1.0/trust", "Enable or disable the built-in CA", trust_set)
+            .details(
+                "While it is enabled, each member presents a certificate from this CA at those of its addresses and \
+                 names that the cluster certificate lacks, or at all of them in the full mode. It keeps its mode.",
+            )
+            .fails(409, "The CA cannot be enabled, because the cluster certificate was supplied by an operator."),
+        patch("/core/1.0/trust", "Change the names and the mode of the built-in CA", trust_update)
+            .details(
+                "The CA stays the same, so clients keep their `trust.pem`. To see which clients of `cluster.crt` a \
+                 change affects, send it as a dry run first, and compare `overridden_names`.",
+            )
+            .fails(400, "A name is reserved or a wildcard address, or there are more than 100.")
+            .fails(409, "The CA is disabled or inactive, or a name to remove was not added."),
+        core_action(Method::POST, "/core/internal/certificates", certificates_nudge).phase(Phase::Converting),
+    ])
+}
+
+async fn certificate_show(state: State, PathName(name): PathName) -> Result<ApiResponse<String>> {
     let node = state.node()?;
     match name.as_str() {
         CLUSTER => Ok(ApiResponse(node.cluster_certificate.current().certificate.pem)),
@@ -33,8 +107,7 @@ pub async fn certificate_show(state: State, PathName(name): PathName) -> Result<
     }
 }
 
-/// PUT `/core/1.0/cluster/certificates/{name}`
-pub async fn certificate_set(
+async fn certificate_set(
     state: State,
     PathName(name): PathName,
     Body(given): Body<KeyPair>,
@@ -55,8 +128,7 @@ pub async fn certificate_set(
     Ok(EMPTY)
 }
 
-/// DELETE `/core/1.0/cluster/certificates/{name}`
-pub async fn certificate_unset(state: State, PathName(name): PathName) -> Result<ApiResponse<Empty>> {
+async fn certificate_unset(state: State, PathName(name): PathName) -> Result<ApiResponse<Empty>> {
     check_name(&state, &name)?;
     let node = state.node()?;
     match name.as_str() {
@@ -71,8 +143,8 @@ pub async fn certificate_unset(state: State, PathName(name): PathName) -> Result
     Ok(EMPTY)
 }
 
-/// POST `/core/1.0/cluster/certificates/{name}`: generates a new certificate.
-pub async fn certificate_renew(
+/// Generates a new certificate.
+async fn certificate_renew(
     state: State,
     PathName(name): PathName,
     StrictBody(renewal): StrictBody<CertificateRenewal>,
@@ -100,24 +172,21 @@ pub async fn certificate_renew(
     Ok(ApiResponse(RenewedCertificate::new(renewed.pem, renewed.fingerprint, replaced.fingerprint, names)))
 }
 
-/// GET `/core/1.0/trust`
-pub async fn trust_show(state: State) -> Result<ApiResponse<ClusterTrust>> {
+async fn trust_show(state: State) -> Result<ApiResponse<ClusterTrust>> {
     Ok(ApiResponse(state.node()?.certificates.trust().await?))
 }
 
-/// PUT `/core/1.0/trust`. Only for 0.1.18: its `microctl` and client enable and disable the CA with this route.
-pub async fn trust_set(state: State, Body(update): Body<ClusterTrustUpdate>) -> Result<ApiResponse<ClusterTrust>> {
+/// Only for 0.1.18: its `microctl` and client enable and disable the CA with this route.
+async fn trust_set(state: State, Body(update): Body<ClusterTrustUpdate>) -> Result<ApiResponse<ClusterTrust>> {
     trust_update(state, Body(CaUpdate::default().enabled(update.is_ca_enabled))).await
 }
 
-/// PATCH `/core/1.0/trust`
-pub async fn trust_update(state: State, Body(update): Body<CaUpdate>) -> Result<ApiResponse<ClusterTrust>> {
+async fn trust_update(state: State, Body(update): Body<CaUpdate>) -> Result<ApiResponse<ClusterTrust>> {
     Ok(ApiResponse(state.node()?.certificates.change_ca(update).await?))
 }
 
-/// POST `/core/internal/certificates`: a certificate was replaced or removed. This member updates its files from the
-/// table.
-pub async fn certificates_nudge(state: State) -> Result<ApiResponse<Empty>> {
+/// A certificate was replaced or removed. This member updates its files from the table.
+async fn certificates_nudge(state: State) -> Result<ApiResponse<Empty>> {
     let node = state.node()?;
     node.system_db.linearize().await?;
     let followed = node.certificates.install_all().await.and(node.certificates.remove_unset(None).await);

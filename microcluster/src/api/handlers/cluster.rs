@@ -1,13 +1,13 @@
 //! Handlers that list, show and remove members, and that serve joining and removed members.
 
-pub(in crate::api) mod removal_forwarding;
+mod removal_forwarding;
 
 use std::time::Duration;
 
 use axum::Extension;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use microcluster_client::{
     ClusterSettings, ClusterSettingsUpdate, Empty, JoinRequest, JoinResponse, Member, MemberUpdate, RoleWish,
     UpgradeReport, UpgradeRequest,
@@ -16,13 +16,16 @@ use microcluster_client::{
 use self::removal_forwarding::{MaybeBegun, follow_leader};
 use super::go_joiner;
 use super::operations::add_running_requests;
-use crate::api::ListenerKind;
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
+use crate::api::core_action::{
+    APPROVERS, Access, CONTROL_BODY_MAX, Chapter, FILTER_ERRORS, Phase, Route, Success, TLS, VIEWERS, core_action,
+    delete, get, patch, post, put,
+};
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, BothBodies, Flags, PathName, StrictBody};
 use crate::api::openapi::{Describe, Types};
-use crate::api::route::Outcome;
+use crate::api::route::{ListenerKind, Outcome};
 use crate::cluster::fleet::filter::members_where;
 use crate::cluster::join::{Claim, JoinerVersions};
 use crate::cluster::{ConfirmError, Confirmation, HookRejection, JoinerState, Membership, Node, Removal, RemoveError};
@@ -34,8 +37,115 @@ use crate::tasks::blocking;
 const REMOVAL_ATTEMPTS: u32 = 10;
 const REMOVAL_PAUSE: Duration = Duration::from_millis(50);
 
-/// GET `/core/1.0/cluster`, with `?filter=EXPRESSION` only some of the members.
-pub async fn members_list(state: State, flags: Flags) -> Result<MemberList> {
+pub(crate) fn routes() -> Vec<Route> {
+    Chapter::Cluster.routes([
+        // A joiner looks up the owners of unknown certificates here.
+        get("/core/1.0/cluster", "List the members", members_list)
+            .phase(Phase::Converting)
+            .without_quorum()
+            .reserved()
+            .groups(&[VIEWERS, APPROVERS])
+            .callers(Access::Joiner)
+            .details(
+                "Includes each member's current `status`. The daemon probes all members concurrently, with a short \
+                 timeout.",
+            )
+            .query(
+                "filter",
+                "A CEL expression, such as `member.labels['rack'] == 'a1'`. `member` has the fields of the response, \
+                 plus `time_since_heartbeat`, measured from the member's reply to this request's probe.",
+            )
+            .fails_with(FILTER_ERRORS),
+        get("/core/1.0/cluster/{name}", "Show one member", member_show)
+            .phase(Phase::Converting)
+            .groups(&[VIEWERS])
+            .fails(404, "There is no member of that name."),
+        patch("/core/1.0/cluster/{name}", "Change a member's labels", member_change)
+            .groups(&[APPROVERS])
+            .body_limit(CONTROL_BODY_MAX)
+            .details("`null` removes a label. Omitted labels are unchanged.")
+            .fails(400, "The member would have too many labels.")
+            .fails(404, "There is no member of that name."),
+        put("/core/1.0/cluster/{name}/role", "Set whether a member may vote and lead", member_role_set)
+            .body_limit(CONTROL_BODY_MAX)
+            .details("For the name of an unused join token, the setting applies to the member that joins with it.")
+            .fails(404, "There is no member or join token of that name.")
+            .fails(409, "No other member may vote."),
+        delete("/core/1.0/cluster/{name}", "Remove a member", member_remove)
+            .without_quorum()
+            .leader_through(removal_forwarding::to_leader)
+            .details(
+                "Any member can be removed, including the leader and the member that receives the request. The \
+                 removed daemon resets its cluster state and can join again. Without `force`, the removal waits for \
+                 the member's requests up to its drain timeout, and the envelope's `warnings` name those that remain.",
+            )
+            .flag(
+                "force",
+                "`1` or `true`: remove the member even if it is unreachable. It resets its cluster state when it \
+                 returns.",
+            )
+            .query(
+                "address",
+                "The member's expected cluster address. If its address differs, the member is not removed.",
+            )
+            .flag(
+                "delete-data",
+                "`1` or `true`: the member deletes its database. Otherwise, or if the member is unreachable, it keeps \
+                 the database in the directory `database.removed`.",
+            )
+            .returns(Success::of::<Empty>())
+            .fails(400, "The `address` parameter is invalid or does not match the member's address.")
+            .fails(404, "There is no member of that name.")
+            .fails(409, "It is the only member, or a majority of the remaining voters is unreachable.")
+            .fails(503, "The member is unreachable and `force` is not set.")
+            .fails(504, "The removal was interrupted, and may still complete. Repeat the request."),
+        put("/core/1.0/leader/{name}", "Transfer leadership to a voter", leader_set)
+            .leader_only()
+            .details("Returns when the member leads. Writes and linearizable reads wait during the transfer.")
+            .fails(404, "There is no member of that name.")
+            .fails(409, "The member is not a voter, never leads, or is outside the preferred failure domain.")
+            .fails(503, "The member is unreachable, is behind, or cannot serve as the leader now."),
+        get("/core/1.0/settings", "Show the cluster settings", settings_show).groups(&[VIEWERS]).details(
+            "The target numbers of voters and stand-bys, which apply once the cluster has enough members, and the \
+             preferred failure domain of the leader. All members share these settings.",
+        ),
+        patch("/core/1.0/settings", "Change the cluster settings", settings_change)
+            .details("Omitted fields are unchanged. Returns the new settings. The leader reassigns roles immediately.")
+            .fails(400, "The number of voters is even, or no member is in the failure domain `leader_domain`."),
+        get("/core/1.0/upgrade", "Show the status of a rolling upgrade", upgrade_show)
+            .phase(Phase::Converting)
+            .proxy_target()
+            .without_quorum()
+            .reserved()
+            .groups(&[VIEWERS])
+            .details(
+                "Shows which members are upgraded, which one is next, what blocks the upgrade, and the downtime that \
+             clients will notice.",
+            ),
+        post("/core/1.0/upgrade", "Continue an upgrade without unresponsive members", upgrade_continue)
+            .body_limit(CONTROL_BODY_MAX)
+            .details("They remain members, and serve requests again once they run the new version.")
+            .fails(404, "There is no member of that name.")
+            .fails(409, "The member is responding, or no member runs a newer version."),
+        core_action(Method::POST, "/core/internal/cluster", joiner_admit)
+            .callers(Access::Token)
+            .leader_only()
+            .body_limit(CONTROL_BODY_MAX),
+        core_action(Method::POST, "/core/internal/cluster/{name}/confirm", joiner_confirm)
+            .callers(Access::Token)
+            .leader_only()
+            .body_limit(CONTROL_BODY_MAX)
+            .on(TLS),
+        core_action(Method::POST, "/core/internal/cluster/{name}/drop", joiner_drop)
+            .callers(Access::Token)
+            .leader_only()
+            .body_limit(CONTROL_BODY_MAX)
+            .on(TLS),
+        core_action(Method::PUT, "/core/internal/cluster/{name}", member_reset).on(TLS),
+    ])
+}
+
+async fn members_list(state: State, flags: Flags) -> Result<MemberList> {
     let node = state.node()?;
     let index = node.trust_refresher.list_header();
     let members = match flags.text("filter") {
@@ -63,8 +173,7 @@ impl Describe for MemberList {
     }
 }
 
-/// GET `/core/1.0/cluster/{name}`
-pub async fn member_show(state: State, PathName(name): PathName) -> Result<ApiResponse<Member>> {
+async fn member_show(state: State, PathName(name): PathName) -> Result<ApiResponse<Member>> {
     let node = state.node()?;
     let mut member = node.liveness.member(&name).await?;
     if member.is_none() {
@@ -75,8 +184,8 @@ pub async fn member_show(state: State, PathName(name): PathName) -> Result<ApiRe
     member.map(ApiResponse).ok_or_else(|| RemoveError::NotFound { name }.into())
 }
 
-/// PATCH `/core/1.0/cluster/{name}`: labels that are left out stay as they are.
-pub async fn member_change(
+/// Labels that are left out stay as they are.
+async fn member_change(
     state: State,
     PathName(name): PathName,
     StrictBody(update): StrictBody<MemberUpdate>,
@@ -85,8 +194,8 @@ pub async fn member_change(
     member_show(state, PathName(name)).await
 }
 
-/// PUT `/core/1.0/cluster/{name}/role`: whether the member may vote and lead.
-pub async fn member_role_set(
+/// Whether the member may vote and lead.
+async fn member_role_set(
     state: State,
     PathName(name): PathName,
     StrictBody(wish): StrictBody<RoleWish>,
@@ -104,14 +213,9 @@ struct Removed {
     warnings: Vec<String>,
 }
 
-/// DELETE `/core/1.0/cluster/{name}`. A leader that is being removed first transfers leadership, and the new leader
-/// removes it. With `force`, one of two members can remove the other even without a quorum.
-pub async fn member_remove(
-    state: State,
-    PathName(name): PathName,
-    flags: Flags,
-    mut request: Request,
-) -> Result<Response> {
+/// A leader that is being removed first transfers leadership, and the new leader removes it. With `force`, one of two
+/// members can remove the other even without a quorum.
+async fn member_remove(state: State, PathName(name): PathName, flags: Flags, mut request: Request) -> Result<Response> {
     let node = state.node()?;
     let (id, address) = (flags.number("id")?, flags.address("address")?);
     let (force, delete_data) = (flags.has("force"), flags.has("delete-data"));
@@ -156,22 +260,20 @@ pub async fn member_remove(
     Err(RemoveError::Interrupted { name: removal.name }.into())
 }
 
-/// PUT `/core/1.0/leader/{name}`
-pub async fn leader_set(state: State, PathName(name): PathName) -> Result<ApiResponse<Empty>> {
+async fn leader_set(state: State, PathName(name): PathName) -> Result<ApiResponse<Empty>> {
     crate::cluster::make_leader(&state.node()?.local, name).await?;
     Ok(EMPTY)
 }
 
-/// GET `/core/1.0/settings`
-pub async fn settings_show(state: State) -> Result<ApiResponse<ClusterSettings>> {
+async fn settings_show(state: State) -> Result<ApiResponse<ClusterSettings>> {
     let node = state.node()?;
     let mut settings = node.settings.get().await?;
     settings.name = node.settings.cluster_name().await?;
     Ok(ApiResponse(settings))
 }
 
-/// PATCH `/core/1.0/settings`: missing fields stay as they are.
-pub async fn settings_change(
+/// Missing fields stay as they are.
+async fn settings_change(
     state: State,
     StrictBody(update): StrictBody<ClusterSettingsUpdate>,
 ) -> Result<ApiResponse<ClusterSettings>> {
@@ -184,8 +286,7 @@ pub async fn settings_change(
     Ok(ApiResponse(settings))
 }
 
-/// GET `/core/1.0/upgrade`
-pub async fn upgrade_show(state: State, caller: Caller) -> Result<ApiResponse<UpgradeReport>> {
+async fn upgrade_show(state: State, caller: Caller) -> Result<ApiResponse<UpgradeReport>> {
     let node = state.node()?;
     let mut report = node.upgrades.report().await?;
     if report.is_settled && report.error.is_none() {
@@ -208,8 +309,8 @@ async fn check_application(report: &mut UpgradeReport, state: &State, node: &Nod
     report.is_settled = report.application_problems.is_empty();
 }
 
-/// POST `/core/1.0/upgrade`: continues the upgrade without unresponsive members.
-pub async fn upgrade_continue(
+/// Continues the upgrade without unresponsive members.
+async fn upgrade_continue(
     state: State,
     caller: Caller,
     StrictBody(request): StrictBody<UpgradeRequest>,
@@ -218,9 +319,9 @@ pub async fn upgrade_continue(
     upgrade_show(state, caller).await
 }
 
-/// POST `/core/internal/cluster`: a joiner asks for admission with its token. In the query: `answering` if it responds
-/// at its address already, `clock` for its time, `sqlite` for its version of SQLite.
-pub async fn joiner_admit(
+/// A joiner asks for admission with its token. In the query: `answering` if it responds at its address already, `clock`
+/// for its time, `sqlite` for its version of SQLite.
+async fn joiner_admit(
     state: State,
     headers: HeaderMap,
     flags: Flags,
@@ -236,8 +337,8 @@ pub async fn joiner_admit(
     Ok(ApiResponse(state.node()?.joins.admit(request, joiner).await?))
 }
 
-/// POST `/core/internal/cluster/{name}/confirm`: an admitted joiner has its database open.
-pub async fn joiner_confirm(
+/// An admitted joiner has its database open.
+async fn joiner_confirm(
     state: State,
     PathName(name): PathName,
     Body(claim): Body<Claim>,
@@ -254,18 +355,14 @@ pub async fn joiner_confirm(
     }
 }
 
-/// POST `/core/internal/cluster/{name}/drop`: an admitted joiner gives up.
-pub async fn joiner_drop(
-    state: State,
-    PathName(name): PathName,
-    Body(claim): Body<Claim>,
-) -> Result<ApiResponse<Empty>> {
+/// An admitted joiner gives up.
+async fn joiner_drop(state: State, PathName(name): PathName, Body(claim): Body<Claim>) -> Result<ApiResponse<Empty>> {
     state.node()?.joins.drop_joiner(name, claim.member_id, claim.secret).await?;
     Ok(EMPTY)
 }
 
-/// GET `/core/internal/membership`: whether the caller's certificate belongs to a member. A member that was removed
-/// while it was down learns of its removal here.
+/// Whether the caller's certificate belongs to a member. A member that was removed while it was down learns of its
+/// removal here.
 pub async fn membership_show(
     state: State,
     Extension(context): Extension<RequestContext>,
@@ -275,9 +372,9 @@ pub async fn membership_show(
     Ok(ApiResponse(state.node()?.trust_refresher.membership(certificate).await?))
 }
 
-/// PUT `/core/internal/cluster/{name}`: this member was removed and forgets the cluster. Its database stays in
-/// `database.removed`, unless `?delete-data=1` deletes it.
-pub async fn member_reset(state: State, PathName(name): PathName, flags: Flags) -> Result<ApiResponse<Empty>> {
+/// This member was removed and forgets the cluster. Its database stays in `database.removed`, unless `?delete-data=1`
+/// deletes it.
+async fn member_reset(state: State, PathName(name): PathName, flags: Flags) -> Result<ApiResponse<Empty>> {
     let node = state.node()?;
     let member_name = &node.name;
     if *member_name != name {

@@ -1,12 +1,12 @@
 //! Handlers for bootstrap, join and shutdown.
 
-mod initial_restore;
+pub(crate) mod initial_restore;
 mod repeated_init;
 
 use microcluster_client::{BootstrapOptions, ControlRequest, Empty, ShutdownReport, ShutdownRequest};
 
-pub use self::initial_restore::{daemon_restore, daemon_restore_probe};
 use self::repeated_init::{in_progress, wait_until_free};
+use crate::api::core_action::{CONTROL_BODY_MAX, Chapter, Route, post};
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{BothBodies, StrictBody};
 use crate::cluster::dns::Advertised;
@@ -15,8 +15,51 @@ use crate::error::{Error, Result};
 use crate::join_token::JoinToken;
 use crate::state::{InitError, InitRequest, InitialRestore, LifecycleError, State};
 
-/// POST `/core/control`: bootstrap or join.
-pub async fn daemon_initialise(
+pub(crate) fn routes() -> Vec<Route> {
+    Chapter::Control.routes([
+        post("/core/control", "Bootstrap a cluster or join one", daemon_initialise)
+            .on_socket()
+            .allowed_before_init()
+            .body_limit(CONTROL_BODY_MAX)
+            .details(
+                "Set either `bootstrap` or `join_token`, along with the new member's name and its `address` or `host`. \
+                 The daemon responds once it is a member. After an error it is not a member and can be initialised \
+                 again.",
+            )
+            .fails(
+                400,
+                "The name, the address or the token is missing or invalid, or the leader cannot connect to the \
+                 address.",
+            )
+            .fails(
+                403,
+                "The token has expired or is for another name, or the server at its address belongs to another \
+                 cluster.",
+            )
+            .fails(404, "The cluster does not know the token: it was used or revoked.")
+            .fails(409, "The daemon is already initialised, the name or address is in use, or the versions differ.")
+            .fails(412, "The daemon has that name in another cluster than the one that issued the token.")
+            .fails(
+                503,
+                "No member is reachable, the daemon is busy, or it cannot confirm that it is still a member. Nothing \
+                 was changed.",
+            )
+            .fails(504, "The join is still in progress, or its outcome is unknown."),
+        post("/core/control/shutdown", "Stop the daemon", daemon_shutdown)
+            .on_socket()
+            .allowed_before_init()
+            .details("The daemon responds, shuts down gracefully and exits."),
+        post("/core/control/stop", "Stop the daemon, and report on the quorum", daemon_stop)
+            .on_socket()
+            .allowed_before_init()
+            .body_limit(CONTROL_BODY_MAX)
+            .details("The daemon shuts down gracefully. It responds once it has passed its vote on or kept it.")
+            .fails(409, "A quorum is required, and would not remain. The daemon keeps running.")
+            .fails(504, "The daemon stops, but it is unknown whether a quorum remains."),
+    ])
+}
+
+async fn daemon_initialise(
     state: State,
     BothBodies(request, options): BothBodies<ControlRequest, BootstrapOptions>,
 ) -> Result<ApiResponse<Empty>> {
@@ -55,15 +98,15 @@ async fn initialise(
     }
 }
 
-/// POST `/core/control/shutdown`: the daemon responds, then stops.
-pub async fn daemon_shutdown(state: State) -> Result<ApiResponse<Empty>> {
+/// The daemon responds, then stops.
+async fn daemon_shutdown(state: State) -> Result<ApiResponse<Empty>> {
     state.shut_down().await?;
     Ok(EMPTY)
 }
 
-/// POST `/core/control/stop`: the daemon responds when it has stepped down. Earlier versions would ignore options on
-/// the other route, and stop regardless.
-pub async fn daemon_stop(
+/// The daemon responds when it has stepped down. Earlier versions would ignore options on `shutdown`, and stop
+/// regardless.
+async fn daemon_stop(
     state: State,
     StrictBody(request): StrictBody<ShutdownRequest>,
 ) -> Result<ApiResponse<ShutdownReport>> {

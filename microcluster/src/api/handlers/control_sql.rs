@@ -4,9 +4,10 @@
 mod declared_types;
 
 use axum::response::Response;
-use microcluster_client::{SqlRequest, SqlResult, SqlResults};
+use microcluster_client::{SqlDump, SqlRequest, SqlResult, SqlResults};
 
-use super::sql;
+use super::sql::{self, ABOUT_TIMEOUT, SQL_ERRORS};
+use crate::api::core_action::{Chapter, Phase, Route, SQL_BODY_MAX, Success, get, post};
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::{Body, Flags};
 use crate::db::{AsInternal, DeclaredTypes, QueryResult, Value, written_rows};
@@ -14,8 +15,36 @@ use crate::error::Result;
 use crate::state::State;
 use declared_types::Declared;
 
-/// POST `/core/control/sql`: all statements of a request are one transaction.
-pub async fn control_sql_run(
+pub(crate) fn routes() -> Vec<Route> {
+    Chapter::Database.routes([
+        get("/core/control/sql", "Dump the database as SQL over the control socket", control_sql_dump)
+            .with_secrets()
+            .on_socket()
+            .bounded()
+            .phase(Phase::CurrentOrFailedUpgrade)
+            .details("Equivalent to `GET /core/internal/sql`, for clients of the Go daemon.")
+            .flag("schema", "`1` or `true`: dump only the schema.")
+            .returns(Success::of::<SqlDump>())
+            .fails(413, "The database is too large for one response."),
+        post("/core/control/sql", "Run SQL over the control socket", control_sql_run)
+            .keyed_sql()
+            .on_socket()
+            .bounded()
+            .phase(Phase::CurrentOrFailedUpgrade)
+            .body_limit(SQL_BODY_MAX)
+            .unlogged()
+            .details(
+                "For clients of the Go daemon. Values are encoded as the Go daemon encodes them: depending on a \
+                 column's declared type, numbers become `true` or `false` and timestamps become RFC 3339. A blob is \
+                 returned as a string if it is valid UTF-8. An empty set of rows is `null`.",
+            )
+            .query("timeout_ms", ABOUT_TIMEOUT)
+            .fails_with(SQL_ERRORS),
+    ])
+}
+
+/// All statements of a request are one transaction.
+async fn control_sql_run(
     state: State,
     key: Option<sql::IdempotencyKey>,
     flags: Flags,
@@ -37,8 +66,8 @@ pub async fn control_sql_run(
     Ok(ApiResponse(SqlResults::from(results)))
 }
 
-/// GET `/core/control/sql`: the database as SQL, or with `schema=1` only its schema.
-pub async fn control_sql_dump(state: State, flags: Flags) -> Result<Response> {
+/// The database as SQL, or with `schema=1` only its schema.
+async fn control_sql_dump(state: State, flags: Flags) -> Result<Response> {
     sql::dump(&state.node()?.app_db, flags.has("schema")).await
 }
 

@@ -9,6 +9,7 @@ use microcluster_client::{
 use super::activity::slow_writes;
 use super::health_record;
 use crate::api::caller::Caller;
+use crate::api::core_action::{Access, Chapter, EVERYWHERE, Phase, Route, VIEWERS, get, patch, put};
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Flags, StrictBody};
 use crate::cluster::member_config::Missing;
@@ -20,19 +21,116 @@ use crate::state::{Lifecycle, LifecycleError, State};
 /// is only checked for typing errors.
 const RESTART: &str = "restart";
 
-/// GET `/`: the path prefixes of all APIs.
-pub async fn roots_list(state: State) -> ApiResponse<Vec<String>> {
+const ABOUT_RESTART: &str =
+    "`true` or `false`, accepted for clients of the Go daemon. Changes apply immediately either way.";
+
+const CONFIG_ERRORS: &[(u16, &str)] = &[
+    (400, "The daemon has no server of that name, or the name or address in a `PUT` does not match the member's."),
+    (409, "Two servers have the same address, or another process is using it."),
+];
+
+pub(crate) fn routes() -> Vec<Route> {
+    Chapter::Daemon.routes([
+        get("/", "List the API roots", roots_list)
+            .on(EVERYWHERE)
+            .callers(Access::Open)
+            .allowed_before_init()
+            .details("Returns the path prefix of each API."),
+        get("/core/1.0", "Show the daemon's name, address and version", server_show)
+            .without_quorum()
+            .reserved()
+            .on(EVERYWHERE)
+            .callers(Access::Open)
+            .allowed_before_init()
+            .details("`ready` is true if the daemon is a cluster member and has started."),
+        get("/core/1.0/ready", "Show whether the daemon is ready", ready_show)
+            .proxy_target()
+            .without_quorum()
+            .reserved()
+            .on(EVERYWHERE)
+            .groups(&[VIEWERS])
+            .allowed_before_init()
+            .details("Succeeds once the daemon has started and, if it is a member, has a quorum.")
+            .fails(503, "The daemon is starting, joining, leaving or stopping, or the cluster has no quorum."),
+        get("/core/1.0/daemon/config", "Show the daemon's configuration", config_show)
+            .groups(&[VIEWERS])
+            .proxy_target(),
+        put("/core/1.0/daemon/config", "Replace the daemon's configuration", config_replace)
+            .without_quorum()
+            .proxy_target()
+            .details(
+                "Omitted fields are cleared. The configuration is applied and written to disk before the response.",
+            )
+            .query(RESTART, ABOUT_RESTART)
+            .fails_with(CONFIG_ERRORS),
+        patch("/core/1.0/daemon/config", "Change the daemon's configuration", config_change)
+            .without_quorum()
+            .proxy_target()
+            .details(
+                "Omitted fields are unchanged; `{}` or 0 clears a field. The name and address are ignored. The \
+                 configuration is applied and written to disk before the response.",
+            )
+            .query(RESTART, ABOUT_RESTART)
+            .fails_with(CONFIG_ERRORS),
+        get("/core/1.0/daemon/servers", "List the additional servers", servers_list)
+            .groups(&[VIEWERS])
+            .proxy_target()
+            .details("Returns their addresses by name."),
+        put("/core/1.0/daemon/servers", "Replace the additional servers", servers_replace)
+            .without_quorum()
+            .proxy_target()
+            .details(
+                "The body lists the application's servers by name. An omitted server listens on its default address, \
+                 or is closed if the application gives it none.",
+            )
+            .fails_with(CONFIG_ERRORS),
+        patch("/core/1.0/daemon/servers", "Move additional servers", servers_move)
+            .without_quorum()
+            .allowed_before_init()
+            .proxy_target()
+            .details(
+                "The body lists the servers to move by name; `null` restores a default address. This also works \
+                 before bootstrap or join. A move never replaces a certificate.",
+            )
+            .fails_with(CONFIG_ERRORS),
+        get("/core/1.0/daemon/servers/status", "Show the additional servers' certificates", servers_show)
+            .groups(&[VIEWERS])
+            .allowed_before_init()
+            .proxy_target()
+            .details(
+                "Returns each server that has an address, the certificate that it presents, and whether that is \
+                 valid for the address. This also works before bootstrap or join.",
+            ),
+        get("/core/1.0/daemon/servers/names", "List all additional servers", server_names_list)
+            .groups(&[VIEWERS])
+            .allowed_before_init()
+            .proxy_target()
+            .details("Includes the servers that have no address. This also works before bootstrap or join."),
+        get("/core/1.0/daemon/status", "Show the member's status", status_show)
+            .phase(Phase::Converting)
+            .without_quorum()
+            .reserved()
+            .groups(&[VIEWERS])
+            .proxy_target()
+            .details(
+                "Returns its role, the leader, whether there is a quorum, the state of its database replica, and when \
+                 its certificates expire.",
+            ),
+    ])
+}
+
+/// The path prefixes of all APIs.
+async fn roots_list(state: State) -> ApiResponse<Vec<String>> {
     let core = ["/core/1.0".to_owned()];
     ApiResponse(core.into_iter().chain(state.roots().iter().cloned()).collect())
 }
 
-/// GET `/core/1.0`
-pub async fn server_show(state: State) -> ApiResponse<ServerStatus> {
+async fn server_show(state: State) -> ApiResponse<ServerStatus> {
     ApiResponse(state.server_status())
 }
 
-/// GET `/core/1.0/ready`: whether the daemon has started, and has a quorum if it is a member.
-pub async fn ready_show(state: State) -> Result<ApiResponse<Empty>> {
+/// Whether the daemon has started, and has a quorum if it is a member.
+async fn ready_show(state: State) -> Result<ApiResponse<Empty>> {
     let lifecycle = state.lifecycle();
     // A member that waits for an upgrade has not started either, but this error says why.
     if let Lifecycle::Member(node) = &lifecycle {
@@ -55,13 +153,12 @@ pub async fn ready_show(state: State) -> Result<ApiResponse<Empty>> {
     }
 }
 
-/// GET `/core/1.0/daemon/config`
-pub async fn config_show(state: State) -> Result<ApiResponse<DaemonConfig>> {
+async fn config_show(state: State) -> Result<ApiResponse<DaemonConfig>> {
     Ok(ApiResponse(state.node()?.config.current().public()))
 }
 
-/// PUT `/core/1.0/daemon/config`: missing fields are cleared.
-pub async fn config_replace(
+/// Missing fields are cleared.
+async fn config_replace(
     state: State,
     flags: Flags,
     StrictBody(update): StrictBody<DaemonConfigUpdate>,
@@ -70,8 +167,8 @@ pub async fn config_replace(
     update_config(&state, update, Missing::Clear).await
 }
 
-/// PATCH `/core/1.0/daemon/config`: missing fields stay as they are. The name and the address cannot be patched.
-pub async fn config_change(
+/// Missing fields stay as they are. The name and the address cannot be patched.
+async fn config_change(
     state: State,
     flags: Flags,
     StrictBody(update): StrictBody<DaemonConfigUpdate>,
@@ -81,14 +178,12 @@ pub async fn config_change(
     update_config(&state, update, Missing::Keep).await
 }
 
-/// GET `/core/1.0/daemon/servers`
-pub async fn servers_list(state: State) -> Result<ApiResponse<BTreeMap<Name, ServerConfig>>> {
+async fn servers_list(state: State) -> Result<ApiResponse<BTreeMap<Name, ServerConfig>>> {
     state.node()?;
     Ok(ApiResponse(state.servers().into_iter().map(|(name, address)| (name, ServerConfig { address })).collect()))
 }
 
-/// PUT `/core/1.0/daemon/servers`
-pub async fn servers_replace(
+async fn servers_replace(
     state: State,
     StrictBody(servers): StrictBody<BTreeMap<Name, ServerConfig>, true>,
 ) -> Result<ApiResponse<Empty>> {
@@ -96,8 +191,7 @@ pub async fn servers_replace(
     update_config(&state, update, Missing::Keep).await
 }
 
-/// PATCH `/core/1.0/daemon/servers`
-pub async fn servers_move(
+async fn servers_move(
     state: State,
     StrictBody(moves): StrictBody<BTreeMap<Name, Option<ServerConfig>>, true>,
 ) -> Result<ApiResponse<Empty>> {
@@ -105,8 +199,7 @@ pub async fn servers_move(
     Ok(EMPTY)
 }
 
-/// GET `/core/1.0/daemon/servers/status`
-pub async fn servers_show(state: State) -> Result<ApiResponse<BTreeMap<Name, ServerReport>>> {
+async fn servers_show(state: State) -> Result<ApiResponse<BTreeMap<Name, ServerReport>>> {
     // In the other phases, the daemon may not have its configuration at hand.
     if !matches!(state.lifecycle(), Lifecycle::Uninitialised) {
         state.node()?;
@@ -115,13 +208,11 @@ pub async fn servers_show(state: State) -> Result<ApiResponse<BTreeMap<Name, Ser
     Ok(ApiResponse(state.server_reports()))
 }
 
-/// GET `/core/1.0/daemon/servers/names`
-pub async fn server_names_list(state: State) -> ApiResponse<Vec<Name>> {
+async fn server_names_list(state: State) -> ApiResponse<Vec<Name>> {
     ApiResponse(state.settings().servers.keys().cloned().collect())
 }
 
-/// GET `/core/1.0/daemon/status`
-pub async fn status_show(state: State, caller: Caller) -> Result<ApiResponse<DaemonStatus>> {
+async fn status_show(state: State, caller: Caller) -> Result<ApiResponse<DaemonStatus>> {
     let node = state.node()?;
     let (report, slow_writes) = tokio::join!(health_record::status(&state, &node), slow_writes(&node, &caller));
     let mut report = report?;

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::health_record::{self, uniform_settings};
 use crate::api::caller::Caller;
+use crate::api::core_action::{Chapter, Phase, Route, Success, VIEWERS, get};
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::Flags;
 use crate::cluster::Node;
@@ -24,13 +25,43 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(900);
 const PROFILE_SECONDS_DEFAULT: u64 = 10;
 const PROFILE_SECONDS_MAX: u64 = 60;
 
-/// GET `/core/1.0/daemon/probe`
-pub async fn probe_run(
-    state: State,
-    caller: Caller,
-    flags: Flags,
-    headers: HeaderMap,
-) -> Result<ApiResponse<MemberProbe>> {
+pub(crate) fn routes() -> Vec<Route> {
+    Chapter::Daemon.routes([
+        get("/core/1.0/daemon/probe", "Show the member's health record", probe_run)
+            .phase(Phase::Converting)
+            .without_quorum()
+            .reserved()
+            .groups(&[VIEWERS])
+            .proxy_target()
+            .details(
+                "The member sends a write without effect through the leader, unless one succeeded in the last five \
+                 seconds, and pings its peers. It adds its status, disk space and certificates. Failures are part of \
+                 the response, and so is each part that it cannot collect within five seconds.",
+            )
+            .query("write", "`false` skips the test write, which then counts as failed."),
+        get("/core/1.0/daemon/debug", "Show the member's internal state", debug_show)
+            .phase(Phase::Converting)
+            .without_quorum()
+            .reserved()
+            .proxy_target()
+            .details(
+                "Returns its Raft state, settings and latest events for a bug report, even without a quorum. The \
+                 format is not stable.",
+            ),
+        get("/core/1.0/daemon/profile", "Profile the daemon's CPU usage", profile_run)
+            .reserved()
+            .allowed_before_init()
+            .proxy_target()
+            .details("Samples all threads, and responds when the time is over.")
+            .query("seconds", "How long to sample: 1 to 60. Default: 10.")
+            .returns(Success::Text("text/plain", "Folded stacks: one line for each stack, with its sample count."))
+            .fails(400, "`seconds` is out of range.")
+            .fails(404, "The daemon has no profiler.")
+            .fails(409, "Another profile is running."),
+    ])
+}
+
+async fn probe_run(state: State, caller: Caller, flags: Flags, headers: HeaderMap) -> Result<ApiResponse<MemberProbe>> {
     let node = state.node()?;
     let tests_write = flags.boolean("write")?.unwrap_or(true);
     let is_for_scrape = headers.contains_key(ProblemMetric::SCRAPE_HEADER);
@@ -51,8 +82,8 @@ async fn instead_of_test_write(node: &Node) -> Option<ProbeResult> {
     matches!(confirmed, Ok(Ok(()))).then(|| ProbeResult::succeeded(started_at.elapsed()))
 }
 
-/// GET `/core/1.0/daemon/debug`: needs no quorum. Each field is named here, so that no secret is added by accident.
-pub async fn debug_show(state: State) -> Result<ApiResponse<BTreeMap<String, Value>>> {
+/// Needs no quorum. Each field is named here, so that no secret is added by accident.
+async fn debug_show(state: State) -> Result<ApiResponse<BTreeMap<String, Value>>> {
     let (node, settings) = (state.node()?, state.settings());
     let text = |duration: Duration| format!("{duration:?}");
     let settings = json!({
@@ -84,8 +115,7 @@ pub async fn debug_show(state: State) -> Result<ApiResponse<BTreeMap<String, Val
     Ok(ApiResponse(parts.into_iter().map(|(name, part)| (name.to_owned(), part)).collect()))
 }
 
-/// GET `/core/1.0/daemon/profile`
-pub async fn profile_run(state: State, flags: Flags) -> Result<Response> {
+async fn profile_run(state: State, flags: Flags) -> Result<Response> {
     let seconds = flags.number("seconds")?.unwrap_or(PROFILE_SECONDS_DEFAULT);
     if !(1..=PROFILE_SECONDS_MAX).contains(&seconds) {
         return Err(Error::bad_request(format!("a CPU profile takes 1 to {PROFILE_SECONDS_MAX} seconds")));

@@ -3,23 +3,38 @@
 
 use axum::response::{IntoResponse, Response};
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
-use http::{StatusCode, Uri};
+use http::{Method, StatusCode, Uri};
 use microcluster_client::internal::QueryString;
 
 use crate::api::Caller;
+use crate::api::action::Action;
+use crate::api::core_action::{Access, Chapter, EVERYWHERE, Route, core_action};
 use crate::readiness::CheckOutcome;
 use crate::state::State;
 
-/// GET `/livez`: succeeds unless the daemon needs a restart.
-pub(in crate::api) async fn live_show(state: State) -> Response {
+/// `/livez` and `/readyz`, without those that `routes` handle.
+pub(crate) fn routes_beside(routes: &[Route]) -> Vec<Route> {
+    let mut taken = matchit::Router::new();
+    for route in routes {
+        // This fails if another method has already inserted the path.
+        taken.insert(&*route.path, ()).ok();
+    }
+    let all = [core_action(Method::GET, "/livez", live_show), core_action(Method::GET, "/readyz", ready_check)];
+    // Unlogged, because they also respond while the daemon stops, and are asked often.
+    let open = |action: Action| action.on(EVERYWHERE).callers(Access::Open).allowed_before_init().unlogged().reserved();
+    Chapter::Daemon.routes(all.map(open)).into_iter().filter(|route| taken.at(&route.path).is_err()).collect()
+}
+
+/// Succeeds unless the daemon needs a restart.
+pub(super) async fn live_show(state: State) -> Response {
     match state.check_liveness().await {
         Ok(()) => respond(StatusCode::OK, "ok\n".to_owned()),
         Err(error) => respond(StatusCode::SERVICE_UNAVAILABLE, format!("failed    raft: {}\n", error.message())),
     }
 }
 
-/// GET `/readyz`: whether this daemon can accept requests.
-pub(in crate::api) async fn ready_check(state: State, caller: Caller, uri: Uri) -> Response {
+/// Whether this daemon can accept requests.
+async fn ready_check(state: State, caller: Caller, uri: Uri) -> Response {
     let outcomes = state.components().health.outcomes(&state).await;
     let question = HealthQuery::parse(uri.query().unwrap_or_default());
     // Reasons can name members and paths, so only authenticated clients see them.

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use microcluster_client::{ClosedServer, DaemonStatus, Leader, MemberProbe, ProbeResult, UpgradeStatus};
 
 use super::activity::own_slow_writes;
-use super::database::steps;
+use super::repair::steps;
 use crate::api::caller::Caller;
 use crate::cluster::Node;
 use crate::cluster::departures::Roster;

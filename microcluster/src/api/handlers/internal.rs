@@ -1,23 +1,34 @@
-//! Handlers for calls between members other than Raft.
+//! Handlers for heartbeats, hooks, votes and hints between members.
 
 use axum::extract::{FromRequest, Path, Request};
 use axum::response::{IntoResponse, Response};
+use http::Method;
 use microcluster_client::{Empty, HeartbeatInfo, Hook, MemberLocal};
 
 use crate::api::caller::Notification;
+use crate::api::core_action::{Chapter, Phase, Route, core_action};
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, Flags, PathName};
 use crate::api::forwarding::leader_forwarding::{self, Outcome};
-use crate::backup::BackupPhase;
 use crate::cluster::{Candidacy, HookError, Votes};
 use crate::error::{Error, Result};
-use crate::jobs::{RunOutcome, RunRequest, RunningJobs, wait_for_local_run};
-use crate::presence::{PresenceQuery, PresenceReport};
 use crate::state::State;
 
-/// POST `/core/internal/heartbeat`: with `begin_round`, the leader runs a heartbeat round before the response.
-/// Otherwise a hint to read the member table again.
-pub async fn heartbeat_run(state: State, notification: Notification, request: Request) -> Result<Response> {
+pub(crate) fn routes() -> Vec<Route> {
+    Chapter::Internal.routes([
+        core_action(Method::POST, "/core/internal/heartbeat", heartbeat_run),
+        core_action(Method::POST, "/core/internal/hooks/{hook}", hook_run).proxy_target(),
+        core_action(Method::GET, "/core/internal/votes", candidacy_show).phase(Phase::Joining).reserved(),
+        core_action(Method::POST, "/core/internal/votes", votes_transfer).leader_only(),
+        core_action(Method::POST, "/core/internal/disconnects/{id}", disconnect_signal).unlogged().attached(),
+        core_action(Method::POST, "/core/internal/truststore", trust_nudge).phase(Phase::Converting),
+        core_action(Method::DELETE, "/core/internal/truststore/{name}", trust_nudge_removed).phase(Phase::Converting),
+    ])
+}
+
+/// With `begin_round`, the leader runs a heartbeat round before the response. Otherwise a hint to read the member table
+/// again.
+async fn heartbeat_run(state: State, notification: Notification, request: Request) -> Result<Response> {
     let (head, body) = request.into_parts();
     let Body(info) = Body::<HeartbeatInfo>::from_request(Request::from_parts(head.clone(), body), &state).await?;
     let node = state.node()?;
@@ -38,9 +49,9 @@ pub async fn heartbeat_run(state: State, notification: Notification, request: Re
     Ok(EMPTY.into_response())
 }
 
-/// POST `/core/internal/hooks/{hook}`: runs a hook of the application, with the arguments in the body. With `join`,
-/// the leader names the member that joins or has left.
-pub async fn hook_run(
+/// Runs a hook of the application, with the arguments in the body. With `join`, the leader names the member that joins
+/// or has left.
+async fn hook_run(
     state: State,
     Path(hook): Path<String>,
     flags: Flags,
@@ -57,9 +68,9 @@ pub async fn hook_run(
     Ok(EMPTY)
 }
 
-/// GET `/core/internal/votes`: whether this member can take a vote. With `index`, it first waits for that entry. With
-/// `peers`, it pings those members.
-pub async fn candidacy_show(state: State, flags: Flags) -> Result<ApiResponse<Candidacy>> {
+/// Whether this member can take a vote. With `index`, it first waits for that entry. With `peers`, it pings those
+/// members.
+async fn candidacy_show(state: State, flags: Flags) -> Result<ApiResponse<Candidacy>> {
     let node = state.joined_node()?;
     let peers = flags.text("peers").unwrap_or_default();
     let peers = peers.split_terminator(',').map(str::parse).collect::<Result<_, _>>();
@@ -67,47 +78,25 @@ pub async fn candidacy_show(state: State, flags: Flags) -> Result<ApiResponse<Ca
     Ok(ApiResponse(node.membership.own_candidacy(flags.number("index")?, &peers).await))
 }
 
-/// POST `/core/internal/votes`: the leader replaces the voters that are stopping.
-pub async fn votes_transfer(state: State) -> Result<ApiResponse<Votes>> {
+/// The leader replaces the voters that are stopping.
+async fn votes_transfer(state: State) -> Result<ApiResponse<Votes>> {
     Ok(ApiResponse(state.node()?.membership.replace_stopping_voters().await?))
 }
 
-/// GET `/core/internal/jobs`: the jobs that run on this member. The next job runner waits until they have stopped.
-pub async fn jobs_show(state: State) -> ApiResponse<RunningJobs> {
-    ApiResponse(state.components().job_progress.running())
-}
-
-/// POST `/core/internal/member-jobs`: waits until this member has run a job for a log index.
-pub async fn member_job_wait(state: State, Body(request): Body<RunRequest>) -> Result<ApiResponse<RunOutcome>> {
-    Ok(ApiResponse(wait_for_local_run(&state, &request).await?))
-}
-
-/// POST `/core/internal/disconnects/{id}`: the client of a request that the caller has forwarded has disconnected, or
-/// with `revoked=1` has lost its access.
-pub async fn disconnect_signal(state: State, flags: Flags, Path(id): Path<String>) -> Result<ApiResponse<Empty>> {
+/// The client of a request that the caller has forwarded has disconnected, or with `revoked=1` has lost its access.
+async fn disconnect_signal(state: State, flags: Flags, Path(id): Path<String>) -> Result<ApiResponse<Empty>> {
     let is_running = id.parse().is_ok_and(|id| state.components().forwarded_clients.signal(id, flags.has("revoked")));
     is_running.then_some(EMPTY).ok_or_else(|| Error::not_found(format!("this member is not running the request {id}")))
 }
 
-/// GET `/core/internal/backup`: whether this member is taking a scheduled backup. Other members wait for their turn.
-pub async fn backup_phase_show(state: State) -> ApiResponse<BackupPhase> {
-    ApiResponse(state.components().backups.phase())
-}
-
-/// POST `/core/internal/presence`: asks which of the given names have recently sent this member a heartbeat, or passes
-/// a heartbeat to the leader.
-pub async fn presence_show(state: State, Body(query): Body<PresenceQuery>) -> Result<ApiResponse<PresenceReport>> {
-    Ok(ApiResponse(state.components().heartbeats.respond(&state.node()?.system_db, &query).await))
-}
-
-/// POST `/core/internal/truststore`: a hint that there is a new member. The member table is authoritative.
-pub async fn trust_nudge(state: State, Body(member): Body<MemberLocal>) -> Result<ApiResponse<Empty>> {
+/// A hint that there is a new member. The member table is authoritative.
+async fn trust_nudge(state: State, Body(member): Body<MemberLocal>) -> Result<ApiResponse<Empty>> {
     state.node()?.trust_refresher.accept_introduction(member).await?;
     Ok(EMPTY)
 }
 
-/// DELETE `/core/internal/truststore/{name}`: a hint that a member was removed. The member table is authoritative.
-pub async fn trust_nudge_removed(state: State, PathName(_name): PathName) -> Result<ApiResponse<Empty>> {
+/// A hint that a member was removed. The member table is authoritative.
+async fn trust_nudge_removed(state: State, PathName(_name): PathName) -> Result<ApiResponse<Empty>> {
     state.node()?.wake_reconciler();
     Ok(EMPTY)
 }

@@ -2,18 +2,34 @@
 
 use microcluster_client::LogLevels;
 
+use crate::api::core_action::{Chapter, Route, get, put};
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::StrictBody;
 use crate::error::{Error, Result};
 use crate::state::State;
 
-/// GET `/core/1.0/daemon/log`
-pub async fn log_levels_show(state: State) -> Result<ApiResponse<LogLevels>> {
+const LOG_ERRORS: &[(u16, &str)] = &[(404, "The application does not support changing log levels at runtime.")];
+
+pub(crate) fn routes() -> Vec<Route> {
+    Chapter::Daemon.routes([
+        get("/core/1.0/daemon/log", "Show the daemon's log levels", log_levels_show)
+            .allowed_before_init()
+            .proxy_target()
+            .fails_with(LOG_ERRORS),
+        put("/core/1.0/daemon/log", "Change the daemon's log levels", log_levels_set)
+            .without_quorum()
+            .allowed_before_init()
+            .proxy_target()
+            .details("The levels apply until the daemon restarts.")
+            .fails_with(LOG_ERRORS),
+    ])
+}
+
+async fn log_levels_show(state: State) -> Result<ApiResponse<LogLevels>> {
     change(&state, None)
 }
 
-/// PUT `/core/1.0/daemon/log`
-pub async fn log_levels_set(state: State, StrictBody(new): StrictBody<LogLevels>) -> Result<ApiResponse<LogLevels>> {
+async fn log_levels_set(state: State, StrictBody(new): StrictBody<LogLevels>) -> Result<ApiResponse<LogLevels>> {
     change(&state, Some(&new.levels))
 }
 

@@ -3,13 +3,26 @@
 use axum::response::{IntoResponse, Response};
 use http::header::CONTENT_TYPE;
 
+use crate::api::core_action::{Chapter, Route, Success, VIEWERS, get};
 use crate::cluster::certificates::Validity;
 use crate::cluster::measure_certificate;
 use crate::error::Error;
 use crate::metrics::{self, Metrics, number};
 use crate::state::State;
 
-/// GET `/core/1.0/metrics`
+pub(crate) fn routes() -> Vec<Route> {
+    Chapter::Daemon.routes([get("/core/1.0/metrics", "Show daemon and application metrics", metrics_show)
+        .without_quorum()
+        .groups(&[VIEWERS])
+        .allowed_before_init()
+        .proxy_target()
+        .details(
+            "Covers Raft, storage, requests, connections, certificates, the process and the application's own \
+                 metrics.",
+        )
+        .returns(Success::Text("text/plain", "The metrics in the Prometheus text format."))])
+}
+
 pub(crate) async fn metrics_show(state: State) -> Result<Response, Error> {
     Ok(([(CONTENT_TYPE, metrics::TEXT)], state.metrics_text().await?).into_response())
 }

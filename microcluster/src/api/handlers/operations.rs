@@ -9,6 +9,7 @@ use microcluster_client::{OperationList, OperationRecord, OperationState, Runnin
 
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
+use crate::api::core_action::{Chapter, Route, core_action, delete, get, post};
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::Flags;
 use crate::api::tracking::{RunningHandlers, owner};
@@ -25,8 +26,45 @@ const LISTED_MAX: u64 = 10_000;
 const DELETED_PER_WRITE: usize = 500;
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// GET `/core/1.0/operations`
-pub async fn operations_list(
+pub(crate) fn routes() -> Vec<Route> {
+    Chapter::Operations.routes([
+        get("/core/1.0/operations", "List the operations", operations_list)
+            .all_users()
+            .bounded()
+            .details(
+                "Users other than admins see only their own. To get an operation's response, repeat its request with \
+                 the same `Idempotency-Key`.",
+            )
+            .query("key", "Only the operations with this idempotency key.")
+            .query("limit", "The maximum number of operations, up to 10000. Default: 100.")
+            .fails(400, "The limit is invalid."),
+        delete("/core/1.0/operations", "Delete a caller's finished operations", operations_delete)
+            .details(
+                "Makes room below the caller's limit, and returns the number of deleted records. A request whose \
+                 record is deleted runs again if it is repeated. Running and interrupted operations stay.",
+            )
+            .query("owner", "The caller: `user NAME`, `members`, `anonymous` or `client DIGEST`.")
+            .query("older_than_seconds", "Only the operations that finished at least this long ago. Default: all.")
+            .fails(400, "The owner is missing, or the age is invalid.")
+            .fails(404, "The caller has no recorded operations."),
+        get("/core/1.0/operations/support", "Show whether a route honours keys", key_support_show)
+            .all_users()
+            .details("True if the application's route records its requests, and all members are upgraded.")
+            .query("method", "The request's method, such as `POST`.")
+            .query("path", "The request's path, without its query.")
+            .fails(400, "A parameter is missing."),
+        post("/core/1.0/operations/{id}/abandon", "Abandon a running operation", operation_abandon)
+            .details(
+                "Marks it as interrupted, and frees its lock. Its handler can no longer write to the database, but is \
+                 not stopped.",
+            )
+            .fails(404, "There is no operation with that ID.")
+            .fails(409, "The operation has finished."),
+        core_action(Method::GET, "/core/internal/requests", requests_list).reserved(),
+    ])
+}
+
+async fn operations_list(
     Extension(context): Extension<RequestContext>,
     flags: Flags,
 ) -> Result<ApiResponse<OperationList>> {
@@ -40,8 +78,7 @@ pub async fn operations_list(
     Ok(ApiResponse(context.state.node()?.system_db.read(Consistency::Linearizable, list).await?))
 }
 
-/// DELETE `/core/1.0/operations`
-pub async fn operations_delete(state: State, flags: Flags) -> Result<ApiResponse<u64>> {
+async fn operations_delete(state: State, flags: Flags) -> Result<ApiResponse<u64>> {
     let owner =
         flags.text("owner").ok_or_else(|| Error::bad_request("name the caller with the query parameter owner"))?;
     let age = i64::try_from(flags.number("older_than_seconds")?.unwrap_or_default()).unwrap_or(i64::MAX);
@@ -63,16 +100,14 @@ pub async fn operations_delete(state: State, flags: Flags) -> Result<ApiResponse
     Ok(ApiResponse(deleted))
 }
 
-/// GET `/core/1.0/operations/support`
-pub async fn key_support_show(state: State, flags: Flags) -> Result<ApiResponse<bool>> {
+async fn key_support_show(state: State, flags: Flags) -> Result<ApiResponse<bool>> {
     let Some((method, path)) = flags.text("method").zip(flags.text("path")) else {
         return Err(Error::bad_request("name the route with the query parameters method and path"));
     };
     Ok(ApiResponse(state.components().keyed_routes.contains(&method, &path)))
 }
 
-/// POST `/core/1.0/operations/{id}/abandon`
-pub async fn operation_abandon(state: State, Path(id): Path<String>) -> Result<ApiResponse<OperationRecord>> {
+async fn operation_abandon(state: State, Path(id): Path<String>) -> Result<ApiResponse<OperationRecord>> {
     let missing = || Error::not_found(format!("no operation has the ID {id:?}; see `microctl operations`"));
     let number = id.parse().map_err(|_| missing())?;
     let abandon = move |tx: &crate::db::Transaction<'_>| request_records::abandon(tx, number);
@@ -84,8 +119,8 @@ pub async fn operation_abandon(state: State, Path(id): Path<String>) -> Result<A
     Ok(ApiResponse(record))
 }
 
-/// GET `/core/internal/requests`: this member's long requests. With `drain`, those that outlast its drain timeout.
-pub async fn requests_list(state: State, caller: Caller, flags: Flags) -> ApiResponse<Vec<RunningRequest>> {
+/// This member's long requests. With `drain`, those that outlast its drain timeout.
+async fn requests_list(state: State, caller: Caller, flags: Flags) -> ApiResponse<Vec<RunningRequest>> {
     let handlers = &state.components().running_handlers;
     ApiResponse(match flags.has("drain") {
         true => handlers.drain(state.settings().drain_timeout).await,

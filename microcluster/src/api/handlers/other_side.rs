@@ -2,18 +2,29 @@
 
 use axum::Extension;
 use axum::response::{IntoResponse, Response};
-use http::HeaderMap;
+use http::{HeaderMap, Method};
 
 use super::cluster;
 use crate::api::context::RequestContext;
+use crate::api::core_action::{Access, Chapter, Phase, Route, TLS, core_action};
 use crate::api::envelope::ApiResponse;
 use crate::cluster::Introduction;
 use crate::error::{Error, Result};
 use crate::state::State;
 
-/// GET `/core/internal/membership`: a caller that introduces itself in a header receives this member's introduction.
-/// Any other learns whether it is a member. Earlier versions always respond so, which names their recovery too.
-pub async fn side_show(state: State, context: Extension<RequestContext>, headers: HeaderMap) -> Result<Response> {
+pub(crate) fn routes() -> Vec<Route> {
+    Chapter::Internal.routes([
+        // Open, because removed members and the other side of a recovery ask here. The handler checks the certificate.
+        core_action(Method::GET, "/core/internal/membership", side_show)
+            .phase(Phase::Converting)
+            .on(TLS)
+            .callers(Access::Open),
+    ])
+}
+
+/// A caller that introduces itself in a header receives this member's introduction. Any other learns whether it is a
+/// member. Earlier versions always respond so, which names their recovery too.
+async fn side_show(state: State, context: Extension<RequestContext>, headers: HeaderMap) -> Result<Response> {
     let Some((header, certificate)) = headers.get(Introduction::HEADER).zip(context.connection.certificate) else {
         return Ok(cluster::membership_show(state, context).await?.into_response());
     };

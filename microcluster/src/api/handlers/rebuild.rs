@@ -2,7 +2,9 @@
 
 use axum::extract::{FromRequest, Request};
 use axum::response::{IntoResponse, Response};
+use http::Method;
 
+use crate::api::core_action::{Chapter, Route, TLS, core_action};
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, PathName};
 use crate::api::forwarding::leader_forwarding::{self, Outcome};
@@ -10,9 +12,14 @@ use crate::cluster::rebuild::readmission::RebuildRequest;
 use crate::error::Result;
 use crate::state::State;
 
-/// POST `/core/internal/cluster/{name}/rebuild`: a member with corrupt files rejoins. The request is noted before it is
-/// forwarded, because a majority without data leaves no leader, and `status` has to say why.
-pub async fn member_readmit(state: State, PathName(name): PathName, request: Request) -> Result<Response> {
+pub(crate) fn routes() -> Vec<Route> {
+    Chapter::Internal
+        .routes([core_action(Method::POST, "/core/internal/cluster/{name}/rebuild", member_readmit).on(TLS)])
+}
+
+/// A member with corrupt files rejoins. The request is noted before it is forwarded, because a majority without data
+/// leaves no leader, and `status` has to say why.
+async fn member_readmit(state: State, PathName(name): PathName, request: Request) -> Result<Response> {
     let node = state.node()?;
     node.liveness.record_rebuild_request(name.clone());
     let request = match leader_forwarding::to_leader(&state, request).await? {

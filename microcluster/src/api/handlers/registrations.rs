@@ -1,9 +1,13 @@
 //! Handlers that list, approve and reject registered machines, and that serve those machines' own requests.
 
 use axum::extract::Path;
+use http::Method;
 use microcluster_client::{Approval, Empty, Fingerprint, RegistrationRecord};
 
 use crate::api::caller::Caller;
+use crate::api::core_action::{
+    APPROVERS, Access, CONTROL_BODY_MAX, Chapter, FILTER_ERRORS, Route, TLS, VIEWERS, core_action, delete, get, post,
+};
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, Flags, StrictBody};
 use crate::cluster::fleet::filter::{Subject, matching};
@@ -11,8 +15,38 @@ use crate::cluster::fleet::registrations::{RegistrationRequest, RegistrationResp
 use crate::error::{Error, Result};
 use crate::state::State;
 
-/// GET `/core/1.0/registrations`, with `?filter=EXPRESSION` only some of the machines.
-pub async fn registrations_list(state: State, flags: Flags) -> Result<ApiResponse<Vec<RegistrationRecord>>> {
+pub(crate) fn routes() -> Vec<Route> {
+    Chapter::Fleet.routes([
+        get("/core/1.0/registrations", "List the registered machines", registrations_list)
+            .groups(&[VIEWERS, APPROVERS])
+            .details("Returns those that are not members yet, oldest first.")
+            .query(
+                "filter",
+                "A CEL expression, such as `machine.ticket == 'rack-a'`. `machine` has the fields of the response.",
+            )
+            .fails_with(FILTER_ERRORS),
+        post("/core/1.0/registrations/{fingerprint}", "Approve a machine", machine_approve)
+            .groups(&[APPROVERS])
+            .body_limit(CONTROL_BODY_MAX)
+            .details("The machine then joins. The call is idempotent.")
+            .fails(404, "No such machine has registered.")
+            .fails(409, "A member, a token or another machine already has the name."),
+        delete("/core/1.0/registrations/{fingerprint}", "Reject a machine", machine_refuse)
+            .groups(&[APPROVERS])
+            .details("The machine stays rejected until it is approved or has not polled for a day.")
+            .fails(404, "No such machine has registered.")
+            .fails(409, "The machine is already a member."),
+        // Only the leader records the machines' polls.
+        core_action(Method::POST, "/core/internal/registrations", machine_register)
+            .callers(Access::Token)
+            .leader_only()
+            .body_limit(CONTROL_BODY_MAX)
+            .on(TLS)
+            .unlogged(),
+    ])
+}
+
+async fn registrations_list(state: State, flags: Flags) -> Result<ApiResponse<Vec<RegistrationRecord>>> {
     let machines = state.node()?.fleet.registrations().await?;
     Ok(ApiResponse(match flags.text("filter") {
         Some(filter) => matching(Subject::Machine, filter, machines).await?,
@@ -20,8 +54,7 @@ pub async fn registrations_list(state: State, flags: Flags) -> Result<ApiRespons
     }))
 }
 
-/// POST `/core/1.0/registrations/{fingerprint}`
-pub async fn machine_approve(
+async fn machine_approve(
     state: State,
     Path(machine): Path<String>,
     StrictBody(approval): StrictBody<Approval>,
@@ -29,15 +62,13 @@ pub async fn machine_approve(
     Ok(ApiResponse(state.node()?.fleet.approve(fingerprint(&machine)?, approval).await?))
 }
 
-/// DELETE `/core/1.0/registrations/{fingerprint}`
-pub async fn machine_refuse(state: State, Path(machine): Path<String>) -> Result<ApiResponse<Empty>> {
+async fn machine_refuse(state: State, Path(machine): Path<String>) -> Result<ApiResponse<Empty>> {
     state.node()?.fleet.reject(fingerprint(&machine)?).await?;
     Ok(EMPTY)
 }
 
-/// POST `/core/internal/registrations`: a machine registers with a ticket, or asks whether it is approved. Its
-/// certificate is that of the connection.
-pub async fn machine_register(
+/// A machine registers with a ticket, or asks whether it is approved. Its certificate is that of the connection.
+async fn machine_register(
     state: State,
     caller: Caller,
     Body(request): Body<RegistrationRequest>,

@@ -1,9 +1,11 @@
 //! Handlers that reset a daemon's cluster state, and change a member's address.
 
 use axum::Extension;
+use http::Method;
 use microcluster_client::{AddressRequest, Empty, ResetRequest};
 
 use crate::api::context::RequestContext;
+use crate::api::core_action::{CONTROL_BODY_MAX, Chapter, Phase, Route, TLS, core_action, post};
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, PathName};
 use crate::cluster::dns::Advertised;
@@ -12,9 +14,44 @@ use crate::error::{Error, Result};
 use crate::state::{InitError, Lifecycle, OnRejection, State};
 use crate::tasks::blocking;
 
-/// POST `/core/control/reset`: this daemon forgets its cluster, without asking the other members. It responds before
-/// the reset is done.
-pub async fn daemon_reset(state: State, Body(request): Body<ResetRequest>) -> Result<ApiResponse<Empty>> {
+pub(crate) fn routes() -> Vec<Route> {
+    Chapter::Control.routes([
+        post("/core/control/reset", "Reset the daemon's cluster state", daemon_reset)
+            .on_socket()
+            .allowed_before_init()
+            .body_limit(CONTROL_BODY_MAX)
+            .details(
+                "The daemon responds before the reset, and can be initialised again afterwards. The cluster is not \
+                 notified, so also remove the member from it. The database is kept in `database.removed`.",
+            )
+            .fails(
+                409,
+                "The daemon is a member of a working cluster and `force` is not set, or a join or rebuild is in \
+                 progress.",
+            ),
+        post("/core/control/address", "Change the member's cluster address", address_set)
+            .phase(Phase::Converting)
+            .on_socket()
+            .body_limit(CONTROL_BODY_MAX)
+            .details(
+                "The daemon responds once the cluster has recorded the new address. The member's connections are \
+                 closed during the change.",
+            )
+            .fails(400, "The address is invalid or does not resolve, or this machine does not have it.")
+            .fails(
+                409,
+                "The address is in use, or the cluster cannot reach the member there. The member keeps its old \
+                 address.",
+            ),
+        core_action(Method::PUT, "/core/internal/cluster/{name}/address", member_moved)
+            .phase(Phase::Converting)
+            .on(TLS)
+            .body_limit(CONTROL_BODY_MAX),
+    ])
+}
+
+/// This daemon forgets its cluster, without asking the other members. It responds before the reset is done.
+async fn daemon_reset(state: State, Body(request): Body<ResetRequest>) -> Result<ApiResponse<Empty>> {
     let node = match state.lifecycle() {
         Lifecycle::Uninitialised => return Ok(EMPTY),
         Lifecycle::Member(node) => node,
@@ -55,8 +92,8 @@ async fn check_not_needed(node: &Node) -> Result<()> {
     }))
 }
 
-/// POST `/core/control/address`: this member gets another cluster address.
-pub async fn address_set(
+/// This member gets another cluster address.
+async fn address_set(
     state: State,
     Body(AddressRequest { address, .. }): Body<AddressRequest>,
 ) -> Result<ApiResponse<Empty>> {
@@ -65,9 +102,9 @@ pub async fn address_set(
     Ok(EMPTY)
 }
 
-/// PUT `/core/internal/cluster/{name}/address`: a member reports its new address. Never forwarded, because the
-/// certificate of the connection proves which member it is.
-pub async fn member_moved(
+/// A member reports its new address. Never forwarded, because the certificate of the connection proves which member it
+/// is.
+async fn member_moved(
     state: State,
     PathName(name): PathName,
     Extension(context): Extension<RequestContext>,

@@ -6,16 +6,19 @@ mod json;
 mod parameter;
 mod session;
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use axum::response::{IntoResponse, Response};
 use futures_util::stream;
-use http::StatusCode;
 use http::header::CONTENT_TYPE;
-use microcluster_client::{Consistency, Envelope, SqlDump};
+use http::{Method, StatusCode};
+use microcluster_client::{Consistency, Envelope, SqlBatch, SqlDump, SqlRequest, SqlResults};
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Deserialize;
 
 use crate::api::auth::sql_access::CallerDatabase;
+use crate::api::core_action::{Chapter, Phase, Route, SQL_BODY_MAX, Success, core_action, get, post};
 use crate::api::envelope::json_response;
 use crate::api::extract::{Body, Flags};
 use crate::api::internal_error_mapping::of_given_sql;
@@ -30,15 +33,90 @@ pub(super) use json::sizes;
 use json::{results, text_size};
 pub(super) use parameter::Parameter;
 use parameter::values;
-pub(in crate::api) use session::session_run;
+use session::session_run;
 
 /// The longest `timeout_ms` for a user who is not an admin, because all other writes wait meanwhile.
 const RESTRICTED_TIMEOUT_MS_MAX: u64 = 60_000;
 /// Results up to this size count as a part of the request's own state.
 const UNRESERVED_BYTES: usize = 2 << 10;
 
-/// The body of POST `/core/internal/sql`: an [`SqlRequest`](microcluster_client::SqlRequest), or a
-/// [`SqlBatch`](microcluster_client::SqlBatch).
+pub(super) const ABOUT_TIMEOUT: &str =
+    "How long a write may execute, in milliseconds. The default is the member's `--write-timeout`.";
+
+pub(super) const SQL_ERRORS: &[(u16, &str)] = &[
+    (400, "The SQL is invalid or not allowed, the parameters do not match, or it timed out or was cancelled."),
+    (409, "A unique constraint was violated, or a restore has undone the write with this `Idempotency-Key`."),
+    (413, "The result is too large."),
+    (422, "An earlier request has used the `Idempotency-Key` for different statements."),
+    (500, "A restore has possibly undone the write with this `Idempotency-Key`, which does not run again."),
+    (503, "There is no quorum, or too many requests are queued. Nothing was changed."),
+    (504, "The request timed out; whether the statements ran is unknown."),
+];
+
+pub(crate) fn routes() -> Vec<Route> {
+    Chapter::Database.routes([
+        get("/core/internal/sql", "Dump the database as SQL", database_dump)
+            .with_secrets()
+            .bounded()
+            .sql_users()
+            .phase(Phase::CurrentOrFailedUpgrade)
+            .details(
+                "Returns statements that recreate the application's tables in a new `sqlite3` file or in another \
+                 cluster. They omit the cluster's system tables and the rows of credential tables, which only a \
+                 backup has. A user who is not an admin gets only the tables that they may read.",
+            )
+            .flag("schema", "`1` or `true`: dump only the schema.")
+            .flag(
+                "stream",
+                "`1` or `true`: stream the SQL script, of any size, instead of returning JSON. A complete script ends \
+                 with the line `COMMIT;`.",
+            )
+            .flag(
+                "product",
+                "`1` or `true`, with `schema` and `stream`: omit the cluster's system tables from the schema.",
+            )
+            .returns(Success::of::<SqlDump>())
+            .or_returns("application/sql", "string")
+            .fails(413, "The database is too large for one response; use `stream`."),
+        // Attached, because the database finishes a write without its caller.
+        post("/core/internal/sql", "Run SQL", statements_run)
+            .keyed_sql()
+            .proxy_target()
+            .bounded()
+            .sql_users()
+            .phase(Phase::CurrentOrFailedUpgrade)
+            .body_limit(SQL_BODY_MAX)
+            .typed_body()
+            .attached()
+            .unlogged()
+            .details(
+                "All statements of a request run in one atomic transaction. Integers keep their full 64-bit \
+                 precision, and results have a blob as the string `x'…'`. With the header `Idempotency-Key`, \
+                 a UUID or `CLIENT:NUMBER`, a retried request returns its first response and does not run again. \
+                 A write continues if its client disconnects, unless the request has the header \
+                 `Microcluster-Cancel-On-Disconnect`.",
+            )
+            .returns(Success::of::<SqlResults>())
+            .fails(403, "The user's SQL permissions do not allow a statement. Nothing was changed.")
+            .query("timeout_ms", ABOUT_TIMEOUT)
+            .flag(
+                "tagged",
+                "`1` or `true`: return a string that looks like a blob or an infinite number as `{\"text\": …}`.",
+            )
+            .fails_with(SQL_ERRORS),
+        // For the prompt of `microctl sql`, and so not in the reference. Applications use Hrana.
+        core_action(Method::POST, "/core/internal/sql/session", session_run)
+            .bounded()
+            .sql_users()
+            .proxy_target()
+            .phase(Phase::CurrentOrFailedUpgrade)
+            .body_limit(SQL_BODY_MAX)
+            .attached()
+            .unlogged(),
+    ])
+}
+
+/// The body of POST `/core/internal/sql`: an [`SqlRequest`], or a [`SqlBatch`].
 #[derive(Deserialize)]
 pub(in crate::api) struct SqlCall {
     query: Option<String>,
@@ -47,6 +125,21 @@ pub(in crate::api) struct SqlCall {
     statements: Option<Vec<SqlStatement>>,
     #[serde(default)]
     piece: bool,
+}
+
+/// One SQL script, or several statements with their own parameters.
+impl JsonSchema for SqlCall {
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn schema_name() -> Cow<'static, str> {
+        "Statements".into()
+    }
+
+    fn json_schema(schemas: &mut SchemaGenerator) -> Schema {
+        json_schema!({ "anyOf": [schemas.subschema_for::<SqlRequest>(), schemas.subschema_for::<SqlBatch>()] })
+    }
 }
 
 #[derive(Deserialize)]
@@ -62,8 +155,8 @@ pub(super) struct Script {
     pub consistency: Consistency,
 }
 
-/// POST `/core/internal/sql`: all statements of a request are one transaction.
-pub async fn statements_run(
+/// All statements of a request are one transaction.
+async fn statements_run(
     CallerDatabase(database): CallerDatabase,
     key: Option<IdempotencyKey>,
     flags: Flags,
@@ -170,10 +263,9 @@ fn part(statement: SqlStatement) -> Result<Statement> {
     Statement::with(statement.query, values(statement.parameters.unwrap_or_default())?).map_err(of_given_sql)
 }
 
-/// GET `/core/internal/sql`: the application's tables as SQL, or with `schema=1` the schema of all tables. With
-/// `stream=1` the response is the text itself, of any length, and `product=1` leaves the cluster's own tables out of
-/// the schema.
-pub async fn database_dump(CallerDatabase(database): CallerDatabase, flags: Flags) -> Result<Response> {
+/// The application's tables as SQL, or with `schema=1` the schema of all tables. With `stream=1` the response is the
+/// text itself, of any length, and `product=1` leaves the cluster's own tables out of the schema.
+async fn database_dump(CallerDatabase(database): CallerDatabase, flags: Flags) -> Result<Response> {
     let schema_only = flags.has("schema");
     if !flags.has("stream") {
         return dump(&database, schema_only).await;

@@ -3,8 +3,9 @@
 use axum::Extension;
 use axum::extract::{Path, Request};
 use axum::response::{IntoResponse, Response};
+use http::Method;
 use microcluster_client::{
-    CredentialKind, Empty, InvitationRequest, Issuer, Name, Secret, SignedIn, SqlPermissions, TablePattern, UserRecord,
+    CredentialKind, Empty, InvitationRequest, Name, Secret, SignedIn, SqlPermissions, TablePattern, UserRecord,
     UserRemoval, UserRequest, WhoAmI,
 };
 use schemars::JsonSchema;
@@ -14,11 +15,83 @@ use crate::api::auth::session_cookies::{COOKIE_BYTES_MAX, with_cookie};
 use crate::api::auth::user_authentication::issued_token;
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
+use crate::api::core_action::{
+    Access, CONTROL_BODY_MAX, Chapter, Phase, Route, Success, TLS, core_action, delete, get, post, put,
+};
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, Flags, PathName, StrictBody};
 use crate::cluster::{Revoked, SESSION_LIFETIME, UserError};
 use crate::error::{Error, Result};
 use crate::state::State;
+
+pub(crate) fn routes() -> Vec<Route> {
+    Chapter::Users.routes([
+        get("/core/1.0/whoami", "Show the caller", caller_show)
+            .all_users()
+            .details(
+                "Returns the name and groups with which this member authenticated the caller, and the caller's SQL \
+                 permissions.",
+            )
+            .flag("linearizable", "`1` or `true`: first catch up with the cluster, which needs a quorum."),
+        post("/core/1.0/whoami/renewal", "Start the renewal of the caller's certificate", caller_renew)
+            .all_users()
+            .details("Returns the secret of an invitation. The certificate that accepts it replaces the caller's.")
+            .fails(409, "The caller has no renewable certificate, or less than a third of its lifetime has passed."),
+        get("/core/1.0/users", "List the users", users_list)
+            .reserved()
+            .details("Sorted by name, each with its currently valid credentials."),
+        post("/core/1.0/users", "Create a user, or add a credential to a user", user_add)
+            .body_limit(CONTROL_BODY_MAX)
+            .details(
+                "Returns either a bearer token or an invitation, which can be accepted once within a day. It is shown \
+                 only once.",
+            )
+            .fails(400, "The name is reserved by the API, there are over 32 groups, or the lifetime exceeds ten years.")
+            .fails(400, "A token is to be renewable.")
+            .fails(409, "The user exists with different groups, or there are too many users or credentials."),
+        post("/core/1.0/users/accept", "Accept an invitation", invitation_accept)
+            .callers(Access::Token)
+            .body_limit(CONTROL_BODY_MAX)
+            .details(
+                "The connection's client certificate becomes a credential of the user. The same client can safely \
+                 retry the call.",
+            )
+            .fails(400, "The client has no certificate.")
+            .fails(403, "The invitation is unknown, already accepted, revoked or expired.")
+            .fails(409, "The certificate belongs to a member."),
+        post("/core/1.0/users/session", "Exchange a bearer token for a session cookie", session_begin)
+            .all_users()
+            .details("For browsers. The cookie is valid for an hour, or until its token expires or is revoked.")
+            .returns(Success::of::<SignedIn>())
+            .fails(400, "The request has no bearer token."),
+        delete("/core/1.0/users/session", "Close a session", session_end)
+            .all_users()
+            .details("Revokes and deletes the request's session cookie.")
+            .returns(Success::of::<Empty>())
+            .fails(400, "The request has no session cookie."),
+        delete("/core/1.0/users/{name}", "Remove a user", user_remove)
+            .details(
+                "Also revokes all of the user's credentials, and withdraws the access that modules have granted to the \
+                 name, such as the API server's role bindings and signed certificates. All members close the user's \
+                 open connections.",
+            )
+            .flag("keep_access", "`1` or `true`: keep the access that modules have granted to the name.")
+            .fails(404, "There is no such user."),
+        put("/core/1.0/users/{name}/groups", "Replace the groups of a user", user_groups_set)
+            .body_limit(CONTROL_BODY_MAX)
+            .details("The user keeps its credentials. If the groups differ, all members stop its open requests.")
+            .fails(400, "There are over 32 groups.")
+            .fails(404, "There is no such user."),
+        delete("/core/1.0/users/{name}/credentials/{fingerprint}", "Revoke a credential", credential_revoke)
+            .details(
+                "Also revokes the sessions created from it, and the certificates that have replaced it. All members \
+                 close their open connections. A unique prefix of the fingerprint is enough.",
+            )
+            .fails(404, "The user has no such credential."),
+        core_action(Method::POST, "/core/internal/users", users_nudge).phase(Phase::Converting).on(TLS),
+        core_action(Method::POST, "/core/internal/revocation", revocation_announce).phase(Phase::Converting).on(TLS),
+    ])
+}
 
 /// The new groups of a user.
 #[derive(Deserialize, JsonSchema)]
@@ -27,13 +100,7 @@ pub(in crate::api) struct UserGroups {
     groups: Vec<Name>,
 }
 
-/// GET `/core/1.0/issuers`
-pub async fn issuers_list(state: State) -> ApiResponse<Vec<Issuer>> {
-    ApiResponse(state.components().issuers.as_ref().map(|issuers| issuers.public()).unwrap_or_default())
-}
-
-/// GET `/core/1.0/whoami`
-pub async fn caller_show(Extension(context): Extension<RequestContext>, flags: Flags) -> Result<ApiResponse<WhoAmI>> {
+async fn caller_show(Extension(context): Extension<RequestContext>, flags: Flags) -> Result<ApiResponse<WhoAmI>> {
     if flags.has("linearizable") {
         context.state.node()?.users.catch_up().await?;
     }
@@ -66,25 +133,21 @@ pub async fn caller_show(Extension(context): Extension<RequestContext>, flags: F
     Ok(ApiResponse(caller))
 }
 
-/// POST `/core/1.0/whoami/renewal`
-pub async fn caller_renew(Extension(context): Extension<RequestContext>) -> Result<ApiResponse<Secret>> {
+async fn caller_renew(Extension(context): Extension<RequestContext>) -> Result<ApiResponse<Secret>> {
     let credential = context.user.as_ref().filter(|credential| credential.renewal_due_at.is_some());
     let credential = credential.ok_or(UserError::NotRenewable)?;
     Ok(ApiResponse(context.state.node()?.users.invite_successor(credential).await?))
 }
 
-/// GET `/core/1.0/users`
-pub async fn users_list(state: State) -> Result<ApiResponse<Vec<UserRecord>>> {
+async fn users_list(state: State) -> Result<ApiResponse<Vec<UserRecord>>> {
     Ok(ApiResponse(state.node()?.users.list().await?))
 }
 
-/// POST `/core/1.0/users`
-pub async fn user_add(state: State, StrictBody(request): StrictBody<UserRequest>) -> Result<ApiResponse<Secret>> {
+async fn user_add(state: State, StrictBody(request): StrictBody<UserRequest>) -> Result<ApiResponse<Secret>> {
     Ok(ApiResponse(state.add_user(request).await?))
 }
 
-/// PUT `/core/1.0/users/{name}/groups`
-pub async fn user_groups_set(
+async fn user_groups_set(
     state: State,
     PathName(name): PathName,
     StrictBody(request): StrictBody<UserGroups>,
@@ -93,8 +156,7 @@ pub async fn user_groups_set(
     Ok(EMPTY)
 }
 
-/// DELETE `/core/1.0/users/{name}`
-pub async fn user_remove(state: State, PathName(name): PathName, flags: Flags) -> Result<ApiResponse<UserRemoval>> {
+async fn user_remove(state: State, PathName(name): PathName, flags: Flags) -> Result<ApiResponse<UserRemoval>> {
     let withdraws = !flags.has("keep_access");
     let mut withdrawn = if withdraws { state.withdraw_access(&name).await? } else { Vec::new() };
     match state.node()?.users.remove(name.clone()).await {
@@ -109,8 +171,7 @@ pub async fn user_remove(state: State, PathName(name): PathName, flags: Flags) -
     Ok(ApiResponse(UserRemoval::new(withdrawn)))
 }
 
-/// DELETE `/core/1.0/users/{name}/credentials/{fingerprint}`
-pub async fn credential_revoke(
+async fn credential_revoke(
     state: State,
     Path((name, fingerprint)): Path<(String, String)>,
 ) -> Result<ApiResponse<Empty>> {
@@ -122,8 +183,8 @@ pub async fn credential_revoke(
     Ok(EMPTY)
 }
 
-/// POST `/core/1.0/users/accept`: the certificate of the connection becomes a credential.
-pub async fn invitation_accept(
+/// The certificate of the connection becomes a credential.
+async fn invitation_accept(
     state: State,
     Extension(context): Extension<RequestContext>,
     Body(request): Body<InvitationRequest>,
@@ -131,8 +192,8 @@ pub async fn invitation_accept(
     Ok(ApiResponse(state.node()?.users.accept_invitation(&request.secret, context.connection.certificate).await?))
 }
 
-/// POST `/core/1.0/users/session`: turns the bearer token of the request into a cookie.
-pub async fn session_begin(
+/// Turns the bearer token of the request into a cookie.
+async fn session_begin(
     state: State,
     Extension(context): Extension<RequestContext>,
     request: Request,
@@ -154,8 +215,8 @@ pub async fn session_begin(
     Ok(with_cookie(ApiResponse(user).into_response(), secret.expose(), SESSION_LIFETIME.as_secs()))
 }
 
-/// DELETE `/core/1.0/users/session`: revokes the cookie of the request.
-pub async fn session_end(state: State, Extension(context): Extension<RequestContext>) -> Result<Response> {
+/// Revokes the cookie of the request.
+async fn session_end(state: State, Extension(context): Extension<RequestContext>) -> Result<Response> {
     if context.user.as_ref().is_some_and(|credential| credential.user.issued.is_some()) {
         return Ok(with_cookie(EMPTY.into_response(), "", 0));
     }
@@ -165,14 +226,14 @@ pub async fn session_end(state: State, Extension(context): Extension<RequestCont
     Ok(with_cookie(EMPTY.into_response(), "", 0))
 }
 
-/// POST `/core/internal/revocation`: another member's revocation is waiting for the write lock.
-pub async fn revocation_announce(state: State, Body(revoked): Body<Revoked>) -> Result<ApiResponse<Empty>> {
+/// Another member's revocation is waiting for the write lock.
+async fn revocation_announce(state: State, Body(revoked): Body<Revoked>) -> Result<ApiResponse<Empty>> {
     state.node()?.users.announce(revoked);
     Ok(EMPTY)
 }
 
-/// POST `/core/internal/users`: another member has changed the users. The tables are authoritative.
-pub async fn users_nudge(state: State) -> Result<ApiResponse<Empty>> {
+/// Another member has changed the users. The tables are authoritative.
+async fn users_nudge(state: State) -> Result<ApiResponse<Empty>> {
     state.node()?.users.sync().await?;
     Ok(EMPTY)
 }

@@ -2,8 +2,11 @@
 
 use std::collections::HashSet;
 
+use http::Method;
+
 use super::*;
-use crate::api::route::{ListenerKind, Placement, UNIX};
+use crate::api::core_action::core_action;
+use crate::api::route::{Access, ListenerKind, Phase, Placement, UNIX};
 
 /// The member that runs the handler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -171,8 +174,8 @@ fn control_routes_are_served_on_the_socket_alone() {
 #[test]
 fn a_product_keeps_its_own_health_paths() {
     let left = |path: &'static str| {
-        let route = Route::new(Method::GET, path, health::live_show);
-        health_routes(&[route]).into_iter().map(|route| route.path).collect::<Vec<_>>()
+        let route = core_action(Method::GET, path, health::live_show).into_route();
+        health::routes_beside(&[route]).into_iter().map(|route| route.path).collect::<Vec<_>>()
     };
     assert_eq!(left("/livez"), ["/readyz"]);
     assert_eq!(left("/{*path}"), [""; 0]);

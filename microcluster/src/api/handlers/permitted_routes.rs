@@ -4,14 +4,19 @@ use axum::Extension;
 
 use super::table;
 use crate::api::context::RequestContext;
+use crate::api::core_action::{Access, Chapter, Route, get};
 use crate::api::envelope::ApiResponse;
 use crate::api::rbac;
 use crate::api::rbac::Users;
-use crate::api::route::{Access, Route};
 use crate::error::Result;
 
-/// GET `/core/1.0/whoami/routes`
-pub(crate) async fn routes_list(Extension(context): Extension<RequestContext>) -> Result<ApiResponse<Vec<String>>> {
+pub(crate) fn routes() -> Vec<Route> {
+    Chapter::Users.routes([get("/core/1.0/whoami/routes", "List the routes that the caller may use", routes_list)
+        .all_users()
+        .details("Returns the permitted routes of this reference, each as `METHOD PATH`.")])
+}
+
+async fn routes_list(Extension(context): Extension<RequestContext>) -> Result<ApiResponse<Vec<String>>> {
     let has_sql = match context.user.as_ref().filter(|credential| !credential.user.is_admin()) {
         Some(credential) => context.state.joined_node()?.users.cached_grants().await?.admits(&credential.user),
         None => true,
@@ -26,5 +31,7 @@ pub(crate) async fn routes_list(Extension(context): Extension<RequestContext>) -
     };
     let documented = table().into_iter().filter(|route| route.openapi.is_some());
     let routes = documented.filter(is_permitted).filter_map(|route| Some(format!("{} {}", route.method?, route.path)));
-    Ok(ApiResponse(routes.collect()))
+    let mut routes: Vec<String> = routes.collect();
+    routes.sort();
+    Ok(ApiResponse(routes))
 }

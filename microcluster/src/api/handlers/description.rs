@@ -7,14 +7,24 @@ use bytes::Bytes;
 use http::StatusCode;
 use serde_json::Value;
 
-use super::{CHAPTERS, table};
+use super::table;
+use crate::api::chapter::CHAPTERS;
+use crate::api::core_action::{Access, Chapter, EVERYWHERE, Route, Success, get};
 use crate::api::envelope::json_response;
 use crate::api::openapi;
-use crate::api::route::Route;
 use crate::state::State;
 
-/// GET `/core/1.0/openapi.json`: without an envelope, as tools expect it.
-pub(super) async fn description_show(state: State) -> Response {
+pub(crate) fn routes() -> Vec<Route> {
+    Chapter::Daemon.routes([get("/core/1.0/openapi.json", "Show the OpenAPI description", description_show)
+        .on(EVERYWHERE)
+        .callers(Access::Open)
+        .allowed_before_init()
+        .details("Covers the Core API, and the application's described routes on it.")
+        .returns(Success::Json("This description as OpenAPI 3.1, without the envelope."))])
+}
+
+/// The response has no envelope, as tools expect it.
+async fn description_show(state: State) -> Response {
     json_response(StatusCode::OK, state.components().openapi.text())
 }
 
@@ -41,6 +51,5 @@ impl Description {
 
 /// The document of the Core API with these routes of the application.
 pub(in crate::api) fn document(application: &[Route]) -> Value {
-    let chapters: Vec<_> = CHAPTERS.iter().map(|chapter| (chapter.name, chapter.about)).collect();
-    openapi::document(&table(), &chapters, application)
+    openapi::document(&table(), &CHAPTERS, application)
 }

@@ -1,75 +1,56 @@
-//! Handlers that open the Raft transport on an upgraded connection and verify that the replicas match.
+//! Handlers that verify and repair the replicas, and list the progress of long steps.
 
-use axum::extract::Request;
-use axum::response::{IntoResponse, Response};
-use http::header::{CONNECTION, UPGRADE};
-use http::{StatusCode, Version};
-use hyper::upgrade::OnUpgrade;
-use hyper_util::rt::TokioIo;
 use microcluster_client::{Empty, MemberVerdict, RepairProgress, StepProgress, Verdict, Verification};
 
-use crate::api::context::RequestContext;
+use crate::api::core_action::{Chapter, Route, VIEWERS, delete, get, post};
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::PathName;
 use crate::cluster::Node;
 use crate::cluster::join::JoinRecord;
 use crate::cluster::rebuild::{divergence_check, divergence_repair};
-use crate::db::{self, AsInternal, PROTOCOL};
+use crate::db::{self, AsInternal};
 use crate::error::{Error, Result};
 use crate::state::{PendingRebuild, State};
 use crate::state_dir::read_file;
 use crate::tasks::blocking;
 
-/// POST `/core/internal/database` with `Upgrade`
-pub async fn transport_open(state: State, mut request: Request) -> Result<Response> {
-    let node = state.joined_node()?;
-    let protocol = request.headers().get(UPGRADE).cloned();
-    let upgrade = request.extensions_mut().remove::<OnUpgrade>();
-    let (Some(protocol), Some(upgrade), Version::HTTP_11) = (protocol, upgrade, request.version()) else {
-        return Err(Error::bad_request(format!(
-            "this route opens the Raft transport between members; it requires HTTP/1.1 with `Upgrade: {PROTOCOL}`"
-        )));
-    };
-    if protocol != PROTOCOL {
-        return Err(Error::bad_request(format!(
-            "unsupported Raft transport {protocol:?}, expected {PROTOCOL}; do the members run the same version?"
-        )));
-    }
-    let certificate = RequestContext::of(request.extensions())?.connection.certificate;
-    let certificate = certificate.ok_or_else(|| {
-        Error::bad_request("the Raft transport must be opened on the cluster address, with a client certificate")
-    })?;
-    node.transports.spawn_on(&state.runtimes().raft, "raft transport", {
-        let node = node.clone();
-        async move {
-            let mut trust = node.trust.watch();
-            let removed = trust.wait_for(|members| members.get(&certificate).is_none());
-            tokio::select! {
-                () = serve(&node, upgrade) => {}
-                // The connection outlives its request, so it has to be closed when the member is removed.
-                _ = removed => tracing::debug!(%certificate, "closed the Raft transport of a former member"),
-            }
-        }
-    });
-    Ok((StatusCode::SWITCHING_PROTOCOLS, [(CONNECTION, "Upgrade"), (UPGRADE, PROTOCOL)]).into_response())
+pub(crate) fn routes() -> Vec<Route> {
+    Chapter::Database.routes([
+        post("/core/1.0/database/verify", "Verify that the members' replicas match", database_verify)
+            .details(
+                "Compares all replicas at the same log index. A member that differs from the majority is rebuilt from \
+                 the others.",
+            )
+            .fails(503, "Too few members are reachable.")
+            .fails(504, "The comparison timed out."),
+        get("/core/1.0/database/progress", "List the progress of long steps", progress_list)
+            .proxy_target()
+            .without_quorum()
+            .reserved()
+            .groups(&[VIEWERS])
+            .allowed_before_init()
+            .details("Snapshots, verifications, backups, restores and vacuums, on all reachable members."),
+        post("/core/1.0/database/repair/{name}", "Repair the replicas from one member", database_repair)
+            .leader_only()
+            .long()
+            .details(
+                "For replicas that the cluster does not repair by itself. Each request takes one step: it makes the \
+                 named member the leader, or has the others rebuilt. Repeat it until `is_complete` is `true`.",
+            )
+            .fails(404, "There is no member of that name.")
+            .fails(409, "The member is corrupt, may never vote, or is outvoted; or another differs again.")
+            .fails(503, "A member cannot be compared."),
+        delete(
+            "/core/1.0/database/repair-warnings",
+            "Dismiss the warnings about repaired replicas",
+            repair_warnings_dismiss,
+        )
+        .details("For all members that were rebuilt because their rows differed. Their old databases stay."),
+    ])
 }
 
-/// PATCH `/core/internal/database`: a member was upgraded. The response is empty, without an envelope.
-pub async fn upgrade_notice(state: State) -> Result<Response> {
-    state.node()?.upgrades.wake();
-    Ok(StatusCode::OK.into_response())
-}
-
-async fn serve(node: &Node, upgrade: OnUpgrade) {
-    match upgrade.await {
-        Ok(upgraded) => node.system_db.internal().serve_peer(Box::new(TokioIo::new(upgraded))).await,
-        Err(e) => tracing::debug!(error = %e, "cannot open a Raft transport"),
-    }
-}
-
-/// POST `/core/1.0/database/verify`: compares the databases of the members. A member that differs from the majority is
-/// rebuilt.
-pub async fn database_verify(state: State) -> Result<ApiResponse<Verification>> {
+/// Compares the databases of the members. A member that differs from the majority is rebuilt.
+async fn database_verify(state: State) -> Result<ApiResponse<Verification>> {
     let node = state.node()?;
     let db::Comparison { verification, warnings, replicas } = divergence_check::verify(&node, &node.upgrades).await?;
     let wrong: Vec<_> = verification.internal().wrong().map(|(id, _, _)| *id).collect();
@@ -104,20 +85,18 @@ fn difference(replica: Option<&db::ComparedReplica>) -> String {
     }
 }
 
-/// DELETE `/core/1.0/database/repair-warnings`
-pub async fn repair_warnings_dismiss(state: State) -> Result<ApiResponse<Empty>> {
+async fn repair_warnings_dismiss(state: State) -> Result<ApiResponse<Empty>> {
     state.node()?.dismiss_replaced_replicas().await?;
     Ok(EMPTY)
 }
 
-/// POST `/core/1.0/database/repair/{name}`: takes the next step of a repair from the named member.
-pub async fn database_repair(state: State, PathName(name): PathName) -> Result<ApiResponse<RepairProgress>> {
+/// Takes the next step of a repair from the named member.
+async fn database_repair(state: State, PathName(name): PathName) -> Result<ApiResponse<RepairProgress>> {
     let node = state.node()?;
     Ok(ApiResponse(divergence_repair::repair(&node, &node.upgrades, &node.membership, name).await?))
 }
 
-/// GET `/core/1.0/database/progress`
-pub async fn progress_list(state: State) -> Result<ApiResponse<Vec<StepProgress>>> {
+async fn progress_list(state: State) -> Result<ApiResponse<Vec<StepProgress>>> {
     if let Some(step) = state.pending_rebuild() {
         return Ok(ApiResponse(vec![step]));
     }

@@ -1,0 +1,18 @@
+//! The handler that lists the issuers for single sign-on.
+
+use microcluster_client::Issuer;
+
+use crate::api::core_action::{Access, Chapter, Route, get};
+use crate::api::envelope::ApiResponse;
+use crate::state::State;
+
+pub(crate) fn routes() -> Vec<Route> {
+    Chapter::Users.routes([get("/core/1.0/issuers", "List the OpenID Connect (OIDC) issuers", issuers_list)
+        .callers(Access::Open)
+        .allowed_before_init()
+        .details("Returns the settings that a client needs to obtain a token that this member accepts.")])
+}
+
+async fn issuers_list(state: State) -> ApiResponse<Vec<Issuer>> {
+    ApiResponse(state.components().issuers.as_ref().map(|issuers| issuers.public()).unwrap_or_default())
+}
