@@ -1,5 +1,5 @@
 # `make verify` runs the same checks as the gate and changes no file. `make fix` formats the code and applies lints.
-# `make release` builds the files of a release page: see doc/release.md.
+# `make release` builds the files of a release page: see doc/contributing.md.
 
 .PHONY: verify fix release
 

@@ -1,4 +1,4 @@
-"""Runs SQL with an idempotency key, and follows the event feed. See doc/other-languages.md."""
+"""Runs SQL with an idempotency key, and follows the event feed. See doc/clients.md."""
 
 import http.client
 import itertools

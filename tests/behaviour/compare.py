@@ -2,7 +2,12 @@
 """Compares this version with the previous release, and fails unless `differences.toml` lists exactly their differences.
 
 Each directory has `probe` and `microctl` of one version; `.ci/release behaviour` builds them. Needs curl with HTTP/2,
-and user namespaces.
+and user namespaces. The same scenarios run on three members of each version.
+
+Fix each difference, or add an entry to `differences.toml`. Its `step` quotes an upgrade step of the changelog, and its
+`changes` are regular expressions for whole lines of the form `OBSERVATION: OLD -> NEW`. An expression that matches no
+difference fails too. After changing a scenario, check that it is deterministic: pass one directory twice, with
+`--differences /dev/null`.
 """
 
 import argparse

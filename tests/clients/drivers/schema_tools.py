@@ -1,4 +1,4 @@
-"""Tests schema tools with the settings of doc/other-languages.md. See run.py.
+"""Tests schema tools with the settings of doc/clients.md. See run.py.
 
 Each tool starts with an empty schema, and goes through VERSIONS: it creates `authors` and their `books`, rebuilds the
 parent table to make a column NOT NULL, and renames that table. The rows must survive.

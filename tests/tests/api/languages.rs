@@ -1,4 +1,4 @@
-//! Runs the REST clients of `doc/other-languages.md` whose languages are installed. The test drops the response to
+//! Runs the REST clients of `doc/clients.md` whose languages are installed. The test drops the response to
 //! each client's write.
 
 use std::process::Stdio;
@@ -11,7 +11,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Command;
 
-const PAGE: &str = include_str!("../../../doc/other-languages.md");
+const PAGE: &str = include_str!("../../../doc/clients.md");
 /// Go may compile its standard library first.
 const DEADLINE: Duration = Duration::from_secs(300);
 

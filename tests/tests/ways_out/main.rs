@@ -5,7 +5,27 @@
 //! faults end, and the [`operator`] blindly follows the first [`advice`] of `status` and of the daemons' last errors.
 //! The cluster must become healthy, pass the [`checks`], keep its [`numbers`] rising, and leave a backup that restores.
 //!
-//! No advice may start a second cluster, return after its command, or lose a row without announcing that.
+//! These rules must hold in every run:
+//!
+//! - While only clients make mistakes, no member is flagged as diverged, and no metric behind an alert on the cluster's
+//!   state rises.
+//! - The cluster is healthy within two minutes. Only the notice of a gap in S3 may remain, and only after a recovery or
+//!   a failover to a member that has just received a snapshot.
+//! - Each member has every acknowledged row once, and no rejected or undone one. Only a restore, a recovery, or the
+//!   operator's choice to skip entries or to repair from a member may lose rows, and only after it has announced that.
+//! - Advice disappears 25 s after its command. It never starts a member that was excluded from a recovery, and after a
+//!   split it never stops the cluster that the clients use.
+//! - One of two members continues alone without a loss, and the other cannot split from it. A joiner that was excluded
+//!   from a recovery gives up.
+//! - Feed numbers and a `Counter` keep rising. A watcher that returns gets 410, or ends with the true rows.
+//! - No keyed write takes effect twice, no response confirms an undone one, and exclusive requests never overlap.
+//! - No member is rebuilt without cause, and `--require-quorum` never passes while a voter knows that it is unfit.
+//!
+//! From 200 runs on, the test also fails unless each remedy was used in five runs. A power loss here drops only the
+//! unsynced part of the state's write-ahead log. There are no partitions, corrupt pages or missed restore files.
+//!
+//! To add a feature, give it a route in `tests/src/evolving/shop.rs` and a request in `load.rs`. New advice needs a
+//! rule in `advice.rs`.
 //!
 //! | variable | meaning | default |
 //! |---|---|---|

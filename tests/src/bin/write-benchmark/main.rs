@@ -2,6 +2,9 @@
 //!
 //! Each figure is the median of alternating rounds, so that changes in the machine's speed affect all alike. A
 //! ratio is the median of the rounds' ratios.
+//!
+//! `cargo bench -p cluster-tests` measures single components without a socket: `sdk`, `apply`, `log_append` and
+//! `codec`. The ignored tests of `example/inventory` measure change feeds.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod background;
@@ -83,7 +86,8 @@ struct Arguments {
     /// Duration of each workload in a round, in seconds. The benchmarks `tasks` and `sqlx` round it up
     #[arg(long = "seconds", default_value = "10", value_parser = parse_seconds)]
     duration: Duration,
-    /// Run only these benchmarks [default: all]
+    /// Run only these benchmarks [default: all]. `latency` and `background` count all writes to the device of TMPDIR,
+    /// so keep the machine idle. `recovery` needs `etcdctl` and `etcdutl` next to the binary of etcd
     #[arg(value_enum, value_name = "BENCHMARK")]
     parts: Vec<Part>,
 }
