@@ -1,5 +1,5 @@
 # Prometheus alerting rules, one for each condition that needs an operator. `job` is the job name in your scrape
-# configuration (see monitoring.md). alerts.md lists the incidents on which the rules are tested.
+# configuration (see monitoring.md). tests/incidents/README.md lists the incidents on which the rules are tested.
 #
 # An incident fires one alert for its cause, and at most one for its effect. A rule yields to an earlier one through
 # the series ALERTS, so keep their order. `changes(…) > 4` finds a condition that keeps returning, but never lasts.

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the table of doc/alerts.md on real daemons, and fails unless exactly the listed alerts fire.
+"""Runs the table of README.md on real daemons, and fails unless exactly the listed alerts fire.
 
 Each row gets its own cluster. Its metrics are recorded before, during and after the incident, and a settled state is
 repeated for as long as the rules wait. promtool then evaluates doc/alerts.yml. Needs promtool, cc, openssl, and the
@@ -18,13 +18,12 @@ sys.path[1:1] = [str(Path(__file__).parents[1] / folder) for folder in ("python"
 
 from harness import FAILURES
 from monitored_cluster import Cluster, compile_fault_library
-from recording import RULES
 from scenarios import SCENARIOS
 
 
 def expected_alerts() -> dict[str, set[str]]:
-    """Reads the handbook's table, whose rows have at most one cause and one effect."""
-    page = RULES.with_suffix(".md").read_text()
+    """Reads the table of README.md, whose rows have at most one cause and one effect."""
+    page = Path(__file__).with_name("README.md").read_text()
     rows = re.findall(r"^\| ([^|]+) \| (?:`(\S+)` )?\| (?:`(\S+)` )?\|$", page, re.MULTILINE)
     table = {title: set(alerts) - {""} for title, *alerts in rows}
     if unmatched := table.keys() ^ SCENARIOS.keys():

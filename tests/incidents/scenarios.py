@@ -1,4 +1,4 @@
-"""Causes each incident and each kind of planned work in the table of doc/alerts.md."""
+"""Causes each incident and each kind of planned work in the table of README.md."""
 
 import contextlib
 import shutil

@@ -39,8 +39,6 @@ struct Hrana;
 struct FromGo;
 #[doc = include_str!("../../doc/users.md")]
 struct Users;
-#[doc = include_str!("../../doc/sql-permissions.md")]
-struct SqlPermissions;
 #[doc = include_str!("../../doc/monitoring.md")]
 struct Monitoring;
 #[doc = include_str!("../../doc/resources.md")]
@@ -53,5 +51,3 @@ struct Aggregation;
 struct ApiServerSettings;
 #[doc = include_str!("../../doc/envtest.md")]
 struct Envtest;
-#[doc = include_str!("../../doc/backup.md")]
-struct Backup;
