@@ -1,10 +1,6 @@
 //! [`Database`], the handle through which applications read and write the replicated database.
 
 mod activity;
-mod clock_offset;
-mod debug_state;
-mod declared_types;
-mod deserialize;
 mod divergence;
 mod dumps;
 mod file_watch;
@@ -23,11 +19,9 @@ mod restricted_handle;
 mod schema_check;
 mod scripts;
 mod session;
-mod slow_reads;
 mod stats;
 mod submit;
 mod temporary_copy;
-mod term_start;
 mod transactions;
 mod vacuum;
 mod watches;
@@ -52,19 +46,18 @@ use super::state::{
     Condition, Corruption, DiskSpace, ReadScheduler, Reader, Readers, Replica, Shortage, Writer, level,
 };
 use super::timeouts::{Timings, WriteTimeouts};
-use super::write::{AccessCheck, Authorization, Caller, Fence, Forwarder, Transactions, client};
+use super::write::{AccessCheck, Authorization, Fence, Forwarder, Transactions, WriteContext, client};
 use crate::state::disk::condemnation;
 use crate::support::internal_handle::{AsInternal, Internal};
 use crate::support::opaque::Opaque;
 use crate::support::own_tasks::OwnTasks;
 use crate::support::tasks::{self, Erased, unerase};
 
-pub use clock_offset::ClockOffset;
-pub use declared_types::DeclaredTypes;
 pub use log_chunk::LogChunk;
 pub use migrations::{ChildRows, Journal, JournalReport, ModuleSchemas, SchemaUpdate, Upgrade, level_in};
 pub use open::OpenError;
-pub use ping::PingError;
+pub use ping::{ClockOffset, PingError};
+pub use query::DeclaredTypes;
 pub use read_consistency::Consistency;
 pub use replica_check::ReplicaCheck;
 pub use replica_comparison::{ComparedReplica, Comparison, Verdict, Verification};
@@ -114,7 +107,7 @@ pub use vacuum::StateSize;
 #[derive(Clone)]
 pub struct Database {
     pub(super) inner: Arc<Opaque<Inner>>,
-    caller: Caller,
+    caller: WriteContext,
 }
 
 pub(super) struct Inner {

@@ -13,7 +13,6 @@ mod lock_messages;
 mod log_entries;
 mod monotonic_clock;
 mod named_parameters;
-mod outline;
 mod parameters;
 mod permissions;
 mod premise;
@@ -21,7 +20,6 @@ mod raft_types;
 mod receipt;
 mod recovery_id;
 mod request;
-mod restore_parameters;
 mod round_trip;
 mod script_parameters;
 mod seed;
@@ -51,8 +49,6 @@ pub(crate) use log_entries::CLUSTER_DIGITS;
 pub use log_entries::{InvalidLogEntries, LogEntries};
 pub(crate) use monotonic_clock::ClusterClock;
 pub use named_parameters::Named;
-pub use outline::EntryOutline;
-pub(crate) use outline::TEST_WRITE;
 pub use parameters::{InPlaceOrder, Parameters, Params};
 pub(crate) use parameters::{check_dollar_order, places};
 pub use permissions::Permissions;
@@ -66,12 +62,11 @@ pub(crate) use raft_types::{
 pub use raft_types::{NodeId, Peer};
 pub(crate) use receipt::Receipt;
 pub use recovery_id::RecoveryId;
-pub(crate) use request::command_of;
 pub(crate) use request::{
     Batch, Body, ClientWrite, DecodeError, IdempotencyKey, NO_SPACE, Outcome, Request, RequestId, Scope, Seeded,
-    is_mark, is_restore, now_ms,
+    TEST_WRITE, command_of, is_mark, is_restore, now_ms,
 };
-pub use restore_parameters::RestoreParameters;
+pub use request::{EntryOutline, RestoreParameters};
 pub(crate) use seed::{RandomKey, Seed};
 pub use shortage::Shortage;
 pub use size_limits::REQUEST_BYTES_MAX;

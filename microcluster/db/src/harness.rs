@@ -377,7 +377,7 @@ impl Cluster {
         self.net.isolated.lock().clear();
     }
 
-    /// From now on, each connection carries so many bytes a second each way.
+    /// Limits the bandwidth of each connection, in each direction.
     pub fn throttle(&self, bytes_per_second: u32) {
         *self.net.rate.lock() = Some(bytes_per_second);
         self.cut_pipes();

@@ -1,8 +1,11 @@
 //! For the other crates of this project. Nothing here is public API, and `microcluster` exports none of it.
 
-mod per_database;
+use std::sync::Arc;
 
-pub use self::per_database::PerDatabase;
+use parking_lot::RwLock;
+
+use crate::database::Database;
+
 pub use crate::database::{
     ClockOffset, ComparedReplica, Comparison, CopyError, DatabaseCopy, DeclaredTypes, Journal, JournalReport, LogChunk,
     ModuleSchemas, PingError, ReplicaCheck, RestoreError, Restored, SchemaCheck, SentKey, StateSize, Upgrade,
@@ -16,7 +19,6 @@ pub use crate::raft::{
     RecoveryGeneration, ResponseTimeout, Unfit, VersionSurvey, call_leader,
 };
 pub use crate::sql::{MIGRATION_MARKER, Pragma, Verb, created_tables, identifier, tokens};
-pub use crate::state::activity;
 pub use crate::state::disk::condemnation::{LOG_DIVERGENCE_NOTE, condemn_for_corruption, condemned, condemned_node};
 pub use crate::state::disk::free_space::free_bytes;
 pub use crate::state::dump::DUMP_BYTES_MAX;
@@ -32,8 +34,8 @@ pub use crate::state::restore::{
 pub use crate::state::work_unit::without_depth_limit;
 pub use crate::state::{
     Budgets, Condition, Contents, Corruption, DiskSpace, Divergence, DivergenceWatch, Duty, Fact, Findings, Impairment,
-    KEY_PROBE_TABLE, Level, ModuleVersions, Need, RestoreEpoch, Shortage, SnapshotError, TablesRead, check_space,
-    level,
+    KEY_PROBE_TABLE, Level, ModuleVersions, Need, RestoreEpoch, Shortage, SnapshotError, TablesRead, activity,
+    check_space, level,
 };
 pub use crate::support::disk_health::DiskHealth;
 pub use crate::support::internal_handle::{AsInternal, Internal};
@@ -61,4 +63,58 @@ pub mod offline_recovery {
 
 pub mod support {
     pub use crate::support::*;
+}
+
+// The owner of whatever a daemon derives from its database and keeps in memory.
+//
+// A daemon opens another database when its member moves, is rebuilt or joins another cluster. Log indexes and versions
+// can repeat there with other data, so a cache cannot tell by them that it is outdated.
+
+/// A cache that starts empty for each database.
+#[derive(Debug, Default)]
+pub struct PerDatabase<T>(RwLock<(u64, Arc<T>)>);
+
+impl<T: Default> PerDatabase<T> {
+    /// The cache of this database. Store only what was read from the same one.
+    pub fn of(&self, database: &Database) -> Arc<T> {
+        self.of_serial(database.internal().serial())
+    }
+
+    fn of_serial(&self, serial: u64) -> Arc<T> {
+        if let (owner, cache) = &*self.0.read()
+            && *owner == serial
+        {
+            return Arc::clone(cache);
+        }
+        let mut newest = self.0.write();
+        if newest.0 < serial {
+            *newest = (serial, Arc::default());
+        }
+        // Work that still has a closed database gets a cache of its own.
+        if newest.0 == serial { Arc::clone(&newest.1) } else { Arc::default() }
+    }
+}
+
+impl Internal<Database> {
+    /// Identifies this database within the process. One that is opened later has a higher number, and none has 0.
+    pub fn serial(&self) -> u64 {
+        self.inner.shared.access_index.database
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use parking_lot::Mutex;
+
+    use super::*;
+
+    #[test]
+    fn a_database_never_sees_the_values_of_another() {
+        let cache = PerDatabase::<Mutex<&str>>::default();
+        *cache.of_serial(1).lock() = "first";
+        assert_eq!(*cache.of_serial(1).lock(), "first");
+        assert_eq!(std::mem::replace(&mut *cache.of_serial(2).lock(), "second"), "");
+        assert_eq!(std::mem::replace(&mut *cache.of_serial(1).lock(), "late"), "");
+        assert_eq!(*cache.of_serial(2).lock(), "second");
+    }
 }

@@ -35,7 +35,7 @@ use crate::support::state_files;
 pub use super::entry::RecoveryId;
 pub use super::state::recovery_history::recoveries;
 
-/// About how many bytes of entries are applied at once.
+/// Approximate size of a batch of applied entries, in bytes.
 const APPLY_BYTES: u64 = 1 << 20;
 
 /// Why a database folder could not be read or made without Raft.

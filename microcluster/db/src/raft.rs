@@ -33,8 +33,6 @@ pub(crate) mod network;
 mod openraft_facade;
 mod options;
 mod read_index;
-mod reconfiguration_lock;
-mod role;
 mod speed;
 mod status;
 pub(crate) mod version_floor;
@@ -42,10 +40,7 @@ pub(crate) mod version_floor;
 #[cfg(test)]
 pub(crate) use adaptive_timeouts::Timeouts;
 pub(crate) use group_commit::GroupCommit;
-pub use leader_call::Attempt;
-pub use leader_call::LeaderCall;
-pub use leader_call::NoResponse;
-pub use leader_call::call_leader;
+pub use leader_call::{Attempt, LeaderCall, NoResponse, call_leader};
 pub(crate) use leadership_transfer::Successor;
 pub use leadership_transfer::Unfit;
 pub use log_compaction::LogHold;
@@ -53,15 +48,10 @@ pub use log_compaction::LogHold;
 pub(crate) use log_compaction::purge;
 #[cfg(test)]
 pub(crate) use network::BACKLOG_ENTRIES_MAX;
-pub use network::NotTrusted;
-pub use network::PROTOCOL;
-pub use network::PeerConnector;
-pub use network::PeerStream;
-pub use network::RecoveryGeneration;
-pub use network::ResponseTimeout;
 #[cfg(feature = "bench")]
 pub(crate) use network::put_call;
 pub(crate) use network::{AtAddress, Call, CallError, CallSlot, Follower, Peers, Pong, Reply, Route};
+pub use network::{NotTrusted, PROTOCOL, PeerConnector, PeerStream, RecoveryGeneration, ResponseTimeout};
 #[cfg(test)]
 pub(crate) use openraft_facade::APPEND_ENTRIES_MAX;
 pub(crate) use openraft_facade::{Consensus, Start};

@@ -2,7 +2,6 @@
 
 mod log_divergence;
 mod receive_snapshot;
-mod restore;
 
 use std::io;
 use std::path::PathBuf;
@@ -11,7 +10,7 @@ use std::sync::Arc;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, WriteHalf};
 use tokio::sync::Semaphore;
 use tokio_util::codec::FramedRead;
 use tokio_util::sync::CancellationToken;
@@ -23,14 +22,22 @@ use super::raft::network::message::{self, Call, Frame, Hello, Pong, Reply, VERSI
 use super::raft::{Consensus, PeerStream, Route};
 use super::state::{Duty, Level, Replica};
 use super::write::{IN_FLIGHT_MAX, Sequencer};
+use crate::entry::SnapshotSource;
+use crate::raft::network::connection::Frames;
+use crate::raft::network::message::{RestoreFileStart, StateStart};
+use crate::raft::network::receive_file::receive_file as receive;
+use crate::raft::network::send_snapshot::{CHUNK_BYTES, CHUNK_TIMEOUT, bounded, measure};
 use crate::state::disk::condemnation;
+use crate::state::{OwnState, check_space, restore, state_file};
+use crate::support::tasks::{self, blocking};
+use crate::support::{files, state_files};
 
 /// How many calls of one connection run concurrently. Further ones wait unread. A member seldom has more in flight,
 /// including calls that it has given up, so its pings are still read and handled.
 const CALLS_MAX: usize = 3 * IN_FLIGHT_MAX;
 /// How many bytes these calls may have. Further ones wait unread.
 const CALL_BYTES_MAX: usize = 64 << 20;
-/// How many writes of one connection the sequencer gets at once. The others wait here, because it rejects what exceeds
+/// Maximum concurrent writes of one connection in the sequencer. The others wait here, because it rejects what exceeds
 /// its queue.
 const SUBMITS_MAX: usize = 1_024;
 /// About how many bytes go into one write to the socket.
@@ -94,7 +101,7 @@ async fn converse(service: &Service, stream: PeerStream, followed: &Mutex<Option
         return Ok(());
     }
 
-    let caller = Caller { submits: Semaphore::new(SUBMITS_MAX), closed: CancellationToken::new() };
+    let caller = PeerConnection { submits: Semaphore::new(SUBMITS_MAX), closed: CancellationToken::new() };
     let _closes = caller.closed.drop_guard_ref();
     let mut running = FuturesUnordered::new();
     let mut bytes = 0;
@@ -113,10 +120,10 @@ async fn converse(service: &Service, stream: PeerStream, followed: &Mutex<Option
                     put_reply(&mut buffer, &CompletedCall { number, reply, bytes: 0 })?;
                 } else if frame.kind == kind::RESTORE_FILE {
                     let number = frame.number;
-                    let reply = restore::receive_file(service, frame, &mut frames).await?;
+                    let reply = receive_restore_file(service, frame, &mut frames).await?;
                     put_reply(&mut buffer, &CompletedCall { number, reply, bytes: 0 })?;
                 } else if frame.kind == kind::STATE {
-                    restore::send_state(service, &frame, &mut writer).await?;
+                    send_state(service, &frame, &mut writer).await?;
                 } else {
                     bytes += frame.body.len();
                     let has_next = message::next_kind(frames.read_buffer()) == Some(kind::APPEND);
@@ -141,7 +148,7 @@ async fn converse(service: &Service, stream: PeerStream, followed: &Mutex<Option
 }
 
 /// The member at the other end of a connection.
-struct Caller {
+struct PeerConnection {
     submits: Semaphore,
     /// Cancelled when the connection closes, which releases the write lock if the member holds it.
     closed: CancellationToken,
@@ -162,7 +169,7 @@ fn put_reply(buffer: &mut Vec<u8>, responded: &CompletedCall) -> io::Result<()> 
 /// `has_next` says that an AppendEntries call has arrived behind this call.
 async fn response(
     service: &Service,
-    caller: &Caller,
+    caller: &PeerConnection,
     followed: &Mutex<Option<Vote>>,
     frame: Frame,
     has_next: bool,
@@ -179,7 +186,7 @@ async fn response(
 
 async fn run(
     service: &Service,
-    caller: &Caller,
+    caller: &PeerConnection,
     followed: Option<&Mutex<Option<Vote>>>,
     call: Call,
     has_next: bool,
@@ -230,7 +237,7 @@ async fn run(
         Call::TableSums(index) => Reply::TableSums(service.shared.digests.table_sums(index)),
         Call::Progress => Reply::Progress(service.shared.steps.list()),
         Call::SnapshotAhead(progress) => receive_snapshot::prepare(service, progress),
-        Call::DiscardRestore(file) => restore::discard_file(service, file).await,
+        Call::DiscardRestore(file) => discard_restore_file(service, file).await,
         Call::Condemn(reason) => {
             service.condemn(&reason);
             Reply::Condemned
@@ -263,9 +270,72 @@ fn intact_index(shared: &Replica) -> Option<u64> {
     (!shared.divergence.is_known() && shared.condition().may(Duty::SupplyCopy)).then_some(applied)
 }
 
-async fn submit(service: &Service, caller: &Caller, submission: Submission, terms: Terms) -> Reply {
+async fn submit(service: &Service, caller: &PeerConnection, submission: Submission, terms: Terms) -> Reply {
     let _open_call = service.consensus.open_call();
     // The semaphore is never closed.
     let _place = caller.submits.acquire().await;
     Reply::Submit(service.sequencer.submit(submission, terms).await)
+}
+
+/// Stores the file that `start` announces, where the log entry of the restore finds it.
+async fn receive_restore_file(service: &Service, start: Frame, frames: &mut Frames) -> io::Result<Reply> {
+    let start = RestoreFileStart::of(&start).map_err(io::Error::other)?;
+    let dir = service.dir.join(state_files::STATE);
+    if let Err(error) = check_space(&dir, start.size) {
+        return Ok(Reply::Failed(error.to_string()));
+    }
+    tracing::info!(size = start.size, "receiving a restore file");
+    let step = service.shared.steps.start("receiving a restore file", start.size);
+    let received = receive(frames, &dir, (start.size, start.checksum), &step, || ()).await?;
+    let incoming = match received.map_err(|error| error.to_string()).and_then(|file| file.intact("file")) {
+        Ok(incoming) => incoming,
+        Err(reason) => return Ok(Reply::Failed(reason)),
+    };
+    let (path, disk) = (restore::file_path(&dir, start.file), Arc::clone(&service.shared.disk));
+    let stored = tasks::io(move || files::rename(incoming.path(), path).and_then(|()| disk.open_and_sync(&dir))).await;
+    Ok(stored.map_or_else(|error| Reply::Failed(error.to_string()), |()| Reply::Stored))
+}
+
+/// Removes the file of a restore that has failed before its log entry.
+async fn discard_restore_file(service: &Service, file: u64) -> Reply {
+    let path = restore::file_path(&service.dir.join(state_files::STATE), file);
+    let removed = tasks::io(move || state_file::remove(&path)).await;
+    removed.map_or_else(|error| Reply::Failed(error.to_string()), |()| Reply::Done)
+}
+
+/// Sends this member's state, if it has applied the log up to the index in the frame.
+async fn send_state(service: &Service, call: &Frame, writer: &mut WriteHalf<PeerStream>) -> io::Result<()> {
+    let least: u64 = call.decode().map_err(io::Error::other)?;
+    let mut buffer = Vec::with_capacity(CHUNK_BYTES + 64);
+    let applied = *service.shared.applied.borrow();
+    if applied < least {
+        let reply = Reply::Failed(format!("it has applied the log only up to {applied}"));
+        message::put_frame(&mut buffer, kind::REPLY, call.number, &reply).map_err(io::Error::other)?;
+        writer.write_all(&buffer).await?;
+        return writer.flush().await;
+    }
+    let (state, dir) = (OwnState::new(Arc::clone(&service.shared)), service.dir.join(state_files::STATE));
+    let step = service.shared.steps.start("copying its database for another member", 0);
+    let meter = step.meter();
+    let copy = move || {
+        let (meta, file) = state.copy_to(&dir, &meter)?;
+        let (size, checksum) = measure(file.path(), &meter)?;
+        io::Result::Ok((StateStart { index: meta.last_log_id.map_or(0, |log_id| log_id.index), size, checksum }, file))
+    };
+    let (start, file) = blocking("copy of the state", copy).await.map_err(io::Error::other)??;
+    drop(step);
+    tracing::info!(size = start.size, index = start.index, "sending the state to a member that lacks a restore file");
+    message::put_frame(&mut buffer, kind::STATE, call.number, &start).map_err(io::Error::other)?;
+    writer.write_all(&buffer).await?;
+    let mut source = tokio::fs::File::open(file.path()).await?;
+    let mut chunk = vec![0; CHUNK_BYTES];
+    loop {
+        let length = source.read(&mut chunk).await?;
+        if length == 0 {
+            return writer.flush().await;
+        }
+        buffer.clear();
+        message::put_raw_frame(&mut buffer, kind::CHUNK, call.number, &chunk[..length]);
+        bounded(CHUNK_TIMEOUT, writer.write_all(&buffer)).await?;
+    }
 }

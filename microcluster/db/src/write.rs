@@ -1,29 +1,26 @@
 //! Takes a write to the leader and into a log entry, and returns its outcome. `doc/write-path.md` has the design.
 
 mod authorization;
-mod caller;
 mod disk_reserve;
 mod durations;
 mod fairness;
 mod fencing;
 mod forwarder;
 mod lock_metrics;
-mod order;
-mod repeated_check;
 mod request_effects;
 mod sequencer;
 mod transaction;
+mod write_context;
 
-pub use authorization::{Authorization, Denial, Requirement, Review, Revocable};
-pub use caller::periodic;
-pub(crate) use caller::{Caller, client};
+pub use authorization::{Authorization, Denial, RepeatedCheck, Requirement, Review, Revocable};
 pub use fencing::Fence;
 pub use forwarder::AccessCheck;
 pub(crate) use forwarder::{Forwarder, IN_FLIGHT_MAX};
 pub use lock_metrics::LockMetrics;
-pub use repeated_check::RepeatedCheck;
 pub(crate) use sequencer::Sequencer;
 pub use transaction::{
     AsyncPrepared, AsyncSavepoint, AsyncTransaction, OptionalExtension, Prepared, Savepoint, SystemTables, Transaction,
 };
 pub(crate) use transaction::{Start, Transactions};
+pub use write_context::periodic;
+pub(crate) use write_context::{WriteContext, client};

@@ -1,7 +1,5 @@
 //! Decides whether a member that has diverged still serves, and stores the results of comparisons in its replica.
 
-mod waiting_replay;
-
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -48,7 +46,7 @@ impl Internal<Database> {
 /// Acts on the writes that this member cannot repeat, until the future is dropped.
 pub(super) async fn watch_divergence(service: &Service, writer: &Writer) {
     let marks = sync_marks(&service.shared.divergence, writer);
-    tokio::join!(watch_substitutes(service), waiting_replay::end_waits(service), marks);
+    tokio::join!(watch_substitutes(service), end_waits(service), marks);
 }
 
 /// Makes each mark durable. Otherwise a power loss would make the member wait before a write that has already failed
@@ -172,6 +170,30 @@ async fn ask_voters(service: &Service) -> Option<Reports> {
     }
     let reports = join_all(calls).await.into_iter().collect();
     (!status.voters.is_empty()).then_some(reports)
+}
+
+/// Lets the member drop the write when an intact voter has applied it. The member is then marked, and rebuilt.
+async fn end_waits(service: &Service) {
+    let inherited = &service.shared.inherited;
+    let mut changes = inherited.subscribe();
+    while changes.wait_for(Option::is_some).await.is_ok() {
+        let Some(index) = inherited.waits_before() else { continue };
+        while !is_applied_by_intact_voter(service, index).await {
+            tokio::time::sleep(INTERVAL).await;
+        }
+        tracing::info!(index, "another voter has applied the log entry that this member cannot apply");
+        inherited.give_up(index);
+    }
+}
+
+async fn is_applied_by_intact_voter(service: &Service, index: u64) -> bool {
+    let status = service.consensus.status();
+    let mut calls = Vec::new();
+    for (id, peer) in status.nodes.iter().filter(|(id, _)| **id != service.node_id && status.voters.contains(id)) {
+        calls.push(service.consensus.peers.ask(*id, &peer.address, Call::IntactIndex, ResponseTimeout::LIVENESS));
+    }
+    let replies = join_all(calls).await;
+    replies.iter().any(|reply| matches!(reply, Ok(Reply::IntactIndex(Some(applied))) if *applied >= index))
 }
 
 #[cfg(test)]

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::Database;
-use crate::entry::{Error, NodeId, Peer};
+use crate::entry::{Error, NodeId, Peer, Statement};
 use crate::raft::{Consensus, Successor, Unfit};
+use crate::state::term_starts;
 use crate::support::internal_handle::Internal;
 
 impl Database {
@@ -106,5 +107,24 @@ impl Internal<Database> {
     /// Sets whether this member leaves the lead to other voters if possible.
     pub fn avoid_leadership(&self, avoids_leadership: bool) {
         self.inner.consensus.avoid_leadership(avoids_leadership);
+    }
+}
+
+/// How many entries a new leader searches for its first one. A later one is evidence too, but misses more.
+const SEARCHED_MAX: usize = 10_000;
+
+/// Records the history of the log.
+impl Internal<Database> {
+    /// The statement that records the first applied entry of this term, if there is one.
+    pub async fn term_start(&self, term: u64) -> Option<Statement> {
+        let applied = *self.inner.shared.applied.borrow();
+        let mut first = None;
+        for index in (0..=applied).rev().take(SEARCHED_MAX) {
+            match self.inner.log.id_at(index).await {
+                Some(id) if id.leader_id.term == term => first = Some(id),
+                _ => break,
+            }
+        }
+        first.map(term_starts::record)
     }
 }

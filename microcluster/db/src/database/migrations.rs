@@ -4,7 +4,6 @@
 mod child_rows;
 mod errors;
 pub(super) mod journal;
-mod pragmas;
 mod rewrites;
 pub(super) mod time_zones;
 
@@ -14,11 +13,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
+use microcluster_client::sql::statements;
 use rusqlite::Connection;
 
 use super::Consistency;
 use crate::Database;
 use crate::entry::{Error, Statement};
+use crate::sql::{Pragma, begins_with, contains, left_unused};
 use crate::state::versions::feature_level::{SELECT, from_row};
 use crate::state::{Level, ModuleVersions, SchemaCopy};
 use crate::support::internal_handle::{AsInternal, Internal};
@@ -316,7 +317,7 @@ impl Upgrade<'_> {
         let internal = self.internal.get(index(self.from.internal)..index(self.to.internal)).unwrap_or_default();
         let internal = internal.iter().map(|text| SchemaUpdate::sql(*text));
         let [first, finally] = [self.first, self.finally].map(|sql| (!sql.is_empty()).then(|| SchemaUpdate::sql(sql)));
-        let pending = child_rows::enforce(pragmas::confine(time_zones::admit_removed(pending)));
+        let pending = child_rows::enforce(confine(time_zones::admit_removed(pending)));
         first.into_iter().chain(internal).chain(pending).chain(finally).collect()
     }
 }
@@ -366,6 +367,47 @@ fn arrived(to: &Level) -> String {
     let kinds = kinds.map(|(kind, version)| (kind.to_owned(), version)).chain(modules);
     let values: Vec<String> = kinds.map(|(kind, version)| format!("('{kind}', {version})")).collect();
     format!("INSERT OR REPLACE INTO core_schema (kind, version) VALUES {}", values.join(", "))
+}
+
+/// A setting that a migration has changed and not restored.
+struct Leftover {
+    statement: String,
+    /// No write followed it, so it can only be meant for later migrations.
+    is_for_later: bool,
+}
+
+/// Puts the default settings before each migration that follows a changed one.
+///
+/// A table rebuild gets the changed settings instead. It may rely on them, as it can on a single connection, and with
+/// foreign keys on it would delete the child rows.
+fn confine(migrations: Vec<SchemaUpdate>) -> Vec<SchemaUpdate> {
+    let (mut leftovers, mut steps) = (BTreeMap::<String, Leftover>::new(), Vec::new());
+    for migration in migrations {
+        let sql = || statements(migration.internal().text().unwrap_or_default()).map(|statement| statement.text);
+        for (name, Leftover { statement, is_for_later }) in &leftovers {
+            let may_rebuild = migration.internal().text().is_none() || sql().any(replaces_table);
+            let is_kept = *is_for_later || may_rebuild && name != "ignore_check_constraints";
+            let default = || format!("PRAGMA {name} = {}", name == "foreign_keys");
+            steps.push(SchemaUpdate::sql(if is_kept { statement.clone() } else { default() }));
+        }
+        for statement in sql() {
+            let Some(pragma) = Pragma::parse(statement) else { continue };
+            let Some(is_default) = pragma.sets_default() else { continue };
+            let name = pragma.name.to_ascii_lowercase();
+            if is_default {
+                leftovers.remove(&name);
+            } else {
+                let is_for_later = left_unused(sql()).is_some();
+                leftovers.insert(name, Leftover { statement: statement.to_owned(), is_for_later });
+            }
+        }
+        steps.push(migration);
+    }
+    steps
+}
+
+fn replaces_table(sql: &str) -> bool {
+    begins_with(sql, &["DROP", "TABLE"]) || begins_with(sql, &["ALTER"]) && contains(sql, "RENAME")
 }
 
 #[cfg(test)]

@@ -29,7 +29,7 @@ use crate::support::own_tasks::OwnTasks;
 use crate::support::state_files;
 use crate::support::supervisor::Supervisor;
 use crate::support::tasks::{blocking, run_on};
-use crate::write::{Caller, Forwarder, Sequencer, Transactions};
+use crate::write::{Forwarder, Sequencer, Transactions, WriteContext};
 
 /// Why a database could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -152,7 +152,7 @@ impl Database {
         own_tasks.spawn_restarting("slow writes", &cancelled, &shared.activity, |activity, task| async move {
             activity.watch(&task).await;
         });
-        let caller = Caller::application(timings.writes);
+        let caller = WriteContext::application(timings.writes);
         shared.readers.follow(Arc::clone(&shared.tables));
         let inner = Inner {
             consensus,

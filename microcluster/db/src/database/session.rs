@@ -11,7 +11,6 @@ mod failed_writes;
 mod settings;
 mod streaming;
 pub(super) mod transaction;
-mod write_lock;
 
 use std::fmt;
 use std::num::NonZeroUsize;
@@ -24,6 +23,7 @@ use crate::sql::{
 };
 use crate::state::reads::local_queries::Limits;
 use crate::timeouts::WriteTimeouts;
+use crate::write::AsyncTransaction;
 use counters::Counters;
 use settings::{SessionSettings, Setting, supported_pragma};
 use transaction::TransactionState;
@@ -315,4 +315,13 @@ impl fmt::Debug for Session {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Session").field("is_autocommit", &self.is_autocommit()).finish_non_exhaustive()
     }
+}
+
+/// Takes the write lock, and applies the session's settings.
+async fn begin_under_lock(database: &Database, directives: Vec<Statement>) -> Result<AsyncTransaction, Error> {
+    let transaction = database.begin().await?;
+    for directive in directives {
+        transaction.execute(&directive.sql, ()).await?;
+    }
+    Ok(transaction)
 }

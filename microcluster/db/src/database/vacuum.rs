@@ -13,7 +13,7 @@ use crate::state::{Applier, Holder, Need, SnapshotError, WriterError, check_spac
 use crate::support::internal_handle::Internal;
 use crate::support::tasks::{TaskLost, blocking};
 
-/// The copy takes the place of the state once so few entries are missing: the writer thread applies them.
+/// Maximum number of entries that the copy may lack when it replaces the state. The writer thread applies them.
 const ENTRIES_LEFT_MAX: u64 = 16;
 /// How often the copy may catch up before it is given up.
 const ROUNDS_MAX: usize = 100;

@@ -9,7 +9,7 @@ use crate::entry::{Error, Parameters, Statement};
 use crate::state::{TableSources, TablesRead, Watch, WatchedSchema};
 use crate::support::internal_handle::Internal;
 use crate::support::opaque::Opaque;
-use crate::write::Caller;
+use crate::write::WriteContext;
 
 /// Weak, so that a forgotten watch keeps no file open.
 #[derive(Debug)]
@@ -106,7 +106,7 @@ impl WatchedSchema for LocalSchema {
         let inner = self.0.upgrade();
         Box::pin(async move {
             let Some(inner) = inner else { return };
-            let caller = Caller::application(inner.timings.writes);
+            let caller = WriteContext::application(inner.timings.writes);
             // Without a quorum, the local schema decides.
             Database { inner, caller }.reach(Consistency::Linearizable).await.ok();
         })

@@ -7,14 +7,15 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use openraft::EntryPayload;
 use serde::{Deserialize, Serialize};
 
+use super::counter::Counter;
 use super::execution_header::{EXECUTED_VERSION, Execution, SEEDED_VERSION};
 use super::failure::Failure;
 use super::permissions::Permissions;
 use super::raft_types::{Command, Entry};
 use super::receipt::Receipt;
-use super::restore_parameters::RestoreParameters;
 use super::seed::{RandomKey, Seed};
 use super::statement::{QueryResult, Statement};
 
@@ -74,7 +75,7 @@ pub(crate) fn is_restore(entry: &Entry) -> bool {
 
 /// `None` for Raft's own entries.
 pub(crate) fn command_of(entry: &Entry) -> Option<&Command> {
-    if let openraft::EntryPayload::Normal(command) = &entry.payload { Some(command) } else { None }
+    if let EntryPayload::Normal(command) = &entry.payload { Some(command) } else { None }
 }
 
 fn version(entry: &Entry) -> Option<u8> {
@@ -92,7 +93,7 @@ pub(crate) enum Body {
     Mark,
     /// The writes of a closure that uses `last_insert_rowid()` or `changes()`. These functions return the same
     /// values as they did in the closure.
-    Settled(Vec<Statement>),
+    WithCounters(Vec<Statement>),
     /// Statements with parameters, and texts of several statements without parameters.
     Parts {
         parts: Vec<Statement>,
@@ -165,7 +166,7 @@ impl Body {
             Body::WithEpilogue(both) => both.body.size() + both.epilogue.size(),
             Body::Restore(restore_parameters) => restore_parameters.size(),
             Body::Statements(statements) => statements.iter().map(Statement::size).sum(),
-            Body::Settled(statements) | Body::Parts { parts: statements, .. } => {
+            Body::WithCounters(statements) | Body::Parts { parts: statements, .. } => {
                 statements.iter().map(Statement::size).sum()
             }
         }
@@ -343,4 +344,67 @@ pub(crate) fn now_ms() -> i64 {
         return now_ms;
     }
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
+}
+
+/// The statement of a test write, which changes nothing.
+pub(crate) const TEST_WRITE: &str = "SELECT 1";
+
+/// What decides whether a cluster misses a log entry that it lacks.
+#[derive(Clone, Copy, Debug)]
+#[allow(missing_docs)]
+pub struct EntryOutline {
+    pub term: u64,
+    pub index: u64,
+    /// Whether it may change the application's tables. Heartbeats and test writes do not.
+    pub is_application_write: bool,
+}
+
+impl EntryOutline {
+    pub(crate) fn of(entry: &Entry) -> EntryOutline {
+        EntryOutline {
+            term: entry.log_id.leader_id.term,
+            index: entry.log_id.index,
+            is_application_write: is_restore(entry) || is_application_write(entry),
+        }
+    }
+}
+
+fn is_application_write(entry: &Entry) -> bool {
+    let EntryPayload::Normal(command) = &entry.payload else { return false };
+    let Ok(batch) = Batch::decode(command) else { return true };
+    batch.requests.iter().any(|request| request.scope == Scope::User && may_change_rows(&request.body))
+}
+
+fn may_change_rows(body: &Body) -> bool {
+    match body {
+        Body::Mark | Body::Rejected(_) => false,
+        Body::Seeded(seeded) => may_change_rows(&seeded.body),
+        Body::Statements(statements) => statements.iter().any(|statement| statement.sql != TEST_WRITE),
+        _ => true,
+    }
+}
+
+// The parameters of a restore, which are logged so that every member restores identically.
+
+/// The application's tables of a file take the place of those in the state.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[allow(missing_docs)]
+pub struct RestoreParameters {
+    /// Names the file on each member.
+    pub file: u64,
+    /// The rows of `core_schema` that belong to the tables in the file.
+    pub schema: Vec<(String, u64)>,
+    pub counters: Vec<Counter>,
+    /// Statements of the cluster that run with the new tables.
+    pub then: Vec<Statement>,
+}
+
+impl RestoreParameters {
+    /// About how many bytes it takes in the log.
+    pub fn size(&self) -> usize {
+        let counters = self.counters.iter();
+        let counters =
+            counters.map(|counter| counter.newest.len() + counter.jump.iter().map(String::len).sum::<usize>() + 48);
+        counters.sum::<usize>() + self.then.iter().map(Statement::size).sum::<usize>()
+    }
 }

@@ -22,7 +22,7 @@ pub enum Value {
     Blob(#[serde(with = "blob")] Vec<u8>),
 }
 
-/// postcard encodes bytes like a sequence, but copies them at once. Text formats keep the released form, a sequence.
+/// postcard encodes bytes like a sequence, but copies them in bulk. Text formats keep the released form, a sequence.
 mod blob {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

@@ -61,7 +61,7 @@ impl GroupCommit {
     }
 
     /// Sleeps until the expected requests are there, or until they come too slowly; at most twice as long as the last
-    /// batch took. `waiting` counts the requests, and the future of `gather` completes once there are so many.
+    /// batch took. `waiting` counts the requests, and the future of `gather` completes at the given count.
     pub async fn wait<F: Future<Output = ()>>(&mut self, waiting: impl Fn() -> usize, gather: impl FnOnce(usize) -> F) {
         let until = self.done + (self.done - self.sent).saturating_mul(2).min(TIME_MAX);
         let first = waiting();
@@ -108,7 +108,7 @@ mod tests {
         group_commit
     }
 
-    /// How many ticks one request waits if so many more arrive with each tick.
+    /// How many ticks one request waits if `arrivals` more arrive with each tick.
     async fn ticks(group_commit: &mut GroupCommit, arrivals: usize) -> u128 {
         let (waiting, started) = (&Cell::new(1), Instant::now());
         let gather = |expected| async move {

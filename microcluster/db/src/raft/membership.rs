@@ -1,6 +1,7 @@
 //! Raft membership changes. Only the leader makes them, one at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
@@ -8,6 +9,7 @@ use openraft::errors::{
     ChangeMembershipError, ClientWriteError, Fatal, ForwardReason, ForwardToLeader, LearnerNotFound, RaftError,
 };
 use openraft::{ChangeMembers, EntryPayload, Precondition};
+use tokio::sync::{Mutex, MutexGuard};
 
 use super::Consensus;
 use crate::entry::{Error, LogId, Membership, NodeId, Peer, TypeConfig};
@@ -160,5 +162,31 @@ fn is_too_early(error: &ClientWriteError<TypeConfig>) -> bool {
         ClientWriteError::PreconditionFailed(_) => true,
         ClientWriteError::ForwardToLeader(forward) => forward.reason == ForwardReason::LeaseExpired,
         ClientWriteError::LogEntryDiscarded(_) => false,
+    }
+}
+
+/// A mutex that knows whether a task is waiting for it.
+#[derive(Default)]
+pub(crate) struct ReconfigurationLock {
+    mutex: Mutex<Handover>,
+    /// Each waiting task holds a clone.
+    waiting: Arc<()>,
+}
+
+/// What one holder leaves to the next.
+#[derive(Default)]
+pub(crate) struct Handover {
+    /// A membership change was cancelled, and its entry may still be on its way.
+    pub has_pending_entry: bool,
+}
+
+impl ReconfigurationLock {
+    pub async fn lock(&self) -> MutexGuard<'_, Handover> {
+        let _waiting = Arc::clone(&self.waiting);
+        self.mutex.lock().await
+    }
+
+    pub fn is_wanted(&self) -> bool {
+        Arc::strong_count(&self.waiting) > 1
     }
 }

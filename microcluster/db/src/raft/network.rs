@@ -7,7 +7,6 @@ mod client;
 pub(crate) mod connection;
 mod link;
 pub(crate) mod message;
-mod open_calls;
 mod peer_timeout;
 pub(crate) mod progress;
 mod raft_network;
@@ -33,9 +32,8 @@ pub use message::Pong;
 #[cfg(feature = "bench")]
 pub(crate) use message::put_call;
 pub(crate) use message::{Call, Follower, LinkReport, Reply};
-pub(super) use open_calls::{OpenCall, OpenCalls};
 pub use peer_timeout::ResponseTimeout;
-pub(super) use raft_network::NetworkFactory;
+pub(super) use raft_network::{NetworkFactory, OpenCall, OpenCalls};
 pub use recovery_generation::RecoveryGeneration;
 pub(crate) use send_snapshot::SnapshotTransfers;
 

@@ -18,12 +18,12 @@ use super::connectivity::Connectivity;
 use super::elections::Elections;
 use super::group_apply::GroupApply;
 use super::leader_tracking::Leadership;
+use super::membership::ReconfigurationLock;
 use super::network::restore_transfer::fetch_state;
 use super::network::{
     Backlog, NetworkFactory, OpenCall, OpenCalls, PeerConnector, Peers, RecoveryGeneration, Reply, SnapshotTransfers,
 };
 use super::read_index::{Quorum, ReadIndex};
-use super::reconfiguration_lock::ReconfigurationLock;
 use super::speed::CommitDelay;
 use super::status::{self, Status};
 use super::{AppendRequest, Raft, SYNC_MAX, log_compaction};

@@ -75,7 +75,7 @@ impl ReadIndex {
         receiver.await.unwrap_or(Err(SubmitError::Lost))
     }
 
-    /// This member's vote, for a question to its leader.
+    /// This member's vote, for a request to its leader.
     pub fn follower(&self) -> Option<Follower> {
         let Quorum { node_id, log, .. } = &*self.quorum;
         log.vote().map(|vote| Follower { node_id: *node_id, vote })
@@ -102,7 +102,7 @@ impl ReadIndex {
         }
     }
 
-    /// On the leader, for reads of `follower` that began before its question: the index, confirmed by a quorum since
+    /// On the leader, for reads of `follower` that began before its request: the index, confirmed by a quorum since
     /// then.
     pub async fn for_follower(&self, follower: Option<Follower>) -> Result<u64, SubmitError> {
         if let Some(follower) = follower

@@ -145,7 +145,7 @@ impl Consensus {
         if is_hung { Err(Lag::Stalled(stalled).error()) } else { Ok(()) }
     }
 
-    /// Whether another voter is applying a long write. It accepts only so many entries meanwhile.
+    /// Whether another voter is applying a long write. It accepts a limited number of entries meanwhile.
     pub fn awaits_long_write(&self) -> bool {
         self.connectivity.speeds().iter().any(|(_, speed)| speed.lag == Some(Lag::LongWrite))
     }

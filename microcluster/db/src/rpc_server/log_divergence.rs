@@ -11,12 +11,11 @@
 //! its peers, and its log and its database are preserved in `database.damaged`. Until the comparison, the replica
 //! serves only `Consistency::Local` reads.
 
-mod proven_commit;
-
 use std::time::Duration;
 
 use super::Service;
-use crate::entry::{LogId, Vote};
+use crate::entry::{Entry, Execution, LogId, Vote, command_of};
+use crate::log::LogStore;
 use crate::raft::network::message::AppendResponse;
 use crate::raft::{AppendRequest, Reply};
 use crate::state::disk::condemnation;
@@ -95,7 +94,7 @@ impl Service {
         }
         let applied = *self.shared.applied.borrow();
         // Before the vote is read, because an earlier leader may lack what a later one appends meanwhile.
-        let proven = proven_commit::last_in(&self.log, applied).await;
+        let proven = last_proven_commit(&self.log, applied).await;
         // Raft itself rejects the messages of an earlier leader, and all messages once it has stopped.
         let position = self.consensus.vote_and_committed().await;
         let Some((_, committed)) = position.filter(|(stored, _)| vote >= *stored) else { return Ok(Compared::Unknown) };
@@ -150,12 +149,48 @@ fn compare(committed: LogId, leaders: LogId, local: Option<LogId>) -> Compared {
     }
 }
 
+// Finds the last entry that the log itself proves to be committed.
+//
+// The commit index is not stored, so after a power loss it falls back to the last sync of the database. But a leader's
+// sequencer executes a write only once it has applied the previous one. A write that another write of the same leader
+// follows is therefore committed, and so is everything before it.
+//
+// The number of entries proves nothing. Each new leader adds an entry without waiting for a commit, membership changes
+// bypass the sequencer, and a delayed write can enter the log in a later term, behind uncommitted entries.
+
+/// `None` if no entry after the index `applied` has a proof. Usually reads at most two entries.
+async fn last_proven_commit(log: &LogStore, applied: u64) -> Option<LogId> {
+    let mut search = CommitSearch::default();
+    for index in (applied + 1..=log.ends().1?.index).rev() {
+        let entries = log.entries(index..index + 1).await.ok()?;
+        if let Some(entry) = entries.first().filter(|entry| search.proves(entry)) {
+            return Some(entry.log_id);
+        }
+    }
+    None
+}
+
+/// Visits a log from its end.
+#[derive(Default)]
+struct CommitSearch {
+    later_write: Option<LogId>,
+}
+
+impl CommitSearch {
+    /// Whether the entries so far prove that `entry` is committed.
+    fn proves(&mut self, entry: &Entry) -> bool {
+        // Early releases had several entries in flight, but did not execute them first.
+        let is_write = command_of(entry).and_then(Execution::of).is_some();
+        is_write && self.later_write.replace(entry.log_id).is_some_and(|it| it.leader_id == entry.log_id.leader_id)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use openraft::EntryPayload;
 
     use super::*;
-    use crate::entry::{Entry, LeaderId};
+    use crate::entry::{Batch, LeaderId};
 
     fn id((term, index): (u64, u64)) -> LogId {
         LogId::new(LeaderId { term, node_id: 1 }, index)
@@ -213,6 +248,37 @@ mod tests {
         ] {
             let differs = LogDivergence { local: id(local), leaders: id(leaders) };
             assert_eq!(compared(previous, sent), Compared::Different(differs), "{previous:?}, {sent:?}");
+        }
+    }
+
+    /// Each word has the entries of one leader: `w` is an executed write, `u` an unexecuted one, and `-` has no write.
+    fn proven_index(log: &str) -> Option<u64> {
+        let batch = Batch { requests: Vec::new() };
+        let kinds = (1..).zip(log.split(' ')).flat_map(|(term, word)| word.chars().map(move |kind| (term, kind)));
+        let entry = |(index, (term, kind))| {
+            let payload = match kind {
+                'w' => EntryPayload::Normal(batch.encode_executed(Execution::default()).unwrap()),
+                'u' => EntryPayload::Normal(batch.encode().unwrap()),
+                _ => EntryPayload::Blank,
+            };
+            Entry { log_id: LogId::new(LeaderId { term, node_id: 1 }, index), payload }
+        };
+        let (entries, mut search) = ((1..).zip(kinds).map(entry).collect::<Vec<_>>(), CommitSearch::default());
+        entries.iter().rev().find(|entry| search.proves(entry)).map(|entry| entry.log_id.index)
+    }
+
+    #[test]
+    fn only_a_later_write_of_the_same_leader_proves_a_commit() {
+        for (log, expected) in [
+            ("-www", Some(3)),
+            ("-w-w-", Some(2)),
+            ("-ww - -w -", Some(2)),
+            ("-w", None),
+            ("-w-- - -", None),
+            ("-w -w -w", None),
+            ("-uuuw", None),
+        ] {
+            assert_eq!(proven_index(log), expected, "{log}");
         }
     }
 }

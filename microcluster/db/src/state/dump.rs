@@ -18,7 +18,7 @@ use crate::sql::{identifier, tokens};
 pub const DUMP_BYTES_MAX: usize = 256 << 20;
 /// The approximate size of the chunks of a dump.
 const CHUNK_BYTES: usize = 64 << 10;
-/// How many chunks are in memory at once: one is written, one waits, and one is sent.
+/// Maximum number of chunks in memory: one is written, one waits, and one is sent.
 const CHUNKS_MAX: usize = 3;
 
 /// What a dump contains.
@@ -134,7 +134,7 @@ pub(crate) fn write_dump(connection: &Connection, contents: Contents, sink: Sink
     }
     write_others(connection, contents, &mut text)?;
     if has_virtual_ones {
-        // `RESET` also makes the loading connection read these tables at once.
+        // `RESET` also makes the loading connection read these tables immediately.
         text.push_str("PRAGMA writable_schema=RESET;\n");
     }
     text.push_str("COMMIT;\n");

@@ -9,11 +9,9 @@
 
 mod connection;
 mod file_error;
-mod go_daemon;
 mod held_table;
 mod integrity;
 mod kept_cluster_tables;
-mod keyed_writes;
 mod prepare;
 mod reindex;
 mod sql_file;
@@ -45,11 +43,9 @@ use kept_cluster_tables::take_over;
 
 pub use file_error::ApplicationFileError;
 pub use held_table::HeldTable;
-pub use keyed_writes::KeyedWrites;
-pub use prepare::PreparedFile;
-pub use prepare::{keep_application_tables, keep_application_tables_after};
-pub use sql_file::SqlFileError;
-pub use sql_file::load_sql;
+pub use kept_cluster_tables::KeyedWrites;
+pub use prepare::{PreparedFile, keep_application_tables, keep_application_tables_after};
+pub use sql_file::{SqlFileError, load_sql};
 
 /// A file that no entry has named after this time is removed.
 const FILE_AGE_MAX: Duration = Duration::from_secs(24 * 3600);

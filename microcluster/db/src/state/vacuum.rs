@@ -21,7 +21,7 @@ pub(crate) use super::error::CopyLost;
 /// Reads entries of the log.
 pub(crate) type ReadEntries = dyn FnMut(Range<u64>) -> io::Result<Vec<Entry>> + Send;
 
-/// How many entries are applied to the copy at once.
+/// The number of entries that are applied to the copy in one batch.
 const ENTRIES_MAX: u64 = 64;
 /// The size of the copy is measured after this many steps of SQLite's virtual machine.
 const STEPS_PER_CHECK: i32 = 1_000;

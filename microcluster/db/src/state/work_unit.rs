@@ -20,7 +20,6 @@ mod account;
 mod allocator;
 #[cfg(test)]
 pub(crate) mod faults;
-mod overcommit;
 mod stack;
 mod stopped;
 pub(crate) mod vfs;

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 /// A job that waits for this long is slow.
 const SLOW_JOB: Duration = Duration::from_millis(100);
-/// A thread is slow after a series of at least so many slow jobs, which have waited for this long in total.
+/// The thresholds of a slow thread: the number of consecutive slow jobs, and their total waiting time.
 const SERIES_JOBS: u32 = 3;
 const SERIES_TIME: Duration = Duration::from_millis(1_500);
 /// A job may take this multiple of its CPU time before the rest counts as waiting, since large jobs also do more I/O.

@@ -1,14 +1,14 @@
 //! Exponential backoff for periodic work, counted in skipped ticks rather than in time.
 
-/// Most occasions that are skipped between two tries.
-const PAUSE_MAX: u32 = 64;
+/// Maximum number of skipped ticks between two attempts.
+const SKIPPED_TICKS_MAX: u32 = 64;
 
-/// Decides at each occasion whether to try: always while tries are useful, after doubling pauses while they are not.
+/// Decides at each tick whether to try: always while attempts are useful, otherwise with exponential backoff.
 #[derive(Debug)]
 pub struct TickBackoff {
-    /// Occasions to skip before the next try.
+    /// Ticks to skip before the next try.
     pause: u32,
-    /// Occasions to skip after the next useless try.
+    /// Ticks to skip after the next useless try.
     next: u32,
 }
 
@@ -32,7 +32,7 @@ impl TickBackoff {
             *self = TickBackoff::default();
         } else {
             self.pause = self.next;
-            self.next = (self.next * 2).min(PAUSE_MAX);
+            self.next = (self.next * 2).min(SKIPPED_TICKS_MAX);
         }
     }
 }
@@ -41,10 +41,10 @@ impl TickBackoff {
 mod tests {
     use super::*;
 
-    /// Counts the tries in so many occasions, all with the same result.
-    fn tries(backoff: &mut TickBackoff, occasions: u32, was_useful: bool) -> u32 {
+    /// Counts the attempts in `ticks` ticks, all with the same result.
+    fn tries(backoff: &mut TickBackoff, ticks: u32, was_useful: bool) -> u32 {
         let mut tries = 0;
-        for _ in 0..occasions {
+        for _ in 0..ticks {
             if backoff.is_time() {
                 backoff.note(was_useful);
                 tries += 1;

@@ -18,7 +18,7 @@ use crate::{Consistency, Database, Error, QueryResult, Statement, Value, Verdict
 const ROUNDS: usize = 4;
 /// The requests of a round.
 const REQUESTS: usize = 250;
-/// After so many requests, the rows are compared, and the file is checked.
+/// The number of requests between two comparisons of the rows and checks of the file.
 const REQUESTS_PER_CHECK: usize = 25;
 
 async fn run(db: &Database, sql: &str) -> Result<Vec<QueryResult>, Error> {

@@ -289,7 +289,7 @@ fn a_large_write_on_a_slow_network_delays_nothing_else() {
             let (db, other) = (cluster.db(id), cluster.db((leader + 1) % 3 + 1));
             let text = "x".repeat(3 << 19);
             let large = db.execute("INSERT INTO t VALUES (?1)", [text]);
-            // A question for the leader gets a response meanwhile.
+            // A request to the leader gets a response meanwhile.
             let (written, read) = tokio::join!(
                 large,
                 other.query_row(Consistency::Linearizable, "SELECT 1", (), |row| row.get::<_, i64>(0))

@@ -1,4 +1,4 @@
-//! Linearizable reads share a question to the quorum, and wait for no writer.
+//! Linearizable reads share a request to the quorum, and wait for no writer.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

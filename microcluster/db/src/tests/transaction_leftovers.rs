@@ -20,7 +20,7 @@ const STEPS: [&str; 11] = [
     "CREATE INDEX by_b ON p (b)",
     "ALTER TABLE p ADD d",
 ];
-/// So many of the first steps leave the stored schema as it is, and so can be committed.
+/// The number of leading steps that leave the stored schema as it is, and so can be committed.
 const TRANSIENT: usize = 8;
 const PROBES: [&str; 5] = [
     "INSERT INTO p (a) VALUES (?1 IS NULL)",

@@ -15,7 +15,7 @@ pub(super) fn may_use_reserve(scope: Scope, body: &Body, space: DiskSpace) -> bo
         Body::Restore(_) | Body::Client(_) | Body::Seeded(_) | Body::WithEpilogue(_) => false,
         Body::Script(text) => are_deletions([text.as_str()]),
         Body::Statements(parts) => are_deletions(parts.iter().map(|part| &*part.sql)),
-        Body::Settled(parts) | Body::Parts { parts, .. } => are_deletions(parts.iter().map(|part| &*part.sql)),
+        Body::WithCounters(parts) | Body::Parts { parts, .. } => are_deletions(parts.iter().map(|part| &*part.sql)),
     };
     scope == Scope::Core || space > DiskSpace::None && only_deletes()
 }

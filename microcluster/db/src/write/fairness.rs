@@ -1,7 +1,7 @@
 //! The order in which clients get the write lock, on the leader and among the transactions of each member.
 //!
 //! Writes go in the order of their arrival. But a client that has held the lock for some time yields for as long: its
-//! waiting writes count as arriving only then. So many queued writes gain a client nothing, one with long writes gets
+//! waiting writes count as arriving only then. A long queue thus gains a client nothing, one with long writes gets
 //! at most half of the time, and no client waits for long behind later arrivals.
 
 use std::collections::{HashMap, VecDeque};

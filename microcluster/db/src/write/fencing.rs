@@ -63,7 +63,7 @@ impl Fence {
         };
         match body {
             Body::Statements(statements) => Body::Statements(with(statements.to_vec()).into()),
-            Body::Settled(statements) => Body::Settled(with(statements)),
+            Body::WithCounters(statements) => Body::WithCounters(with(statements)),
             Body::Script(text) => Body::Parts { parts: with(vec![Statement::new(text)]), is_piece: false },
             Body::Parts { parts, is_piece } => Body::Parts { parts: with(parts), is_piece },
             Body::Client(mut write) => {

@@ -6,13 +6,14 @@ mod forward_to_leader;
 mod local_write;
 mod plain_write;
 mod read_index_batch;
-mod request_numbers;
 mod restore_wait;
-mod time_wait;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -21,17 +22,18 @@ use super::disk_reserve::{NO_SPACE, may_use_reserve};
 use super::lock_metrics::LockMetrics;
 use super::sequencer::Sequencer;
 use crate::entry::{
-    Body, Claimant, Error, LockCall, LockGrant, LockReply, Outcome, REQUEST_BYTES_MAX, Scope, Shares, TransactionGroup,
+    Body, Claimant, Error, LockCall, LockGrant, LockReply, Outcome, REQUEST_BYTES_MAX, Request, RequestId, Scope,
+    Shares, TransactionGroup,
 };
 use crate::raft::{Consensus, Peers, ReadIndex, Status};
 use crate::state::{DiskSpace, Replica};
 use crate::support::own_tasks::OwnTasks;
-pub use access_checks::AccessCheck;
-pub(super) use forward_to_leader::BUSY;
 use forward_to_leader::{Leader, Locking, ReadingIndex};
 use local_write::LocalWrites;
 use read_index_batch::ReadIndexBatch;
-use request_numbers::RequestNumbers;
+
+pub use access_checks::AccessCheck;
+pub(super) use forward_to_leader::BUSY;
 
 /// How many requests of this member may be in flight. The sessions of the replicated state remember as many.
 pub(crate) const IN_FLIGHT_MAX: usize = 4_096;
@@ -271,6 +273,63 @@ impl Forwarder {
     }
 }
 
+struct RequestNumbers {
+    pub origin: u64,
+    last: AtomicU64,
+    in_flight: Mutex<BTreeSet<u64>>,
+    /// The highest log index of a request that this member has acknowledged.
+    acknowledged_index: AtomicU64,
+}
+
+/// The number of a request in flight, until the ticket or any of its clones is dropped.
+#[derive(Clone)]
+struct Ticket {
+    pub numbers: Arc<RequestNumbers>,
+    sequence: u64,
+}
+
+impl RequestNumbers {
+    /// Numbers with a new origin.
+    pub fn new() -> Arc<RequestNumbers> {
+        let (last, in_flight, acknowledged_index) = Default::default();
+        Arc::new(RequestNumbers { origin: rand::random(), last, in_flight, acknowledged_index })
+    }
+
+    /// Gives a write the next request ID.
+    pub fn assign(self: &Arc<Self>, writes: Recorded) -> Result<(Ticket, Request), Error> {
+        let mut in_flight = self.in_flight.lock();
+        let sequence = self.last.load(Ordering::Relaxed) + 1;
+        let oldest = in_flight.first().copied().unwrap_or(sequence);
+        if sequence - oldest >= IN_FLIGHT_MAX as u64 {
+            return Err(Error::Busy { detail: "too many writes of this member wait for their answers" });
+        }
+        self.last.store(sequence, Ordering::Relaxed);
+        in_flight.insert(sequence);
+        let (Recorded { scope, time_ms, seed, body }, id) = (writes, RequestId { origin: self.origin, sequence });
+        let request = Request { id, completed_below: oldest, time_ms, seed, only_in_term: None, scope, body };
+        Ok((Ticket { numbers: Arc::clone(self), sequence }, request))
+    }
+
+    pub fn note_completed(&self, index: u64) {
+        self.acknowledged_index.fetch_max(index, Ordering::AcqRel);
+    }
+
+    pub fn completed_index(&self) -> u64 {
+        self.acknowledged_index.load(Ordering::Acquire)
+    }
+
+    #[cfg(test)]
+    pub fn in_flight(&self) -> usize {
+        self.in_flight.lock().len()
+    }
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        self.numbers.in_flight.lock().remove(&self.sequence);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::io;
@@ -287,7 +346,7 @@ mod tests {
     use crate::raft::{Call, PeerConnector, PeerStream};
     use crate::tests::virtual_time;
     use crate::timeouts::WriteTimeouts;
-    use crate::write::Caller;
+    use crate::write::WriteContext;
 
     /// A leader that accepts a connection and then reads nothing.
     struct Stuck;
@@ -321,7 +380,7 @@ mod tests {
             inner.consensus.leadership.agreed.send_replace(Some(Vote::new_committed(1, 2)));
             // More than fits into the connection.
             let timeouts = WriteTimeouts::default().queue(Duration::ZERO).execution(Duration::ZERO);
-            let caller = Caller::application(timeouts);
+            let caller = WriteContext::application(timeouts);
             let write = || forwarder.submit(&caller, Body::Script("SELECT 1 ".repeat(100)));
             let error = write().await.unwrap_err();
             assert!(matches!(error, Error::OutcomeUnknown { .. }), "it was sent: {error:?}");

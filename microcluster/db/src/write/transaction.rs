@@ -5,15 +5,11 @@
 //! is abandoned, and the closure joins this member's `queue`. Whenever the member gets the lock (`task`), it runs the
 //! queued transactions as one `group`, which becomes one log entry.
 
-mod catch_up_share;
 mod connection;
-mod contention;
 mod group;
-mod guard;
 mod handle;
 mod interactive;
 mod overlap;
-mod prepared;
 mod queue;
 mod rows;
 mod run;
@@ -35,8 +31,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::caller::Caller;
 use super::forwarder::Forwarder;
+use super::write_context::WriteContext;
 use crate::entry::{Error, Scope};
 use crate::state::activity::ActivityKind;
 use crate::state::work_unit::{CancelOnDrop, Stopped, WorkUnit};
@@ -48,12 +44,11 @@ use crate::write::client;
 use crate::write::durations::{OWN_WRITES_TIMEOUT, START_TIMEOUT};
 use connection::{ConnectionSlot, Connections};
 use queue::{Queue, Work};
-use run::{Access, Run};
+use run::{Run, RunMode};
 use thread_pool::Attempts;
 
-pub use handle::Transaction;
+pub use handle::{Prepared, Transaction};
 pub use interactive::{AsyncPrepared, AsyncSavepoint, AsyncTransaction};
-pub use prepared::Prepared;
 pub use rows::OptionalExtension;
 pub use savepoint::Savepoint;
 pub use system_tables::SystemTables;
@@ -89,8 +84,8 @@ struct Returned {
 }
 
 /// A closure that is about to run without the lock, with what its caller's task knows.
-struct Attempt {
-    caller: Caller,
+struct OptimisticRun {
+    caller: WriteContext,
     body: Body,
     client: String,
     account: Option<ClientKey>,
@@ -160,7 +155,7 @@ impl Transactions {
     }
 
     /// Runs a closure as one transaction, and returns the result of its last run.
-    pub async fn run<T, E, F>(self: &Arc<Self>, caller: &Caller, start: Start, body: F) -> Result<T, E>
+    pub async fn run<T, E, F>(self: &Arc<Self>, caller: &WriteContext, start: Start, body: F) -> Result<T, E>
     where
         T: Send + 'static,
         E: From<Error> + Send + 'static,
@@ -179,7 +174,7 @@ impl Transactions {
 
     fn run_body<'a>(
         self: &'a Arc<Self>,
-        caller: &'a Caller,
+        caller: &'a WriteContext,
         start: Start,
         body: Body,
     ) -> BoxFuture<'a, Result<Returned, Error>> {
@@ -218,7 +213,7 @@ impl Transactions {
     /// Runs a closure on the local replica. Returns its result and the log index that it saw, or `None` if it writes.
     async fn run_without_lock(
         self: &Arc<Self>,
-        caller: &Caller,
+        caller: &WriteContext,
         body: &Body,
     ) -> Result<Option<(Returned, u64)>, Error> {
         let running = match caller.scope {
@@ -226,7 +221,8 @@ impl Transactions {
             Scope::Core => &self.running_core,
         };
         let (runtime, account) = (Handle::current(), caller.account());
-        let attempt = Attempt { caller: caller.clone(), body: Arc::clone(body), client: client(), account, runtime };
+        let attempt =
+            OptimisticRun { caller: caller.clone(), body: Arc::clone(body), client: client(), account, runtime };
         if let Ok(permit) = Arc::clone(running).try_acquire_owned() {
             return self.attempt(attempt, permit).await;
         }
@@ -244,10 +240,10 @@ impl Transactions {
 
     async fn attempt(
         self: &Arc<Self>,
-        attempt: Attempt,
+        attempt: OptimisticRun,
         permit: OwnedSemaphorePermit,
     ) -> Result<Option<(Returned, u64)>, Error> {
-        let Attempt { caller, body, client, account, runtime } = attempt;
+        let OptimisticRun { caller, body, client, account, runtime } = attempt;
         let work_unit = WorkUnit::new(caller.timeouts.execution).charged_to(&self.shared.quotas, account);
         let listing = self.shared.activity.start(ActivityKind::Read, client, work_unit);
         let work_unit = Arc::clone(&listing.work_unit);
@@ -257,7 +253,7 @@ impl Transactions {
         let running = self.attempts.run(&runtime, move || {
             let (_permit, _listing, session) = (permit, listing, Arc::new(ConnectionSlot::default()));
             let ran = session.open(&this.connections, &this.shared, "BEGIN").and_then(|index| {
-                let run = Run::start(&session, &this.shared, &running, scope, permissions, Access::ReadOnly, None)?;
+                let run = Run::start(&session, &this.shared, &running, scope, permissions, RunMode::ReadOnly, None)?;
                 Ok((body(&Transaction::new(&run)), index))
             });
             session.close(&this.connections);
@@ -285,7 +281,7 @@ impl Transactions {
     }
 
     /// Starts a transaction that the caller drives statement by statement.
-    pub fn begin<'a>(self: &'a Arc<Self>, caller: &'a Caller) -> BoxFuture<'a, Result<AsyncTransaction, Error>> {
+    pub fn begin<'a>(self: &'a Arc<Self>, caller: &'a WriteContext) -> BoxFuture<'a, Result<AsyncTransaction, Error>> {
         Box::pin(async move {
             caller.settled().await;
             // The transaction returns rows before it commits, so they must not come from a deposed leader's state.
@@ -295,7 +291,7 @@ impl Transactions {
     }
 
     /// Waits until this member has applied all acknowledged writes, and returns the log index that covers them.
-    async fn catch_up(&self, caller: &Caller) -> Result<u64, Error> {
+    async fn catch_up(&self, caller: &WriteContext) -> Result<u64, Error> {
         let index = self.forwarder.read_index().await?;
         self.forwarder.consensus().applied(index, Instant::now() + START_TIMEOUT, caller.timeouts.queue).await?;
         Ok(index)

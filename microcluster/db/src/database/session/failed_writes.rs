@@ -5,8 +5,7 @@
 
 use rusqlite::ffi;
 
-use super::write_lock::begin;
-use super::{Session, SessionError};
+use super::{Session, SessionError, begin_under_lock};
 use crate::database::Consistency;
 use crate::entry::{Error, Statement, StatementResult};
 use crate::sql::tokens;
@@ -32,7 +31,7 @@ impl Session {
 
     /// Runs a write on this member, in a transaction of its own.
     pub(super) async fn write_locked(&self, statement: Statement) -> Result<StatementResult, SessionError> {
-        let transaction = begin(&self.database, self.settings.directives()).await?;
+        let transaction = begin_under_lock(&self.database, self.settings.directives()).await?;
         let result = run_locked(&transaction, statement, self.limits, false).await?;
         transaction.commit().await?;
         Ok(result)

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use super::counters::Counters;
 use super::failed_writes::run_locked;
 use super::settings::Setting;
-use super::write_lock::begin;
-use super::{Session, SessionError, StatementHandling};
+use super::{Session, SessionError, StatementHandling, begin_under_lock};
 use crate::database::{Consistency, Database};
 use crate::entry::{Description, Error, Statement, StatementResult};
 use crate::sql::{TransactionControl, Verb};
@@ -31,7 +30,7 @@ pub(super) enum TransactionState {
 }
 
 pub(super) struct OpenTransaction {
-    access: Access,
+    access: TransactionMode,
     /// The names of the savepoints, outermost first.
     savepoints: Vec<String>,
     /// The transaction began with `SAVEPOINT`, and so commits when that savepoint is released.
@@ -42,7 +41,7 @@ pub(super) struct OpenTransaction {
     _counted: Arc<()>,
 }
 
-enum Access {
+enum TransactionMode {
     Reading(Snapshot),
     Locked(AsyncTransaction),
 }
@@ -124,8 +123,10 @@ impl Session {
     pub(super) async fn describe_in_transaction(&mut self, sql: String) -> Result<Description, SessionError> {
         let has_keys = self.settings.is_on(Setting::ForeignKeys);
         let described = match &mut self.state.open()?.access {
-            Access::Reading(snapshot) => snapshot.describe(&self.database, self.consistency, sql, has_keys).await,
-            Access::Locked(transaction) => transaction.describe(sql).await,
+            TransactionMode::Reading(snapshot) => {
+                snapshot.describe(&self.database, self.consistency, sql, has_keys).await
+            }
+            TransactionMode::Locked(transaction) => transaction.describe(sql).await,
         };
         self.checked(described.map_err(SessionError::from)).await
     }
@@ -188,8 +189,8 @@ impl Session {
         self.settings.set(Setting::DeferForeignKeys, false);
         let TransactionState::Open(open) = std::mem::take(&mut self.state) else { return None };
         match open.access {
-            Access::Locked(transaction) => Some(transaction),
-            Access::Reading(_) => None,
+            TransactionMode::Locked(transaction) => Some(transaction),
+            TransactionMode::Reading(_) => None,
         }
     }
 
@@ -204,13 +205,13 @@ impl Session {
         let is_read_only = open.is_read_only || self.settings.is_on(Setting::QueryOnly);
         let writes = match &mut open.access {
             _ if verb.writes() => true,
-            Access::Reading(snapshot) => {
+            TransactionMode::Reading(snapshot) => {
                 match snapshot.select(&self.database, self.consistency, &statement, limits).await? {
                     Some(result) => return Ok(result),
                     None => true,
                 }
             }
-            Access::Locked(transaction) => {
+            TransactionMode::Locked(transaction) => {
                 is_read_only && !transaction.describe(statement.sql.clone()).await?.is_read_only
             }
         };
@@ -225,19 +226,19 @@ impl Session {
     /// The transaction with the write lock. Takes the lock if the transaction has only read so far.
     async fn lock(&mut self) -> Result<&AsyncTransaction, SessionError> {
         let open = self.state.open()?;
-        if let Access::Reading(snapshot) = &open.access {
-            let transaction = begin(&self.database, self.settings.directives()).await?;
+        if let TransactionMode::Reading(snapshot) = &open.access {
+            let transaction = begin_under_lock(&self.database, self.settings.directives()).await?;
             if snapshot.is_started && !transaction.confirms(Arc::clone(&snapshot.reads)).await? {
                 transaction.while_busy(snapshot.confirm(&self.database)).await?;
             }
             for name in &open.savepoints {
                 transaction.control(TransactionControl::Savepoint(name.clone())).await?;
             }
-            open.access = Access::Locked(transaction);
+            open.access = TransactionMode::Locked(transaction);
         }
         match &open.access {
-            Access::Locked(transaction) => Ok(transaction),
-            Access::Reading(_) => Err(Error::Fatal("a transaction has lost the write lock".to_owned()).into()),
+            TransactionMode::Locked(transaction) => Ok(transaction),
+            TransactionMode::Reading(_) => Err(Error::Fatal("a transaction has lost the write lock".to_owned()).into()),
         }
     }
 
@@ -245,9 +246,9 @@ impl Session {
     async fn checked<T>(&mut self, result: Result<T, SessionError>) -> Result<T, SessionError> {
         let (Err(error), TransactionState::Open(open)) = (&result, &self.state) else { return result };
         let failure = match (&open.access, error.error()) {
-            (Access::Reading(_), Error::Conflict { .. }) => SessionError::outdated(),
-            (Access::Reading(_), _) => return result,
-            (Access::Locked(transaction), _) => match transaction.is_open().await {
+            (TransactionMode::Reading(_), Error::Conflict { .. }) => SessionError::outdated(),
+            (TransactionMode::Reading(_), _) => return result,
+            (TransactionMode::Locked(transaction), _) => match transaction.is_open().await {
                 Ok(true) => return result,
                 Ok(false) => {
                     self.end_transaction();
@@ -267,7 +268,7 @@ impl Session {
     async fn set(&mut self, setting: Setting, is_on: bool) -> Result<(), SessionError> {
         let access = if self.is_autocommit() { None } else { Some(&self.state.open()?.access) };
         if self.settings.set(setting, is_on)
-            && let (Some(Access::Locked(transaction)), Some(directive)) = (access, setting.directive(is_on))
+            && let (Some(TransactionMode::Locked(transaction)), Some(directive)) = (access, setting.directive(is_on))
         {
             transaction.execute(&directive.sql, ()).await?;
         }
@@ -287,16 +288,17 @@ impl Session {
         };
         self.state.forget_failed_commit();
         let is_read_only = control == TransactionControl::BeginReadOnly;
-        let reading = || Access::Reading(Snapshot::new(&self.database));
+        let reading = || TransactionMode::Reading(Snapshot::new(&self.database));
         let (access, savepoints) = match control {
             TransactionControl::Begin | TransactionControl::BeginReadOnly => (reading(), Vec::new()),
             TransactionControl::Savepoint(name) => (reading(), vec![name]),
             TransactionControl::BeginImmediate if self.settings.is_on(Setting::QueryOnly) => {
                 return Err(SessionError::read_only());
             }
-            TransactionControl::BeginImmediate => {
-                (Access::Locked(begin(&self.database, self.settings.directives()).await?), Vec::new())
-            }
+            TransactionControl::BeginImmediate => (
+                TransactionMode::Locked(begin_under_lock(&self.database, self.settings.directives()).await?),
+                Vec::new(),
+            ),
             TransactionControl::Commit => return Err(SessionError::sql("cannot commit - no transaction is active")),
             TransactionControl::Rollback if follows_failed_commit => return Ok(()),
             TransactionControl::Rollback => {
@@ -329,8 +331,8 @@ impl Session {
             _ => return Err(SessionError::sql("cannot start a transaction within a transaction")),
         }
         match &open.access {
-            Access::Locked(transaction) => Ok(transaction.control(control).await?),
-            Access::Reading(_) => Ok(()),
+            TransactionMode::Locked(transaction) => Ok(transaction.control(control).await?),
+            TransactionMode::Reading(_) => Ok(()),
         }
     }
 
@@ -361,7 +363,7 @@ impl OpenTransaction {
     }
 
     async fn prepare_commit(&self, database: &Database) -> Result<(), Error> {
-        let Access::Locked(transaction) = &self.access else { return Ok(()) };
+        let TransactionMode::Locked(transaction) = &self.access else { return Ok(()) };
         let check = database.inner.schema_check.get().cloned();
         let violation = transaction.prepare_commit(move |connection| check.as_ref()?(connection)).await?;
         if violation.is_none() { Ok(()) } else { transaction.while_busy(database.reject_if_new(violation)).await }

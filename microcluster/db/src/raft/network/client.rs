@@ -115,7 +115,7 @@ impl Peers {
             .unwrap_or_else(|_| Err(CallError::Broken { address: address.to_owned(), reason: "closed".into() }))
     }
 
-    /// Sends `call` and waits for its reply until the peer counts as silent.
+    /// Sends `call` and waits for its reply until the peer counts as unresponsive.
     pub async fn ask(
         &self,
         id: NodeId,

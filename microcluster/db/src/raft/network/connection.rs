@@ -32,13 +32,13 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
 const CONNECT_TIMEOUT_LONG: Duration = Duration::from_secs(4);
 const _: () = assert!(CONNECT_TIMEOUT.as_millis() < CONNECT_TIMEOUT_LONG.as_millis());
 const ATTEMPTS_PER_LONG: u32 = 5;
-/// How long a peer with an open call may be silent before its connection is closed.
+/// How long a peer with an open call may be unresponsive before its connection is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often this is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The silence after which a check pings the peer.
 const PING_AFTER: Duration = Duration::from_millis(500);
-// A silent peer gets a ping before its connection is closed.
+// An unresponsive peer gets a ping before its connection is closed.
 const _: () = assert!(PING_AFTER.as_millis() + CHECK_INTERVAL.as_millis() < IDLE_TIMEOUT.as_millis());
 /// How long a large call may make no progress while the peer responds on the other connection.
 const STALL_MAX: Duration = Duration::from_secs(30);

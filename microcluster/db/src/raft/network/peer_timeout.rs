@@ -36,7 +36,7 @@ impl ResponseTimeout {
     }
 }
 
-/// Since when a member has been silent.
+/// Since when a member has been unresponsive.
 #[derive(Debug, Default)]
 pub(super) struct PeerTimeout(Mutex<CallTimes>);
 

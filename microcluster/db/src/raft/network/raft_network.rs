@@ -7,7 +7,7 @@ mod append_stream;
 
 use std::future::Future;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -21,6 +21,7 @@ use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{AppendError, AppendResult, SnapshotResponse, VoteRequest, VoteResponse};
 use openraft::type_config::alias::WatchReceiverOf;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::sync::oneshot::error::RecvError;
 use tokio::time::{Instant, sleep, timeout};
@@ -28,7 +29,6 @@ use tokio::time::{Instant, sleep, timeout};
 use super::call_error::CallError;
 use super::client::{Peers, ReplyReceiver};
 use super::message::{AppendResponse, Call, Reply};
-use super::open_calls::OpenCalls;
 use super::send_snapshot::{self, SendError, SnapshotTransfers};
 use crate::entry::{LeaderId, LogId, NodeId, Peer, Snapshot, SnapshotData, TypeConfig, Vote};
 use crate::log::LogStore;
@@ -281,4 +281,43 @@ fn classify(error: &CallError) -> RpcError {
 
 fn unexpected(reply: &Reply) -> RpcError {
     RPCError::Unreachable(Unreachable::from_string(format!("unexpected reply: {reply:?}")))
+}
+
+// Tracks whether another member waits for this leader.
+//
+// The commit index normally waits briefly for the next entries to carry it, which saves one call per write.
+// It is sent immediately if another member is waiting for a response from the leader, or has just received one,
+// because that member may want to read its own write.
+
+/// How long after a response a member may want to read what it wrote. Its own log may be the last to have that.
+const READ_AFTER_WRITE_MAX: Duration = Duration::from_millis(20);
+
+/// The calls of other members that wait for a response from this one.
+#[derive(Default)]
+pub(crate) struct OpenCalls {
+    count: AtomicUsize,
+    responded_at: Mutex<Option<Instant>>,
+}
+
+/// Another member waits for a response for as long as this guard lives.
+pub(crate) struct OpenCall<'a>(&'a OpenCalls);
+
+impl OpenCalls {
+    pub fn begin(&self) -> OpenCall<'_> {
+        self.count.fetch_add(1, Ordering::Relaxed);
+        OpenCall(self)
+    }
+
+    /// Whether another member waits for a response, or may still read what it wrote.
+    pub fn is_commit_urgent(&self) -> bool {
+        self.count.load(Ordering::Relaxed) > 0
+            || self.responded_at.lock().is_some_and(|at| at.elapsed() < READ_AFTER_WRITE_MAX)
+    }
+}
+
+impl Drop for OpenCall<'_> {
+    fn drop(&mut self) {
+        *self.0.responded_at.lock() = Some(Instant::now());
+        self.0.count.fetch_sub(1, Ordering::Relaxed);
+    }
 }

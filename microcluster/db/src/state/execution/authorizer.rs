@@ -2,7 +2,6 @@
 //! calls the authorizer when it prepares a statement.
 
 mod catalog;
-mod denial;
 mod permissions;
 mod pragmas;
 mod rejected_statements;

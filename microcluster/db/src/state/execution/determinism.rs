@@ -24,7 +24,6 @@ mod missing_declarations;
 mod random;
 mod read_names;
 mod registrations;
-mod schema_needs;
 mod string_functions;
 #[cfg(test)]
 mod tests;
@@ -49,13 +48,12 @@ pub use declarations::{Arities, Declaration, Declarations};
 pub(crate) use hazard_detection::Hazard;
 pub(in crate::state) use hazard_detection::{LARGE_ROWID, Suspects, check_rowids};
 pub(crate) use missing_declarations::MissingDeclarations;
+pub use missing_declarations::SchemaObject;
 pub(crate) use read_names::{Reach, ReadNames};
 pub use registrations::{declare_deterministic, declared_names, register_functions};
 pub(crate) use registrations::{install_declared, install_for_reads};
-pub use schema_needs::SchemaObject;
 pub(in crate::state) use string_functions::{Bound, Deadline, install as install_texts};
-pub(crate) use unlisted_use::UnlistedUse;
-pub(crate) use unlisted_use::{lacks_read_name, unknown_name};
+pub(crate) use unlisted_use::{UnlistedUse, lacks_read_name, unknown_name};
 
 /// SQLite's date functions, which take modifiers.
 pub(crate) const DATE_FUNCTIONS: &[&str] = &["date", "time", "datetime", "julianday", "unixepoch", "strftime"];

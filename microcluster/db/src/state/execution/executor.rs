@@ -16,11 +16,8 @@ mod rebuilds;
 mod request_state;
 mod reserved_names;
 mod rows;
-mod savepoints;
 mod statements;
-mod temporary;
 pub(crate) mod time_zones;
-mod unchanged_schema;
 mod virtual_tables;
 pub(crate) mod vocabulary_keys;
 

@@ -34,7 +34,7 @@ const INLINE_MAX: Duration = Duration::from_millis(2);
 const INLINE_PAUSE: u32 = 3;
 /// One client can run as many reads as there are CPU cores, and at least this many.
 const CLIENT_THREADS_MIN: usize = 4;
-/// This many clients can use all their threads at once.
+/// This many clients can use all their threads concurrently.
 const BUSY_CLIENTS: usize = 4;
 
 /// A place among the threads of one client, and one among those of all.

@@ -1,7 +1,6 @@
 //! The pool of read-only connections. A read sees a consistent snapshot and never waits for the writer.
 
 mod cached_view;
-mod idle;
 mod permissions;
 mod raw_connection;
 mod read_set;
@@ -28,8 +27,7 @@ use crate::state::execution::determinism::{self, Deadline};
 use crate::state::execution::statement_cache::{CacheSize, STATEMENTS_CACHED};
 use crate::state::position::read_applied_index;
 use crate::state::work_unit::{self, WorkUnit, vfs};
-use cached_view::CachedView;
-use idle::Idle;
+use cached_view::{CachedView, Idle};
 use read_transaction::Pinned;
 
 pub(crate) use read_transaction::ReadTransaction;
@@ -44,7 +42,7 @@ const SHORT_READ_MAX: Duration = Duration::from_millis(100);
 /// file. Then it needs a row of each run at the same time, so with few large runs it needs the least memory.
 const PAGES_KIB: u32 = 2_000;
 const PAGES_FOR_SORTING_KIB: u32 = 16_000;
-/// How many reads have that memory at once. Hundreds of reads may run.
+/// Maximum number of concurrent reads with that memory. Hundreds of reads may run.
 const SORTING_MAX: usize = 2;
 /// A read gets that memory only if its client can spare this much: pages, the rows to sort, and as much again.
 const SORTING_BYTES: usize = (PAGES_FOR_SORTING_KIB as usize * 4) << 10;

@@ -12,7 +12,7 @@ use crate::entry::QueryResult;
 use crate::sql::tokens;
 use crate::support::mistakes::warn_once;
 
-/// So many consecutive rounds are a loop, unless one of them takes longer than `ROUND_TIME_MAX`.
+/// The number of consecutive rounds that counts as a loop, unless one of them takes longer than `ROUND_TIME_MAX`.
 const ROUNDS_MAX: u32 = 50;
 const ROUND_TIME_MAX: Duration = Duration::from_secs(1);
 /// The words that can precede the table of an `INSERT`, `UPDATE` or `DELETE`.

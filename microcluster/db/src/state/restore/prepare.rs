@@ -10,7 +10,7 @@ use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use super::connection::{self, RestoredTable, TableKind, outcome};
 use super::file_error::{ApplicationFileError, KEPT_BYTES_MAX, largest_rowid};
 use super::kept_cluster_tables::{drop_reserved, is_reserved};
-use super::{go_daemon, integrity, warnings};
+use super::{integrity, warnings};
 use crate::entry::{Statement, Value, is_corruption};
 use crate::sql::identifier;
 use crate::state::dump::{columns, is_without_rowid, rowid_name};
@@ -71,7 +71,7 @@ fn prepare(
     if encoding != "UTF-8" {
         return Err(ApplicationFileError::Encoding { encoding });
     }
-    go_daemon::drop_tables(&connection)?;
+    drop_go_daemon_tables(&connection)?;
     let tables = connection::tables(&connection)?;
     if tables.is_empty() {
         return Err(ApplicationFileError::Empty);
@@ -201,6 +201,29 @@ fn rows(connection: &Connection, table: &str) -> Result<Vec<Statement>, Applicat
         Ok(Statement { sql: sql.clone(), parameters })
     })?;
     Ok(rows.collect::<rusqlite::Result<_>>()?)
+}
+
+/// The Go daemon's tables whose names are not reserved here.
+const GO_DAEMON_TABLES: [&str; 2] = ["schemas", "internal_token_records"];
+
+/// Drops [`GO_DAEMON_TABLES`] if the file comes from a Go daemon.
+///
+/// Its early versions store the members in `internal_cluster_members`. That table gets its later name, also in the
+/// application's foreign keys, so that the same rules apply to all versions.
+fn drop_go_daemon_tables(connection: &Connection) -> rusqlite::Result<()> {
+    let sql = "SELECT m.name FROM pragma_table_list m
+        WHERE m.schema = 'main' AND m.name IN ('core_cluster_members', 'internal_cluster_members')
+        AND EXISTS (SELECT 1 FROM pragma_table_info(m.name) WHERE name = 'heartbeat')
+        AND EXISTS (SELECT 1 FROM pragma_table_info('schemas') WHERE name = 'updated_at')";
+    let members =
+        connection.prepare(sql)?.query_map([], |row| row.get(0))?.collect::<rusqlite::Result<Vec<String>>>()?;
+    let Some(members) = members.first() else { return Ok(()) };
+    let drops = GO_DAEMON_TABLES.map(|table| format!("DROP TABLE IF EXISTS {table};")).concat();
+    let rename = match &**members {
+        "internal_cluster_members" => "ALTER TABLE internal_cluster_members RENAME TO core_cluster_members;",
+        _ => "",
+    };
+    connection.execute_batch(&format!("BEGIN IMMEDIATE; {drops} {rename} COMMIT"))
 }
 
 #[cfg(test)]

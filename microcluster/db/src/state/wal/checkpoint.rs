@@ -355,7 +355,7 @@ mod tests {
         fill().await;
         assert!(wal_bytes() > ROWS as u64 * ROW_BYTES, "{} bytes", wal_bytes());
         drop(pinned);
-        // A snapshot that waits for a silent member pins nothing.
+        // A snapshot that waits for an unresponsive member pins nothing.
         let _snapshot = db.inner.consensus.openraft().get_snapshot().await.unwrap().unwrap();
         for _ in 0..3 {
             fill().await;

@@ -3,14 +3,15 @@
 //! Each thread maps its stacks on first use. Only the pages that a statement touches take memory.
 
 use std::cell::{Cell, RefCell};
+use std::fs;
 use std::sync::LazyLock;
 use std::thread::LocalKey;
 
 use corosensei::stack::{DefaultStack, Stack};
+use rustix::process::{Resource, getrlimit};
 
 use super::Restore;
 use super::allocator::{self, Limits};
-use super::overcommit::is_overcommitted;
 
 /// The share of a stack in which SQLite may allocate. The rest is for passes that walk a finished tree without
 /// allocating, and have larger frames than the pass that built it.
@@ -74,4 +75,13 @@ fn map(bytes: usize) -> Option<DefaultStack> {
         libc::madvise(start as *mut libc::c_void, length, libc::MADV_NOHUGEPAGE);
     }
     Some(stack)
+}
+
+/// Whether the system denies memory to this process only if a single allocation exceeds all memory.
+fn is_overcommitted() -> bool {
+    let is_limited = [Resource::As, Resource::Data].into_iter().any(|resource| getrlimit(resource).current.is_some());
+    // A system that hides the file may be strict.
+    let mode = fs::read_to_string("/proc/sys/vm/overcommit_memory");
+    let is_strict = mode.map_or(true, |mode| mode.trim() == "2");
+    !is_limited && !is_strict
 }

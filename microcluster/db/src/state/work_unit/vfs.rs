@@ -11,7 +11,6 @@ mod main_file;
 mod member_files;
 mod verification;
 mod wrapper;
-mod write_back;
 
 use std::ffi::{CStr, CString, OsStr, c_int, c_void};
 use std::os::unix::ffi::OsStrExt;
@@ -24,9 +23,8 @@ use super::{Stopped, note_fault};
 use crate::state::disk::corruption::FileKind;
 use crate::state::disk::page_checksums::PageChecksums;
 use growth::Growth;
-use member_files::MemberFile;
+use member_files::{MemberFile, WriteBack};
 use verification::Verification;
-use write_back::WriteBack;
 
 pub(crate) use main_file::MainFile;
 

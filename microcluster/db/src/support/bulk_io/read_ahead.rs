@@ -1,4 +1,4 @@
-//! Read-ahead for a file that is overwritten sequentially, in pieces that are not aligned to pages.
+//! Read-ahead for a file that is overwritten sequentially, in chunks that are not aligned to pages.
 //!
 //! Before it changes part of a page that is not cached, Linux reads that page, synchronously and without read-ahead.
 

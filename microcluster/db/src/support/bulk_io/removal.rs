@@ -19,11 +19,11 @@ use crate::support::errors::ignore_missing;
 use crate::support::files::{self, File, with_suffix};
 use crate::support::worker;
 
-/// How much is freed at once.
+/// The bytes that one step frees.
 const STEP_BYTES: u64 = 2 << 20;
-/// With less free disk space, files are freed at once.
+/// With less free disk space, files are freed immediately.
 const FREE_BYTES_MIN: u64 = 1 << 30;
-/// While this many files are waiting, further ones are freed at once, because each waiting file holds a descriptor.
+/// While this many files are waiting, further ones are freed immediately, because each holds a descriptor.
 const WAITING_MAX: usize = 32;
 /// How long a file waits for its readers. After that, the last of them frees it.
 const READERS_TIMEOUT: Duration = Duration::from_secs(60);
@@ -75,7 +75,7 @@ pub(crate) fn remove_database(path: &Path) -> io::Result<()> {
         .try_for_each(|suffix| ignore_missing(remove_file(&with_suffix(path, suffix))))
 }
 
-/// Frees all removed files at once, because their space is needed.
+/// Frees all removed files immediately, because their space is needed.
 pub(crate) fn free_now() {
     let _stepping = STEPPING.lock();
     let waiting = WAITING.lock().as_mut().map(std::mem::take);

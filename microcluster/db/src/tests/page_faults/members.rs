@@ -1,4 +1,4 @@
-//! What a damaged member may still do, and how a comparison judges it.
+//! What a corrupt member may still do, and how a comparison judges it.
 
 use std::time::Duration;
 

@@ -46,7 +46,7 @@ impl Machine {
         &self.folder
     }
 
-    /// Cuts the power after so many more changes and syncs of the log or the state.
+    /// Cuts the power after the given number of further changes and syncs of the log or the state.
     pub fn power_for(&self, operations: u64) {
         self.log.power_for(operations);
     }

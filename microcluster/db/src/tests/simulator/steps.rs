@@ -68,7 +68,7 @@ pub(super) fn schema(has_deferred_keys: bool) -> String {
     )
 }
 
-/// Defines `spend(ms)`, a step of SQLite that takes so long on virtual time. It returns 0.
+/// Defines `spend(ms)`, a step of SQLite that takes `ms` of virtual time. It returns 0.
 pub(in crate::tests) fn define_spend(connection: &Connection) -> rusqlite::Result<()> {
     connection.create_scalar_function("spend", 1, FunctionFlags::SQLITE_UTF8, |call| {
         virtual_time::spend(Duration::from_millis(call.get::<u32>(0)?.into()));

@@ -12,7 +12,7 @@ use super::Forwarder;
 use crate::entry::{AccessChanged, Error, Failure, Premise, Premises, Scope};
 use crate::support::requester::Requester;
 use crate::support::tasks;
-use crate::write::Caller;
+use crate::write::WriteContext;
 use crate::write::authorization::{Authorization, Denial, Requirement, revoked};
 use crate::write::durations::RETRY_DELAY;
 
@@ -43,7 +43,7 @@ impl Forwarder {
     /// still has access, or a restore has come first.
     pub(in crate::write) async fn authorized<T, F: Future<Output = Result<T, Error>>>(
         &self,
-        caller: &Caller,
+        caller: &WriteContext,
         start: impl Fn(Premises) -> F,
     ) -> Result<T, Error> {
         self.await_time(caller).await?;
@@ -104,7 +104,7 @@ impl Forwarder {
     pub(super) fn reauthorize<'a>(
         &'a self,
         authorization: &'a Authorization,
-        caller: &'a Caller,
+        caller: &'a WriteContext,
         first_at: &'a mut Option<Instant>,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {

@@ -8,14 +8,13 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::forward_to_leader::{LeaderRequest, Submitting};
-use super::request_numbers::Ticket;
-use super::{BUSY, Forwarder, Recorded};
+use super::{BUSY, Forwarder, Recorded, Ticket};
 use crate::entry::{Body, Error, Failure, Outcome, QueryResult, Submission, Terms, WriteResponse};
-use crate::write::Caller;
+use crate::write::WriteContext;
 use crate::write::authorization::Authorization;
 use crate::write::durations::RETRY_DELAY;
-use crate::write::order::{Unsettled, WriteOrder};
 use crate::write::request_effects::{Effect, settle, settle_applied, to_examine};
+use crate::write::write_context::{Unsettled, WriteOrder};
 
 /// What has become of a write under one request number.
 enum SendOutcome {
@@ -38,7 +37,7 @@ pub(super) struct PendingWrite {
 impl Forwarder {
     /// Has a plain write applied once, and returns its log index and its results. Once the future is dropped, the write
     /// is not sent again, so that it cannot overwrite a later one.
-    pub async fn submit(self: &Arc<Self>, caller: &Caller, body: Body) -> Result<(u64, Vec<QueryResult>), Error> {
+    pub async fn submit(self: &Arc<Self>, caller: &WriteContext, body: Body) -> Result<(u64, Vec<QueryResult>), Error> {
         caller.settled().await;
         // A new leader stamps its own writes.
         self.await_time(caller).await?;
@@ -113,7 +112,7 @@ impl Forwarder {
     /// that the write is stale after any later one. A session gets none, because it still needs the outcome.
     fn start(
         self: &Arc<Self>,
-        caller: &Caller,
+        caller: &WriteContext,
         body: Body,
         terms: Terms,
         done: oneshot::Sender<Result<SendOutcome, Error>>,

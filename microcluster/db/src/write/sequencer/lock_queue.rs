@@ -172,7 +172,7 @@ impl Queue {
         }
     }
 
-    /// Waits until so many plain writes are waiting. Only the last of them wakes the caller.
+    /// Waits until `count` plain writes are waiting. Only the last of them wakes the caller.
     pub async fn gather_writes(&self, count: usize) {
         self.state.lock().expected_writes = count;
         while self.waiting_writes() < count {

@@ -220,7 +220,7 @@ impl SequencerTask {
         Some(())
     }
 
-    /// Notes a turn with so many plain writes.
+    /// Notes a turn with `count` plain writes.
     fn note_served(&mut self, count: usize, started: Instant) {
         self.group_commit.sent(started);
         self.sequencer.metrics.turns.observe(started.elapsed().as_secs_f64());

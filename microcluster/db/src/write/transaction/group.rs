@@ -6,7 +6,6 @@
 
 mod driver;
 mod interactive;
-mod rollback_on_error;
 
 use std::cell::Cell;
 use std::pin::pin;
@@ -15,22 +14,22 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use self::driver::Driver;
 use self::interactive::Interactive;
 use super::connection::ConnectionSlot;
-use super::contention::Contention;
-use super::guard::Seen;
 use super::queue::{Job, Work};
-use super::run::{self, Run};
+use super::run::{self, Run, Seen};
 use super::{Returned, Transaction, Transactions};
 use crate::entry::{Claimant, Error, Scope};
 use crate::state::activity::{ActivityKind, Listing};
 use crate::state::work_unit::{Stopped, WorkUnit};
 use crate::state::{Entered, Preemptible};
 use crate::support::tasks;
-use crate::write::Caller;
+use crate::timeouts::{UNCONTENDED_MAX, WriteTimeouts};
+use crate::write::WriteContext;
 use crate::write::durations::{FILE_TIMEOUT, GROUP_TIME_MAX, JOB_CHECK_INTERVAL};
 use crate::write::fairness::add_usage;
 use crate::write::forwarder::Recorded;
@@ -234,7 +233,7 @@ impl Group {
     }
 
     /// Makes the next job that may join this group the current one.
-    fn start_next(&self) -> Option<(Work, Caller, Arc<WorkUnit>)> {
+    fn start_next(&self) -> Option<(Work, WriteContext, Arc<WorkUnit>)> {
         let Transactions { shared, queue, .. } = &*self.transactions;
         let mut state = self.state.lock();
         let is_full = state.finished.len() >= TRANSACTIONS_MAX || state.bytes >= BYTES_MAX;
@@ -339,4 +338,49 @@ pub(super) fn check_not_inside(transactions: &Transactions) -> Result<(), Error>
     }
     let message = "a closure that holds the write lock cannot wait for another write; use its transaction instead";
     Err(Error::Refused { message: message.to_owned() })
+}
+
+// The timeouts of an interactive transaction. They protect other writers, so by default they wait for one.
+
+/// Since when another write has been waiting for the lock that this member holds.
+#[derive(Default)]
+pub(super) struct Contention(watch::Sender<Option<Instant>>);
+
+impl Contention {
+    /// The time after which a transaction is stopped in any case.
+    pub fn absolute_limit(timeouts: &WriteTimeouts) -> Duration {
+        if timeouts.is_execution_set { timeouts.execution } else { UNCONTENDED_MAX }
+    }
+
+    /// The write that has waited may be the one that starts now.
+    pub fn reset(&self) {
+        self.0.send_if_modified(|since| since.take().is_some());
+    }
+
+    pub fn note(&self, since: Instant) {
+        if self.0.borrow().is_none() {
+            self.0.send_replace(Some(since));
+        }
+    }
+
+    /// Stops a transaction that has kept another write waiting for its execution timeout.
+    pub fn check(&self, work_unit: &WorkUnit, timeouts: &WriteTimeouts) {
+        if self.0.borrow().is_some_and(|since| since.elapsed().min(work_unit.elapsed()) > timeouts.execution) {
+            work_unit.stop(Stopped::Contended(timeouts.execution));
+        }
+    }
+
+    /// Completes when a transaction that is idle from now on has to be rolled back.
+    pub async fn idle(&self, timeouts: &WriteTimeouts) -> Stopped {
+        sleep(timeouts.idle).await;
+        if !timeouts.is_idle_set {
+            let mut changes = self.0.subscribe();
+            let contended = async { *changes.wait_for(Option::is_some).await.ok()? };
+            let Ok(Some(since)) = timeout(UNCONTENDED_MAX - timeouts.idle, contended).await else {
+                return Stopped::Idle(UNCONTENDED_MAX);
+            };
+            sleep_until(since + timeouts.idle).await;
+        }
+        Stopped::Idle(timeouts.idle)
+    }
 }

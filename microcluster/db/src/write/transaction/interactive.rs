@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, oneshot};
 
 use super::Transactions;
-use super::prepared::{as_results, expect_one_row};
+use super::handle::{as_results, expect_one_row};
 use super::queue::{Queued, Work};
 use super::rows::{Rows, required};
 use super::run::{self, Run, affected, lock_lost};
@@ -25,7 +25,7 @@ use crate::sql::Verb;
 use crate::state::TablesRead;
 use crate::state::work_unit::{CancelOnDrop, Stopped, WorkUnit};
 use crate::support::requester::Requester;
-use crate::write::{Caller, Forwarder};
+use crate::write::{Forwarder, WriteContext};
 
 pub(super) use commands::{Call, Command, Commands};
 
@@ -109,7 +109,7 @@ pub struct AsyncPrepared<'a> {
 impl AsyncTransaction {
     pub(super) async fn begin(
         transactions: &Arc<Transactions>,
-        caller: &Caller,
+        caller: &WriteContext,
         premises: Premises,
     ) -> Result<AsyncTransaction, Error> {
         let ((commands, receiver), (started, has_started)) = (mpsc::unbounded_channel(), oneshot::channel());

@@ -17,13 +17,13 @@ use crate::raft::Lag;
 use crate::state::activity::has_tag;
 use crate::support::client_key::ClientKey;
 use crate::support::requester::Requester;
-use crate::write::Caller;
+use crate::write::WriteContext;
 use crate::write::durations::LONG_TURN;
 use crate::write::fairness::Ledger;
 use crate::write::forwarder::BUSY;
 use crate::write::lock_metrics::{LockMetrics, Rollback};
-use crate::write::order::{Unsettled, WriteOrder};
 use crate::write::request_effects::{Effect, settle};
+use crate::write::write_context::{Unsettled, WriteOrder};
 
 /// How many transactions may wait.
 const WAITING_MAX: usize = 4_096;
@@ -51,7 +51,7 @@ struct Jobs {
 pub(super) struct Job {
     id: u64,
     pub work: Work,
-    pub caller: Caller,
+    pub caller: WriteContext,
     pub client: String,
     pub account: Option<ClientKey>,
     pub claimant: Claimant,
@@ -79,7 +79,12 @@ pub(super) struct Queued {
 }
 
 impl Transactions {
-    pub(super) fn enqueue(self: &Arc<Self>, caller: &Caller, premises: Premises, work: Work) -> Result<Queued, Error> {
+    pub(super) fn enqueue(
+        self: &Arc<Self>,
+        caller: &WriteContext,
+        premises: Premises,
+        work: Work,
+    ) -> Result<Queued, Error> {
         group::check_not_inside(self)?;
         caller.check_access()?;
         if caller.scope == Scope::User && self.group_threads.load(Ordering::Relaxed) > CLOSURES_MAX {
@@ -234,7 +239,7 @@ impl Queue {
         self.jobs.lock().waiting.iter().filter(is_urgent).map(|job| job.queued_at).min()
     }
 
-    /// Notes that these claimants yield for so long from now on.
+    /// Notes that these claimants yield for the given durations from now on.
     pub fn charge(&self, usage: &[(Claimant, Duration)]) {
         let (mut jobs, now) = (self.jobs.lock(), Instant::now());
         usage.iter().for_each(|(claimant, time)| jobs.ledger.charge(*claimant, *time, now));

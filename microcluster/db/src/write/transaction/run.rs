@@ -2,13 +2,16 @@
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
+use super::Transactions;
 use super::connection::{Connection, ConnectionSlot, note_corruption};
-use super::guard::Seen;
 use super::rows::Rows;
 use super::savepoint::Mark;
 use super::trial::Trial;
-use crate::entry::{Body, Error, Permissions, QueryResult, REQUEST_BYTES_MAX, Scope, Seed, Seeded, Statement, Value};
+use crate::entry::{
+    Body, Error, Outcome, Permissions, QueryResult, REQUEST_BYTES_MAX, Receipt, Scope, Seed, Seeded, Statement, Value,
+};
 use crate::sql::{Script, TransactionControl, Verb, tokens};
 use crate::state::execution::determinism::Hazard;
 use crate::state::reads::local_queries::Limits;
@@ -21,7 +24,7 @@ const ROWS_BYTES_MAX: usize = 1 << 30;
 
 /// What a run may do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Access {
+pub(super) enum RunMode {
     /// It stops at its first write.
     ReadOnly,
     /// The member holds the write lock.
@@ -45,7 +48,7 @@ pub(super) struct Run {
     session: Arc<ConnectionSlot>,
     pub shared: Arc<Replica>,
     pub work_unit: Arc<WorkUnit>,
-    pub access: Access,
+    pub access: RunMode,
     scope: Scope,
     /// The time in milliseconds, and the random seed.
     pub environment: (i64, Seed),
@@ -79,7 +82,7 @@ impl Run {
         work_unit: &Arc<WorkUnit>,
         scope: Scope,
         permissions: Option<Arc<Permissions>>,
-        access: Access,
+        access: RunMode,
         replayed: Option<(i64, Seed)>,
     ) -> Result<Run, Error> {
         shared.divergence.check(scope)?;
@@ -124,7 +127,7 @@ impl Run {
         let epilogue = self.epilogue.take();
         let body = match self.asks_for_connection_state.get() {
             _ if statements.is_empty() && epilogue.is_none() => return None,
-            true => Body::Settled(statements),
+            true => Body::WithCounters(statements),
             false => Body::Statements(statements.into()),
         };
         let body = epilogue.into_iter().fold(body, Body::with_epilogue);
@@ -276,7 +279,7 @@ impl Run {
 
     /// Stops a run without the write lock, so that it is repeated with it.
     pub fn require_lock(&self) -> Result<(), Error> {
-        if self.access == Access::ReadOnly {
+        if self.access == RunMode::ReadOnly {
             self.work_unit.stop(Stopped::NeedsLock);
         }
         self.check()
@@ -349,4 +352,44 @@ pub(super) fn error(work_unit: &WorkUnit, reason: Stopped) -> Error {
 
 pub(super) fn lock_lost() -> Error {
     Error::RolledBack { reason: "this member lost the write lock, for example in a failover; run it again".to_owned() }
+}
+
+// Compares what a transaction's writes gave its client with what they gave when the leader applied them.
+//
+// Both runs start on the same state with the same time and seed, so a difference is a bug. It cannot be undone, but it
+// must not be silent. The leader has no receipts for a group that was resent, and then nothing is compared.
+
+/// What the client has seen of one write. `None` unless the write changes rows: the count of any other statement is a
+/// leftover of its connection.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Seen(Option<Receipt>);
+
+impl Seen {
+    /// `rowid` is that of the last row that this very statement has inserted, or 0.
+    pub fn of(sql: &str, result: &QueryResult, rowid: i64) -> Seen {
+        let verb = Verb::of(sql);
+        Seen(verb.changes_rows().then(|| Receipt::of(result, if verb == Verb::Insert { rowid } else { 0 })))
+    }
+
+    fn agrees_with(self, applied: Receipt) -> bool {
+        self.0.is_none_or(|seen| seen.checksum == applied.checksum && (seen.rowid == 0 || seen.rowid == applied.rowid))
+    }
+}
+
+impl Transactions {
+    /// Fails if the `outcome` of a committed transaction contradicts what its `client` has `seen`.
+    pub(super) fn compare(&self, client: &str, seen: &[Seen], outcome: &Outcome) -> Result<(), Error> {
+        let Outcome::Committed(receipts) = outcome else { return Ok(()) };
+        let differs = |(seen, applied): (&Seen, &Receipt)| !seen.agrees_with(*applied);
+        let Some(index) = seen.iter().zip(receipts).position(differs) else { return Ok(()) };
+        self.mismatches.fetch_add(1, Ordering::Relaxed);
+        let error = Error::ResultMismatch { write: index + 1 };
+        tracing::error!(client, %error, "a transaction has committed something else than its client saw");
+        Err(error)
+    }
+
+    /// How many committed transactions of this member differed from what their clients saw.
+    pub fn mismatches(&self) -> u64 {
+        self.mismatches.load(Ordering::Relaxed)
+    }
 }

@@ -5,17 +5,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
 
 use super::Transactions;
-use super::catch_up_share::CatchUpShare;
 use super::group::{Finished, Group};
 use super::queue::Job;
 use crate::entry::{Error, Failure, Outcome, Scope};
 use crate::state::DiskSpace;
 use crate::state::work_unit::Stopped;
 use crate::write::disk_reserve::may_use_reserve;
-use crate::write::durations::{AMEND_INTERVAL, CATCH_UP_TIMEOUT, CHARGED_MIN, FLUSH_TIMEOUT, RETRY_DELAY};
+use crate::write::durations::{
+    AMEND_INTERVAL, CATCH_UP_FREE, CATCH_UP_SAVED_MAX, CATCH_UP_TIMEOUT, CHARGED_MIN, FLUSH_TIMEOUT, RETRY_DELAY,
+};
 use crate::write::forwarder::Lock;
 
 /// How many renewals fit into the time of a lease.
@@ -245,5 +247,38 @@ fn copy(error: &Error) -> Error {
         Error::Busy { detail } => Error::Busy { detail },
         Error::ShuttingDown => Error::ShuttingDown,
         other => Error::Fatal(other.to_string()),
+    }
+}
+
+// Limits the time for which a slow member holds the write lock only to catch up with the log.
+//
+// That time is the member's, not its clients': the same user may write through fast members too.
+
+/// A member may spend at most the time divided by this number catching up under the lock.
+const CATCH_UP_SHARE_DIVISOR: u32 = 5;
+
+#[derive(Default)]
+struct CatchUpShare {
+    /// When the member will have saved [`CATCH_UP_SAVED_MAX`] again.
+    full_at: Option<Instant>,
+    last: Duration,
+}
+
+impl CatchUpShare {
+    pub fn charge(&mut self, started_at: Instant, time: Duration) {
+        self.last = time.saturating_sub(CATCH_UP_FREE);
+        self.full_at =
+            Some(self.full_at.map_or(started_at, |at| at.max(started_at)) + self.last * CATCH_UP_SHARE_DIVISOR);
+    }
+
+    /// Waits until the member may ask for the lock again, or until the other members have stopped writing.
+    pub async fn wait(&mut self, mut applied: watch::Receiver<u64>) {
+        while let Some(left) = self.full_at.and_then(|at| (at - Instant::now()).checked_sub(CATCH_UP_SAVED_MAX)) {
+            let quiet = self.last * 2 + CATCH_UP_FREE * CATCH_UP_SHARE_DIVISOR;
+            if !matches!(timeout_at(Instant::now() + left.min(quiet), applied.changed()).await, Ok(Ok(()))) {
+                self.full_at = self.full_at.min(Some(Instant::now() + CATCH_UP_SAVED_MAX));
+                return;
+            }
+        }
     }
 }

@@ -97,7 +97,7 @@ impl Run {
         result.ok()?.filter(|result| result.spool.is_none()).map(|result| result.rows)
     }
 
-    /// Ends a trial whose write tells more than that it has succeeded. An application turns "no row" into a 404.
+    /// Aborts a speculative write whose result may reveal uncommitted data: an application turns "no row" into a 404.
     pub(super) fn check_write(
         &self,
         analysis: &Analysis,

@@ -52,7 +52,7 @@ fn request() -> impl Strategy<Value = Request> {
     let statement = || (".{0,30}", vec(value(), 0..3)).prop_map(|(sql, parameters)| Statement { sql, parameters });
     let body = prop_oneof![
         vec(statement(), 0..3).prop_map(|all| Body::Statements(all.into())),
-        vec(statement(), 0..3).prop_map(Body::Settled),
+        vec(statement(), 0..3).prop_map(Body::WithCounters),
         any::<String>().prop_map(Body::Script),
         Just(Body::Mark),
     ];

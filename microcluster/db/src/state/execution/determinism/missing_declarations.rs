@@ -5,13 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use rusqlite::{Connection, Result};
+use rusqlite::{Connection, Result, Row};
 
+use super::Suspects;
 use super::declarations::{Declaration, Declarations};
-use super::mentions::is_collation_or_tokenizer;
-use super::schema_needs::SchemaObject;
+use super::mentions::{self, is_collation_or_tokenizer};
 use super::unlisted_use::is_definition;
-use super::{Suspects, mentions};
 use crate::entry::AccessedTables;
 use crate::sql::{Word, begins_with, contains, words};
 
@@ -118,4 +117,147 @@ fn is_needed_by(connection: &Connection, tables: &AccessedTables, name: &str) ->
         }
     }
     Ok(false)
+}
+
+/// A table, index, trigger or view.
+#[derive(Debug)]
+pub struct SchemaObject {
+    kind: String,
+    name: String,
+    pub(super) definition: String,
+}
+
+impl SchemaObject {
+    /// The query for [`SchemaObject::of_row`].
+    pub const SELECT: &str = "SELECT type, name, sql FROM sqlite_schema WHERE sql IS NOT NULL ORDER BY name";
+
+    /// Reads a row of [`SchemaObject::SELECT`].
+    ///
+    /// # Errors
+    /// Fails for a row of another query.
+    pub fn of_row(row: &Row<'_>) -> Result<SchemaObject> {
+        let text = |index: usize| -> Result<String> {
+            Ok(String::from_utf8_lossy(row.get_ref(index)?.as_bytes()?).into_owned())
+        };
+        Ok(SchemaObject { kind: text(0)?, name: text(1)?, definition: text(2)? })
+    }
+
+    /// All objects of a database.
+    ///
+    /// # Errors
+    /// Fails if the schema cannot be read.
+    pub fn all(connection: &Connection) -> Result<Vec<SchemaObject>> {
+        connection.prepare(SchemaObject::SELECT)?.query_map([], SchemaObject::of_row)?.collect()
+    }
+}
+
+impl Declarations {
+    /// The first of the `lacking` declarations that writes need because of `schema`, and the object that needs it, such
+    /// as `index by_slug`.
+    #[must_use]
+    pub fn needed_by<'a>(
+        &self,
+        lacking: &'a [Declaration],
+        schema: &[SchemaObject],
+    ) -> Option<(&'a Declaration, String)> {
+        if lacking.is_empty() {
+            return None;
+        }
+        let objects = used_by_writes(schema);
+        lacking.iter().find_map(|declaration| {
+            let name = declaration.name.as_str();
+            // A table hides the table-valued function of the same name.
+            let is_hidden = schema.iter().any(|object| object.name.eq_ignore_ascii_case(name));
+            let needs = |words: &[Word]| match declaration.arguments {
+                Some(_) => mentions::argument_counts(words, name).iter().any(|count| !self.accepts(name, *count)),
+                None => {
+                    mentions::calls(words, name)
+                        || is_collation_or_tokenizer(words, name)
+                        || mentions::virtual_table(words).0 == Some(name)
+                        || !is_hidden && mentions::selects_from(words, name)
+                }
+            };
+            let (object, _) = objects.iter().find(|(_, words)| needs(words))?;
+            Some((declaration, format!("{} {}", object.kind, object.name)))
+        })
+    }
+}
+
+/// All objects except the views that only a client's own statement can reach, each with its definition.
+fn used_by_writes(schema: &[SchemaObject]) -> Vec<(&SchemaObject, Vec<Word>)> {
+    let all = schema.iter().map(|object| (object, words(&object.definition)));
+    let (mut views, mut used): (Vec<_>, Vec<_>) = all.partition(|(object, _)| object.kind == "view");
+    let mut next = 0;
+    while let Some((object, words)) = used.get(next) {
+        // A full-text table can have a view as its content.
+        let has_query = matches!(&*object.kind, "trigger" | "view") || mentions::virtual_table(words).0.is_some();
+        let tables = mentions::tables(words);
+        let is_named = |view: &SchemaObject| tables.iter().any(|table| table.eq_ignore_ascii_case(&view.name));
+        let reached: Vec<_> = views.extract_if(.., |(view, _)| has_query && is_named(view)).collect();
+        used.extend(reached);
+        next += 1;
+    }
+    used
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::declarations::tests::declarations;
+    use super::*;
+
+    /// The object for which a member with the declarations `own` lacks something. The script defines `x`.
+    fn need(own: &str, script: &str) -> Option<String> {
+        let object = |definition: &str| {
+            let words = words(definition);
+            let at = 1 + usize::from(words[1].is("virtual"));
+            SchemaObject {
+                kind: words[at].text.clone(),
+                name: words[at + 1].text.clone(),
+                definition: definition.into(),
+            }
+        };
+        let (own, schema): (_, Vec<_>) = (declarations(own), script.split('|').map(object).collect());
+        own.needed_by(&own.lacks(&declarations("f/1 f/2")), &schema).map(|(_, object)| object)
+    }
+
+    #[test]
+    fn every_definition_that_a_write_evaluates_needs_its_names() {
+        for (script, expected) in [
+            ("CREATE INDEX x ON t (f(a))", "index x"),
+            ("CREATE INDEX x ON t (a) WHERE f(a)", "index x"),
+            ("CREATE INDEX x ON t (a COLLATE F)", "index x"),
+            ("CREATE TABLE x (a DEFAULT (f(1)))", "table x"),
+            ("CREATE TABLE x (a CHECK (f(a)))", "table x"),
+            ("CREATE TABLE x (a, b AS (f(a)))", "table x"),
+            ("CREATE VIRTUAL TABLE x USING fts5(a, tokenize = 'porter f')", "table x"),
+            ("CREATE TRIGGER x AFTER INSERT ON t BEGIN SELECT f(1); END", "trigger x"),
+            ("CREATE TRIGGER x AFTER INSERT ON t BEGIN SELECT * FROM t JOIN f; END", "trigger x"),
+            ("CREATE VIEW x AS SELECT f(1)|CREATE VIRTUAL TABLE s USING fts5(a, content = 'x')", "view x"),
+            (
+                "CREATE VIEW x AS SELECT f(1)|CREATE VIEW y AS SELECT * FROM x|\
+                 CREATE TRIGGER z INSTEAD OF DELETE ON y BEGIN SELECT 1; END",
+                "view x",
+            ),
+        ] {
+            assert_eq!(need("", script).as_deref(), Some(expected), "{script}");
+        }
+    }
+
+    #[test]
+    fn a_view_for_reads_and_a_namesake_need_nothing() {
+        for script in [
+            "CREATE VIEW x AS SELECT f(1)|CREATE TABLE t (x)",
+            "CREATE TABLE x (f TEXT DEFAULT 'f(1)')|CREATE INDEX i ON x (f)",
+            "CREATE TABLE f (a)|CREATE TRIGGER x AFTER INSERT ON t BEGIN INSERT INTO f (a) SELECT a FROM f; END",
+        ] {
+            assert_eq!(need("", script), None, "{script}");
+        }
+    }
+
+    #[test]
+    fn only_the_overload_in_use_is_needed() {
+        let index = "CREATE INDEX x ON t (f(max(a, b)))";
+        assert_eq!((need("f/1", index), need("f", index)), (None, None));
+        assert_eq!(need("f/2", index).unwrap(), "index x");
+    }
 }

@@ -194,7 +194,7 @@ fn json_patch(bound: &impl Bound, context: &Context<'_>, sql: &str) -> Result<Op
     by_sqlite(sql, &[context.get_raw(0), context.get_raw(1)])
 }
 
-/// Counts the work for so many bytes.
+/// Counts the work of processing `bytes` bytes.
 fn count(bound: &impl Bound, bytes: usize) -> Result<()> {
     let may_continue = bytes < BYTES_PER_STEP || bound.add((bytes / BYTES_PER_STEP) as u64);
     if may_continue { Ok(()) } else { Err(failure(ffi::SQLITE_INTERRUPT)) }

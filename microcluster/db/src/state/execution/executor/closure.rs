@@ -5,8 +5,8 @@
 //! and no savepoint restores them. So this module restores them with statements of its own, whose changes it rolls
 //! back. SQLite has no other way to set `changes()`.
 //!
-//! If a statement uses these functions, the writes of the closure are applied as [`Body::Settled`], each in a savepoint
-//! as in the closure. At a savepoint, a full-text table writes its pending changes, and SQLite counts these, too.
+//! If a statement uses these functions, the writes of the closure are applied as [`Body::WithCounters`], each in a
+//! savepoint as in the closure. At a savepoint, a full-text table writes its pending changes, which SQLite counts too.
 
 use std::sync::Arc;
 
@@ -198,7 +198,7 @@ impl Executor {
     }
 
     /// Applies the writes of a closure as they ran there.
-    pub(super) fn run_settled(
+    pub(super) fn run_with_counters(
         &self,
         statements: &[Statement],
         scope: Scope,

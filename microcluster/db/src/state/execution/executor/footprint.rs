@@ -40,7 +40,7 @@ pub(crate) struct Footprint {
 #[derive(Debug, Clone)]
 pub(crate) struct Search {
     pub sql: String,
-    /// It takes so many of the statement's parameters, from the first on.
+    /// The number of the statement's leading parameters that it uses.
     pub parameters: usize,
 }
 
@@ -56,7 +56,7 @@ struct TableFootprint {
 }
 
 impl Footprint {
-    /// A search stops after so many rows.
+    /// Maximum number of rows that a search reads.
     pub const SEARCHED_ROWS_MAX: usize = 64;
 }
 

@@ -4,15 +4,16 @@
 use std::collections::BTreeSet;
 
 use rusqlite::config::DbConfig;
+use rusqlite::{OptionalExtension, Statement, TransactionState};
 
 use super::autoincrement::Sequences;
 use super::foreign_keys::Orphans;
 use super::rebuilds::Rebuilds;
-use super::savepoints::Savepoint;
+use super::reserved_names::is_reserved;
 use super::virtual_tables::VirtualTable;
 use super::{Executor, Stop};
 use crate::entry::{AccessedTables, Body, Failure, Scope};
-use crate::sql::{Directive, begins_with};
+use crate::sql::{Directive, TransactionControl, Verb, begins_with, identifier};
 use crate::state::execution::replay::Rules;
 use crate::state::execution::statement_cache::status;
 
@@ -265,5 +266,99 @@ impl Executor {
 
     fn ignore_checks(&self, is_on: bool) -> rusqlite::Result<()> {
         self.as_engine(|connection| connection.pragma_update(None, "ignore_check_constraints", is_on))
+    }
+}
+
+// Savepoints within a request. SQLite knows them by their depth, so that a request cannot name one of the database's.
+
+#[derive(Debug)]
+pub(super) struct Savepoint {
+    name: String,
+    /// How many virtual tables of a dump were waiting for the end of the request.
+    virtual_tables: usize,
+}
+
+impl Executor {
+    /// Carries out `SAVEPOINT`, `RELEASE` or `ROLLBACK TO`.
+    pub(super) fn control_savepoint(&self, sql: &str) -> Result<(), Stop> {
+        let state = &mut *self.request_state.borrow_mut();
+        let depth = |savepoints: &[Savepoint], name: &str| {
+            let depth = savepoints.iter().rposition(|savepoint| savepoint.name.eq_ignore_ascii_case(name));
+            depth.ok_or_else(|| Stop::sql(format!("no such savepoint: {name}")))
+        };
+        // A closure has savepoints of its own, which are not logged.
+        let (verb, depth) = match TransactionControl::parse(sql).filter(|_| !state.is_closure) {
+            Some(TransactionControl::Savepoint(name)) => {
+                state.savepoints.push(Savepoint { name, virtual_tables: state.virtual_tables.len() });
+                ("SAVEPOINT", state.savepoints.len() - 1)
+            }
+            Some(TransactionControl::Release(name)) => {
+                let depth = depth(&state.savepoints, &name)?;
+                state.savepoints.truncate(depth);
+                ("RELEASE", depth)
+            }
+            Some(TransactionControl::RollbackTo(name)) => {
+                let depth = depth(&state.savepoints, &name)?;
+                state.savepoints.truncate(depth + 1);
+                state.virtual_tables.truncate(state.savepoints[depth].virtual_tables);
+                ("ROLLBACK TO", depth)
+            }
+            _ => return Err(Stop::refused(self.rules.get().transactions())),
+        };
+        Ok(self.as_engine(|connection| connection.execute_batch(&format!("{verb} part_{depth}")))?)
+    }
+}
+
+/// Temporary tables, views and triggers. They are dropped at the end of their request, so that no connection has state
+/// that a restarted member would lack.
+impl Executor {
+    /// Checks the temporary objects after a statement. It does not rely on the authorizer, which sees neither a cached
+    /// statement nor the new name of a table.
+    pub(super) fn check_temporary(&self, prepared: &Statement<'_>, verb: Verb) -> Result<(), Stop> {
+        let may_define = !prepared.readonly() && !verb.changes_rows();
+        if !may_define || self.connection.transaction_state(Some("temp"))? != TransactionState::Write {
+            return Ok(());
+        }
+        let rules = self.rules.get();
+        // SQLite looks for a name among the temporary objects first, also in the database's own statements.
+        let reasons = format!(
+            "SELECT type, name, CASE
+                 WHEN name LIKE 'sqlite!_%' ESCAPE '!' THEN 'temporary tables support neither AUTOINCREMENT nor ANALYZE'
+                 WHEN {} OR {} THEN 'its name or its table belongs to the cluster'
+                 WHEN EXISTS (SELECT 1 FROM main.sqlite_schema AS m WHERE m.name = t.name COLLATE NOCASE)
+                     THEN 'the name is in permanent use'
+                 WHEN type = 'table' AND rootpage = 0 THEN 'it is a virtual table'
+                 WHEN ?1 AND type IN ('view', 'trigger') THEN 'SQL permissions allow only temporary tables'
+             END AS reason FROM temp.sqlite_schema AS t WHERE sql NOT NULL ORDER BY reason IS NULL, name",
+            is_reserved("name", rules),
+            is_reserved("tbl_name", rules),
+        );
+        let first: Option<(String, String, Option<String>)> = self.as_engine(|connection| {
+            connection.query_row(&reasons, [self.is_restricted()], |row| row.try_into()).optional()
+        })?;
+        let Some((kind, name, reason)) = first else { return Ok(()) };
+        self.request_state.borrow_mut().has_temporary = true;
+        self.schema_changed.set(self.schema_changed.get() || rules < Rules::SecureRandom);
+        match reason {
+            Some(reason) => Err(Stop::refused(format!("the temporary {kind} {name} is not allowed: {reason}"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Drops all temporary objects after the last statement of a request. After a failure, the rollback does that.
+    pub(super) fn drop_temporary(&self) -> rusqlite::Result<()> {
+        if !self.request_state.borrow().has_temporary {
+            return Ok(());
+        }
+        // Otherwise SQLite would delete the rows first, and check the keys between the tables.
+        self.set_keys(false)?;
+        self.as_engine(|connection| {
+            let sql =
+                "SELECT type, name FROM temp.sqlite_schema WHERE type <> 'index' ORDER BY type <> 'trigger', name";
+            let objects: Vec<(String, String)> =
+                connection.prepare(sql)?.query_map([], |row| row.try_into())?.collect::<Result<_, _>>()?;
+            let mut drops = objects.iter().map(|(kind, name)| format!("DROP {kind} temp.{}", identifier(name)));
+            drops.try_for_each(|sql| connection.execute_batch(&sql))
+        })
     }
 }

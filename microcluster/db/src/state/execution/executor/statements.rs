@@ -10,8 +10,7 @@ use super::{Collected, Executor, Stop, time_zones};
 use crate::entry::{AccessedTables, Body, Failure, QueryResult, RESULT_BYTES_MAX, Request, Scope, Statement, Value};
 use crate::sql::{Script, Verb, begins_with, lacks_statement, names_last_write, prepare_one, tokens};
 use crate::state::execution::authorizer::NO_LAST_WRITE;
-use crate::state::execution::replay::Rejection;
-use crate::state::execution::replay::Rules;
+use crate::state::execution::replay::{Rejection, Rules};
 use crate::state::execution::written_tables::Remembered;
 use crate::state::work_unit::{self, interrupted};
 
@@ -54,7 +53,7 @@ impl Executor {
             Body::Statements(statements) => (0..)
                 .zip(statements.iter())
                 .try_for_each(|(index, statement)| self.run_statement(index, statement, request.scope, collected)),
-            Body::Settled(statements) => self.run_settled(statements, request.scope, collected),
+            Body::WithCounters(statements) => self.run_with_counters(statements, request.scope, collected),
             Body::Script(script) => self.run_script(script, collected),
             Body::Parts { parts, .. } => {
                 parts.iter().try_for_each(|part| self.run_part(part, request.scope, collected))
@@ -395,4 +394,26 @@ fn is_empty(prepared: &rusqlite::Statement<'_>) -> bool {
 fn is_replacing(sql: &str) -> bool {
     let mut words = tokens(sql).map(|(_, token)| token).take(3);
     words.any(|word| word.eq_ignore_ascii_case("REPLACE"))
+}
+
+/// Finds definitions that leave the permanent schema as it was: `CREATE TABLE IF NOT EXISTS` for an existing table, and
+/// those of temporary objects. The authorizer reports them as changes, after which every connection would load the
+/// schema again.
+impl Executor {
+    /// The version of the schema, if `sql` begins with a definition. Under earlier rules, each definition is a change.
+    pub(super) fn version_before(&self, sql: &str) -> rusqlite::Result<Option<i32>> {
+        let is_needed = self.rules.get() >= Rules::SecureRandom && Verb::of(sql) == Verb::Define;
+        is_needed.then(|| self.schema_version()).transpose()
+    }
+
+    /// The tables of the statement that has just succeeded, if the schema still has the version from `before` it.
+    pub(super) fn end_without_change(&self, before: Option<i32>) -> rusqlite::Result<Option<AccessedTables>> {
+        let is_unchanged = before.is_some() && before == Some(self.schema_version()?);
+        Ok(is_unchanged.then(|| AccessedTables { schema: false, ..self.guard.take_touched() }))
+    }
+
+    fn schema_version(&self) -> rusqlite::Result<i32> {
+        let sql = self.privileged("PRAGMA main.schema_version");
+        self.as_engine(|connection| connection.prepare_cached(&sql)?.query_row([], |row| row.get(0)))
+    }
 }

@@ -13,7 +13,7 @@ const STATEMENT_STEPS_BEYOND: u64 = 999_999;
 /// The limit of a request of a user by [`Rules::WorkLimits`](crate::state::Rules::WorkLimits). Other requests wait
 /// meanwhile, so it takes less time than they have.
 const REQUEST_STEPS_MAX: u64 = if cfg!(test) { 3_000_000 } else { 300_000_000 };
-/// In a request with this limit, a changed row counts as so many further steps. It takes about that long to find its
+/// In a request with this limit, the extra steps charged per changed row. It takes about that long to find its
 /// place in the table and the indexes, and to write its pages.
 const STEPS_PER_CHANGED_ROW: u64 = 20;
 

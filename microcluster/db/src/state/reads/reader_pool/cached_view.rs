@@ -1,13 +1,17 @@
-//! Speeds up reads by keeping a read transaction on the latest state open between them.
+//! What the pool keeps between reads: idle connections, and a read transaction on the latest state.
 //!
 //! Each read locks a read mark in SQLite's write-ahead log. The file lock costs two system calls, unless another
 //! connection in this process already holds the same mark. Between writes, the kept view holds it.
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::Reader;
+use super::read_transaction::PINNED_MAX;
 use crate::entry::Error;
 
 /// A view begins after this many reads without a write.
@@ -77,6 +81,53 @@ impl CachedView {
     pub fn close(&self) {
         self.writes.store(CLOSED, Ordering::SeqCst);
         *self.reader.lock() = None;
+    }
+}
+
+// The idle connections of the pool. Opening one means parsing the whole schema, so all that a burst of transactions
+// has needed are kept for a while.
+
+/// The number of idle connections that are kept permanently, with their pages and statements.
+const PERMANENT: usize = 8;
+/// How long a further one is kept.
+const KEPT_FOR: Duration = Duration::from_secs(10);
+/// The memory for the pages and statements of a further one, which no budget counts.
+const FURTHER_BYTES_MAX: usize = 256 << 10;
+
+/// Each with the time of its last use, oldest first.
+#[derive(Default)]
+pub(super) struct Idle(VecDeque<(Reader, Instant)>);
+
+impl Idle {
+    /// The connection that was used last, so that the others can expire.
+    pub fn pop(&mut self) -> Option<Reader> {
+        self.0.pop_back().map(|(reader, _)| reader)
+    }
+
+    pub fn push(&mut self, reader: Reader) {
+        if self.0.len() >= PERMANENT && reader.cache_size.with_pages(&reader.connection) > FURTHER_BYTES_MAX {
+            reader.connection.flush_prepared_statement_cache();
+            reader.cache_size.forget();
+            drop(reader.connection.release_memory());
+        }
+        if self.0.len() < PERMANENT + PINNED_MAX {
+            self.0.push_back((reader, Instant::now()));
+        }
+    }
+
+    pub fn take_expired(&mut self) -> Vec<Reader> {
+        let further = self.0.iter().take(self.0.len().saturating_sub(PERMANENT));
+        let expired = further.take_while(|(_, used_at)| used_at.elapsed() > KEPT_FOR).count();
+        self.0.drain(..expired).map(|(reader, _)| reader).collect()
+    }
+
+    pub fn clear(&mut self) {
+        self.0.clear();
+    }
+
+    #[cfg(test)]
+    pub fn len(&self) -> usize {
+        self.0.len()
     }
 }
 

@@ -22,7 +22,7 @@ use crate::support::client_key::ClientKey;
 use crate::support::memory_budget::Charge;
 use crate::support::worker::wait_for_other_threads;
 
-/// How many transactions have a connection at once. Each connection has two file descriptors and a page cache.
+/// Maximum number of transactions with a connection. Each connection has two file descriptors and a page cache.
 pub(super) const PINNED_MAX: usize = 128;
 /// For how many milliseconds a transaction waits for the writer thread to note the tables of an entry that it has just
 /// committed.

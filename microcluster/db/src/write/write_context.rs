@@ -3,9 +3,11 @@
 use std::fmt::Write;
 use std::sync::Arc;
 
+use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
+
 use super::authorization::revoked;
 use super::fencing::Fence;
-use super::order::WriteOrder;
 use crate::entry::{Body, Claimant, Error, Permissions, Scope, Terms};
 use crate::state::TablesRead;
 use crate::state::activity::tagged;
@@ -19,7 +21,7 @@ tokio::task_local! {
 
 /// What a database handle adds to each of its writes.
 #[derive(Clone)]
-pub(crate) struct Caller {
+pub(crate) struct WriteContext {
     pub scope: Scope,
     /// Set for a restricted client.
     pub permissions: Option<Arc<Permissions>>,
@@ -34,10 +36,10 @@ pub(crate) struct Caller {
     pub accepts_unmigrated: bool,
 }
 
-impl Caller {
+impl WriteContext {
     /// The application, without restrictions.
-    pub fn application(timeouts: WriteTimeouts) -> Caller {
-        Caller {
+    pub fn application(timeouts: WriteTimeouts) -> WriteContext {
+        WriteContext {
             scope: Scope::User,
             permissions: None,
             fence: None,
@@ -66,9 +68,9 @@ impl Caller {
     }
 
     /// This caller with the [fence of the current task](Fence::scope), if that applies.
-    pub fn with_task_fence(&self) -> Option<Box<Caller>> {
+    pub fn with_task_fence(&self) -> Option<Box<WriteContext>> {
         let fence = Fence::of_task().filter(|_| self.fence.is_none() && self.scope == Scope::User)?;
-        Some(Box::new(Caller { fence: Some(fence), ..self.clone() }))
+        Some(Box::new(WriteContext { fence: Some(fence), ..self.clone() }))
     }
 
     /// The body with the fence's condition.
@@ -147,4 +149,32 @@ pub(crate) fn client() -> String {
         write!(text, "{description}").ok().map(|()| text)
     };
     Requester::current(describe).unwrap_or_default()
+}
+
+/// The writes of one session that may still commit.
+#[derive(Clone)]
+pub(crate) struct WriteOrder(TaskTracker);
+
+/// Delays the session's next statement until it is dropped.
+pub(super) type Unsettled = TaskTrackerToken;
+
+impl Default for WriteOrder {
+    fn default() -> WriteOrder {
+        let tracker = TaskTracker::new();
+        // A closed tracker still counts new tokens, and lets its waiters go whenever it has none.
+        tracker.close();
+        WriteOrder(tracker)
+    }
+}
+
+impl WriteOrder {
+    pub(super) async fn settled(&self) {
+        if !self.0.is_empty() {
+            Box::pin(self.0.wait()).await;
+        }
+    }
+
+    pub(super) fn begin_write(&self) -> Unsettled {
+        self.0.token()
+    }
 }
