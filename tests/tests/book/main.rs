@@ -49,7 +49,7 @@ fn the_summary_lists_every_page_once() {
 fn the_first_path_stays_short() {
     let first: Vec<_> = links(&read(&doc().join(SUMMARY))).into_iter().take_while(|link| !link.is_empty()).collect();
     let words: usize = first.iter().map(|page| read(&doc().join(page)).split_whitespace().count()).sum();
-    assert!(first.len() == 10 && words <= 11_000, "{words} words in {first:?}; move a section to a reference page");
+    assert!(first.len() == 9 && words <= 11_000, "{words} words in {first:?}; move a section to a reference page");
 }
 
 #[test]
