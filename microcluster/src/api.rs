@@ -26,7 +26,6 @@ mod extract;
 mod forwarding;
 mod handlers;
 mod idempotency_key;
-mod internal_error_mapping;
 mod lifecycle_checks;
 mod limits;
 mod mounted_service;

@@ -20,7 +20,7 @@ mod procedures;
 mod tables;
 
 pub(crate) use hooks::calls::{Confirmation, HookError, HookRejection, NodeHooks};
-pub(crate) use hooks::heartbeat::{HeartbeatError, send_heartbeats};
+pub(crate) use hooks::heartbeat::send_heartbeats;
 pub(crate) use hooks::known_members;
 pub use hooks::known_members::Departure;
 pub(crate) use local::{LocalMember, Peers, dns, phase, proxy_pool};
@@ -34,24 +34,23 @@ pub(crate) use procedures::certificates::{
     InstallError, RenewalError, install_certificates, rotate_member_certificate,
 };
 pub(crate) use procedures::events::run_event_log;
-pub(crate) use procedures::fleet::{MarkError, RegisterError, TicketError, expire_registrations, track_registrations};
-pub(crate) use procedures::join::{AdmitError, ConfirmError, JoinerState};
-pub(crate) use procedures::leader_preference::{LeaderError, make_leader};
-pub(crate) use procedures::member_config::{ConfigError, publish_failure_domain};
+pub(crate) use procedures::fleet::{expire_registrations, track_registrations};
+pub(crate) use procedures::join::{ConfirmError, JoinerState};
+pub(crate) use procedures::leader_preference::make_leader;
+pub(crate) use procedures::member_config::publish_failure_domain;
 pub(crate) use procedures::membership::{
-    Candidacy, DUPLICATE, Move, MoveError, Moved, QUEUE_TIMEOUT, Removal, RemoveError, StopIntent, Votes,
-    already_running, announce_address, reconcile_membership,
+    Candidacy, DUPLICATE, Move, Moved, QUEUE_TIMEOUT, Removal, RemoveError, StopIntent, Votes, already_running,
+    announce_address, reconcile_membership,
 };
 pub(crate) use procedures::recovery_counters::{jump_ahead, record_recovery_counters};
 pub use procedures::recovery_members::{MembersError, RaftMember};
-pub(crate) use procedures::settings::SettingsError;
 pub(crate) use procedures::upgrade::{
-    LeaveOutError, Standing, TooOld, WaitsForUpgrade, coordinate_upgrades, maintain_feeds, serves_since,
+    Standing, TooOld, WaitsForUpgrade, coordinate_upgrades, maintain_feeds, serves_since,
 };
 pub use procedures::users::User;
 pub(crate) use procedures::users::{
-    Credential, FirstAdminCredential, GrantError, GrantTable, ModuleTables, Revoked, SESSION_LIFETIME, TOKEN_PREFIX,
-    UserError, includes, refresh_users,
+    AddUserError, Credential, FirstAdminCredential, GrantTable, ModuleTables, Revoked, SESSION_LIFETIME, TOKEN_PREFIX,
+    includes, not_renewable, refresh_users,
 };
 pub(crate) use procedures::vacuum::vacuum_when_due;
 pub(crate) use procedures::{certificates, fleet, join, member_config, rebuild, recovery_members};

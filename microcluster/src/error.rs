@@ -10,9 +10,10 @@
 //! | `db/database/session` | result codes, and the position of a failed statement | SQLite; the leader |
 //! | `db/database/migrations/errors.rs` | the line of a failed statement | the leader |
 //! | `db/entry/shortage.rs` | a lack of memory or disk space | the leader, in a form that older members decode |
-//! | `api/internal_error_mapping.rs` | the cause of a 500 | a control socket |
+//! | `error/conversions.rs` | the cause of a 500 | a control socket |
 //! | `microctl`: `exit_code.rs`, `sql/load.rs` | not a member; a statement's position | the REST API |
 
+mod conversions;
 mod or_not_found;
 mod secret_path;
 
@@ -21,6 +22,7 @@ use std::error::Error as StdError;
 use http::StatusCode;
 use microcluster_client::Outcome;
 
+pub(crate) use conversions::{TransactionError, of_given_sql, relayed};
 pub(crate) use microcluster_db::internal::support::errors::{Chain, chain};
 pub use or_not_found::OrNotFound;
 pub(crate) use secret_path::printable_path;
@@ -120,6 +122,12 @@ impl Error {
     /// 500 with a message that reveals nothing.
     pub(crate) fn hidden(cause: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
         Self::internal("internal error; see the daemon's log for details").caused_by(cause)
+    }
+
+    /// 500 for a failed file access of an operator's command, with all causes in the message. The operator needs the
+    /// error of the operating system.
+    pub(crate) fn of_file(error: &dyn StdError) -> Self {
+        Self::internal(chain(error))
     }
 
     /// 429 from one of the daemon's own limits. The current request records it, because its handler may convert the
@@ -222,6 +230,14 @@ impl Fatal {
         self.source = Some(source.into());
         self
     }
+}
+
+/// Asserts that `result` is an error with this status, whose message contains `text`.
+#[cfg(test)]
+#[track_caller]
+pub(crate) fn assert_fails<T>(result: Result<T>, status: u16, text: &str) {
+    let Err(error) = result else { panic!("expected the error {status}: {text}") };
+    assert!(error.status == status && error.message.contains(text), "{}: {error}", error.status);
 }
 
 #[cfg(test)]

@@ -49,7 +49,7 @@ use crate::supervisor::Supervisor;
 use crate::tls::CertificateCell;
 use crate::trust_store::TrustedMember;
 
-pub(crate) use commands::{Command, InitError, InitRequest, InitialRestore, NewIdentity, OnRejection, SetServerError};
+pub(crate) use commands::{Command, InitError, InitRequest, InitialRestore, NewIdentity, OnRejection};
 pub use connect::{Connect, MemberClient};
 pub(crate) use cpu_profiler::CpuProfiler;
 pub(crate) use freshness::{Freshness, RunFreshness};

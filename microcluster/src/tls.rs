@@ -16,7 +16,7 @@ mod sni;
 
 pub(crate) use acceptor::Acceptor;
 pub(crate) use built_in_ca::BuiltInCa;
-pub(crate) use ca_settings::{CaSettings, CaSettingsError};
+pub(crate) use ca_settings::CaSettings;
 pub(crate) use chain_expiry::limiting_ca;
 pub(crate) use former_pairs::FormerPairs;
 pub(crate) use key_encoding::with_generated_encoding;

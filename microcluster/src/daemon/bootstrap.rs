@@ -216,7 +216,7 @@ impl CoreShared {
         }
         self.first_entries(&node, me, request).await?;
         if let Some(names) = ca_names.clone() {
-            node.certificates.bootstrap_ca(names).await.map_err(|e| InitError::BuiltInCa(e.into()))?;
+            node.certificates.bootstrap_ca(names).await.map_err(InitError::BuiltInCa)?;
         }
         self.install_shared_certificates(&node).await;
         let restores_users = restore.as_ref().is_some_and(|restore| restore.options.with_users);
@@ -234,9 +234,9 @@ impl CoreShared {
         // Keep the backup's CA settings, because its clients depend on them. Only an operator's request overrides them,
         // not the application's default.
         if let Some(names) = ca_names.filter(|_| restores_users && request.has_built_in_ca) {
-            node.certificates.bootstrap_ca(names).await.map_err(|e| InitError::BuiltInCa(e.into()))?;
+            node.certificates.bootstrap_ca(names).await.map_err(InitError::BuiltInCa)?;
         }
-        node.config.store().await?;
+        node.config.store().await.map_err(InitError::Config)?;
         self.reached("stored");
         self.become_member(&node).await;
         tracing::info!(member = %node.name, address = %node.address, "bootstrapped a cluster");

@@ -23,11 +23,11 @@ use super::member_tasks::{MemberIdentity, versions};
 use crate::cluster::certificates::CLUSTER;
 use crate::cluster::join::{Claim, JoinRecord, JoinerVersions, SentDeclarations};
 use crate::cluster::members;
-use crate::cluster::{HookError, MarkError, Node, Versions, serves_since};
+use crate::cluster::{HookError, Node, Versions, serves_since};
 use crate::config::MemberConfig;
 use crate::db::AsInternal;
 use crate::db::Consistency;
-use crate::error::Chain;
+use crate::error::{Chain, TransactionError};
 use crate::hooks::Event;
 use crate::listener;
 use crate::state::{InitError, InitRequest, Lifecycle, LifecycleError, NewIdentity};
@@ -263,8 +263,8 @@ impl Joining<'_> {
             self.wait_for_schema(&node).await?;
             if let Some(role) = self.record.role {
                 node.fleet.set_role(self.record.name.clone(), role).await.map_err(|error| match error {
-                    MarkError::Database(error) => error.into(),
-                    rejected => InitError::Role(rejected),
+                    TransactionError::Database(error) => error.into(),
+                    TransactionError::Rejected(rejected) => InitError::Role(rejected),
                 })?;
             }
             self.core.run_hook(Some(&node), Event::OnJoining { config: self.record.config.clone() }).await
@@ -350,7 +350,7 @@ impl Joining<'_> {
             return Err(InitError::StillJoining);
         }
         self.core.reached("token spent");
-        node.config.store().await?;
+        node.config.store().await.map_err(InitError::Config)?;
         self.core.reached("stored");
         let dir = self.core.state.dir().clone();
         blocking("join record", move || {

@@ -13,8 +13,9 @@ use tracing::Span;
 
 use super::{LifecycleError, State};
 use crate::cluster::dns::{Advertised, HostError};
-use crate::cluster::{ConfigError, FirstAdminCredential, HookError};
+use crate::cluster::{FirstAdminCredential, HookError};
 use crate::db::{self, NodeId};
+use crate::error::{Error, relayed};
 use crate::join_token::{JoinToken, TokenError};
 use crate::state_dir::FileError;
 use crate::tasks::TaskLost;
@@ -186,19 +187,6 @@ impl State {
     }
 }
 
-/// Why the daemon's own certificate was not replaced.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum SetServerError {
-    #[error("the daemon has just become the member {name}; set its certificate again")]
-    Member { name: Name },
-    #[error(transparent)]
-    NotNow(#[from] LifecycleError),
-    #[error("cannot store the certificate")]
-    File(#[from] FileError),
-    #[error(transparent)]
-    Lost(#[from] TaskLost),
-}
-
 /// Why a bootstrap or a join failed. Nothing of it is left, unless the message says otherwise.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InitError {
@@ -235,7 +223,7 @@ pub(crate) enum InitError {
     #[error("cannot load this daemon's key pair: {reason}")]
     CertificateFiles { reason: String },
     #[error("{0}")]
-    Config(#[from] ConfigError),
+    Config(#[source] Error),
     #[error("cannot generate or read a certificate: {0}")]
     KeyPair(#[from] KeyPairError),
     #[error("{0}")]
@@ -275,15 +263,15 @@ pub(crate) enum InitError {
     )]
     Recovered,
     #[error("cannot enable the built-in CA: {0}")]
-    BuiltInCa(crate::error::Error),
+    BuiltInCa(Error),
     #[error("cannot import {path}: {reason}")]
     Import { path: String, reason: String },
     #[error("{0}")]
-    Restore(crate::error::Error),
+    Restore(Error),
     #[error("this daemon's migrations differ from the cluster's: {reason}")]
     Migration { reason: String },
     #[error(transparent)]
-    Role(crate::cluster::MarkError),
+    Role(Error),
     #[error("the join is still in progress; see `microctl status`")]
     StillJoining,
     #[error(
@@ -307,5 +295,51 @@ fn listen_hint(error: &io::Error) -> &'static str {
              start the daemon with --listen and an address of this machine, such as 0.0.0.0:9000"
         }
         _ => "",
+    }
+}
+
+impl From<InitError> for Error {
+    fn from(error: InitError) -> Error {
+        let message = error.to_string();
+        match error {
+            InitError::AlreadyInitialised { .. }
+            | InitError::AddressTaken { .. }
+            | InitError::PreviousCluster { .. }
+            | InitError::Recovered
+            | InitError::Gone => Error::conflict(message),
+            InitError::NotNow(reason) => reason.into(),
+            InitError::Server { is_taken: true, .. } => Error::conflict(message),
+            InitError::Server { is_taken: false, .. } => Error::internal(message),
+            InitError::Listen { ref source, .. } if source.kind() == std::io::ErrorKind::AddrInUse => {
+                Error::conflict(message)
+            }
+            InitError::Token(_)
+            | InitError::Address(_)
+            | InitError::Host(_)
+            | InitError::Listen { .. }
+            | InitError::Import { .. }
+            | InitError::Migration { .. }
+            | InitError::Role(_)
+            | InitError::CertificateFiles { .. }
+            | InitError::CertificateName { .. }
+            | InitError::CertificateDates { .. } => Error::bad_request(message),
+            InitError::OtherCluster { .. } => Error::forbidden(message),
+            InitError::Unreachable { .. } | InitError::Interrupted => Error::unavailable(message),
+            InitError::Rejected { code, retry_after, .. } => relayed(code, message, retry_after),
+            InitError::StillJoining => Error::timeout(message),
+            InitError::Database(source) => source.into(),
+            InitError::Hook(hook) => hook.into(),
+            InitError::BuiltInCa(error) | InitError::Restore(error) => {
+                error.of("the bootstrap was rolled back, so repeat `microctl init` once this is fixed")
+            }
+            InitError::EarlierRemoval(hook) => Error::new(hook.status(), message),
+            InitError::NotTakenIn { code, .. } => relayed(code, message, None),
+            InitError::Open(_) | InitError::File(_) => Error::of_file(&error),
+            InitError::Config(_)
+            | InitError::KeyPair(_)
+            | InitError::Tls(_)
+            | InitError::BadResponse { .. }
+            | InitError::Lost(_) => Error::internal(message).caused_by(error),
+        }
     }
 }

@@ -3,7 +3,8 @@
 
 use tokio::sync::Mutex;
 
-use super::{InitError, Lifecycle, SetServerError, State};
+use super::{InitError, Lifecycle, State};
+use crate::error::{Chain, Error};
 use crate::tasks::blocking;
 use crate::tls::{SharedPair, install};
 
@@ -13,16 +14,23 @@ pub(super) struct CertificateWindow(Mutex<bool>);
 
 impl State {
     /// Installs a key pair from an operator or a hook.
-    pub(crate) async fn set_server_certificate(&self, new: SharedPair) -> Result<(), SetServerError> {
+    pub(crate) async fn set_server_certificate(&self, new: SharedPair) -> Result<(), Error> {
         let is_in_hooks = self.0.certificate_window.0.lock().await;
         match self.lifecycle() {
             Lifecycle::Uninitialised => {}
             Lifecycle::Initialising(_) if *is_in_hooks => {}
-            Lifecycle::Member(node) => return Err(SetServerError::Member { name: node.name.clone() }),
+            Lifecycle::Member(node) => {
+                return Err(Error::conflict(format!(
+                    "the daemon has just become the member {}; set its certificate again",
+                    node.name
+                )));
+            }
             other => return Err(other.not_now().into()),
         }
         let (dir, key_pair) = (self.dir().clone(), new.clone());
-        blocking("server certificate", move || install(&dir, "server", &key_pair, false)).await??;
+        blocking("server certificate", move || install(&dir, "server", &key_pair, false))
+            .await?
+            .map_err(|e| Error::internal(format!("cannot store the certificate: {}", Chain(&e))))?;
         tracing::info!(fingerprint = %new.pair.fingerprint(), "the server certificate was replaced");
         self.server_certificate().set(new.pair);
         Ok(())

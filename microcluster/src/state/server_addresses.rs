@@ -7,8 +7,7 @@ use std::io;
 use microcluster_client::{DaemonConfigUpdate, Name, ServerConfig};
 
 use super::{InitError, State};
-use crate::cluster::ConfigError;
-use crate::cluster::member_config::Missing;
+use crate::cluster::member_config::{Missing, not_stored};
 use crate::error::Error;
 use crate::state_dir::{FileError, MODE_PUBLIC, StateDir, failed, read_file, remove_file, sync_directory, write_file};
 use crate::tasks::blocking;
@@ -41,7 +40,7 @@ impl ServerAddresses {
     }
 
     /// Replaces the addresses. Without any, it removes the file.
-    pub async fn store(&self, servers: BTreeMap<Name, ServerConfig>) -> Result<(), ConfigError> {
+    pub async fn store(&self, servers: BTreeMap<Name, ServerConfig>) -> Result<(), Error> {
         if servers == self.pre_init() {
             return Ok(());
         }
@@ -54,7 +53,8 @@ impl ServerAddresses {
             let text = yaml::to_string(&stored).map_err(|e| failed("write", &path)(io::Error::other(e)))?;
             write_file(&path, text.as_bytes(), MODE_PUBLIC)
         })
-        .await??;
+        .await?
+        .map_err(not_stored)?;
         *self.pre_init.lock() = servers;
         Ok(())
     }
@@ -72,11 +72,11 @@ impl State {
         servers.extend(moves.into_iter().filter_map(|(name, server)| Some((name, server?))));
         let Some(node) = node else {
             return self.set_pre_init_servers(servers).await.map_err(|error| match error {
-                InitError::Config(rejected) => rejected.into(),
+                InitError::Config(rejected) => rejected,
                 other => other.into(),
             });
         };
         let update = DaemonConfigUpdate { servers: Some(servers), ..DaemonConfigUpdate::default() };
-        Ok(node.config.update(update, Missing::Keep, self.settings(), &node.hooks).await?)
+        node.config.update(update, Missing::Keep, self.settings(), &node.hooks).await
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use microcluster_client::{Address, CertificateKind, CertificateName, Name};
 use parking_lot::RwLock;
 
-use crate::error::Chain;
+use crate::error::{Chain, Error};
 use crate::state_dir::{FileError, StateDir};
 use crate::tasks::{TaskLost, blocking};
 use crate::tls::listener_names::ListenerNames;
@@ -267,5 +267,20 @@ impl ServerCertificates {
             (_, None) => tracing::info!(server = %name, "a server no longer has a certificate of its own"),
         }
         (server.pair, server.is_shared, server.error) = (pair, is_shared, None);
+    }
+}
+
+impl From<ServerCertificateError> for Error {
+    fn from(error: ServerCertificateError) -> Error {
+        use ServerCertificateError::{Custom, Fallback, File, Generate, Load, Lost, Missing, NoTls, NotGenerated};
+        match error {
+            NoTls(_) | Custom(_) | Fallback(..) | NotGenerated(_) | Missing(_) => Error::conflict(error.to_string()),
+            Load(_) => Error::conflict(format!(
+                "{}; to discard the files, run `microctl certificates unset NAME`",
+                Chain(&error)
+            )),
+            Generate(_) | File(_) => Error::of_file(&error),
+            Lost(lost) => lost.into(),
+        }
     }
 }

@@ -4,7 +4,7 @@ use futures_util::future::BoxFuture;
 use microcluster_client::{Name, Secret, UserRequest};
 
 use super::State;
-use crate::cluster::UserError;
+use crate::cluster::AddUserError;
 use crate::error::Result;
 
 /// Concurrent requests can evict the same user.
@@ -22,7 +22,7 @@ impl State {
         let node = self.node()?;
         let mut added = node.users.add(request.clone(), None).await;
         for _ in 0..EVICTIONS_MAX {
-            let Err(UserError::Evicts { name }) = &added else { break };
+            let Err(AddUserError::Evicts { name }) = &added else { break };
             let name = name.clone();
             self.withdraw_access(&name).await?;
             added = node.users.add(request.clone(), Some(name)).await;

@@ -7,6 +7,7 @@ use rustls::pki_types::UnixTime;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::key_pair::{CertificateError, DateError, KeyPair, KeyPairError, SharedPair, only_certificates};
+use crate::error::Error;
 
 /// Why a key pair cannot be used. No message quotes the key.
 #[derive(Debug, thiserror::Error)]
@@ -157,6 +158,12 @@ fn verify(pair: &KeyPair, authority: &str, now: Timestamp) -> Result<(), PairErr
         }
     }
     Err(rejected)
+}
+
+impl From<PairError> for Error {
+    fn from(error: PairError) -> Error {
+        Error::bad_request(error.to_string())
+    }
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use rusqlite::TransactionBehavior;
 
 use super::Database;
 use crate::entry::Error;
+use crate::support::internal_handle::Internal;
 use crate::write::{AsyncTransaction, Start, Transaction};
 
 impl Database {
@@ -103,5 +104,17 @@ impl Database {
     pub async fn begin(&self) -> Result<AsyncTransaction, Error> {
         self.check_may_write()?;
         self.inner.transactions.begin(&self.caller).await
+    }
+}
+
+impl Internal<Database> {
+    /// Like [`Database::local_transaction`], but the closure returns an error type of its own.
+    pub async fn try_local_transaction<T, E, F>(&self, body: F) -> Result<T, E>
+    where
+        T: Send + 'static,
+        E: From<Error> + Send + 'static,
+        F: Fn(&Transaction<'_>) -> Result<T, E> + Send + Sync + 'static,
+    {
+        self.inner.transactions.run(&self.caller, Start::Local, body).await
     }
 }

@@ -6,8 +6,7 @@ use microcluster_client::Empty;
 use crate::api::core_action::{Chapter, Route, post};
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::Flags;
-use crate::api::internal_error_mapping::of_given_sql;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, of_given_sql};
 use crate::state::State;
 
 pub(crate) fn routes() -> Vec<Route> {

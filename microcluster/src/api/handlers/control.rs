@@ -177,7 +177,7 @@ fn parse(request: ControlRequest, options: BootstrapOptions) -> Result<InitReque
                 "an owner can be set only at bootstrap; add users to an existing cluster with `microctl users add`",
             ));
         }
-        certificate => Some(FirstAdminCredential::parse(certificate).map_err(|e| Error::bad_request(e.to_string()))?),
+        certificate => Some(FirstAdminCredential::parse(certificate)?),
     };
     let missing = |what: &str| Error::bad_request(format!("the {what} of the new member is missing"));
     let name = request.name.ok_or_else(|| missing("name"))?;

@@ -9,7 +9,7 @@ use crate::api::core_action::{CONTROL_BODY_MAX, Chapter, Phase, Route, TLS, core
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, PathName};
 use crate::cluster::dns::Advertised;
-use crate::cluster::{DUPLICATE, Move, MoveError, Moved, Node};
+use crate::cluster::{DUPLICATE, Move, Moved, Node};
 use crate::error::{Error, Result};
 use crate::state::{InitError, Lifecycle, OnRejection, State};
 use crate::tasks::blocking;
@@ -111,17 +111,4 @@ async fn member_moved(
     Body(moved): Body<Move>,
 ) -> Result<ApiResponse<Moved>> {
     Ok(ApiResponse(state.node()?.membership.accept_move(name, context.connection.certificate, moved).await?))
-}
-
-impl From<MoveError> for Error {
-    fn from(error: MoveError) -> Error {
-        let message = error.to_string();
-        match error {
-            MoveError::NotItself { .. } => Error::forbidden(message),
-            MoveError::Address(_) => Error::bad_request(message),
-            MoveError::Unreachable { .. } => Error::conflict(message),
-            MoveError::Duplicate { .. } => Error::new(DUPLICATE, message),
-            MoveError::Database { source, .. } => source.into(),
-        }
-    }
 }

@@ -21,11 +21,10 @@ use crate::api::auth::sql_access::CallerDatabase;
 use crate::api::core_action::{Chapter, Phase, Route, SQL_BODY_MAX, Success, core_action, get, post};
 use crate::api::envelope::json_response;
 use crate::api::extract::{Body, Flags};
-use crate::api::internal_error_mapping::of_given_sql;
 use crate::db::{
     self, AsInternal, Contents, DUMP_BYTES_MAX, Database, QueryResult, Statement, WriteForm, written_rows,
 };
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, of_given_sql};
 use crate::memory_budget::MemoryReservation;
 pub(crate) use held_sessions::HeldSessions;
 pub(in crate::api) use idempotency_key::IdempotencyKey;

@@ -20,7 +20,7 @@ use crate::api::core_action::{
 };
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, Flags, PathName, StrictBody};
-use crate::cluster::{Revoked, SESSION_LIFETIME, UserError};
+use crate::cluster::{Revoked, SESSION_LIFETIME, not_renewable};
 use crate::error::{Error, Result};
 use crate::state::State;
 
@@ -135,7 +135,7 @@ async fn caller_show(Extension(context): Extension<RequestContext>, flags: Flags
 
 async fn caller_renew(Extension(context): Extension<RequestContext>) -> Result<ApiResponse<Secret>> {
     let credential = context.user.as_ref().filter(|credential| credential.renewal_due_at.is_some());
-    let credential = credential.ok_or(UserError::NotRenewable)?;
+    let credential = credential.ok_or_else(not_renewable)?;
     Ok(ApiResponse(context.state.node()?.users.invite_successor(credential).await?))
 }
 
@@ -161,7 +161,7 @@ async fn user_remove(state: State, PathName(name): PathName, flags: Flags) -> Re
     let mut withdrawn = if withdraws { state.withdraw_access(&name).await? } else { Vec::new() };
     match state.node()?.users.remove(name.clone()).await {
         // A module can know a name that the cluster does not, for example from a certificate that it has signed.
-        Err(UserError::NotFound { .. }) if !withdrawn.is_empty() => {}
+        Err(error) if error.status() == http::StatusCode::NOT_FOUND && !withdrawn.is_empty() => {}
         removed => removed?,
     }
     // Until its removal, the user could grant access to its own name, which the next owner of the name would inherit.

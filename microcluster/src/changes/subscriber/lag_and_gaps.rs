@@ -63,3 +63,12 @@ impl<T: Send + Sync + 'static> Follower<T> {
         Ok(())
     }
 }
+
+impl From<FollowError> for crate::error::Error {
+    fn from(error: FollowError) -> Self {
+        match error {
+            FollowError::Database(source) => source.into(),
+            gone => Self::new(http::StatusCode::GONE, gone.to_string()),
+        }
+    }
+}

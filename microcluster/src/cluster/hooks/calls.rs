@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use http::Method;
+use http::StatusCode;
 use microcluster_client::{Client, Empty, Error as ClientError, Hook, Name, NewMemberHook, RemovalHook};
 use serde::{Deserialize, Serialize};
 
@@ -64,6 +65,28 @@ pub(crate) enum HookError {
     /// The response of another member, with its HTTP status.
     #[error("on {member}: {message}")]
     Elsewhere { member: Name, code: Option<u16>, message: String },
+}
+
+impl HookError {
+    /// The application chooses the status for a failure of its hook. A panic or a timeout is an internal error.
+    pub fn status(&self) -> StatusCode {
+        match self {
+            HookError::Failed { error, .. } => error.status(),
+            HookError::Panicked { .. } | HookError::TooLong { .. } => StatusCode::INTERNAL_SERVER_ERROR,
+            HookError::Busy { .. } | HookError::Stopped { .. } => StatusCode::SERVICE_UNAVAILABLE,
+            HookError::Unavailable { .. } => StatusCode::CONFLICT,
+            HookError::Unknown { .. } => StatusCode::NOT_FOUND,
+            HookError::Elsewhere { code, .. } => {
+                code.and_then(|code| StatusCode::from_u16(code).ok()).unwrap_or(StatusCode::SERVICE_UNAVAILABLE)
+            }
+        }
+    }
+}
+
+impl From<HookError> for Error {
+    fn from(error: HookError) -> Error {
+        Error::new(error.status(), error.to_string()).caused_by(error)
+    }
 }
 
 impl HookError {

@@ -6,23 +6,11 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 
-use super::calls::{HookCalls, HookError};
+use super::calls::HookCalls;
 use crate::cluster::observation::liveness::Round;
-use crate::db;
-use crate::error::chain;
+use crate::error::{Error, chain};
 use crate::supervisor::{Attempt, FirstRun, Period, Periodic, Schedule, Task};
 use crate::tasks::Tasks;
-
-/// Why a heartbeat round failed.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum HeartbeatError {
-    #[error("this member is not the leader: only the leader runs heartbeat rounds")]
-    NotLeader,
-    #[error("cannot record the heartbeats")]
-    Database(#[from] db::Error),
-    #[error(transparent)]
-    Hook(#[from] HookError),
-}
 
 /// Runs a round once per interval while this member leads, until the tasks are stopped. The hook runs on `app`.
 pub(crate) async fn send_heartbeats(
@@ -79,9 +67,10 @@ impl Periodic for HeartbeatRounds {
 
 impl HookCalls {
     /// Runs a round on request, and waits for its hook.
-    pub async fn run_heartbeat(&self) -> Result<(), HeartbeatError> {
+    pub async fn run_heartbeat(&self) -> Result<(), Error> {
         if !self.system_db.status().is_leader() {
-            return Err(HeartbeatError::NotLeader);
+            return Err(Error::unavailable("this member is not the leader: only the leader runs heartbeat rounds")
+                .retry_after(1));
         }
         let roles = self.liveness.heartbeat(Round::Requested).await?;
         Ok(self.runner.heartbeat(roles).await?)

@@ -21,13 +21,14 @@ use rusqlite::{Connection, Row};
 use tokio::sync::Notify;
 
 pub(crate) use self::built_in_ca::put_first;
-pub(crate) use self::cluster_rotation::{RenewError, cluster_pair};
+pub(crate) use self::cluster_rotation::cluster_pair;
 pub(crate) use self::install::install_certificates;
 pub(crate) use self::member_rotation::{RenewalError, SERVER, rotate_member_certificate};
 use crate::cluster::local::LocalMember;
 use crate::cluster::observation::trust::TrustRefresher;
 use crate::cluster::tables::schema;
 use crate::db::{self, Consistency, Database, Transaction};
+use crate::error::Error;
 use crate::state_dir::{FileError, StateDir, read_file};
 use crate::state_files;
 use crate::tasks::{TaskLost, blocking};
@@ -314,3 +315,12 @@ fn local_validities(dir: &StateDir) -> Vec<Validity> {
 const PUT: &str = "INSERT INTO core_certificates (name, certificate, key, authority) VALUES (?1, ?2, ?3, ?4) \
                    ON CONFLICT (name) DO UPDATE SET certificate = excluded.certificate, key = excluded.key, \
                    authority = excluded.authority";
+
+impl From<InstallError> for Error {
+    fn from(error: InstallError) -> Error {
+        match error {
+            InstallError::Database(source) => source.into(),
+            other => Error::of_file(&other),
+        }
+    }
+}

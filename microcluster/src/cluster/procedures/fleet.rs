@@ -8,10 +8,8 @@ mod tickets;
 
 use std::sync::Arc;
 
-pub(crate) use self::labels_and_voting::MarkError;
 use self::registrations::Polls;
-pub(crate) use self::registrations::{RegisterError, expire_registrations, track_registrations};
-pub(crate) use self::tickets::TicketError;
+pub(crate) use self::registrations::{expire_registrations, track_registrations};
 use crate::cluster::local::LocalMember;
 use crate::cluster::procedures::join::tokens::JoinTokens;
 use crate::db::Database;

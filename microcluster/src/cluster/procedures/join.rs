@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use microcluster_client::{Address, InitConfig, MemberLocal, Name, RoleWish, Secret};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::admission::{AdmitError, ConfirmError, JoinerState};
+pub(crate) use self::admission::{ConfirmError, JoinerState};
 use crate::db::{self, Arities, Declarations, Level, ModuleVersions, NodeId};
 
 /// What a joiner needs to continue after a crash. It stores this before it does anything else.

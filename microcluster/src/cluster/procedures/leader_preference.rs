@@ -7,55 +7,49 @@ use microcluster_client::Name;
 use crate::cluster::local::LocalMember;
 use crate::cluster::tables::members::{self, MemberRow};
 use crate::cluster::tables::settings;
-use crate::db::{self, AsInternal, Consistency, NodeId, Unfit};
-
-/// Why a member was not made the leader.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum LeaderError {
-    #[error("there is no member named {name}; `microctl cluster list` shows the members")]
-    NotFound { name: Name },
-    #[error("{name} cannot lead, because it is not a voter; `microctl cluster list` shows the voters")]
-    NotVoter { name: Name },
-    #[error("{name} is set never to lead; change that first with `microctl cluster role {name} --may-vote`")]
-    NeverLeads { name: Name },
-    #[error(
-        "{name} is not in the preferred failure domain {domain}, so leadership would move back; change that first \
-         with `microctl cluster settings --leader-domain`"
-    )]
-    OtherDomain { name: Name, domain: u64 },
-    #[error("{name} cannot lead now: {reason}; `microctl status` shows the state of the members")]
-    Unfit { name: Name, reason: Unfit },
-    #[error("another voter won the election before {name}; try again")]
-    Lost { name: Name },
-    #[error("cannot transfer leadership")]
-    Database(#[from] db::Error),
-}
+use crate::db::{self, AsInternal, Consistency, NodeId};
+use crate::error::Error;
 
 /// On the leader: transfers leadership to the member `name`, and returns when it leads.
-pub async fn make_leader(local: &LocalMember, name: Name) -> Result<(), LeaderError> {
+pub async fn make_leader(local: &LocalMember, name: Name) -> Result<(), Error> {
     let (rows, domain) = rows_and_leader_domain(local, Consistency::Linearizable).await?;
     let Some(id) = rows.iter().find(|row| row.identity.name == name).map(|row| row.id) else {
-        return Err(LeaderError::NotFound { name });
+        return Err(Error::not_found(format!(
+            "there is no member named {name}; `microctl cluster list` shows the members"
+        )));
     };
     let status = local.system_db.status();
     if status.leader == Some(id) {
         return Ok(());
     }
     if rows.iter().any(|row| row.id == id && row.marks.never_leads) {
-        return Err(LeaderError::NeverLeads { name });
+        return Err(Error::conflict(format!(
+            "{name} is set never to lead; change that first with `microctl cluster role {name} --may-vote`"
+        )));
     }
     if !status.voters.contains(&id) || !rows.iter().any(|row| row.id == id && can_lead(row)) {
-        return Err(LeaderError::NotVoter { name });
+        return Err(Error::conflict(format!(
+            "{name} cannot lead, because it is not a voter; `microctl cluster list` shows the voters"
+        )));
     }
     let preferred = &in_domain(&rows, domain) & &status.voters;
     if !preferred.is_empty() && !preferred.contains(&id) {
-        return Err(LeaderError::OtherDomain { name, domain });
+        return Err(Error::conflict(format!(
+            "{name} is not in the preferred failure domain {domain}, so leadership would move back; change that first \
+             with `microctl cluster settings --leader-domain`"
+        )));
     }
     if let Err(reason) = local.system_db.internal().check_successor(id).await {
-        return Err(LeaderError::Unfit { name, reason });
+        return Err(Error::unavailable(format!(
+            "{name} cannot lead now: {reason}; `microctl status` shows the state of the members"
+        )));
     }
     tracing::info!(to = %name, "transferring leadership at an operator's request");
-    if local.system_db.internal().make_leader(id).await? == id { Ok(()) } else { Err(LeaderError::Lost { name }) }
+    if local.system_db.internal().make_leader(id).await? == id {
+        Ok(())
+    } else {
+        Err(Error::unavailable(format!("another voter won the election before {name}; try again")))
+    }
 }
 
 /// Tells Raft which members are in the preferred failure domain and which should not lead, from the local replica.

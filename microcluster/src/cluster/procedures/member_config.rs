@@ -15,13 +15,16 @@ use crate::cluster::local::LocalMember;
 use crate::cluster::tables::members;
 use crate::config::{MemberConfig, Settings};
 use crate::db::{self, Consistency};
+use crate::error::{Chain, Error};
 use crate::state_dir::{FileError, StateDir};
 use crate::supervisor::Task;
-use crate::tasks::{TaskLost, blocking};
+use crate::tasks::blocking;
 
 /// How long servers may take to listen on changed addresses. A server that blocks the address of another one is drained
 /// first.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
+
+const NOT_STORED: &str = "cannot store the configuration";
 
 /// The configured addresses of the servers, and the error of each server that is not listening at its address.
 type Opened = (BTreeMap<Name, ServerConfig>, BTreeMap<Name, String>);
@@ -50,34 +53,6 @@ pub(crate) enum Missing {
     Clear,
     /// It keeps them.
     Keep,
-}
-
-/// Why the configuration was not changed.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum ConfigError {
-    // Clients of the Go daemon match on the first words of this message and the next.
-    #[error("{what} is immutable: it is {present}, and cannot be changed to {given}")]
-    Fixed { what: &'static str, present: String, given: String },
-    #[error("No matching additional listener found for \"{name}\": this daemon has {}", listed(.known))]
-    UnknownServer { name: Name, known: BTreeSet<Name> },
-    #[error("the servers {one} on {one_address} and {other} on {address} cannot both listen: the addresses overlap")]
-    AddressTwice { one: Name, one_address: Address, other: Name, address: Address },
-    #[error("the server {name} cannot listen on {address}: this member listens on {own} for the other members")]
-    AddressTaken { name: Name, address: Address, own: Address },
-    #[error("the server {name} needs a fixed port, not port 0")]
-    PortZero { name: Name },
-    #[error("the configuration is not changed: this member is being removed, rebuilt or stopped")]
-    Over,
-    #[error("the configuration was not changed: {reason}")]
-    NotOpened { reason: String },
-    #[error("the configuration was not changed: {0}")]
-    Hook(HookError),
-    #[error("{}", listen_errors(.0))]
-    Listen(Vec<(Name, Address, io::Error)>),
-    #[error("cannot store the configuration")]
-    File(#[from] FileError),
-    #[error(transparent)]
-    Lost(#[from] TaskLost),
 }
 
 /// Why the cluster has not recorded this member's address yet.
@@ -192,21 +167,21 @@ impl CurrentConfig {
         &self,
         servers: &BTreeMap<Name, ServerConfig>,
         moved: &BTreeSet<Name>,
-    ) -> Result<(), ConfigError> {
+    ) -> Result<(), Error> {
         let mut opened = self.opened.subscribe();
         let result = opened.wait_for(|opened| opened.as_ref().is_some_and(|(of, _)| of == servers));
         let result = self.ended.run_until_cancelled(tokio::time::timeout(OPEN_TIMEOUT, result)).await;
-        let Some((_, failed)) = result.ok_or(ConfigError::Over)?.ok().and_then(|result| result.ok()?.clone()) else {
-            return Err(ConfigError::NotOpened { reason: format!("the servers did not open within {OPEN_TIMEOUT:?}") });
+        let Some((_, failed)) = result.ok_or_else(is_ending)?.ok().and_then(|result| result.ok()?.clone()) else {
+            return Err(not_opened(&format!("the servers did not open within {OPEN_TIMEOUT:?}")));
         };
         let reasons: Vec<_> = moved.iter().filter_map(|name| failed.get(name)).map(String::as_str).collect();
-        if reasons.is_empty() { Ok(()) } else { Err(ConfigError::NotOpened { reason: reasons.join("; ") }) }
+        if reasons.is_empty() { Ok(()) } else { Err(not_opened(&reasons.join("; "))) }
     }
 
     /// Writes `daemon.yaml`. The file makes this the state directory of a member.
-    pub async fn store(&self) -> Result<(), ConfigError> {
+    pub async fn store(&self) -> Result<(), Error> {
         let _changing = self.changing.lock().await;
-        self.write(self.current()).await
+        self.write(self.current()).await?.map_err(|e| Error::internal(NOT_STORED).caused_by(e))
     }
 
     /// Changes the configuration of this member, if the hook `on_daemon_config_update` succeeds.
@@ -216,7 +191,7 @@ impl CurrentConfig {
         missing: Missing,
         settings: &Settings,
         hooks: &HookCalls,
-    ) -> Result<(), ConfigError> {
+    ) -> Result<(), Error> {
         let agreed = |config| async move {
             let hook = Hook::OnDaemonConfigUpdate(config);
             hooks.runner.run(hook.clone()).await?;
@@ -238,7 +213,7 @@ impl CurrentConfig {
         missing: Missing,
         known: &BTreeMap<Name, Option<Address>>,
         agreed: impl FnOnce(DaemonConfig) -> F,
-    ) -> Result<(), ConfigError>
+    ) -> Result<(), Error>
     where
         F: Future<Output = Result<(), HookError>>,
     {
@@ -250,7 +225,7 @@ impl CurrentConfig {
         }
         try_to_listen(&present, &changed, known).await?;
         // Write the file first, so that a restart does not lose a change that was visible.
-        self.write(changed.clone()).await?;
+        self.write(changed.clone()).await?.map_err(not_stored)?;
         let MemberConfig { failure_domain, servers, .. } = &changed;
         tracing::info!(failure_domain, ?servers, "the configuration was changed");
         // Drop the result of the previous change.
@@ -262,23 +237,25 @@ impl CurrentConfig {
                 self.wait_for_servers(&changed.servers, &moved(&present, &changed, known)).await?;
             }
             let outcome = self.ended.run_until_cancelled(agreed(changed.public())).await;
-            outcome.ok_or(ConfigError::Over)?.map_err(ConfigError::Hook)
+            outcome.ok_or_else(is_ending)?.map_err(|hook| {
+                Error::new(hook.status(), format!("the configuration was not changed: {hook}")).caused_by(hook)
+            })
         };
         let Err(rejected) = in_force.await else { return Ok(()) };
         tracing::warn!(error = %rejected, "undoing the change of the configuration");
         self.current.send_replace(present.clone());
-        self.write(present).await?;
+        self.write(present).await?.map_err(not_stored)?;
         Err(rejected)
     }
 
-    async fn write(&self, config: MemberConfig) -> Result<(), ConfigError> {
+    async fn write(&self, config: MemberConfig) -> Result<Result<(), FileError>, Error> {
         let dir = self.dir.clone();
         // Held during the write, because `end` waits for it before the file is removed.
         let is_over = self.is_over.lock().await;
         if *is_over {
-            return Err(ConfigError::Over);
+            return Err(is_ending());
         }
-        Ok(blocking("daemon.yaml", move || dir.write_daemon_config(&config)).await??)
+        Ok(blocking("daemon.yaml", move || dir.write_daemon_config(&config)).await?)
     }
 }
 
@@ -318,8 +295,11 @@ fn changed(
     missing: Missing,
     known: &BTreeMap<Name, Option<Address>>,
     listens_on: Address,
-) -> Result<MemberConfig, ConfigError> {
-    let fixed = |what, present: String, given: String| ConfigError::Fixed { what, present, given };
+) -> Result<MemberConfig, Error> {
+    // Clients of the Go daemon match on the first words of this message.
+    let fixed = |what: &str, present: String, given: String| {
+        Error::bad_request(format!("{what} is immutable: it is {present}, and cannot be changed to {given}"))
+    };
     if let Some(name) = update.name.filter(|name| *name != present.name) {
         return Err(fixed("Name", present.name.to_string(), name.to_string()));
     }
@@ -343,22 +323,30 @@ pub(crate) fn check_servers(
     servers: &BTreeMap<Name, ServerConfig>,
     own: Option<Address>,
     known: &BTreeMap<Name, Option<Address>>,
-) -> Result<(), ConfigError> {
+) -> Result<(), Error> {
     let unmoved = known.iter().filter(|(name, _)| !servers.contains_key(*name));
     let mut taken: Vec<(&Name, Address)> = unmoved.filter_map(|(name, address)| Some((name, (*address)?))).collect();
     for (name, &ServerConfig { address }) in servers {
         if !known.contains_key(name) {
-            return Err(ConfigError::UnknownServer { name: name.clone(), known: known.keys().cloned().collect() });
+            let known: BTreeSet<Name> = known.keys().cloned().collect();
+            // Clients of the Go daemon match on the first words of this message.
+            return Err(Error::bad_request(format!(
+                "No matching additional listener found for \"{name}\": this daemon has {}",
+                listed(&known)
+            )));
         }
         if address.port() == 0 {
-            return Err(ConfigError::PortZero { name: name.clone() });
+            return Err(Error::bad_request(format!("the server {name} needs a fixed port, not port 0")));
         }
         if let Some(own) = own.filter(|own| address.overlaps(*own)) {
-            return Err(ConfigError::AddressTaken { name: name.clone(), address, own });
+            return Err(Error::conflict(format!(
+                "the server {name} cannot listen on {address}: this member listens on {own} for the other members"
+            )));
         }
         if let Some((one, one_address)) = taken.iter().find(|(_, one)| one.overlaps(address)) {
-            let (one, one_address, other) = ((*one).clone(), *one_address, name.clone());
-            return Err(ConfigError::AddressTwice { one, one_address, other, address });
+            return Err(Error::conflict(format!(
+                "the servers {one} on {one_address} and {name} on {address} cannot both listen: the addresses overlap"
+            )));
         }
         taken.push((name, address));
     }
@@ -380,7 +368,7 @@ async fn try_to_listen(
     present: &MemberConfig,
     changed: &MemberConfig,
     known: &BTreeMap<Name, Option<Address>>,
-) -> Result<(), ConfigError> {
+) -> Result<(), Error> {
     let present = present.servers.values().map(|server| server.address);
     // The present address of a server is free after the change.
     let addresses: Vec<Address> = known.values().copied().flatten().chain(present).collect();
@@ -392,12 +380,12 @@ async fn try_to_listen(
             failed.push((name.clone(), *address, source));
         }
     }
-    if failed.is_empty() { Ok(()) } else { Err(ConfigError::Listen(failed)) }
+    if failed.is_empty() { Ok(()) } else { Err(cannot_listen(&failed)) }
 }
 
-fn listen_errors(failed: &[(Name, Address, io::Error)]) -> String {
+pub(crate) fn cannot_listen(failed: &[(Name, Address, io::Error)]) -> Error {
     let each = failed.iter().map(|(name, address, e)| format!("the server {name} cannot listen on {address}: {e}"));
-    each.collect::<Vec<_>>().join("; ")
+    Error::conflict(each.collect::<Vec<_>>().join("; "))
 }
 
 fn listed(known: &BTreeSet<Name>) -> String {
@@ -407,11 +395,24 @@ fn listed(known: &BTreeSet<Name>) -> String {
     known.iter().map(Name::as_str).collect::<Vec<_>>().join(", ")
 }
 
+pub(crate) fn not_stored(error: FileError) -> Error {
+    Error::internal(format!("{NOT_STORED}: {}", Chain(&error)))
+}
+
+fn is_ending() -> Error {
+    Error::unavailable("the configuration is not changed: this member is being removed, rebuilt or stopped")
+}
+
+pub(crate) fn not_opened(reason: &str) -> Error {
+    Error::conflict(format!("the configuration was not changed: {reason}"))
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::error::assert_fails;
 
     fn present() -> MemberConfig {
         let mut config = MemberConfig::new(1, "c1".parse().unwrap(), "127.0.0.1:9001".parse().unwrap());
@@ -429,7 +430,7 @@ mod tests {
         known.into_iter().map(|(name, address)| (name.parse().unwrap(), Some(address.parse().unwrap()))).collect()
     }
 
-    fn apply(update: serde_json::Value, missing: Missing) -> Result<MemberConfig, ConfigError> {
+    fn apply(update: serde_json::Value, missing: Missing) -> Result<MemberConfig, Error> {
         changed(&present(), serde_json::from_value(update).unwrap(), missing, &known(), present().address)
     }
 
@@ -461,21 +462,20 @@ mod tests {
 
     #[test]
     fn invalid_servers_are_rejected() {
-        let rejected = |servers| apply(json!({"servers": servers}), Missing::Keep).unwrap_err();
-        let error = rejected(json!({"nope": {"address": "127.0.0.1:1"}}));
-        assert!(error.to_string().contains("gateway, metrics"), "{error}");
+        let rejected = |servers| apply(json!({"servers": servers}), Missing::Keep);
+        assert_fails(rejected(json!({"nope": {"address": "127.0.0.1:1"}})), 400, "gateway, metrics");
         let two = json!({"metrics": {"address": "127.0.0.1:1"}, "gateway": {"address": "127.0.0.1:1"}});
-        assert!(matches!(rejected(two), ConfigError::AddressTwice { .. }));
+        assert_fails(rejected(two), 409, "the addresses overlap");
         let two = json!({"metrics": {"address": "0.0.0.0:9445"}});
-        assert!(matches!(rejected(two), ConfigError::AddressTwice { .. }), "gateway has that port");
+        assert_fails(rejected(two), 409, "gateway on 127.0.0.1:9445 and metrics");
         for own in ["127.0.0.1:9001", "0.0.0.0:9001"] {
             let own = json!({"metrics": {"address": own}});
-            assert!(matches!(rejected(own), ConfigError::AddressTaken { .. }));
+            assert_fails(rejected(own), 409, "this member listens on 127.0.0.1:9001");
         }
         let zero = json!({"metrics": {"address": "127.0.0.1:0"}});
-        assert!(matches!(rejected(zero), ConfigError::PortZero { .. }));
-        let none = ConfigError::UnknownServer { name: "x".parse().unwrap(), known: BTreeSet::new() };
-        assert!(none.to_string().contains("none"), "{none}");
+        assert_fails(rejected(zero), 400, "not port 0");
+        let unknown = servers(json!({"x": {"address": "127.0.0.1:1"}}));
+        assert_fails(check_servers(&unknown, None, &BTreeMap::new()), 400, "this daemon has none");
     }
 
     #[tokio::test]
@@ -523,11 +523,7 @@ mod tests {
         // The hook does not run for a change that is not in force.
         let agreed = |_| async { Err(HookError::Stopped { hook: "on_daemon_config_update" }) };
         let ((), rejected) = tokio::join!(open, config.change(update, Missing::Keep, &known, agreed));
-        let rejected = rejected.unwrap_err();
-        assert!(
-            matches!(&rejected, ConfigError::NotOpened { reason } if reason == "the address is gone"),
-            "{rejected}"
-        );
+        assert_fails(rejected, 409, "not changed: the address is gone");
         assert_eq!(config.current(), present());
         let text = std::fs::read_to_string(dir.daemon_config()).unwrap();
         assert_eq!(crate::yaml::from_str::<MemberConfig>(&text).unwrap(), present());
@@ -538,7 +534,7 @@ mod tests {
     }
 
     /// Updates the configuration while these servers cannot listen.
-    async fn change_while(failed: &[(&str, &str)], update: serde_json::Value) -> Result<MemberConfig, ConfigError> {
+    async fn change_while(failed: &[(&str, &str)], update: serde_json::Value) -> Result<MemberConfig, Error> {
         let parent = tempfile::tempdir().unwrap();
         let dir = StateDir::open(parent.path()).unwrap();
         let config = CurrentConfig::new(dir.clone(), present(), present().address);
@@ -561,7 +557,10 @@ mod tests {
         let changed = change_while(&both[1..], moves_gateway.clone()).await.unwrap();
         assert_eq!(changed.servers, servers(moves_gateway["servers"].clone()));
         let rejected = change_while(&both, moves_gateway).await.unwrap_err();
-        assert!(matches!(&rejected, ConfigError::NotOpened { reason } if reason == "one reason"), "{rejected}");
+        assert_eq!(
+            (rejected.status().as_u16(), rejected.message()),
+            (409, "the configuration was not changed: one reason")
+        );
         // Setting the default address explicitly is not a change.
         let usual = json!({"servers": {"gateway": {"address": "127.0.0.1:9445"}, "metrics": metrics}});
         change_while(&both, usual).await.unwrap();

@@ -20,20 +20,7 @@ use crate::cluster::tables::settings::{
 };
 use crate::config::{RoleCounts, RoleFlags};
 use crate::db::{self, AsInternal, Consistency, Database, Level};
-
-/// Why the settings were not changed or read.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum SettingsError {
-    #[error("there cannot be {voters} voters; choose an odd number: 3 voters tolerate as many failures as 4")]
-    Voters { voters: u64 },
-    #[error(
-        "no member is in failure domain {domain}; give the members of that site this `failure-domain` in their daemon \
-         configuration first"
-    )]
-    EmptyDomain { domain: u64 },
-    #[error("cannot read or change the cluster settings")]
-    Database(#[from] db::Error),
-}
+use crate::error::Error;
 
 /// What this member has logged about the settings.
 #[derive(Debug, Default)]
@@ -58,7 +45,7 @@ impl SettingsStore {
     }
 
     /// The settings of the cluster.
-    pub async fn get(&self) -> Result<ClusterSettings, SettingsError> {
+    pub async fn get(&self) -> Result<ClusterSettings, Error> {
         let rows = self.system_db.read(Consistency::Linearizable, all).await?;
         Ok(public(rows.unwrap_or_default(), self.role_flags))
     }
@@ -69,15 +56,20 @@ impl SettingsStore {
     }
 
     /// Changes the cluster settings, and returns the new ones. The reconciler then changes the roles.
-    pub async fn update(&self, update: ClusterSettingsUpdate) -> Result<ClusterSettings, SettingsError> {
+    pub async fn update(&self, update: ClusterSettingsUpdate) -> Result<ClusterSettings, Error> {
         if let Some(voters) = update.voters.filter(|voters| voters % 2 == 0) {
-            return Err(SettingsError::Voters { voters });
+            return Err(Error::bad_request(format!(
+                "there cannot be {voters} voters; choose an odd number: 3 voters tolerate as many failures as 4"
+            )));
         }
         self.system_db.linearize().await?;
         if let Some(domain @ 1..) = update.leader_domain
             && !self.local.member_rows().await?.iter().any(|row| row.failure_domain == domain)
         {
-            return Err(SettingsError::EmptyDomain { domain });
+            return Err(Error::bad_request(format!(
+                "no member is in failure domain {domain}; give the members of that site this `failure-domain` in their \
+                 daemon configuration first"
+            )));
         }
         let flags = self.role_flags;
         let changed = self.system_db.local_transaction(move |tx| {

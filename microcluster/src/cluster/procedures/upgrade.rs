@@ -45,7 +45,6 @@ use crate::cluster::tables::migrations::{MigrationLists, MigrationRecord};
 use crate::cluster::tables::schema::INTERNAL;
 use crate::db::{self, AsInternal, Consistency, Database, Level, ModuleSchemas, SchemaUpdate, Upgrade};
 
-pub(crate) use absent_members::LeaveOutError;
 pub(crate) use coordinator::coordinate_upgrades;
 pub(crate) use feed_triggers::maintain_feeds;
 pub(crate) use version_compatibility::serves_since;

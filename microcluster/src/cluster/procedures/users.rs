@@ -28,7 +28,7 @@ use crate::cluster::observation::liveness::Liveness;
 use crate::cluster::observation::shared_read::SharedRead;
 use crate::cluster::tables::schema;
 use crate::db::{self, AsInternal, Consistency, Database, Level, Transaction};
-use crate::error::Chain;
+use crate::error::{Chain, Error};
 use crate::join_token;
 use crate::supervisor::{Attempt, Period, Periodic, Schedule, Task};
 
@@ -40,7 +40,7 @@ use credential_expiry::{CERTIFICATE_LIFETIME, INVITATION_LIFETIME, TOKEN_LIFETIM
 pub(crate) use first_admin::FirstAdminCredential;
 use member_requirements::MemberRequirements;
 pub(crate) use pending_revocation::Revoked;
-pub(crate) use sql_grants::{GrantError, GrantTable, ModuleTables, includes};
+pub(crate) use sql_grants::{GrantTable, ModuleTables, includes};
 use table::{CredentialGrant, CredentialRow, Renewal};
 pub(crate) use token_hashing::TOKEN_PREFIX;
 use token_hashing::hash;
@@ -57,47 +57,28 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The longest sleep until the next expiry, because the clock of the machine may be set meanwhile.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
 
-/// Why a user or a credential was not changed.
+/// The failure of [`Users::add`].
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum UserError {
-    #[error("a user cannot be named {name}: the API reserves this name")]
-    Reserved { name: Name },
-    #[error("the user {name} exists, and is in {groups}; `microctl users set-groups` changes its groups")]
-    OtherGroups { name: Name, groups: String },
-    #[error("there is no user {name}; `microctl users list` shows the users")]
-    NotFound { name: Name },
-    #[error("{name} has no credential {fingerprint}; `microctl users list` shows the credentials")]
-    NoCredential { name: Name, fingerprint: String },
-    #[error("{name} has or had several credentials that start with {prefix}; use a longer prefix")]
-    SeveralCredentials { name: Name, prefix: String },
-    #[error("only a certificate from `microctl users add --renewable` is renewable, after a third of its lifetime")]
-    NotRenewable,
-    #[error("a token cannot be renewable; create an invitation instead")]
-    RenewableToken,
-    #[error("certificates can be renewable once all members have this version; see `microctl cluster list`")]
-    Upgrading,
-    #[error("there are already {max} {what}, which is the maximum; revoke some first")]
-    TooMany { what: &'static str, max: i64 },
+pub(crate) enum AddUserError {
+    /// The new user would take the place of this expired one, whose access the caller must withdraw first.
     #[error("the limit of users is reached, and other requests have taken the places of expired users; try again")]
     Evicts { name: Name },
-    #[error("a user can be in at most {max} groups, and {count} were given; give fewer")]
-    TooManyGroups { count: usize, max: usize },
-    #[error("access cannot last longer than ten years; give a shorter time")]
-    TooLong,
-    /// All causes share one message, so that a client that guesses invitations learns nothing.
-    #[error("the invitation cannot be used: it was accepted or revoked, or it has expired; ask an admin for a new one")]
-    Invitation,
-    #[error("connect with the client certificate that should become the user's credential")]
-    NoCertificate,
-    #[error("this certificate belongs to a member of the cluster; use one that was created for the user")]
-    MemberCertificate,
-    #[error("cannot read or change the users")]
-    Database(#[source] db::Error),
+    #[error(transparent)]
+    Other(#[from] Error),
 }
 
-impl From<db::Error> for UserError {
-    fn from(error: db::Error) -> UserError {
-        error.downcast::<UserError>().unwrap_or_else(UserError::Database)
+impl From<db::Error> for AddUserError {
+    fn from(error: db::Error) -> AddUserError {
+        AddUserError::Other(error.into())
+    }
+}
+
+impl From<AddUserError> for Error {
+    fn from(error: AddUserError) -> Error {
+        match error {
+            AddUserError::Evicts { .. } => Error::conflict(error.to_string()),
+            AddUserError::Other(error) => error,
+        }
     }
 }
 
@@ -120,7 +101,7 @@ impl Users {
     }
 
     /// All users with their valid credentials.
-    pub async fn list(&self) -> Result<Vec<UserRecord>, UserError> {
+    pub async fn list(&self) -> Result<Vec<UserRecord>, Error> {
         let rows = self.system_db.read(Consistency::Linearizable, table::all).await?;
         let now = self.local.now();
         Ok(records(rows, |credential| credential.expires_at > now))
@@ -139,14 +120,22 @@ impl Users {
     /// Creates a user, or adds a credential to an existing one. Returns an invitation or a bearer token.
     ///
     /// At the limit of users, it evicts only `evictable`, whose access the caller has withdrawn. If another user is
-    /// due, it changes nothing, and fails with [`UserError::Evicts`].
-    pub async fn add(&self, request: UserRequest, evictable: Option<Name>) -> Result<Secret, UserError> {
+    /// due, it changes nothing, and fails with [`AddUserError::Evicts`].
+    pub async fn add(&self, request: UserRequest, evictable: Option<Name>) -> Result<Secret, AddUserError> {
         let UserRequest { name, groups, token: is_token, expire_after, renewable, .. } = request;
         if RESERVED.contains(&name.as_str()) {
-            return Err(UserError::Reserved { name });
+            return Err(Error::bad_request(format!("a user cannot be named {name}: the API reserves this name")).into());
         }
         if renewable && (is_token || !self.has_renewals()) {
-            return Err(if is_token { UserError::RenewableToken } else { UserError::Upgrading });
+            let rejected = if is_token {
+                Error::bad_request("a token cannot be renewable; create an invitation instead")
+            } else {
+                Error::unavailable(
+                    "certificates can be renewable once all members have this version; see `microctl cluster list`",
+                )
+                .retry_after(10)
+            };
+            return Err(rejected.into());
         }
         let lifetime = expire_after.unwrap_or(if is_token { TOKEN_LIFETIME } else { CERTIFICATE_LIFETIME });
         let now = self.local.now();
@@ -161,8 +150,8 @@ impl Users {
             CredentialRow { access_until: Some(access_until), renewal, ..invitation }
         };
         let grant = CredentialGrant { user: name.clone(), groups, credential };
-        let write = self.system_db.local_transaction(move |tx| match table::grant(tx, &grant, now)? {
-            Some(name) if Some(&name) != evictable.as_ref() => Err(db::Error::other(UserError::Evicts { name })),
+        let write = self.system_db.internal().try_local_transaction(move |tx| match table::grant(tx, &grant, now)? {
+            Some(name) if Some(&name) != evictable.as_ref() => Err(AddUserError::Evicts { name }),
             _ => Ok(()),
         });
         write.await?;
@@ -180,9 +169,10 @@ impl Users {
     }
 
     /// Replaces a user's groups. Its credentials stay valid, but the requests that the old groups have admitted stop.
-    pub async fn set_groups(&self, name: Name, groups: Vec<Name>) -> Result<(), UserError> {
+    pub async fn set_groups(&self, name: Name, groups: Vec<Name>) -> Result<(), Error> {
         let user_name = name.clone();
-        let write = self.system_db.local_transaction(move |tx| table::set_groups(tx, &user_name, &groups));
+        let write =
+            self.system_db.internal().try_local_transaction(move |tx| table::set_groups(tx, &user_name, &groups));
         self.revoking(Some(Revoked::User(name.clone())), write).await?;
         tracing::info!(user = %name, "the groups of a user were replaced");
         self.notify_members().await;
@@ -190,9 +180,9 @@ impl Users {
     }
 
     /// Removes a user with all credentials.
-    pub async fn remove(&self, name: Name) -> Result<(), UserError> {
+    pub async fn remove(&self, name: Name) -> Result<(), Error> {
         let user_name = name.clone();
-        let write = self.system_db.local_transaction(move |tx| table::remove(tx, &user_name));
+        let write = self.system_db.internal().try_local_transaction(move |tx| table::remove(tx, &user_name));
         self.revoking(Some(Revoked::User(name.clone())), write).await?;
         tracing::info!(user = %name, "a user was removed");
         self.notify_members().await;
@@ -205,10 +195,10 @@ impl Users {
         name: Name,
         fingerprint: Fingerprint,
         current: Fingerprint,
-    ) -> Result<(), UserError> {
+    ) -> Result<(), Error> {
         let user_name = name.clone();
         let revoke = if self.has_renewals() { table::revoke_with_successors } else { table::revoke };
-        let write = self.system_db.local_transaction(move |tx| revoke(tx, &user_name, fingerprint));
+        let write = self.system_db.internal().try_local_transaction(move |tx| revoke(tx, &user_name, fingerprint));
         self.revoking(Some(Revoked::Credential(current)), write).await?;
         tracing::info!(user = %name, %fingerprint, "a credential was revoked");
         self.notify_members().await;
@@ -220,34 +210,38 @@ impl Users {
         &self,
         secret: &Secret,
         certificate: Option<Fingerprint>,
-    ) -> Result<SignedIn, UserError> {
-        let certificate = certificate.ok_or(UserError::NoCertificate)?;
+    ) -> Result<SignedIn, Error> {
+        let certificate = certificate.ok_or_else(|| {
+            Error::bad_request("connect with the client certificate that should become the user's credential")
+        })?;
         if self.local.trust.is_trusted(&certificate) {
-            return Err(UserError::MemberCertificate);
+            return Err(Error::conflict(
+                "this certificate belongs to a member of the cluster; use one that was created for the user",
+            ));
         }
         let invitation = hash(secret);
         // Only the holder of an invitation may cause a write.
         let is_known = move |db: &rusqlite::Connection| table::is_usable(db, invitation, certificate);
         if !self.system_db.read(Consistency::Linearizable, is_known).await? {
-            return Err(UserError::Invitation);
+            return Err(table::unusable_invitation());
         }
         let now = self.local.now();
         let accept = move |tx: &Transaction<'_>| table::accept(tx, invitation, certificate, now);
-        let user = self.system_db.local_transaction(accept).await?;
+        let user = self.system_db.internal().try_local_transaction(accept).await?;
         tracing::info!(user = %user.name, fingerprint = %certificate, "an invitation was accepted");
         self.notify_members().await;
         Ok(user)
     }
 
     /// Gives a browser access for an hour, with the permissions of a bearer token. Returns the secret of its cookie.
-    pub async fn create_session(&self, token: &Credential) -> Result<(Secret, SignedIn), UserError> {
+    pub async fn create_session(&self, token: &Credential) -> Result<(Secret, SignedIn), Error> {
         let secret = join_token::new_secret();
         let now = self.local.now();
         let expires_at = until(now, SESSION_LIFETIME)?.min(token.expires_at);
         let mut session = CredentialRow::new(CredentialKind::Session, hash(&secret), now, expires_at);
         session.made_from = Some(token.fingerprint);
         let grant = CredentialGrant { user: token.user.name.clone(), groups: Vec::new(), credential: session };
-        self.system_db.local_transaction(move |tx| table::begin_session(tx, &grant, now)).await?;
+        self.system_db.internal().try_local_transaction(move |tx| table::begin_session(tx, &grant, now)).await?;
         self.notify_members().await;
         let User { name, groups, .. } = token.user.clone();
         Ok((secret, SignedIn::new(name, groups, expires_at)))
@@ -390,4 +384,10 @@ impl Periodic for UserRefresh {
     async fn run(&mut self) -> Attempt {
         self.users.refresh().await.into()
     }
+}
+
+pub(crate) fn not_renewable() -> Error {
+    Error::conflict(
+        "only a certificate from `microctl users add --renewable` is renewable, after a third of its lifetime",
+    )
 }

@@ -8,6 +8,7 @@ use crate::cluster::tables::columns::parsed;
 use crate::cluster::tables::members::{self, RowRole};
 use crate::cluster::tables::{marks, registrations};
 use crate::db::{self, Transaction};
+use crate::error::{Error, TransactionError};
 
 /// Expired tokens stay, because the clock may be wrong. Beyond this number, each new token evicts the two oldest.
 const EXPIRED_MAX: usize = 1_000;
@@ -20,25 +21,6 @@ pub(crate) struct TokenRow {
     pub secret: Secret,
     /// Zero for never.
     pub expires_at: Timestamp,
-}
-
-/// Why no token was added. Clients of the Go daemon look for `remote with name` and for the constraint.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum AddError {
-    #[error(
-        "a join token for {name} already exists; revoke it with `microctl tokens revoke {name}` or use another \
-         name (UNIQUE constraint failed: internal_token_records.name)"
-    )]
-    NameTaken { name: Name },
-    #[error(
-        "a remote with name \"{name}\" already exists; it is a member: remove it first with `microctl cluster remove \
-         {name}`, or use another name"
-    )]
-    MemberExists { name: Name },
-    #[error("the token would expire after the year 9999; give a shorter time, or 0 for one that never expires")]
-    ExpiresTooLate,
-    #[error("cannot add the join token")]
-    Database(#[source] db::Error),
 }
 
 /// Why a joiner's token is rejected.
@@ -84,24 +66,29 @@ pub fn add(
     secret: &Secret,
     expires_at: Timestamp,
     now: Timestamp,
-) -> Result<(), db::Error> {
+) -> Result<(), TransactionError> {
     let members = members::all_in(tx)?;
     // These names count as free: a pending joiner's is reserved by its own token, and a leaving member's is released
     // soon.
     if members.iter().any(|row| row.identity.name == *name && !matches!(row.role, RowRole::Pending | RowRole::Leaving))
     {
-        return Err(db::Error::other(AddError::MemberExists { name: name.clone() }));
+        return Err(Error::conflict(format!(
+            "a remote with name \"{name}\" already exists; it is a member: remove it first with `microctl cluster \
+             remove {name}`, or use another name"
+        ))
+        .into());
     }
     let is_replaceable = |row: &TokenRow| row.is_expired(now) && members.iter().all(|one| one.token_id != Some(row.id));
     let (present, mut others): (Vec<_>, Vec<_>) = all_in(tx)?.into_iter().partition(|row| row.name == *name);
     if !present.iter().all(is_replaceable) {
-        return Err(db::Error::other(AddError::NameTaken { name: name.clone() }));
+        return Err(name_taken(name).into());
     }
     others.retain(is_replaceable);
     others.sort_by_key(|row| row.expires_at);
     others.truncate(others.len().saturating_sub(EXPIRED_MAX).min(2));
     present.iter().chain(&others).try_for_each(|row| delete(tx, row.id))?;
-    tx.execute(INSERT, (name.as_str(), secret.expose(), expires_at.to_string())).map(drop)
+    tx.execute(INSERT, (name.as_str(), secret.expose(), expires_at.to_string()))?;
+    Ok(())
 }
 
 /// Adds a token that never expires, replaces any other for that name, and returns its id.
@@ -171,6 +158,13 @@ fn from_row(row: &Row<'_>) -> rusqlite::Result<TokenRow> {
     Ok(TokenRow { id: row.get(0)?, name: parsed(row, 1)?, secret, expires_at: parsed(row, 3)? })
 }
 
+pub(crate) fn name_taken(name: &Name) -> Error {
+    Error::conflict(format!(
+        "a join token for {name} already exists; revoke it with `microctl tokens revoke {name}` or use another name \
+         (UNIQUE constraint failed: internal_token_records.name)"
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -213,7 +207,7 @@ mod tests {
             members::insert(tx, &NewMember { token_id: Some(1), ..new_member(2, RowRole::Pending) })?;
             let mut first_names = Vec::new();
             for name in ["x", "y", "z"] {
-                add(tx, &name.parse().unwrap(), &join_token::new_secret(), Timestamp::ZERO, Timestamp::now())?;
+                add(tx, &name.parse().unwrap(), &join_token::new_secret(), Timestamp::ZERO, Timestamp::now()).unwrap();
                 let rows = all_in(tx)?;
                 first_names.push(format!("{} {}", rows[0].name, rows[1].name));
             }

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use microcluster_client::{Name, ServerConfig};
 
 use super::{Servers, check_plain_http};
-use crate::cluster::ConfigError;
-use crate::cluster::member_config::check_servers;
+use crate::cluster::member_config::{cannot_listen, check_servers, not_opened};
 use crate::error::Chain;
 use crate::listener;
 use crate::state::{InitError, Lifecycle};
@@ -19,25 +18,24 @@ impl Servers {
             other => return Err(other.not_now().into()),
         }
         let (settings, addresses) = (self.state.settings(), self.state.server_addresses());
-        check_servers(&servers, settings.listen, &settings.servers)?;
+        check_servers(&servers, settings.listen, &settings.servers).map_err(InitError::Config)?;
         let before = addresses.pre_init();
         let is_moved = |name: &Name| before.get(name) != servers.get(name);
         for server in self.described.iter().filter(|server| is_moved(&server.name)) {
             let Some(&ServerConfig { address }) = servers.get(&server.name) else { continue };
-            check_plain_http(server, address, settings)
-                .map_err(|e| ConfigError::NotOpened { reason: e.to_string() })?;
+            check_plain_http(server, address, settings).map_err(|e| InitError::Config(not_opened(&e.to_string())))?;
             let is_bound_here = server.socket.is_some() && server.address == Some(address)
                 || self.open.lock().await.servers.values().any(|open| open.address.overlaps(address));
             if !is_bound_here && let Err(source) = listener::bind(address.socket_addr()).await {
-                return Err(ConfigError::Listen(vec![(server.name.clone(), address, source)]).into());
+                return Err(InitError::Config(cannot_listen(&[(server.name.clone(), address, source)])));
             }
         }
-        addresses.store(servers.clone()).await?;
+        addresses.store(servers.clone()).await.map_err(InitError::Config)?;
         let failed = self.open_each_pre_init().await;
         let Some((_, reason)) = failed.into_iter().find(|(name, _)| is_moved(name)) else { return Ok(()) };
-        addresses.store(before).await?;
+        addresses.store(before).await.map_err(InitError::Config)?;
         self.open_each_pre_init().await;
-        Err(ConfigError::NotOpened { reason }.into())
+        Err(InitError::Config(not_opened(&reason)))
     }
 
     /// Deletes the stored pre-init addresses, because the member's configuration has them now.

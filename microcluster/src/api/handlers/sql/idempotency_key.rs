@@ -8,14 +8,13 @@ use microcluster_client::Outcome;
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
 use crate::api::idempotency_key::{Key, KeySyntax};
-use crate::api::internal_error_mapping::of_given_sql;
 use crate::api::openapi::Describe;
 use crate::api::tracking::undone;
 use crate::cluster::request_records::Certainty;
 use crate::db::{
     self, AsInternal, Database, KeyReused, QueryResult, SentKey, Statement, Undone, WriteForm, WriteOptions,
 };
-use crate::error::Error;
+use crate::error::{Error, of_given_sql};
 
 /// A unique string such as a UUID, or `CLIENT:NUMBER`: a name that a client has chosen, and the number of its write.
 pub(in crate::api) struct IdempotencyKey {

@@ -18,10 +18,9 @@ use crate::api::auth::revocation::CancelOnDisconnect;
 use crate::api::auth::sql_access::CallerDatabase;
 use crate::api::context::RequestContext;
 use crate::api::extract::{Body, Flags};
-use crate::api::internal_error_mapping::of_given_sql;
 use crate::api::limits::admission_control::client_key;
 use crate::db::{Database, QueryResult, Session, Statement, StatementResult, written_rows};
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, of_given_sql};
 
 const SESSION: HeaderName = HeaderName::from_static("microcluster-session");
 const TRANSACTION: HeaderName = HeaderName::from_static("microcluster-transaction");

@@ -4,11 +4,12 @@
 
 use microcluster_client::{CaUpdate, CertificateName, ClusterTrust};
 
-use super::{CLUSTER, CertificateRow, Certificates, InstallError, RenewError, all, put};
+use super::{CLUSTER, CertificateRow, Certificates, InstallError, all, put};
 use crate::db::{self, Consistency, Transaction};
+use crate::error::Error;
 use crate::state_dir::{MODE_PUBLIC, write_file};
 use crate::tasks::{TaskLost, blocking};
-use crate::tls::{CaSettings, CaSettingsError, Certificate, SharedPair, listener_names, with_generated_encoding};
+use crate::tls::{CaSettings, Certificate, SharedPair, listener_names, with_generated_encoding};
 
 const SELECT: &str = "SELECT * FROM core_certificates WHERE name = ?1";
 const SET_ENABLED: &str = "UPDATE core_certificates SET is_ca_enabled = ?2 WHERE name = ?1";
@@ -27,7 +28,7 @@ impl Certificates {
     }
 
     /// Changes the settings on all members, like [`Certificates::set`].
-    pub async fn change_ca(&self, update: CaUpdate) -> Result<ClusterTrust, RenewError> {
+    pub async fn change_ca(&self, update: CaUpdate) -> Result<ClusterTrust, Error> {
         let row = match update.is_dry_run {
             true => {
                 let row = self.cluster_row(Consistency::Linearizable).await?;
@@ -40,7 +41,7 @@ impl Certificates {
     }
 
     /// Enables the full mode during a bootstrap.
-    pub async fn bootstrap_ca(&self, names: Vec<CertificateName>) -> Result<(), RenewError> {
+    pub async fn bootstrap_ca(&self, names: Vec<CertificateName>) -> Result<(), Error> {
         self.store_ca(move |settings, _| settings.for_bootstrap(&names)).await.map(drop)
     }
 
@@ -103,8 +104,8 @@ impl Certificates {
     /// Changes the settings in a transaction, so that concurrent changes keep each other's names.
     async fn store_ca(
         &self,
-        change: impl Fn(CaSettings, &Certificate) -> Result<CaSettings, CaSettingsError> + Send + Sync + 'static,
-    ) -> Result<CertificateRow, RenewError> {
+        change: impl Fn(CaSettings, &Certificate) -> Result<CaSettings, Error> + Send + Sync + 'static,
+    ) -> Result<CertificateRow, Error> {
         let installed = self.installed_row();
         let store = move |tx: &Transaction<'_>| {
             let row = match tx.query_optional(SELECT, [CLUSTER], CertificateRow::from_row)? {

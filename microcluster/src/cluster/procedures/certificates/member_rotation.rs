@@ -19,7 +19,7 @@ use crate::cluster::procedures::certificates::Certificates;
 use crate::cluster::procedures::upgrade::Upgrades;
 use crate::cluster::tables::members;
 use crate::db::{self, Consistency};
-use crate::error::Chain;
+use crate::error::{Chain, Error};
 use crate::state_dir::{FileError, SERVER_TRUSTED, StateDir, read_pem_file, remove_file, sync_directory};
 use crate::state_files;
 use crate::supervisor::{Attempt, Period, Periodic, Schedule, Task};
@@ -263,4 +263,19 @@ fn remove_next(dir: &StateDir) -> Result<(), FileError> {
     // Remove the certificate first, because the other files mean nothing without it.
     [paths.certificate, paths.key, paths.authority].iter().try_for_each(|path| remove_file(path).map(drop))?;
     sync_directory(dir.path())
+}
+
+impl From<RenewalError> for Error {
+    fn from(error: RenewalError) -> Error {
+        let message = error.to_string();
+        match error {
+            RenewalError::Given { .. } | RenewalError::OtherName { .. } | RenewalError::Taken { .. } => {
+                Error::conflict(message)
+            }
+            RenewalError::Database(source) => source.into(),
+            RenewalError::Lost(lost) => lost.into(),
+            RenewalError::Files(_) | RenewalError::File(_) => Error::of_file(&error),
+            RenewalError::KeyPair(_) | RenewalError::Tls(_) => Error::internal(message).caused_by(error),
+        }
+    }
 }

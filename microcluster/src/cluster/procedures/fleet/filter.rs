@@ -10,30 +10,11 @@ use serde::Serialize;
 
 use crate::cluster::local::LocalMember;
 use crate::cluster::observation::liveness::Liveness;
-use crate::db;
+use crate::error::Error;
 
 /// The time since the last heartbeat of a member that has never responded. It is capped because CEL's durations are
 /// limited.
 const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
-
-/// Why a list was not filtered.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum FilterError {
-    #[cfg(feature = "filters")]
-    #[error("invalid filter: {reason}")]
-    Wrong { reason: String },
-    #[cfg(not(feature = "filters"))]
-    #[error(
-        "this daemon was built without filters; select by labels, as `microctl cluster list -l KEY=VALUE` does, or \
-         build the daemon with the feature `filters` of the crate microcluster"
-    )]
-    Missing,
-    #[error("cannot read the list")]
-    Database(#[from] db::Error),
-    #[cfg(feature = "filters")]
-    #[error(transparent)]
-    Lost(#[from] crate::tasks::TaskLost),
-}
 
 /// A member as filters see it.
 #[derive(Serialize)]
@@ -44,11 +25,7 @@ struct FilteredMember {
 }
 
 /// The members for which a filter is true.
-pub async fn members_where(
-    local: &LocalMember,
-    liveness: &Liveness,
-    filter: String,
-) -> Result<Vec<Member>, FilterError> {
+pub async fn members_where(local: &LocalMember, liveness: &Liveness, filter: String) -> Result<Vec<Member>, Error> {
     let begun = Instant::now();
     let reports = liveness.members().await?;
     let (responded, now) = (begun.elapsed(), local.now());
@@ -77,8 +54,12 @@ pub(crate) async fn matching<T: Serialize + Send + 'static>(
     _subject: Subject,
     _filter: String,
     _elements: Vec<T>,
-) -> Result<Vec<T>, FilterError> {
-    Err(FilterError::Missing)
+) -> Result<Vec<T>, Error> {
+    Err(Error::new(
+        http::StatusCode::NOT_IMPLEMENTED,
+        "this daemon was built without filters; select by labels, as `microctl cluster list -l KEY=VALUE` does, or \
+         build the daemon with the feature `filters` of the crate microcluster",
+    ))
 }
 
 #[cfg(feature = "filters")]
@@ -88,7 +69,7 @@ pub(crate) use engine::matching;
 mod engine {
     use microcluster_rules::{Budget, Environment, EvaluationError, Rule, Type};
 
-    use super::{FilterError, Serialize, Subject};
+    use super::{Error, Serialize, Subject};
     use crate::tasks::blocking;
 
     /// Longest filter, in bytes.
@@ -148,13 +129,13 @@ mod engine {
         subject: Subject,
         filter: String,
         elements: Vec<T>,
-    ) -> Result<Vec<T>, FilterError> {
+    ) -> Result<Vec<T>, Error> {
         // Use a blocking thread, because an expensive filter takes noticeable CPU time.
         blocking("filter", move || filtered(subject, &filter, elements)).await?
     }
 
-    fn filtered<T: Serialize>(subject: Subject, filter: &str, elements: Vec<T>) -> Result<Vec<T>, FilterError> {
-        let wrong = |reason: String| FilterError::Wrong { reason };
+    fn filtered<T: Serialize>(subject: Subject, filter: &str, elements: Vec<T>) -> Result<Vec<T>, Error> {
+        let wrong = |reason: String| Error::bad_request(format!("invalid filter: {reason}"));
         if filter.len() > LENGTH_MAX {
             return Err(wrong(format!("it has {} bytes; at most {LENGTH_MAX} are allowed", filter.len())));
         }

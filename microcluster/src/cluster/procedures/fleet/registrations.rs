@@ -20,9 +20,9 @@ use crate::cluster::procedures::fleet::Fleet;
 use crate::cluster::procedures::fleet::tickets::{self, TicketRow};
 use crate::cluster::tables::members::{self, MemberRow};
 use crate::cluster::tables::registrations::{self as table, all, waiting};
-use crate::cluster::tables::tokens::{self, AddError};
-use crate::db::{self, Consistency, Transaction};
-use crate::error::Chain;
+use crate::cluster::tables::tokens::{self};
+use crate::db::{self, AsInternal, Consistency, Transaction};
+use crate::error::{Chain, Error};
 use crate::join_token;
 use crate::supervisor::{Attempt, FirstRun, Period, Periodic, RetryPolicy, Schedule, Task};
 
@@ -75,48 +75,6 @@ pub(crate) struct Approved {
     pub token: Secret,
 }
 
-/// Why a machine was not registered, approved or rejected.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum RegisterError {
-    #[error("connect with the certificate of the machine that registers")]
-    NoCertificate,
-    #[error("unknown ticket: it was revoked; replace it with a new one from `microctl tickets add`")]
-    UnknownTicket,
-    #[error("{reason}; replace it with a new one from `microctl tickets add`")]
-    ClosedTicket { reason: String },
-    #[error("this machine was rejected; to admit it, run `microctl cluster approve {}` on a member", short(.machine))]
-    Rejected { machine: Fingerprint },
-    #[error(
-        "this machine has the key of the member {member}. If its image was created from a machine that had \
-         already registered, delete the state directory here; if this machine was reset locally, remove that \
-         member"
-    )]
-    IsMember { member: Name },
-    #[error(
-        "another machine is registering with the same key: the image was created from a machine that had already \
-         registered. Delete the state directory on both machines and in the image"
-    )]
-    Twins,
-    #[error("{REGISTRATIONS_MAX} machines are already waiting or rejected; approve them, or revoke their tickets")]
-    TooMany,
-    #[error("no machine {} has registered; `microctl cluster waiting` shows the machines", short(.machine))]
-    NotFound { machine: Fingerprint },
-    #[error("the machine is already the member {member}; remove it with `microctl cluster remove {member}`")]
-    HasJoined { member: Name },
-    #[error("the machine is already joining as {name}; to give it another name, refuse it first")]
-    JoinsAs { name: Name },
-    #[error(transparent)]
-    Name(AddError),
-    #[error("cannot read or change the registrations")]
-    Database(#[source] db::Error),
-}
-
-impl From<db::Error> for RegisterError {
-    fn from(error: db::Error) -> RegisterError {
-        error.downcast::<RegisterError>().unwrap_or_else(RegisterError::Database)
-    }
-}
-
 /// The prefix of a fingerprint that commands accept.
 fn short(machine: &Fingerprint) -> String {
     machine.to_string().chars().take(12).collect()
@@ -158,30 +116,42 @@ impl Situation {
     }
 
     /// Rejects a machine, or returns the record to store for it.
-    fn decide(
-        &self,
-        fingerprint: Fingerprint,
-        request: &RegistrationRequest,
-    ) -> Result<RegistrationRecord, RegisterError> {
+    fn decide(&self, fingerprint: Fingerprint, request: &RegistrationRequest) -> Result<RegistrationRecord, Error> {
         if let Some(member) = &self.member {
-            return Err(RegisterError::IsMember { member: member.clone() });
+            return Err(Error::conflict(format!(
+                "this machine has the key of the member {member}. If its image was created from a machine that had \
+                 already registered, delete the state directory here; if this machine was reset locally, remove that \
+                 member"
+            )));
         }
         match &self.machine {
             Some(machine) if machine.state == RegistrationState::Refused => {
-                return Err(RegisterError::Rejected { machine: fingerprint });
+                return Err(Error::forbidden(format!(
+                    "this machine was rejected; to admit it, run `microctl cluster approve {}` on a member",
+                    short(&fingerprint)
+                )));
             }
             Some(machine) if machine.state == RegistrationState::Approved => return Ok(machine.clone()),
             _ => {}
         }
-        let Some(ticket) = &self.ticket else { return Err(RegisterError::UnknownTicket) };
+        let Some(ticket) = &self.ticket else {
+            return Err(Error::forbidden(
+                "unknown ticket: it was revoked; replace it with a new one from `microctl tickets add`",
+            ));
+        };
         let before = self.machine.as_ref().filter(|machine| machine.ticket == ticket.record.name);
         if before.is_none() {
             // A machine that is already waiting has been counted against the ticket's uses.
             if let Some(reason) = &self.closed {
-                return Err(RegisterError::ClosedTicket { reason: reason.clone() });
+                return Err(Error::forbidden(format!(
+                    "{reason}; replace it with a new one from `microctl tickets add`"
+                )));
             }
             if self.machine.is_none() && self.registered >= REGISTRATIONS_MAX {
-                return Err(RegisterError::TooMany);
+                return Err(Error::unavailable(format!(
+                    "{REGISTRATIONS_MAX} machines are already waiting or rejected; approve them, or revoke their \
+                     tickets"
+                )));
             }
         }
         let (name, ticket_name) = (request.name.clone(), ticket.record.name.clone());
@@ -201,8 +171,9 @@ impl Fleet {
         &self,
         machine: Option<Fingerprint>,
         request: RegistrationRequest,
-    ) -> Result<RegistrationResponse, RegisterError> {
-        let machine = machine.ok_or(RegisterError::NoCertificate)?;
+    ) -> Result<RegistrationResponse, Error> {
+        let machine =
+            machine.ok_or_else(|| Error::forbidden("connect with the certificate of the machine that registers"))?;
         let (sent_request, now) = (request.clone(), self.local.now());
         let read = move |db: &Connection| {
             let (tickets, machines, members) = (tickets::all(db)?, all(db, now)?, members::all(db)?);
@@ -216,7 +187,10 @@ impl Fleet {
         let wanted = situation.decide(machine, &request)?;
         // Record the poll only after the checks, because machines without a ticket must not fill the leader's memory.
         if let Err(DuplicateKey) = self.heard.note(machine, request.run, Instant::now()) {
-            return Err(RegisterError::Twins);
+            return Err(Error::conflict(
+                "another machine is registering with the same key: the image was created from a machine that had \
+                 already registered. Delete the state directory on both machines and in the image",
+            ));
         }
         let mut approved = situation.secret.zip(situation.machine.as_ref().and_then(|row| row.joins_as.clone()));
         if situation.machine.as_ref() != Some(&wanted) {
@@ -224,7 +198,7 @@ impl Fleet {
                 let (tickets, machines, members) =
                     (tickets::all_in(tx)?, table::all_in(tx, now)?, members::all_in(tx)?);
                 let situation = Situation::new(machine, &request, tickets, machines, &members, now);
-                let wanted = situation.decide(machine, &request).map_err(db::Error::other)?;
+                let wanted = situation.decide(machine, &request)?;
                 if wanted.state == RegistrationState::Approved {
                     return Ok(None);
                 }
@@ -233,7 +207,7 @@ impl Fleet {
                 let was_removed = table::was_removed(tx, machine)?;
                 (approves && !was_removed).then(|| approve(tx, machine, None, now)).transpose()
             };
-            approved = self.system_db.local_transaction(record).await?;
+            approved = self.system_db.internal().try_local_transaction(record).await?;
             self.local.reached("machine registered");
             tracing::info!(
                 machine = %wanted.fingerprint, name = %wanted.name, address = %wanted.address, ticket = %wanted.ticket,
@@ -251,45 +225,48 @@ impl Fleet {
     }
 
     /// The machines that have registered but not yet joined, oldest first.
-    pub async fn registrations(&self) -> Result<Vec<RegistrationRecord>, RegisterError> {
+    pub async fn registrations(&self) -> Result<Vec<RegistrationRecord>, Error> {
         let now = self.local.now();
         let rows = self.system_db.read(Consistency::Linearizable, move |db| all(db, now)).await?;
         Ok(rows.into_iter().map(|row| row.record).collect())
     }
 
     /// Approves a machine, which then gets a join token. Idempotent.
-    pub async fn approve(&self, machine: Fingerprint, given: Approval) -> Result<RegistrationRecord, RegisterError> {
+    pub async fn approve(&self, machine: Fingerprint, given: Approval) -> Result<RegistrationRecord, Error> {
         let now = self.local.now();
         let approve = move |tx: &Transaction<'_>| {
             approve(tx, machine, given.name.clone(), now)?;
-            table::find(tx, machine, now)
+            Ok::<_, Error>(table::find(tx, machine, now)?)
         };
-        let row = self.system_db.local_transaction(approve).await?.ok_or(RegisterError::NotFound { machine })?;
+        let row = self.system_db.internal().try_local_transaction(approve).await?.ok_or_else(|| no_machine(machine))?;
         self.local.reached("machine approved");
         tracing::info!(%machine, joins_as = ?row.record.joins_as, "a machine was approved");
         Ok(row.record)
     }
 
     /// Rejects a machine. If it is joining, the reconciler drops it.
-    pub async fn reject(&self, machine: Fingerprint) -> Result<(), RegisterError> {
+    pub async fn reject(&self, machine: Fingerprint) -> Result<(), Error> {
         let reject = move |tx: &Transaction<'_>| {
             let is_member = |row: &MemberRow| row.role.is_full() && row.marks.machine == Some(machine);
             if let Some(member) = members::all_in(tx)?.into_iter().find(is_member) {
-                return Err(db::Error::other(RegisterError::HasJoined { member: member.identity.name }));
+                return Err(Error::conflict(format!(
+                    "the machine is already the member {member}; remove it with `microctl cluster remove {member}`",
+                    member = member.identity.name
+                )));
             }
             match table::reject(tx, machine)? {
                 true => Ok(()),
-                false => Err(db::Error::other(RegisterError::NotFound { machine })),
+                false => Err(no_machine(machine)),
             }
         };
-        self.system_db.local_transaction(reject).await?;
+        self.system_db.internal().try_local_transaction(reject).await?;
         self.local.wake_reconciler();
         tracing::info!(%machine, "a machine was rejected");
         Ok(())
     }
 
     /// Deletes the registrations of machines that have not polled this leader for a day.
-    async fn delete_stale_registrations(&self) -> Result<(), RegisterError> {
+    async fn delete_stale_registrations(&self) -> Result<(), db::Error> {
         let now = self.local.now();
         let rows = self.system_db.read(Consistency::Local, move |db| all(db, now)).await?;
         let machines = rows.iter().map(|row| row.record.fingerprint);
@@ -314,11 +291,13 @@ fn approve(
     machine: Fingerprint,
     given: Option<Name>,
     now: Timestamp,
-) -> Result<(Secret, Name), db::Error> {
-    let row = table::find(tx, machine, now)?.ok_or_else(|| db::Error::other(RegisterError::NotFound { machine }))?;
+) -> Result<(Secret, Name), Error> {
+    let row = table::find(tx, machine, now)?.ok_or_else(|| no_machine(machine))?;
     if let (Some(secret), Some(name)) = (row.secret, &row.record.joins_as) {
         return match given {
-            Some(given) if given != *name => Err(db::Error::other(RegisterError::JoinsAs { name: name.clone() })),
+            Some(given) if given != *name => Err(Error::conflict(format!(
+                "the machine is already joining as {name}; to give it another name, refuse it first"
+            ))),
             _ => Ok((secret, name.clone())),
         };
     }
@@ -328,10 +307,7 @@ fn approve(
     };
     let secret = join_token::new_secret();
     let expires_at = now.checked_add(TOKEN_LIFETIME).unwrap_or(now);
-    tokens::add(tx, &name, &secret, expires_at, now).map_err(|e| match e.downcast::<AddError>() {
-        Ok(rejected) => db::Error::other(RegisterError::Name(rejected)),
-        Err(e) => e,
-    })?;
+    tokens::add(tx, &name, &secret, expires_at, now)?;
     let token = tx.last_insert_rowid();
     if !row.was_approved {
         tickets::note_use(tx, &row.record.ticket)?;
@@ -393,4 +369,11 @@ impl Periodic for RegistrationExpiry {
         }
         Attempt::Succeeded
     }
+}
+
+fn no_machine(machine: Fingerprint) -> Error {
+    Error::not_found(format!(
+        "no machine {} has registered; `microctl cluster waiting` shows the machines",
+        short(&machine)
+    ))
 }

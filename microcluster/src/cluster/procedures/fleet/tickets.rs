@@ -15,8 +15,9 @@ use crate::cluster::tables::columns::{labels, parsed, time};
 use crate::cluster::tables::marks::{self, labels_json, role_json};
 use crate::cluster::tables::{registrations, schema};
 use crate::db::{self, AsInternal, Consistency, Level, Transaction};
+use crate::error::Error;
 use crate::join_token;
-use crate::tls::{Generate, KeyPair, KeyPairError, TICKET_SERVER_NAME};
+use crate::tls::{Generate, KeyPair, TICKET_SERVER_NAME};
 
 /// The lifetime of a ticket whose request states none.
 const DEFAULT_LIFETIME: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -33,33 +34,6 @@ pub struct TicketRow {
     pub secret: Fingerprint,
 }
 
-/// Why a ticket was not created or revoked.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum TicketError {
-    #[error("the ticket {name} already exists; revoke it with `microctl tickets revoke {name}`, or use another name")]
-    NameTaken { name: Name },
-    #[error("there is no ticket {name}; `microctl tickets list` shows the tickets")]
-    NotFound { name: Name },
-    #[error("a ticket with automatic approval needs an expiry and a number of uses")]
-    NoLimits,
-    #[error("cannot give a ticket a role: {}", schema::UPGRADING)]
-    Upgrading,
-    #[error("the ticket would expire after the year 9999; give a shorter time, or 0 for one that never expires")]
-    ExpiresTooLate,
-    #[error("too many {what}: {count}; at most {max} are allowed")]
-    TooMany { what: &'static str, count: u64, max: u64 },
-    #[error("cannot generate the ticket key: {0}")]
-    KeyPair(#[from] KeyPairError),
-    #[error("cannot read or change the tickets")]
-    Database(#[source] db::Error),
-}
-
-impl From<db::Error> for TicketError {
-    fn from(error: db::Error) -> TicketError {
-        error.downcast::<TicketError>().unwrap_or_else(TicketError::Database)
-    }
-}
-
 impl TicketRow {
     /// Why no more machines can register with this ticket; `None` if they can.
     pub fn closed(&self, waiting: u64, now: Timestamp) -> Option<String> {
@@ -74,7 +48,7 @@ impl TicketRow {
 
 impl Fleet {
     /// The tickets, by name.
-    pub async fn tickets(&self) -> Result<Vec<TicketRecord>, TicketError> {
+    pub async fn tickets(&self) -> Result<Vec<TicketRecord>, Error> {
         let now = self.local.now();
         let read = move |db: &Connection| Ok((all(db)?, registrations::all(db, now)?));
         let (rows, machines) = self.system_db.read(Consistency::Linearizable, read).await?;
@@ -86,42 +60,50 @@ impl Fleet {
     }
 
     /// Creates a ticket, and returns it in encoded form.
-    pub async fn add_ticket(&self, request: TicketRequest) -> Result<Secret, TicketError> {
+    pub async fn add_ticket(&self, request: TicketRequest) -> Result<Secret, Error> {
         let lifetime = request.expire_after.unwrap_or(DEFAULT_LIFETIME);
         if request.approve && (lifetime.is_zero() || request.uses == 0) {
-            return Err(TicketError::NoLimits);
+            return Err(Error::bad_request("a ticket with automatic approval needs an expiry and a number of uses"));
         }
         if request.labels.len() > LABELS_MAX {
             let (count, max) = (request.labels.len() as u64, LABELS_MAX as u64);
-            return Err(TicketError::TooMany { what: "labels", count, max });
+            return Err(too_many("labels", count, max));
         }
         let domain = request.failure_domain.filter(|domain| *domain != 0);
         if request.role.is_some() && !self.system_db.internal().has_version(Level::SAFE_DEFAULTS) {
-            return Err(TicketError::Upgrading);
+            return Err(Error::unavailable(format!("cannot give a ticket a role: {}", schema::UPGRADING)));
         }
         // The column is a signed integer.
-        let too_many = TicketError::TooMany { what: "uses", count: request.uses, max: i64::MAX.unsigned_abs() };
-        let uses_max = i64::try_from(request.uses).map_err(|_| too_many)?;
+        let uses_max =
+            i64::try_from(request.uses).map_err(|_| too_many("uses", request.uses, i64::MAX.unsigned_abs()))?;
         let now = self.local.now();
         let expires_at = match lifetime {
             Duration::ZERO => Timestamp::ZERO,
-            after => now.checked_add(after).ok_or(TicketError::ExpiresTooLate)?,
+            after => now.checked_add(after).ok_or_else(|| {
+                Error::bad_request(
+                    "the ticket would expire after the year 9999; give a shorter time, or 0 for one that never expires",
+                )
+            })?,
         };
         let secret = join_token::new_secret();
         let hash = Fingerprint::of_der(secret.expose().as_bytes());
-        let fresh = KeyPair::generate(&Generate { name: TICKET_SERVER_NAME, addresses: &[] })?;
+        let fresh = KeyPair::generate(&Generate { name: TICKET_SERVER_NAME, addresses: &[] })
+            .map_err(|e| Error::internal(format!("cannot generate the ticket key: {e}")).caused_by(e))?;
         let wanted = request.clone();
         let add = move |tx: &Transaction<'_>| {
             let names: Vec<Name> = tx.query("SELECT name FROM core_cluster_tickets", (), |row| parsed(row, 0))?;
             let name = &wanted.name;
             if names.contains(name) {
-                return Err(db::Error::other(TicketError::NameTaken { name: name.clone() }));
+                return Err(Error::conflict(format!(
+                    "the ticket {name} already exists; revoke it with `microctl tickets revoke {name}`, or use another \
+                     name"
+                )));
             }
             let fresh_pair = || (fresh.certificate.pem.clone(), fresh.key_pem().expose().to_owned());
             let (certificate, key) = tx.query_optional(SELECT_KEY, (), key_pair)?.unwrap_or_else(fresh_pair);
             if names.len() >= TICKETS_MAX && !evict_expired(tx, now)? {
                 let (count, max) = (names.len() as u64 + 1, TICKETS_MAX as u64);
-                return Err(db::Error::other(TicketError::TooMany { what: "tickets", count, max }));
+                return Err(too_many("tickets", count, max));
             }
             let expiry = if expires_at.is_zero() { 0 } else { expires_at.unix_seconds() };
             tx.execute(
@@ -147,7 +129,7 @@ impl Fleet {
             }
             Ok(certificate)
         };
-        let certificate = self.system_db.local_transaction(add).await?;
+        let certificate = self.system_db.internal().try_local_transaction(add).await?;
         self.refresh_ticket_key().await?;
         let fingerprint = Fingerprint::of_pem(&certificate).map_err(db::Error::other)?;
         let mut addresses = request.addresses;
@@ -164,9 +146,9 @@ impl Fleet {
     }
 
     /// Revokes a ticket, and deletes the registrations that are waiting with it.
-    pub async fn revoke_ticket(&self, name: Name) -> Result<(), TicketError> {
+    pub async fn revoke_ticket(&self, name: Name) -> Result<(), Error> {
         let revoked = name.clone();
-        self.system_db.local_transaction(move |tx| revoke(tx, &revoked)).await?;
+        self.system_db.internal().try_local_transaction(move |tx| revoke(tx, &revoked)).await?;
         tracing::info!(ticket = %name, "a ticket was revoked");
         Ok(())
     }
@@ -195,16 +177,16 @@ pub fn all_in(tx: &Transaction<'_>) -> Result<Vec<TicketRow>, db::Error> {
     tx.query(SELECT, (), from_row)
 }
 
-fn revoke(tx: &Transaction<'_>, name: &Name) -> Result<(), db::Error> {
+fn revoke(tx: &Transaction<'_>, name: &Name) -> Result<(), Error> {
     registrations::forget_ticket(tx, name)?;
     match tx.execute("DELETE FROM core_cluster_tickets WHERE name = ?1", [name.as_str()])? {
-        0 => Err(db::Error::other(TicketError::NotFound { name: name.clone() })),
+        0 => Err(Error::not_found(format!("there is no ticket {name}; `microctl tickets list` shows the tickets"))),
         _ => Ok(()),
     }
 }
 
 /// Revokes the ticket that expired first. Returns whether there is one.
-fn evict_expired(tx: &Transaction<'_>, now: Timestamp) -> Result<bool, db::Error> {
+fn evict_expired(tx: &Transaction<'_>, now: Timestamp) -> Result<bool, Error> {
     let sql =
         "SELECT name FROM core_cluster_tickets WHERE expires_at BETWEEN 1 AND ?1 ORDER BY expires_at, name LIMIT 1";
     let Some(name) = tx.query_optional(sql, [now.unix_seconds()], |row| parsed(row, 0))? else { return Ok(false) };
@@ -232,6 +214,10 @@ fn from_row(row: &Row<'_>) -> rusqlite::Result<TicketRow> {
     Ok(TicketRow { record, secret: parsed(row, 1)? })
 }
 
+fn too_many(what: &str, count: u64, max: u64) -> Error {
+    Error::bad_request(format!("too many {what}: {count}; at most {max} are allowed"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -240,7 +226,7 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn only_expired_tickets_are_evicted_and_the_oldest_first() {
         let (_cluster, db) = schema::database().await;
-        let remaining = db.local_transaction(|tx| {
+        let remaining = db.internal().try_local_transaction(|tx| {
             let sql = "INSERT INTO core_cluster_tickets \
                        (name, secret, certificate, key, created_at, expires_at, uses_max, uses, labels, approve) \
                        VALUES (?1, ?1, '', '', 1, ?2, 0, 0, '{}', 0)";
@@ -252,7 +238,7 @@ mod tests {
                 let sql = "SELECT group_concat(name, '' ORDER BY name) FROM core_cluster_tickets";
                 remaining.push(tx.query_row(sql, (), |row| row.get::<_, String>(0))?);
             }
-            Ok(remaining)
+            Ok::<_, Error>(remaining)
         });
         assert_eq!(remaining.await.unwrap(), ["abd", "ad"]);
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use microcluster_client::{Address, JoinRequest, JoinResponse, MemberLocal, Name, Secret, Timestamp};
+use microcluster_client::{JoinRequest, JoinResponse, MemberLocal, Name, Secret, Timestamp};
 use tokio::sync::{Mutex, Semaphore};
 
 use crate::cluster::hooks::calls::{HookCalls, HookError};
@@ -21,6 +21,7 @@ use crate::cluster::tables::members::{self, MemberRow, NewMember, RowRole};
 use crate::cluster::tables::registrations;
 use crate::cluster::tables::tokens::{self, InvalidToken};
 use crate::db::{self, AsInternal, Consistency, Database, Level, NodeId, SchemaObject};
+use crate::error::Error;
 use crate::tls::{Certificate, CertificateError};
 
 /// The maximum number of joiners that wait for their turn in an open request. Further joiners retry, because open
@@ -30,44 +31,6 @@ const QUEUED_MAX: usize = 24;
 const LEARNERS_MAX: usize = 16;
 /// The additional time for a joiner's handshake while other joins keep this leader busy.
 const BURST_ALLOWANCE: Duration = Duration::from_secs(5);
-
-/// Why a joiner was not admitted.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum AdmitError {
-    #[error(transparent)]
-    Address(#[from] microcluster_client::AddressError),
-    #[error("the certificate of the joining daemon cannot be used: {0}")]
-    Certificate(#[from] CertificateError),
-    #[error(
-        "the certificate of the joining daemon is for {names}, not for {name}; it must carry the name in the join token"
-    )]
-    CertificateName { name: Name, names: String },
-    #[error(transparent)]
-    Rejected(#[from] Rejection),
-    #[error(
-        "the leader {leader} cannot connect to {address}, the address given for {name}: {reason}. Nothing was \
-         changed, and the token is still valid: use it again with an address at which all members can reach this \
-         daemon"
-    )]
-    Unreachable { leader: Name, name: Name, address: Address, reason: ReachabilityError },
-    /// The joiner was rejected because of a date, and one of the two clocks is wrong.
-    #[error(
-        "{refused}. The clock of this daemon is {difference} that of the leader {leader}: correct the wrong clock \
-         and try again"
-    )]
-    Clock { refused: Box<AdmitError>, leader: Name, difference: ClockDifference },
-    #[error("{name} has joined with this token and is becoming a member; wait for it to finish")]
-    AlreadyVotes { name: Name },
-    #[error(
-        "{name} is already joining with this token; if that join was abandoned, the token can be used again in a \
-         minute"
-    )]
-    InProgress { name: Name },
-    #[error("the leader is busy with other joins or a long transaction; see `microctl status`, and try again")]
-    Queued,
-    #[error("cannot admit {name}")]
-    Database { name: Name, source: db::Error },
-}
 
 /// Why a joiner was not confirmed or dropped.
 #[derive(Debug, thiserror::Error)]
@@ -83,8 +46,8 @@ pub(crate) enum ConfirmError {
     /// A hook failed, and the join was undone completely.
     #[error("{hook}")]
     Hook { name: Name, hook: HookError },
-    #[error("cannot confirm the join of {name}")]
-    Database { name: Name, source: db::Error },
+    #[error(transparent)]
+    Database(#[from] db::Error),
 }
 
 /// Additional data that a joiner sends with its request.
@@ -98,17 +61,6 @@ pub(crate) struct JoinerState {
     pub sqlite: Option<u64>,
     /// The versions that it sends in the request body.
     pub further: JoinerVersions,
-}
-
-impl AdmitError {
-    /// Whether a wrong clock may be the reason.
-    fn depends_on_clock(&self) -> bool {
-        matches!(
-            self,
-            AdmitError::Certificate(CertificateError::Dates(_))
-                | AdmitError::Rejected(Rejection::Token(InvalidToken::Expired { .. }))
-        )
-    }
 }
 
 /// Coordinates the admission of joining and rebuilt members.
@@ -152,53 +104,60 @@ impl Joins {
     }
 
     /// Admits a joiner: checks its token and inserts its row with a new id.
-    pub async fn admit(&self, request: JoinRequest, joiner: JoinerState) -> Result<JoinResponse, AdmitError> {
-        let clock_ms = joiner.clock_ms;
-        let refused = match self.admit_now(request, joiner).await {
-            Err(refused) if refused.depends_on_clock() => refused,
-            other => return other,
+    pub async fn admit(&self, request: JoinRequest, state: JoinerState) -> Result<JoinResponse, Error> {
+        let clock_hint = self.clock_hint(state.clock_ms);
+        request.address.cluster().map_err(|e| Error::bad_request(e.to_string()))?;
+        let unusable = |error: CertificateError| {
+            let hint = if matches!(error, CertificateError::Dates(_)) { clock_hint.as_str() } else { "" };
+            Error::bad_request(format!("the certificate of the joining daemon cannot be used: {error}{hint}"))
         };
-        let own_ms = self.local.now().unix_seconds().saturating_mul(1_000);
-        let clock_ms = clock_ms.map(|ms| i64::try_from(ms).unwrap_or(i64::MAX));
-        let difference = clock_ms.and_then(|clock_ms| ClockDifference::between(clock_ms, own_ms));
-        let Some(difference) = difference else { return Err(refused) };
-        Err(AdmitError::Clock { refused: Box::new(refused), leader: self.local.name.clone(), difference })
-    }
-
-    async fn admit_now(&self, request: JoinRequest, state: JoinerState) -> Result<JoinResponse, AdmitError> {
-        request.address.cluster()?;
-        let certificate = Certificate::parse(&request.certificate)?;
-        certificate.check_dates(self.local.now()).map_err(CertificateError::from)?;
+        let certificate = Certificate::parse(&request.certificate).map_err(unusable)?;
+        certificate.check_dates(self.local.now()).map_err(|e| unusable(e.into()))?;
         if !certificate.carries(request.name.as_str()) {
             let names = match certificate.names() {
                 [] => "no name".to_owned(),
                 names => names.join(", "),
             };
-            return Err(AdmitError::CertificateName { name: request.name, names });
+            return Err(Error::bad_request(format!(
+                "the certificate of the joining daemon is for {names}, not for {}; it must carry the name in the join \
+                 token",
+                request.name
+            )));
         }
         let sqlite = state.sqlite.unwrap_or(Level::FIRST_SQLITE);
         let joiner = Joiner::new(request, certificate.fingerprint, sqlite, state.further);
         let MemberLocal { name, address, .. } = joiner.identity.clone();
         // This check runs without the lock, so that rejected joiners do not delay others. It precedes the reachability
         // check, because the leader connects only to the holder of a valid token.
-        let replaces = matches!(self.check_admission(&joiner).await?.earlier, Some(Earlier::Other(_)));
-        let _place = self.applicants.enter(joiner.fingerprint).ok_or(AdmitError::Queued)?;
+        let replaces = matches!(self.check_admission(&joiner, &clock_hint).await?.earlier, Some(Earlier::Other(_)));
+        let _place = self.applicants.enter(joiner.fingerprint).ok_or_else(|| {
+            Error::new(
+                http::StatusCode::TOO_MANY_REQUESTS,
+                "the leader is busy with other joins or a long transaction; see `microctl status`, and try again",
+            )
+            .retry_after(1)
+        })?;
         if state.answering {
             let is_burst = || self.applicants.count() > 1 || !self.membership.confirming.lock().is_empty();
             let mut tried = check_reachability(address, joiner.fingerprint, self.local.extra_response_time).await;
             if tried == Err(ReachabilityError::TimedOut) && is_burst() {
                 tried = check_reachability(address, joiner.fingerprint, BURST_ALLOWANCE).await;
             }
-            let leader = self.local.name.clone();
-            tried.map_err(|reason| AdmitError::Unreachable { leader, name: name.clone(), address, reason })?;
+            let leader = &self.local.name;
+            tried.map_err(|reason| {
+                Error::bad_request(format!(
+                    "the leader {leader} cannot connect to {address}, the address given for {name}: {reason}. Nothing \
+                     was changed, and the token is still valid: use it again with an address at which all members can \
+                     reach this daemon"
+                ))
+            })?;
             self.local.reached("way back tried");
         }
-        let database = |source| AdmitError::Database { name: name.clone(), source };
         // A new row conflicts with no other change, so it need not wait behind joins and removals. Replacing one does.
         let membership = if replaces { Some(self.membership.changes.lock().await) } else { None };
         let status = self.system_db.status_watch();
         let (local, now, join) = (self.local.versions.clone(), self.local.now(), members::new_join());
-        let admitted = self.system_db.local_transaction(move |tx| {
+        let admitted = self.system_db.internal().try_local_transaction(move |tx| {
             let (tokens, members, cluster) = (tokens::all_in(tx)?, members::all_in(tx)?, db::level_in(tx)?);
             let schema = match eligibility::needs_schema(&members, &joiner) {
                 true => tx.query(SchemaObject::SELECT, (), SchemaObject::of_row)?,
@@ -206,22 +165,28 @@ impl Joins {
             };
             let situation =
                 Situation { tokens: &tokens, members: &members, schema: &schema, leader: &local, cluster, now };
-            let Admission { token_id, earlier } = eligibility::admit(&situation, &joiner)
-                .map_err(|rejection| db::Error::other(AdmitError::from(rejection)))?;
+            let Admission { token_id, earlier } =
+                eligibility::admit(&situation, &joiner).map_err(|rejection| rejected(&rejection, &clock_hint))?;
             // Read here, because the transaction may have waited behind other joins.
-            let (raft, name) = (status.borrow().clone(), || joiner.identity.name.clone());
+            let (raft, name) = (status.borrow().clone(), &joiner.identity.name);
             match earlier {
                 Some(Earlier::Same(id) | Earlier::Other(id)) if raft.voters.contains(&id) => {
-                    return Err(db::Error::other(AdmitError::AlreadyVotes { name: name() }));
+                    return Err(Error::conflict(format!(
+                        "{name} has joined with this token and is becoming a member; wait for it to finish"
+                    )));
                 }
                 // The joiner has a log under this id, and continues with the response that it got. If it has lost both,
                 // the leader drops it after the timeout, because an id must not come back without its log.
                 Some(Earlier::Same(id)) if raft.learners.contains(&id) => {
-                    return Err(db::Error::other(AdmitError::InProgress { name: name() }));
+                    return Err(Error::unavailable(format!(
+                        "{name} is already joining with this token; if that join was abandoned, the token can be used \
+                         again in a minute"
+                    ))
+                    .retry_after(10));
                 }
                 Some(Earlier::Same(id)) => return Ok(id),
                 Some(Earlier::Other(_)) if !replaces => {
-                    return Err(db::Error::Busy { detail: "another daemon has just used this token" });
+                    return Err(db::Error::Busy { detail: "another daemon has just used this token" }.into());
                 }
                 Some(Earlier::Other(id)) => drop(members::delete(tx, id, RowRole::Pending)?),
                 None => {}
@@ -232,37 +197,47 @@ impl Joins {
             registrations::mark_member(tx, token_id, id)?;
             Ok(id)
         });
-        let id = admitted.await.map_err(|e| e.downcast::<AdmitError>().unwrap_or_else(&database))?;
+        let id = admitted.await?;
         self.local.reached("admitted");
         drop(membership);
         self.local.wake_reconciler();
         // Trust the joiner before responding, because the joiner's next request is authenticated by its certificate.
-        self.trust_refresher.refresh().await.map_err(&database)?;
-        let rows = self.local.member_rows().await.map_err(&database)?;
+        self.trust_refresher.refresh().await?;
+        let rows = self.local.member_rows().await?;
         if let Some(joiner) = rows.iter().find(|row| row.id == id) {
             self.trust_refresher.introduce(&joiner.identity).await;
         }
         tracing::info!(member = %name, id, "admitted a joining member");
-        self.join_response(id, &rows).await.map_err(&database)
+        Ok(self.join_response(id, &rows).await?)
     }
 
     /// Checks whether a joiner would be admitted, without changing anything.
-    async fn check_admission(&self, joiner: &Joiner) -> Result<Admission, AdmitError> {
-        let database = |source| AdmitError::Database { name: joiner.identity.name.clone(), source };
+    async fn check_admission(&self, joiner: &Joiner, clock_hint: &str) -> Result<Admission, Error> {
         let read = |db: &rusqlite::Connection| Ok((tokens::all(db)?, members::all(db)?, db::level(db)?));
-        let (tokens, members, cluster) =
-            self.system_db.read(Consistency::Linearizable, read).await.map_err(database)?;
+        let (tokens, members, cluster) = self.system_db.read(Consistency::Linearizable, read).await?;
         let (leader, now) = (&self.local.versions, self.local.now());
         // Only the admission itself checks the schema, which can change until then.
         let situation = Situation { tokens: &tokens, members: &members, schema: &[], leader, cluster, now };
-        Ok(eligibility::admit(&situation, joiner)?)
+        eligibility::admit(&situation, joiner).map_err(|rejection| rejected(&rejection, clock_hint))
+    }
+
+    /// A suffix for rejections that a wrong clock can cause. It is empty if the joiner's clock agrees with this one.
+    fn clock_hint(&self, joiner_ms: Option<u64>) -> String {
+        let own_ms = self.local.now().unix_seconds().saturating_mul(1_000);
+        let joiner_ms = joiner_ms.map(|ms| i64::try_from(ms).unwrap_or(i64::MAX));
+        let Some(difference) = joiner_ms.and_then(|ms| ClockDifference::between(ms, own_ms)) else {
+            return String::new();
+        };
+        format!(
+            ". The clock of this daemon is {difference} that of the leader {}: correct the wrong clock and try again",
+            self.local.name
+        )
     }
 
     /// Makes an admitted joiner a member, or only a learner if it asks for that. Idempotent: a retry does the
     /// missing parts.
     pub async fn confirm(&self, name: Name, claim: Claim) -> Result<(), ConfirmError> {
         let Claim { member_id: id, secret, as_learner } = claim;
-        let database = |source| ConfirmError::Database { name: name.clone(), source };
         let in_progress = || ConfirmError::InProgress { name: name.clone() };
         let is_confirming = || self.membership.confirming.lock().contains(&id);
         let was_confirming = is_confirming();
@@ -279,7 +254,7 @@ impl Joins {
             match self.system_db.internal().add_learner(id, row.peer()).await {
                 // The transfer continues, and the joiner asks again.
                 Err(db::Error::OutcomeUnknown { .. }) => return Err(in_progress()),
-                added => added.map_err(database)?,
+                added => added?,
             }
             self.local.reached("learner");
         }
@@ -293,7 +268,7 @@ impl Joins {
             notified = Some(self.run_new_member_hooks(&row).await?);
         }
         let _membership = self.membership.changes.lock().await;
-        let roster = self.membership.roster_as_leader().await.map_err(database)?;
+        let roster = self.membership.roster_as_leader().await?;
         // The row may have been deleted or the token revoked meanwhile.
         let Some(row) = self.joining_row(&name, id, &secret).await? else { return Ok(()) };
         // The reconciler or another leader may have finished another join meanwhile.
@@ -308,7 +283,7 @@ impl Joins {
             // The joiner may have stopped meanwhile. A voter that does not respond could cost the cluster its quorum.
             return Err(in_progress());
         }
-        self.membership.make_member(&row).await.map_err(database)?;
+        self.membership.make_member(&row).await?;
         tracing::info!(member = %name, id, "a member joined");
         Ok(())
     }
@@ -317,10 +292,9 @@ impl Joins {
     /// before the hooks. The membership lock is not held meanwhile, because hooks may use the cluster.
     async fn run_new_member_hooks(&self, joiner: &MemberRow) -> Result<Vec<MemberRow>, ConfirmError> {
         let name = joiner.identity.name.clone();
-        let database = |source| ConfirmError::Database { name: name.clone(), source };
-        let rows = self.membership.roster_as_leader().await.map_err(database)?.rows;
+        let rows = self.membership.roster_as_leader().await?.rows;
         if self.hooks.runner.is_stopping() {
-            return Err(database(db::Error::ShuttingDown));
+            return Err(db::Error::ShuttingDown.into());
         }
         // The joiner may have been removed while it waited for its turn.
         if !rows.iter().any(|row| row.id == joiner.id && row.role == RowRole::Pending) {
@@ -329,11 +303,11 @@ impl Joins {
         let Err(hook) = self.hooks.on_new_member(&rows, joiner).await else { return Ok(rows) };
         if matches!(hook, HookError::Stopped { .. }) {
             // This leader is stopping, and no hook has failed: the joiner asks the next leader.
-            return Err(database(db::Error::ShuttingDown));
+            return Err(db::Error::ShuttingDown.into());
         }
         tracing::warn!(member = %name, error = %hook, "dropping a joining member because a hook failed");
         let _membership = self.membership.changes.lock().await;
-        if self.membership.drop_joiner(joiner.id).await.map_err(database)? {
+        if self.membership.drop_joiner(joiner.id).await? {
             return Err(ConfirmError::Hook { name, hook });
         }
         Ok(rows)
@@ -341,7 +315,6 @@ impl Joins {
 
     /// Drops a joiner that has given up, even if it is already a member but has not spent its token.
     pub async fn drop_joiner(&self, name: Name, id: NodeId, secret: Secret) -> Result<(), ConfirmError> {
-        let database = |source| ConfirmError::Database { name: name.clone(), source };
         let row = match self.joining_row(&name, id, &secret).await {
             Ok(Some(row)) => row,
             Ok(None) => return self.withdraw(name, id, secret).await,
@@ -349,7 +322,7 @@ impl Joins {
             Err(e) => return Err(e),
         };
         let membership = self.membership.changes.lock().await;
-        if self.membership.drop_joiner(row.id).await.map_err(database)? {
+        if self.membership.drop_joiner(row.id).await? {
             return Ok(());
         }
         drop(membership);
@@ -358,29 +331,28 @@ impl Joins {
 
     /// Removes a member that has not spent its token, so its join is not finished.
     async fn withdraw(&self, name: Name, id: NodeId, secret: Secret) -> Result<(), ConfirmError> {
-        let database = |source| ConfirmError::Database { name: name.clone(), source };
         let membership = self.membership.changes.lock().await;
-        self.membership.roster_as_leader().await.map_err(&database)?;
+        self.membership.roster_as_leader().await?;
         let (leader_id, joiner) = (self.local.id, name.clone());
-        let marked = self.system_db.local_transaction(move |tx| {
+        let marked = self.system_db.internal().try_local_transaction(move |tx| {
             let row = members::all_in(tx)?.into_iter().find(|row| row.id == id && row.identity.name == joiner);
             let Some(row) = row else { return Ok(None) };
             let token = tokens::find(&tokens::all_in(tx)?, &secret).map(|token| token.id);
             let is_joining = token.is_some() && row.token_id == token;
             if row.id == leader_id || !(is_joining || row.role == RowRole::Leaving) {
-                return Err(db::Error::other(ConfirmError::IsMember { name: joiner.clone() }));
+                return Err(ConfirmError::IsMember { name: joiner.clone() });
             }
             members::mark_leaving(tx, id)?;
             departures::reserve(tx, row.join, Reservation { force: true, delete_data: false })?;
             Ok(Some(row))
         });
-        let marked = marked.await.map_err(|e| e.downcast::<ConfirmError>().unwrap_or_else(&database))?;
+        let marked = marked.await?;
         let Some(row) = marked else {
             return Ok(());
         };
         tracing::warn!(member = %name, id, "removing a member that abandoned its join");
-        self.membership.leave_raft(id).await.map_err(&database)?;
-        let departed = self.membership.delete_row(&row, true).await.map_err(&database)?;
+        self.membership.leave_raft(id).await?;
+        let departed = self.membership.delete_row(&row, true).await?;
         drop(membership);
         if let Some(departed) = departed {
             // The other members have run `on_new_member`. Failures are in their logs; the join has failed already.
@@ -414,7 +386,7 @@ impl Joins {
             false => ConfirmError::Gone { name: name.clone() },
         };
         let read = self.system_db.read(Consistency::Linearizable, |db| Ok((members::all(db)?, tokens::all(db)?)));
-        let (rows, tokens) = read.await.map_err(|source| ConfirmError::Database { name: name.clone(), source })?;
+        let (rows, tokens) = read.await?;
         let row = rows.into_iter().find(|row| row.id == id && row.identity.name == *name).ok_or_else(gone)?;
         match row.role {
             RowRole::Leaving => return Err(ConfirmError::Leaving { name: name.clone() }),
@@ -479,5 +451,31 @@ impl Drop for Confirming<'_> {
     fn drop(&mut self) {
         self.membership.recently_confirming.lock().insert(self.id);
         self.membership.confirming.lock().remove(&self.id);
+    }
+}
+
+impl From<ConfirmError> for Error {
+    fn from(error: ConfirmError) -> Error {
+        let message = error.to_string();
+        match error {
+            ConfirmError::Gone { .. } => Error::not_found(message),
+            ConfirmError::Leaving { .. } | ConfirmError::InProgress { .. } => {
+                Error::unavailable(message).retry_after(1)
+            }
+            ConfirmError::IsMember { .. } => Error::conflict(message),
+            ConfirmError::Hook { hook, .. } => hook.into(),
+            ConfirmError::Database(source) => source.into(),
+        }
+    }
+}
+
+fn rejected(rejection: &Rejection, clock_hint: &str) -> Error {
+    let message = rejection.to_string();
+    match rejection {
+        Rejection::Token(InvalidToken::Unknown { .. }) => Error::not_found(message),
+        Rejection::Token(InvalidToken::Expired { .. }) => Error::forbidden(message + clock_hint),
+        Rejection::Token(_) => Error::forbidden(message),
+        Rejection::Upgrading => Error::unavailable(message).retry_after(10),
+        _ => Error::conflict(message),
     }
 }

@@ -6,23 +6,13 @@ use std::time::Duration;
 use microcluster_client::{Name, Secret, Timestamp, TokenRecord};
 
 use crate::cluster::local::LocalMember;
-use crate::cluster::tables::tokens::{AddError, IS_UNUSED, TokenRow, add, unused};
-use crate::db::{self, Consistency, Database};
+use crate::cluster::tables::tokens::{IS_UNUSED, TokenRow, add, name_taken, unused};
+use crate::db::{self, AsInternal, Consistency, Database, Transaction};
+use crate::error::{Error, TransactionError};
 use crate::join_token::{self, JoinToken};
 
 /// A token grants membership, so one that was forgotten must not stay valid.
 const DEFAULT_LIFETIME: Duration = Duration::from_secs(3 * 3600);
-
-/// Why a token was not revoked.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum RevokeError {
-    #[error(
-        "InternalTokenRecord not found: there is no join token for {name}; `microctl tokens list` shows the tokens"
-    )]
-    NotFound { name: Name },
-    #[error("cannot revoke the join token")]
-    Database(#[source] db::Error),
-}
 
 /// Issues, lists and revokes join tokens.
 pub(crate) struct JoinTokens {
@@ -36,21 +26,26 @@ impl JoinTokens {
     }
 
     /// Creates a join token for a name. With a lifetime of zero, it never expires.
-    pub async fn add(&self, name: Name, expire_after: Option<Duration>) -> Result<Secret, AddError> {
+    pub async fn add(&self, name: Name, expire_after: Option<Duration>) -> Result<Secret, Error> {
         let now = self.local.now();
         let expires_at = match expire_after.unwrap_or(DEFAULT_LIFETIME) {
             Duration::ZERO => Timestamp::ZERO,
-            after => now.checked_add(after).ok_or(AddError::ExpiresTooLate)?,
+            after => now.checked_add(after).ok_or_else(|| {
+                Error::bad_request(
+                    "the token would expire after the year 9999; give a shorter time, or 0 for one that never expires",
+                )
+            })?,
         };
         let secret = join_token::new_secret();
         let (token_name, key) = (name.clone(), secret.clone());
-        let added = self.system_db.local_transaction(move |tx| add(tx, &token_name, &key, expires_at, now)).await;
-        match added {
-            Ok(()) => {}
-            Err(db::Error::Constraint { unique: true, .. }) => return Err(AddError::NameTaken { name }),
-            Err(e) => return Err(e.downcast::<AddError>().unwrap_or_else(AddError::Database)),
+        let add = move |tx: &Transaction<'_>| add(tx, &token_name, &key, expires_at, now);
+        match self.system_db.internal().try_local_transaction(add).await {
+            Err(TransactionError::Database(db::Error::Constraint { unique: true, .. })) => {
+                return Err(name_taken(&name));
+            }
+            added => added?,
         }
-        Ok(self.with_secret(secret).await.map_err(AddError::Database)?.encode())
+        Ok(self.with_secret(secret).await?.encode())
     }
 
     /// The tokens that a new joiner can use, by name.
@@ -67,12 +62,14 @@ impl JoinTokens {
     }
 
     /// Revokes a token.
-    pub async fn revoke(&self, name: Name) -> Result<(), RevokeError> {
+    pub async fn revoke(&self, name: Name) -> Result<(), Error> {
         let sql = format!("DELETE FROM core_token_records WHERE name = ?1 AND {IS_UNUSED}");
-        match self.system_db.execute(&sql, [name.to_string()]).await {
-            Ok(0) => Err(RevokeError::NotFound { name }),
-            Ok(_) => Ok(()),
-            Err(e) => Err(RevokeError::Database(e)),
+        match self.system_db.execute(&sql, [name.to_string()]).await? {
+            0 => Err(Error::not_found(format!(
+                "InternalTokenRecord not found: there is no join token for {name}; `microctl tokens list` shows the \
+                 tokens"
+            ))),
+            _ => Ok(()),
         }
     }
 

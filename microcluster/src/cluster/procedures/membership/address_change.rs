@@ -8,16 +8,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use http::StatusCode;
-use microcluster_client::{Address, AddressError, Fingerprint, MemberLocal, Name};
+use microcluster_client::{Address, Fingerprint, MemberLocal, Name};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::procedures::membership::MembershipChanges;
 use crate::cluster::tables::members::{self, MemberRow};
 use crate::db::{self, AsInternal, Consistency, NodeId, Peer};
+use crate::error::Error;
 use crate::tasks::join_all;
 use crate::trust_store::TrustedMember;
 
-/// The status of [`MoveError::Duplicate`]. It makes the announcing daemon exit.
+/// The status for a second daemon that runs as the same member. It makes the announcing daemon exit.
 pub(crate) const DUPLICATE: StatusCode = StatusCode::LOCKED;
 /// Timeout of the check that the moved member responds at its new address.
 const REACH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -45,21 +46,6 @@ pub(crate) struct Moved {
     pub members: BTreeMap<Name, Address>,
 }
 
-/// Why the address of a member was not changed.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum MoveError {
-    #[error("only the member itself can change its address: the certificate is not that of {name} with the id {id}")]
-    NotItself { name: Name, id: NodeId },
-    #[error(transparent)]
-    Address(#[from] AddressError),
-    #[error("{}", already_running(name, *address))]
-    Duplicate { name: Name, address: Address },
-    #[error("{name} cannot be reached at {address}: {reason}")]
-    Unreachable { name: Name, address: Address, reason: String },
-    #[error("cannot record the new address of {name}")]
-    Database { name: Name, source: db::Error },
-}
-
 /// The error for a daemon whose state directory is a copy of a running member's.
 pub(crate) fn already_running(name: &Name, address: Address) -> String {
     format!(
@@ -76,14 +62,17 @@ impl MembershipChanges {
         name: Name,
         certificate: Option<Fingerprint>,
         Move { member_id: id, address }: Move,
-    ) -> Result<Moved, MoveError> {
-        address.cluster()?;
-        let database = |source| MoveError::Database { name: name.clone(), source };
-        let rows = self.system_db.read(Consistency::Local, members::all).await.map_err(database)?;
+    ) -> Result<Moved, Error> {
+        address.cluster().map_err(|e| Error::bad_request(e.to_string()))?;
+        let rows = self.system_db.read(Consistency::Local, members::all).await?;
         let is_itself = |row: &&MemberRow| {
             row.id == id && row.identity.name == name && certificate.is_some_and(|shown| row.has_certificate(shown))
         };
-        let row = rows.iter().find(is_itself).ok_or_else(|| MoveError::NotItself { name: name.clone(), id })?;
+        let row = rows.iter().find(is_itself).ok_or_else(|| {
+            Error::forbidden(format!(
+                "only the member itself can change its address: the certificate is not that of {name} with the id {id}"
+            ))
+        })?;
         let (recorded, mut is_done) = (row.identity.address, self.is_recorded(row, address));
         let mut previous = BTreeSet::from([recorded, self.local.peers.locations.address(&name, recorded)]);
         previous.remove(&address);
@@ -97,7 +86,7 @@ impl MembershipChanges {
         }
         if !is_done && !is_queued && self.system_db.status().is_leader() {
             let _queued = QueuedMove::enter(self, (id, address));
-            self.move_member(id, address).await.map_err(database)?;
+            self.move_member(id, address).await?;
             is_done = true;
         }
         let located = |member: &TrustedMember| {
@@ -116,7 +105,7 @@ impl MembershipChanges {
 
     /// Fails if a second daemon runs as this member at a former address. A daemon that listens on several addresses
     /// responds there too, but it reports the announced one.
-    async fn check_left(&self, name: &Name, previous: BTreeSet<Address>, announced: Address) -> Result<(), MoveError> {
+    async fn check_left(&self, name: &Name, previous: BTreeSet<Address>, announced: Address) -> Result<(), Error> {
         let ask = |address: Address| async move {
             self.local.peers.client_at(Some(name), address).timeout(PREVIOUS_TIMEOUT).status().await.ok()?.address
         };
@@ -125,17 +114,17 @@ impl MembershipChanges {
             return Ok(());
         };
         tracing::warn!(member = %name, %address, clone = %announced, "rejected a clone of a running member");
-        Err(MoveError::Duplicate { name: name.clone(), address })
+        Err(Error::new(DUPLICATE, already_running(name, address)))
     }
 
     /// Checks that the member responds at the new address before anything is changed.
-    async fn reach_at(&self, name: &Name, address: Address) -> Result<(), MoveError> {
+    async fn reach_at(&self, name: &Name, address: Address) -> Result<(), Error> {
         let reason = match self.local.peers.identify(address, REACH_TIMEOUT + self.local.extra_response_time).await {
             Ok(found) if found == *name => return Ok(()),
             Ok(found) => format!("{found} is listening there"),
             Err(e) => e.to_string(),
         };
-        Err(MoveError::Unreachable { name: name.clone(), address, reason })
+        Err(Error::conflict(format!("{name} cannot be reached at {address}: {reason}")))
     }
 
     /// Changes the address of a member in Raft, then in its row. Idempotent. Raft comes first, because the member then

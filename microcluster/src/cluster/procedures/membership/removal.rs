@@ -21,7 +21,7 @@ use crate::cluster::tables::departures::{self, Reservation, Roster};
 use crate::cluster::tables::members::{self, JoinId, MemberRow, RowRole};
 use crate::cluster::tables::{data_deletion, tokens};
 use crate::db::{self, AsInternal, Consistency, NodeId};
-use crate::error::Chain;
+use crate::error::{Chain, Error};
 use crate::tasks::Tasks;
 
 /// How long a leader that is being removed waits for other removals to start. Otherwise two members that are both being
@@ -412,6 +412,27 @@ fn check_others_stay(roster: &Roster, row: &MemberRow, leader: NodeId) -> Result
         return Err(RemoveError::LastVoter { name });
     }
     Ok(())
+}
+
+impl From<RemoveError> for Error {
+    fn from(error: RemoveError) -> Error {
+        let message = error.to_string();
+        match error {
+            RemoveError::NotFound { .. } => Error::not_found(message),
+            RemoveError::OtherAddress { .. } => Error::bad_request(message),
+            RemoveError::Last { .. } | RemoveError::LastVoter { .. } | RemoveError::NoMajority { .. } => {
+                Error::conflict(message)
+            }
+            RemoveError::Unreachable { .. } | RemoveError::LostPartner { .. } | RemoveError::Leads { .. } => {
+                Error::unavailable(message)
+            }
+            RemoveError::Interrupted { .. } => Error::timeout(message),
+            RemoveError::PreRemove { hook, .. } | RemoveError::PostRemove { hook, .. } => {
+                Error::new(hook.status(), message).caused_by(hook)
+            }
+            RemoveError::Database { source, .. } => source.into(),
+        }
+    }
 }
 
 #[cfg(test)]

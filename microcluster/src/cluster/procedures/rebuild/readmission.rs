@@ -56,37 +56,19 @@ pub(crate) struct Readmission {
     pub needed_bytes: u64,
 }
 
-/// Why a member cannot join again.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum ReadmitError {
-    #[error("there is no member named {name}: it was removed from the cluster")]
-    Gone { name: Name },
-    #[error("{name} is being removed from the cluster")]
-    Leaving { name: Name },
-    #[error("{name} has the id {id} now; files of the id {claimed} no longer belong to a member")]
-    OtherId { name: Name, id: NodeId, claimed: NodeId },
-    #[error("{name} is already being rebuilt under the id {id}")]
-    InProgress { name: Name, id: NodeId },
-    #[error("{name} is the leader and must transfer leadership first")]
-    Leads { name: Name },
-    #[error("cannot let {name} join again")]
-    Database { name: Name, source: db::Error },
-}
-
 impl Joins {
     /// Gives a member with corrupt files a new id. Idempotent: retries get the same id until the member uses it.
-    pub async fn readmit(&self, name: Name, request: RebuildRequest) -> Result<Readmission, ReadmitError> {
-        let database = |source| ReadmitError::Database { name: name.clone(), source };
+    pub async fn readmit(&self, name: Name, request: RebuildRequest) -> Result<Readmission, Error> {
         let _membership = self.membership.changes.lock().await;
         // A former leader may not know this member yet.
-        self.system_db.linearize().await.map_err(&database)?;
+        self.system_db.linearize().await?;
         let (leader_id, joiner) = (self.local.id, name.clone());
         let in_raft: BTreeSet<NodeId> = self.system_db.status().nodes.into_keys().collect();
         let new_secret = join_token::new_secret();
-        let replaced = self.system_db.local_transaction(move |tx| {
+        let replaced = self.system_db.internal().try_local_transaction(move |tx| {
             let rows = members::all_in(tx)?;
             let claimed = request.member_id;
-            let row = replaceable(&rows, &joiner, claimed, leader_id, &in_raft).map_err(db::Error::other)?;
+            let row = replaceable(&rows, &joiner, claimed, leader_id, &in_raft)?;
             let is_free = rows.iter().all(|other| other.id != claimed || other.id == row.id);
             let mut gone: BTreeSet<NodeId> = is_free.then_some(claimed).into_iter().collect();
             if let Some(secret) = earlier_secret(row, claimed, &tokens::all_in(tx)?) {
@@ -108,19 +90,18 @@ impl Joins {
             if let Some(replaced) = &row.replaced_certificate {
                 members::set_certificates(tx, new, &row.identity.certificate, Some(replaced))?;
             }
-            Ok((gone, new, new_secret.clone()))
+            Ok::<_, Error>((gone, new, new_secret.clone()))
         });
-        let rejection = |e: db::Error| e.downcast::<ReadmitError>().unwrap_or_else(&database);
-        let (gone, new, secret) = replaced.await.map_err(rejection)?;
+        let (gone, new, secret) = replaced.await?;
         // The old id must not count for a majority any more, because its votes are lost.
         for id in &gone {
-            self.membership.leave_raft(*id).await.map_err(&database)?;
+            self.membership.leave_raft(*id).await?;
         }
         self.local.wake_reconciler();
-        self.trust_refresher.refresh().await.map_err(&database)?;
-        let rows = self.local.member_rows().await.map_err(&database)?;
+        self.trust_refresher.refresh().await?;
+        let rows = self.local.member_rows().await?;
         tracing::warn!(member = %name, ?gone, new, "readmitting a member with corrupt files");
-        let welcome = self.join_response(new, &rows).await.map_err(&database)?;
+        let welcome = self.join_response(new, &rows).await?;
         Ok(Readmission { welcome, secret, needed_bytes: self.system_db.internal().space_for_snapshot().await })
     }
 }
@@ -132,20 +113,26 @@ fn replaceable<'a>(
     claimed: NodeId,
     leader_id: NodeId,
     in_raft: &BTreeSet<NodeId>,
-) -> Result<&'a MemberRow, ReadmitError> {
-    let name = name.clone();
-    let Some(row) = rows.iter().find(|row| row.identity.name == name) else {
-        return Err(ReadmitError::Gone { name });
+) -> Result<&'a MemberRow, Error> {
+    let Some(row) = rows.iter().find(|row| row.identity.name == *name) else {
+        return Err(Error::not_found(format!("there is no member named {name}: it was removed from the cluster")));
     };
     match row.role {
-        RowRole::Leaving => Err(ReadmitError::Leaving { name }),
-        _ if row.id == leader_id => Err(ReadmitError::Leads { name }),
+        RowRole::Leaving => Err(Error::unavailable(format!("{name} is being removed from the cluster")).retry_after(1)),
+        _ if row.id == leader_id => {
+            Err(Error::unavailable(format!("{name} is the leader and must transfer leadership first")).retry_after(1))
+        }
         _ if row.id == claimed => Ok(row),
         // A late retry: the member has used the first response and is joining.
-        RowRole::Rebuilding if in_raft.contains(&row.id) => Err(ReadmitError::InProgress { name, id: row.id }),
+        RowRole::Rebuilding if in_raft.contains(&row.id) => {
+            Err(Error::unavailable(format!("{name} is already being rebuilt under the id {}", row.id)).retry_after(1))
+        }
         // A retry: the first response was lost or is late.
         RowRole::Rebuilding => Ok(row),
-        _ => Err(ReadmitError::OtherId { name, id: row.id, claimed }),
+        _ => Err(Error::conflict(format!(
+            "{name} has the id {} now; files of the id {claimed} no longer belong to a member",
+            row.id
+        ))),
     }
 }
 
@@ -176,8 +163,9 @@ impl NewMember {
 mod tests {
     use super::*;
     use crate::cluster::tables::members::tests::row;
+    use crate::error::{Error, assert_fails};
 
-    fn replaced(role: RowRole, claimed: NodeId, in_raft: &[NodeId]) -> Result<NodeId, ReadmitError> {
+    fn replaced(role: RowRole, claimed: NodeId, in_raft: &[NodeId]) -> Result<NodeId, Error> {
         let rows = [row(1, RowRole::Voter), row(3, role)];
         let in_raft = in_raft.iter().copied().collect();
         replaceable(&rows, &"c3".parse().unwrap(), claimed, 1, &in_raft).map(|row| row.id)
@@ -187,13 +175,13 @@ mod tests {
     fn only_the_member_itself_is_replaced() {
         for role in [RowRole::Voter, RowRole::StandBy, RowRole::Spare] {
             assert_eq!(replaced(role, 3, &[1, 3]).unwrap(), 3);
-            assert!(matches!(replaced(role, 2, &[1, 3]), Err(ReadmitError::OtherId { id: 3, claimed: 2, .. })));
+            assert_fails(replaced(role, 2, &[1, 3]), 409, "c3 has the id 3 now; files of the id 2");
         }
-        assert!(matches!(replaced(RowRole::Leaving, 3, &[1, 3]), Err(ReadmitError::Leaving { .. })));
+        assert_fails(replaced(RowRole::Leaving, 3, &[1, 3]), 503, "c3 is being removed");
         let rows = [row(1, RowRole::Voter)];
         let found = |name: &str| replaceable(&rows, &name.parse().unwrap(), 1, 1, &BTreeSet::new()).map(|row| row.id);
-        assert!(matches!(found("c1"), Err(ReadmitError::Leads { .. })));
-        assert!(matches!(found("c3"), Err(ReadmitError::Gone { .. })));
+        assert_fails(found("c1"), 503, "c1 is the leader");
+        assert_fails(found("c3"), 404, "there is no member named c3");
     }
 
     #[test]
@@ -216,7 +204,7 @@ mod tests {
         assert_eq!(again(RowRole::Rebuilding, Some(7), 2), None);
         assert_eq!(again(RowRole::Rebuilding, None, 2), None);
         let late = replaced(RowRole::Rebuilding, 2, &[1, 3]);
-        assert!(matches!(late, Err(ReadmitError::InProgress { id: 3, .. })), "the member uses the first answer");
+        assert_fails(late, 503, "already being rebuilt under the id 3");
         assert_eq!(replaced(RowRole::Rebuilding, 3, &[1, 3]).unwrap(), 3, "damaged again while it joins");
     }
 }

@@ -13,6 +13,7 @@ use super::{Upgrades, VersionView};
 use crate::cluster::tables::members::{self, MemberRow, highest};
 use crate::cluster::tables::settings;
 use crate::db::{self, AsInternal, Consistency, Level, NodeId, Transaction};
+use crate::error::Error;
 
 /// The reason for rebuilding a member whose old version has applied log entries from after the upgrade.
 const APPLIED_BY_OLD_RULES: &str =
@@ -30,23 +31,6 @@ pub(super) enum Absence {
     Unresponsive,
     /// An earlier upgrade skipped the member.
     LeftBehind,
-}
-
-/// Why the upgrade cannot skip a member.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum LeaveOutError {
-    #[error("there is no member {name}; `microctl cluster upgrade` lists the members")]
-    NotFound { name: Name },
-    #[error(
-        "no upgrade waits for {name}, because no member has a newer version or other SQL functions; upgrade another \
-         member first"
-    )]
-    NotBehind { name: Name },
-    #[error("{name} is responding, so the upgrade waits for it; install the new version there, or stop its daemon")]
-    Responsive { name: Name },
-
-    #[error("cannot record that the upgrade proceeds without a member")]
-    Database(#[from] db::Error),
 }
 
 /// The absent members according to the replicated state. The leader also pings them before it relies on this.
@@ -129,7 +113,7 @@ fn note(id: NodeId) -> String {
 
 impl Upgrades {
     /// Lets the current upgrade skip these members for as long as they are unresponsive.
-    pub async fn skip_members(&self, names: &[Name]) -> Result<(), LeaveOutError> {
+    pub async fn skip_members(&self, names: &[Name]) -> Result<(), Error> {
         self.system_db.linearize().await?;
 
         let view = self.view().await?;
@@ -137,17 +121,25 @@ impl Upgrades {
         let (mut named, mut differing) = (Vec::new(), Vec::new());
         for name in names.iter().cloned() {
             let Some(row) = view.rows.iter().find(|row| row.identity.name == name) else {
-                return Err(LeaveOutError::NotFound { name });
+                return Err(Error::not_found(format!(
+                    "there is no member {name}; `microctl cluster upgrade` lists the members"
+                )));
             };
             if view.only_declarations_wait_for(row) {
                 differing.push(row.id);
             } else if row.level().delays(&target, &view.cluster) {
                 named.push(row.id);
             } else if !view.skipped_declarations.contains(&row.id) {
-                return Err(LeaveOutError::NotBehind { name });
+                return Err(Error::conflict(format!(
+                    "no upgrade waits for {name}, because no member has a newer version or other SQL functions; \
+                     upgrade another member first"
+                )));
             }
             if row.id == self.local.id || self.local.responds(row).await {
-                return Err(LeaveOutError::Responsive { name });
+                return Err(Error::conflict(format!(
+                    "{name} is responding, so the upgrade waits for it; install the new version there, or stop its \
+                     daemon"
+                )));
             }
         }
         if !named.is_empty() || !differing.is_empty() {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use microcluster_client::Timestamp;
 
-use super::UserError;
+use crate::error::Error;
 
 /// How long an invitation can be accepted.
 pub(super) const INVITATION_LIFETIME: Duration = Duration::from_secs(24 * 3600);
@@ -17,10 +17,14 @@ const LIFETIME_MAX: Duration = Duration::from_secs(3652 * 24 * 3600);
 pub(crate) const SESSION_LIFETIME: Duration = Duration::from_secs(3600);
 
 /// The time `duration` after `now`, in whole seconds.
-pub(super) fn until(now: Timestamp, duration: Duration) -> Result<Timestamp, UserError> {
+pub(super) fn until(now: Timestamp, duration: Duration) -> Result<Timestamp, Error> {
     if duration > LIFETIME_MAX {
-        return Err(UserError::TooLong);
+        return Err(too_long());
     }
-    let end = now.checked_add(duration).ok_or(UserError::TooLong)?;
-    Timestamp::from_unix_seconds(end.unix_seconds()).ok_or(UserError::TooLong)
+    let end = now.checked_add(duration).ok_or_else(too_long)?;
+    Timestamp::from_unix_seconds(end.unix_seconds()).ok_or_else(too_long)
+}
+
+fn too_long() -> Error {
+    Error::bad_request("access cannot last longer than ten years; give a shorter time")
 }

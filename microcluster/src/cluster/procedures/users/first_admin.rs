@@ -1,24 +1,18 @@
 //! The first admin of a cluster: the holder of the certificate that is passed to the bootstrap.
 
+use std::fmt::Display;
+
 use microcluster_client::{CredentialKind, Fingerprint, Name, Timestamp};
 
 use super::ADMINS;
 use super::credential_expiry::CERTIFICATE_LIFETIME;
 use super::table::{self, CredentialGrant, CredentialRow};
 use crate::db::{self, Transaction};
-use crate::tls::{Certificate, CertificateError, DateError};
+use crate::error::Error;
+use crate::tls::Certificate;
 
 /// The name of the first admin, whose certificate is passed to the bootstrap.
 const OWNER: &str = "owner";
-
-/// Why a certificate cannot be that of the first admin.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum OwnerError {
-    #[error("the certificate of the owner cannot be used: {0}")]
-    Certificate(#[from] CertificateError),
-    #[error("the certificate of the owner cannot be used: {0}")]
-    Dates(#[from] DateError),
-}
 
 /// The credential of the first admin, for a new cluster.
 #[derive(Clone, Debug)]
@@ -29,10 +23,12 @@ pub(crate) struct FirstAdminCredential {
 
 impl FirstAdminCredential {
     /// Parses the first admin's certificate. Access expires with the certificate, or after a year if that is sooner.
-    pub fn parse(pem: &str) -> Result<FirstAdminCredential, OwnerError> {
-        let certificate = Certificate::parse(pem)?;
+    pub fn parse(pem: &str) -> Result<FirstAdminCredential, Error> {
+        let unusable =
+            |e: &dyn Display| Error::bad_request(format!("the certificate of the owner cannot be used: {e}"));
+        let certificate = Certificate::parse(pem).map_err(|e| unusable(&e))?;
         let now = Timestamp::now();
-        certificate.check_dates(now)?;
+        certificate.check_dates(now).map_err(|e| unusable(&e))?;
         let latest = now.checked_add(CERTIFICATE_LIFETIME).unwrap_or(certificate.expires_at);
         Ok(FirstAdminCredential {
             fingerprint: certificate.fingerprint,
@@ -46,6 +42,7 @@ impl FirstAdminCredential {
         let (Ok(name), Ok(group)) = (OWNER.parse::<Name>(), ADMINS.parse::<Name>()) else { return Ok(()) };
         let now = Timestamp::now();
         let credential = CredentialRow::new(CredentialKind::Certificate, self.fingerprint, now, self.expires_at);
-        table::grant(tx, &CredentialGrant { user: name, groups: vec![group], credential }, now).map(drop)
+        table::grant(tx, &CredentialGrant { user: name, groups: vec![group], credential }, now)?;
+        Ok(())
     }
 }

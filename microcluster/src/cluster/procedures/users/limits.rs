@@ -4,9 +4,9 @@
 
 use microcluster_client::{Name, Timestamp};
 
-use super::UserError;
 use crate::cluster::tables::columns::parsed;
 use crate::db::{self, Transaction};
+use crate::error::Error;
 
 /// The maximum numbers of users and of credentials in the cluster.
 const USERS_MAX: i64 = 10_000;
@@ -17,13 +17,17 @@ pub(super) const OWN_CREDENTIALS_MAX: i64 = 32;
 /// The maximum number of groups of one user.
 pub(super) const GROUPS_MAX: usize = 32;
 
-pub(super) fn check_count(count: i64, max: i64, what: &'static str) -> Result<(), db::Error> {
-    if count < max { Ok(()) } else { Err(db::Error::other(UserError::TooMany { what, max })) }
+pub(super) fn check_count(count: i64, max: i64, what: &'static str) -> Result<(), Error> {
+    if count < max {
+        Ok(())
+    } else {
+        Err(Error::conflict(format!("there are already {max} {what}, which is the maximum; revoke some first")))
+    }
 }
 
 /// Checks that another user can be added. At the limit, returns the user to evict: the one who has had no valid
 /// credential for the longest time.
-pub(super) fn admit_user(tx: &Transaction<'_>, now: Timestamp) -> Result<Option<Name>, db::Error> {
+pub(super) fn admit_user(tx: &Transaction<'_>, now: Timestamp) -> Result<Option<Name>, Error> {
     let users: i64 = tx.query_row("SELECT count(*) FROM core_cluster_users", (), |row| row.get(0))?;
     if users < USERS_MAX {
         return Ok(None);

@@ -8,23 +8,27 @@ use rusqlite::Connection;
 
 use super::table::{self, CredentialRow};
 use super::token_hashing::hash;
-use super::{Credential, UserError, Users};
+use super::{Credential, Users, not_renewable};
 use crate::cluster::tables::columns::parsed;
-use crate::db::{self, Consistency, Transaction};
+use crate::db::{self, AsInternal, Consistency, Transaction};
+use crate::error::Error;
 use crate::join_token;
 
 impl Users {
     /// Returns the secret of an invitation for the successor of a certificate. The certificate stays valid until that
     /// is accepted, so the call can be repeated.
-    pub async fn invite_successor(&self, credential: &Credential) -> Result<Secret, UserError> {
+    pub async fn invite_successor(&self, credential: &Credential) -> Result<Secret, Error> {
         let (secret, now) = (join_token::new_secret(), self.local.now());
         let (certificate, invitation) = (credential.fingerprint, hash(&secret));
-        self.system_db.local_transaction(move |tx| invite_successor(tx, certificate, invitation, now)).await?;
+        self.system_db
+            .internal()
+            .try_local_transaction(move |tx| invite_successor(tx, certificate, invitation, now))
+            .await?;
         Ok(secret)
     }
 
     /// Revokes the credential whose fingerprint, or that of a predecessor, starts with these hexadecimal digits.
-    pub async fn revoke_by_prefix(&self, name: Name, prefix: String) -> Result<(), UserError> {
+    pub async fn revoke_by_prefix(&self, name: Name, prefix: String) -> Result<(), Error> {
         let whole = prefix.parse::<Fingerprint>().ok();
         if whole.is_none() {
             self.catch_up().await?;
@@ -37,8 +41,12 @@ impl Users {
         let (named, current) = match (found.as_slice(), whole) {
             ([one], _) | ([one, ..], Some(_)) => *one,
             ([], Some(fingerprint)) => (fingerprint, fingerprint),
-            ([], None) => return Err(UserError::NoCredential { name, fingerprint: prefix }),
-            (_, None) => return Err(UserError::SeveralCredentials { name, prefix }),
+            ([], None) => return Err(table::no_credential(&name, &prefix)),
+            (_, None) => {
+                return Err(Error::bad_request(format!(
+                    "{name} has or had several credentials that start with {prefix}; use a longer prefix"
+                )));
+            }
         };
         self.revoke_credential(name, named, current).await
     }
@@ -49,16 +57,16 @@ fn invite_successor(
     certificate: Fingerprint,
     invitation: Fingerprint,
     now: Timestamp,
-) -> Result<(), db::Error> {
+) -> Result<(), Error> {
     let is_due = |row: &CredentialRow| row.renewal_due_at().is_some_and(|due_at| due_at <= now);
     let found = table::find(tx, certificate, now)?.filter(|(_, row)| is_due(row));
-    let (user, row) = found.ok_or_else(|| db::Error::other(UserError::NotRenewable))?;
+    let (user, row) = found.ok_or_else(not_renewable)?;
     // Each certificate has at most one, so these invitations need no place within the limits.
     let earlier = "DELETE FROM core_cluster_credentials WHERE user = ?1 AND kind = 'invitation' \
                    AND origin = (SELECT origin FROM core_cluster_credentials WHERE fingerprint = ?2)";
     tx.execute(earlier, (user.as_str(), certificate.to_string()))?;
     let successor = CredentialRow::new(CredentialKind::Invitation, invitation, now, row.expires_at);
-    table::insert(tx, &user, &CredentialRow { renewal: row.renewal, ..successor })
+    Ok(table::insert(tx, &user, &CredentialRow { renewal: row.renewal, ..successor })?)
 }
 
 /// Up to two fingerprints with this prefix, each with that of the credential which has its place now.
@@ -102,18 +110,22 @@ mod tests {
         let renewal = is_renewable.then(|| Renewal { origin: of(invitation), lifetime: LIFETIME });
         let credential = CredentialRow { access_until: Some(at(160)), renewal, ..row };
         let grant = CredentialGrant { user: worker(), groups: Vec::new(), credential };
-        db.local_transaction(move |tx| table::grant(tx, &grant, at(0))).await.unwrap();
+        db.internal().try_local_transaction(move |tx| table::grant(tx, &grant, at(0))).await.unwrap();
         assert_eq!(accept(db, invitation, certificate, 100).await, Some(at(160)));
     }
 
     async fn invite(db: &Database, certificate: &str, invitation: &str, second: i64) -> bool {
         let (certificate, invitation) = (of(certificate), of(invitation));
-        db.local_transaction(move |tx| invite_successor(tx, certificate, invitation, at(second))).await.is_ok()
+        db.internal()
+            .try_local_transaction(move |tx| invite_successor(tx, certificate, invitation, at(second)))
+            .await
+            .is_ok()
     }
 
     async fn accept(db: &Database, invitation: &str, certificate: &str, second: i64) -> Option<Timestamp> {
         let (invitation, certificate) = (of(invitation), of(certificate));
-        let accepted = db.local_transaction(move |tx| table::accept(tx, invitation, certificate, at(second))).await;
+        let accepted =
+            db.internal().try_local_transaction(move |tx| table::accept(tx, invitation, certificate, at(second))).await;
         accepted.ok().map(|user| user.expires_at)
     }
 
@@ -159,7 +171,9 @@ mod tests {
             let find = |db: &Connection| starting_with(db, &worker(), &of("first").to_string()[..12]);
             assert_eq!(db.read(Consistency::Local, find).await.unwrap(), [(of("first"), of("third"))]);
             let revoke = async |user: Name| {
-                db.local_transaction(move |tx| table::revoke_with_successors(tx, &user, of(revoked))).await
+                db.internal()
+                    .try_local_transaction(move |tx| table::revoke_with_successors(tx, &user, of(revoked)))
+                    .await
             };
             assert!(revoke("stranger".parse().unwrap()).await.is_err());
             revoke(worker()).await.unwrap();

@@ -14,6 +14,7 @@ use crate::db::AsInternal;
 use crate::db::{
     self, Consistency, ModuleSchemas, Permissions, Premise, Statement, Transaction, created_tables, is_reserved,
 };
+use crate::error::Error;
 
 const SELECT: &str = "SELECT group_name, permissions FROM core_cluster_sql_grants";
 const GRANTS_MAX: i64 = 1_000;
@@ -61,33 +62,6 @@ pub(crate) struct GrantUnion {
 /// The patterns, in lower case, of the tables that belong to the daemon's modules.
 #[derive(Debug, Default)]
 pub(crate) struct ModuleTables(Vec<String>);
-
-/// Why the SQL permissions of a group were not changed.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum GrantError {
-    #[error("this is not the name of a group; give a name such as shop, or ISSUER:GROUP for a group of an OIDC issuer")]
-    Group,
-    #[error("the group {ADMINS} has unrestricted SQL access, which a grant cannot narrow; use another group")]
-    Admins,
-    #[error("give at least one table to read, write or change; to take all permissions away, revoke the grant")]
-    Empty,
-    #[error("a grant can name at most {PATTERNS_MAX} tables; use a prefix such as shop_*")]
-    TooManyPatterns,
-    #[error("{pattern} cannot be granted: it belongs to the cluster, a module or SQLite, and is only for admins")]
-    Reserved { pattern: TablePattern },
-    #[error("{GRANTS_MAX} groups have SQL permissions, which is the maximum; revoke some first")]
-    TooManyGrants,
-    #[error("the group {group} has no SQL permissions; `microctl users sql list` shows the groups that do")]
-    NotFound { group: String },
-    #[error("cannot read or change the SQL permissions")]
-    Database(#[source] db::Error),
-}
-
-impl From<db::Error> for GrantError {
-    fn from(error: db::Error) -> GrantError {
-        error.downcast::<GrantError>().unwrap_or_else(GrantError::Database)
-    }
-}
 
 impl ModuleTables {
     /// Covers the tables with a module's name as their prefix, those that its SQL migrations create, and
@@ -220,29 +194,32 @@ impl Users {
     }
 
     /// All grants, by group.
-    pub async fn sql_grants(&self) -> Result<Vec<SqlGrant>, GrantError> {
+    pub async fn sql_grants(&self) -> Result<Vec<SqlGrant>, Error> {
         let grants = self.system_db.read(Consistency::Linearizable, all).await?;
         Ok(grants.into_iter().map(|(group, grant)| SqlGrant::new(group, grant.permissions)).collect())
     }
 
     /// Replaces the SQL permissions of a group.
-    pub async fn grant_sql(&self, grant: SqlGrant, modules: &ModuleTables) -> Result<(), GrantError> {
+    pub async fn grant_sql(&self, grant: SqlGrant, modules: &ModuleTables) -> Result<(), Error> {
         check(&grant, modules)?;
         let (group, json) = (grant.group.clone(), serde_json::to_string(&grant.permissions).map_err(db::Error::other)?);
         let revoked = self.narrowed(&group, &grant.permissions);
-        self.revoking(revoked, self.system_db.local_transaction(move |tx| put(tx, &group, &json))).await?;
+        self.revoking(revoked, self.system_db.internal().try_local_transaction(move |tx| put(tx, &group, &json)))
+            .await?;
         tracing::info!(group = grant.group, "a group was granted SQL permissions");
         self.notify_members().await;
         Ok(())
     }
 
     /// Removes the SQL permissions of a group.
-    pub async fn revoke_sql(&self, group: String) -> Result<(), GrantError> {
+    pub async fn revoke_sql(&self, group: String) -> Result<(), Error> {
         check_group(&group)?;
         let sql = "DELETE FROM core_cluster_sql_grants WHERE group_name = ?1";
         let revoked = self.narrowed(&group, &SqlPermissions::default());
         if self.revoking(revoked, self.system_db.execute(sql, [group.as_str()])).await? == 0 {
-            return Err(GrantError::NotFound { group });
+            return Err(Error::not_found(format!(
+                "the group {group} has no SQL permissions; `microctl users sql list` shows the groups that do"
+            )));
         }
         tracing::info!(group, "the SQL permissions of a group were revoked");
         self.notify_members().await;
@@ -287,34 +264,56 @@ pub(crate) fn includes(wide: &SqlPermissions, narrow: &SqlPermissions) -> bool {
     })
 }
 
-fn check(SqlGrant { group, permissions, .. }: &SqlGrant, modules: &ModuleTables) -> Result<(), GrantError> {
+fn check(SqlGrant { group, permissions, .. }: &SqlGrant, modules: &ModuleTables) -> Result<(), Error> {
     check_group(group)?;
     match permissions.patterns().count() {
-        0 => return Err(GrantError::Empty),
+        0 => {
+            return Err(Error::bad_request(
+                "give at least one table to read, write or change; to take all permissions away, revoke the grant",
+            ));
+        }
         1..=PATTERNS_MAX => {}
-        _ => return Err(GrantError::TooManyPatterns),
+        _ => {
+            return Err(Error::bad_request(format!(
+                "a grant can name at most {PATTERNS_MAX} tables; use a prefix such as shop_*"
+            )));
+        }
     }
     let restricted = modules.restrict(permissions);
     let is_futile = |pattern: &&TablePattern| is_reserved(&restricted, &pattern.as_str().to_ascii_lowercase());
     let futile = permissions.patterns().find(is_futile);
-    futile.map_or(Ok(()), |pattern| Err(GrantError::Reserved { pattern: pattern.clone() }))
+    futile.map_or(Ok(()), |pattern| {
+        Err(Error::bad_request(format!(
+            "{pattern} cannot be granted: it belongs to the cluster, a module or SQLite, and is only for admins"
+        )))
+    })
 }
 
-fn check_group(group: &str) -> Result<(), GrantError> {
+fn check_group(group: &str) -> Result<(), Error> {
     let name = group.split_once(':').filter(|(_, at_issuer)| !at_issuer.is_empty()).map_or(group, |(issuer, _)| issuer);
     if name.parse::<Name>().is_err() || group.len() > GROUP_BYTES_MAX || group.contains(char::is_control) {
-        return Err(GrantError::Group);
+        return Err(Error::bad_request(
+            "this is not the name of a group; give a name such as shop, or ISSUER:GROUP for a group of an OIDC issuer",
+        ));
     }
-    if group == ADMINS { Err(GrantError::Admins) } else { Ok(()) }
+    if group == ADMINS {
+        Err(Error::bad_request(format!(
+            "the group {ADMINS} has unrestricted SQL access, which a grant cannot narrow; use another group"
+        )))
+    } else {
+        Ok(())
+    }
 }
 
-fn put(tx: &Transaction<'_>, group: &str, json: &str) -> Result<(), db::Error> {
+fn put(tx: &Transaction<'_>, group: &str, json: &str) -> Result<(), Error> {
     let others = "SELECT count(*) FROM core_cluster_sql_grants WHERE group_name <> ?1";
     if tx.query_row(others, [group], |row| row.get::<_, i64>(0))? >= GRANTS_MAX {
-        return Err(db::Error::other(GrantError::TooManyGrants));
+        return Err(Error::conflict(format!(
+            "{GRANTS_MAX} groups have SQL permissions, which is the maximum; revoke some first"
+        )));
     }
-    tx.execute("REPLACE INTO core_cluster_sql_grants (group_name, permissions) VALUES (?1, ?2)", (group, json))
-        .map(drop)
+    tx.execute("REPLACE INTO core_cluster_sql_grants (group_name, permissions) VALUES (?1, ?2)", (group, json))?;
+    Ok(())
 }
 
 fn all(db: &Connection) -> rusqlite::Result<Grants> {

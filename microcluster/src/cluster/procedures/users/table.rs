@@ -1,15 +1,16 @@
 //! The tables of users and credentials.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use microcluster_client::{CredentialKind, CredentialRecord, Fingerprint, Name, SignedIn, Timestamp};
 use rusqlite::{Connection, Row};
 
-use super::UserError;
 use super::credential_expiry::until;
 use super::limits::{self, CREDENTIALS_MAX, GROUPS_MAX, OWN_CREDENTIALS_MAX, check_count};
 use crate::cluster::tables::columns::{bad_text, new_column, new_parsed, parsed};
 use crate::db::{self, Statement, Transaction};
+use crate::error::Error;
 
 pub(super) const TABLES: [&str; 3] = ["core_cluster_users", "core_cluster_credentials", "core_cluster_sql_grants"];
 
@@ -73,7 +74,7 @@ pub(super) fn all(db: &Connection) -> rusqlite::Result<Rows> {
 }
 
 /// Inserts a credential, and its user if there is none of that name. Returns the user that it has evicted for that.
-pub(super) fn grant(tx: &Transaction<'_>, grant: &CredentialGrant, now: Timestamp) -> Result<Option<Name>, db::Error> {
+pub(super) fn grant(tx: &Transaction<'_>, grant: &CredentialGrant, now: Timestamp) -> Result<Option<Name>, Error> {
     let mut evicted = None;
     delete_expired(tx, &grant.user, now)?;
     let wanted = normalised(&grant.groups)?;
@@ -81,7 +82,10 @@ pub(super) fn grant(tx: &Transaction<'_>, grant: &CredentialGrant, now: Timestam
         Some(present) if wanted.is_empty() || wanted == present => {}
         Some(present) => {
             let groups = if present.is_empty() { "no group".to_owned() } else { joined(&present) };
-            return Err(db::Error::other(UserError::OtherGroups { name: grant.user.clone(), groups }));
+            return Err(Error::conflict(format!(
+                "the user {} exists, and is in {groups}; `microctl users set-groups` changes its groups",
+                grant.user
+            )));
         }
         None => {
             evicted = limits::admit_user(tx, now)?;
@@ -104,14 +108,14 @@ pub(super) fn grant(tx: &Transaction<'_>, grant: &CredentialGrant, now: Timestam
 }
 
 /// Inserts a session, if its token is still valid. Evicts the user's oldest sessions if there are too many.
-pub(super) fn begin_session(tx: &Transaction<'_>, session: &CredentialGrant, now: Timestamp) -> Result<(), db::Error> {
+pub(super) fn begin_session(tx: &Transaction<'_>, session: &CredentialGrant, now: Timestamp) -> Result<(), Error> {
     let token = session.credential.made_from.map(|token| token.to_string());
     let is_valid =
         "SELECT count(*) FROM core_cluster_credentials WHERE user = ?1 AND fingerprint = ?2 AND expires_at > ?3";
     let values = (session.user.as_str(), token, now.unix_seconds());
     let is_valid: i64 = tx.query_row(is_valid, values, |row| row.get(0))?;
     if is_valid == 0 {
-        return Err(db::Error::other(UserError::NotFound { name: session.user.clone() }));
+        return Err(no_user(&session.user));
     }
     // Sessions may use only half of a user's credential limit, so that they cannot keep an admin from creating a token.
     tx.execute(
@@ -122,36 +126,34 @@ pub(super) fn begin_session(tx: &Transaction<'_>, session: &CredentialGrant, now
     grant(tx, session, now).map(drop)
 }
 
-pub(super) fn set_groups(tx: &Transaction<'_>, name: &Name, groups: &[Name]) -> Result<(), db::Error> {
+pub(super) fn set_groups(tx: &Transaction<'_>, name: &Name, groups: &[Name]) -> Result<(), Error> {
     let values = (name.as_str(), joined(&normalised(groups)?));
     match tx.execute("UPDATE core_cluster_users SET member_of = ?2 WHERE name = ?1", values)? {
-        0 => Err(db::Error::other(UserError::NotFound { name: name.clone() })),
+        0 => Err(no_user(name)),
         _ => Ok(()),
     }
 }
 
-pub(super) fn remove(tx: &Transaction<'_>, name: &Name) -> Result<(), db::Error> {
+pub(super) fn remove(tx: &Transaction<'_>, name: &Name) -> Result<(), Error> {
     tx.execute("DELETE FROM core_cluster_credentials WHERE user = ?1", [name.as_str()])?;
     match tx.execute("DELETE FROM core_cluster_users WHERE name = ?1", [name.as_str()])? {
-        0 => Err(db::Error::other(UserError::NotFound { name: name.clone() })),
+        0 => Err(no_user(name)),
         _ => Ok(()),
     }
 }
 
 /// Deletes a credential, and the sessions that were made from it.
-pub(super) fn revoke(tx: &Transaction<'_>, name: &Name, fingerprint: Fingerprint) -> Result<(), db::Error> {
+pub(super) fn revoke(tx: &Transaction<'_>, name: &Name, fingerprint: Fingerprint) -> Result<(), Error> {
     let values = (name.as_str(), fingerprint.to_string());
     tx.execute("DELETE FROM core_cluster_credentials WHERE user = ?1 AND made_from = ?2", values.clone())?;
     match tx.execute("DELETE FROM core_cluster_credentials WHERE user = ?1 AND fingerprint = ?2", values)? {
-        0 => {
-            Err(db::Error::other(UserError::NoCredential { name: name.clone(), fingerprint: fingerprint.to_string() }))
-        }
+        0 => Err(no_credential(name, &fingerprint)),
         _ => Ok(()),
     }
 }
 
 /// Like [`revoke`], but also deletes what has replaced the credential, or is about to.
-pub(super) fn revoke_with_successors(tx: &Transaction<'_>, name: &Name, named: Fingerprint) -> Result<(), db::Error> {
+pub(super) fn revoke_with_successors(tx: &Transaction<'_>, name: &Name, named: Fingerprint) -> Result<(), Error> {
     let sql = "DELETE FROM core_cluster_credentials WHERE user = ?1 AND (?2 IN (fingerprint, made_from) OR origin IN ( \
                SELECT origin FROM core_cluster_credentials c WHERE user = ?1 AND (?2 IN (fingerprint, made_from) \
                OR EXISTS (SELECT 1 FROM core_cluster_replaced_credentials \
@@ -202,8 +204,8 @@ pub(super) fn accept(
     invitation: Fingerprint,
     certificate: Fingerprint,
     now: Timestamp,
-) -> Result<SignedIn, db::Error> {
-    let rejected = || db::Error::other(UserError::Invitation);
+) -> Result<SignedIn, Error> {
+    let rejected = unusable_invitation;
     let (user, expires_at) = match find(tx, certificate, now)? {
         Some((user, accepted)) if accepted.made_from == Some(invitation) => (user, accepted.expires_at),
         Some(_) => return Err(rejected()),
@@ -273,12 +275,15 @@ fn groups_of(tx: &Transaction<'_>, user: &Name) -> Result<Option<Vec<Name>>, db:
     Ok(tx.query(sql, [user.as_str()], |row| groups(row, 0))?.pop())
 }
 
-fn normalised(groups: &[Name]) -> Result<Vec<Name>, db::Error> {
+fn normalised(groups: &[Name]) -> Result<Vec<Name>, Error> {
     let mut groups = groups.to_vec();
     groups.sort();
     groups.dedup();
     if groups.len() > GROUPS_MAX {
-        return Err(db::Error::other(UserError::TooManyGroups { count: groups.len(), max: GROUPS_MAX }));
+        return Err(Error::bad_request(format!(
+            "a user can be in at most {GROUPS_MAX} groups, and {} were given; give fewer",
+            groups.len()
+        )));
     }
     Ok(groups)
 }
@@ -321,6 +326,20 @@ fn credential(row: &Row<'_>) -> rusqlite::Result<(Name, CredentialRow)> {
         renewal: origin.zip(lifetime).map(|(origin, lifetime)| Renewal { origin, lifetime }),
     };
     Ok((parsed(row, 1)?, credential))
+}
+
+fn no_user(name: &Name) -> Error {
+    Error::not_found(format!("there is no user {name}; `microctl users list` shows the users"))
+}
+
+pub(super) fn no_credential(name: &Name, fingerprint: &dyn Display) -> Error {
+    Error::not_found(format!("{name} has no credential {fingerprint}; `microctl users list` shows the credentials"))
+}
+
+pub(super) fn unusable_invitation() -> Error {
+    Error::forbidden(
+        "the invitation cannot be used: it was accepted or revoked, or it has expired; ask an admin for a new one",
+    )
 }
 
 #[cfg(test)]
