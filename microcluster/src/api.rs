@@ -49,7 +49,7 @@ pub(crate) use behind_layers::behind_layers;
 pub use caller::{Caller, ClientAddress, ClientCertificates, Notification};
 pub(crate) use connection_user::ConnectionUser;
 pub(crate) use context::RequestContext;
-pub(crate) use cors::{AllowedOrigin, OriginError};
+pub(crate) use cors::AllowedOrigin;
 pub use disconnect::Disconnect;
 pub(crate) use dispatch::other_listeners::OtherListeners;
 pub(crate) use dispatch::{Api, allow_header};
@@ -72,7 +72,7 @@ pub(crate) use mounted_service::{ServiceUri, for_service, without_path};
 pub(crate) use openapi::tests as openapi_rules;
 pub use openapi::{Describe, IntoOperation};
 pub(crate) use openapi::{OpenApiOperation, Success, Types};
-pub(crate) use origin_policy::{ForeignOrigins, HostError, OriginPolicy};
+pub(crate) use origin_policy::{ForeignOrigins, OriginPolicy};
 pub(crate) use rbac::Users;
 pub(crate) use reader_pause::ReaderPause;
 #[cfg(feature = "internal")]

@@ -22,16 +22,7 @@ pub(crate) struct JoinToken {
     pub join_addresses: Vec<Address>,
 }
 
-/// Why a text is not a join token.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum TokenError {
-    #[error("the join token is empty; create one with `microctl tokens add NAME` on a member")]
-    Empty,
-    #[error("the join token is corrupt: it is not base64; copy it again, complete and without line breaks")]
-    Base64,
-    #[error("the join token is corrupt: {0}; copy it again, or create one with `microctl tokens add NAME` on a member")]
-    Content(String),
-}
+pub(crate) const EMPTY: &str = "the join token is empty; create one with `microctl tokens add NAME` on a member";
 
 impl JoinToken {
     pub fn encode(&self) -> Secret {
@@ -44,24 +35,27 @@ impl JoinToken {
         Secret::new(STANDARD.encode(json.to_string()))
     }
 
-    pub fn decode(text: &str) -> Result<JoinToken, TokenError> {
+    pub fn decode(text: &str) -> Result<JoinToken, String> {
         let text = text.trim();
         if text.is_empty() {
-            return Err(TokenError::Empty);
+            return Err(EMPTY.to_owned());
         }
         if text.len() > TOKEN_LENGTH_MAX {
-            return Err(TokenError::Content(format!("it has {} characters", text.len())));
+            return Err(corrupt(&format!("it has {} characters", text.len())));
         }
         let json = [STANDARD, STANDARD_NO_PAD, URL_SAFE, URL_SAFE_NO_PAD]
             .iter()
             .find_map(|engine| engine.decode(text).ok())
-            .ok_or(TokenError::Base64)?;
-        let token = parse(&json).map_err(TokenError::Content)?;
+            .ok_or_else(|| {
+                "the join token is corrupt: it is not base64; copy it again, complete and without line breaks"
+                    .to_owned()
+            })?;
+        let token = parse(&json).map_err(|reason| corrupt(&reason))?;
         if !is_secret(token.secret.expose()) {
-            return Err(TokenError::Content(format!("its secret does not have {SECRET_LENGTH} hexadecimal digits")));
+            return Err(corrupt(&format!("its secret does not have {SECRET_LENGTH} hexadecimal digits")));
         }
         if token.join_addresses.is_empty() {
-            return Err(TokenError::Content("it names no member to join through".into()));
+            return Err(corrupt("it names no member to join through"));
         }
         Ok(token)
     }
@@ -92,6 +86,12 @@ pub(crate) fn new_secret() -> Secret {
 /// Whether a text has the form of a secret.
 pub(crate) fn is_secret(text: &str) -> bool {
     text.len() == SECRET_LENGTH && text.bytes().all(|b| b.is_ascii_hexdigit())
+}
+
+fn corrupt(reason: &str) -> String {
+    format!(
+        "the join token is corrupt: {reason}; copy it again, or create one with `microctl tokens add NAME` on a member"
+    )
 }
 
 #[cfg(test)]
@@ -134,11 +134,11 @@ mod tests {
     #[test]
     fn rejections_name_the_mistake() {
         let rejected = |text: &str| JoinToken::decode(text).unwrap_err();
-        assert_eq!(rejected(" "), TokenError::Empty);
-        assert_eq!(rejected("not a token!"), TokenError::Base64);
+        assert_eq!(rejected(" "), EMPTY);
+        assert!(rejected("not a token!").contains("it is not base64"));
         let whole = token().encode().into_string();
-        assert!(matches!(rejected(&whole[..40]), TokenError::Content(_)), "cut");
-        assert!(matches!(rejected(&encode("null")), TokenError::Content(_)));
+        assert!(rejected(&whole[..40]).contains("; copy it again, or create one"), "cut");
+        assert!(rejected(&encode("null")).contains("; copy it again, or create one"));
         let fingerprint = Fingerprint::of_der(b"x");
         let secret = new_secret();
         let secret = secret.expose();

@@ -30,7 +30,7 @@ use retries::{FAIL_FAST, RETRY_TRANSIENT};
 use settings::S3Settings;
 use signing_and_retries::Transport;
 
-pub(crate) use address::{AddressError, S3Address};
+pub(crate) use address::S3Address;
 pub(crate) use endpoint_and_region::SettingsError;
 pub(crate) use error::{Rejection, S3Error};
 

@@ -26,10 +26,10 @@ pub(crate) use key_pair::{
 pub(crate) use key_pair_files::{
     LoadError, check_changeable, finish_installs, install, load, load_with_origin, remove,
 };
-pub(crate) use key_pair_validation::{PairError, Rejection, check, client_rejection};
+pub(crate) use key_pair_validation::{Rejection, check, client_rejection};
 pub use server::TlsVersion;
 pub(crate) use server::{
     CertificateCell, ClusterResolver, MEMBER_SERVER_NAME, TICKET_SERVER_NAME, TicketKey, server_config,
     server_config_since,
 };
-pub(crate) use sni::{PairFiles, PairFilesError, SniPair, for_server_name};
+pub(crate) use sni::{PairFiles, SniPair, for_server_name};

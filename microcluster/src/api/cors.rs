@@ -29,16 +29,20 @@ pub(crate) enum AllowedOrigin {
     },
 }
 
-#[derive(Debug, thiserror::Error)]
-#[error("{0:?} is not a valid origin: use https://HOST[:PORT], https://*.DOMAIN[:PORT] or *, without a path")]
-pub(crate) struct OriginError(String);
-
 impl AllowedOrigin {
-    pub fn parse(text: &str) -> Result<AllowedOrigin, OriginError> {
+    pub fn parse(text: &str) -> Result<AllowedOrigin, String> {
         if text == "*" {
             return Ok(AllowedOrigin::Any);
         }
-        let (invalid, origin) = (|| OriginError(text.to_owned()), text.to_ascii_lowercase());
+        let (invalid, origin) = (
+            || {
+                format!(
+                    "{text:?} is not a valid origin: use https://HOST[:PORT], https://*.DOMAIN[:PORT] or *, without a \
+                     path"
+                )
+            },
+            text.to_ascii_lowercase(),
+        );
         let (scheme, host) = origin.split_once("://").ok_or_else(invalid)?;
         // Browsers omit the default port.
         let host = match scheme {

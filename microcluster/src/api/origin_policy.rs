@@ -40,19 +40,17 @@ pub(crate) enum ForeignOrigins {
     Reject(Vec<Authority>),
 }
 
-#[derive(Debug, thiserror::Error)]
-#[error("{0:?} is not a valid host: use NAME or NAME:PORT, without a scheme, a wildcard or a path")]
-pub(crate) struct HostError(String);
-
 /// The CORS headers for the response to a request.
 pub(super) struct CrossOrigin(HeaderMap);
 
 impl ForeignOrigins {
-    pub fn rejected(hosts: &[String]) -> Result<ForeignOrigins, HostError> {
+    pub fn rejected(hosts: &[String]) -> Result<ForeignOrigins, String> {
         let parse = |host: &String| {
             let is_plain = |parsed: &Authority| parsed.host() == host || parsed.port().is_some();
             let parsed = host.parse().ok().filter(is_plain).filter(|_| !host.contains(['*', '@']));
-            parsed.ok_or_else(|| HostError(host.clone()))
+            parsed.ok_or_else(|| {
+                format!("{host:?} is not a valid host: use NAME or NAME:PORT, without a scheme, a wildcard or a path")
+            })
         };
         hosts.iter().map(parse).collect::<Result<_, _>>().map(ForeignOrigins::Reject)
     }

@@ -22,10 +22,10 @@ use super::offline_check::BackupError;
 use super::restore_source::SourceError;
 use crate::db::{LogEntries, ReplayError};
 use crate::error::chain;
-use crate::s3::{AddressError, S3, S3Address, S3Error, SettingsError};
+use crate::s3::{S3, S3Address, S3Error, SettingsError};
 use crate::tasks::TaskLost;
 use clock_steps::Ambiguous;
-use encryption::{DecryptError, KeyError, OperatorKey};
+use encryption::OperatorKey;
 
 pub(super) use encryption::Encryption;
 pub(super) use newest_state::{NewestState, Surplus};
@@ -72,11 +72,8 @@ pub struct BackupBucket {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum BucketError {
     #[error(transparent)]
-    Address(#[from] AddressError),
-    #[error(transparent)]
     Settings(#[from] SettingsError),
-    #[error(transparent)]
-    Key(#[from] KeyError),
+
     #[error(transparent)]
     S3(#[from] S3Error),
     #[error("the backup is incomplete")]
@@ -113,7 +110,7 @@ pub(super) enum BucketError {
     #[error("{url} contains a backup from {made_at}, which does not match its name: the object was replaced")]
     Misnamed { url: String, made_at: Timestamp },
     #[error("cannot read {url}")]
-    Decrypt { url: String, source: DecryptError },
+    Decrypt { url: String, source: Box<dyn std::error::Error + Send + Sync> },
     #[error("cannot read {url}")]
     Unpack { url: String, source: SourceError },
     #[error("cannot apply {url}")]
@@ -138,7 +135,7 @@ impl BackupBucket {
     /// # Errors
     /// If the address is malformed, or the environment configures no server or no credentials.
     pub fn open(address: &str) -> Result<BackupBucket, BackupError> {
-        let mut address = address.parse::<S3Address>().map_err(BucketError::from)?;
+        let mut address = address.parse::<S3Address>().map_err(|reason| BackupError { reason })?;
         let file = address.split_off_file(object_names::ARCHIVE);
         let s3 = S3::from_environment(address).map_err(BucketError::from)?;
         Ok(BackupBucket {
@@ -157,7 +154,10 @@ impl BackupBucket {
     /// # Errors
     /// If the file cannot be read, or the key is too short.
     pub fn encrypted(self, key_file: impl AsRef<Path>) -> Result<BackupBucket, BackupError> {
-        Ok(BackupBucket { key: Some(OperatorKey::read(key_file.as_ref()).map_err(BucketError::from)?), ..self })
+        Ok(BackupBucket {
+            key: Some(OperatorKey::read(key_file.as_ref()).map_err(|reason| BackupError { reason })?),
+            ..self
+        })
     }
 
     /// Uploads without encryption, for a bucket that is protected in another way, such as server-side encryption.

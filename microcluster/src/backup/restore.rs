@@ -26,7 +26,6 @@ use super::cluster_identity::ClusterIdentity;
 use super::early_unpack::Source;
 use super::file_version::FileVersion;
 use super::restore_source::SourceError;
-use super::schema_inference::SchemaError;
 use super::storage_probe::storage_fault;
 use crate::cluster::migrations::MigrationRecord;
 use crate::cluster::pending_jumps::PendingJump;
@@ -44,7 +43,7 @@ use crate::tasks::{TaskLost, blocking};
 use credentials::{Replaced, Rows, replace_rows};
 use numbers::{Clients, Numbers};
 use request_records::{Origin, RecordTransfer};
-use revived_access::{Access, RevivedAccess};
+use revived_access::Access;
 use schema_compatibility::{check_recorded_version, level_of_tables, schema_versions};
 use topology::Topology;
 
@@ -88,8 +87,8 @@ pub(crate) enum RestoreError {
     Application(#[from] ApplicationFileError),
     #[error("this member cannot store the restore file: {0}; repair its disk or free space on it, and try again")]
     Storage(io::Error),
-    #[error(transparent)]
-    Schema(#[from] SchemaError),
+    #[error("{0}")]
+    Schema(String),
     #[error("cannot read the file: {0}")]
     Copy(rusqlite::Error),
     #[error("the file's missing migrations fail: {reason}; correct its rows or its schema version")]
@@ -101,8 +100,8 @@ pub(crate) enum RestoreError {
          it (microclusterd: --apiserver), and try again"
     )]
     Module { modules: String },
-    #[error(transparent)]
-    Access(#[from] RevivedAccess),
+    #[error("{0}")]
+    Access(String),
     #[error("the file has {found}, and the cluster has {cluster}: upgrade the cluster first")]
     TooNew { found: Level, cluster: Level },
     #[error("this member keeps no tables that a restore has replaced{hint}")]
@@ -174,7 +173,7 @@ pub(crate) async fn restore(
     };
     let fill = move |path: &Path| {
         let backup = source.write_to(path)?;
-        version.map_or(Ok(()), |version| check_recorded_version(path, version))?;
+        version.map_or(Ok(()), |version| check_recorded_version(path, version)).map_err(RestoreError::Schema)?;
         Ok(backup)
     };
     // The error of an earlier migration would be mistaken for that of this file.
@@ -373,7 +372,7 @@ async fn replace_tables(
         // Nobody has revoked what only the undone restore has removed.
         let record = file.path().with_file_name(DROPPED_CREDENTIALS);
         let undone = if takeover == Takeover::Dropped { tokio::fs::read_to_string(record).await.ok() } else { None };
-        revived.reject_except(&undone.unwrap_or_default())?;
+        revived.reject_except(&undone.unwrap_or_default()).map_err(RestoreError::Access)?;
     }
     warnings.extend(replaced.warnings);
     then.extend(replaced.statements);

@@ -25,25 +25,6 @@ pub(super) struct Versions {
     newest: u64,
 }
 
-/// Why a file does not fit the application's schema.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum SchemaError {
-    #[error("the file has none of the tables that the application needs")]
-    OtherTables,
-    #[error("the file has no column {column}, which the application needs")]
-    Lacks { column: String },
-    #[error("the file has no column {column}, so it does not have schema version {version}")]
-    NotAt { version: u64, column: String },
-    #[error("the file has schema version {version}, but the application has only {newest} migrations")]
-    Unknown { version: u64, newest: u64 },
-    #[error("the file could have any schema version from {lowest} to {highest}; {STATE_IT}")]
-    Ambiguous { lowest: u64, highest: u64 },
-    #[error("the file comes from a cluster and has schema version {version}; omit --schema-version")]
-    Recorded { version: u64 },
-    #[error("cannot read the file's schema version: {reason}")]
-    Unreadable { reason: String },
-}
-
 impl Objects {
     pub fn of(connection: &Connection) -> rusqlite::Result<Objects> {
         let names = |sql| -> rusqlite::Result<BTreeSet<String>> {
@@ -57,7 +38,7 @@ impl Objects {
     }
 
     /// Whether the file has a module's tables. If only a cluster can run its migrations, the names in their SQL decide.
-    pub fn has_module(&self, updates: &[SchemaUpdate]) -> Result<bool, SchemaError> {
+    pub fn has_module(&self, updates: &[SchemaUpdate]) -> Result<bool, String> {
         let versions = Versions::of(updates);
         let tables: Vec<_> =
             updates.iter().filter_map(|update| update.internal().text()).flat_map(created_tables).collect();
@@ -73,11 +54,11 @@ impl Objects {
     }
 
     /// Whether the file has the tables of a schema: either all their columns or none.
-    fn has_tables_of(&self, schema: &Objects) -> Result<bool, SchemaError> {
+    fn has_tables_of(&self, schema: &Objects) -> Result<bool, String> {
         match schema.columns.difference(&self.columns).next() {
             None => Ok(true),
             Some(_) if schema.columns.is_disjoint(&self.columns) => Ok(false),
-            Some(column) => Err(SchemaError::Lacks { column: column.clone() }),
+            Some(column) => Err(format!("the file has no column {column}, which the application needs")),
         }
     }
 }
@@ -95,33 +76,34 @@ impl Versions {
     }
 
     /// Whether the file has the tables of the newest version. True if only a cluster can know them.
-    fn has_newest(&self, file: &Objects) -> Result<bool, SchemaError> {
+    fn has_newest(&self, file: &Objects) -> Result<bool, String> {
         self.at(self.newest).map_or(Ok(true), |schema| file.has_tables_of(schema))
     }
 
     /// Checks a stated version. The file may have more than that, because migrations can be idempotent.
-    pub fn check(&self, file: &Objects, version: u64) -> Result<u64, SchemaError> {
+    pub fn check(&self, file: &Objects, version: u64) -> Result<u64, String> {
         if version > self.newest {
-            return Err(SchemaError::Unknown { version, newest: self.newest });
+            return Err(format!(
+                "the file has schema version {version}, but the application has only {} migrations",
+                self.newest
+            ));
         }
         match self.at(version).and_then(|schema| schema.columns.difference(&file.columns).next()) {
-            Some(column) => Err(SchemaError::NotAt { version, column: column.clone() }),
+            Some(column) => {
+                Err(format!("the file has no column {column}, so it does not have schema version {version}"))
+            }
             None => Ok(version),
         }
     }
 
     /// Finds the one version whose objects the file has, ignoring objects that no migration creates. `current` is the
     /// cluster's version.
-    pub fn infer(&self, file: &Objects, current: u64) -> Result<u64, SchemaError> {
+    pub fn infer(&self, file: &Objects, current: u64) -> Result<u64, String> {
         let has_newest = self.has_newest(file);
         if self.at(self.newest).is_none() {
             // The file may also be at the last version that is known here.
             let lowest = self.schemas.len() as u64 - 1;
-            return if current <= lowest {
-                Ok(current)
-            } else {
-                Err(SchemaError::Ambiguous { lowest, highest: current })
-            };
+            return if current <= lowest { Ok(current) } else { Err(ambiguous(lowest, current)) };
         }
         let known = |names: fn(&Objects) -> &BTreeSet<String>| -> BTreeSet<String> {
             let is_known = |name: &&String| self.schemas.iter().any(|schema| names(schema).contains(*name));
@@ -129,7 +111,7 @@ impl Versions {
         };
         let own = Objects { columns: known(|schema| &schema.columns), others: known(|schema| &schema.others) };
         if own.columns.is_empty() && has_newest != Ok(true) {
-            return Err(SchemaError::OtherTables);
+            return Err(no_tables());
         }
         let mut fitting = self.versions_with(|schema| *schema == own);
         if fitting.is_empty() {
@@ -140,9 +122,9 @@ impl Versions {
             fitting = self.versions_with(|schema| Some(&schema.columns) == newest);
         }
         match fitting[..] {
-            [] => Err(SchemaError::OtherTables),
+            [] => Err(no_tables()),
             [version] => Ok(version),
-            [lowest, .., highest] => Err(SchemaError::Ambiguous { lowest, highest }),
+            [lowest, .., highest] => Err(ambiguous(lowest, highest)),
         }
     }
 
@@ -159,6 +141,14 @@ impl Versions {
     fn versions_with(&self, fits: impl Fn(&Objects) -> bool) -> Vec<u64> {
         (0_u64..).zip(&self.schemas).filter(|(_, schema)| fits(schema)).map(|(version, _)| version).collect()
     }
+}
+
+fn ambiguous(lowest: u64, highest: u64) -> String {
+    format!("the file could have any schema version from {lowest} to {highest}; {STATE_IT}")
+}
+
+fn no_tables() -> String {
+    "the file has none of the tables that the application needs".to_owned()
 }
 
 #[cfg(test)]
@@ -187,14 +177,14 @@ mod tests {
     #[test]
     fn the_version_is_inferred_from_columns_and_indexes() {
         let versions = Versions::of(&SCHEMA.map(SchemaUpdate::from));
-        assert_eq!(versions.infer(&at(0), 6), Err(SchemaError::OtherTables));
-        assert_eq!(versions.infer(&at(1), 6), Err(SchemaError::Ambiguous { lowest: 1, highest: 2 }));
+        assert_eq!(versions.infer(&at(0), 6), Err(no_tables()));
+        assert_eq!(versions.infer(&at(1), 6), Err(ambiguous(1, 2)));
         assert_eq!(versions.infer(&at(3), 6), Ok(3));
         assert_eq!(versions.infer(&at(4), 6), Ok(4));
-        assert_eq!(versions.infer(&at(5), 6), Err(SchemaError::Ambiguous { lowest: 5, highest: 6 }));
+        assert_eq!(versions.infer(&at(5), 6), Err(ambiguous(5, 6)));
         let extended = Versions::of(&[SCHEMA[0], SCHEMA[3], SCHEMA[2], SCHEMA[5]].map(SchemaUpdate::from));
-        assert_eq!(extended.infer(&at(3), 4), Err(SchemaError::Ambiguous { lowest: 3, highest: 4 }));
-        let lacks = SchemaError::Lacks { column: "hosts.name".to_owned() };
+        assert_eq!(extended.infer(&at(3), 4), Err(ambiguous(3, 4)));
+        let lacks = "the file has no column hosts.name, which the application needs".to_owned();
         assert_eq!(versions.infer(&file("CREATE TABLE Hosts (ZONE)"), 6), Err(lacks));
         assert_eq!(Versions::of(&[]).infer(&at(1), 0), Ok(0));
     }
@@ -203,15 +193,21 @@ mod tests {
     fn a_function_hides_the_versions_after_it() {
         let versions =
             Versions::of(&[SCHEMA[0].into(), SchemaUpdate::named_function("fill", |_| Ok(())), SCHEMA[2].into()]);
-        assert_eq!(versions.infer(&at(1), 3), Err(SchemaError::Ambiguous { lowest: 1, highest: 3 }));
+        assert_eq!(versions.infer(&at(1), 3), Err(ambiguous(1, 3)));
         assert_eq!(versions.check(&at(1), 2), Ok(2));
     }
 
     #[test]
     fn a_stated_version_is_checked() {
         let versions = Versions::of(&SCHEMA.map(SchemaUpdate::from));
-        assert_eq!(versions.check(&at(6), 7), Err(SchemaError::Unknown { version: 7, newest: 6 }));
-        assert_eq!(versions.check(&at(2), 3), Err(SchemaError::NotAt { version: 3, column: "hosts.zone".to_owned() }));
+        assert_eq!(
+            versions.check(&at(6), 7),
+            Err("the file has schema version 7, but the application has only 6 migrations".to_owned())
+        );
+        assert_eq!(
+            versions.check(&at(2), 3),
+            Err("the file has no column hosts.zone, so it does not have schema version 3".to_owned())
+        );
         let warnings = versions.warnings(&at(4), versions.check(&at(4), 5).unwrap());
         assert_eq!(warnings, ["the file lacks the index by_zone, which schema version 5 has"]);
     }

@@ -3,6 +3,11 @@
 mod schema_index;
 mod selection;
 mod table;
+
+fn invalid_columns(name: &str, source: &str) -> String {
+    format!("the columns of the feed {name} are invalid: {source}")
+}
+
 #[cfg(test)]
 mod tests;
 mod trigger_plan;
@@ -26,7 +31,7 @@ use crate::db::{self, AsInternal, Consistency, Counter, Database, SchemaCheck, S
 use crate::error::Error;
 use crate::mistakes::warn_once;
 use schema_index::SchemaIndex;
-use selection::{Selection, SelectionError};
+use selection::Selection;
 use trigger_plan::{FeedError, check_tables, plan};
 
 /// The most bytes of a feed's name.
@@ -173,21 +178,6 @@ impl FeedChange {
     }
 }
 
-/// Why the feeds of an application cannot be.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum FeedDescriptionError {
-    #[error("{name:?} is not a valid feed name: use 1 to {NAME_BYTES_MAX} lowercase letters, digits and underscores")]
-    Name { name: String },
-    #[error("there are two feeds named {name}")]
-    Twice { name: String },
-    #[error("the feed {name} has no tables")]
-    Empty { name: String },
-    #[error("the columns of the feed {name} are invalid: {source}")]
-    Columns { name: String, source: SelectionError },
-    #[error(transparent)]
-    Table(#[from] FeedError),
-}
-
 /// The feeds of one member.
 #[derive(Debug, Default)]
 pub(crate) struct Feeds(BTreeMap<String, OwnFeed>);
@@ -202,28 +192,30 @@ struct OwnFeed {
 impl Feeds {
     /// Checks the feeds of an application before anything is opened. Their tables are checked too, if the schema is SQL
     /// alone.
-    pub fn check(feeds: &[(String, Feed)], schema: &[SchemaUpdate]) -> Result<(), FeedDescriptionError> {
-        let invalid = |name: &String, source| FeedDescriptionError::Columns { name: name.clone(), source };
+    pub fn check(feeds: &[(String, Feed)], schema: &[SchemaUpdate]) -> Result<(), String> {
         let mut names = BTreeSet::new();
         for (name, feed) in feeds {
             let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
             if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.bytes().all(is_allowed) {
-                return Err(FeedDescriptionError::Name { name: name.clone() });
+                return Err(format!(
+                    "{name:?} is not a valid feed name: use 1 to {NAME_BYTES_MAX} lowercase letters, digits and \
+                     underscores"
+                ));
             }
             if !names.insert(name) {
-                return Err(FeedDescriptionError::Twice { name: name.clone() });
+                return Err(format!("there are two feeds named {name}"));
             }
             if feed.tables.is_empty() {
-                return Err(FeedDescriptionError::Empty { name: name.clone() });
+                return Err(format!("the feed {name} has no tables"));
             }
-            feed.selection.check_tables(&feed.tables).map_err(|source| invalid(name, source))?;
+            feed.selection.check_tables(&feed.tables).map_err(|source| invalid_columns(name, &source))?;
         }
         let Some(connection) = (!feeds.is_empty()).then(|| schema_alone(schema)).flatten() else { return Ok(()) };
         let tables: Vec<_> = feeds.iter().map(|(name, feed)| (name.clone(), feed.tables.clone())).collect();
-        check_tables(&connection, &tables)?;
-        feeds
-            .iter()
-            .try_for_each(|(name, feed)| feed.selection.check_columns(&connection).map_err(|e| invalid(name, e)))
+        check_tables(&connection, &tables).map_err(|e| e.to_string())?;
+        feeds.iter().try_for_each(|(name, feed)| {
+            feed.selection.check_columns(&connection).map_err(|e| invalid_columns(name, &e))
+        })
     }
 
     pub fn new(feeds: &[(String, Feed)]) -> Feeds {
@@ -316,7 +308,7 @@ impl Feeds {
         let check = move |connection: &Connection| {
             for (name, selection) in feeds {
                 if let Err(source) = selection.check_columns(connection) {
-                    warn_once(FeedDescriptionError::Columns { name, source }.to_string());
+                    warn_once(invalid_columns(&name, &source));
                 }
             }
             Ok(())

@@ -11,15 +11,6 @@ pub(crate) struct BudgetSizes {
     pub wal: Option<u64>,
 }
 
-/// A budget with which ordinary requests would fail.
-#[derive(Debug, thiserror::Error)]
-#[error("{setting} is {bytes} bytes, too little for ordinary requests; set at least {least_mib}MiB")]
-pub(crate) struct BudgetTooSmall {
-    setting: &'static str,
-    bytes: u64,
-    least_mib: u64,
-}
-
 impl BudgetSizes {
     /// The budgets with these sizes, and the defaults for the others.
     pub fn budgets(self) -> Budgets {
@@ -32,14 +23,16 @@ impl BudgetSizes {
         }
     }
 
-    pub fn check(&self) -> Result<(), BudgetTooSmall> {
+    pub fn check(&self) -> Result<(), String> {
         for (setting, size, least_mib) in [
             ("--memory-budget (Builder::memory_budget)", self.memory, 32),
             ("--temp-file-limit (Builder::temp_file_limit)", self.temp_files, 1),
             ("--wal-limit (Builder::wal_limit)", self.wal, 8),
         ] {
             if let Some(bytes) = size.filter(|bytes| *bytes < least_mib << 20) {
-                return Err(BudgetTooSmall { setting, bytes, least_mib });
+                return Err(format!(
+                    "{setting} is {bytes} bytes, too little for ordinary requests; set at least {least_mib}MiB"
+                ));
             }
         }
         Ok(())

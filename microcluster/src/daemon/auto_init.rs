@@ -64,8 +64,9 @@ impl CoreShared {
     async fn initialise_as(&self, name: Name, address: &HostAddress) -> Result<(), InitError> {
         let settings = self.state.settings();
         let token = settings.unattended.join_token.as_ref().map(|token| JoinToken::decode(token.expose()));
-        let token = token.transpose()?;
-        let Advertised { address, host } = Advertised::of(address, settings.listen, None).await?;
+        let token = token.transpose().map_err(InitError::Token)?;
+        let Advertised { address, host } =
+            Advertised::of(address, settings.listen, None).await.map_err(InitError::Host)?;
         let request = InitRequest {
             name,
             address,

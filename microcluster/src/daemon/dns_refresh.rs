@@ -7,7 +7,7 @@ use microcluster_client::HostAddress;
 
 use super::StartError;
 use crate::cluster::Node;
-use crate::cluster::dns::{self, Advertised, HostError};
+use crate::cluster::dns::{self, Advertised};
 use crate::config::MemberConfig;
 use crate::state::{InitError, OnRejection, State};
 use crate::supervisor::{Attempt, FirstRun, Period, Periodic, RetryPolicy, Schedule, Task};
@@ -29,14 +29,14 @@ pub(super) async fn resolve_at_start(state: &State, config: &mut MemberConfig) -
     let address = loop {
         let error = match dns::own_address(&name, listen, Some(before)).await {
             Ok(address) if dns::should_move(before, address) => break address,
-            Ok(address) => HostError::Elsewhere { host: name.clone(), addresses: vec![address] },
+            Ok(address) => dns::elsewhere(&name, &[address]),
             Err(error) => error,
         };
         if listen.is_some() || dns::is_local(before) {
             return Ok(());
         }
         if begun.elapsed() >= START_TIMEOUT {
-            return Err(StartError::Host { reason: error.to_string() });
+            return Err(StartError::Host { reason: error });
         }
         if !std::mem::replace(&mut has_warned, true) {
             tracing::warn!(%error, timeout = ?START_TIMEOUT, "waiting for this member's DNS name to resolve to it");
@@ -87,7 +87,7 @@ async fn is_settled(node: &Node) -> bool {
 }
 
 async fn move_if_changed(state: &State, node: &Node, name: &HostAddress) -> Result<(), InitError> {
-    let address = dns::own_address(name, state.settings().listen, Some(node.address)).await?;
+    let address = dns::own_address(name, state.settings().listen, Some(node.address)).await.map_err(InitError::Host)?;
     if !dns::should_move(node.address, address) {
         return Ok(());
     }

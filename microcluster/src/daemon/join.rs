@@ -91,7 +91,7 @@ impl CoreShared {
     /// Asks the cluster to admit this joiner.
     async fn be_admitted(&self, request: &InitRequest, server: &KeyPair) -> Result<JoinRecord, InitError> {
         let Some(token) = &request.token else {
-            return Err(InitError::Token(crate::join_token::TokenError::Empty));
+            return Err(InitError::Token(crate::join_token::EMPTY.to_owned()));
         };
         let Versions { schema_internal, schema_external, extensions, sqlite, modules } = versions(&self.state);
         let joiner = JoinRequest {

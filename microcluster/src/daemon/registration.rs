@@ -20,7 +20,7 @@ use crate::cluster::dns::Advertised;
 use crate::cluster::fleet::registrations::Approved;
 use crate::config::Unattended;
 use crate::error::{Chain, printable_path};
-use crate::join_token::{JoinToken, TokenError};
+use crate::join_token::JoinToken;
 use crate::state::{InitError, InitRequest, Lifecycle, State};
 use crate::state_dir::{FileError, MODE_PUBLIC, read_file, write_file};
 use crate::state_files;
@@ -45,7 +45,7 @@ enum JoinError {
     #[error(transparent)]
     Request(#[from] requests::RequestError),
     #[error("the cluster sent an invalid join token: {0}")]
-    Token(#[from] TokenError),
+    Token(String),
     #[error(transparent)]
     Init(#[from] InitError),
     #[error(transparent)]
@@ -144,7 +144,7 @@ async fn plan(state: &State) -> Result<Plan, JoinError> {
 
 async fn bootstrap(state: &State, file: BootstrapFile) -> Result<(), JoinError> {
     tracing::info!(name = %file.name, address = %file.address, "bootstrapping a new cluster");
-    let advertised = Advertised::of(&file.address, state.settings().listen, None).await.map_err(InitError::from)?;
+    let advertised = Advertised::of(&file.address, state.settings().listen, None).await.map_err(InitError::Host)?;
     let initialised = state.initialise(file.into_request(advertised)).await;
     if let Err(error @ InitError::PreviousCluster { .. }) = &initialised {
         tracing::error!(%error, "not bootstrapping a second cluster");
@@ -186,7 +186,7 @@ async fn register(state: &State, requests: &mut Requests, ticket: &Ticket, port:
             address: requests.own_address(port)?,
             host: None,
             config: InitConfig::default(),
-            token: Some(JoinToken::decode(token.expose())?),
+            token: Some(JoinToken::decode(token.expose()).map_err(JoinError::Token)?),
             certificate_names: Vec::new(),
             has_built_in_ca: false,
             cluster_name: None,

@@ -248,9 +248,7 @@ fn parse_listen(text: &str, purpose: &str) -> Result<Address, StartError> {
 }
 
 fn socket_group_id(settings: &Settings) -> Result<Option<u32>, StartError> {
-    let id = |group: &String| {
-        group_id(group).map_err(|e| StartError::Group { group: group.clone(), reason: Chain(&e).to_string() })
-    };
+    let id = |group: &String| group_id(group).map_err(|reason| StartError::Group { group: group.clone(), reason });
     settings.socket_group.as_ref().map(id).transpose()
 }
 

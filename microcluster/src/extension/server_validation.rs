@@ -5,12 +5,11 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 
-use microcluster_client::{Address, AddressError, CertificateName, Name, NameError};
+use microcluster_client::{Address, CertificateName, Name};
 
 use super::server::{OwnListener, Server, ServerPlacement};
-use crate::api::{AllowedOrigin, ForeignOrigins, HostError, OriginError, OriginPolicy, Route};
-use crate::error::Chain;
-use crate::tls::{PairFiles, PairFilesError, TlsVersion};
+use crate::api::{AllowedOrigin, ForeignOrigins, OriginPolicy, Route};
+use crate::tls::{PairFiles, TlsVersion};
 
 /// Names that the daemon uses itself.
 const RESERVED: [&str; 4] = ["cluster", "core", "server", "unix"];
@@ -53,84 +52,22 @@ pub(crate) struct Additional {
     pub routes: Vec<Route>,
 }
 
-/// A mistake in an application's description of its servers.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum DescriptionError {
-    #[error("{name:?} is not a valid server name: {source}")]
-    Name { name: String, source: NameError },
-    #[error("{name} is not a valid server name: {} are reserved for the daemon", RESERVED.join(", "))]
-    Reserved { name: Name },
-    #[error("there are two servers named {name}")]
-    NameTwice { name: Name },
-    #[error("the server {name} cannot listen on {address:?}: {source}")]
-    Address { name: Name, address: String, source: AddressError },
-    #[error("the server {name} needs a fixed port, not port 0")]
-    PortZero { name: Name },
-    #[error("the server {name} must allow at least one HTTP/2 stream")]
-    NoStreams { name: Name },
-    #[error(
-        "the servers {one} on {one_address} and {other} on {address} cannot both listen, because their addresses \
-         overlap"
-    )]
-    AddressTwice { one: Name, one_address: Address, other: Name, address: Address },
-    #[error("invalid pre-init address {address:?}: {source}")]
-    PreInit { address: String, source: AddressError },
-    #[error("the server {name} cannot listen on {address}: the pre-init address is {pre_init}")]
-    PreInitTwice { name: Name, address: Address, pre_init: Address },
-    #[error(
-        "the server {name} has a dedicated certificate, which it cannot use without TLS: remove one of the two options"
-    )]
-    UnusedCertificate { name: Name },
-    #[error("an SNI certificate of the server {name} is unusable: {}", Chain(.error))]
-    Named { name: Name, error: Box<PairFilesError> },
-    #[error("the server {name} has an invalid CORS setting: {source}")]
-    Origin { name: Name, source: OriginError },
-    #[error("the server {name} has an invalid allowed host: {source}")]
-    Host { name: Name, source: HostError },
-    #[error(
-        "the endpoint {path} of the server {name} is for members, which a server without TLS or client certificates \
-         cannot authenticate: give its action Access::Open or a check"
-    )]
-    Unrecognised { name: Name, path: String },
-    #[error("the server {name} has no resources")]
-    Empty { name: Name },
-    #[error("the endpoint {path} of the server {name} has no action: give it one with get, post, put, patch or delete")]
-    NoAction { name: Name, path: String },
-    #[error("the endpoint {path} of the server {name} cannot be tracked: {reason}")]
-    Tracking { name: Name, path: String, reason: &'static str },
-    #[error("the server {name} requires the group {group:?}, which is not a valid group name: {source}")]
-    Group { name: Name, group: String, source: NameError },
-    #[error("the path {path} of the server {name} is reserved: everything below /core belongs to the daemon")]
-    Core { name: Name, path: String },
-    #[error(
-        "the path {path} of the server {name} must begin with a fixed segment, because it shares a listener with the \
-         Core API"
-    )]
-    Vague { name: Name, path: String },
-    #[error("the path {path} of the server {name} is invalid: {reason}")]
-    Path { name: Name, path: String, reason: String },
-    #[error("the paths {path} of the server {name} and {other_path} of the server {other} are the same")]
-    PathTwice { name: Name, path: String, other: Name, other_path: String },
-    #[error(
-        "the endpoint {path} of the server {name} cannot be forwarded to another member: only servers that extend the \
-         Core API are reachable on the cluster address"
-    )]
-    PassedOn { name: Name, path: String },
-}
-
 /// Checks all servers of an application, and the address that is open until bootstrap or join.
-pub(crate) fn check(servers: &[(String, Server)], pre_init: Option<&str>) -> Result<Described, DescriptionError> {
+pub(crate) fn check(servers: &[(String, Server)], pre_init: Option<&str>) -> Result<Described, String> {
     let mut described = Described { pre_init: pre_init.map(parse_pre_init).transpose()?, ..Described::default() };
     let mut names = BTreeSet::new();
     let mut core = Paths::default();
     for (name, server) in servers {
         let parsed = name.parse::<Name>();
-        let name = parsed.map_err(|source| DescriptionError::Name { name: name.clone(), source })?;
+        let name = parsed.map_err(|source| format!("{name:?} is not a valid server name: {source}"))?;
         if RESERVED.contains(&name.as_str()) {
-            return Err(DescriptionError::Reserved { name });
+            return Err(format!(
+                "{name} is not a valid server name: {} are reserved for the daemon",
+                RESERVED.join(", ")
+            ));
         }
         if !names.insert(name.clone()) {
-            return Err(DescriptionError::NameTwice { name });
+            return Err(format!("there are two servers named {name}"));
         }
         check_resources(&name, server)?;
         described.rejected.extend(server.resources.iter().flat_map(|resources| resources.ambiguities()));
@@ -153,10 +90,10 @@ pub(crate) fn check(servers: &[(String, Server)], pre_init: Option<&str>) -> Res
                 let address = check_address(&name, own)?;
                 address.map_or(Ok(()), |address| check_free(&name, address, &described))?;
                 if own.http2_streams_max == Some(0) {
-                    return Err(DescriptionError::NoStreams { name });
+                    return Err(format!("the server {name} must allow at least one HTTP/2 stream"));
                 }
                 if let Some(error) = own.named.iter().find_map(|files| files.load().err()) {
-                    return Err(DescriptionError::Named { name, error: Box::new(error) });
+                    return Err(format!("an SNI certificate of the server {name} is unusable: {error}"));
                 }
                 let origins = Arc::new(origin_policy(&name, own)?);
                 described.additional.push(Additional {
@@ -181,81 +118,101 @@ pub(crate) fn check(servers: &[(String, Server)], pre_init: Option<&str>) -> Res
     Ok(described)
 }
 
-fn check_resources(name: &Name, server: &Server) -> Result<(), DescriptionError> {
+fn check_resources(name: &Name, server: &Server) -> Result<(), String> {
     if server.resources.iter().all(|resources| resources.is_empty()) {
-        return Err(DescriptionError::Empty { name: name.clone() });
+        return Err(format!("the server {name} has no resources"));
     }
     for resources in &server.resources {
         if let Some(path) = resources.without_action() {
-            return Err(DescriptionError::NoAction { name: name.clone(), path });
+            return Err(format!(
+                "the endpoint {path} of the server {name} has no action: give it one with get, post, put, patch or \
+                 delete"
+            ));
         }
         if let Some((path, reason)) = resources.tracking_mistake() {
-            return Err(DescriptionError::Tracking { name: name.clone(), path, reason });
+            return Err(format!("the endpoint {path} of the server {name} cannot be tracked: {reason}"));
         }
         if let Some((group, source)) = resources.impossible_group() {
-            return Err(DescriptionError::Group { name: name.clone(), group: group.to_owned(), source });
+            return Err(format!(
+                "the server {name} requires the group {group:?}, which is not a valid group name: {source}"
+            ));
         }
         if let Some(path) = resources.mounted_at_variable() {
             let reason = "a service cannot be mounted at a path with variables".into();
-            return Err(DescriptionError::Path { name: name.clone(), path, reason });
+            return Err(format!("the path {path} of the server {name} is invalid: {reason}"));
         }
         if let ServerPlacement::Own(own) = &server.place
             && (own.without_tls || own.without_client_certificates)
         {
             if own.without_tls && (own.dedicated || !own.named.is_empty()) {
-                return Err(DescriptionError::UnusedCertificate { name: name.clone() });
+                return Err(format!(
+                    "the server {name} has a dedicated certificate, which it cannot use without TLS: remove one of the \
+                     two options"
+                ));
             }
             if let Some(path) = resources.for_members() {
-                return Err(DescriptionError::Unrecognised { name: name.clone(), path });
+                return Err(format!(
+                    "the endpoint {path} of the server {name} is for members, which a server without TLS or client \
+                     certificates cannot authenticate: give its action Access::Open or a check"
+                ));
             }
         }
         if matches!(server.place, ServerPlacement::Own(_))
             && let Some(path) = resources.forwarded()
         {
-            return Err(DescriptionError::PassedOn { name: name.clone(), path });
+            return Err(format!(
+                "the endpoint {path} of the server {name} cannot be forwarded to another member: only servers that \
+                 extend the Core API are reachable on the cluster address"
+            ));
         }
     }
     Ok(())
 }
 
-fn check_alongside_core(name: &Name, path: &str) -> Result<(), DescriptionError> {
+fn check_alongside_core(name: &Name, path: &str) -> Result<(), String> {
     let first = path.split('/').find(|segment| !segment.is_empty()).unwrap_or_default();
     if first == CORE {
-        return Err(DescriptionError::Core { name: name.clone(), path: path.to_owned() });
+        return Err(format!(
+            "the path {path} of the server {name} is reserved: everything below /core belongs to the daemon"
+        ));
     }
     if first.is_empty() || first.contains('{') {
-        return Err(DescriptionError::Vague { name: name.clone(), path: path.to_owned() });
+        return Err(format!(
+            "the path {path} of the server {name} must begin with a fixed segment, because it shares a listener with \
+             the Core API"
+        ));
     }
     Ok(())
 }
 
-fn check_address(name: &Name, place: &OwnListener) -> Result<Option<Address>, DescriptionError> {
+fn check_address(name: &Name, place: &OwnListener) -> Result<Option<Address>, String> {
     if place.address.is_empty() {
         return Ok(None);
     }
-    let invalid = |source| DescriptionError::Address { name: name.clone(), address: place.address.clone(), source };
+    let invalid = |source| format!("the server {name} cannot listen on {:?}: {source}", place.address);
     let address = place.address.parse::<Address>().map_err(invalid)?;
     if address.port() == 0 {
-        return Err(DescriptionError::PortZero { name: name.clone() });
+        return Err(format!("the server {name} needs a fixed port, not port 0"));
     }
     Ok(Some(address))
 }
 
-fn parse_pre_init(address: &str) -> Result<Address, DescriptionError> {
-    address.parse().map_err(|source| DescriptionError::PreInit { address: address.to_owned(), source })
+fn parse_pre_init(address: &str) -> Result<Address, String> {
+    address.parse().map_err(|source| format!("invalid pre-init address {address:?}: {source}"))
 }
 
 /// Checks that the address does not overlap with that of another listener.
-fn check_free(name: &Name, address: Address, described: &Described) -> Result<(), DescriptionError> {
+fn check_free(name: &Name, address: Address, described: &Described) -> Result<(), String> {
     if let Some(pre_init) = described.pre_init.filter(|pre_init| pre_init.overlaps(address)) {
-        return Err(DescriptionError::PreInitTwice { name: name.clone(), address, pre_init });
+        return Err(format!("the server {name} cannot listen on {address}: the pre-init address is {pre_init}"));
     }
     let mut others = described.additional.iter().filter_map(|one| Some((&one.name, one.address?)));
     match others.find(|(_, one)| one.overlaps(address)) {
         None => Ok(()),
-        Some((one, one_address)) => {
-            Err(DescriptionError::AddressTwice { one: one.clone(), one_address, other: name.clone(), address })
-        }
+        Some((one, one_address)) => Err(format!(
+            "the servers {one} on {one_address} and {name} on {address} cannot both listen, because their addresses \
+             overlap"
+        )),
     }
 }
 
@@ -267,8 +224,8 @@ struct Paths {
 }
 
 impl Paths {
-    fn add(&mut self, name: &Name, path: String) -> Result<(), DescriptionError> {
-        let wrong = |reason: String| DescriptionError::Path { name: name.clone(), path: path.clone(), reason };
+    fn add(&mut self, name: &Name, path: String) -> Result<(), String> {
+        let wrong = |reason: String| format!("the path {path} of the server {name} is invalid: {reason}");
         if path.split('/').any(|segment| segment.starts_with(':') || segment.starts_with('*')) {
             return Err(wrong("a variable segment is written {name}, the rest of a path {*name}".into()));
         }
@@ -276,7 +233,9 @@ impl Paths {
             Ok(()) => {}
             Err(matchit::InsertError::Conflict { with }) => {
                 let other = self.owners.get(&with).unwrap_or(name).clone();
-                return Err(DescriptionError::PathTwice { name: name.clone(), path, other, other_path: with });
+                return Err(format!(
+                    "the paths {path} of the server {name} and {with} of the server {other} are the same"
+                ));
             }
             Err(e) => return Err(wrong(e.to_string())),
         }
@@ -285,11 +244,12 @@ impl Paths {
     }
 }
 
-fn origin_policy(name: &Name, own: &OwnListener) -> Result<OriginPolicy, DescriptionError> {
+fn origin_policy(name: &Name, own: &OwnListener) -> Result<OriginPolicy, String> {
     let allowed: Result<Vec<_>, _> = own.origins.iter().map(|text| AllowedOrigin::parse(text)).collect();
-    let allowed = allowed.map_err(|source| DescriptionError::Origin { name: name.clone(), source })?;
+    let allowed = allowed.map_err(|source| format!("the server {name} has an invalid CORS setting: {source}"))?;
     let foreign = if own.rejects_foreign_origins {
-        ForeignOrigins::rejected(&own.hosts).map_err(|source| DescriptionError::Host { name: name.clone(), source })?
+        ForeignOrigins::rejected(&own.hosts)
+            .map_err(|source| format!("the server {name} has an invalid allowed host: {source}"))?
     } else if own.without_tls {
         ForeignOrigins::RejectWrites
     } else {

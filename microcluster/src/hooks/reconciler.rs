@@ -4,6 +4,7 @@
 //! time or late.
 
 use std::collections::BTreeMap;
+use std::error::Error as StdError;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Runner;
 use super::order_and_failures::Event;
-use crate::cluster::known_members::{DueHook, RecordError, read_members};
+use crate::cluster::known_members::{DueHook, read_members};
 use crate::cluster::members::JoinId;
 use crate::cluster::{HookError, Node, departures};
 use crate::db::{self, Consistency};
@@ -30,7 +31,7 @@ enum DeliveryError {
     #[error(transparent)]
     Hook(#[from] HookError),
     #[error(transparent)]
-    Record(#[from] RecordError),
+    Record(#[from] Box<dyn StdError + Send + Sync>),
     #[error(transparent)]
     Database(#[from] db::Error),
     #[error("the hook for another member is still running")]
@@ -85,7 +86,7 @@ impl Runner {
         let due = match due(node).await {
             Ok(due) => due,
             Err(e) => {
-                failures.insert(node.name.clone(), Chain(&e).to_string());
+                failures.insert(node.name.clone(), Chain(&*e).to_string());
                 Vec::new()
             }
         };
@@ -152,7 +153,7 @@ impl Runner {
 }
 
 /// The members for which the local replica shows a due hook. If it lags, its next change wakes the reconciler again.
-async fn due(node: &Node) -> Result<Vec<(JoinId, Name)>, RecordError> {
+async fn due(node: &Node) -> Result<Vec<(JoinId, Name)>, Box<dyn StdError + Send + Sync>> {
     node.known_members.load().await?;
     let Some(mut record) = node.known_members.record() else { return Ok(Vec::new()) };
     let (rows, abandoned) = node.system_db.read(Consistency::Local, read_members).await?;

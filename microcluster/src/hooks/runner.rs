@@ -62,7 +62,7 @@ impl Runner {
             && let Err(e) = node.known_members.load().await
         {
             // The reconciler tries again, and reports the failure in the status.
-            tracing::warn!(error = %Chain(&e), "cannot load the known members");
+            tracing::warn!(error = %Chain(&*e), "cannot load the known members");
         }
         let own = state.settings().on_start_timeout.filter(|_| matches!(event, Event::OnStart));
         self.run_within(state, node, event, own.unwrap_or(self.0.timeout)).await

@@ -14,21 +14,13 @@ const MODE: u32 = 0o660;
 /// Longest path of a socket on Linux, without the terminating zero.
 const PATH_MAX: usize = 107;
 
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum GroupError {
-    #[error("there is no group {group:?} in /etc/group")]
-    Unknown { group: String },
-    #[error("cannot read /etc/group")]
-    Io(#[source] io::Error),
-}
-
 /// The id of a group, which is given by name or id.
-pub(crate) fn group_id(group: &str) -> Result<u32, GroupError> {
+pub(crate) fn group_id(group: &str) -> Result<u32, String> {
     if let Ok(id) = group.parse() {
         return Ok(id);
     }
-    let groups = fs::read_to_string("/etc/group").map_err(GroupError::Io)?;
-    find_group(&groups, group).ok_or_else(|| GroupError::Unknown { group: group.into() })
+    let groups = fs::read_to_string("/etc/group").map_err(|e| format!("cannot read /etc/group: {e}"))?;
+    find_group(&groups, group).ok_or_else(|| format!("there is no group {group:?} in /etc/group"))
 }
 
 /// Binds the socket, and replaces a leftover file: the caller holds the lock of the directory, so no other daemon uses
@@ -89,7 +81,7 @@ mod tests {
         assert_eq!(find_group(groups, "broken"), None);
         assert_eq!(find_group(groups, "mic"), None);
         assert_eq!(group_id("77").unwrap(), 77);
-        assert!(group_id("no such group").unwrap_err().to_string().contains("no such group"));
+        assert!(group_id("no such group").unwrap_err().contains("no such group"));
     }
 
     #[tokio::test]

@@ -13,23 +13,6 @@ pub(crate) struct S3Address {
     prefix: String,
 }
 
-/// Why a string is not an address. The errors do not quote it, because people put credentials into addresses.
-#[derive(Debug, thiserror::Error, PartialEq, Eq)]
-pub(crate) enum AddressError {
-    #[error("an S3 address has the form s3://BUCKET/PREFIX")]
-    Form,
-    #[error(
-        "a bucket name has 3 to 63 letters, digits, dots, hyphens and underscores; the server belongs in \
-         AWS_ENDPOINT_URL, and the credentials in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
-    )]
-    Bucket,
-    #[error(
-        "a prefix has at most {PREFIX_BYTES_MAX} letters, digits, dots, hyphens and underscores, with single slashes \
-         between its segments"
-    )]
-    Prefix,
-}
-
 impl S3Address {
     /// The key of an object under this address.
     pub fn key(&self, name: &str) -> String {
@@ -51,16 +34,27 @@ impl S3Address {
 }
 
 impl FromStr for S3Address {
-    type Err = AddressError;
+    type Err = String;
 
-    fn from_str(text: &str) -> Result<S3Address, AddressError> {
-        let rest = text.trim().strip_prefix("s3://").ok_or(AddressError::Form)?.trim_end_matches('/');
+    fn from_str(text: &str) -> Result<S3Address, String> {
+        let rest = text
+            .trim()
+            .strip_prefix("s3://")
+            .ok_or_else(|| "an S3 address has the form s3://BUCKET/PREFIX".to_owned())?
+            .trim_end_matches('/');
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         if !is_plain(bucket) || !(3..=63).contains(&bucket.len()) {
-            return Err(AddressError::Bucket);
+            return Err("a bucket name has 3 to 63 letters, digits, dots, \
+hyphens and underscores; the server belongs in \
+AWS_ENDPOINT_URL, and the credentials in \
+AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+                .to_owned());
         }
         if prefix.len() > PREFIX_BYTES_MAX || !(prefix.is_empty() || prefix.split('/').all(is_plain)) {
-            return Err(AddressError::Prefix);
+            return Err(format!(
+                "a prefix has at most {PREFIX_BYTES_MAX} letters, digits, dots, hyphens and underscores, with single \
+                 slashes between its segments"
+            ));
         }
         Ok(S3Address { bucket: bucket.to_owned(), prefix: prefix.to_owned() })
     }
@@ -86,11 +80,11 @@ mod tests {
         let key = |text: &str| text.parse::<S3Address>().map(|address| address.key("x"));
         assert_eq!(key("s3://backups").unwrap(), "x");
         assert_eq!(key("s3://backups/a/b/\r\n").unwrap(), "a/b/x");
-        assert_eq!(key("backups/a"), Err(AddressError::Form));
-        assert_eq!(key("s3://"), Err(AddressError::Bucket));
-        assert_eq!(key("s3://id:secret@host/backups"), Err(AddressError::Bucket));
+        assert!(key("backups/a").unwrap_err().contains("has the form"));
+        assert!(key("s3://").unwrap_err().contains("a bucket name has"));
+        assert!(key("s3://id:secret@host/backups").unwrap_err().contains("a bucket name has"));
         for prefix in ["a//b", "a/../b", "a b", "a?b"] {
-            assert_eq!(key(&format!("s3://backups/{prefix}")), Err(AddressError::Prefix), "{prefix}");
+            assert!(key(&format!("s3://backups/{prefix}")).unwrap_err().contains("a prefix has"), "{prefix}");
         }
     }
 }

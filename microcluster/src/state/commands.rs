@@ -12,11 +12,11 @@ use tokio::sync::oneshot;
 use tracing::Span;
 
 use super::{LifecycleError, State};
-use crate::cluster::dns::{Advertised, HostError};
+use crate::cluster::dns::Advertised;
 use crate::cluster::{FirstAdminCredential, HookError};
 use crate::db::{self, NodeId};
 use crate::error::{Error, relayed};
-use crate::join_token::{JoinToken, TokenError};
+use crate::join_token::JoinToken;
 use crate::state_dir::FileError;
 use crate::tasks::TaskLost;
 use crate::tls::{DateError, KeyPairError};
@@ -194,12 +194,12 @@ pub(crate) enum InitError {
     AlreadyInitialised { name: Name, address: Address },
     #[error(transparent)]
     NotNow(#[from] LifecycleError),
-    #[error(transparent)]
-    Token(#[from] TokenError),
+    #[error("{0}")]
+    Token(String),
     #[error(transparent)]
     Address(#[from] microcluster_client::AddressError),
-    #[error(transparent)]
-    Host(#[from] HostError),
+    #[error("{0}")]
+    Host(String),
     #[error(
         "a member at {caller} is calling this address, so this machine belongs to a cluster and has lost its state. \
          On another member, run `microctl cluster remove {name} --force` and `microctl tokens add {name}`; then join \
@@ -310,7 +310,7 @@ impl From<InitError> for Error {
             InitError::NotNow(reason) => reason.into(),
             InitError::Server { is_taken: true, .. } => Error::conflict(message),
             InitError::Server { is_taken: false, .. } => Error::internal(message),
-            InitError::Listen { ref source, .. } if source.kind() == std::io::ErrorKind::AddrInUse => {
+            InitError::Listen { ref source, .. } if source.kind() == io::ErrorKind::AddrInUse => {
                 Error::conflict(message)
             }
             InitError::Token(_)

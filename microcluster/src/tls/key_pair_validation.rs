@@ -1,56 +1,38 @@
 //! Validates an operator's key pair: the certificate and key are readable and match, and the
 //! certificate is currently valid and signed by the given CA.
 
+use std::fmt::Display;
+
 use microcluster_client::{Secret, Timestamp, pem, verify_server_certificate};
 use rustls::RootCertStore;
 use rustls::pki_types::UnixTime;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::key_pair::{CertificateError, DateError, KeyPair, KeyPairError, SharedPair, only_certificates};
+use super::key_pair::{CertificateError, DateError, KeyPair, SharedPair, only_certificates};
 use crate::error::Error;
 
-/// Why a key pair cannot be used. No message quotes the key.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum PairError {
-    #[error("the {what} is missing; give both certificate and private key, PEM")]
-    Missing { what: &'static str },
-    #[error(transparent)]
-    KeyPair(#[from] KeyPairError),
-    #[error(transparent)]
-    Dates(#[from] DateError),
-    #[error("the CA certificate cannot be used: {reason}")]
-    Authority { reason: String },
-    #[error(
-        "the certificate carries neither a DNS name nor an IP address in its subject alternative name: clients \
-         that verify it against its CA need one"
-    )]
-    NoName,
-    #[error("the certificate cannot be verified against the given CA: {reason}")]
-    NotSigned { reason: String },
-}
-
 /// Reads a key pair and checks it for the time `now`. An empty `authority` means that there is none.
-pub(crate) fn check(certificate: &str, key: &Secret, authority: &str, now: Timestamp) -> Result<SharedPair, PairError> {
+pub(crate) fn check(certificate: &str, key: &Secret, authority: &str, now: Timestamp) -> Result<SharedPair, Error> {
     for (what, text) in [("certificate", certificate), ("private key", key.expose())] {
         if text.trim().is_empty() {
-            return Err(PairError::Missing { what });
+            return Err(missing(what));
         }
     }
     // Other programs read the stored texts too.
     let (certificate, authority) = (pem::normalise(certificate), pem::normalise(authority));
     let key = &Secret::new(pem::normalise(key.expose()).into_owned());
-    let pair = KeyPair::parse(&certificate, key)?;
-    check_complete(&certificate).map_err(KeyPairError::from)?;
-    pair.certificate.check_dates(now)?;
+    let pair = KeyPair::parse(&certificate, key).map_err(invalid)?;
+    check_complete(&certificate).map_err(invalid)?;
+    pair.certificate.check_dates(now).map_err(invalid)?;
     let authority = authority.trim();
     if authority.is_empty() {
         return Ok(SharedPair { pair, authority: String::new() });
     }
-    check_complete(authority).map_err(|error| PairError::Authority { reason: error.to_string() })?;
+    check_complete(authority).map_err(unusable_ca)?;
     verify(&pair, authority, now)?;
     let pair = match missing_intermediates(&pair, authority).join("\n") {
         missing if missing.is_empty() => pair,
-        missing => KeyPair::parse(&format!("{}\n{missing}\n", certificate.trim_end()), key)?,
+        missing => KeyPair::parse(&format!("{}\n{missing}\n", certificate.trim_end()), key).map_err(invalid)?,
     };
     Ok(SharedPair { pair, authority: format!("{authority}\n") })
 }
@@ -137,33 +119,43 @@ fn missing_intermediates<'a>(pair: &KeyPair, authority: &'a str) -> Vec<&'a str>
 }
 
 /// Verifies the certificate as a client does that trusts the authority.
-fn verify(pair: &KeyPair, authority: &str, now: Timestamp) -> Result<(), PairError> {
-    let unusable = |e: &dyn std::fmt::Display| PairError::Authority { reason: e.to_string() };
-    only_certificates(authority).map_err(|e| unusable(&e))?;
+fn verify(pair: &KeyPair, authority: &str, now: Timestamp) -> Result<(), Error> {
+    only_certificates(authority).map_err(unusable_ca)?;
     let mut roots = RootCertStore::empty();
-    for certificate in pem::stored_certificates(authority).map_err(|e| unusable(&e))? {
-        roots.add(certificate).map_err(|e| unusable(&e))?;
+    for certificate in pem::stored_certificates(authority).map_err(unusable_ca)? {
+        roots.add(certificate).map_err(unusable_ca)?;
     }
     let seconds = u64::try_from(now.unix_seconds()).unwrap_or_default();
     let now = UnixTime::since_unix_epoch(std::time::Duration::from_secs(seconds));
     let Some((own, intermediates)) = pair.chain().split_first() else {
-        return Err(PairError::Missing { what: "certificate" });
+        return Err(missing("certificate"));
     };
     // One name by which clients can verify it is enough.
-    let mut rejected = PairError::NoName;
+    let mut rejected = Error::bad_request(
+        "the certificate carries neither a DNS name nor an IP address in its subject alternative name: clients that \
+         verify it against its CA need one",
+    );
     for name in pair.certificate.server_names() {
         match verify_server_certificate(own, intermediates, &roots, &name, now) {
             Ok(()) => return Ok(()),
-            Err(e) => rejected = PairError::NotSigned { reason: e.to_string() },
+            Err(e) => {
+                rejected = Error::bad_request(format!("the certificate cannot be verified against the given CA: {e}"))
+            }
         }
     }
     Err(rejected)
 }
 
-impl From<PairError> for Error {
-    fn from(error: PairError) -> Error {
-        Error::bad_request(error.to_string())
-    }
+fn missing(what: &str) -> Error {
+    Error::bad_request(format!("the {what} is missing; give both certificate and private key, PEM"))
+}
+
+fn invalid(error: impl Display) -> Error {
+    Error::bad_request(error.to_string())
+}
+
+fn unusable_ca(reason: impl Display) -> Error {
+    Error::bad_request(format!("the CA certificate cannot be used: {reason}"))
 }
 
 #[cfg(test)]
@@ -175,6 +167,7 @@ mod tests {
     use time::OffsetDateTime;
 
     use super::*;
+    use crate::error::assert_fails;
     use crate::fuzz::{PAIR, almost, cases};
 
     struct Made {
@@ -226,28 +219,25 @@ mod tests {
         let now = Timestamp::now();
         let good = signed(&issuer, &["a.example"], (-1, 30));
         let other = signed(&issuer, &["a.example"], (-1, 30));
-        let rejected = |cert: &str, key: &Secret, ca: &str| check(cert, key, ca, now).unwrap_err();
+        let rejected = |cert: &str, key: &Secret, ca: &str| check(cert, key, ca, now);
         let none = Secret::default();
-        assert!(matches!(rejected("", &good.key, ""), PairError::Missing { what: "certificate" }));
-        assert!(matches!(rejected(&good.certificate, &none, ""), PairError::Missing { what: "private key" }));
-        assert!(matches!(rejected("x", &good.key, ""), PairError::KeyPair(KeyPairError::Certificate(_))));
-        assert!(matches!(rejected(&good.certificate, &"x".into(), ""), PairError::KeyPair(KeyPairError::Key)));
-        assert!(matches!(rejected(&good.certificate, &other.key, ""), PairError::KeyPair(KeyPairError::Mismatch(_))));
+        assert_fails(rejected("", &good.key, ""), 400, "the certificate is missing");
+        assert_fails(rejected(&good.certificate, &none, ""), 400, "the private key is missing");
+        assert_fails(rejected("x", &good.key, ""), 400, "PEM text of the certificate");
+        assert_fails(rejected(&good.certificate, &"x".into(), ""), 400, "there is no private key");
+        assert_fails(rejected(&good.certificate, &other.key, ""), 400, "cannot be used with the certificate");
         let old = signed(&issuer, &["a.example"], (-30, -1));
-        assert!(matches!(rejected(&old.certificate, &old.key, ""), PairError::Dates(DateError::Expired { .. })));
+        assert_fails(rejected(&old.certificate, &old.key, ""), 400, "the certificate expired");
         let early = signed(&issuer, &["a.example"], (1, 30));
-        assert!(matches!(
-            rejected(&early.certificate, &early.key, ""),
-            PairError::Dates(DateError::NotYetValid { .. })
-        ));
+        assert_fails(rejected(&early.certificate, &early.key, ""), 400, "is not valid before");
         let both = format!("{}{}", good.certificate, good.key.expose());
-        assert!(matches!(rejected(&both, &good.key, ""), PairError::KeyPair(KeyPairError::Certificate(_))));
+        assert_fails(rejected(&both, &good.key, ""), 400, "PEM text of the certificate");
         let both = format!("{ca}{}", good.key.expose());
-        assert!(matches!(rejected(&good.certificate, &good.key, &both), PairError::Authority { .. }));
-        assert!(matches!(rejected(&good.certificate, &good.key, "x"), PairError::Authority { .. }));
-        assert!(matches!(rejected(&good.certificate, &good.key, &other_ca), PairError::NotSigned { .. }));
+        assert_fails(rejected(&good.certificate, &good.key, &both), 400, "the CA certificate cannot be used");
+        assert_fails(rejected(&good.certificate, &good.key, "x"), 400, "the CA certificate cannot be used");
+        assert_fails(rejected(&good.certificate, &good.key, &other_ca), 400, "cannot be verified against the given CA");
         let nameless = signed(&issuer, &[], (-1, 30));
-        assert!(matches!(rejected(&nameless.certificate, &nameless.key, &ca), PairError::NoName));
+        assert_fails(rejected(&nameless.certificate, &nameless.key, &ca), 400, "neither a DNS name");
     }
 
     #[test]
@@ -269,10 +259,7 @@ mod tests {
         let (issuer, ca) = authority();
         let made = signed(&issuer, &["a.example"], (-1, 1));
         let later = Timestamp::now().checked_add(Duration::from_secs(2 * 86_400)).unwrap();
-        assert!(matches!(
-            check(&made.certificate, &made.key, &ca, later),
-            Err(PairError::Dates(DateError::Expired { .. }))
-        ));
+        assert_fails(check(&made.certificate, &made.key, &ca, later), 400, "the certificate expired");
     }
 
     proptest! {

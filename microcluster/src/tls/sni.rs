@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use microcluster_client::{Secret, pem};
 
-use super::key_pair::{KeyPair, KeyPairError};
+use super::key_pair::KeyPair;
 
 /// The PEM files of a key pair.
 #[derive(Clone, Debug)]
@@ -24,27 +24,19 @@ pub(crate) struct SniPair {
     pub error: Option<String>,
 }
 
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum PairFilesError {
-    #[error("cannot read {}", .path.display())]
-    Read { path: PathBuf, source: io::Error },
-    #[error("{} cannot be used", .path.display())]
-    KeyPair { path: PathBuf, source: KeyPairError },
-    #[error("{} has no DNS name, so no client can ask for it", .path.display())]
-    NoName { path: PathBuf },
-}
-
 impl PairFiles {
     /// Blocks.
-    pub fn load(&self) -> Result<KeyPair, PairFilesError> {
+    pub fn load(&self) -> Result<KeyPair, String> {
         let read =
-            |path: &Path| pem::read_file(path).map_err(|source| PairFilesError::Read { path: path.into(), source });
+            |path: &Path| pem::read_file(path).map_err(|source| format!("cannot read {}: {source}", path.display()));
         let (certificate, key) = (read(&self.certificate)?, Secret::new(read(&self.key)?));
-        let path = self.certificate.clone();
+        let path = &self.certificate;
         match KeyPair::parse(&certificate, &key) {
-            Ok(pair) if pair.certificate.names().is_empty() => Err(PairFilesError::NoName { path }),
+            Ok(pair) if pair.certificate.names().is_empty() => {
+                Err(format!("{} has no DNS name, so no client can ask for it", path.display()))
+            }
             Ok(pair) => Ok(pair),
-            Err(source) => Err(PairFilesError::KeyPair { path, source }),
+            Err(source) => Err(format!("{} cannot be used: {source}", path.display())),
         }
     }
 }

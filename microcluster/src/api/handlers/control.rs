@@ -79,7 +79,7 @@ async fn initialise(
                 "address and host are both given; give the one that the members should use",
             ));
         }
-        let advertised = Advertised::of(host, state.settings().listen, None).await.map_err(InitError::from)?;
+        let advertised = Advertised::of(host, state.settings().listen, None).await.map_err(Error::bad_request)?;
         (request.address, options.host) = (Some(advertised.address), advertised.host);
     }
     let parsed = parse(request.clone(), options)?;
@@ -139,7 +139,7 @@ fn parse(request: ControlRequest, options: BootstrapOptions) -> Result<InitReque
     let certificate_names = options.certificate_names;
     let token = match (request.bootstrap, request.join_token.is_empty()) {
         (true, true) => None,
-        (false, false) => Some(JoinToken::decode(request.join_token.expose()).map_err(InitError::from)?),
+        (false, false) => Some(JoinToken::decode(request.join_token.expose()).map_err(Error::bad_request)?),
         (true, false) => {
             return Err(Error::bad_request(
                 "bootstrap and join_token are both given; bootstrap a new cluster or join one, not both",

@@ -98,7 +98,7 @@ async fn address_set(
     Body(AddressRequest { address, .. }): Body<AddressRequest>,
 ) -> Result<ApiResponse<Empty>> {
     let advertised = Advertised::of(&address, state.settings().listen, Some(state.node()?.address)).await;
-    state.set_address(advertised.map_err(InitError::from)?, OnRejection::Revert).await?;
+    state.set_address(advertised.map_err(Error::bad_request)?, OnRejection::Revert).await?;
     Ok(EMPTY)
 }
 

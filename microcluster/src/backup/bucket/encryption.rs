@@ -13,7 +13,7 @@
 
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::{fmt, mem};
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce};
@@ -64,48 +64,23 @@ pub(in crate::backup) enum Encryption {
     OtherKey,
 }
 
-/// Why a key file cannot be used.
-#[derive(Debug, thiserror::Error)]
-pub(in crate::backup) enum KeyError {
-    #[error("cannot read the backup key from {path}")]
-    File { path: String, source: io::Error },
-    #[error(
-        "{} is not a backup key, which has {KEY_BYTES_MIN} to {FILE_BYTES_MAX} random characters; \
-         `openssl rand -hex 32` generates one",
-        .path.display()
-    )]
-    Length { path: PathBuf },
-}
-
-/// Why an object cannot be read with the given key, or without a key.
-#[derive(Debug, thiserror::Error, PartialEq, Eq)]
-pub(in crate::backup) enum DecryptError {
-    #[error("it is encrypted; pass its key file in --backup-key")]
-    NeedsKey,
-    #[error(
-        "it is encrypted with another key; pass the key file that the cluster had at that time in --backup-key{hint}"
-    )]
-    OtherKey { hint: &'static str },
-    #[error("it is not encrypted; if the cluster had no key at that time, omit --backup-key")]
-    Plain,
-    #[error("it was stored as {name:?}, and has been renamed or replaced; only that name is valid for it")]
-    Renamed { name: String },
-    #[error("it is corrupt or truncated")]
-    Corrupt,
-}
-
 impl OperatorKey {
     /// Reads a key. Whitespace in a text file is ignored, so that an editor cannot change the key.
-    pub fn read(path: &Path) -> Result<OperatorKey, KeyError> {
+    pub fn read(path: &Path) -> Result<OperatorKey, String> {
         let mut bytes = Zeroizing::new(Vec::with_capacity(FILE_BYTES_MAX + 1));
         let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
-        let length = read.map_err(|source| KeyError::File { path: printable_path(path), source })?;
+        let length =
+            read.map_err(|source| format!("cannot read the backup key from {}: {source}", printable_path(path)))?;
         let (has_nul, as_utf16) = (bytes.contains(&0), OperatorKey::from_utf16(&bytes));
         if let Ok(text) = std::str::from_utf8(&bytes) {
             bytes = without_whitespace(text);
         }
         if bytes.len() < KEY_BYTES_MIN || length > FILE_BYTES_MAX {
-            return Err(KeyError::Length { path: path.to_owned() });
+            return Err(format!(
+                "{} is not a backup key, which has {KEY_BYTES_MIN} to {FILE_BYTES_MAX} random characters; `openssl \
+                 rand -hex 32` generates one",
+                path.display()
+            ));
         }
         Ok(OperatorKey { as_utf16, has_nul, ..OperatorKey::derive(&bytes) })
     }
@@ -197,9 +172,9 @@ impl Cipher {
         to.extend_from_slice(tag.as_ref());
     }
 
-    fn open<'a>(&mut self, chunk: &'a mut [u8], is_last: bool) -> Result<&'a [u8], DecryptError> {
+    fn open<'a>(&mut self, chunk: &'a mut [u8], is_last: bool) -> Result<&'a [u8], String> {
         let nonce = self.next_nonce(is_last);
-        Ok(self.key.open_in_place(nonce, Aad::empty(), chunk).map_err(|_| DecryptError::Corrupt)?)
+        Ok(self.key.open_in_place(nonce, Aad::empty(), chunk).map_err(|_| corrupt_object())?)
     }
 
     fn next_nonce(&mut self, is_last: bool) -> Nonce {
@@ -253,29 +228,35 @@ pub(super) struct Decrypter {
 
 impl Decrypter {
     /// Reads the header at the start of the object `name`, and returns the bytes after it.
-    pub fn start<'a>(
-        key: Option<&OperatorKey>,
-        name: &str,
-        start: &'a [u8],
-    ) -> Result<(Decrypter, &'a [u8]), DecryptError> {
+    pub fn start<'a>(key: Option<&OperatorKey>, name: &str, start: &'a [u8]) -> Result<(Decrypter, &'a [u8]), String> {
         let (key, header) = match (key, start.strip_prefix(MAGIC)) {
             (None, None) => return Ok((Decrypter { cipher: None, pending: Vec::new() }, start)),
-            (None, Some(_)) => return Err(DecryptError::NeedsKey),
+            (None, Some(_)) => return Err("it is encrypted; pass its key file in --backup-key".to_owned()),
             // Otherwise anyone who can write to the bucket could have a database restored.
-            (Some(_), None) => return Err(DecryptError::Plain),
+            (Some(_), None) => {
+                return Err("it is not encrypted; if the cluster had no key at that time, omit --backup-key".to_owned());
+            }
             (Some(key), Some(header)) => (key, header),
         };
-        let split = |bytes: &'a [u8], at| bytes.split_at_checked(at).ok_or(DecryptError::Corrupt);
+        let split = |bytes: &'a [u8], at| bytes.split_at_checked(at).ok_or_else(corrupt_object);
         let (id, header) = split(header, ID_BYTES)?;
         let key = key.as_utf16.iter().find(|key| key.format(id).is_some()).unwrap_or(key);
         let mut context_bytes = SALT_BYTES;
-        if key.format(id).ok_or(DecryptError::OtherKey { hint: key.mismatch_hint() })? == Format::Named {
+        if key.format(id).ok_or_else(|| {
+            format!(
+                "it is encrypted with another key; pass the key file that the cluster had at that time in \
+                 --backup-key{}",
+                key.mismatch_hint()
+            )
+        })? == Format::Named
+        {
             let (length, rest) = split(split(header, SALT_BYTES)?.1, 2)?;
             let (stored, _) = split(rest, usize::from(u16::from_be_bytes([length[0], length[1]])))?;
             if stored != authenticated(name).as_bytes() {
-                return Err(DecryptError::Renamed {
-                    name: String::from_utf8_lossy(stored).chars().take(200).collect(),
-                });
+                return Err(format!(
+                    "it was stored as {:?}, and has been renamed or replaced; only that name is valid for it",
+                    String::from_utf8_lossy(stored).chars().take(200).collect()
+                ));
             }
             context_bytes += length.len() + stored.len();
         }
@@ -284,7 +265,7 @@ impl Decrypter {
     }
 
     /// Returns the plaintext that these bytes complete. `is_end` says that they are the last of the object.
-    pub fn push(&mut self, bytes: &[u8], is_end: bool) -> Result<Vec<u8>, DecryptError> {
+    pub fn push(&mut self, bytes: &[u8], is_end: bool) -> Result<Vec<u8>, String> {
         self.pending.extend_from_slice(bytes);
         let Some(cipher) = &mut self.cipher else { return Ok(mem::take(&mut self.pending)) };
         let whole = before_last(self.pending.len(), CHUNK_BYTES + TAG_BYTES);
@@ -305,6 +286,10 @@ fn before_last(length: usize, chunk_bytes: usize) -> usize {
     length.saturating_sub(1) / chunk_bytes * chunk_bytes
 }
 
+fn corrupt_object() -> String {
+    "it is corrupt or truncated".to_owned()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -313,7 +298,7 @@ mod tests {
     const NAME: &str = "log/run/1.gz";
     const HEADER_BYTES: usize = ID_END + SALT_BYTES + 2 + NAME.len();
 
-    fn key(content: impl AsRef<[u8]>) -> Result<OperatorKey, KeyError> {
+    fn key(content: impl AsRef<[u8]>) -> Result<OperatorKey, String> {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), content).unwrap();
         OperatorKey::read(file.path())
@@ -327,7 +312,7 @@ mod tests {
         object
     }
 
-    fn decrypted(key: Option<&OperatorKey>, object: &[u8]) -> Result<Vec<u8>, DecryptError> {
+    fn decrypted(key: Option<&OperatorKey>, object: &[u8]) -> Result<Vec<u8>, String> {
         let (mut decrypter, rest) = Decrypter::start(key, NAME, object)?;
         let (first, second) = rest.split_at(rest.len() / 3);
         Ok([decrypter.push(first, false)?, decrypter.push(second, true)?].concat())
@@ -346,7 +331,7 @@ mod tests {
         moved[HEADER_BYTES..HEADER_BYTES + 2 * chunk].rotate_left(chunk);
         let cut = [HEADER_BYTES - 1, HEADER_BYTES, HEADER_BYTES + chunk].map(|length| object[..length].to_vec());
         for corrupt in cut.into_iter().chain([changed, moved]) {
-            assert_eq!(decrypted(Some(&key), &corrupt), Err(DecryptError::Corrupt));
+            assert_eq!(decrypted(Some(&key), &corrupt), Err(corrupt_object()));
         }
     }
 
@@ -355,10 +340,13 @@ mod tests {
         let (key, other) = (key(TEXT).unwrap(), "log/run/2.gz");
         let mut object = encrypted(Some(&key), b"rows");
         let renamed = Decrypter::start(Some(&key), other, &object).map(drop);
-        assert_eq!(renamed, Err(DecryptError::Renamed { name: NAME.to_owned() }));
+        assert_eq!(
+            renamed,
+            Err(format!("it was stored as {NAME:?}, and has been renamed or replaced; only that name is valid for it"))
+        );
         object[HEADER_BYTES - NAME.len()..HEADER_BYTES].copy_from_slice(other.as_bytes());
         let (mut decrypter, rest) = Decrypter::start(Some(&key), other, &object).unwrap();
-        assert_eq!(decrypter.push(rest, true), Err(DecryptError::Corrupt), "the header is authenticated");
+        assert_eq!(decrypter.push(rest, true), Err(corrupt_object()), "the header is authenticated");
     }
 
     #[test]
@@ -367,11 +355,17 @@ mod tests {
         assert_eq!(decrypted(Some(&key(format!("\u{feff}{TEXT}\r\n")).unwrap()), &object).unwrap(), b"rows");
         assert_eq!(
             decrypted(Some(&key(format!("{TEXT}0")).unwrap()), &object),
-            Err(DecryptError::OtherKey { hint: "" })
+            Err("it is encrypted with another key; pass the key \
+file that the cluster had at that time in \
+--backup-key"
+                .to_owned())
         );
-        assert_eq!(decrypted(None, &object), Err(DecryptError::NeedsKey));
-        assert_eq!(decrypted(Some(&key(TEXT).unwrap()), &encrypted(None, b"rows")), Err(DecryptError::Plain));
-        assert!(matches!(key("password\n"), Err(KeyError::Length { .. })));
+        assert_eq!(decrypted(None, &object), Err("it is encrypted; pass its key file in --backup-key".to_owned()));
+        assert_eq!(
+            decrypted(Some(&key(TEXT).unwrap()), &encrypted(None, b"rows")),
+            Err("it is not encrypted; if the cluster had no key at that time, omit --backup-key".to_owned())
+        );
+        assert!(key("password\n").is_err_and(|error| error.contains("is not a backup key")));
     }
 
     #[test]

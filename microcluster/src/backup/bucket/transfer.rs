@@ -87,7 +87,8 @@ impl BackupBucket {
         object: &Object,
         mut take: impl FnMut(Vec<u8>) -> Result<(), BucketError>,
     ) -> Result<(), BucketError> {
-        let unreadable = |source| BucketError::Decrypt { url: self.s3.address.url(&object.name), source };
+        let unreadable =
+            |reason: String| BucketError::Decrypt { url: self.s3.address.url(&object.name), source: reason.into() };
         let read = |start: u64| self.s3.read(&object.name, start..object.bytes.min(start + READ_BYTES));
         let mut ranges =
             stream::iter((0..object.bytes).step_by(READ_BYTES as usize)).map(read).buffered(READS_MAX).fuse();

@@ -12,14 +12,6 @@ const NAMED_MAX: usize = 50;
 #[derive(Debug, Default)]
 pub(in crate::backup) struct Access(Vec<(String, String)>);
 
-/// The access that a restore would bring back without the operator's consent.
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "the restore would bring back access that the cluster does not grant now: {0}. Nothing was changed. Repeat it with \
-     --accept-access, and then remove what should stay revoked"
-)]
-pub(crate) struct RevivedAccess(String);
-
 impl Access {
     /// Runs the queries. A query whose tables do not exist in this database has no rows.
     pub fn read(db: &Connection, queries: &[impl AsRef<str>]) -> rusqlite::Result<Access> {
@@ -66,7 +58,7 @@ impl Access {
     }
 
     /// Fails if there is a row that is not among the lines of `digests`.
-    pub fn reject_except(&self, digests: &str) -> Result<(), RevivedAccess> {
+    pub fn reject_except(&self, digests: &str) -> Result<(), String> {
         let known: BTreeSet<&str> = digests.lines().collect();
         let others = self.0.iter().filter(|row| !known.contains(digest(row).as_str()));
         let mut named = Access(others.cloned().collect()).descriptions();
@@ -74,7 +66,15 @@ impl Access {
             let omitted = named.split_off(NAMED_MAX).len();
             named.push(format!("and {omitted} more"));
         }
-        if named.is_empty() { Ok(()) } else { Err(RevivedAccess(named.join(", "))) }
+        if named.is_empty() {
+            Ok(())
+        } else {
+            Err(format!(
+                "the restore would bring back access that the cluster does not grant now: {}. Nothing was changed. \
+                 Repeat it with --accept-access, and then remove what should stay revoked",
+                named.join(", ")
+            ))
+        }
     }
 }
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use rusqlite::{Connection, OpenFlags};
 
 use super::{RestoreError, Versioning};
-use crate::backup::schema_inference::{Objects, SchemaError, Versions};
+use crate::backup::schema_inference::{Objects, Versions};
 use crate::cluster::Node;
 use crate::db::{ApplicationFileError, Level, ModuleVersions, level, without_depth_limit};
 use crate::tasks::blocking;
@@ -26,12 +26,13 @@ pub(super) fn schema_versions(level: Level, cluster: Level) -> Result<(Vec<(Stri
 }
 
 /// Rejects a stated version that contradicts the one in a cluster's file.
-pub(super) fn check_recorded_version(file: &Path, stated: u64) -> Result<(), SchemaError> {
+pub(super) fn check_recorded_version(file: &Path, stated: u64) -> Result<(), String> {
     // The preparation has the better error message for a file that cannot be read.
     match Connection::open(file).and_then(|file| level(&file)) {
-        Ok(recorded) if recorded.internal > 0 && recorded.external != stated => {
-            Err(SchemaError::Recorded { version: recorded.external })
-        }
+        Ok(recorded) if recorded.internal > 0 && recorded.external != stated => Err(format!(
+            "the file comes from a cluster and has schema version {}; omit --schema-version",
+            recorded.external
+        )),
         _ => Ok(()),
     }
 }
@@ -50,13 +51,16 @@ pub(super) async fn level_of_tables(
             Connection::open_with_flags(file, OpenFlags::SQLITE_OPEN_READ_ONLY).map_err(ApplicationFileError::from)?;
         let (objects, versions) = (Objects::of(&file).map_err(ApplicationFileError::from)?, Versions::of(&schema));
         let stated = version.map_or(Ok(None), |version| version.read(&file));
-        let version = match stated.map_err(|e| SchemaError::Unreadable { reason: e.to_string() })? {
-            Some(version) => versions.check(&objects, version)?,
-            None => versions.infer(&objects, cluster.external)?,
+        let stated = stated.map_err(|e| RestoreError::Schema(format!("cannot read the file's schema version: {e}")))?;
+        let version = match stated {
+            Some(version) => versions.check(&objects, version),
+            None => versions.infer(&objects, cluster.external),
         };
+        let version = version.map_err(RestoreError::Schema)?;
         let mut modules = BTreeMap::new();
         for (module, version) in cluster.modules.versions() {
-            if objects.has_module(module_schemas.get(module).map_or(&[][..], Vec::as_slice))? {
+            let updates = module_schemas.get(module).map_or(&[][..], Vec::as_slice);
+            if objects.has_module(updates).map_err(RestoreError::Schema)? {
                 modules.insert(module.to_owned(), Some(version));
             }
         }

@@ -16,43 +16,35 @@ use super::table::{FeedTable, TableError};
 #[derive(Clone, Debug, Default)]
 pub(super) struct Selection(BTreeMap<String, Vec<String>>);
 
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum SelectionError {
-    #[error("it names columns of {table}, which is not among its tables")]
-    Table { table: String },
-    #[error("the table {table} has no column {column:?}")]
-    Column { table: String, column: String },
-    #[error("every change contains the primary key of {table}, so add {column:?} to its columns")]
-    Key { table: String, column: String },
-    #[error(transparent)]
-    Unreadable(#[from] TableError),
-}
-
 impl Selection {
     pub fn add(&mut self, table: &str, columns: impl Iterator<Item = String>) {
         self.0.entry(table.to_ascii_lowercase()).or_default().extend(columns);
     }
 
-    pub fn check_tables(&self, tables: &[String]) -> Result<(), SelectionError> {
+    pub fn check_tables(&self, tables: &[String]) -> Result<(), String> {
         let unknown = self.0.keys().find(|table| !contains(tables, table));
-        unknown.map_or(Ok(()), |table| Err(SelectionError::Table { table: table.clone() }))
+        unknown.map_or(Ok(()), |table| Err(format!("it names columns of {table}, which is not among its tables")))
     }
 
-    pub fn check_columns(&self, connection: &Connection) -> Result<(), SelectionError> {
+    pub fn check_columns(&self, connection: &Connection) -> Result<(), String> {
         if self.0.is_empty() {
             return Ok(());
         }
-        let index = SchemaIndex::read(connection).map_err(TableError::from)?;
+        let index = SchemaIndex::read(connection).map_err(|e| TableError::from(e).to_string())?;
         for (table, named) in &self.0 {
-            let FeedTable { name: table, columns, key, .. } = FeedTable::read(&index, table)?;
+            let FeedTable { name: table, columns, key, .. } =
+                FeedTable::read(&index, table).map_err(|e| e.to_string())?;
             let existing: Vec<String> = columns.into_iter().map(|column| column.name).collect();
             if let Some(column) = named.iter().find(|column| !contains(&existing, column)) {
-                return Err(SelectionError::Column { table, column: column.clone() });
+                return Err(format!("the table {table} has no column {column:?}"));
             }
             // The key of a table without a primary key is the rowid, which is no column.
             if let Some(key) = key.into_iter().find(|key| contains(&existing, &key.name) && !contains(named, &key.name))
             {
-                return Err(SelectionError::Key { table, column: key.name });
+                return Err(format!(
+                    "every change contains the primary key of {table}, so add {:?} to its columns",
+                    key.name
+                ));
             }
         }
         Ok(())

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
-use http::Method;
-use http::StatusCode;
+use http::{Method, StatusCode};
 use microcluster_client::{Client, Empty, Error as ClientError, Hook, Name, NewMemberHook, RemovalHook};
 use serde::{Deserialize, Serialize};
 
@@ -81,15 +80,7 @@ impl HookError {
             }
         }
     }
-}
 
-impl From<HookError> for Error {
-    fn from(error: HookError) -> Error {
-        Error::new(error.status(), error.to_string()).caused_by(error)
-    }
-}
-
-impl HookError {
     /// The error of `pre_remove` on a member whose application has not started with its new version.
     pub const AWAITS_UPGRADE: HookError =
         HookError::Unavailable { hook: "pre_remove", reason: "is waiting for an upgrade" };
@@ -337,4 +328,10 @@ fn first_failure(ended: Vec<Result<HookCall, HookError>>) -> Result<(), HookErro
     let failures = ended.into_iter().filter_map(Result::err);
     let logged = failures.inspect(|failed| tracing::warn!(error = %failed, "a hook failed"));
     logged.reduce(|first, _| first).map_or(Ok(()), Err)
+}
+
+impl From<HookError> for Error {
+    fn from(error: HookError) -> Error {
+        Error::new(error.status(), error.to_string()).caused_by(error)
+    }
 }

@@ -1,6 +1,7 @@
 //! Records which members this member's application has been notified of, and compares that record with the member list.
 
 use std::collections::BTreeMap;
+use std::error::Error as StdError;
 use std::io;
 use std::sync::Arc;
 
@@ -12,8 +13,8 @@ use crate::cluster::local::LocalMember;
 use crate::cluster::tables::abandoned_joins::{self, AbandonedJoin};
 use crate::cluster::tables::members::{self, JoinId, MemberRow, RowRole};
 use crate::db::{self, AsInternal, Consistency, Level};
-use crate::state_dir::{FileError, MODE_PUBLIC, failed, read_file, write_file};
-use crate::tasks::{TaskLost, blocking};
+use crate::state_dir::{MODE_PUBLIC, failed, read_file, write_file};
+use crate::tasks::blocking;
 
 /// The member that `post_remove` runs for. See [`State::departure`](crate::State::departure).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,19 +24,6 @@ pub struct Departure {
     pub member: MemberLocal,
     /// Whether another daemon has since joined, or is joining, under the same name. Its `on_new_member` comes later.
     pub is_name_in_use: bool,
-}
-
-/// Why the record cannot be used.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum RecordError {
-    #[error("{path} is corrupt ({reason}); delete it to start from the current members")]
-    Corrupt { path: String, reason: String },
-    #[error(transparent)]
-    File(#[from] FileError),
-    #[error(transparent)]
-    Database(#[from] db::Error),
-    #[error(transparent)]
-    Lost(#[from] TaskLost),
 }
 
 /// The content of the file.
@@ -178,7 +166,7 @@ impl KnownMembers {
 
     /// Loads the record. A missing record is initialised from the members in the local replica. Does nothing until the
     /// cluster is converted.
-    pub async fn load(&self) -> Result<(), RecordError> {
+    pub async fn load(&self) -> Result<(), Box<dyn StdError + Send + Sync>> {
         if self.record.lock().is_some() || !self.local.system_db.internal().has_version(Level::FLOOR) {
             return Ok(());
         }
@@ -189,7 +177,8 @@ impl KnownMembers {
         let path = file.display().to_string();
         let text = blocking("known members", move || read_file(&file)).await??;
         let stored = text.map(|text| serde_json::from_str::<KnownMembersFile>(&text)).transpose();
-        let stored = stored.map_err(|e| RecordError::Corrupt { path, reason: e.to_string() })?;
+        let stored =
+            stored.map_err(|e| format!("{path} is corrupt ({e}); delete it to start from the current members"))?;
         // An earlier version leaves the file behind when it resets.
         match stored.filter(|record| record.owner == own.join) {
             Some(record) => *self.record.lock() = Some(record),
@@ -205,7 +194,7 @@ impl KnownMembers {
     }
 
     /// Replaces the record. The caller holds `updates`.
-    pub async fn store(&self, record: &KnownMembersFile) -> Result<(), RecordError> {
+    pub async fn store(&self, record: &KnownMembersFile) -> Result<(), Box<dyn StdError + Send + Sync>> {
         // A hook can outlast the reset of its member.
         if self.local.system_db.status().state == db::RaftState::Shutdown {
             return Err(db::Error::ShuttingDown.into());

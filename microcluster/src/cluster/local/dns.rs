@@ -4,25 +4,10 @@ use std::io;
 use std::net::UdpSocket;
 use std::time::Duration;
 
-use microcluster_client::{Address, AddressError, HostAddress};
+use microcluster_client::{Address, HostAddress};
 
 /// How long the system resolver may take. glibc waits 5 s for each dead name server, of up to three.
 const TIMEOUT: Duration = Duration::from_secs(15);
-
-/// Why a name does not yield a cluster address.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum HostError {
-    #[error(transparent)]
-    Invalid(#[from] AddressError),
-    #[error("cannot resolve {host}: {reason}; check its DNS record")]
-    Unresolved { host: HostAddress, reason: io::Error },
-    #[error(
-        "{host} resolves to {}, where this daemon cannot listen; correct its DNS record, or set --listen if the \
-         machine is behind NAT",
-        .addresses.iter().map(|address| address.ip().to_string()).collect::<Vec<_>>().join(", ")
-    )]
-    Elsewhere { host: HostAddress, addresses: Vec<Address> },
-}
 
 /// A member's cluster address, and the DNS name that it was resolved from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,8 +18,8 @@ pub(crate) struct Advertised {
 
 impl Advertised {
     /// Validates an operator's input, and resolves it if it is a name. The arguments are those of [`own_address`].
-    pub async fn of(given: &HostAddress, listen: Option<Address>, current: Option<Address>) -> Result<Self, HostError> {
-        let given = HostAddress::cluster(given.as_str())?;
+    pub async fn of(given: &HostAddress, listen: Option<Address>, current: Option<Address>) -> Result<Self, String> {
+        let given = HostAddress::cluster(given.as_str()).map_err(|e| e.to_string())?;
         Ok(match given.address() {
             Some(address) => Advertised { address, host: None },
             None => Advertised { address: own_address(&given, listen, current).await?, host: Some(given) },
@@ -43,10 +28,10 @@ impl Advertised {
 }
 
 /// Asks the system resolver. Nothing is cached here.
-pub(crate) async fn resolve(host: &HostAddress) -> Result<Vec<Address>, HostError> {
+pub(crate) async fn resolve(host: &HostAddress) -> Result<Vec<Address>, String> {
     let late = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "the resolver does not respond"));
     let resolved = tokio::time::timeout(TIMEOUT, tokio::net::lookup_host(host.as_str())).await.unwrap_or_else(late);
-    let resolved = resolved.map_err(|reason| HostError::Unresolved { host: host.clone(), reason })?;
+    let resolved = resolved.map_err(|reason| format!("cannot resolve {host}: {reason}; check its DNS record"))?;
     Ok(resolved.filter_map(|address| Address::from(address).cluster().ok()).collect())
 }
 
@@ -56,9 +41,9 @@ pub(crate) async fn own_address(
     host: &HostAddress,
     listen: Option<Address>,
     current: Option<Address>,
-) -> Result<Address, HostError> {
+) -> Result<Address, String> {
     let addresses = resolve(host).await?;
-    choose(&addresses, listen, current, is_local).ok_or_else(|| HostError::Elsewhere { host: host.clone(), addresses })
+    choose(&addresses, listen, current, is_local).ok_or_else(|| elsewhere(host, &addresses))
 }
 
 /// Whether a member should leave its address for the one that its name resolves to. It never moves to a worse one,
@@ -90,6 +75,16 @@ fn choose(
 /// Lower is better.
 fn drawbacks(address: Address, is_local: fn(Address) -> bool) -> (bool, bool) {
     (address.ip().is_loopback(), !is_local(address))
+}
+
+/// The error for a name whose addresses this daemon cannot use.
+pub(crate) fn elsewhere(host: &HostAddress, addresses: &[Address]) -> String {
+    let addresses: Vec<_> = addresses.iter().map(|address| address.ip().to_string()).collect();
+    format!(
+        "{host} resolves to {}, where this daemon cannot listen; correct its DNS record, or set --listen if the \
+         machine is behind NAT",
+        addresses.join(", ")
+    )
 }
 
 #[cfg(test)]

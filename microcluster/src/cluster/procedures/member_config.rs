@@ -171,7 +171,7 @@ impl CurrentConfig {
         let mut opened = self.opened.subscribe();
         let result = opened.wait_for(|opened| opened.as_ref().is_some_and(|(of, _)| of == servers));
         let result = self.ended.run_until_cancelled(tokio::time::timeout(OPEN_TIMEOUT, result)).await;
-        let Some((_, failed)) = result.ok_or_else(is_ending)?.ok().and_then(|result| result.ok()?.clone()) else {
+        let Some((_, failed)) = result.ok_or_else(ended)?.ok().and_then(|result| result.ok()?.clone()) else {
             return Err(not_opened(&format!("the servers did not open within {OPEN_TIMEOUT:?}")));
         };
         let reasons: Vec<_> = moved.iter().filter_map(|name| failed.get(name)).map(String::as_str).collect();
@@ -237,7 +237,7 @@ impl CurrentConfig {
                 self.wait_for_servers(&changed.servers, &moved(&present, &changed, known)).await?;
             }
             let outcome = self.ended.run_until_cancelled(agreed(changed.public())).await;
-            outcome.ok_or_else(is_ending)?.map_err(|hook| {
+            outcome.ok_or_else(ended)?.map_err(|hook| {
                 Error::new(hook.status(), format!("the configuration was not changed: {hook}")).caused_by(hook)
             })
         };
@@ -248,12 +248,13 @@ impl CurrentConfig {
         Err(rejected)
     }
 
+    /// Returns a file error separately, because the callers differ in whether they show its details.
     async fn write(&self, config: MemberConfig) -> Result<Result<(), FileError>, Error> {
         let dir = self.dir.clone();
         // Held during the write, because `end` waits for it before the file is removed.
         let is_over = self.is_over.lock().await;
         if *is_over {
-            return Err(is_ending());
+            return Err(ended());
         }
         Ok(blocking("daemon.yaml", move || dir.write_daemon_config(&config)).await?)
     }
@@ -399,7 +400,7 @@ pub(crate) fn not_stored(error: FileError) -> Error {
     Error::internal(format!("{NOT_STORED}: {}", Chain(&error)))
 }
 
-fn is_ending() -> Error {
+fn ended() -> Error {
     Error::unavailable("the configuration is not changed: this member is being removed, rebuilt or stopped")
 }
 

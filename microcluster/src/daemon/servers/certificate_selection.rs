@@ -49,7 +49,7 @@ impl ServerCertificate {
                     }
                     named.error = None;
                 }
-                Ok(Err(e)) => self.log_problem(&mut named.error, Chain(&e).to_string()),
+                Ok(Err(reason)) => self.log_problem(&mut named.error, reason),
                 Err(lost) => tracing::error!(error = %lost, "cannot reload a certificate"),
             }
         }

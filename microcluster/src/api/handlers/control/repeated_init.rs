@@ -33,7 +33,7 @@ pub(super) async fn wait_until_free(state: &State, request: &ControlRequest) -> 
                 let name = request.name.as_ref();
                 match &token {
                     Some(Ok(token)) => check_removed(&node, token, name, deadline).await?,
-                    Some(Err(e)) if name == Some(&node.name) => return Err(InitError::from(e.clone()).into()),
+                    Some(Err(e)) if name == Some(&node.name) => return Err(Error::bad_request(e)),
                     _ => return Err(already_member(&node)),
                 }
                 state.leave(node.id).await?;

@@ -7,7 +7,7 @@ use microcluster_client::{Address, CertificateKind, CertificateName, Name, Renew
 use super::{CLUSTER, Certificates};
 use crate::cluster::observation::fan_out;
 use crate::cluster::tables::members::{self, MemberRow};
-use crate::db::{self, Consistency};
+use crate::db::Consistency;
 use crate::error::Error;
 use crate::tls::{CLUSTER_NAME, Certificate, KeyPair, KeyPairError, SharedPair, listener_names};
 

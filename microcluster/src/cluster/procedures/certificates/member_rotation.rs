@@ -24,7 +24,7 @@ use crate::state_dir::{FileError, SERVER_TRUSTED, StateDir, read_pem_file, remov
 use crate::state_files;
 use crate::supervisor::{Attempt, Period, Periodic, Schedule, Task};
 use crate::tasks::{TaskLost, blocking};
-use crate::tls::{Certificate, FormerPairs, Generate, KeyPair, KeyPairError, PairError, SharedPair, check, install};
+use crate::tls::{Certificate, FormerPairs, Generate, KeyPair, KeyPairError, SharedPair, check, install};
 
 /// The name of a daemon's own certificate.
 pub(crate) const SERVER: &str = state_files::SERVER_PAIR;
@@ -53,7 +53,7 @@ pub(crate) enum RenewalError {
     #[error("the certificate belongs to the member {member}; each member needs its own")]
     Taken { member: Name },
     #[error("{NEXT}.crt and {NEXT}.key in the state directory cannot be used")]
-    Files(#[from] PairError),
+    Files(#[source] Error),
     #[error("cannot record the certificate in the cluster")]
     Database(#[from] db::Error),
     #[error("cannot generate a certificate")]
@@ -255,7 +255,8 @@ fn read_next(dir: &StateDir, now: Timestamp) -> Result<Option<SharedPair>, Renew
     let paths = dir.key_pair(NEXT);
     let Some(certificate) = read_pem_file(&paths.certificate)? else { return Ok(None) };
     let (key, authority) = (read_pem_file(&paths.key)?, read_pem_file(&paths.authority)?);
-    Ok(Some(check(&certificate, &Secret::new(key.unwrap_or_default()), &authority.unwrap_or_default(), now)?))
+    let pair = check(&certificate, &Secret::new(key.unwrap_or_default()), &authority.unwrap_or_default(), now);
+    pair.map(Some).map_err(RenewalError::Files)
 }
 
 fn remove_next(dir: &StateDir) -> Result<(), FileError> {

@@ -20,7 +20,7 @@ use crate::cluster::procedures::fleet::Fleet;
 use crate::cluster::procedures::fleet::tickets::{self, TicketRow};
 use crate::cluster::tables::members::{self, MemberRow};
 use crate::cluster::tables::registrations::{self as table, all, waiting};
-use crate::cluster::tables::tokens::{self};
+use crate::cluster::tables::tokens;
 use crate::db::{self, AsInternal, Consistency, Transaction};
 use crate::error::{Chain, Error};
 use crate::join_token;

@@ -346,8 +346,7 @@ impl Joins {
             departures::reserve(tx, row.join, Reservation { force: true, delete_data: false })?;
             Ok(Some(row))
         });
-        let marked = marked.await?;
-        let Some(row) = marked else {
+        let Some(row) = marked.await? else {
             return Ok(());
         };
         tracing::warn!(member = %name, id, "removing a member that abandoned its join");

@@ -21,7 +21,7 @@ use crate::cluster::tables::departures::{self, Reservation, Roster};
 use crate::cluster::tables::members::{self, JoinId, MemberRow, RowRole};
 use crate::cluster::tables::{data_deletion, tokens};
 use crate::db::{self, AsInternal, Consistency, NodeId};
-use crate::error::{Chain, Error};
+use crate::error::{Chain, Error, TransactionError};
 use crate::tasks::Tasks;
 
 /// How long a leader that is being removed waits for other removals to start. Otherwise two members that are both being
@@ -55,16 +55,9 @@ pub(crate) enum RemoveError {
     NotFound { name: Name },
     #[error("{name} has the address {present}, not {given}; it is not removed")]
     OtherAddress { name: Name, present: Address, given: Address },
-    #[error(
-        "Cannot remove cluster members, there are no remaining non-pending members; to dissolve the cluster of \
-         {name}, run `microctl reset --force` on its machine"
-    )]
-    Last { name: Name },
-    #[error(
-        "{name} is the only member that may vote; let another one vote first, with `microctl cluster role NAME \
-         --may-vote`"
-    )]
-    LastVoter { name: Name },
+    /// No member, or none that may vote, would be left.
+    #[error(transparent)]
+    Last(#[from] Error),
     #[error("{name} does not respond; if it is permanently lost, remove it with --force")]
     Unreachable { name: Name },
     #[error(
@@ -262,12 +255,12 @@ impl Attempt<'_> {
         if row.role != RowRole::Leaving && self.request.is_some() {
             let leader = membership.local.id;
             self.is_begun = true;
-            let reserved = membership.system_db.local_transaction(move |tx| {
+            let reserved = membership.system_db.internal().try_local_transaction(move |tx| {
                 // Checked again, because role changes do not take the lock, and a former leader has its own lock.
                 let roster = Roster::read_in(tx)?;
                 let Some(row) = roster.find(join).filter(|row| row.role != RowRole::Leaving) else { return Ok(()) };
-                check_others_stay(&roster, row, leader).map_err(db::Error::other)?;
-                departures::reserve(tx, join, reservation)
+                check_others_stay(&roster, row, leader)?;
+                Ok::<_, TransactionError>(departures::reserve(tx, join, reservation)?)
             });
             reserved.await.map_err(|e| self.failure(e))?;
         }
@@ -283,13 +276,12 @@ impl Attempt<'_> {
         if row.role != RowRole::Leaving {
             self.check_quorum(row, &roster).await?;
             let (id, leader) = (row.id, membership.local.id);
-            let marked = membership.system_db.local_transaction(move |tx| {
+            let marked = membership.system_db.internal().try_local_transaction(move |tx| {
                 let roster = Roster::read_in(tx)?;
                 let is_ready = |row: &&MemberRow| roster.is_reserved(row) && (was_full || !row.role.is_full());
                 let Some(row) = roster.find(join).filter(|row| row.id == id).filter(is_ready) else { return Ok(false) };
                 // A leader of an earlier version removes members without checking the reservations.
-                check_others_stay(&Roster { rows: roster.rows.clone(), ..Roster::default() }, row, leader)
-                    .map_err(db::Error::other)?;
+                check_others_stay(&Roster { rows: roster.rows.clone(), ..Roster::default() }, row, leader)?;
                 members::mark_leaving(tx, id)?;
                 departures::reserve(tx, join, reservation)?;
                 if reservation.delete_data {
@@ -297,7 +289,8 @@ impl Attempt<'_> {
                 }
                 // A pending joiner keeps its token for another try.
                 let token_id = row.token_id.filter(|_| row.role != RowRole::Pending);
-                token_id.map_or(Ok(()), |token| tokens::spend(tx, token)).map(|()| true)
+                token_id.map_or(Ok(()), |token| tokens::spend(tx, token))?;
+                Ok::<_, TransactionError>(true)
             });
             if !marked.await.map_err(|e| self.failure(e))? {
                 return Ok(Commit::Again);
@@ -366,17 +359,17 @@ impl Attempt<'_> {
         Ok(roster)
     }
 
-    fn failure(&self, error: db::Error) -> RemoveError {
+    fn failure(&self, error: impl Into<TransactionError>) -> RemoveError {
         let name = self.name.clone();
-        match error.downcast::<RemoveError>() {
-            Ok(rejection) => rejection,
+        match error.into() {
+            TransactionError::Rejected(error) => RemoveError::Last(error),
             // Trying again would not help, and the cause is more useful than an unknown outcome.
-            Err(source @ db::Error::NoRoom { .. }) => RemoveError::Database { name, source },
-            Err(source) if self.is_begun || matches!(source, db::Error::NotLeader { .. }) => {
+            TransactionError::Database(source @ db::Error::NoRoom { .. }) => RemoveError::Database { name, source },
+            TransactionError::Database(source) if self.is_begun || matches!(source, db::Error::NotLeader { .. }) => {
                 tracing::info!(member = %name, error = %Chain(&source), "a removal was interrupted");
                 RemoveError::Interrupted { name }
             }
-            Err(source) => RemoveError::Database { name, source },
+            TransactionError::Database(source) => RemoveError::Database { name, source },
         }
     }
 }
@@ -403,13 +396,19 @@ fn listed(names: &[Name]) -> String {
 }
 
 /// Rejects a removal that may leave no member, or none that may vote.
-fn check_others_stay(roster: &Roster, row: &MemberRow, leader: NodeId) -> Result<(), RemoveError> {
-    let name = row.identity.name.clone();
+fn check_others_stay(roster: &Roster, row: &MemberRow, leader: NodeId) -> Result<(), Error> {
+    let name = &row.identity.name;
     if row.role.is_full() && roster.staying_without(row).next().is_none() {
-        return Err(RemoveError::Last { name });
+        return Err(Error::conflict(format!(
+            "Cannot remove cluster members, there are no remaining non-pending members; to dissolve the cluster of \
+             {name}, run `microctl reset --force` on its machine"
+        )));
     }
     if (row.id == leader || row.may_vote()) && !roster.staying_without(row).any(MemberRow::may_vote) {
-        return Err(RemoveError::LastVoter { name });
+        return Err(Error::conflict(format!(
+            "{name} is the only member that may vote; let another one vote first, with `microctl cluster role NAME \
+             --may-vote`"
+        )));
     }
     Ok(())
 }
@@ -420,9 +419,8 @@ impl From<RemoveError> for Error {
         match error {
             RemoveError::NotFound { .. } => Error::not_found(message),
             RemoveError::OtherAddress { .. } => Error::bad_request(message),
-            RemoveError::Last { .. } | RemoveError::LastVoter { .. } | RemoveError::NoMajority { .. } => {
-                Error::conflict(message)
-            }
+            RemoveError::Last(error) => error,
+            RemoveError::NoMajority { .. } => Error::conflict(message),
             RemoveError::Unreachable { .. } | RemoveError::LostPartner { .. } | RemoveError::Leads { .. } => {
                 Error::unavailable(message)
             }
@@ -439,8 +437,9 @@ impl From<RemoveError> for Error {
 mod tests {
     use super::*;
     use crate::cluster::tables::members::tests::row;
+    use crate::error::assert_fails;
 
-    fn checked(others: &[RowRole], change: impl Fn(&mut Roster)) -> Result<(), RemoveError> {
+    fn checked(others: &[RowRole], change: impl Fn(&mut Roster)) -> Result<(), Error> {
         let others = (3..).zip(others).map(|(id, role)| row(id, *role));
         let mut roster =
             Roster { rows: [row(2, RowRole::Voter)].into_iter().chain(others).collect(), ..Roster::default() };
@@ -453,19 +452,19 @@ mod tests {
         assert!(checked(&[RowRole::StandBy], |_| {}).is_ok());
         // `Leaving`: two members remove each other through two leaders.
         for others in [&[][..], &[RowRole::Leaving], &[RowRole::Pending, RowRole::Rebuilding]] {
-            assert!(matches!(checked(others, |_| {}), Err(RemoveError::Last { .. })), "{others:?}");
+            assert_fails(checked(others, |_| {}), 409, "no remaining non-pending members");
         }
     }
 
     #[test]
     fn members_that_may_still_go_do_not_count() {
         let reserve = |roster: &mut Roster| roster.reserved.extend([(3, Reservation::default())]);
-        assert!(matches!(checked(&[RowRole::Voter], reserve), Err(RemoveError::Last { .. })));
-        assert!(matches!(checked(&[RowRole::Voter], |it| it.unfinished.push(3)), Err(RemoveError::Last { .. })));
+        assert_fails(checked(&[RowRole::Voter], reserve), 409, "no remaining non-pending members");
+        assert_fails(checked(&[RowRole::Voter], |it| it.unfinished.push(3)), 409, "no remaining non-pending members");
         let last_voter = checked(&[RowRole::Voter, RowRole::Spare], |roster| {
             reserve(roster);
             roster.rows[2].marks.never_votes = true;
         });
-        assert!(matches!(last_voter, Err(RemoveError::LastVoter { .. })));
+        assert_fails(last_voter, 409, "the only member that may vote");
     }
 }

@@ -52,8 +52,7 @@ pub async fn repair(
         }
     }
     if by_source.digest.is_none() {
-        let reason = "it has not finished joining".to_owned();
-        return Err(not_compared(source.as_str(), &reason));
+        return Err(not_compared(source.as_str(), "it has not finished joining"));
     }
     // The operator may choose a source that knows of its divergence, because the automatic repair has not rebuilt it.
     let has_diverged = comparison.replicas.get(&source_id).is_some_and(|replica| replica.has_diverged);

@@ -14,6 +14,7 @@ use crate::cluster::procedures::join::admission::Joins;
 use crate::cluster::tables::members::{self, MemberRow, NewMember, RowRole};
 use crate::cluster::tables::tokens::{self, TokenRow};
 use crate::db::{self, AsInternal, Level, NodeId};
+use crate::error::Error;
 use crate::join_token;
 
 /// What a member with corrupt files sends.
@@ -163,7 +164,7 @@ impl NewMember {
 mod tests {
     use super::*;
     use crate::cluster::tables::members::tests::row;
-    use crate::error::{Error, assert_fails};
+    use crate::error::assert_fails;
 
     fn replaced(role: RowRole, claimed: NodeId, in_raft: &[NodeId]) -> Result<NodeId, Error> {
         let rows = [row(1, RowRole::Voter), row(3, role)];

@@ -205,15 +205,14 @@ pub(super) fn accept(
     certificate: Fingerprint,
     now: Timestamp,
 ) -> Result<SignedIn, Error> {
-    let rejected = unusable_invitation;
     let (user, expires_at) = match find(tx, certificate, now)? {
         Some((user, accepted)) if accepted.made_from == Some(invitation) => (user, accepted.expires_at),
-        Some(_) => return Err(rejected()),
+        Some(_) => return Err(unusable_invitation()),
         None => {
             let found = find(tx, invitation, now)?.filter(|(_, row)| row.kind == CredentialKind::Invitation);
-            let (user, CredentialRow { access_until, renewal, .. }) = found.ok_or_else(rejected)?;
+            let (user, CredentialRow { access_until, renewal, .. }) = found.ok_or_else(unusable_invitation)?;
             let renewed_until = renewal.and_then(|renewal| until(now, renewal.lifetime).ok());
-            let expires_at = renewed_until.or(access_until).ok_or_else(rejected)?;
+            let expires_at = renewed_until.or(access_until).ok_or_else(unusable_invitation)?;
             let row = CredentialRow::new(CredentialKind::Certificate, certificate, now, expires_at);
             insert(tx, &user, &CredentialRow { made_from: Some(invitation), renewal, ..row })?;
             if let Some(renewal) = renewal {
@@ -223,7 +222,7 @@ pub(super) fn accept(
             (user, expires_at)
         }
     };
-    let groups = groups_of(tx, &user)?.ok_or_else(rejected)?;
+    let groups = groups_of(tx, &user)?.ok_or_else(unusable_invitation)?;
     Ok(SignedIn::new(user, groups, expires_at))
 }
 
@@ -336,6 +335,7 @@ pub(super) fn no_credential(name: &Name, fingerprint: &dyn Display) -> Error {
     Error::not_found(format!("{name} has no credential {fingerprint}; `microctl users list` shows the credentials"))
 }
 
+/// All causes share one message, so that a client that guesses invitations learns nothing.
 pub(super) fn unusable_invitation() -> Error {
     Error::forbidden(
         "the invitation cannot be used: it was accepted or revoked, or it has expired; ask an admin for a new one",
