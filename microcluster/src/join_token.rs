@@ -46,10 +46,7 @@ impl JoinToken {
         let json = [STANDARD, STANDARD_NO_PAD, URL_SAFE, URL_SAFE_NO_PAD]
             .iter()
             .find_map(|engine| engine.decode(text).ok())
-            .ok_or_else(|| {
-                "the join token is corrupt: it is not base64; copy it again, complete and without line breaks"
-                    .to_owned()
-            })?;
+            .ok_or("the join token is corrupt: it is not base64; copy it again, complete and without line breaks")?;
         let token = parse(&json).map_err(|reason| corrupt(&reason))?;
         if !is_secret(token.secret.expose()) {
             return Err(corrupt(&format!("its secret does not have {SECRET_LENGTH} hexadecimal digits")));

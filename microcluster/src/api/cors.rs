@@ -34,15 +34,12 @@ impl AllowedOrigin {
         if text == "*" {
             return Ok(AllowedOrigin::Any);
         }
-        let (invalid, origin) = (
-            || {
-                format!(
-                    "{text:?} is not a valid origin: use https://HOST[:PORT], https://*.DOMAIN[:PORT] or *, without a \
-                     path"
-                )
-            },
-            text.to_ascii_lowercase(),
-        );
+        let invalid = || {
+            format!(
+                "{text:?} is not a valid origin: use https://HOST[:PORT], https://*.DOMAIN[:PORT] or *, without a path"
+            )
+        };
+        let origin = text.to_ascii_lowercase();
         let (scheme, host) = origin.split_once("://").ok_or_else(invalid)?;
         // Browsers omit the default port.
         let host = match scheme {

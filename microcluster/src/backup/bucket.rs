@@ -73,7 +73,6 @@ pub struct BackupBucket {
 pub(super) enum BucketError {
     #[error(transparent)]
     Settings(#[from] SettingsError),
-
     #[error(transparent)]
     S3(#[from] S3Error),
     #[error("the backup is incomplete")]
@@ -154,10 +153,8 @@ impl BackupBucket {
     /// # Errors
     /// If the file cannot be read, or the key is too short.
     pub fn encrypted(self, key_file: impl AsRef<Path>) -> Result<BackupBucket, BackupError> {
-        Ok(BackupBucket {
-            key: Some(OperatorKey::read(key_file.as_ref()).map_err(|reason| BackupError { reason })?),
-            ..self
-        })
+        let key = OperatorKey::read(key_file.as_ref()).map_err(|reason| BackupError { reason })?;
+        Ok(BackupBucket { key: Some(key), ..self })
     }
 
     /// Uploads without encryption, for a bucket that is protected in another way, such as server-side encryption.

@@ -3,11 +3,6 @@
 mod schema_index;
 mod selection;
 mod table;
-
-fn invalid_columns(name: &str, source: &str) -> String {
-    format!("the columns of the feed {name} are invalid: {source}")
-}
-
 #[cfg(test)]
 mod tests;
 mod trigger_plan;
@@ -381,4 +376,8 @@ fn triggers_in_the_way(error: &db::Error) -> Option<String> {
     let (name, _) = message.split_once("error in trigger ")?.1.split_once(" after drop column")?;
     let (table, _) = name.rsplit_once(':')?;
     (name.starts_with("feed_") && table.contains(':')).then(|| format!("{table}:"))
+}
+
+fn invalid_columns(name: &str, source: &str) -> String {
+    format!("the columns of the feed {name} are invalid: {source}")
 }

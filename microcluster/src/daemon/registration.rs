@@ -42,8 +42,8 @@ enum JoinError {
     File(#[from] FileError),
     #[error("cannot generate the machine key: {0}")]
     KeyPair(#[from] KeyPairError),
-    #[error(transparent)]
-    Request(#[from] requests::RequestError),
+    #[error("{0}")]
+    Request(String),
     #[error("the cluster sent an invalid join token: {0}")]
     Token(String),
     #[error(transparent)]
@@ -162,7 +162,7 @@ async fn register(state: &State, requests: &mut Requests, ticket: &Ticket, port:
     reached(state, "machine key made");
     let mut has_notified = false;
     loop {
-        let response = requests.ask(ticket, &machine, port, state.version()).await?;
+        let response = requests.ask(ticket, &machine, port, state.version()).await.map_err(JoinError::Request)?;
         let Some(Approved { name, token }) = response.approved else {
             if !has_notified {
                 has_notified = true;
@@ -183,7 +183,7 @@ async fn register(state: &State, requests: &mut Requests, ticket: &Ticket, port:
         tracing::info!(%name, "this machine was approved and is joining");
         let request = InitRequest {
             name,
-            address: requests.own_address(port)?,
+            address: requests.own_address(port).map_err(JoinError::Request)?,
             host: None,
             config: InitConfig::default(),
             token: Some(JoinToken::decode(token.expose()).map_err(JoinError::Token)?),

@@ -138,7 +138,7 @@ fn check_resources(name: &Name, server: &Server) -> Result<(), String> {
             ));
         }
         if let Some(path) = resources.mounted_at_variable() {
-            let reason = "a service cannot be mounted at a path with variables".into();
+            let reason = "a service cannot be mounted at a path with variables";
             return Err(format!("the path {path} of the server {name} is invalid: {reason}"));
         }
         if let ServerPlacement::Own(own) = &server.place

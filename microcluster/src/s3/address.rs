@@ -37,18 +37,14 @@ impl FromStr for S3Address {
     type Err = String;
 
     fn from_str(text: &str) -> Result<S3Address, String> {
-        let rest = text
-            .trim()
-            .strip_prefix("s3://")
-            .ok_or_else(|| "an S3 address has the form s3://BUCKET/PREFIX".to_owned())?
-            .trim_end_matches('/');
+        let rest = text.trim().strip_prefix("s3://").ok_or("an S3 address has the form s3://BUCKET/PREFIX")?;
+        let rest = rest.trim_end_matches('/');
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         if !is_plain(bucket) || !(3..=63).contains(&bucket.len()) {
-            return Err("a bucket name has 3 to 63 letters, digits, dots, \
-hyphens and underscores; the server belongs in \
-AWS_ENDPOINT_URL, and the credentials in \
-AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
-                .to_owned());
+            return Err(String::from(
+                "a bucket name has 3 to 63 letters, digits, dots, hyphens and underscores; the server belongs in \
+                 AWS_ENDPOINT_URL, and the credentials in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+            ));
         }
         if prefix.len() > PREFIX_BYTES_MAX || !(prefix.is_empty() || prefix.split('/').all(is_plain)) {
             return Err(format!(

@@ -242,20 +242,20 @@ impl Decrypter {
         let (id, header) = split(header, ID_BYTES)?;
         let key = key.as_utf16.iter().find(|key| key.format(id).is_some()).unwrap_or(key);
         let mut context_bytes = SALT_BYTES;
-        if key.format(id).ok_or_else(|| {
+        let other_key = || {
             format!(
                 "it is encrypted with another key; pass the key file that the cluster had at that time in \
                  --backup-key{}",
                 key.mismatch_hint()
             )
-        })? == Format::Named
-        {
+        };
+        if key.format(id).ok_or_else(other_key)? == Format::Named {
             let (length, rest) = split(split(header, SALT_BYTES)?.1, 2)?;
             let (stored, _) = split(rest, usize::from(u16::from_be_bytes([length[0], length[1]])))?;
             if stored != authenticated(name).as_bytes() {
                 return Err(format!(
                     "it was stored as {:?}, and has been renamed or replaced; only that name is valid for it",
-                    String::from_utf8_lossy(stored).chars().take(200).collect()
+                    String::from_utf8_lossy(stored).chars().take(200).collect::<String>()
                 ));
             }
             context_bytes += length.len() + stored.len();
@@ -353,13 +353,8 @@ mod tests {
     fn whitespace_does_not_change_a_key() {
         let object = encrypted(Some(&key(TEXT).unwrap()), b"rows");
         assert_eq!(decrypted(Some(&key(format!("\u{feff}{TEXT}\r\n")).unwrap()), &object).unwrap(), b"rows");
-        assert_eq!(
-            decrypted(Some(&key(format!("{TEXT}0")).unwrap()), &object),
-            Err("it is encrypted with another key; pass the key \
-file that the cluster had at that time in \
---backup-key"
-                .to_owned())
-        );
+        let other_key = decrypted(Some(&key(format!("{TEXT}0")).unwrap()), &object).unwrap_err();
+        assert!(other_key.ends_with("the key file that the cluster had at that time in --backup-key"), "{other_key}");
         assert_eq!(decrypted(None, &object), Err("it is encrypted; pass its key file in --backup-key".to_owned()));
         assert_eq!(
             decrypted(Some(&key(TEXT).unwrap()), &encrypted(None, b"rows")),

@@ -22,27 +22,6 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// The fallback for a machine whose host name is not a valid member name.
 const NAME_UNKNOWN: &str = "machine";
 
-/// Why no member has responded.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum RequestError {
-    /// The cluster rejected the request.
-    #[error("{message}")]
-    Rejected { message: String },
-    #[error(
-        "the server at {address} does not have the ticket's key: it belongs to another cluster, or all tickets of \
-         its cluster were revoked after this one was created"
-    )]
-    OtherCluster { address: Address },
-    #[error("no member of the cluster can be reached; tried {}", .tried.join("; "))]
-    Unreachable { tried: Vec<String> },
-    #[error("this machine has no address on a route to the cluster: {0}")]
-    NoAddress(io::Error),
-    #[error("the name of this machine cannot be used: {0}")]
-    Name(#[from] microcluster_client::NameError),
-    #[error("cannot set up TLS: {0}")]
-    Tls(#[from] TlsError),
-}
-
 /// What one run of the daemon remembers of its requests.
 pub(super) struct Requests {
     /// A random number by which the cluster distinguishes two machines with the same key.
@@ -68,16 +47,19 @@ impl Requests {
         machine: &KeyPair,
         port: u16,
         version: &str,
-    ) -> Result<RegistrationResponse, RequestError> {
-        let config = client_config(Some(&machine.identity()), &ServerTrust::Pinned(ticket.fingerprint))?;
+    ) -> Result<RegistrationResponse, String> {
+        let no_tls = |error: TlsError| format!("cannot set up TLS: {error}");
+        let config =
+            client_config(Some(&machine.identity()), &ServerTrust::Pinned(ticket.fingerprint)).map_err(no_tls)?;
         let server = ServerName::try_from(TICKET_SERVER_NAME)
-            .map_err(|_| TlsError::Name { name: TICKET_SERVER_NAME.to_owned() })?;
+            .map_err(|_| no_tls(TlsError::Name { name: TICKET_SERVER_NAME.to_owned() }))?;
         let (addresses, mut tried) = self.addresses(ticket).await;
         let mut other_cluster = None;
         for address in addresses {
+            let name = machine_name().parse::<Name>().or_else(|_| NAME_UNKNOWN.parse());
             let request = RegistrationRequest {
                 secret: ticket.secret.clone(),
-                name: machine_name().parse::<Name>().or_else(|_| NAME_UNKNOWN.parse())?,
+                name: name.map_err(|e| format!("the name of this machine cannot be used: {e}"))?,
                 address: local_address(address, port)?,
                 version: version.to_owned(),
                 run: self.run,
@@ -92,7 +74,7 @@ impl Requests {
                     return Ok(response);
                 }
                 Err(Error::Status { code, message, .. }) if code < 500 => {
-                    return Err(RequestError::Rejected { message });
+                    return Err(message);
                 }
                 Err(Error::Tls { source: TlsError::WrongCertificate { .. }, .. }) => other_cluster = Some(address),
                 Err(e) => tried.push(Chain(&e).to_string()),
@@ -101,14 +83,17 @@ impl Requests {
         // Drop the connections, because the ticket may be replaced before the next attempt.
         self.clients.clear();
         match other_cluster {
-            Some(address) if tried.is_empty() => Err(RequestError::OtherCluster { address }),
-            _ => Err(RequestError::Unreachable { tried }),
+            Some(address) if tried.is_empty() => Err(format!(
+                "the server at {address} does not have the ticket's key: it belongs to another cluster, or all tickets \
+                 of its cluster were revoked after this one was created"
+            )),
+            _ => Err(none_reached(&tried)),
         }
     }
 
     /// The address at which the members can reach this machine: the local one of the connection that worked last.
-    pub fn own_address(&self, port: u16) -> Result<Address, RequestError> {
-        let member = self.known.first().ok_or(RequestError::Unreachable { tried: Vec::new() })?;
+    pub fn own_address(&self, port: u16) -> Result<Address, String> {
+        let member = self.known.first().ok_or_else(|| none_reached(&[]))?;
         local_address(*member, port)
     }
 
@@ -129,6 +114,12 @@ impl Requests {
 }
 
 /// The IP address from which this machine reaches a member, combined with `port`.
-fn local_address(member: Address, port: u16) -> Result<Address, RequestError> {
-    Ok(SocketAddr::new(own_ip_towards(member).map_err(RequestError::NoAddress)?, port).into())
+fn local_address(member: Address, port: u16) -> Result<Address, String> {
+    let ip =
+        own_ip_towards(member).map_err(|e| format!("this machine has no address on a route to the cluster: {e}"))?;
+    Ok(SocketAddr::new(ip, port).into())
+}
+
+fn none_reached(tried: &[String]) -> String {
+    format!("no member of the cluster can be reached; tried {}", tried.join("; "))
 }

@@ -346,7 +346,7 @@ pub(super) fn unusable_invitation() -> Error {
 mod tests {
     use super::*;
     use crate::cluster::tables::schema;
-    use crate::db::{Consistency, Database};
+    use crate::db::{AsInternal, Consistency, Database};
 
     const DAY: u64 = 24 * 3600;
 
@@ -366,7 +366,10 @@ mod tests {
     async fn granted(db: &Database, user: &str, groups: &[&str], credential: CredentialRow) -> Result<(), String> {
         let groups = groups.iter().map(|group| name(group)).collect();
         let wanted = CredentialGrant { user: name(user), groups, credential };
-        db.local_transaction(move |tx| grant(tx, &wanted, Timestamp::now()).map(drop)).await.map_err(|e| e.to_string())
+        db.internal()
+            .try_local_transaction(move |tx| grant(tx, &wanted, Timestamp::now()).map(drop))
+            .await
+            .map_err(|e| e.to_string())
     }
 
     async fn rows(db: &Database) -> Rows {
@@ -406,7 +409,10 @@ mod tests {
         }
         let accepted = async |invitation: &str, certificate: &str, now: Timestamp| {
             let (invitation, certificate) = (fingerprint(invitation), fingerprint(certificate));
-            db.local_transaction(move |tx| accept(tx, invitation, certificate, now)).await.map_err(|e| e.to_string())
+            db.internal()
+                .try_local_transaction(move |tx| accept(tx, invitation, certificate, now))
+                .await
+                .map_err(|e| e.to_string())
         };
         let now = Timestamp::now();
         let user = accepted("one", "certificate", now).await.unwrap();
@@ -429,14 +435,14 @@ mod tests {
             let session = credential(CredentialKind::Session, &format!("session {number}"));
             let credential = CredentialRow { made_from: Some(token.fingerprint), ..session };
             let session = CredentialGrant { user: name("alice"), groups: Vec::new(), credential };
-            db.local_transaction(move |tx| begin_session(tx, &session, Timestamp::now())).await
+            db.internal().try_local_transaction(move |tx| begin_session(tx, &session, Timestamp::now())).await
         };
         for number in 0..OWN_CREDENTIALS_MAX {
             begin(number).await.unwrap();
         }
         assert_eq!(rows(&db).await.1.len() as i64, OWN_CREDENTIALS_MAX / 2 + 1);
         let (alice, fingerprint) = (name("alice"), token.fingerprint);
-        db.local_transaction(move |tx| revoke(tx, &alice, fingerprint)).await.unwrap();
+        db.internal().try_local_transaction(move |tx| revoke(tx, &alice, fingerprint)).await.unwrap();
         assert_eq!(rows(&db).await.1, []);
         assert!(begin(0).await.is_err(), "the token is not valid any more");
     }
@@ -454,7 +460,7 @@ mod tests {
                  FROM core_cluster_users u, (VALUES (0), (1))",
             after(DAY).unix_seconds()
         );
-        db.local_transaction(move |tx| tx.execute_batch(&fill)).await.unwrap();
+        db.internal().try_local_transaction(move |tx| tx.execute_batch(&fill)).await.unwrap();
         let add =
             async |user: &str, token: &str| granted(&db, user, &[], credential(CredentialKind::Token, token)).await;
         let expired = async || {
