@@ -27,7 +27,7 @@ use crate::error::Error;
 use crate::mistakes::warn_once;
 use schema_index::SchemaIndex;
 use selection::Selection;
-use trigger_plan::{FeedError, check_tables, plan};
+use trigger_plan::{check_tables, plan};
 
 /// The most bytes of a feed's name.
 const NAME_BYTES_MAX: usize = 40;
@@ -207,7 +207,7 @@ impl Feeds {
         }
         let Some(connection) = (!feeds.is_empty()).then(|| schema_alone(schema)).flatten() else { return Ok(()) };
         let tables: Vec<_> = feeds.iter().map(|(name, feed)| (name.clone(), feed.tables.clone())).collect();
-        check_tables(&connection, &tables).map_err(|e| e.to_string())?;
+        check_tables(&connection, &tables)?;
         feeds.iter().try_for_each(|(name, feed)| {
             feed.selection.check_columns(&connection).map_err(|e| invalid_columns(name, &e))
         })
@@ -334,7 +334,7 @@ impl Feeds {
 
     async fn missing(&self, database: &Database, schema: u64) -> Result<Vec<String>, db::Error> {
         let plans = database.read(Consistency::Local, self.plans(schema)).await?;
-        plans.map_err(|error| Error::internal(error.to_string()).into())
+        plans.map_err(|reason| Error::internal(reason).into())
     }
 
     /// Finds the statements that a database lacks.
@@ -350,7 +350,7 @@ impl Feeds {
     }
 }
 
-type Plans = Result<Vec<String>, FeedError>;
+type Plans = Result<Vec<String>, String>;
 
 /// An empty database with the schema of the application; `None` if only a cluster can have it.
 pub(crate) fn schema_alone(schema: &[SchemaUpdate]) -> Option<Connection> {

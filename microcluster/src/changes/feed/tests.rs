@@ -9,7 +9,7 @@ use rusqlite::Connection;
 
 use super::schema_index::SchemaIndex;
 use super::table::TableError;
-use super::trigger_plan::{self, FeedError, check_tables, end_others};
+use super::trigger_plan::{self, check_tables, end_others};
 use super::{Feed, Feeds};
 use crate::fuzz::cases;
 
@@ -30,7 +30,7 @@ const TABLES: [&str; 10] = [
      CREATE TRIGGER after AFTER INSERT ON t WHEN NEW.c = 2 BEGIN REPLACE INTO t (a, b) VALUES (NEW.b, 'y'); END",
 ];
 
-fn plan(db: &Connection, feed: &str, tables: &[String], schema: u64) -> Result<Option<String>, FeedError> {
+fn plan(db: &Connection, feed: &str, tables: &[String], schema: u64) -> Result<Option<String>, String> {
     trigger_plan::plan(&SchemaIndex::read(db).unwrap(), feed, tables, schema)
 }
 
@@ -261,8 +261,7 @@ fn what_a_feed_cannot_follow_is_rejected_by_name() {
         ("r", TableError::Rowid),
     ] {
         let error = plan(&db, "f", &[table.into()], 1).unwrap_err();
-        assert_eq!((&error.source, error.table.as_str()), (&expected, table));
-        assert!(error.to_string().starts_with(&format!("the feed f cannot follow the table {table}: ")), "{error}");
+        assert_eq!(error, format!("the feed f cannot follow the table {table}: {expected}"));
     }
 }
 

@@ -12,15 +12,6 @@ use crate::db::identifier;
 /// The form of the triggers. A later version of this crate that writes other triggers has a higher number.
 const FORM: u64 = 1;
 
-/// A table that the feed cannot follow.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the feed {feed} cannot follow the table {table}: {source}")]
-pub(crate) struct FeedError {
-    pub feed: String,
-    pub table: String,
-    pub source: TableError,
-}
-
 /// The table of the changes of a feed, as SQL.
 pub(super) fn changes_table(feed: &str) -> String {
     let name = identifier(&Names::new(feed).changes);
@@ -31,12 +22,12 @@ pub(super) fn changes_table(feed: &str) -> String {
 }
 
 /// Fails unless each feed can follow its tables.
-pub(super) fn check_tables(connection: &Connection, feeds: &[(String, Vec<String>)]) -> Result<(), FeedError> {
+pub(super) fn check_tables(connection: &Connection, feeds: &[(String, Vec<String>)]) -> Result<(), String> {
     let index = SchemaIndex::read(connection).map_err(TableError::from);
     for (feed, tables) in feeds {
         for table in tables {
             let read = index.as_ref().map_err(TableError::clone).and_then(|index| FeedTable::read(index, table));
-            read.map_err(|source| FeedError { feed: feed.clone(), table: table.clone(), source })?;
+            read.map_err(|source| cannot_follow(feed, table, &source))?;
         }
     }
     Ok(())
@@ -52,8 +43,7 @@ pub(super) fn plan(
     feed: &str,
     tables: &[String],
     schema: u64,
-) -> Result<Option<String>, FeedError> {
-    let rejected = |table: &str, source| FeedError { feed: feed.to_owned(), table: table.to_owned(), source };
+) -> Result<Option<String>, String> {
     let names = Names::new(feed);
     let objects = index.objects_of([&names.changes, &names.notes], &names.prefix);
     let wanted = Stamp { schema, form: FORM };
@@ -61,7 +51,7 @@ pub(super) fn plan(
     let mut expected = HashSet::new();
     let (mut keys, mut is_new_to_feed) = (1, false);
     for name in tables {
-        let table = FeedTable::read(index, name).map_err(|source| rejected(name, source))?;
+        let table = FeedTable::read(index, name).map_err(|source| cannot_follow(feed, name, &source))?;
         keys = keys.max(table.key.len());
         let triggers = names.triggers(&table, &wanted.to_string());
         is_new_to_feed |= !triggers.iter().any(|trigger| objects.contains_key(&trigger.name));
@@ -90,7 +80,7 @@ pub(super) fn plan(
         text.push(format!("DROP TABLE IF EXISTS {}", identifier(&names.notes)));
         text.push(notes);
     }
-    text.push(guard(index.connection, &names, &known).map_err(|e| rejected(&names.changes, e.into()))?);
+    text.push(guard(index.connection, &names, &known).map_err(|e| cannot_follow(feed, &names.changes, &e.into()))?);
     text.append(&mut steps);
     let changes = identifier(&names.changes);
     // A row without a time is no change. It keeps the number, and followers from before it are told to read again.
@@ -157,4 +147,8 @@ impl Stamp {
         };
         Stamp { schema: number("schema ").unwrap_or(0), form: number("form ").unwrap_or(0) }
     }
+}
+
+fn cannot_follow(feed: &str, table: &str, reason: &TableError) -> String {
+    format!("the feed {feed} cannot follow the table {table}: {reason}")
 }
