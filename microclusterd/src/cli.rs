@@ -1,76 +1,44 @@
 //! The commands and options of `microctl`, for reuse in an application's own CLI.
+//!
+//! The groups are layered, and each uses only those before it: `terminal`, `command_line`, `connection`, the commands
+//! in `security`, `data`, `requests`, `monitoring`, `membership` and `kubernetes`, then `console` and `demo`.
 
-mod api_server_endpoint;
-mod apiservice;
-mod application_output;
-mod argument_order;
-mod backup;
-mod bench;
-mod certificates;
-mod cluster;
-mod completions;
-mod confirmation;
+mod command_line;
+mod connection;
 mod console;
-mod debug;
-mod declarations;
+mod data;
 mod demo;
-#[cfg(feature = "apiserver")]
-mod envtest;
-mod events;
-mod exit_code;
-mod global_flags;
 #[cfg(test)]
 mod handbook_tests;
-mod help;
-mod init;
-mod kubeconfig;
-mod lifecycle;
-mod log;
-mod member_selection;
-mod operations;
-mod output;
+mod kubernetes;
+mod membership;
+mod monitoring;
 mod packaged_daemon;
-mod program_name;
-mod progress;
-mod query;
-mod quorum_advice;
-mod remote;
-mod restore;
-mod secret_file;
-mod servers;
-mod signals;
-mod sql;
-mod status;
-mod suggestions;
-mod target_selection;
-mod tickets;
-mod tokens;
-mod top;
-mod unresponsive;
-mod users;
-mod waiting;
+mod requests;
+mod security;
+mod terminal;
 
 use std::pin::Pin;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-use self::global_flags::GlobalFlags;
 use crate::daemon::DemoDaemon;
+use command_line::global_flags::GlobalFlags;
 
-pub use apiservice::Arguments as ApiService;
-pub use application_output::{print, print_escaped};
-pub use completions::{Completions, ShellCommand};
-pub use debug::Arguments as DebugArchive;
-pub use exit_code::{AlreadyMember, Usage, block_on};
-pub use kubeconfig::Arguments as Kubeconfig;
+pub use command_line::completions::{Completions, ShellCommand};
+pub use command_line::suggestions::parse;
+pub use connection::target_selection::Context;
+pub use kubernetes::apiservice::Arguments as ApiService;
+pub use kubernetes::kubeconfig::Arguments as Kubeconfig;
 #[doc(inline)]
 pub use microclusterd_options::{DurationError, parse_duration};
-pub use operations::Arguments as Operations;
-pub use output::{ClosedPipe, Format, Output};
-pub use query::Arguments as Query;
-pub use suggestions::parse;
-pub use target_selection::Context;
+pub use monitoring::debug::Arguments as DebugArchive;
+pub use requests::operations::Arguments as Operations;
+pub use requests::query::Arguments as Query;
+pub use terminal::application_output::{print, print_escaped};
+pub use terminal::exit_code::{AlreadyMember, Usage, block_on};
+pub use terminal::output::{ClosedPipe, Format, Output};
 
 /// The command line of `microctl`.
 #[derive(Debug, Parser)]
@@ -90,22 +58,22 @@ enum MicroctlCommand {
     #[command(flatten)]
     Daemon(Command),
     /// Send a request to any route of the Core API or of the application
-    Query(query::Arguments),
+    Query(requests::query::Arguments),
     /// List the application's tracked requests and their outcomes, or abandon one
-    Operations(operations::Arguments),
+    Operations(requests::operations::Arguments),
     #[command(flatten)]
     Operator(OperatorCommand),
     /// Write an archive for a bug report: every member's status, settings, metrics, events and Raft state
-    Debug(debug::Arguments),
+    Debug(monitoring::debug::Arguments),
     /// Run a local demo cluster in temporary directories, with a short guided tour
     Demo(demo::Arguments),
     /// Print a kubeconfig for the Kubernetes API server, with a new token that is valid for 30 days
-    Kubeconfig(kubeconfig::Arguments),
+    Kubeconfig(kubernetes::kubeconfig::Arguments),
     /// Print the APIService, Service and role bindings that register an aggregated API server with its host cluster
-    Apiservice(apiservice::Arguments),
+    Apiservice(kubernetes::apiservice::Arguments),
     /// Provide an API server for Kubernetes operator tests: print a KUBEBUILDER_ASSETS directory, or run a command
     #[cfg(feature = "apiserver")]
-    Envtest(envtest::Arguments),
+    Envtest(kubernetes::envtest::Arguments),
     /// Provide an API server for Kubernetes operator tests (needs a build with the Cargo feature `apiserver`)
     #[cfg(not(feature = "apiserver"))]
     Envtest {
@@ -124,33 +92,33 @@ enum MicroctlCommand {
 #[command(share_target_flag())]
 pub enum Command {
     /// Bootstrap a new cluster, or join an existing one with a join token
-    Init(init::Arguments),
+    Init(membership::init::Arguments),
     /// Show cluster health, and how to fix any problems
-    Status(status::Arguments),
+    Status(monitoring::status::Arguments),
     /// Wait until the daemon is ready to serve requests
     ///
     /// A cluster member is ready when it has a quorum and is not waiting for an upgrade.
-    Waitready(lifecycle::Waitready),
+    Waitready(membership::lifecycle::Waitready),
     // Two commands, `shutdown` and `reset`: applications may match on this enum, so it cannot get another variant.
     /// Stop or reset the daemon
     #[command(flatten)]
-    Shutdown(lifecycle::End),
+    Shutdown(membership::lifecycle::End),
     /// Manage cluster members, settings, upgrades and recovery
     #[command(subcommand)]
-    Cluster(cluster::Command),
+    Cluster(membership::cluster::Command),
     /// Add, list and revoke join tokens
     #[command(subcommand)]
-    Tokens(tokens::Command),
+    Tokens(membership::tokens::Command),
     /// Install, renew and remove TLS certificates
     #[command(subcommand)]
-    Certificates(certificates::Command),
+    Certificates(security::certificates::Command),
     /// List additional servers with their certificates, and move them
     #[command(subcommand)]
-    Servers(servers::Command),
+    Servers(security::servers::Command),
     /// Run SQL on the cluster's database
-    Sql(sql::Arguments),
+    Sql(data::sql::Arguments),
     /// Benchmark the cluster's throughput and latency, and the disk's sync rate
-    Bench(bench::Arguments),
+    Bench(data::bench::Arguments),
 }
 
 /// Additional `microctl` commands. They are separate from [`Command`] because an application may already have commands
@@ -159,24 +127,24 @@ pub enum Command {
 #[command(share_target_flag())]
 pub enum OperatorCommand {
     /// Back up the running cluster to a file or to S3
-    Backup(backup::Backup),
+    Backup(data::backup::Backup),
     /// Restore the application's tables on all members from a backup, an SQLite file or an SQL script
-    Restore(restore::Restore),
+    Restore(data::restore::Restore),
     /// Manage users and their credentials
     #[command(subcommand)]
-    Users(users::Command),
+    Users(security::users::Command),
     /// Manage the remote clusters that `--remote` connects to
     #[command(subcommand)]
-    Remote(remote::Command),
+    Remote(connection::remote::Command),
     /// Manage tickets, which let machines register themselves with the cluster
     #[command(subcommand)]
-    Tickets(tickets::Command),
+    Tickets(membership::tickets::Command),
     /// Show cluster events: membership changes, leader changes, certificate changes and upgrades
-    Events(events::Arguments),
+    Events(monitoring::events::Arguments),
     /// Show a live view of the members, with replication lag, throughput and resource usage
-    Top(top::Arguments),
+    Top(monitoring::top::Arguments),
     /// Show or change the daemon's log levels
-    Log(log::Arguments),
+    Log(monitoring::log::Arguments),
     /// Open the web console: members, graphs, events, tables, jobs and users
     Console(console::Arguments),
 }
@@ -192,13 +160,15 @@ async fn supervised(
     awaited: Option<&str>,
     command: impl Future<Output = anyhow::Result<()>>,
 ) -> anyhow::Result<()> {
-    let command =
-        Box::pin(remote::following(context.state_dir.as_deref(), Box::pin(unresponsive::noted(context, command))));
+    let command = Box::pin(connection::remote::following(
+        context.state_dir.as_deref(),
+        Box::pin(connection::unresponsive::noted(context, command)),
+    ));
     let outcome = match awaited {
-        Some(subject) => waiting::announced(|| context.client().ok(), subject, command).await,
+        Some(subject) => terminal::waiting::announced(|| context.client().ok(), subject, command).await,
         None => command.await,
     };
-    quorum_advice::added(|| context.client().ok(), outcome).await
+    connection::quorum_advice::added(|| context.client().ok(), outcome).await
 }
 
 impl OperatorCommand {
@@ -217,7 +187,7 @@ impl OperatorCommand {
             OperatorCommand::Restore(_) => Some("the restore"),
             OperatorCommand::Events(arguments) if arguments.watch => Some("new events"),
             OperatorCommand::Remote(_) | OperatorCommand::Top(_) | OperatorCommand::Console(_) => None,
-            _ => Some(waiting::CLUSTER),
+            _ => Some(terminal::waiting::CLUSTER),
         };
         Box::pin(supervised(context, awaited, async move {
             match self {
@@ -225,7 +195,7 @@ impl OperatorCommand {
                 OperatorCommand::Restore(command) => command.run(|| context.client()).await,
                 OperatorCommand::Users(command) => command.run(&context.client()?).await,
                 OperatorCommand::Remote(command) => {
-                    waiting::announced(|| None, "authentication with the cluster", command.run()).await
+                    terminal::waiting::announced(|| None, "authentication with the cluster", command.run()).await
                 }
                 OperatorCommand::Tickets(command) => command.run(&context.client()?).await,
                 OperatorCommand::Events(arguments) => arguments.run(&context.client()?).await,
@@ -251,11 +221,13 @@ impl Command {
             Command::Init(_) | Command::Bench(_) => None,
             Command::Status(_) => Some("the members' reports"),
             Command::Waitready(_) => Some("the daemon to become ready"),
-            Command::Shutdown(lifecycle::End::Shutdown { .. }) => Some("the daemon to finish its requests and exit"),
-            Command::Shutdown(lifecycle::End::Reset { .. }) => Some("the daemon to reset"),
+            Command::Shutdown(membership::lifecycle::End::Shutdown { .. }) => {
+                Some("the daemon to finish its requests and exit")
+            }
+            Command::Shutdown(membership::lifecycle::End::Reset { .. }) => Some("the daemon to reset"),
             Command::Cluster(command) => command.awaited(),
             Command::Sql(arguments) => arguments.awaited(),
-            Command::Tokens(_) | Command::Certificates(_) | Command::Servers(_) => Some(waiting::CLUSTER),
+            Command::Tokens(_) | Command::Certificates(_) | Command::Servers(_) => Some(terminal::waiting::CLUSTER),
         };
         Box::pin(supervised(context, awaited, async move {
             let client = context.client()?;
@@ -277,8 +249,9 @@ impl Command {
 
 /// Runs `microctl` with the arguments of the process.
 pub fn main() -> ExitCode {
-    let arguments = argument_order::moved(std::env::args_os().collect());
-    let Microctl { mut context, command } = suggestions::parse_from(&arguments, help::arranged);
+    let arguments = command_line::argument_order::moved(std::env::args_os().collect());
+    let Microctl { mut context, command } =
+        command_line::suggestions::parse_from(&arguments, command_line::help::arranged);
     packaged_daemon::select(&mut context, &command);
     match command {
         MicroctlCommand::DemoDaemon(daemon) => daemon.main(),
@@ -287,14 +260,14 @@ pub fn main() -> ExitCode {
         MicroctlCommand::Query(arguments) => block_on(arguments.run(&context)),
         MicroctlCommand::Operations(arguments) => block_on(arguments.run(&context)),
         MicroctlCommand::Debug(arguments) => {
-            block_on(waiting::announced(|| None, "the members' reports", arguments.run(&context)))
+            block_on(terminal::waiting::announced(|| None, "the members' reports", arguments.run(&context)))
         }
         MicroctlCommand::Demo(arguments) => block_on(arguments.run()),
         MicroctlCommand::Kubeconfig(arguments) => {
-            block_on(supervised(&context, Some(waiting::CLUSTER), arguments.run(&context)))
+            block_on(supervised(&context, Some(terminal::waiting::CLUSTER), arguments.run(&context)))
         }
         MicroctlCommand::Apiservice(arguments) => {
-            block_on(supervised(&context, Some(waiting::CLUSTER), arguments.run(&context)))
+            block_on(supervised(&context, Some(terminal::waiting::CLUSTER), arguments.run(&context)))
         }
         #[cfg(feature = "apiserver")]
         MicroctlCommand::Envtest(arguments) => arguments.main(),

@@ -34,9 +34,9 @@ use self::access_control::AccessControl;
 use self::credential::Credential;
 use self::failover::Contact;
 use self::live::Live;
-use super::output::{note, print, tell};
-use super::signals::Interruption;
-use super::target_selection::Context;
+use super::connection::target_selection::Context;
+use super::terminal::output::{note, print, tell};
+use super::terminal::signals::Interruption;
 
 /// Most bytes of a request of the page. `data.js` limits a query to 1 MiB, and JSON needs up to six bytes for one.
 const BODY_MAX: usize = 7 << 20;

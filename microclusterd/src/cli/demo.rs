@@ -12,10 +12,10 @@ use anyhow::Context as _;
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
 
+use super::connection::target_selection::Context;
 use super::console::Server;
-use super::output::{ClosedPipe, print};
-use super::signals::Interruption;
-use super::target_selection::Context;
+use super::terminal::output::{ClosedPipe, print};
+use super::terminal::signals::Interruption;
 use cluster::Cluster;
 
 /// How often the demo looks for killed members.

@@ -6,9 +6,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::output::note;
+use super::membership::{cluster, tickets, tokens};
+use super::security::{certificates, servers, users};
+use super::terminal::output::note;
 use super::{Command, Context, MicroctlCommand, OperatorCommand};
-use super::{certificates, cluster, servers, tickets, tokens, users};
 
 /// Both as in `packaging/microclusterd.service`.
 const STATE_DIR: &str = "/var/lib/microcluster";

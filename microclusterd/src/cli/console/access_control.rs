@@ -17,7 +17,7 @@ use microcluster::axum::response::{Html, IntoResponse, Response};
 use microcluster_client::Secret;
 use parking_lot::Mutex;
 
-use crate::cli::program_name::named;
+use crate::cli::terminal::program_name::named;
 
 use super::peer_user;
 

@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use super::Console;
 use super::response::ApiResult;
-use crate::cli::exit_code::about_member;
-use crate::cli::program_name::named;
-use crate::cli::tokens;
+use crate::cli::membership::tokens;
+use crate::cli::terminal::exit_code::about_member;
+use crate::cli::terminal::program_name::named;
 
 /// How long a new machine may take to join.
 const TOKEN_TIME: Duration = Duration::from_secs(3 * 3600);

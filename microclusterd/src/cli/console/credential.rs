@@ -9,8 +9,8 @@ use microcluster_client::{
 };
 use parking_lot::Mutex;
 
-use crate::cli::remote::{Proof, Remote, member_client};
-use crate::cli::target_selection::Context;
+use crate::cli::connection::remote::{Proof, Remote, member_client};
+use crate::cli::connection::target_selection::Context;
 
 /// The beginning of the names of the users that consoles make.
 const USER_PREFIX: &str = "microctl-console-";

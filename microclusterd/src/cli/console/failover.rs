@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::credential::Credential;
-use crate::cli::kubeconfig::reachable_address;
+use crate::cli::kubernetes::kubeconfig::reachable_address;
 
 /// The name of the API server among the additional servers.
 const API_SERVER: &str = "apiserver";

@@ -4,7 +4,7 @@ use microcluster::axum::Router;
 use microcluster::axum::http::header::CONTENT_TYPE;
 use microcluster::axum::routing::get;
 
-use crate::cli::program_name::named;
+use crate::cli::terminal::program_name::named;
 
 const SCRIPT: &str = "text/javascript";
 

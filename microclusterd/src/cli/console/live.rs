@@ -18,9 +18,9 @@ use super::Console;
 use super::backups::Backups;
 use super::failover::{ClusterView, Contact, Exclusion, Failure};
 use super::response::{ApiResult, message};
-use crate::cli::program_name::named;
-use crate::cli::status::{headline, round_trip};
-use crate::cli::top::sample::{Rates, Sample, samples};
+use crate::cli::monitoring::status::{headline, round_trip};
+use crate::cli::monitoring::top::sample::{Rates, Sample, samples};
+use crate::cli::terminal::program_name::named;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 /// Most moments in the graphs: ten minutes.

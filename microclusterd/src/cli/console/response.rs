@@ -6,7 +6,7 @@ use microcluster::axum::response::{IntoResponse, Response};
 use microcluster_client::Error;
 use serde_json::json;
 
-use crate::cli::exit_code::one_line;
+use crate::cli::terminal::exit_code::one_line;
 
 pub(super) type ApiResult<T> = Result<Json<T>, ApiError>;
 

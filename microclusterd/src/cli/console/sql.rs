@@ -15,8 +15,8 @@ use serde_json::Value;
 
 use super::Console;
 use super::response::ApiResult;
-use crate::cli::output::Format;
-use crate::cli::sql::{RESPONSE_TIMEOUT, csv_file, is_blob};
+use crate::cli::data::sql::{RESPONSE_TIMEOUT, csv_file, is_blob};
+use crate::cli::terminal::output::Format;
 
 /// Most rows of a result that the page gets.
 const ROWS_MAX: usize = 1_000;

@@ -14,9 +14,9 @@ use super::Console;
 use super::caller_permissions::Caller;
 use super::response::ApiResult;
 use super::sql::{ResultTable, rows, table};
-use crate::cli::output::Format;
-use crate::cli::sql::table_export::{self, Chunk, Position};
-use crate::cli::sql::{RESPONSE_TIMEOUT, definition, is_system_table};
+use crate::cli::data::sql::table_export::{self, Chunk, Position};
+use crate::cli::data::sql::{RESPONSE_TIMEOUT, definition, is_system_table};
+use crate::cli::terminal::output::Format;
 
 const TABLES: &str =
     "SELECT name FROM sqlite_schema WHERE type IN ('table', 'view') AND name NOT GLOB 'sqlite_*' ORDER BY name";

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Console;
 use super::response::ApiResult;
-use crate::cli::program_name::named;
-use crate::cli::users::{find, typo_warnings};
+use crate::cli::security::users::{find, typo_warnings};
+use crate::cli::terminal::program_name::named;
 
 /// GET `/users`
 pub(super) async fn users_list(State(console): State<Arc<Console>>) -> ApiResult<Vec<UserRecord>> {

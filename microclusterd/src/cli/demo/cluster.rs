@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use microcluster_client::{Address, Client, Name};
 use tokio::process::{Child, Command};
 
-use crate::cli::output::note;
+use crate::cli::terminal::output::note;
 
 /// How long a member may take to start, also on a machine under load.
 const START_TIMEOUT: Duration = Duration::from_secs(60);

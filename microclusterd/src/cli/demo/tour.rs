@@ -9,7 +9,7 @@ use microcluster::axum::http::Method;
 use microcluster_client::{Client, ServerTrust};
 
 use super::cluster::{Cluster, free_addresses};
-use crate::cli::output::print;
+use crate::cli::terminal::output::print;
 
 /// The timeout for an election or a member job, and the pause between two tries.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);

@@ -1,0 +1,8 @@
+//! Parsing of the command line: shared flags, help, suggestions and completions.
+
+pub(super) mod argument_order;
+pub(super) mod completions;
+pub(super) mod global_flags;
+pub(super) mod help;
+pub(super) mod member_selection;
+pub(super) mod suggestions;

@@ -1,0 +1,339 @@
+//! `microctl sql`: runs SQL statements and imports CSV files.
+
+mod activity;
+mod catalog;
+mod classify;
+mod export;
+mod go_daemon;
+mod hints;
+mod import;
+mod load;
+mod number;
+mod prompt;
+mod prompt_commands;
+mod prompt_pragmas;
+mod script_chunks;
+mod session;
+pub(crate) mod table_export;
+
+use std::io::{self, IsTerminal};
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use clap::Args;
+use microcluster::axum::http::{HeaderName, HeaderValue};
+use microcluster_client::sql::ScriptReader;
+use microcluster_client::{Client, Consistency, SqlRequest, SqlResultType, SqlResults};
+
+use crate::cli::command_line::member_selection::Target;
+use crate::cli::terminal::exit_code::Usage;
+use crate::cli::terminal::output::{Format, Listing, Look, Output, Rendered, note, print, print_bytes};
+use catalog::Lookup;
+pub(crate) use catalog::{definition, is_system_table};
+pub(crate) use export::{csv_file, is_blob};
+
+const HELP: &str = "\
+.tables [TABLE]   list the tables and views
+.indexes [TABLE]  list the indexes
+.schema [TABLE]   show the CREATE statements
+.dump             print the database as SQL
+.read FILE        run the SQL in a file, as one input
+.mode [MODE]      show or set the format: table, compact, line, csv, json, yaml
+.headers on|off   print the column names in the mode csv
+.timer on|off     show how long each input takes
+.help             show this help
+.exit             exit the prompt (or press Ctrl-D)
+
+In TABLE, % matches any text. Add --system to include the system tables.
+End a statement with a semicolon. Ctrl-C cancels it.
+After BEGIN, the prompt shows *, or ! once the transaction has failed.
+A transaction that blocks other writers times out; --timeout gives it longer.
+Without BEGIN, the statements of one input run as one transaction.
+";
+/// Longer than a read or the wait for the write lock may take, so that the daemon reports the reason for a timeout.
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
+/// What running statements wait for.
+const AWAITED: &str = "the result";
+const CANCEL_ON_DISCONNECT: &str = "microcluster-cancel-on-disconnect";
+/// How long each transaction of a script or an import may run.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+All statements in one call run as one atomic transaction, except that a script of more than 16 MiB on standard input \
+is loaded in chunks. On a terminal, `microctl sql` without a query opens an interactive prompt.
+
+Examples:
+  microctl sql \"SELECT name, role FROM core_cluster_members\"
+  microctl sql \"CREATE TABLE orders (id INTEGER PRIMARY KEY, day TEXT)\"
+  microctl sql \"INSERT INTO orders (day) VALUES (date()); SELECT * FROM orders\"
+  microctl sql --timeout 2m \"CREATE INDEX by_day ON orders (day)\"
+  microctl sql .dump > backup.sql
+  sqlite3 app.db .dump | microctl sql -
+  microctl sql --import people.csv people
+  microctl sql -f csv --header \"SELECT * FROM people\" > people.csv")]
+pub struct Arguments {
+    /// SQL statements, `-` for standard input, or a command such as `.tables` or `.dump` (see `.help`); with
+    /// `--import`, the table name
+    #[arg(value_name = "QUERY|TABLE")]
+    query: Option<String>,
+    /// Import this CSV file into TABLE; `-` reads standard input
+    #[arg(long, value_name = "FILE")]
+    import: Option<PathBuf>,
+    #[command(flatten)]
+    csv: import::Csv,
+    /// With `-f csv`: print a header row with the column names, and quote the strings that look like numbers
+    #[arg(long)]
+    header: bool,
+    /// With `-` or `--import`: load in chunks of about 1 MiB, one transaction each, so that other clients can write in
+    /// between
+    #[arg(long)]
+    pieces: bool,
+    /// With `-` or `--import`: resume an interrupted load at this line; implies `--pieces`
+    #[arg(long, value_name = "LINE")]
+    from_line: Option<NonZeroUsize>,
+    /// Maximum time that a write may run; all other writes wait meanwhile [default: the daemon's --write-timeout, or
+    /// 1m for `-` and `--import`]
+    #[arg(long, value_name = "DURATION", value_parser = crate::daemon::positive)]
+    timeout: Option<Duration>,
+    /// Read this member's own replica, which works without a quorum but may be stale; writes still need the leader
+    #[arg(long, requires = "query", conflicts_with = "import")]
+    local: bool,
+    #[command(flatten)]
+    target: Target,
+    /// List the running statements and transactions, and the holder of the write lock
+    #[arg(long, conflicts_with_all = ["query", "import", "cancel"])]
+    running: bool,
+    /// Cancel the statement or transaction with this ID from `--running`
+    #[arg(long, value_name = "ID", conflicts_with_all = ["query", "import"])]
+    cancel: Option<String>,
+    #[command(flatten)]
+    output: Output,
+}
+
+impl Arguments {
+    /// What the command waits for; `None` if it reads from the terminal.
+    pub(crate) fn awaited(&self) -> Option<&'static str> {
+        match self.query.as_deref() {
+            _ if self.import.is_some() => Some("the import"),
+            Some("-") => (!io::stdin().is_terminal()).then_some("the script to be read and run"),
+            Some(_) => Some(AWAITED),
+            None => (self.running || self.cancel.is_some()).then_some(crate::cli::terminal::waiting::CLUSTER),
+        }
+    }
+
+    pub async fn run(self, client: &Client) -> anyhow::Result<()> {
+        let form = Form { format: self.output.format, has_header: self.header };
+        let query = self.query.as_deref();
+        if self.target.is_named_for_command() && !self.local {
+            bail!(Usage::new("--target applies only to --local: all members give the same result otherwise"));
+        }
+        if self.running {
+            return activity::list(client, form.format).await;
+        }
+        if let Some(id) = &self.cancel {
+            return activity::cancel(client, id).await;
+        }
+        let is_load = query == Some("-") || self.import.is_some();
+        let write_timeout = self.timeout.or(is_load.then_some(LOAD_TIMEOUT));
+        // The leader may run a write twice: before it is logged, and when it is applied.
+        let client = client.timeout(RESPONSE_TIMEOUT + write_timeout.unwrap_or_default() * 2);
+        // Ctrl-C closes the connection.
+        let client = client.header(HeaderName::from_static(CANCEL_ON_DISCONNECT), HeaderValue::from_static("1"));
+        // CSV distinguishes a blob from a string that looks like one.
+        let client = if form.format == Format::Csv { client.tagged_text() } else { client };
+        let client = &write_timeout.map_or_else(|| client.clone(), |timeout| client.write_timeout(timeout));
+        if self.header && !form.format.is_csv() {
+            bail!(Usage::new("--header applies only to `-f csv`: the other formats already include the column names"));
+        }
+        let in_chunks = self.pieces || self.from_line.is_some();
+        let from_line = self.from_line.map_or(1, NonZeroUsize::get);
+        if let Some(file) = &self.import {
+            let Some(table) = query else {
+                bail!(Usage::new("no table: put its name after the file, as in `--import people.csv people`"));
+            };
+            return import::import(client, form, file, table, &self.csv, in_chunks, from_line).await;
+        }
+        if self.csv != import::Csv::default() {
+            bail!(Usage::new("options for reading CSV, such as --separator and --no-header, apply only to --import"));
+        }
+        if in_chunks && query != Some("-") {
+            bail!(Usage::new(
+                "--pieces and --from-line apply only to --import and to a script on standard input: `microctl sql -`"
+            ));
+        }
+        if self.local && matches!(query.map(str::trim), Some("-" | ".dump")) {
+            bail!(Usage::new("--local does not apply to `-` or .dump; pass the query as an argument"));
+        }
+        let client = &if self.local { self.target.pinned(client).await? } else { client.clone() };
+        let consistency = if self.local { Consistency::Local } else { Consistency::Linearizable };
+        match query {
+            Some("-") => load::load(client, form, in_chunks, from_line).await,
+            Some(command) if command.starts_with('.') => run_with(client, command, form, consistency).await,
+            Some(query) => {
+                let query = io::read_to_string(ScriptReader::new(query.as_bytes()))?;
+                match unless_interrupted(run_with(client, &query, form, consistency)).await {
+                    Some(outcome) => outcome,
+                    // The signal ends the process, because only that stops a loop of the shell.
+                    None => Ok(signal_hook::low_level::emulate_default_handler(signal_hook::consts::SIGINT)?),
+                }
+            }
+            None if io::stdin().is_terminal() && io::stdout().is_terminal() => {
+                prompt::run_prompt(client, form, self.timeout).await
+            }
+            None => Err(Usage::new("no query: pass one as an argument, or `-` to read it from standard input").into()),
+        }
+    }
+}
+
+/// How results are written.
+#[derive(Debug, Clone, Copy)]
+struct Form {
+    format: Format,
+    /// Comma-separated values begin with the names of the columns.
+    has_header: bool,
+}
+
+/// Waits for running statements; `None` after Ctrl-C.
+async fn unless_interrupted(running: impl Future<Output = anyhow::Result<()>>) -> Option<anyhow::Result<()>> {
+    tokio::select! {
+        biased;
+        Ok(()) = tokio::signal::ctrl_c() => {
+            note("\nInterrupted. The statements are cancelled, but a write that had just finished may be committed.");
+            None
+        }
+        outcome = running => Some(outcome),
+    }
+}
+
+/// Runs a dot command or statements, and prints the result.
+async fn run(client: &Client, query: &str, form: Form) -> anyhow::Result<()> {
+    run_with(client, query, form, Consistency::Linearizable).await
+}
+
+async fn run_with(client: &Client, query: &str, form: Form, consistency: Consistency) -> anyhow::Result<()> {
+    if let Some(lookup) = Lookup::parse(query)? {
+        return lookup.print(client.sql(&SqlRequest::new(lookup.query()).with_consistency(consistency)).await?, form);
+    }
+    match query.trim() {
+        "" => Err(Usage::new("the query is empty").into()),
+        ".dump" if go_daemon::is_go_daemon(client).await? => print(&go_daemon::dump(client).await?),
+        ".dump" => print_dump(client).await,
+        ".help" => print(HELP),
+        command if command.starts_with('.') => {
+            let (name, _) = prompt_commands::split(command);
+            bail!(Usage::new(match prompt_commands::alternative(name) {
+                Some(alternative) => format!("{name} works only at the prompt; use {alternative}"),
+                None => format!("unknown command {command}; .help lists the commands, such as .tables and .schema"),
+            }))
+        }
+        // Blank lines before the first statement stay, because errors name the line.
+        _ => {
+            let results = client.sql(&SqlRequest::new(query.trim_end()).with_consistency(consistency)).await;
+            let results = results.map_err(|error| hints::explain(error, query))?;
+            print_results(&results, form)
+        }
+    }
+}
+
+/// Prints whole lines, because a chunk may end within a character, which could not be escaped for a terminal.
+async fn print_dump(client: &Client) -> anyhow::Result<()> {
+    let (mut dump, mut pending) = (client.sql_dump_stream().await?, Vec::new());
+    while let Some(chunk) = dump.next().await {
+        let chunk = chunk.context(
+            "the dump is incomplete; the member's log says if it was cancelled, or held the write-ahead log past \
+             --wal-limit",
+        )?;
+        let (lines, rest) = chunk.split_at(chunk.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1));
+        if !lines.is_empty() {
+            pending.extend_from_slice(lines);
+            print_bytes(&std::mem::take(&mut pending))?;
+        }
+        pending.extend_from_slice(rest);
+    }
+    print_bytes(&pending)
+}
+
+fn print_results(results: &SqlResults, form: Form) -> anyhow::Result<()> {
+    render(results, form, Look::of_stdout())?.print()
+}
+
+/// The results, one after the other; for programs all of them as one object.
+fn render(results: &SqlResults, form: Form, look: Look) -> anyhow::Result<Rendered> {
+    let format = form.format;
+    if matches!(format, Format::Json | Format::Yaml) {
+        return format.render(look, results, |_| Listing::new([""; 0]));
+    }
+    let results = results.results.as_deref().unwrap_or_default();
+    let mut rendered = Rendered::default();
+    for (index, result) in results.iter().enumerate() {
+        if results.len() > 1 {
+            // Counted from 0, as the tools of the Go implementation do. A spreadsheet would evaluate the arrow.
+            let space = if index > 0 { "\n" } else { "" };
+            let arrow = if format == Format::Spreadsheet { "" } else { "=> " };
+            rendered.append(Rendered::message(&format!("{space}{arrow}Query {index}:\n\n")));
+        }
+        rendered.append(match result.kind {
+            SqlResultType::Exec => Rendered::message(&format!("Rows affected: {}\n", result.rows_affected)),
+            SqlResultType::Select => format.render(look, result, |result| export::listing(result, form))?,
+        });
+    }
+    Ok(rendered)
+}
+
+#[cfg(test)]
+mod tests {
+    use microcluster_client::SqlResult;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn select() -> SqlResult {
+        let columns = vec!["k".into(), "n".into()];
+        let rows = vec![vec![json!("a"), json!(i64::MAX)], vec![json!("x'00ff'"), Value::Null]];
+        SqlResult::select(columns, rows)
+    }
+
+    fn rendered(results: Vec<SqlResult>, format: Format) -> String {
+        let form = Form { format, has_header: false };
+        render(&SqlResults::from(results), form, Look::PLAIN).unwrap().into_text()
+    }
+
+    #[test]
+    fn one_result_has_no_heading() {
+        assert_eq!(rendered(vec![SqlResult::exec(3)], Format::Table), "Rows affected: 3\n");
+        let table = "\
++---------+---------------------+
+| k       | n                   |
++===============================+
+| a       | 9223372036854775807 |
+| x'00ff' | NULL                |
++---------+---------------------+
+";
+        assert_eq!(rendered(vec![select()], Format::Table), table);
+        assert_eq!(rendered(vec![select()], Format::Csv), "a,9223372036854775807\nx'00ff',\n");
+        let form = Form { format: Format::Csv, has_header: true };
+        let with_header = render(&SqlResults::from(vec![select()]), form, Look::PLAIN).unwrap();
+        assert_eq!(with_header.into_text(), "k,n\na,9223372036854775807\nx'00ff',\n");
+    }
+
+    #[test]
+    fn several_results_have_headings() {
+        let text = rendered(vec![SqlResult::exec(1), select()], Format::Compact);
+        assert_eq!(
+            text,
+            "=> Query 0:\n\nRows affected: 1\n\n=> Query 1:\n\n\
+             k        n\na        9223372036854775807\nx'00ff'  NULL\n"
+        );
+    }
+
+    #[test]
+    fn json_is_one_object_for_all_results() {
+        let json: Value = serde_json::from_str(&rendered(vec![select()], Format::Json)).unwrap();
+        assert_eq!(json["Results"][0]["rows"][0][1], json!(i64::MAX));
+        let form = Form { format: Format::Table, has_header: false };
+        assert_eq!(render(&SqlResults::default(), form, Look::PLAIN).unwrap().into_text(), "");
+    }
+}

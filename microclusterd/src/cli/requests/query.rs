@@ -1,0 +1,170 @@
+//! `microctl query`: sends one request to any route, of the Core API or of the application.
+
+mod key;
+mod response;
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use clap::Args;
+use microcluster::axum::http::header::{ACCEPT, COOKIE};
+use microcluster::axum::http::{HeaderMap, HeaderName, HeaderValue, Method};
+use microcluster_client::Client;
+use microcluster_client::internal::key_headers::KEY;
+
+use crate::cli::command_line::member_selection::Target;
+use crate::cli::terminal::exit_code::Usage;
+use crate::cli::terminal::waiting;
+use crate::cli::{Context, Running, supervised};
+use key::QueryKey;
+use response::Printer;
+
+/// The body stays in memory, because a remote's client may have to send it to several members.
+const BODY_BYTES_MAX: u64 = 256 << 20;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The arguments of `query`, which calls any route. An application adds them to its own commands, under any name.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Prints the result without the API's envelope. Other responses, such as text, files and the \
+stream /core/1.0/events, are printed as they arrive. The exit code is 1 unless the status is 2xx. On a tracked \
+route, it sends an Idempotency-Key, and after a timeout or Ctrl-C prints the command that fetches the outcome.
+
+Examples:
+  microctl query /core/1.0/cluster
+  microctl query --target c2 /core/1.0/daemon/status
+  microctl query -X PUT -d '{\"levels\": \"info\"}' /core/1.0/daemon/log
+  echo '{\"query\": \"SELECT 1\"}' | microctl query -d @- /core/internal/sql
+  microctl query /core/1.0/openapi.json > openapi.json")]
+pub struct Arguments {
+    /// Path of the route, with an optional query string, such as /core/1.0/cluster or /1.0/machines?rack=a1
+    #[arg(value_parser = path)]
+    path: String,
+    /// HTTP method [default: GET, or POST with --data]
+    #[arg(short = 'X', long, alias = "request", value_parser = method)]
+    method: Option<Method>,
+    /// Request body, sent as JSON unless --header sets a Content-Type; `@FILE` reads a file, and `@-` standard input
+    #[arg(short, long, value_name = "BODY", allow_negative_numbers = true)]
+    data: Option<String>,
+    /// Add a request header; can be repeated
+    #[arg(short = 'H', long, value_name = "NAME: VALUE", value_parser = header)]
+    header: Vec<(HeaderName, HeaderValue)>,
+    #[command(flatten)]
+    target: Target,
+    /// Print the status line and the response headers before the body
+    #[arg(short, long)]
+    include: bool,
+    /// Print the body unchanged, with its envelope, also after an error
+    #[arg(long)]
+    raw: bool,
+    /// Maximum time until the response starts; a stream can then last any time [default: 2m, which restarts while
+    /// the upload makes progress]
+    #[arg(long, value_name = "DURATION", value_parser = crate::daemon::positive)]
+    timeout: Option<Duration>,
+}
+
+impl Arguments {
+    /// Sends the request and prints the response.
+    ///
+    /// # Errors
+    /// Fails if no complete response arrives, or if its status is not 2xx.
+    pub async fn run(self, context: &Context) -> anyhow::Result<()> {
+        self.boxed(context).await
+    }
+
+    fn boxed(self, context: &Context) -> Running<'_> {
+        Box::pin(supervised(context, None, self.execute(context)))
+    }
+
+    async fn execute(self, context: &Context) -> anyhow::Result<()> {
+        let daemon = context.client()?;
+        let client = self.configured(&daemon)?;
+        let method = self.method.unwrap_or(if self.data.is_some() { Method::POST } else { Method::GET });
+        let body = self.data.map(body).transpose()?.unwrap_or_default();
+        let printer = Printer { has_head: self.include, is_raw: self.raw, is_read: method.is_safe() };
+        let given_key = self.header.iter().find(|(name, _)| name == KEY).map(|(_, key)| key);
+        let probe = daemon.timeout(self.timeout.unwrap_or(IDLE_TIMEOUT));
+        let key = QueryKey::for_route(&probe, &method, &self.path, given_key);
+        let key = waiting::announced(|| Some(daemon.clone()), "the response", key).await?;
+        let client = key.iter().try_fold(client, |client, key| key.added_to(&client))?;
+        let request = waiting::announced(|| Some(daemon), "the response", client.query_raw(method, &self.path, body));
+        match key {
+            Some(key) => key.print(&printer, request).await,
+            None => printer.print(request.await?).await,
+        }
+    }
+
+    fn configured(&self, client: &Client) -> anyhow::Result<Client> {
+        let client = self.timeout.map_or_else(|| client.idle_timeout(IDLE_TIMEOUT), |timeout| client.timeout(timeout));
+        let mut client = client.header(ACCEPT, HeaderValue::from_static("application/json, */*"));
+        let headers: HeaderMap = self.header.iter().cloned().collect();
+        for name in headers.keys() {
+            let values: Vec<_> = headers.get_all(name).iter().map(HeaderValue::as_bytes).collect();
+            let separator = if name == COOKIE { "; " } else { ", " };
+            client = client.header(name.clone(), HeaderValue::from_bytes(&values.join(separator.as_bytes()))?);
+        }
+        if self.target.is_named() && self.path.split(['?', '&']).any(|parameter| parameter.starts_with("target=")) {
+            bail!(Usage::new("the path already has a target; remove it, or omit --target"));
+        }
+        Ok(self.target.if_named(&client))
+    }
+}
+
+fn body(data: String) -> anyhow::Result<Vec<u8>> {
+    let mut body = Vec::new();
+    let mut read = |source: &mut dyn Read| source.take(BODY_BYTES_MAX + 1).read_to_end(&mut body);
+    match data.strip_prefix('@') {
+        None => return Ok(data.into_bytes()),
+        Some("-") => read(&mut io::stdin()).context("cannot read the body from standard input")?,
+        Some(path) => File::open(path)
+            .and_then(|mut file| read(&mut file))
+            .with_context(|| format!("cannot read the body from {path}"))?,
+    };
+    ensure!(body.len() as u64 <= BODY_BYTES_MAX, "the body is larger than 256 MiB; send it with curl instead");
+    Ok(body)
+}
+
+/// Adds the leading slash, and percent-encodes the characters that a URL cannot contain.
+fn path(text: &str) -> Result<String, &'static str> {
+    let first_segment = text.split(['/', '?']).next().unwrap_or_default();
+    if first_segment.contains(char::is_whitespace) {
+        return Err("expected a path such as /core/1.0; to run SQL, use the command `sql`");
+    }
+    if text.is_empty() || first_segment.contains(':') {
+        return Err("expected a path such as /core/1.0; --state-dir or --remote selects the daemon");
+    }
+    let encoded = text.strip_prefix('/').unwrap_or(text).bytes().map(|byte| {
+        let is_allowed = byte.is_ascii_graphic() && !br##""#<>\^`{|}"##.contains(&byte);
+        if is_allowed { char::from(byte).to_string() } else { format!("%{byte:02X}") }
+    });
+    Ok(format!("/{}", encoded.collect::<String>()))
+}
+
+fn method(text: &str) -> Result<Method, &'static str> {
+    text.to_ascii_uppercase().parse().map_err(|_| "expected a method such as GET, POST, PUT, PATCH or DELETE")
+}
+
+fn header(text: &str) -> Result<(HeaderName, HeaderValue), &'static str> {
+    let parse =
+        |(name, value): (&str, &str)| name.parse().ok().zip(HeaderValue::from_bytes(value.trim().as_bytes()).ok());
+    text.split_once(':').and_then(parse).ok_or("expected a header such as 'Content-Type: text/plain'")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_header_may_have_any_text_without_control_characters() {
+        assert_eq!(header("X-Name: José").unwrap().1.as_bytes(), "José".as_bytes());
+        assert!(header("X-Name: a\nb").is_err());
+    }
+
+    #[test]
+    fn a_path_reaches_the_daemon_whole() {
+        assert_eq!(path("core/1.0").as_deref(), Ok("/core/1.0"));
+        assert_eq!(path("/1.0/é#1%2F?a=b c&d=\"e\"").as_deref(), Ok("/1.0/%C3%A9%231%2F?a=b%20c&d=%22e%22"));
+    }
+}
