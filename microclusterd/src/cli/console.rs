@@ -1,7 +1,6 @@
 //! `microctl console`: serves the web console on a loopback address.
 
 mod access_control;
-mod activity;
 mod backups;
 mod caller_permissions;
 mod cluster;
@@ -11,9 +10,7 @@ mod files;
 mod live;
 mod objects;
 mod operations;
-mod peer_user;
 mod response;
-mod security_headers;
 mod sql;
 mod tables;
 mod users;
@@ -25,6 +22,11 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use clap::Args;
 use microcluster::axum::extract::DefaultBodyLimit;
+use microcluster::axum::http::HeaderValue;
+use microcluster::axum::http::header::{
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
+};
+use microcluster::axum::response::Response;
 use microcluster::axum::routing::{delete, get, post};
 use microcluster::axum::{Router, middleware, serve};
 use microcluster_client::Client;
@@ -34,11 +36,12 @@ use self::access_control::AccessControl;
 use self::credential::Credential;
 use self::failover::Contact;
 use self::live::Live;
+use super::connection::remote::has_desktop;
 use super::connection::target_selection::Context;
 use super::terminal::output::{note, print, tell};
 use super::terminal::signals::Interruption;
 
-/// Most bytes of a request of the page. `data.js` limits a query to 1 MiB, and JSON needs up to six bytes for one.
+/// Maximum size of a request body. `data.js` limits a query to 1 MiB, and JSON escapes a byte in up to six.
 const BODY_MAX: usize = 7 << 20;
 
 /// Open the web console: members, graphs, events, tables, jobs and users.
@@ -129,12 +132,6 @@ fn loopback(text: &str) -> Result<SocketAddr, String> {
     }
 }
 
-/// Whether a browser with windows can open here. Otherwise the system may start one in this terminal.
-pub(super) fn has_desktop() -> bool {
-    let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
-    cfg!(target_os = "macos") || is_set("DISPLAY") || is_set("WAYLAND_DISPLAY")
-}
-
 /// Opens the browser with a link of its own, because other users of the machine can read the arguments of a process.
 fn open(access: &AccessControl) {
     if let Some(link) = access.link_for_this_user()
@@ -157,8 +154,8 @@ fn app(console: Arc<Console>, access: Arc<AccessControl>) -> Router {
         .route("/export", post(tables::table_export))
         .route("/operations", get(operations::operations_list))
         .route("/operations/{id}/abandon", post(operations::operation_abandon))
-        .route("/activity", get(activity::activity_list))
-        .route("/activity/{id}", delete(activity::statement_cancel))
+        .route("/activity", get(sql::activity_list))
+        .route("/activity/{id}", delete(sql::statement_cancel))
         .route("/grants", get(users::grants_list))
         .route("/query", post(sql::query_run))
         .route("/users", get(users::users_list).post(users::user_add))
@@ -177,5 +174,22 @@ fn app(console: Arc<Console>, access: Arc<AccessControl>) -> Router {
         .with_state(access)
         .merge(inside)
         .layer(middleware::from_fn(access_control::check_host))
-        .layer(middleware::map_response(security_headers::add))
+        .layer(middleware::map_response(add_security_headers))
+}
+
+/// Everything comes from this program, and nothing may frame the page or send it elsewhere.
+const CONTENT_POLICY: HeaderValue = HeaderValue::from_static(
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; \
+     form-action 'none'; frame-ancestors 'none'",
+);
+
+async fn add_security_headers(mut response: Response) -> Response {
+    let guards = [
+        (CONTENT_SECURITY_POLICY, CONTENT_POLICY),
+        (X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff")),
+        (REFERRER_POLICY, HeaderValue::from_static("no-referrer")),
+        (CACHE_CONTROL, HeaderValue::from_static("no-store")),
+    ];
+    response.headers_mut().extend(guards);
+    response
 }

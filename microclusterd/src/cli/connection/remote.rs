@@ -27,15 +27,15 @@ use microcluster_client::{
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::cli::security::certificates::read;
 use crate::cli::terminal::confirmation::is_confirmed;
 use crate::cli::terminal::exit_code::Usage;
 use crate::cli::terminal::output::{Listing, Output, tell};
-use crate::cli::terminal::secret_file;
+use crate::cli::terminal::secret_file::{self, read_pem};
 use login::LoginFlags;
 use resolver::resolve;
 use token_refresh::{Account, Tokens};
 
+pub(crate) use login::has_desktop;
 pub(crate) use oauth::needs_consent;
 pub(crate) use oidc::chosen_issuer;
 
@@ -174,7 +174,9 @@ impl Add {
             return oidc::add(&dir, cluster, issuer.as_ref(), self.issuer_ca, &self.way).await;
         }
         let invitation = match (&self.owner, &self.key) {
-            (Some(owner), Some(key)) => self.invitation_of_owner(&Identity::new(read(owner)?, read(key)?)).await?,
+            (Some(owner), Some(key)) => {
+                self.invitation_of_owner(&Identity::new(read_pem(owner)?, read_pem(key)?)).await?
+            }
             _ if self.target().parse::<HostAddress>().is_ok() => {
                 bail!(Usage::new("an address needs --owner and --key, or --issuer; otherwise pass an invitation"));
             }

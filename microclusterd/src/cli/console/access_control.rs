@@ -6,6 +6,7 @@
 //! - **Other local users** can run servers on other loopback ports, and browsers send cookies regardless of the port.
 //!   The console is therefore served under a secret path, and the cookie is scoped to that path.
 
+use std::fs;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -18,8 +19,6 @@ use microcluster_client::Secret;
 use parking_lot::Mutex;
 
 use crate::cli::terminal::program_name::named;
-
-use super::peer_user;
 
 const COOKIE_NAME: &str = "console";
 
@@ -49,9 +48,9 @@ impl AccessControl {
         self.link_for(None)
     }
 
-    /// A new link for browsers of this user; `None` where the system does not tell whose a connection is.
+    /// A new link for browsers of this user; `None` where the system does not report a connection's owner.
     pub fn link_for_this_user(&self) -> Option<String> {
-        peer_user::can_tell().then(|| self.link_for(Some(peer_user::this_user())))
+        can_identify_peers().then(|| self.link_for(Some(this_user())))
     }
 
     pub fn folder(&self) -> &str {
@@ -69,7 +68,7 @@ impl AccessControl {
     fn take(&self, text: &str, client: SocketAddr) -> bool {
         let text = Secret::from(text);
         let mut keys = self.keys.lock();
-        let is_for = |key: &LinkKey| key.user.is_none_or(|user| peer_user::user_of(client, self.address) == Some(user));
+        let is_for = |key: &LinkKey| key.user.is_none_or(|user| user_of(client, self.address) == Some(user));
         let position = keys.iter().position(|key| key.text == text && is_for(key));
         position.map(|index| keys.swap_remove(index)).is_some()
     }
@@ -155,8 +154,49 @@ fn refuse(reason: &str) -> Response {
     (StatusCode::FORBIDDEN, named(&text)).into_response()
 }
 
+const SOCKET_TABLES: [&str; 2] = ["/proc/net/tcp", "/proc/net/tcp6"];
+
+/// Whether the system reports which user owns a connection.
+fn can_identify_peers() -> bool {
+    fs::exists(SOCKET_TABLES[0]).unwrap_or_default()
+}
+
+fn this_user() -> u32 {
+    rustix::process::geteuid().as_raw()
+}
+
+/// The user of the process at `client` that is connected to `server`; `None` if there is no such connection.
+fn user_of(client: SocketAddr, server: SocketAddr) -> Option<u32> {
+    let (client, server) = (hexadecimal(client), hexadecimal(server));
+    SOCKET_TABLES
+        .iter()
+        .filter_map(|table| fs::read_to_string(table).ok())
+        .find_map(|table| find_socket_owner(&table, &client, &server))
+}
+
+/// The fields of a line are: number, local address, remote address, state, queues, timer, retransmits, user, ….
+fn find_socket_owner(table: &str, local: &str, remote: &str) -> Option<u32> {
+    table.lines().find_map(|line| {
+        let mut fields = line.split_whitespace().skip(1);
+        let is_it = fields.next() == Some(local) && fields.next() == Some(remote);
+        if is_it { fields.nth(4)?.parse().ok() } else { None }
+    })
+}
+
+/// An address as these tables have it: words of 32 bits in the order of the machine, and the port.
+fn hexadecimal(address: SocketAddr) -> String {
+    let words = match address.ip() {
+        IpAddr::V4(ip) => ip.octets().to_vec(),
+        IpAddr::V6(ip) => ip.octets().to_vec(),
+    };
+    let word = |bytes: &[u8]| format!("{:08X}", bytes.try_into().map_or(0, u32::from_ne_bytes));
+    format!("{}:{:04X}", words.chunks(4).map(word).collect::<String>(), address.port())
+}
+
 #[cfg(test)]
 mod tests {
+    use std::net::{TcpListener, TcpStream};
+
     use super::*;
 
     #[test]
@@ -182,5 +222,21 @@ mod tests {
         assert!(!is_own(&Method::DELETE, &[("origin", "http://127.0.0.1:9000")]));
         assert!(!is_own(&Method::GET, &[("origin", "null")]));
         assert!(!is_own(&Method::GET, &[("sec-fetch-site", "same-site")]));
+    }
+
+    #[test]
+    fn a_connection_of_this_process_is_found() {
+        for address in ["127.0.0.1:0", "[::1]:0"] {
+            // A machine may have no IPv6.
+            let Ok(listener) = TcpListener::bind(address) else { continue };
+            let server = listener.local_addr().unwrap();
+            let client = TcpStream::connect(server).unwrap();
+            assert_eq!(
+                user_of(client.local_addr().unwrap(), server),
+                can_identify_peers().then(this_user),
+                "{address}"
+            );
+            assert_eq!(user_of(server, server), None);
+        }
     }
 }

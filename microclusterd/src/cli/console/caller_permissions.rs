@@ -37,13 +37,13 @@ struct Permissions {
 }
 
 /// The daemon's description of the caller.
-pub(super) struct Caller(WhoAmI);
+pub(super) struct SignedInUser(WhoAmI);
 
 /// GET `/session`
 pub(super) async fn session_show(State(console): State<Arc<Console>>) -> ApiResult<Session> {
     let client = console.client();
     let routes = client.query::<Vec<String>>(Method::GET, "/core/1.0/whoami/routes", ());
-    let (caller, routes) = tokio::try_join!(Caller::of(&client), routes)?;
+    let (caller, routes) = tokio::try_join!(SignedInUser::of(&client), routes)?;
     let may = |route: &str| routes.iter().any(|permitted| permitted == route);
     let may = Permissions {
         add_members: may("POST /core/1.0/tokens"),
@@ -62,9 +62,9 @@ pub(super) async fn session_show(State(console): State<Arc<Console>>) -> ApiResu
     Ok(Json(Session { user, groups, may, sql, depends_on: console.contact.key_owner().cloned() }))
 }
 
-impl Caller {
-    pub async fn of(client: &Client) -> Result<Caller, Error> {
-        client.who_am_i().await.map(Caller)
+impl SignedInUser {
+    pub async fn of(client: &Client) -> Result<SignedInUser, Error> {
+        client.who_am_i().await.map(SignedInUser)
     }
 
     /// Whether the caller's SQL can use all tables, including those of the cluster.

@@ -13,7 +13,7 @@ use crate::cli::kubernetes::kubeconfig::reachable_address;
 
 /// The name of the API server among the additional servers.
 const API_SERVER: &str = "apiserver";
-/// How long a member may take to tell of the cluster.
+/// Timeout of a status request to a member.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Contact {

@@ -23,7 +23,7 @@ use crate::cli::monitoring::top::sample::{Rates, Sample, samples};
 use crate::cli::terminal::program_name::named;
 
 const INTERVAL: Duration = Duration::from_secs(2);
-/// Most moments in the graphs: ten minutes.
+/// Maximum number of data points in the graphs: ten minutes.
 const DATA_POINTS_MAX: usize = 300;
 const EVENTS_MAX: usize = 200;
 /// Time before the events are asked for again after an error.

@@ -5,10 +5,10 @@ use std::time::Instant;
 
 use anyhow::{anyhow, bail};
 use microcluster::axum::Json;
-use microcluster::axum::extract::State;
+use microcluster::axum::extract::{Path, State};
 use microcluster_client::sql::statements;
 use microcluster_client::sql::tokens::begins_with;
-use microcluster_client::{Client, SqlRequest, SqlResult, SqlResultType};
+use microcluster_client::{Client, RunningStatement, SqlRequest, SqlResult, SqlResultType};
 use microcluster_db::internal::{Pragma, Verb};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -18,7 +18,7 @@ use super::response::ApiResult;
 use crate::cli::data::sql::{RESPONSE_TIMEOUT, csv_file, is_blob};
 use crate::cli::terminal::output::Format;
 
-/// Most rows of a result that the page gets.
+/// Maximum number of result rows that the page gets.
 const ROWS_MAX: usize = 1_000;
 /// The first words of the statements with [`Verb::Other`] that are not queries.
 const OTHER_VERBS: [&str; 11] =
@@ -138,6 +138,17 @@ pub(super) fn table(result: SqlResult) -> ResultTable {
     };
     let rows = rows.into_iter().map(|row| row.into_iter().map(cell).collect()).collect();
     ResultTable { columns, rows, numbers, left_out, changed, csv: None }
+}
+
+/// GET `/activity`
+pub(super) async fn activity_list(State(console): State<Arc<Console>>) -> ApiResult<Vec<RunningStatement>> {
+    Ok(Json(console.client().running_statements().await?))
+}
+
+/// DELETE `/activity/{id}`
+pub(super) async fn statement_cancel(State(console): State<Arc<Console>>, Path(id): Path<String>) -> ApiResult<()> {
+    console.client().cancel_statement(&id).await?;
+    Ok(Json(()))
 }
 
 #[cfg(test)]

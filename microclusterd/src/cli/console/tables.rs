@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::Console;
-use super::caller_permissions::Caller;
+use super::caller_permissions::SignedInUser;
 use super::response::ApiResult;
 use super::sql::{ResultTable, rows, table};
 use crate::cli::data::sql::table_export::{self, Chunk, Position};
@@ -63,7 +63,7 @@ pub(super) struct Export {
 /// GET `/tables`
 pub(super) async fn tables_list(State(console): State<Arc<Console>>) -> ApiResult<Tables> {
     let client = console.client();
-    let (caller, rows) = (Caller::of(&client).await?, rows(&client, SqlRequest::new(TABLES)).await?);
+    let (caller, rows) = (SignedInUser::of(&client).await?, rows(&client, SqlRequest::new(TABLES)).await?);
     let names = rows.into_iter().flatten().filter_map(|name| name.as_str().map(str::to_owned));
     let (cluster, product) = names.filter(|name| caller.may_read(name)).partition(|name| is_system_table(name));
     Ok(Json(Tables { product, cluster: if caller.is_unrestricted() { cluster } else { Vec::new() } }))

@@ -3,7 +3,6 @@
 mod bucket;
 mod progress;
 mod replaced_database;
-mod takeover;
 
 use std::fmt::Display;
 use std::fs;
@@ -17,19 +16,18 @@ use microcluster::{BackupBucket, NewFile, check_backup, describe_backup, validat
 use microcluster_client::{BackupDescription, BucketStatus, Client};
 use microcluster_db::internal::support::tasks::blocking;
 
-use super::restore::show_warnings;
 use crate::cli::command_line::member_selection::Target;
-use crate::cli::terminal::confirmation::{confirm, is_asking};
+use crate::cli::terminal::confirmation::{confirm, is_asking, require_consent};
 use crate::cli::terminal::exit_code::Usage;
-use crate::cli::terminal::output::{Listing, Output, note, print, print_bytes, tell, whole_seconds};
+use crate::cli::terminal::output::{Listing, Output, note, print, print_bytes, show_warnings, tell, whole_seconds};
 use crate::cli::terminal::progress::{ProgressLine, with_steps};
 use progress::Meter;
 
 pub(crate) use bucket::{LocalFile, RestorePoint};
 
-/// So much stays free on the disk of the database: with less than 64 MiB, the member takes no writes.
+/// Minimum free space on the database's disk. With less than 64 MiB, the member rejects writes.
 const FREE_BYTES_MIN: u64 = 96 << 20;
-/// Free space is looked for each time that so many bytes were written.
+/// The bytes written between two checks of the free space.
 const CHECKED_BYTES: u64 = 8 << 20;
 
 #[derive(Debug, Args)]
@@ -153,7 +151,7 @@ impl Command {
                 let client = client()?;
                 print_flushed(&with_steps(&client, client.flush_backups()).await?)
             }
-            Command::TakeOver { yes } => takeover::run(&client()?, yes).await,
+            Command::TakeOver { yes } => take_over(&client()?, yes).await,
             Command::Check { file, moment, output } => {
                 let description = validated(&moment.local_file(&file).await?.path).await?;
                 output.format.print(&description, listing)
@@ -196,7 +194,7 @@ async fn replacing<T>(
     yes: bool,
     write: impl Future<Output = anyhow::Result<T>>,
 ) -> anyhow::Result<T> {
-    // Not where standard error goes elsewhere: a script would wait at a hidden question.
+    // Not where standard error goes elsewhere: a script would wait at a hidden prompt.
     let asks = is_asking(yes) && io::stderr().is_terminal();
     if exists && asks {
         confirm(&format!("{file} already exists and will be overwritten.")).await?;
@@ -329,4 +327,29 @@ fn listing(backup: &BackupDescription) -> Listing {
         ("database", format!("{} bytes", backup.database_bytes)),
     ];
     Listing::of_one_object(["BACKUP", ""]).with_rows(rows.map(|(name, value)| [name.to_owned(), value]))
+}
+
+async fn take_over(client: &Client, yes: bool) -> anyhow::Result<()> {
+    let missing = "the leader has no S3 bucket; start all members with --backup-to";
+    let BucketStatus { address, takeover_warning: announced, .. } = current_status(client).await?.context(missing)?;
+    announced.iter().for_each(|warning| note(&format!("Warning: {warning}.")));
+    let effect = "and its retention will delete the existing backups there as they age";
+    require_consent(yes, &format!("This cluster will become the owner of {address}, {effect}.")).await?;
+    let bucket = with_steps(client, client.take_over_backups()).await?;
+    // The previous owner may have written meanwhile.
+    if let Some(warning) = bucket.takeover_warning.filter(|warning| Some(warning) != announced.as_ref()) {
+        note(&format!("Warning: {warning}."));
+    }
+    print(&format!("This cluster owns {}, and has uploaded all its writes.\n", bucket.address))
+}
+
+/// The leader's status, after it has compared the prefix with the cluster.
+async fn current_status(client: &Client) -> anyhow::Result<Option<BucketStatus>> {
+    // A flush starts that comparison, and fails unless the cluster owns the prefix. The takeover reports other errors.
+    drop(with_steps(client, client.flush_backups()).await);
+    let report = client.daemon_status().await?;
+    Ok(match report.leader.filter(|leader| leader.name != report.name) {
+        Some(leader) => client.on_member(leader.name).daemon_status().await?.bucket,
+        None => report.bucket,
+    })
 }

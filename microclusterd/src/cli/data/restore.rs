@@ -11,7 +11,7 @@ use super::backup::{RestorePoint, validated};
 use crate::cli::command_line::member_selection::Target;
 use crate::cli::terminal::confirmation::{confirm, is_asking};
 use crate::cli::terminal::exit_code::Usage;
-use crate::cli::terminal::output::{note, whole_seconds};
+use crate::cli::terminal::output::{note, show_warnings, whole_seconds};
 use crate::escape;
 
 pub(crate) use source::{described, send};
@@ -163,10 +163,6 @@ pub(crate) fn show_restored_access(report: &RestoreReport) {
         note("the restore brought back this access; remove what should stay revoked:");
         report.restored_access.iter().for_each(|access| note(&format!("  {}", escape::line(access))));
     }
-}
-
-pub(crate) fn show_warnings(warnings: &[String]) {
-    warnings.iter().for_each(|warning| note(&format!("Warning: {}", escape::line(warning))));
 }
 
 /// Says what is kept, and what happens next.

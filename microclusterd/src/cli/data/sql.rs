@@ -1,6 +1,5 @@
 //! `microctl sql`: runs SQL statements and imports CSV files.
 
-mod activity;
 mod catalog;
 mod classify;
 mod export;
@@ -11,7 +10,6 @@ mod load;
 mod number;
 mod prompt;
 mod prompt_commands;
-mod prompt_pragmas;
 mod script_chunks;
 mod session;
 pub(crate) mod table_export;
@@ -25,12 +23,15 @@ use anyhow::{Context, bail};
 use clap::Args;
 use microcluster::axum::http::{HeaderName, HeaderValue};
 use microcluster_client::sql::ScriptReader;
-use microcluster_client::{Client, Consistency, SqlRequest, SqlResultType, SqlResults};
+use microcluster_client::{
+    Client, Consistency, RunningStatement, SqlRequest, SqlResultType, SqlResults, StatementKind,
+};
 
 use crate::cli::command_line::member_selection::Target;
 use crate::cli::terminal::exit_code::Usage;
-use crate::cli::terminal::output::{Format, Listing, Look, Output, Rendered, note, print, print_bytes};
+use crate::cli::terminal::output::{Field, Format, Listing, Look, Output, Rendered, note, print, print_bytes};
 use catalog::Lookup;
+
 pub(crate) use catalog::{definition, is_system_table};
 pub(crate) use export::{csv_file, is_blob};
 
@@ -131,10 +132,10 @@ impl Arguments {
             bail!(Usage::new("--target applies only to --local: all members give the same result otherwise"));
         }
         if self.running {
-            return activity::list(client, form.format).await;
+            return list_running(client, form.format).await;
         }
         if let Some(id) = &self.cancel {
-            return activity::cancel(client, id).await;
+            return cancel_running(client, id).await;
         }
         let is_load = query == Some("-") || self.import.is_some();
         let write_timeout = self.timeout.or(is_load.then_some(LOAD_TIMEOUT));
@@ -281,6 +282,32 @@ fn render(results: &SqlResults, form: Form, look: Look) -> anyhow::Result<Render
         });
     }
     Ok(rendered)
+}
+
+async fn list_running(client: &Client, format: Format) -> anyhow::Result<()> {
+    let running = client.running_statements().await?;
+    format.print(&running, |running| running_listing(running))
+}
+
+async fn cancel_running(client: &Client, id: &str) -> anyhow::Result<()> {
+    client.cancel_statement(id).await?;
+    print(&format!("Cancelled {id}.\n"))
+}
+
+fn running_listing(running: &[RunningStatement]) -> Listing {
+    let mut listing = Listing::new(["ID", "MEMBER", "KIND", "WRITE LOCK", "DURATION", "CLIENT", "SQL"]);
+    for RunningStatement { id, member, kind, client, elapsed_ms, sql, .. } in running {
+        let (kind, lock) = match kind {
+            StatementKind::Read => ("read", ""),
+            StatementKind::Write => ("write", "held"),
+            StatementKind::Transaction => ("transaction", "held"),
+            StatementKind::Apply => ("apply", ""),
+            _ => ("unknown", ""),
+        };
+        let duration = format!("{}.{} s", elapsed_ms / 1_000, elapsed_ms % 1_000 / 100);
+        listing.row([id, member, kind, lock, &duration, client, sql].map(Field::new));
+    }
+    listing
 }
 
 #[cfg(test)]

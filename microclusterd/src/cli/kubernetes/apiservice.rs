@@ -13,8 +13,8 @@ use serde_json::{Map, Value, json};
 use super::api_server_endpoint::Endpoint;
 use crate::cli::Context;
 use crate::cli::security::certificates::built_in_ca::is_ca_enabled;
-use crate::cli::security::certificates::read;
 use crate::cli::terminal::output::{note, print};
+use crate::cli::terminal::secret_file::read_pem;
 
 const RBAC: &str = "rbac.authorization.k8s.io";
 /// The host orders its own groups first, with priorities above 10,000, and CRDs with this one.
@@ -85,7 +85,7 @@ impl Arguments {
                 endpoint.certificate.names.join(", ")
             )
         })?;
-        let authority = self.ca.as_deref().map(read).transpose()?.unwrap_or_else(|| certificate.trust.clone());
+        let authority = self.ca.as_deref().map(read_pem).transpose()?.unwrap_or_else(|| certificate.trust.clone());
         ensure!(
             authority.contains("-----BEGIN CERTIFICATE-----") && !authority.contains("PRIVATE KEY"),
             "--ca must be a PEM file with only certificates"

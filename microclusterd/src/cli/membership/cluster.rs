@@ -1,7 +1,6 @@
 //! `microctl cluster`: membership commands.
 
 mod labels;
-mod leader;
 mod recovery;
 mod registrations;
 mod repair;
@@ -12,16 +11,17 @@ mod verify;
 
 use std::io::{self, IsTerminal};
 
+use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use microcluster::{RaftMember, Readdressed, diagnosis};
 use microcluster_client::{Client, Fingerprint, HostAddress, Member, MemberStatus, Name};
 
 use crate::cli::Context;
-pub(crate) use labels::{InitialRole, pair as label_pair, text as labels_text};
-
 use crate::cli::terminal::exit_code::about_member;
 use crate::cli::terminal::output::{Field, Format, Listing, Output, note, print, tell, time_or_never};
 use crate::cli::terminal::waiting;
+
+pub(crate) use labels::{InitialRole, pair as label_pair, text as labels_text};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -41,7 +41,7 @@ pub enum Command {
     /// Accept this stopped member's corrupt database as it is, when no member has a sound one
     Salvage(salvage::Arguments),
     /// Show the leader, or transfer leadership to a voter
-    Leader(leader::Arguments),
+    Leader(LeaderArguments),
     /// Show or change cluster settings: name, number of voters and stand-bys, leader's domain, and upgrade timeout
     Settings(settings::Arguments),
     /// Show the progress of a rolling upgrade, the next member to upgrade, and any blockers
@@ -172,7 +172,7 @@ impl Command {
             Command::Repair(repair) => repair.run(client).await,
             Command::Remove { name, force, delete_data } => {
                 let removed = client.remove_cluster_member_with_warnings(&name, force, delete_data).await;
-                crate::cli::data::restore::show_warnings(&removed.map_err(about_member(&name))?);
+                crate::cli::terminal::output::show_warnings(&removed.map_err(about_member(&name))?);
                 tell(&format!("{name} is no longer a member of the cluster"));
                 Ok(())
             }
@@ -299,4 +299,31 @@ fn status(status: MemberStatus) -> Field {
 fn fingerprint(member: &Member) -> String {
     Fingerprint::of_pem(&member.certificate)
         .map_or_else(|_| "unreadable".to_owned(), |fingerprint| fingerprint.to_string())
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  microctl cluster leader
+  microctl cluster leader c2
+
+Writes pause briefly during the transfer, and do not fail. To keep the leader in one site, use `microctl cluster \
+settings --leader-domain`.")]
+pub struct LeaderArguments {
+    /// Voter to transfer leadership to; without it, prints the name of the leader
+    name: Option<Name>,
+}
+
+impl LeaderArguments {
+    pub async fn run(self, client: &Client) -> anyhow::Result<()> {
+        let Some(name) = self.name else {
+            let status = client.daemon_status().await?;
+            let leader = status.leader.filter(|_| status.quorum);
+            let leader = leader.context("this member knows no leader with a quorum; `microctl status` shows why")?;
+            return print(&format!("{}\n", leader.name));
+        };
+        client.transfer_leadership(&name).await?;
+        tell(&format!("{name} is the leader"));
+        Ok(())
+    }
 }

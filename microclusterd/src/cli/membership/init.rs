@@ -15,11 +15,11 @@ use super::cluster::InitialRole;
 use crate::cli::data::backup::RestorePoint;
 use crate::cli::data::restore::AcceptedChanges;
 use crate::cli::monitoring::declarations::warn_after_join;
-use crate::cli::security::certificates::{built_in_ca, read};
+use crate::cli::security::certificates::built_in_ca;
 use crate::cli::terminal::exit_code::{AlreadyMember, Usage};
 use crate::cli::terminal::output::{note, tell};
 use crate::cli::terminal::progress::with_steps;
-use crate::cli::terminal::secret_file;
+use crate::cli::terminal::secret_file::{self, read_pem};
 use from_backup::{Kept, Restored};
 
 /// The interval of progress lines.
@@ -143,7 +143,7 @@ impl Arguments {
         if let Some(restored) = &restored {
             restored.check().await?;
         }
-        let owner = self.owner.as_deref().map(read).transpose()?.unwrap_or_default();
+        let owner = self.owner.as_deref().map(read_pem).transpose()?.unwrap_or_default();
         let config = self.config.into_iter().flat_map(|settings| settings.0).collect::<InitConfig>();
         let member = (name.clone(), address.clone());
         let (doing, done, request) = match how.token.or(from_file) {

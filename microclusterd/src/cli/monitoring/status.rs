@@ -1,15 +1,15 @@
 //! `microctl status`: reports cluster health and how to fix any problems.
 
-mod changed_migrations;
 mod cluster_health;
 mod details;
 mod fault_tolerance;
 
+use std::collections::BTreeMap;
 use std::process::exit;
 
 use clap::Args;
 use microcluster::diagnosis::{self, Problem, Survey};
-use microcluster_client::{Client, Error, NOT_INITIALIZED, RunningRequest, ServerStatus, Timestamp};
+use microcluster_client::{Client, Error, MemberProbe, NOT_INITIALIZED, Name, RunningRequest, ServerStatus, Timestamp};
 
 use self::details::Details;
 use super::declarations;
@@ -55,7 +55,7 @@ impl Arguments {
                 warnings.extend(diagnosis::repair_warnings(&survey));
                 let declared = diagnosis::warnings(&survey, now).into_iter().map(|warning| warning.to_string());
                 warnings.extend(declared.map(|warning| format!("Warning: {}", crate::escape::line(&warning))));
-                warnings.extend(changed_migrations::warnings(&survey.probes));
+                warnings.extend(migration_warnings(&survey.probes));
                 warnings.extend(if is_outage { Vec::new() } else { declarations::warnings(&survey) });
                 // All members have the same records.
                 let contact = survey.probes.get(&survey.report.name).filter(|_| !is_outage);
@@ -134,6 +134,21 @@ fn without_cluster(status: &ServerStatus, error: &Error) -> String {
     let is_outside = matches!(error, Error::Status { message, .. } if message == NOT_INITIALIZED);
     let state = if is_outside { "is not in a cluster" } else { "is not ready" };
     format!("{} {state}: {error}{}\n", status.name, advice(error))
+}
+
+/// Each warning once. It names its members if others run a release without the change.
+fn migration_warnings(probes: &BTreeMap<Name, MemberProbe>) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for change in probes.values().flat_map(|probe| &probe.changed_migrations) {
+        let members = probes.iter().filter(|(_, probe)| probe.changed_migrations.contains(change));
+        let members: Vec<&str> = members.map(|(name, _)| name.as_str()).collect();
+        let place = if members.len() < probes.len() { format!("on {}, ", members.join(", ")) } else { String::new() };
+        let warning = format!("Warning: {place}{change}.");
+        if !warnings.contains(&warning) {
+            warnings.push(warning);
+        }
+    }
+    warnings
 }
 
 #[cfg(test)]

@@ -4,23 +4,20 @@ pub(crate) mod built_in_ca;
 pub(crate) mod mismatches;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context as _, bail, ensure};
 use clap::Subcommand;
 use microcluster::axum::http::Method;
 use microcluster_client::{
     CertificateKind, CertificateName, CertificateRenewal, Client, Fingerprint, KeyPair, Name, RenewedCertificate,
-    Secret, TokenRecord, pem,
+    Secret, TokenRecord,
 };
 
-use super::servers;
 use crate::cli::command_line::member_selection::Target;
 use crate::cli::terminal::exit_code::Usage;
 use crate::cli::terminal::output::{advise, note, print, tell};
-
-/// The limit for the bytes of a certificate file.
-const FILE_BYTES_MAX: usize = 128 << 10;
+use crate::cli::terminal::secret_file::read_pem;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -156,8 +153,8 @@ impl Change {
     async fn change(self, client: &Client) -> anyhow::Result<()> {
         match self {
             Change::Set { name, cert, key, ca, .. } => {
-                let (cert, key) = (read(&cert)?, Secret::new(read(&key)?));
-                let ca = ca.as_deref().map(read).transpose()?.unwrap_or_default();
+                let (cert, key) = (read_pem(&cert)?, Secret::new(read_pem(&key)?));
+                let ca = ca.as_deref().map(read_pem).transpose()?.unwrap_or_default();
                 let is_installed = name.as_str() == "cluster" && is_cluster_certificate(client, &cert).await;
                 client.set_certificate(&name, &KeyPair { cert, key, ca }).await?;
                 tell(&format!("replaced the {name} certificate"));
@@ -170,7 +167,7 @@ impl Change {
                         mismatches::check_member(client).await;
                     }
                     _ => match client.server_reports().await {
-                        Ok(reports) => servers::warn(reports.get(&name)),
+                        Ok(reports) => mismatches::warn_about_servers(reports.get(&name)),
                         Err(error) => note(&format!("Cannot check the server: {error}. Run `microctl servers list`.")),
                     },
                 }
@@ -222,7 +219,7 @@ async fn unset(client: &Client, name: &Name) -> anyhow::Result<()> {
             None => format!("The server {name} has no custom certificate.\n"),
         },
     )?;
-    servers::warn(server);
+    mismatches::warn_about_servers(server);
     Ok(())
 }
 
@@ -324,19 +321,6 @@ fn token_advice(tokens: &[TokenRecord]) -> Option<String> {
 
 fn listed(names: &[impl ToString]) -> String {
     names.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
-}
-
-/// Reads a file with a certificate or a key.
-pub(crate) fn read(path: &Path) -> anyhow::Result<String> {
-    let context = || format!("cannot read the PEM file {}", path.display());
-    let text = pem::read_file(path).with_context(context)?;
-    ensure!(text.len() <= FILE_BYTES_MAX, "{}: it is larger than {FILE_BYTES_MAX} bytes", context());
-    if let Err(error @ pem::PemError::Incomplete { .. }) = pem::certificates(&text)
-        && text.contains("CERTIFICATE")
-    {
-        return Err(error).with_context(context);
-    }
-    Ok(pem::normalise(&text).into_owned())
 }
 
 #[cfg(test)]

@@ -44,14 +44,6 @@ impl Command {
     }
 }
 
-/// Prints what keeps clients from using these servers.
-pub(crate) fn warn<'a>(servers: impl IntoIterator<Item = &'a ServerReport> + Clone) {
-    for error in servers.clone().into_iter().filter_map(|server| server.error.as_ref()) {
-        note(&format!("Warning: {error}"));
-    }
-    mismatches::warn(servers.into_iter().filter_map(|server| server.mismatch.as_ref()));
-}
-
 async fn list(client: &Client, format: Format) -> anyhow::Result<()> {
     let servers = client.server_reports().await?;
     match format {
@@ -59,7 +51,7 @@ async fn list(client: &Client, format: Format) -> anyhow::Result<()> {
         Format::Csv => format.print(&servers, address_listing)?,
         _ => format.print(&servers, listing)?,
     }
-    warn(servers.values());
+    mismatches::warn_about_servers(servers.values());
     let names = client.server_names().await?;
     for name in names.iter().filter(|name| !servers.contains_key(*name)) {
         note(&format!("The server {name} has no address; open it with `microctl servers set {name}=IP:PORT`"));
@@ -77,7 +69,7 @@ async fn set(client: &Client, moves: BTreeMap<Name, Option<ServerConfig>>) -> an
             None => tell(&format!("no server named {name} has an address now")),
         }
     }
-    warn(moves.keys().filter_map(|name| servers.get(name)));
+    mismatches::warn_about_servers(moves.keys().filter_map(|name| servers.get(name)));
     Ok(())
 }
 

@@ -1,7 +1,5 @@
 //! `microctl users`: manages the people and services that access the cluster without being members.
 
-mod granted_access;
-mod group_typos;
 mod sql;
 
 use std::time::Duration;
@@ -10,12 +8,13 @@ use anyhow::bail;
 use clap::{Args, Subcommand};
 use microcluster::axum::http::Method;
 use microcluster_client::{
-    Client, CredentialRecord, HostAddress, Invitation, Name, Secret, UserRecord, UserRequest, path_segment,
+    Client, CredentialRecord, HostAddress, Invitation, Name, Secret, Timestamp, UserRecord, UserRequest, path_segment,
 };
+use serde::Deserialize;
 
 use crate::cli::parse_duration;
 use crate::cli::terminal::output::{Field, Listing, Output, note, print, tell};
-pub(crate) use group_typos::typo_warnings;
+use crate::escape;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -104,7 +103,7 @@ impl Command {
             }
             Command::List(output) => {
                 let users = client.users().await?;
-                granted_access::note_signed_certificates(client).await;
+                note_signed_certificates(client).await;
                 output.format.print(&users, |users| listing(users))
             }
             Command::SetGroups { name, none: true, .. } => Ok(client.set_user_groups(&name, &[]).await?),
@@ -113,7 +112,7 @@ impl Command {
                 warn_of_typos(client, &name, &groups).await;
                 Ok(())
             }
-            Command::Remove { name, keep_access } => granted_access::remove(client, &name, keep_access).await,
+            Command::Remove { name, keep_access } => remove_granted_access(client, &name, keep_access).await,
             Command::Revoke { name, fingerprint } => {
                 let users = client.users().await?;
                 let credential = match find(&users, &name, &fingerprint) {
@@ -198,9 +197,89 @@ fn listing(users: &[UserRecord]) -> Listing {
     listing
 }
 
+/// A client certificate that the API server has signed.
+#[derive(Deserialize)]
+struct SignedCertificate {
+    user: String,
+    fingerprint: String,
+    expires_at: Timestamp,
+}
+
+/// Removes a user, and says what went with it.
+async fn remove_granted_access(client: &Client, name: &Name, keep_access: bool) -> anyhow::Result<()> {
+    let removal = client.remove_user_with(name, keep_access).await?;
+    note(&format!("removed the user {name} and revoked their credentials"));
+    for grant in removal.withdrawn {
+        note(&format!("withdrew {}", escape::line(&grant)));
+    }
+    if keep_access {
+        note(&format!("kept any role bindings and signed certificates: the next user named {name} gets that access"));
+    }
+    Ok(())
+}
+
+/// These certificates authenticate a name without a user of the cluster, so the list of users does not have them.
+async fn note_signed_certificates(client: &Client) {
+    let response = client.query(Method::GET, "/apiserver/1.0/certificates", ()).await;
+    let certificates: Vec<SignedCertificate> = match response {
+        Ok(certificates) => certificates,
+        // The daemon has no API server, or an older one.
+        Err(error) if error.code() == Some(404) => return,
+        Err(error) => return note(&format!("cannot list the certificates that the API server has signed: {error}")),
+    };
+    for SignedCertificate { user, fingerprint, expires_at } in certificates {
+        let user = escape::line(&user);
+        note(&format!("the API server accepts the signed certificate {fingerprint:.12} for {user} until {expires_at}"));
+    }
+}
+
+// Warns of group names that look like typos. They are not errors, because an application can define any group.
+
+const BUILT_IN_GROUPS: [&str; 3] = ["admins", "viewers", "approvers"];
+
+/// A warning for each of the `groups` of `user` that is unknown and resembles a known group.
+pub(crate) async fn typo_warnings(client: &Client, user: &Name, groups: &[Name]) -> Vec<String> {
+    if groups.iter().all(|group| BUILT_IN_GROUPS.contains(&group.as_str())) {
+        return Vec::new();
+    }
+    // Ignores errors, because this is only a hint.
+    let grants = client.sql_grants().await.unwrap_or_default();
+    let known: Vec<&str> = BUILT_IN_GROUPS.into_iter().chain(grants.iter().map(|grant| grant.group.as_str())).collect();
+    let warning = |group: &Name| {
+        let meant = intended_group(group.as_str(), &known)?;
+        Some(format!(
+            "the group {group} is not built in and has no SQL permissions; did you mean {meant}? If so, run \
+             `microctl users set-groups {user}` with the right groups"
+        ))
+    };
+    groups.iter().filter_map(warning).collect()
+}
+
+/// The known group that an unknown one resembles most.
+fn intended_group<'a>(group: &str, known: &[&'a str]) -> Option<&'a str> {
+    let lower = group.to_ascii_lowercase();
+    let distances = known.iter().map(|known| (edit_distance(lower.as_bytes(), known.as_bytes()), *known));
+    let nearest = distances.filter(|(distance, known)| *distance <= (known.len() / 3).min(2)).min();
+    nearest.map(|(_, known)| known).filter(|_| !known.contains(&group))
+}
+
+/// The Levenshtein distance.
+fn edit_distance(from: &[u8], to: &[u8]) -> usize {
+    let mut row: Vec<usize> = (0..=to.len()).collect();
+    for letter in from {
+        let mut diagonal = row[0];
+        row[0] += 1;
+        for (at, other) in to.iter().enumerate() {
+            let distance = (diagonal + usize::from(letter != other)).min(row[at] + 1).min(row[at + 1] + 1);
+            diagonal = std::mem::replace(&mut row[at + 1], distance);
+        }
+    }
+    row[to.len()]
+}
+
 #[cfg(test)]
 mod tests {
-    use microcluster_client::{CredentialKind, Fingerprint, Timestamp};
+    use microcluster_client::{CredentialKind, Fingerprint};
 
     use super::*;
 
@@ -218,5 +297,20 @@ mod tests {
         assert!(rejected(&alice, "ff").contains("no credential"));
         assert!(rejected(&alice, "").contains("several"));
         assert!(rejected(&"bob".parse().unwrap(), "ba").contains("no user bob"));
+    }
+
+    #[test]
+    fn only_near_misses_of_known_groups_are_reported() {
+        let known = ["admins", "viewers", "shop", "shops"];
+        for (group, expected) in [
+            ("admin", Some("admins")),
+            ("Admins", Some("admins")),
+            ("veiwers", Some("viewers")),
+            ("shp", Some("shop")),
+            ("shop", None),
+            ("operators", None),
+        ] {
+            assert_eq!(intended_group(group, &known), expected, "{group}");
+        }
     }
 }

@@ -34,8 +34,8 @@ impl Output {
 /// Writes a string to standard output unchanged. Use [`print_escaped`] for text that users can influence.
 ///
 /// # Errors
-/// Returns [`ClosedPipe`](crate::cli::ClosedPipe) if the reader has closed standard output, or another error if the write
-/// fails.
+/// Returns [`ClosedPipe`](crate::cli::ClosedPipe) if the reader has closed standard output, or another error if the
+/// write fails.
 pub fn print(text: &str) -> anyhow::Result<()> {
     output::print_unescaped(text.as_bytes())
 }

@@ -184,6 +184,10 @@ impl Rendered {
     }
 }
 
+pub(crate) fn show_warnings(warnings: &[String]) {
+    warnings.iter().for_each(|warning| note(&format!("Warning: {}", escape::line(warning))));
+}
+
 #[cfg(test)]
 mod tests {
     use clap::ValueEnum;

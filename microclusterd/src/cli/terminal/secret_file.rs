@@ -1,18 +1,20 @@
-//! Reads a secret from a file or standard input. Unlike an argument, it then stays out of the process list and the
-//! shell's history.
+//! Reads secrets and PEM files. Unlike an argument, a secret in a file or on standard input stays out of the process
+//! list and the shell's history.
 
 use std::fs::File;
 use std::io::{self, BufRead, IsTerminal, Read};
 use std::path::Path;
 
-use anyhow::Context as _;
-use microcluster_client::{Secret, text};
+use anyhow::{Context as _, ensure};
+use microcluster_client::{Secret, pem, text};
 
 use super::exit_code::Usage;
 use super::output::prompt;
 
 /// Join tokens and invitations are no longer than this.
 const BYTES_MAX: usize = 64 << 10;
+/// Maximum size of a PEM file.
+const PEM_BYTES_MAX: usize = 128 << 10;
 
 /// Reads the file at `path`, or standard input for `-`. `what` names the secret in messages, which never quote it.
 pub(crate) fn read(path: &Path, what: &str) -> anyhow::Result<Secret> {
@@ -39,6 +41,19 @@ pub(crate) fn read(path: &Path, what: &str) -> anyhow::Result<Secret> {
         secret if !secret.contains(char::is_whitespace) => Ok(Secret::new(secret)),
         _ => Err(not_a_secret()),
     }
+}
+
+/// Reads a file with a certificate or a key.
+pub(crate) fn read_pem(path: &Path) -> anyhow::Result<String> {
+    let context = || format!("cannot read the PEM file {}", path.display());
+    let text = pem::read_file(path).with_context(context)?;
+    ensure!(text.len() <= PEM_BYTES_MAX, "{}: it is larger than {PEM_BYTES_MAX} bytes", context());
+    if let Err(error @ pem::PemError::Incomplete { .. }) = pem::certificates(&text)
+        && text.contains("CERTIFICATE")
+    {
+        return Err(error).with_context(context);
+    }
+    Ok(pem::normalise(&text).into_owned())
 }
 
 #[cfg(test)]

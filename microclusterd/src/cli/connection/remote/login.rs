@@ -23,7 +23,6 @@ use tokio::time::{sleep, timeout};
 
 use super::oauth::{Flow, OAuthClient, OAuthError, Rejection, form, non_empty};
 use super::token_refresh::{Account, Tokens};
-use crate::cli::console::has_desktop;
 use crate::cli::terminal::exit_code::one_line;
 use crate::cli::terminal::output::note;
 use crate::escape;
@@ -32,7 +31,7 @@ use crate::escape;
 const PORTS: [u16; 2] = [8000, 18000];
 /// How long a person may take to sign in.
 const SIGN_IN_TIMEOUT: Duration = Duration::from_secs(600);
-/// RFC 8628: the pause between two questions for the token, and by how much `slow_down` makes it longer.
+/// RFC 8628: the polling interval for the token, and the amount that `slow_down` adds to it.
 const POLL_SECONDS: u64 = 5;
 /// The device flow gives up after this many temporary errors in a row.
 const POLL_FAILURES_MAX: u32 = 5;
@@ -223,6 +222,12 @@ async fn with_code(client: &OAuthClient, endpoint: &str, token_endpoint: &str) -
             _ => return Err(error),
         };
     }
+}
+
+/// Whether a browser with windows can open here. Otherwise the system may start one in this terminal.
+pub(crate) fn has_desktop() -> bool {
+    let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    cfg!(target_os = "macos") || is_set("DISPLAY") || is_set("WAYLAND_DISPLAY")
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ use crate::cli::terminal::exit_code::one_line;
 use crate::cli::terminal::output::{ClosedPipe, note, print, tell};
 use crate::cli::terminal::waiting;
 
-/// Most statements that the history keeps.
+/// Maximum number of statements in the history.
 const HISTORY_LENGTH_MAX: usize = 1000;
 /// How long the prompt waits for the name of the cluster.
 const NAME_TIMEOUT: Duration = Duration::from_secs(3);

@@ -52,7 +52,7 @@ fn is_foreign(path: &Path) -> bool {
     fs::metadata(path).is_ok_and(|file| file.len() > 64 << 10 || !is_own())
 }
 
-/// Replaces a script at once, because other tests may be starting it.
+/// Replaces a script atomically, because other tests may be starting it.
 fn replace(dir: &Path, name: &str, text: &str) -> io::Result<()> {
     let mut file = NamedTempFile::new_in(dir)?;
     file.write_all(text.as_bytes())?;

@@ -7,8 +7,8 @@ use anyhow::Context as _;
 use microcluster_apiserver::{ApiServer, TestServer, Verdict};
 
 use super::flags::Flags;
-use crate::cli::security::certificates::read;
 use crate::cli::terminal::output::note;
+use crate::cli::terminal::secret_file::read_pem;
 
 /// The flags that `envtest` always gives, and that this server does not need.
 const NEEDLESS: [&str; 9] = [
@@ -34,9 +34,9 @@ pub(super) async fn serve(mut flags: Flags, has_controllers: bool) -> anyhow::Re
     let key = flags.take("tls-private-key-file").map_or_else(|| dir.join("apiserver.key"), PathBuf::from);
 
     let mut server = TestServer::builder().controllers(has_controllers).listen((ip, port).into()).within(&dir);
-    server = server.certificate(read(&certificate)?, read(&key)?);
+    server = server.certificate(read_pem(&certificate)?, read_pem(&key)?);
     if let Some(authorities) = flags.take("client-ca-file") {
-        server = server.client_authorities(read(authorities.as_ref())?);
+        server = server.client_authorities(read_pem(authorities.as_ref())?);
     }
     if flags.take("authorization-mode").is_some_and(|modes| modes.split(',').any(|mode| mode == "AlwaysAllow")) {
         server = server.api(ApiServer::new().authorize(|_| async { Ok(Verdict::Allow) }));

@@ -34,7 +34,7 @@ On a terminal the list opens in $VISUAL, $EDITOR or vi. Otherwise it is read fro
 const REVIVED_ACCESS: &str = "a recovery revives the credentials, permissions and members whose revocation this member \
                               has missed; afterwards, check `microctl users list` and `microctl users sql list`";
 
-/// Most bytes of a list of members.
+/// Maximum size of a member list.
 const TEXT_BYTES_MAX: usize = 4 << 20;
 
 /// The flags of the command.

@@ -13,8 +13,8 @@ use crate::cli::monitoring::status::running_requests;
 use crate::cli::parse_duration;
 use crate::cli::terminal::output::{Field, Format, Listing, Output, advise, note};
 
-/// Pause between two questions of `--wait`.
-const PAUSE: Duration = Duration::from_millis(200);
+/// The polling interval of `--wait`.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The least time that `--wait` gives one request, because the daemon may wait for an unresponsive member.
 const RESPONSE_TIME_MIN: Duration = Duration::from_secs(4);
 
@@ -126,7 +126,7 @@ async fn ask(
         if left().is_none_or(|left| left.is_zero()) {
             return Err(reason.context("timed out waiting until it is safe to restart the next member"));
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

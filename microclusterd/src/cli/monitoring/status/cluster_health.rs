@@ -5,7 +5,7 @@ use microcluster_client::{Member, Role};
 
 use crate::cli::connection::quorum_advice::LOCAL_READS;
 
-/// Most problems of a response, which has ten lines at most.
+/// Maximum number of problems in a response, which has ten lines at most.
 const PROBLEMS_MAX: usize = 7;
 
 /// The state of the cluster in one sentence.

@@ -13,9 +13,8 @@ use microcluster_client::{Envelope, Error, Outcome, RawResponse};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::cli::data::restore::show_warnings;
 use crate::cli::terminal::exit_code::advice;
-use crate::cli::terminal::output::{note, print, print_bytes};
+use crate::cli::terminal::output::{note, print, print_bytes, show_warnings};
 
 /// The limit for a response that is parsed.
 const DOCUMENT_BYTES_MAX: usize = 512 << 20;

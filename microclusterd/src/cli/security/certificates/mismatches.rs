@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use microcluster_client::{CertificateMismatch, Client, MemberProbe, Name};
+use microcluster_client::{CertificateMismatch, Client, MemberProbe, Name, ServerReport};
 
 use crate::cli::terminal::output::note;
 
@@ -20,8 +20,16 @@ pub(crate) fn of_cluster(probes: &BTreeMap<Name, MemberProbe>) -> Vec<String> {
     )
 }
 
+/// Prints what keeps clients from using these servers.
+pub(crate) fn warn_about_servers<'a>(servers: impl IntoIterator<Item = &'a ServerReport> + Clone) {
+    for error in servers.clone().into_iter().filter_map(|server| server.error.as_ref()) {
+        note(&format!("Warning: {error}"));
+    }
+    warn(servers.into_iter().filter_map(|server| server.mismatch.as_ref()));
+}
+
 /// Prints the warnings for the listeners of the contacted daemon.
-pub(crate) fn warn<'a>(mismatches: impl IntoIterator<Item = &'a CertificateMismatch>) {
+fn warn<'a>(mismatches: impl IntoIterator<Item = &'a CertificateMismatch>) {
     for warning in warnings(mismatches.into_iter().map(|mismatch| (None, mismatch))) {
         note(&warning);
     }

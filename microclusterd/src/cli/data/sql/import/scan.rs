@@ -8,12 +8,11 @@ use anyhow::{anyhow, bail};
 use super::columns::{TargetColumn, TargetTable};
 use super::records::{Dialect, InputRecord, Records, SEPARATORS};
 use super::rows::{Layout, Rows};
-use super::thousands::ThousandsCheck;
-use super::title::dialect_below_title;
 use super::type_inference::{Doubt, Profile};
 use super::values::{ColumnPurpose, Quoting, Rules, Value, ValueConversion};
 use super::{Csv, EmptyRows};
 use crate::cli::data::sql::export::is_ambiguous;
+use crate::cli::data::sql::number::{Number, is_one_group};
 use crate::cli::terminal::output::needs_quotes;
 
 /// How a valid file is imported.
@@ -231,4 +230,117 @@ fn detect_quoting(mut records: Records) -> anyhow::Result<Quoting> {
         (true, true) => Quoting::AllValues,
         (true, false) => Quoting::AllFields,
     })
+}
+
+/// How many lines above the header are searched.
+const TITLE_LINES_MAX: usize = 20;
+
+/// The dialect that starts at the header row, if the lines above it are clearly a title.
+fn dialect_below_title(file: &File, separator: Option<u8>, table: TargetTable<'_>) -> Option<Dialect> {
+    for skipped in 0..=TITLE_LINES_MAX {
+        // A title need not be valid CSV. If there is no header below it, the caller reports the error.
+        let Ok(dialect) = Dialect::detect(file, separator, &[], skipped) else { continue };
+        let Ok(header) = Records::open(file, dialect).and_then(|mut records| records.next_with_values()) else {
+            continue;
+        };
+        let header = header?;
+        let is_known = header.used_cells().all(|cell| table.has_column(cell));
+        if skipped == 0 && is_known {
+            return None;
+        }
+        if skipped > 0 && (is_known || table.columns.is_none()) && has_title(file, dialect, &header, table) {
+            return Some(dialect);
+        }
+    }
+    None
+}
+
+/// Whether none of the records above `header` could be a row.
+fn has_title(file: &File, dialect: Dialect, header: &InputRecord, table: TargetTable<'_>) -> bool {
+    let Some(above) = records_above(file, dialect, header.line) else { return false };
+    let width = header.used_cells().count();
+    let is_blank = |record: &InputRecord| record.used_cells().next().is_none();
+    if above.iter().all(is_blank) || above.iter().any(|record| record.used_cells().count() >= width) {
+        return false;
+    }
+    // Without known names, the first line could also be the header of one column whose values contain the separator.
+    let has_single_fields = above.iter().all(|record| record.cells[1..].iter().all(|cell| cell.text.trim().is_empty()));
+    let is_set_off = above.last().is_some_and(|last| is_blank(last) || last.cells.len() >= width);
+    table.columns.is_some() || has_single_fields && is_set_off
+}
+
+/// `None` unless a record starts on `line`.
+fn records_above(file: &File, dialect: Dialect, line: usize) -> Option<Vec<InputRecord>> {
+    let (mut records, mut above) = (Records::open(file, dialect.with_title()).ok()?, Vec::new());
+    loop {
+        let record = records.next().ok()??;
+        if record.line >= line {
+            return (record.line == line).then_some(above);
+        }
+        above.push(record);
+    }
+}
+
+/// Collects the numbers of a file that is read with a decimal point.
+#[derive(Default)]
+struct ThousandsCheck<'a> {
+    /// Whether a number has proved the decimal point, as `1.5`, `0.125` and `1,234,567` do.
+    has_decimal_point: bool,
+    columns: BTreeMap<&'a str, Spellings>,
+}
+
+#[derive(Default)]
+struct Spellings {
+    is_integer: bool,
+    /// The first field like `1.234`, and the first like `1,234`, each with its line.
+    point: Option<(usize, String)>,
+    comma: Option<(usize, String)>,
+    /// No program writes both `12.000` and `950` with a decimal point.
+    has_trailing_zero: bool,
+    has_whole_number: bool,
+}
+
+impl<'a> ThousandsCheck<'a> {
+    /// Adds a field that is imported as a number.
+    pub fn add(&mut self, column: &'a TargetColumn, text: &str, line: usize) {
+        if self.has_decimal_point {
+            return;
+        }
+        let (text, spellings) = (text.trim_ascii(), self.columns.entry(&column.name).or_default());
+        spellings.is_integer = column.kind == ColumnPurpose::Integer;
+        if is_one_group(text, '.') {
+            spellings.point.get_or_insert_with(|| (line, text.to_owned()));
+            spellings.has_trailing_zero |= text.ends_with('0');
+        } else if is_one_group(text, ',') {
+            spellings.comma.get_or_insert_with(|| (line, text.to_owned()));
+        } else if text.contains(['.', ',']) {
+            self.has_decimal_point = Number::parse_with_comma(text).is_none();
+        } else {
+            spellings.has_whole_number = true;
+        }
+    }
+
+    /// Spreadsheets separate fields with semicolons wherever they write a decimal comma.
+    pub fn finish(self, separator: u8) -> anyhow::Result<()> {
+        if self.has_decimal_point {
+            return Ok(());
+        }
+        for (name, spellings) in self.columns {
+            let is_doubtful =
+                separator == b';' || spellings.is_integer || spellings.has_trailing_zero && spellings.has_whole_number;
+            if let Some((line, text)) = spellings.point.filter(|_| is_doubtful) {
+                bail!(
+                    "line {line}: the point of {text:?} in column {name} may separate thousands; pass --decimal-comma \
+                     if it does, or --as-is if it is a decimal point"
+                );
+            }
+            if let Some((line, text)) = spellings.comma {
+                bail!(
+                    "line {line}: the comma of {text:?} in column {name} may separate thousands or decimals; \
+                     remove the thousands separators, or pass --decimal-comma for decimals, or --as-is to store text"
+                );
+            }
+        }
+        Ok(())
+    }
 }
