@@ -6,14 +6,12 @@ mod failover;
 mod query;
 
 mod once;
-mod operations;
 
 mod list;
 mod subscribe;
 #[cfg(feature = "websocket")]
 mod websocket;
 
-mod options;
 pub(crate) mod target;
 mod timeouts;
 
@@ -24,17 +22,13 @@ mod users;
 
 mod backup;
 mod certificates;
+mod daemon;
 mod fleet;
-mod reset_and_address;
-mod servers;
-mod upgrade;
 
 mod diagnostics;
 mod events;
 #[cfg(feature = "worker")]
 pub(crate) mod known_cluster;
-mod log;
-mod metrics;
 mod pool;
 mod progress;
 mod transport;
@@ -46,7 +40,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER, USER_AGENT};
-use http::{HeaderMap, HeaderValue, Method, Request, Response};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Either, Full, LengthLimitError, Limited};
 use hyper::body::Incoming;
@@ -54,16 +48,17 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
-pub use self::backup::BackupStream;
 use self::call_chain::PeerCall;
 use self::failover::Servers;
-pub use self::once::{OnceRequest, OnceResponse};
 use self::pool::ConnectionPool;
+use crate::{Error, Name, Outcome, Secret};
+
+pub use self::backup::BackupStream;
+pub use self::once::{OnceRequest, OnceResponse};
 pub use self::sql::SqlDumpStream;
 pub use self::subscribe::Follow;
 #[cfg(feature = "websocket")]
 pub use self::websocket::{Message, WebSocket};
-use crate::{Error, Name, Outcome, Secret};
 
 /// The default timeout of a call. It restarts whenever a part of a body is sent or received.
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
@@ -74,7 +69,7 @@ pub const TIMEOUT_INIT: Duration = Duration::from_secs(600);
 /// The `User-Agent` that marks a request as a notification. The receiver does not forward such a request.
 pub const NOTIFICATION_USER_AGENT: &str = "microcluster-notifier";
 /// The header of a 404 that has the path for which the daemon has no route.
-pub const UNKNOWN_ROUTE: http::HeaderName = http::HeaderName::from_static("microcluster-unknown-route");
+pub const UNKNOWN_ROUTE: HeaderName = HeaderName::from_static("microcluster-unknown-route");
 
 /// The default of [`Client::response_limit`].
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
@@ -269,12 +264,35 @@ fn status_error(status: http::StatusCode, headers: &HeaderMap, body: &[u8], is_k
     Error::Status { code: status.as_u16(), message, retry_after, outcome, is_from_proxy }
 }
 
+/// # Request options
+impl Client {
+    /// Adds a header to every request, replacing any earlier header of that name.
+    #[must_use]
+    pub fn header(&self, name: HeaderName, value: HeaderValue) -> Self {
+        let mut client = self.clone();
+        client.headers.insert(name, value);
+        client
+    }
+
+    /// Marks this client's requests as notifications, which the receiver does not forward.
+    #[must_use]
+    pub fn notification(&self) -> Self {
+        Client { notification: true, ..self.clone() }
+    }
+
+    /// Sets the maximum size of a response in bytes. The default is 64 MiB.
+    #[must_use]
+    pub fn response_limit(&self, bytes: usize) -> Self {
+        Client { response_limit: bytes, ..self.clone() }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::key_headers::OUTCOME;
 
-    fn error(status: u16, header: Option<(http::HeaderName, &str)>, message: &str) -> Error {
+    fn error(status: u16, header: Option<(HeaderName, &str)>, message: &str) -> Error {
         let headers: HeaderMap = header.into_iter().map(|(name, value)| (name, value.parse().unwrap())).collect();
         let body = serde_json::json!({ "error": message, "error_code": status }).to_string();
         status_error(status.try_into().unwrap(), &headers, body.as_bytes(), true)

@@ -186,12 +186,12 @@ fn unreadable(what: &'static str) -> impl Fn(pem::PemError) -> TlsError {
     move |error| TlsError::Pem { what, reason: error.to_string() }
 }
 
-/// Accepts certificates that an authority signed for one name, at any address.
+/// Accepts certificates that a CA signed for one name, at any address.
 #[derive(Debug)]
 struct AuthorityVerifier {
     roots: RootCertStore,
     name: ServerName<'static>,
-    /// Decides about the certificates that the authority does not vouch for.
+    /// Decides about the certificates that the CA has not signed.
     pinned: Option<PinnedVerifier>,
 }
 

@@ -1,6 +1,5 @@
 //! The request and response types of the Core API. Field names match the wire format.
 
-mod activity;
 mod availability;
 mod backup;
 mod built_in_ca;
@@ -12,20 +11,16 @@ mod daemon;
 mod divergence;
 mod envelope;
 mod event;
-mod expiry_warnings;
 mod hook;
 mod init_config;
 mod jobs;
-mod join;
 mod labels;
 mod lenient;
 mod log;
 mod oidc;
 mod operations;
 mod probe;
-mod progress;
 mod registrations;
-mod reset_and_address;
 mod servers;
 mod settings;
 mod sql;
@@ -36,7 +31,6 @@ mod timestamp;
 mod upgrade;
 mod users;
 
-pub use activity::{RunningStatement, StatementKind};
 pub use availability::{FaultTolerance, ShutdownReport, ShutdownRequest};
 pub use backup::{
     BackupDescription, BackupGap, BackupIncident, BackupRange, BucketSettings, BucketStatus, RestoreOptions,
@@ -45,8 +39,8 @@ pub use backup::{
 pub use built_in_ca::{CaMode, CaUpdate, ClusterTrust, ClusterTrustUpdate};
 pub use certificates::{BootstrapOptions, CertificateRenewal, ClusterAuthority, RenewedCertificate};
 pub use change::{Change, ChangeKind};
-pub use cluster::{HeartbeatInfo, Member, MemberLocal, MemberStatus, Role};
-pub use control::{ControlRequest, TokenRecord, TokenRequest};
+pub use cluster::{HeartbeatInfo, JoinRequest, JoinResponse, Member, MemberLocal, MemberStatus, Role};
+pub use control::{AddressRequest, ControlRequest, ResetRequest, TokenRecord, TokenRequest};
 pub use daemon::{
     CertificateExpiry, DaemonConfig, DaemonConfigUpdate, DatabaseStatus, KeyPair, Leader, MemberVerdict,
     RepairProgress, ServerConfig, ServerStatus, Verdict, Verification,
@@ -57,18 +51,18 @@ pub use event::{ClusterEvent, EventKind};
 pub use hook::{Hook, NewMemberHook, RemovalHook};
 pub use init_config::{InitConfig, InitConfigError};
 pub use jobs::{JobStatus, TaskStatus};
-pub use join::{JoinRequest, JoinResponse};
 pub use labels::{Labels, MemberUpdate, RoleWish};
 pub use log::LogLevels;
 pub use oidc::{Issuer, WhoAmI};
 pub use operations::{OperationList, OperationRecord, OperationState, RunningRequest};
-pub use probe::{DiskStatus, MemberProbe, ProbeResult};
-pub use progress::StepProgress;
+pub use probe::{DiskStatus, MemberProbe, ProbeResult, StepProgress};
 pub use registrations::{Approval, RegistrationRecord, RegistrationState};
-pub use reset_and_address::{AddressRequest, ResetRequest};
 pub use servers::{CertificateKind, CertificateMismatch, ServerReport};
 pub use settings::{ClusterSettings, ClusterSettingsUpdate};
-pub use sql::{Consistency, SqlBatch, SqlDump, SqlRequest, SqlResult, SqlResultType, SqlResults, SqlStatement};
+pub use sql::{
+    Consistency, RunningStatement, SqlBatch, SqlDump, SqlRequest, SqlResult, SqlResultType, SqlResults, SqlStatement,
+    StatementKind,
+};
 pub use sql_permissions::{SqlGrant, SqlPermissions};
 pub use status_report::{BackupStatus, ClosedServer, DaemonStatus, OtherSideMember, UpgradeStatus};
 pub use tickets::{TicketRecord, TicketRequest};

@@ -9,7 +9,8 @@ use super::{Client, TIMEOUT_DEFAULT, TIMEOUT_INIT};
 use crate::{
     Backoff, ClusterSettings, ClusterSettingsUpdate, ControlRequest, DaemonConfig, DaemonConfigUpdate, DaemonStatus,
     Empty, Error, Hook, Member, Name, RepairProgress, Secret, Server, ServerConfig, ServerStatus, ShutdownReport,
-    ShutdownRequest, SqlDump, SqlRequest, SqlResults, TokenRecord, TokenRequest, Verification,
+    ShutdownRequest, SqlDump, SqlRequest, SqlResults, TokenRecord, TokenRequest, UpgradeReport, UpgradeRequest,
+    Verification,
 };
 
 /// The size limit of a dump, which holds the whole database in one response.
@@ -326,6 +327,29 @@ impl Client {
 
     pub(super) async fn empty(&self, method: Method, path: &str, body: impl serde::Serialize) -> Result<(), Error> {
         self.query::<Empty>(method, path, body).await.map(|_| ())
+    }
+}
+
+const UPGRADE_PATH: &str = "/core/1.0/upgrade";
+
+/// # Rolling upgrades
+impl Client {
+    /// Returns the progress of the cluster's upgrade.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn upgrade_report(&self) -> Result<UpgradeReport, Error> {
+        self.query(Method::GET, UPGRADE_PATH, ()).await
+    }
+
+    /// Lets the current upgrade proceed without the given unresponsive members. They remain members,
+    /// and serve requests again once they run the new version.
+    ///
+    /// # Errors
+    /// See [`Error`]; 404 for an unknown member, 409 for a member that is responsive or is not blocking
+    /// an upgrade.
+    pub async fn upgrade_without(&self, members: &[Name]) -> Result<UpgradeReport, Error> {
+        self.query(Method::POST, UPGRADE_PATH, UpgradeRequest { without: members.to_vec() }).await
     }
 }
 

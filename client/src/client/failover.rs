@@ -31,9 +31,9 @@ pub(super) struct Servers {
     original: Option<Arc<Servers>>,
 }
 
-/// The wait for one member. Unless it is [accepted](Attempt::accept), the client leaves that member. That happens at
+/// The wait for one member. Unless it is [accepted](Self::accept), the client leaves that member. That happens at
 /// the drop, because a timeout, including the caller's own, cancels the call.
-struct Attempt<'a> {
+struct MemberAttempt<'a> {
     servers: &'a Servers,
     index: usize,
     is_accepted: bool,
@@ -200,9 +200,9 @@ impl Servers {
         all.clone().skip(begin).chain(all.take(begin))
     }
 
-    fn attempt(&self, index: usize) -> Attempt<'_> {
+    fn attempt(&self, index: usize) -> MemberAttempt<'_> {
         self.all.get(index).into_iter().for_each(note_member);
-        Attempt { servers: self, index, is_accepted: false }
+        MemberAttempt { servers: self, index, is_accepted: false }
     }
 
     fn after(&self, index: usize) -> usize {
@@ -218,14 +218,14 @@ impl Servers {
     }
 }
 
-impl Attempt<'_> {
+impl MemberAttempt<'_> {
     /// The member has responded, so the next request goes there too.
     fn accept(mut self) {
         self.is_accepted = true;
     }
 }
 
-impl Drop for Attempt<'_> {
+impl Drop for MemberAttempt<'_> {
     fn drop(&mut self) {
         if self.is_accepted {
             self.servers.current.store(self.index, Ordering::Relaxed);

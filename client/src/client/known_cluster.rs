@@ -18,11 +18,11 @@ use crate::{
 
 /// A member shows its own certificate to clients that ask for this name, and otherwise that of the cluster.
 pub const MEMBER_SERVER_NAME: &str = "member.microcluster";
-/// How long a member may take to tell of the members or a certificate.
+/// Timeout of a request for the member list or a certificate.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a client accepts an invitation if the responses are lost. The cluster gives the same response each time.
 const ATTEMPTS_MAX: usize = 3;
-/// Most names of members that a client tries.
+/// Maximum number of member host names that a client tries.
 const HOSTS_MAX: usize = 16;
 
 /// The addresses and certificates of a cluster.

@@ -67,7 +67,7 @@ impl ConnectionPool {
     fn channel(&self) -> Arc<Channel> {
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
         let streamed = |channel: &Channel| channel.streamed.load(Ordering::Relaxed);
-        // Many calls need a further channel at once. The first one shares no handshake, which would delay a failover.
+        // Concurrent calls may all need another channel. The first shares no handshake, which would delay a failover.
         let is_busy = !channels.is_empty();
         // The connection of a dropped channel closes after its last response.
         channels.retain(|channel| streamed(channel) < STREAMS_MAX);

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use crate::names::serde_as_text;
 
-/// Most characters of a key or a value.
+/// Maximum length of a key or a value.
 const LENGTH_MAX: usize = 63;
 
 /// The key or the value of a label: 1 to 63 letters, digits, `-`, `_`, `.` and `/`, with a letter or digit at both

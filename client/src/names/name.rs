@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use crate::names::serde_as_text;
 
-/// Most characters of a name.
+/// Maximum length of a name.
 const NAME_LENGTH_MAX: usize = 255;
-/// Most characters of one label, as in DNS: a name is used in certificates.
+/// Maximum length of one label, as in DNS: a name is used in certificates.
 const LABEL_LENGTH_MAX: usize = 63;
 
 /// The name of a member, a token or a server: 1 to 255 characters, dot-separated labels of 1 to 63

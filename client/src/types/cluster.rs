@@ -1,10 +1,11 @@
-//! Cluster members, as they appear in API responses and heartbeats.
+//! Cluster members, as they appear in API responses, heartbeats and joins.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::daemon::KeyPair;
 use super::labels::Labels;
 use super::lenient;
 use super::timestamp::Timestamp;
@@ -233,4 +234,47 @@ pub struct HeartbeatInfo {
     #[serde(with = "lenient::empty_none")]
     #[cfg_attr(feature = "schema", schemars(schema_with = "crate::schema::empty_or::<Address>"))]
     pub leader_address: Option<Address>,
+}
+
+/// The request of a joining member.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JoinRequest {
+    /// The name in the token.
+    pub name: Name,
+    /// The joiner's cluster address.
+    pub address: Address,
+    /// The joiner's certificate, PEM.
+    pub certificate: String,
+    /// The number of internal schema migrations that the joiner has.
+    #[serde(default)]
+    pub schema_internal_version: u64,
+    /// The number of application schema migrations that the joiner has.
+    #[serde(default)]
+    pub schema_external_version: u64,
+    /// The API extensions that the joiner supports.
+    #[serde(default, deserialize_with = "lenient::null_default")]
+    pub extensions: Vec<String>,
+    /// The secret in the token.
+    #[serde(default)]
+    pub secret: Secret,
+}
+
+/// The keys and membership data that a joiner needs to become a member.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JoinResponse {
+    /// The cluster's certificate, PEM.
+    pub cluster_cert: String,
+    /// The cluster's private key, PEM.
+    pub cluster_key: Secret,
+    /// The members to trust.
+    #[serde(deserialize_with = "lenient::null_default")]
+    pub cluster_members: Vec<MemberLocal>,
+    /// Certificates of additional servers by name.
+    #[serde(default, rename = "ClusterAdditionalCerts", deserialize_with = "lenient::null_default")]
+    pub cluster_additional_certs: BTreeMap<String, KeyPair>,
+    /// The member that responded.
+    pub trusted_member: MemberLocal,
+    /// The joiner's Raft node id, taken from the log and never reused.
+    #[serde(default)]
+    pub member_id: u64,
 }

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::activity::RunningStatement;
 use super::backup::BucketStatus;
 use super::cluster::Role;
 use super::daemon::{CertificateExpiry, DatabaseStatus, Leader};
 use super::event::ClusterEvent;
 use super::jobs::{JobStatus, TaskStatus};
 use super::lenient;
+use super::sql::RunningStatement;
 use super::timestamp::Timestamp;
 use crate::{Address, ClusterName, Name};
 
