@@ -2,7 +2,6 @@
 
 pub(crate) mod admission_rules;
 pub(crate) mod audit;
-mod certificate_subject;
 pub(crate) mod client_ca;
 pub(crate) mod custom_auth;
 mod decision_cache;

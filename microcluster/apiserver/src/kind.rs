@@ -4,10 +4,9 @@
 pub(crate) mod conversion;
 pub(crate) mod crd;
 pub(crate) mod metadata_validation;
-pub(crate) mod plugin_warnings;
-pub(crate) mod pod_warnings;
 pub(crate) mod schema;
 pub(crate) mod selector;
 pub(crate) mod selector_string;
 pub(crate) mod table_output;
 pub(crate) mod validation;
+pub(crate) mod warnings;

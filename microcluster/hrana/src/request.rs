@@ -3,8 +3,6 @@
 //! Tagged unions are read as flat structs, because serde would first copy each one, with its unknown fields, into a
 //! tree.
 
-mod surrogates;
-
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use microcluster::db::Value;
@@ -14,7 +12,7 @@ use serde_json::value::RawValue;
 
 use crate::error::{Code, Error};
 
-/// Most requests and batch steps in one body. Each has a result, which no size limit may suppress.
+/// Maximum number of requests and batch steps in one body. Each has a result, which no size limit may suppress.
 const STEPS_MAX: usize = 65_536;
 
 /// What one HTTP request asks of a stream.
@@ -141,7 +139,7 @@ impl Condition {
 }
 
 fn from_json<T: DeserializeOwned>(body: &str) -> Result<T, Error> {
-    let repaired = |error| serde_json::from_str(&surrogates::replace_unpaired(body).ok_or(error)?);
+    let repaired = |error| serde_json::from_str(&replace_unpaired_surrogates(body).ok_or(error)?);
     serde_json::from_str(body).or_else(repaired).map_err(invalid)
 }
 
@@ -320,4 +318,25 @@ impl TryFrom<ValueFields> for Argument {
         };
         value.map(Argument)
     }
+}
+
+const ESCAPE_BYTES: usize = r"\ud83c".len();
+
+/// Replaces each unpaired surrogate with U+FFFD, as drivers do for a local file. `None` if there is none.
+fn replace_unpaired_surrogates(json: &str) -> Option<String> {
+    let unit = |at: usize| u16::from_str_radix(json.get(at..at + ESCAPE_BYTES)?.strip_prefix(r"\u")?, 16).ok();
+    let (mut repaired, mut copied, mut next) = (String::new(), 0, 0);
+    while let Some(at) = json.get(next..).and_then(|rest| rest.find('\\')).map(|offset| next + offset) {
+        next = match (unit(at), unit(at + ESCAPE_BYTES)) {
+            (Some(0xd800..=0xdbff), Some(0xdc00..=0xdfff)) => at + 2 * ESCAPE_BYTES,
+            (Some(0xd800..=0xdfff), _) => {
+                repaired.extend([&json[copied..at], "\u{fffd}"]);
+                copied = at + ESCAPE_BYTES;
+                copied
+            }
+            // The escaped character may be another backslash.
+            _ => at + 2,
+        };
+    }
+    (copied > 0).then(|| repaired + &json[copied..])
 }

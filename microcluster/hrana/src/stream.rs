@@ -2,16 +2,15 @@
 
 mod arguments;
 mod batch;
-mod discarded_state;
-mod lost;
 mod stored_sql;
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use microcluster::MemoryReservation;
-use microcluster::db::{Database, SessionError, Statement};
-use microcluster_db::internal::{PooledSession, SessionPool};
+use microcluster::client::sql::statements;
+use microcluster::db::{Database, SessionError, Statement, TransactionControl};
+use microcluster_db::internal::{PooledSession, Pragma, SessionPool, Verb};
 use tokio::task::coop::consume_budget;
 
 use crate::baton::Counters;
@@ -20,7 +19,7 @@ use crate::request::{Request, Sql, Stmt};
 use crate::response::{DescribeResult, Reply, StmtResult};
 use stored_sql::StoredSql;
 
-/// An error message that does not fit into the memory budget is cut off after so many characters.
+/// The length to which an error message is truncated if it does not fit into the memory budget.
 const SHORT_MESSAGE_CHARS: usize = 200;
 /// A result and its JSON exist at the same time.
 const COPIES: usize = 2;
@@ -219,5 +218,88 @@ impl Stream {
             self.denied.get_or_insert_with(|| error.message.clone());
         }
         error
+    }
+}
+
+// Stands in for a stream that has expired or was lost with its member.
+//
+// After an HTTP error, Python's driver would send the same baton forever. So the stream continues like a transaction
+// that has timed out: statements fail until the client rolls back.
+
+const LOST: &str = "the stream has lost its transaction and its pragmas, because it was idle for too long, its access \
+                    was revoked, or its member stopped (send ROLLBACK to continue)";
+
+impl Stream {
+    /// Fails if the stream is lost, unless the statement is `ROLLBACK`.
+    fn check_lost(&self, sql: &Sql) -> Result<(), Error> {
+        let control = || self.stored.text(sql).ok().and_then(TransactionControl::parse);
+        match self.is_lost && control() != Some(TransactionControl::Rollback) {
+            true => Err(Error::new(Code::TransactionClosed, LOST)),
+            false => Ok(()),
+        }
+    }
+
+    /// Like [`Stream::check_lost`], and returns whether the statement has made a lost stream usable again.
+    fn recovers(&mut self, sql: &Sql) -> Result<bool, Error> {
+        self.check_lost(sql).map(|()| std::mem::take(&mut self.is_lost))
+    }
+}
+
+// Rejects a statement whose only effect ends with the pipeline that has sent it.
+//
+// Drivers close the stream after a statement outside a transaction. The client would then continue as if its
+// transaction or pragma were in force, and a write that it rolls back would already be committed.
+//
+// Schema tools send `PRAGMA foreign_keys` in this way, often without needing it. So that pragma is accepted, and the
+// session rejects a later statement that would cascade.
+
+/// The lasting settings that are off in a new stream.
+const SETTINGS: [&str; 3] = ["ignore_check_constraints", "legacy_alter_table", "query_only"];
+
+impl Stream {
+    /// Whether the requests close the stream without a statement that could use a transaction or a pragma.
+    fn closes_unused(&self, requests: &[Request]) -> bool {
+        let Some(close) = requests.iter().position(|request| matches!(request, Request::Close)) else { return false };
+        let is_state = |sql: &Sql| self.stored.text(sql).is_ok_and(sets_state);
+        requests[..close].iter().all(|request| match request {
+            Request::Execute(stmt) => is_state(&stmt.sql),
+            Request::Batch(steps) | Request::Series(steps) => steps.iter().all(|step| is_state(&step.stmt.sql)),
+            Request::Sequence(sql) => {
+                self.stored.text(sql).is_ok_and(|text| statements(text).all(|statement| sets_state(statement.text)))
+            }
+            _ => true,
+        })
+    }
+
+    /// Fails if the current pipeline would discard what `sql` sets.
+    fn check_lasting(&self, sql: &str) -> Result<(), Error> {
+        if !self.discards_state || !self.session.is_autocommit() {
+            return Ok(());
+        }
+        let (statement, advice) = match (TransactionControl::parse(sql), Pragma::parse(sql)) {
+            (Some(TransactionControl::Savepoint(_)), _) => ("SAVEPOINT".to_owned(), "send BEGIN before it"),
+            (Some(_), _) => ("BEGIN".to_owned(), "use the driver's transaction() or batch()"),
+            (_, Some(pragma)) if pragma.is_on() == Some(true) && is_setting(&pragma.name) => {
+                (format!("PRAGMA {}", pragma.name), "run it after BEGIN, or in one batch with the statements after it")
+            }
+            _ => return Ok(()),
+        };
+        let message =
+            format!("{statement} would have no effect, because the driver closes its connection after it; {advice}");
+        Err(Error::new(Code::SqliteError, message))
+    }
+}
+
+fn is_setting(name: &str) -> bool {
+    SETTINGS.iter().any(|setting| setting.eq_ignore_ascii_case(name))
+}
+
+/// Whether a statement at most begins a transaction or sets a pragma.
+fn sets_state(sql: &str) -> bool {
+    use TransactionControl::{Begin, BeginImmediate, BeginReadOnly, Savepoint};
+    match Verb::of(sql) {
+        Verb::None => true,
+        Verb::Pragma => Pragma::parse(sql).is_some_and(|pragma| pragma.value.is_some()),
+        _ => matches!(TransactionControl::parse(sql), Some(Begin | BeginImmediate | BeginReadOnly | Savepoint(_))),
     }
 }

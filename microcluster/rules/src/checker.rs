@@ -4,7 +4,6 @@ mod calls;
 mod estimate;
 mod macros;
 mod node;
-mod sizes;
 
 pub(crate) use node::{Call, Loop, LoopKind, Node, NodeKind};
 

@@ -33,7 +33,6 @@ mod evaluate;
 pub mod formats;
 mod functions;
 mod lexer;
-mod literal;
 mod names;
 mod parser;
 mod pattern;

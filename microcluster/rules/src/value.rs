@@ -1,33 +1,32 @@
 //! Runtime values. JSON input is not copied: fields and elements are read on demand.
 
 mod compare;
-mod from_json;
 mod list;
 mod map;
 pub(crate) mod network;
 pub(crate) mod quantity;
-mod text;
 pub(crate) mod time;
 pub(crate) mod url;
 
 use std::net::IpAddr;
+use std::ops::Deref;
 use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::Value as Json;
 
-pub(crate) use compare::{contains, contains_all, equal, order};
-pub(crate) use list::List;
-pub(crate) use map::{Key, Map};
-pub(crate) use text::Text;
-
+use crate::EvaluationError;
 use crate::functions::NamedFormat;
-use crate::types::{Order, TypeKind};
+use crate::types::{ListType, Order, Type, TypeKind};
 use network::Cidr;
 use quantity::Quantity;
 use time::{Duration, Timestamp};
 use url::Url;
+
+pub(crate) use compare::{contains, contains_all, equal, order};
+pub(crate) use list::List;
+pub(crate) use map::{Key, Map};
 
 #[derive(Clone, Debug)]
 pub(crate) enum Value<'a> {
@@ -155,6 +154,76 @@ impl<'a> Value<'a> {
             Self::Quantity(quantity) => Json::from(quantity.to_string()),
             Self::Semver(version) => Json::from(version.to_string()),
             Self::Format(format) => Json::from(format.name),
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Text<'a> {
+    /// A part of the JSON value that the rule runs over.
+    Json(&'a str),
+    /// A text that the rule made.
+    Made(Arc<str>),
+}
+
+impl Deref for Text<'_> {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        match self {
+            Self::Json(text) => text,
+            Self::Made(text) => text,
+        }
+    }
+}
+
+impl From<String> for Text<'_> {
+    fn from(text: String) -> Self {
+        Self::Made(text.into())
+    }
+}
+
+/// What a value contains whose type is not declared.
+static ANY: Type = Type::of(TypeKind::Dyn);
+static ANY_LIST: ListType = ListType { element: Type::of(TypeKind::Dyn), order: Order::Listed };
+
+impl<'a> Value<'a> {
+    pub(crate) fn from_json(json: &'a Json, declared: &'a Type) -> Result<Self, EvaluationError> {
+        Ok(match (&declared.kind, json) {
+            (TypeKind::Dyn, json) => Self::untyped(json),
+            (_, Json::Null) => Self::Null,
+            (TypeKind::Bool, Json::Bool(value)) => Self::Bool(*value),
+            (TypeKind::Int, Json::Number(number)) if number.is_i64() => Self::Int(number.as_i64().unwrap_or_default()),
+            (TypeKind::Double, Json::Number(number)) => Self::Double(number.as_f64().unwrap_or_default()),
+            (TypeKind::String, Json::String(text)) => Self::Text(Text::Json(text)),
+            (TypeKind::List(list), Json::Array(items)) => Self::List(List::Json { items, list }),
+            (TypeKind::Map(map), Json::Object(entries)) => Self::Map(Map::Json { entries, value: &map.value }),
+            (TypeKind::Object(object), Json::Object(fields)) => Self::Map(Map::Object { fields, object }),
+            (kind, Json::String(text)) => Self::from_text(kind, text).ok_or(EvaluationError::WrongType(kind.name()))?,
+            (kind, _) => return Err(EvaluationError::WrongType(kind.name())),
+        })
+    }
+
+    fn untyped(json: &'a Json) -> Self {
+        match json {
+            Json::Null => Self::Null,
+            Json::Bool(value) => Self::Bool(*value),
+            Json::Number(number) => {
+                let whole = number.as_i64().map(Self::Int).or_else(|| number.as_u64().map(Self::Uint));
+                whole.unwrap_or_else(|| Self::Double(number.as_f64().unwrap_or_default()))
+            }
+            Json::String(text) => Self::Text(Text::Json(text)),
+            Json::Array(items) => Self::List(List::Json { items, list: &ANY_LIST }),
+            Json::Object(entries) => Self::Map(Map::Json { entries, value: &ANY }),
+        }
+    }
+
+    fn from_text(kind: &TypeKind, text: &str) -> Option<Self> {
+        match kind {
+            TypeKind::Bytes => BASE64.decode(text).ok().map(|bytes| Self::Bytes(bytes.into())),
+            TypeKind::Timestamp => Timestamp::from_field(text).map(Self::Timestamp),
+            TypeKind::Duration => Duration::from_field(text).map(Self::Duration),
+            _ => None,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Pragmas, and questions about the schema.
+//! Pragmas, and schema queries.
 
 use microcluster_db::internal::{Pragma, Verb};
 use rusqlite::types::FromSql;

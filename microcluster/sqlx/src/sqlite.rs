@@ -1,12 +1,10 @@
 //! The driver. Its items have the names of those in sqlx's own SQLite driver.
 
-mod arguments;
 mod connection;
 mod error;
 #[cfg(feature = "migrate")]
 pub(crate) mod migration_sql;
 mod options;
-mod query_result;
 mod row;
 mod statement;
 mod temporary;
@@ -19,13 +17,11 @@ use sqlx_core::executor::Executor;
 use sqlx_core::pool::{Pool, PoolOptions};
 use sqlx_core::transaction::Transaction;
 
-pub use arguments::{SqliteArguments, SqliteArgumentsBuffer};
 pub use connection::{SqliteConnection, SqliteTransactionManager};
 pub use error::SqliteError;
 pub use options::{SqliteAutoVacuum, SqliteConnectOptions, SqliteJournalMode, SqliteLockingMode, SqliteSynchronous};
-pub use query_result::SqliteQueryResult;
 pub use row::{SqliteColumn, SqliteRow};
-pub use statement::SqliteStatement;
+pub use statement::{SqliteArguments, SqliteArgumentsBuffer, SqliteStatement};
 pub use type_info::SqliteTypeInfo;
 pub use value::{SqliteValue, SqliteValueRef};
 
@@ -66,3 +62,30 @@ impl Database for Sqlite {
 
 // Enables `Query::persistent`. The daemon caches compiled statements for all connections.
 impl sqlx_core::database::HasStatementCache for Sqlite {}
+
+/// The result of `execute`. For a script, it covers all statements.
+#[derive(Debug, Default)]
+pub struct SqliteQueryResult {
+    rows_affected: u64,
+    last_insert_rowid: i64,
+}
+
+impl SqliteQueryResult {
+    /// The number of rows that were inserted, updated or deleted.
+    pub fn rows_affected(&self) -> u64 {
+        self.rows_affected
+    }
+
+    /// The rowid of the row that this connection inserted last, or 0.
+    pub fn last_insert_rowid(&self) -> i64 {
+        self.last_insert_rowid
+    }
+}
+
+impl Extend<SqliteQueryResult> for SqliteQueryResult {
+    fn extend<T: IntoIterator<Item = SqliteQueryResult>>(&mut self, results: T) {
+        for result in results {
+            *self = SqliteQueryResult { rows_affected: self.rows_affected + result.rows_affected, ..result };
+        }
+    }
+}

@@ -9,6 +9,7 @@ use microcluster::{BUILT_IN_CA_NAME, ClientCertificates};
 use parking_lot::RwLock;
 use rustls::RootCertStore;
 use rustls::pki_types::{CertificateDer, UnixTime};
+use x509_parser::x509::X509Name;
 
 use crate::auth::decision_cache::{Cache, DecisionKey};
 use crate::auth::requester::Requester;
@@ -103,4 +104,13 @@ fn is_built_in_ca(certificate: &[u8]) -> bool {
 /// The certificates in a PEM text, of which there must be at least one.
 pub(crate) fn parse_certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     pem::stored_certificates(pem).map_err(|error| error.to_string())
+}
+
+/// Extracts the user from the subject of a client certificate.
+impl Requester {
+    /// The common name is the user, and the organisations are the groups. `None` without a common name.
+    pub(crate) fn of_subject(subject: &X509Name<'_>) -> Option<Requester> {
+        let name = subject.iter_common_name().next()?.as_str().ok().filter(|name| !name.is_empty())?;
+        Some(Requester::new(name, subject.iter_organization().filter_map(|group| group.as_str().ok())))
+    }
 }

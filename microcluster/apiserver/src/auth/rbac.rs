@@ -3,16 +3,12 @@
 mod access_reviews;
 mod attributes;
 mod built_in_roles;
-mod delegated;
 mod escalation;
 mod loader;
-mod missing_roles;
-mod node_authorizer;
 mod premise;
 mod role_aggregation;
 mod role_evaluation;
 mod rule;
-mod sharded_map;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -23,14 +19,16 @@ use microcluster::State;
 use microcluster::db::{Consistency, Database};
 use microcluster_db::internal::PerDatabase;
 use parking_lot::Mutex;
+use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::auth::custom_auth::{Authorize, Verdict};
-use crate::auth::host_cluster::Host;
+use crate::auth::host_cluster::{Host, is_delegated};
 use crate::auth::requester::Requester;
 use crate::kind::crd::Builtin;
-use crate::wire::api_error::{ApiError, Result};
+use crate::wire::api_error::{ApiError, Result, Subject};
+use attributes::Details;
 use loader::{LastLoad, Loader};
 
 pub(crate) use access_reviews::{REVIEWS, Review, ReviewKind, complete_review, user_info};
@@ -38,8 +36,7 @@ pub(crate) use attributes::{Action, On};
 pub(crate) use built_in_roles::{
     BINDINGS, CLUSTER_BINDINGS, CLUSTER_ROLES, CustomKinds, KINDS, ROLES, built_in_roles, migrated_roles,
 };
-pub(crate) use escalation::check_grant;
-pub(crate) use missing_roles::missing_role_warning;
+pub(crate) use escalation::{check_grant, missing_role_warning};
 pub(crate) use premise::roles_unchanged;
 pub(crate) use role_aggregation::{Outdated, check_selectors, overwrite_warning};
 pub(crate) use role_evaluation::Roles;
@@ -151,8 +148,7 @@ impl Rbac {
         }
         // Another member may have given the right a moment ago.
         database.linearize().await?;
-        Ok(self.roles(&database).await?.allow(user, action)
-            || node_authorizer::is_needed_by_node(&database, user, action).await?)
+        Ok(self.roles(&database).await?.allow(user, action) || is_needed_by_node(&database, user, action).await?)
     }
 
     /// The response of the application, unless it leaves that to the roles. Members need no permission.
@@ -204,4 +200,72 @@ impl Rbac {
             }
         })
     }
+}
+
+/// Translates an action into the requests by which the host cluster decides on it.
+impl Rbac {
+    /// Decides for a user of the host. This server's roles and groups never apply to such a user.
+    async fn ask_host(&self, user: &Requester, action: &Action) -> Result<bool> {
+        let Some(host) = &self.host else { return Ok(false) };
+        let verb = &action.verb;
+        let spec = match &action.on {
+            On::Path(path) => json!({"nonResourceAttributes": {"verb": verb, "path": path}}),
+            On::Resource { group, resource, namespace, name } => {
+                let (resource, subresource) = resource.split_once('/').unwrap_or((resource, ""));
+                let [namespace, name] = [namespace, name].map(|text| text.as_deref().unwrap_or_default());
+                let Details { version, label_selector, field_selector } = &action.details;
+                let mut attributes = json!({
+                    "verb": verb, "group": group, "version": version, "resource": resource, "subresource": subresource,
+                    "namespace": namespace, "name": name,
+                });
+                // This server trims the terms of a field selector, and the host does not. Without the selector, the
+                // host decides on all objects rather than on the wrong ones.
+                let fields = field_selector.as_ref().filter(|text| text.split(',').all(|term| term == term.trim()));
+                for (key, selector) in [("labelSelector", label_selector.as_ref()), ("fieldSelector", fields)] {
+                    if let Some(selector) = selector {
+                        attributes[key] = json!({"rawSelector": selector});
+                    }
+                }
+                json!({"resourceAttributes": attributes})
+            }
+        };
+        host.allows(user, spec).await
+    }
+
+    /// In aggregated mode, rejects a new object of a delegated kind unless its namespace is active in the host.
+    pub async fn check_host_namespace(&self, action: &Action) -> Result<()> {
+        match (&self.host, &action.on) {
+            (Some(host), On::Resource { group, resource, namespace: Some(namespace), name }) if is_delegated(group) => {
+                let name = name.clone().unwrap_or_default();
+                let object = Subject { group: group.clone(), kind: resource.clone(), name };
+                Box::pin(host.check_namespace(namespace, object)).await
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The fields of a pod that name a secret, as patterns for `GLOB` in a list of JSON.
+const OF_SECRETS: &str = r#"["*.secret.secretName", "*.secret.name", "*.secretKeyRef.name", "*.secretRef.name",
+    "*.nodePublishSecretRef.name", "$.spec.imagePullSecrets[[]*].name"]"#;
+const OF_CONFIG_MAPS: &str = r#"["*.configMap.name", "*.configMapKeyRef.name", "*.configMapRef.name"]"#;
+
+/// Whether the user is a node, and one of its pods needs the object.
+async fn is_needed_by_node(database: &Database, user: &Requester, action: &Action) -> Result<bool> {
+    let node = user.name.strip_prefix("system:node:").filter(|_| user.is_in("system:nodes"));
+    let (Some(node), On::Resource { group, resource, namespace: Some(namespace), name: Some(name) }) =
+        (node, &action.on)
+    else {
+        return Ok(false);
+    };
+    let fields = match (action.verb.as_str(), group.as_str(), resource.as_str()) {
+        ("get", "", "secrets") => OF_SECRETS,
+        ("get", "", "configmaps") => OF_CONFIG_MAPS,
+        _ => return Ok(false),
+    };
+    let sql = "SELECT true FROM apiserver_objects AS pod, json_tree(pod.body, '$.spec') AS field \
+               WHERE pod.resource = 'pods' AND pod.namespace = ?1 AND pod.body ->> '$.spec.nodeName' = ?2 \
+               AND field.atom = ?3 AND EXISTS (SELECT 1 FROM json_each(?4) WHERE field.fullkey GLOB value) LIMIT 1";
+    let parameters = [namespace.as_str(), node, name.as_str(), fields];
+    Ok(database.query_row(Consistency::Local, sql, parameters, |row| row.get(0)).await?.unwrap_or(false))
 }

@@ -3,7 +3,6 @@
 
 mod builder;
 mod install;
-mod storage_migration;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -20,8 +19,9 @@ use crate::auth::rbac::CustomKinds;
 use crate::kind::crd::DEFINITIONS;
 use crate::server::dispatch::Service;
 use crate::store::members;
-use crate::store::objects::Computed;
+use crate::store::objects::{Computed, Key, Store};
 use crate::verb::kind_registry::Additions;
+use crate::verb::served_version::Served;
 use crate::wire::admission_error::Refused;
 use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::name;
@@ -134,7 +134,7 @@ impl ApplicationKinds {
         if waiting.is_empty() {
             let converted = self.additions.iter().filter(|(_, added)| !added.conversions.is_empty());
             for (resource, _) in converted {
-                storage_migration::rewrite(service, state, resource).await?;
+                migrate_storage_versions(service, state, resource).await?;
             }
         }
         Ok(waiting)
@@ -158,4 +158,31 @@ fn protection(definitions: Arc<BTreeMap<String, Own>>) -> Rule {
         }
     })
     .only_for(DEFINITIONS)
+}
+
+/// Rewrites the objects of a kind that the application converts. One that cannot be converted stays as it is.
+async fn migrate_storage_versions(service: &Service, state: &State, resource: &str) -> Result<()> {
+    let store = Store::new(state.database()?);
+    let (plural, group) = resource.split_once('.').unwrap_or((resource, ""));
+    let kind = service.registry.find(&store, group, plural).await?;
+    let Some(served) = kind.and_then(Served::stored) else { return Ok(()) };
+    let (mut after, mut count) = (Key::default(), 0);
+    loop {
+        let old = store.in_other_version(resource, &served.api_version(), &after).await?;
+        let Some(last) = old.last() else { break };
+        after = last.stored.key();
+        let new = old.into_iter().filter_map(|stored| {
+            // The failure is in the log.
+            let body = served.show(&stored.stored).and_then(|object| served.to_body(&object, None)).ok()?;
+            Some((stored, body))
+        });
+        let new: Vec<_> = new.collect();
+        count += new.len();
+        // An object that has changed meanwhile has the new version already.
+        store.replace_all(new).await?;
+    }
+    if count > 0 {
+        tracing::info!(resource, count, version = served.api_version(), "migrated objects to the storage version");
+    }
+    Ok(())
 }

@@ -49,7 +49,7 @@ use crate::wire::api_error;
 use crate::wire::limits::Limits;
 use crate::wire::metrics::show_inflight;
 
-/// Bodies that are so many times as large as the limit are rejected before they are read. Smaller ones that are still
+/// Bodies that exceed the limit by this factor are rejected before they are read. Smaller ones that are still
 /// too large get a response that clients of Kubernetes understand.
 const REJECTED_FACTOR: usize = 64;
 /// How often the members are asked again whether they have the definitions of a new release.

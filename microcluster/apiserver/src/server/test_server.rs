@@ -1,16 +1,16 @@
 //! An in-process API server for operator tests: a single-member cluster in a temporary directory.
 
-mod credentials;
 mod listener;
 
 use std::error::Error;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures_util::future::BoxFuture;
 use microcluster::{App, Daemon, Handle, State};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, KeyUsagePurpose};
 use serde_json::json;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -20,7 +20,6 @@ use crate::ApiServer;
 use crate::store::kinds::{namespaces, priority_classes, services};
 use crate::store::objects::Store;
 use crate::wire::api_error::Subject;
-use credentials::Credentials;
 
 /// How often the member tries another port, which a different process can take between the choice and its use.
 const ATTEMPTS_MAX: usize = 3;
@@ -239,4 +238,43 @@ async fn provide(state: &State) -> Result<(), Cause> {
 
 fn failed<E: Into<Cause>>(step: impl Into<String>) -> impl FnOnce(E) -> TestServerError {
     |source| TestServerError { step: step.into(), source: source.into() }
+}
+
+/// Certificates and keys in PEM.
+struct Credentials {
+    pub authority: String,
+    pub server: (String, String),
+    pub admin: (String, String),
+}
+
+impl std::fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Credentials")
+    }
+}
+
+impl Credentials {
+    /// `address` is where the server listens.
+    pub fn new(address: IpAddr) -> Result<Credentials, rcgen::Error> {
+        let named = |name: &str, hosts: &[String]| {
+            let mut params = CertificateParams::new(hosts)?;
+            params.distinguished_name.push(DnType::CommonName, name);
+            // Python rejects a certificate without it.
+            params.use_authority_key_identifier_extension = true;
+            Ok::<_, rcgen::Error>(params)
+        };
+        let mut authority = named("test authority", &[])?;
+        authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        authority.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+        let new_key = || KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256);
+        let authority = CertifiedIssuer::self_signed(authority, new_key()?)?;
+        let sign = |params: CertificateParams| {
+            let key = new_key()?;
+            Ok::<_, rcgen::Error>((params.signed_by(&key, &authority)?.pem(), key.serialize_pem()))
+        };
+        let server = sign(named("test server", &["localhost".into(), address.to_canonical().to_string()])?)?;
+        let mut admin = named("admin", &[])?;
+        admin.distinguished_name.push(DnType::OrganizationName, "system:masters");
+        Ok(Credentials { authority: authority.pem(), server, admin: sign(admin)? })
+    }
 }

@@ -16,7 +16,7 @@ use crate::wire::admission_error::Refused;
 
 type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// How often watches compare the objects of a source that does not tell of its changes.
+/// How often watches compare the objects of a source that does not report its changes.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Provides the objects of a kind that the server does not store. See `Kinds::serve`, in the feature `kube`.

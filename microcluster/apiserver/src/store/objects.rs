@@ -13,8 +13,6 @@ mod owner_references;
 mod quota_enforcement;
 mod service_account_queries;
 mod service_allocations;
-mod storage_versions;
-mod watch_backlog;
 mod watch_history;
 mod watch_source;
 

@@ -2,8 +2,6 @@
 
 mod controller;
 mod jwt;
-mod root_ca;
-mod token_secrets;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +30,7 @@ const TIME_MIN: Duration = Duration::from_secs(600);
 const TIME_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 /// By how many seconds the clocks of two members may differ.
 const CLOCKS_DIFFER: i64 = 60;
-/// So much of a signing key tells it from its successor.
+/// The length of the prefix that distinguishes a signing key from its successor.
 const KEY_START_BYTES: usize = 8;
 const KIND: &str = "TokenRequest";
 const GROUP: &str = "authentication.k8s.io";

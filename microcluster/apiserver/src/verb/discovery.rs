@@ -195,12 +195,12 @@ fn aggregated_review(review: &ReviewKind) -> Value {
     })
 }
 
-/// The questions about permissions that clients can ask in a group.
+/// The review kinds of a group.
 fn reviews(kinds: &Catalog, group: &str, version: &str) -> impl Iterator<Item = &'static ReviewKind> {
     kinds.reviews.iter().copied().filter(move |review| review.group == group && version == "v1")
 }
 
-/// The named groups, also those that have questions alone.
+/// The named groups, including those that have only review kinds.
 pub(crate) fn all_groups(kinds: &Catalog) -> Vec<&str> {
     let mut names: Vec<&str> = kinds.groups().filter(|name| !name.is_empty()).collect();
     names.extend(kinds.reviews.iter().map(|review| review.group));

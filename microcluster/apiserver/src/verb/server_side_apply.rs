@@ -58,7 +58,7 @@ impl Conflicts {
         self.0.iter().map(|(_, fields)| fields.count()).sum()
     }
 
-    /// The first conflicts, at most so many.
+    /// Up to `most` conflicts, from the first.
     pub fn first(&self, most: usize) -> Vec<Conflict> {
         let all = self.0.iter().flat_map(|(manager, fields)| {
             fields.paths(most).into_iter().map(|path| Conflict { manager: manager.clone(), path })
@@ -213,7 +213,7 @@ fn changeable(served: &Served, writer: Writer<'_>, object: &Value) -> Value {
     fields.map(|(field, value)| (field.clone(), value.clone())).collect()
 }
 
-/// Gives the fields that differ to the manager, and takes them from all others. The result tells if there were any.
+/// Gives the fields that differ to the manager, and takes them from all others. Returns whether there were any.
 fn update(served: &Served, id: &ManagerId, old: Option<&Value>, new: &Value, managers: &mut Vec<Manager>) -> bool {
     let version = served.api_version();
     let mut change = VersionedChange::new(served, id, old, new);

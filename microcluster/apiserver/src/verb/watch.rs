@@ -30,7 +30,7 @@ use changed_object::{ChangedObject, convert_together};
 /// The longest time that a client can ask for.
 const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
-/// Changes that are there already are sent together, up to about so many bytes with their previous objects.
+/// Approximate maximum size of a batch of pending changes, including their previous objects.
 const BATCH_BYTES: u64 = 64 << 10;
 /// Only a webhook can tell which watch a change is for, so each call wakes them all. A watch that got nothing pauses
 /// this long for each watch of the kind, about ten times what its turn costs. Later changes then share a turn and a
@@ -97,7 +97,7 @@ pub(crate) async fn watch(
         (Some(version), Some(true)) => initial(Freshness::Version(version)),
         (Some(version), _) => Phase::After(version),
     };
-    // At random, so that clients do not all come back at once.
+    // Jitter, so that clients do not all reconnect simultaneously.
     let random = timeout.mul_f64(1.0 + rand::random::<f64>());
     let timeout = options.timeout_seconds.map_or(random, Duration::from_secs).min(TIMEOUT_MAX);
     let is_protobuf = matches!(accept.encoding, Encoding::Protobuf { .. });

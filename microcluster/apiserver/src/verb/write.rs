@@ -9,7 +9,6 @@ mod crd_lifecycle;
 mod create;
 mod decode;
 mod delete;
-mod disruption_budgets;
 mod patch;
 mod pipeline;
 mod scale;

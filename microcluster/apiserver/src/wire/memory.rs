@@ -22,7 +22,7 @@ pub(crate) fn reserve_for_body(media_type: &str, body: &[u8]) -> Result<()> {
     Ok(MemoryReservation::working_memory(tree.saturating_mul(TREES))?)
 }
 
-/// Reserves memory for a write with so many fields in protobuf, about half of which begin a map, and with
+/// Reserves memory for a write with the given number of protobuf fields, about half of which begin a map, and with
 /// embedded JSON.
 pub(crate) fn reserve_for_fields(count: usize, json_bytes: usize) -> microcluster::Result<()> {
     MemoryReservation::working_memory((count * FIELD_BYTES / 2 + json_bytes).saturating_mul(TREES))

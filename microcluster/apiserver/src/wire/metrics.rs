@@ -12,7 +12,7 @@ use crate::wire::request::{Path, ResourcePath};
 /// The most series that are found without the metrics themselves.
 const KNOWN_MAX: usize = 1000;
 
-/// What the metrics tell of a request.
+/// The metric labels of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct RequestLabels {
     verb: &'static str,

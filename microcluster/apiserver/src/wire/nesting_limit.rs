@@ -15,13 +15,13 @@ const STORED_MAX: usize = 120;
 /// What is wrong with a value that has more levels.
 pub(crate) const TOO_DEEP: &str = "lists and maps are nested more than 100 levels deep";
 
-/// Whether the value has at most so many levels.
+/// Whether the value is nested at most `levels` deep.
 pub(crate) fn fits(value: &Value, levels: usize) -> bool {
     let mut any_number = usize::MAX;
     is_within(value, levels, &mut any_number)
 }
 
-/// The same, for at most so many values: the count of those that are left goes down. `false` if there are more.
+/// Like [`fits`], and subtracts each value from `values_left`. `false` if that runs out.
 pub(crate) fn is_within(value: &Value, levels: usize, values_left: &mut usize) -> bool {
     if *values_left == 0 {
         return false;

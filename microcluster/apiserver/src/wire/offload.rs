@@ -7,7 +7,7 @@ use std::pin::pin;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::{block_in_place, yield_now};
 
-/// Reading, checking and storing so many bytes takes about a millisecond.
+/// The size of an object that takes about a millisecond to read, check and store.
 const LARGE: usize = 32 << 10;
 
 tokio::task_local! {
@@ -25,7 +25,7 @@ pub(crate) async fn spare<T>(work: impl Future<Output = T>) -> T {
     IS_LARGE.scope(Cell::new(false), poll).await
 }
 
-/// Announces that the request is about to work on so many bytes.
+/// Announces that the request is about to work on `bytes` bytes.
 pub(crate) async fn announce(bytes: usize) {
     if bytes >= LARGE && IS_LARGE.try_with(|is_large| !is_large.replace(true)).unwrap_or(false) {
         // The next poll is the one that leaves its thread to others.

@@ -15,7 +15,7 @@ pub(crate) const OPERATIONS_MAX: usize = 10_000;
 const COPIED_MAX: usize = 3 << 20;
 /// The most work of all operations of a patch: values that they look at, and list elements that make space for others.
 const WORK_MAX: usize = 10_000_000;
-/// So many list elements move in the time in which the server looks at one value.
+/// The number of moved list elements that cost as much as visiting one value.
 const MOVED_TOGETHER: usize = 16;
 
 /// Why a patch cannot be applied.

@@ -6,7 +6,6 @@
 mod message;
 mod openapi;
 mod time;
-mod watch;
 mod wire;
 
 use serde_json::Value;
@@ -18,7 +17,6 @@ use message::{last, read, write};
 use wire::{Data, WireError, write_bytes};
 
 pub(crate) use openapi::write_openapi;
-pub(crate) use watch::watch_frame;
 
 /// The media type of objects.
 pub(crate) const MEDIA_TYPE: &str = "application/vnd.kubernetes.protobuf";
@@ -98,6 +96,18 @@ fn with_type(api_version: &str, kind: &str, raw: &[u8]) -> Vec<u8> {
     write_bytes(1, &names, &mut bytes);
     write_bytes(2, raw, &mut bytes);
     bytes
+}
+
+// Protobuf watch streams. Each event has a four-byte length prefix.
+
+/// The frame of an event whose object is given in JSON. `None` if the object has no protobuf form.
+pub(crate) fn watch_frame(event: &str, json: &[u8]) -> Option<Vec<u8>> {
+    let (mut object, mut bytes) = (Vec::new(), Vec::new());
+    write_bytes(1, &encode(&serde_json::from_slice(json).ok()?)?, &mut object);
+    write_bytes(1, event.as_bytes(), &mut bytes);
+    write_bytes(2, &object, &mut bytes);
+    let length = u32::try_from(bytes.len()).ok()?;
+    Some([&length.to_be_bytes(), &bytes[..]].concat())
 }
 
 #[cfg(test)]

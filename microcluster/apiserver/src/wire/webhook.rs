@@ -169,7 +169,7 @@ fn certificates(bundle: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     Ok(certificates)
 }
 
-/// The error with its causes. Programs look for `connection refused`, so the words of the system get small letters.
+/// The error with its causes. Clients search for `connection refused`, so system errors are in lower case.
 fn causes(error: &(dyn Error + 'static)) -> String {
     let chain = std::iter::successors(Some(error), |error| (*error).source());
     chain.map(ToString::to_string).collect::<Vec<_>>().join(": ").replace("Connection re", "connection re")

@@ -10,7 +10,7 @@ use crate::EvaluationError;
 use crate::cost::Cost::*;
 use crate::value::{Key, Map, Text, Value};
 
-/// What a question costs, as in Kubernetes.
+/// The cost of an authorizer check, as in Kubernetes.
 const CHECK_COST: u64 = 350_000;
 
 pub(super) const ADMISSION: &[Row] = &[
@@ -44,7 +44,7 @@ pub(crate) fn is_for_admission(name: &str) -> bool {
     names.into_iter().any(|known| known == name)
 }
 
-/// The question in the first argument, with the other arguments under these keys.
+/// The authorizer check in the first argument, with the other arguments under these keys.
 fn with<'a>(arguments: &mut Arguments<'a, '_>, keys: &[&str]) -> Result<Value<'a>, EvaluationError> {
     let Value::Map(question) = arguments.value(0)? else { return Err(arguments.no_overload()) };
     arguments.budget.spend(question.len() as u64)?;

@@ -3,7 +3,6 @@
 mod executor;
 #[cfg(feature = "migrate")]
 mod migrate;
-mod pool_query;
 mod transaction;
 
 use futures_util as futures_core;

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::auth::rbac::{Action, On};
 use crate::auth::requester::Requester;
 
-/// How much the audit log tells of a request.
+/// The level of detail at which the audit log records a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Level {
     #[default]

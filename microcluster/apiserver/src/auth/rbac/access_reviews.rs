@@ -13,7 +13,7 @@ use crate::wire::request::ResourcePath;
 const AUTHORIZATION: &str = "authorization.k8s.io";
 const AUTHENTICATION: &str = "authentication.k8s.io";
 
-/// A question about permissions.
+/// An access review or a token review.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Review {
     /// May I do this?
@@ -28,7 +28,7 @@ pub(crate) enum Review {
     Token,
 }
 
-/// A kind of questions, for discovery.
+/// A review kind, for discovery.
 #[derive(Debug)]
 pub(crate) struct ReviewKind {
     pub group: &'static str,
@@ -38,7 +38,7 @@ pub(crate) struct ReviewKind {
     review: Review,
 }
 
-/// All kinds of questions, in the order of their groups and names. All have the version v1.
+/// All review kinds, in the order of their groups and names. All have the version v1.
 pub(crate) const REVIEWS: [ReviewKind; 6] = [
     ReviewKind::new(AUTHENTICATION, "selfsubjectreviews", "SelfSubjectReview", Review::OwnName),
     ReviewKind::new(AUTHENTICATION, "tokenreviews", "TokenReview", Review::Token),
@@ -58,7 +58,7 @@ impl ReviewKind {
 }
 
 impl Review {
-    /// The question that is asked at a path.
+    /// The review that a path serves.
     pub fn at(path: &ResourcePath) -> Option<Review> {
         if path.version != "v1" || path.name.is_some() {
             return None;
@@ -70,7 +70,7 @@ impl Review {
     }
 }
 
-/// The object of the client with the response in its status. `owner` has the token that a question is about, with the
+/// The object of the client with the response in its status. `owner` has the token that a review is about, with the
 /// audiences that the token is for.
 pub(crate) async fn complete_review(
     rbac: &Rbac,
@@ -146,7 +146,7 @@ async fn rules(rbac: &Rbac, state: &State, user: &Requester, namespace: &str) ->
     Ok(status)
 }
 
-/// The user that a question is about.
+/// The user that a review is about.
 fn subject(spec: &Value) -> Result<Requester> {
     let groups = Vec::<String>::deserialize(&spec["groups"]).unwrap_or_default();
     match text(spec, "/user") {

@@ -19,7 +19,7 @@ pub(crate) struct Row {
     /// The paths of the fields that clients can select by. `name=path` where a selector has another name.
     #[serde(default)]
     pub selectable: Vec<String>,
-    /// The heading of each column, a template or the name of a cell in `builtin/cells.rs`, and `wide` for a column
+    /// The heading of each column, a template or the name of a cell in `builtin.rs`, and `wide` for a column
     /// that only `kubectl get -o wide` shows.
     #[serde(default)]
     pub columns: Vec<Vec<String>>,

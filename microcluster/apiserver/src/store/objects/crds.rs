@@ -2,10 +2,12 @@
 
 use std::sync::LazyLock;
 
+use microcluster::db::Consistency;
 use microcluster::db::rusqlite::{self, Row};
 use serde_json::Value;
 
-use super::{Freshness, LAST_JUMP, Store};
+use super::owner_references::found;
+use super::{Found, Freshness, Key, LAST_JUMP, Store};
 use crate::kind::crd::DEFINITIONS;
 use crate::wire::api_error::Result;
 
@@ -91,5 +93,20 @@ impl Store {
         let sql =
             format!("SELECT name FROM apiserver_objects WHERE {OF_GROUP} AND instr(body, '\"NameConflict\"') > 0");
         Ok(self.database.query(consistency, &sql, [DEFINITIONS, group], |row| row.get(0)).await?)
+    }
+}
+
+/// Maximum number of objects in one read.
+const OBJECTS_MAX: u32 = 100;
+
+impl Store {
+    /// The next objects of a kind that are not stored in this version. `api_version` has the group too.
+    pub async fn in_other_version(&self, resource: &str, api_version: &str, after: &Key) -> Result<Vec<Found>> {
+        let sql = "SELECT version, namespace, name, body, resource, deleting FROM apiserver_objects \
+                   WHERE resource = ?1 AND (namespace, name) > (?2, ?3) AND substr(body, 1, length(?4)) <> ?4 \
+                   ORDER BY namespace, name LIMIT ?5";
+        let beginning = format!(r#"{{"apiVersion":"{api_version}","#);
+        let parameters = (resource, after.namespace.as_str(), after.name.as_str(), beginning, OBJECTS_MAX);
+        Ok(self.database.query(Consistency::Local, sql, parameters, found).await?)
     }
 }

@@ -11,7 +11,7 @@ use serde_json::json;
 use super::{Key, Place, Store, Stored, at, has_row, stored};
 use crate::wire::api_error::Result;
 
-/// The most dependents that are read at once.
+/// Maximum number of dependents in one read.
 const DEPENDENTS_MAX: u32 = 100;
 const BYTES_MAX: usize = 8 << 20;
 

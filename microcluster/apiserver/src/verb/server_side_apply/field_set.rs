@@ -98,7 +98,7 @@ impl Fields {
         usize::from(self.is_member) + self.parts.values().map(Fields::count).sum::<usize>()
     }
 
-    /// The paths of the fields, at most so many: `.spec.parts[name="a"].size`.
+    /// The paths of up to `most` fields: `.spec.parts[name="a"].size`.
     pub fn paths(&self, most: usize) -> Vec<String> {
         let mut paths = Vec::new();
         self.collect_paths(&mut String::new(), &mut paths, most);

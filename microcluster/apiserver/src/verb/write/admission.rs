@@ -5,11 +5,9 @@ mod configuration;
 mod errors;
 mod expression;
 mod matcher;
-mod mutation;
 mod policy;
 mod request;
 mod type_check;
-mod validation;
 mod webhook;
 
 use std::sync::Arc;

@@ -20,7 +20,7 @@ use crate::wire::{memory, offload};
 
 /// The most attempts of a change that the server makes itself, or that the application stores.
 pub(super) const ATTEMPTS_MAX: usize = 10;
-/// To check an object by rules, or a definition, takes so many times as long as other work on it.
+/// The cost of validating a CRD, or an object by CEL rules, relative to other work on it.
 const RULES_FACTOR: usize = 16;
 const DEFINITION_FACTOR: usize = 1000;
 
@@ -148,7 +148,7 @@ impl Target {
         }
     }
 
-    /// Announces the work on an object of so many bytes.
+    /// Announces the work on an object of the given size.
     pub async fn announce(&self, bytes: usize) {
         if !self.served.version().schema.is_ready() {
             // To read a schema takes as long as a large object.

@@ -15,8 +15,8 @@ use tokio::time::{sleep, timeout};
 
 /// After this time, a queued write makes an attempt without the lock, because the holder may wait for a slow webhook.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(5);
-/// After so many writes, a queue pauses for up to [`GAP_ATTEMPTS`] times the duration of an attempt. The leader's queue
-/// would otherwise always win against those of the members that are further from the log.
+/// After this many writes, a queue pauses for up to [`GAP_ATTEMPTS`] times the duration of an attempt. The leader's
+/// queue would otherwise always win against those of the members that are further from the log.
 const WRITES_PER_GAP: u32 = 16;
 const GAP_ATTEMPTS: u32 = 10;
 const PAUSE_MAX: Duration = Duration::from_secs(1);

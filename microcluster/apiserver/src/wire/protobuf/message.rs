@@ -13,7 +13,7 @@ use crate::wire::types::{Field, Shape, Type, ValueType};
 
 /// The most values in a body. Each takes more memory than its two bytes in the body.
 const FIELDS_MAX: usize = 300_000;
-/// Memory is reserved after every so many values.
+/// The number of values between two memory reservations.
 const FIELDS_RESERVED: usize = 100;
 
 /// Reads a message. Fields that its type does not have are left out.
@@ -50,7 +50,7 @@ impl Reader {
         if self.fields_left.is_multiple_of(FIELDS_RESERVED) { self.reserve(0) } else { Ok(()) }
     }
 
-    /// Reserves memory for the fields so far, and for the values of embedded JSON with so many bytes.
+    /// Reserves memory for the fields so far, and for the values of `json_bytes` of embedded JSON.
     fn reserve(&mut self, json_bytes: usize) -> Result<(), MessageError> {
         self.json_bytes += json_bytes;
         let reserved = memory::reserve_for_fields(FIELDS_MAX - self.fields_left, self.json_bytes);

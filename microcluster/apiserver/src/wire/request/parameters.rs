@@ -63,7 +63,7 @@ pub(crate) struct WatchParameters {
     pub fields: String,
     /// `None` and 0 begin with the objects that there are.
     pub version: Option<u64>,
-    /// Whether the watch begins with the objects, and a bookmark tells their end. `None` leaves it to the version.
+    /// Whether the watch begins with the objects, and a bookmark marks their end. `None` leaves it to the version.
     pub sends_initial: Option<bool>,
     pub has_bookmarks: bool,
     pub timeout_seconds: Option<u64>,

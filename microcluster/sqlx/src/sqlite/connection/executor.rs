@@ -2,11 +2,13 @@
 
 use std::num::NonZeroUsize;
 use std::panic::Location;
+use std::path::Path;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
-use microcluster::db::{RemainingRows, Statement, StatementResult, Value};
+use microcluster::db::{RemainingRows, Statement, StatementResult, TransactionControl, Value};
+use microcluster_db::internal::{Pragma, Verb};
 use sqlx_core::executor::{Execute, Executor};
 use sqlx_core::ext::async_stream::TryAsyncStream;
 use sqlx_core::logger::QueryLogger;
@@ -14,7 +16,6 @@ use sqlx_core::sql_str::SqlStr;
 use sqlx_core::{Either, Error};
 
 use super::SqliteConnection;
-use super::pool_query::check_lasting;
 use crate::sqlite::{Sqlite, SqliteColumn, SqliteError, SqliteQueryResult, SqliteRow, SqliteStatement, SqliteTypeInfo};
 
 /// An item of `fetch_many`: a row, or the end of a statement.
@@ -134,4 +135,50 @@ impl<'c> Executor<'c> for &'c mut SqliteConnection {
             Ok(sqlx_core::describe::Describe { columns: columns.to_vec(), parameters, nullable })
         })
     }
+}
+
+// Rejects a query on the pool itself whose effect would end with it, because its connection is then reset.
+
+/// Fails if `caller` is a pool, and the statements leave a transaction open or writes forbidden.
+///
+/// sqlx does not tell a driver whether a query borrows its connection, so the place of the call has to. The version of
+/// `sqlx-core` is pinned, and a test fails if that place moves.
+fn check_lasting(statements: &[Statement], caller: &Location<'_>) -> Result<(), Error> {
+    let Some(effect) = lasting_effect(statements) else { return Ok(()) };
+    if !Path::new(caller.file()).ends_with("src/pool/executor.rs") {
+        return Ok(());
+    }
+    Err(Error::InvalidArgument(format!(
+        "{effect} on the pool would not apply to the next statement, which gets another connection; use begin(), or \
+         one connection from acquire()"
+    )))
+}
+
+fn lasting_effect(statements: &[Statement]) -> Option<&'static str> {
+    use TransactionControl::{Commit, Release, Rollback, RollbackTo, Savepoint};
+    // The open savepoints, after `None` for a transaction from `BEGIN`.
+    let (mut open, mut is_query_only) = (Vec::<Option<String>>::new(), false);
+    for Statement { sql, .. } in statements {
+        match TransactionControl::parse(sql) {
+            Some(Commit | Rollback) => open.clear(),
+            Some(Savepoint(name)) => open.push(Some(name)),
+            Some(Release(name)) => open.truncate(position(&open, &name).unwrap_or(usize::MAX)),
+            Some(RollbackTo(name)) => open.truncate(position(&open, &name).map_or(usize::MAX, |at| at + 1)),
+            Some(_) => open.push(None),
+            None if Verb::of(sql) == Verb::Pragma => {
+                let pragma = Pragma::parse(sql).filter(|pragma| pragma.name.eq_ignore_ascii_case("query_only"));
+                is_query_only = pragma.and_then(|pragma| pragma.is_on()).unwrap_or(is_query_only);
+            }
+            None => {}
+        }
+    }
+    match open.first() {
+        Some(Some(_)) => Some("SAVEPOINT"),
+        Some(None) => Some("BEGIN"),
+        None => is_query_only.then_some("PRAGMA query_only"),
+    }
+}
+
+fn position(open: &[Option<String>], savepoint: &str) -> Option<usize> {
+    open.iter().rposition(|name| name.as_ref().is_some_and(|name| name.eq_ignore_ascii_case(savepoint)))
 }

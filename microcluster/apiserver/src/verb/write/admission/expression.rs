@@ -35,7 +35,7 @@ pub(super) struct Scope<'a> {
     pub view: View,
     params: Value,
     authorizer: Value,
-    /// The responses of the authorizer, by the text of the question.
+    /// The responses of the authorizer, by the text of the check.
     answers: HashMap<String, bool>,
     cost_left: u64,
 }
@@ -171,7 +171,7 @@ impl<'a> Scope<'a> {
         Ok(Err(failed(&"too many authorizer checks")))
     }
 
-    /// The result, its cost, and the questions to the authorizer that have no response yet.
+    /// The result, its cost, and the authorizer checks that have no response yet.
     fn run(&self, rule: &Rule, namespace: &Value, limit: u64) -> (Result<Value, EvaluationError>, u64, Vec<Value>) {
         let values = [
             ("object", &self.view.object),

@@ -1,4 +1,5 @@
-//! Warnings about pod specs that are valid, but repeat a variable, a port or a secret.
+//! Warnings about valid objects: pod specs that repeat a variable, a port or a secret, and labels or annotations for
+//! an admission plugin that this server lacks.
 
 use std::collections::{HashMap, HashSet};
 
@@ -49,4 +50,32 @@ pub(crate) fn pod_warnings(resource: &str, object: &Value) -> Vec<String> {
 fn repeated_names(list: &Value) -> impl Iterator<Item = (usize, &str)> {
     let mut seen = HashSet::new();
     items(list).iter().map(|item| text(item, "/name")).enumerate().filter(move |(_, name)| !seen.insert(*name))
+}
+
+/// The warnings for what a request adds to, or changes in, an object of a built-in kind.
+pub(crate) fn plugin_warnings(resource: &str, old: Option<&Value>, new: &Value) -> Vec<String> {
+    let changed = |map: &str, key: &str| {
+        let value = &new["metadata"][map][key];
+        value.as_str().filter(|_| old.is_none_or(|old| old["metadata"][map][key] != *value))
+    };
+    let default_class = |annotation: &str, field: &str| {
+        let warning = || format!("this server ignores the annotation {annotation}; set {field}");
+        (changed("annotations", annotation) == Some("true")).then(warning).into_iter().collect()
+    };
+    match resource {
+        "namespaces" => ["enforce", "audit", "warn"]
+            .into_iter()
+            .map(|mode| format!("pod-security.kubernetes.io/{mode}"))
+            // The level `privileged` needs no warning, because it restricts nothing in Kubernetes either.
+            .filter(|label| changed("labels", label).is_some_and(|level| level != "privileged"))
+            .map(|label| format!("this server ignores the label {label}; check pods with a ValidatingAdmissionPolicy"))
+            .collect(),
+        "storageclasses.storage.k8s.io" => {
+            default_class("storageclass.kubernetes.io/is-default-class", "storageClassName in each claim")
+        }
+        "ingressclasses.networking.k8s.io" => {
+            default_class("ingressclass.kubernetes.io/is-default-class", "ingressClassName in each ingress")
+        }
+        _ => Vec::new(),
+    }
 }
