@@ -65,7 +65,7 @@ impl MemberFile {
         }
         let (mut cause, probe) = (io::Error::last_os_error(), self.path.with_file_name(PROBE));
         if cause.kind() == io::ErrorKind::NotFound {
-            cause = fs::File::create(&probe).and_then(|_| fs::remove_file(&probe)).err().unwrap_or(cause);
+            cause = fs::write(&probe, b"").and_then(|()| fs::remove_file(&probe)).err().unwrap_or(cause);
         }
         self.health.note_os_error(&self.path, cause);
         code
