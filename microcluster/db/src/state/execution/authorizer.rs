@@ -2,6 +2,7 @@
 //! calls the authorizer when it prepares a statement.
 
 mod catalog;
+mod denial;
 mod permissions;
 mod pragmas;
 mod rejected_statements;

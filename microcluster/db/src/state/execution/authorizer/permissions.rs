@@ -27,6 +27,7 @@ use super::catalog::{
     Catalog, FEED_NOTES_SUFFIX, SHADOW_TABLES, covers_whole_schema, feed_of, is_reserved, is_schema_table,
     may_join_implicitly,
 };
+use super::denial::{Denial, require};
 use super::pragmas::{PUBLIC_PRAGMAS, WRITTEN_PRAGMAS, reads_setting};
 use super::schema_changes::DdlChange;
 use super::visible_schema::{VisibleSchema, may_query_schema};
@@ -362,31 +363,4 @@ pub(crate) fn denied_directive(directive: Directive) -> Option<String> {
 
 fn for_admins(subject: &str) -> Denial {
     format!("permission denied: {subject} only for admins")
-}
-
-/// The reason for a denial, for the client.
-pub(super) type Denial = String;
-
-/// Fails unless `permissions` give this `access` to `table`, a name in lower case.
-pub(super) fn require(
-    catalog: &Catalog,
-    permissions: &Permissions,
-    table: &str,
-    access: TableAccess,
-) -> Result<(), Denial> {
-    if catalog.access(permissions, table) >= access {
-        return Ok(());
-    }
-    let needed = match access {
-        TableAccess::None | TableAccess::Read => "read",
-        TableAccess::Write => "write",
-        TableAccess::Schema => "schema",
-    };
-    Err(if is_reserved(permissions, table) {
-        format!("permission denied for {table}: it is not a table of the application")
-    } else if permissions.granted(table) >= access {
-        format!("permission denied for {table}: it is read-only, or exposes a table that you may not read")
-    } else {
-        format!("permission denied for {table}: this needs the {needed} permission")
-    })
 }

@@ -7,7 +7,7 @@
 use rusqlite::Connection;
 
 use super::catalog::{Catalog, CatalogKind, FEED_PREFIX, Object, SHADOW_TABLES, covers_whole_schema, is_reserved};
-use super::permissions::{Denial, require};
+use super::denial::{Denial, require};
 use crate::entry::{Permissions, TableAccess};
 use crate::sql::{identifier, words};
 
