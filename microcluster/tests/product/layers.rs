@@ -286,7 +286,7 @@ fn no_layer_of_the_cluster_uses_one_above_it() {
 #[test]
 fn siblings_form_no_import_cycle() {
     let mut directories: BTreeMap<String, BTreeMap<String, BTreeSet<String>>> = BTreeMap::new();
-    for source in ["src", "db/src", "apiserver/src"] {
+    for source in ["src", "db/src", "apiserver/src", "../microclusterd/src"] {
         for (module, used) in imports(source) {
             for depth in 1..module.len() {
                 let siblings = used.iter().filter_map(|path| path.strip_prefix(&module[..depth])?.first());
