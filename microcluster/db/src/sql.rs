@@ -1,5 +1,6 @@
 //! Lexical analysis of SQL: verbs, names and directives. The tokenizer and the splitter are in the client crate.
 
+mod anonymous_parameters;
 mod control;
 mod directives;
 mod mistakes;
@@ -11,6 +12,7 @@ mod setting;
 mod shape;
 mod verb;
 
+pub(crate) use anonymous_parameters::compile_anonymous;
 pub use control::TransactionControl;
 pub use directives::Pragma;
 pub(crate) use directives::{Directive, UNCHECKED};

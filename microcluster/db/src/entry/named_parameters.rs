@@ -16,8 +16,6 @@ use super::value::Value;
 ///
 /// Closures can also use `rusqlite::named_params!`. Async handlers and hooks cannot, because it is not `Send`.
 ///
-/// SQLite compares each name with all earlier ones when it compiles a statement. For thousands of parameters, use `?`.
-///
 /// ```
 /// # mod microcluster { pub use microcluster_db as db; }
 /// use microcluster::db::{Database, Error, Named};

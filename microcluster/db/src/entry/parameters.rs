@@ -190,13 +190,21 @@ tuple!(A, B, C, D, E, F, G, H);
 
 /// The name of each parameter of a statement, in SQLite's order; `None` for a parameter without a name.
 pub(crate) fn places(sql: &str) -> Vec<Option<&str>> {
+    spellings(sql).into_iter().map(|spelling| spelling.filter(|name| !name.starts_with('?'))).collect()
+}
+
+/// Like [`places`], but as in SQLite, `?3` is also a name.
+pub(super) fn spellings(sql: &str) -> Vec<Option<&str>> {
     let mut places: Vec<Option<&str>> = Vec::new();
     let mut names = HashSet::new();
     for (_, token) in tokens(sql) {
         match token.as_bytes() {
             [b'?', ..] => match token[1..].parse::<usize>() {
-                Ok(number) if number > places.len() && number <= PARAMETERS_MAX => places.resize(number, None),
-                // The number has a place already, or is too large for SQLite.
+                Ok(number @ 1..=PARAMETERS_MAX) => {
+                    places.resize(number.max(places.len()), None);
+                    places[number - 1].get_or_insert(token);
+                }
+                // SQLite rejects the number.
                 Ok(_) => {}
                 Err(_) => places.push(None),
             },

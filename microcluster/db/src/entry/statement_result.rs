@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use super::parameters::spellings;
 use super::spool::Spool;
 use super::statement::QueryResult;
 use super::value::Value;
+use crate::sql::tokens;
 use crate::support::internal_handle::AsInternal;
 
 /// The result of one statement of a [`Session`](crate::Session).
@@ -82,13 +84,48 @@ impl Column {
 }
 
 impl Description {
-    pub(crate) fn of(statement: &rusqlite::Statement<'_>) -> Description {
-        let name = |number| statement.parameter_name(number).map(str::to_owned);
+    /// Describes the statement that was compiled from `sql`.
+    pub(crate) fn of(statement: &rusqlite::Statement<'_>, sql: &str) -> Description {
         Description {
-            parameters: (1..=statement.parameter_count()).map(name).collect(),
+            parameters: parameter_names(statement, sql).into_iter().map(|name| name.map(str::to_owned)).collect(),
             columns: Column::all_of(statement),
             is_read_only: statement.readonly(),
             is_explain: statement.is_explain() != 0,
+        }
+    }
+}
+
+/// Takes the names from the text, because SQLite searches all of them for each one, and may not have got them.
+fn parameter_names<'a>(statement: &'a rusqlite::Statement<'_>, sql: &'a str) -> Vec<Option<&'a str>> {
+    let count = statement.parameter_count();
+    // The tokenizer does not know SQLite's undocumented `#name`.
+    if count == 0 || sql.contains('#') && tokens(sql).any(|(_, token)| token == "#") {
+        return (1..=count).map(|place| statement.parameter_name(place)).collect();
+    }
+    let mut names = spellings(sql);
+    names.resize(count, None);
+    names
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sql::prepare_one;
+
+    #[test]
+    fn a_description_has_the_parameter_names_that_sqlite_gives_the_original_text() {
+        let connection = rusqlite::Connection::open_in_memory().unwrap();
+        let many: String = (0..1_000).map(|number| format!(", (:p{number})")).collect();
+        for sql in [
+            "SELECT ':a'",
+            "SELECT :a, ?1, ?, ?2, ?05, ?5, ?4, @größe, :a, $b::c(d), '#'",
+            "SELECT #a, ?3, :b",
+            &format!("VALUES (?2){many}"),
+        ] {
+            let plain = connection.prepare(sql).unwrap();
+            let name = |place| plain.parameter_name(place).map(str::to_owned);
+            let expected: Vec<_> = (1..=plain.parameter_count()).map(name).collect();
+            assert_eq!(Description::of(&prepare_one(&connection, sql).unwrap(), sql).parameters, expected, "{sql}");
         }
     }
 }

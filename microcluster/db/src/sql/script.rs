@@ -5,7 +5,7 @@
 use rusqlite::fallible_iterator::FallibleIterator;
 use rusqlite::{CachedStatement, Connection, Error, Statement, ffi};
 
-use super::tokens;
+use super::{compile_anonymous, tokens};
 
 /// With this many semicolons, [`expect_one`] itself counts the statements of a text.
 const SEMICOLONS_MAX: usize = 64;
@@ -115,10 +115,11 @@ impl Script {
     }
 }
 
-/// Compiles a text of one statement, or takes the statement from the cache of `connection`.
+/// Compiles a text of one statement, or takes the statement from the cache of `connection`. Bind its parameters by
+/// position, because they may have lost their names.
 pub(crate) fn prepare_one<'c>(connection: &'c Connection, sql: &str) -> rusqlite::Result<CachedStatement<'c>> {
     expect_one(connection, sql)?;
-    connection.prepare_cached(sql)
+    compile_anonymous(sql, |sql| connection.prepare_cached(sql))
 }
 
 /// Whether [`prepare_one`] has failed with `error` only because `sql` has no statement, but for example a comment. Some

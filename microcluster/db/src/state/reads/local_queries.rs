@@ -67,7 +67,10 @@ pub(crate) fn describe(
     sql: &str,
 ) -> Result<Description, Error> {
     reader.as_writer(Scope::User);
-    reader.restricted(permissions, sql, |sql| Ok(Description::of(&*prepare_one(reader.connection(), sql)?)))
+    reader.restricted(permissions, sql, |sql| {
+        // The statement cache trims the text.
+        Ok(Description::of(&*prepare_one(reader.connection(), sql)?, sql.trim()))
+    })
 }
 
 /// Runs a compiled query. The inner error says that its rows are too large.

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use super::{Collected, Executor, Footprint, Stop};
 use crate::entry::{AccessedTables, Body, Description, Error, Permissions, QueryResult, Scope, Seed, Statement};
-use crate::sql::{Directive, Script, Verb, expect_one, prepare_one, tokens};
+use crate::sql::{Directive, Script, Verb, compile_anonymous, expect_one, prepare_one, tokens};
 use crate::state::execution::authorizer::{Mode, SEQUENCES};
 use crate::state::execution::determinism::Hazard;
 use crate::state::execution::replay::Rules;
@@ -295,8 +295,8 @@ impl Executor {
         let prepared = self
             .begin_restricted_statement()
             .and_then(|()| expect_one(&self.connection, sql))
-            .and_then(|()| self.connection.prepare(sql))
-            .map(|prepared| Description::of(&prepared));
+            .and_then(|()| compile_anonymous(sql, |sql| self.connection.prepare(sql)))
+            .map(|prepared| Description::of(&prepared, sql));
         let (touched, asks_for_connection_state) =
             (self.guard.take_touched(), self.guard.take_asks_for_connection_state());
         let is_directive = self.guard.take_directive().is_some();
