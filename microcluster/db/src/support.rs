@@ -13,6 +13,7 @@ pub(crate) mod files;
 pub mod fuzz;
 pub(crate) mod internal_handle;
 pub mod latencies;
+pub mod malloc_arenas;
 pub mod memory_budget;
 pub mod mistakes;
 pub mod opaque;
