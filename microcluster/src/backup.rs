@@ -54,6 +54,7 @@ pub use file_version::FileVersion;
 pub(crate) use hashing::HashOn;
 pub use import::copy_sqlite_file;
 pub(crate) use import::{Import, PendingRestore};
+pub(crate) use import_watch::watch_imported_file;
 pub(crate) use last_restore::record_restore;
 pub use offline_check::{BackupError, ValidatedBackup, check_backup, describe_backup, validate_backup};
 pub(crate) use restore::{CredentialTable, Credentials, Restores, restore, restore_replaced};

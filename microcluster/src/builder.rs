@@ -18,15 +18,16 @@ use std::time::Duration;
 
 use tokio::signal::unix::SignalKind;
 
+use crate::application::Application;
 #[cfg(feature = "s3")]
 use crate::backup::{BackupBucket, Shipping};
 use crate::changes::History;
 use crate::config::{BackupSchedule, Settings};
-use crate::daemon::Application;
 use crate::db::{Counter, LogEntries};
 #[cfg(doc)]
 use crate::hooks::Hooks;
 use crate::module::Module;
+use crate::modules;
 
 /// Shortest time between two heartbeats.
 const HEARTBEAT_INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -69,7 +70,7 @@ impl Daemon {
     /// Returns a builder for a daemon with this state directory. The directory is created at startup if it is missing.
     /// Only one daemon can use it at a time.
     pub fn builder(state_dir: impl Into<PathBuf>) -> Builder {
-        Builder { application: Application::new(Settings::new(state_dir.into())) }
+        Builder { application: Application::new(Settings::new(state_dir.into()), modules::built_in()) }
     }
 }
 
@@ -112,7 +113,7 @@ impl Builder {
     /// cluster spreads its voters across domains. This applies when the daemon bootstraps or joins, unless that request
     /// names another domain. Default: 0, no domain.
     pub fn failure_domain(mut self, domain: u64) -> Self {
-        self.application.failure_domain = domain;
+        self.application.settings.failure_domain = domain;
         self
     }
 
@@ -158,10 +159,8 @@ impl Builder {
 impl Builder {
     /// Runs a [`History`]: a change log table that the application writes itself. Each member reads the changes for its
     /// subscribers, and the leader deletes old ones.
-    pub fn history<T: Send + Sync + 'static>(mut self, history: &History<T>) -> Self {
-        self.application.histories.add(history);
-        self.application.counters.push(history.counter());
-        self
+    pub fn history<T: Send + Sync + 'static>(self, history: &History<T>) -> Self {
+        self.with_root(|root| root.history(history))
     }
 }
 
@@ -183,16 +182,16 @@ impl Builder {
     #[cfg(feature = "s3")]
     #[doc(alias("pitr", "s3"))]
     pub fn backups_to(mut self, bucket: BackupBucket, schedule: BackupSchedule) -> Self {
-        self.application.settings.rejected.extend(bucket.missing_choice());
+        self.application.root.rejected_settings.extend(bucket.missing_choice());
+        self.application.settings.ships_log = true;
         self.application.optional.shipping = Some(Arc::new(Shipping::new(bucket, schedule)));
         self
     }
 
     /// Registers a sequence whose numbers must never be reused, even after a restore from a backup. See [`Counter`].
     /// Feeds and histories do not need this.
-    pub fn counter(mut self, counter: Counter) -> Self {
-        self.application.counters.push(counter);
-        self
+    pub fn counter(self, counter: Counter) -> Self {
+        self.with_root(|root| root.counter(counter))
     }
 }
 
@@ -235,7 +234,7 @@ impl Builder {
     /// A second signal, other than PWR, makes the process exit immediately. Startup fails if a signal cannot be
     /// handled, such as KILL.
     pub fn stop_signals(mut self, signals: impl IntoIterator<Item = SignalKind>) -> Self {
-        self.application.stop_signals = signals.into_iter().collect();
+        self.application.stop_signals = Some(signals.into_iter().collect());
         self
     }
 
@@ -244,7 +243,7 @@ impl Builder {
     /// if the unit has `WatchdogSec=`. It sends `STOPPING=1` when it shuts down, so the process must then exit. Omit
     /// this if the application notifies systemd itself, or outlives its daemon.
     pub fn notify_systemd(mut self) -> Self {
-        self.application.notifies_systemd = true;
+        self.application.settings.notifies_systemd = true;
         self
     }
 }
@@ -254,7 +253,7 @@ impl Builder {
     /// Sets whether a removed member runs `on_stop` before it leaves the cluster and `on_start` afterwards, as if the
     /// daemon had restarted. Use this if the application starts its services in `on_start`. Default: `false`.
     pub fn restart_hooks(mut self, restart: bool) -> Self {
-        self.application.restart_hooks = restart;
+        self.application.settings.restart_hooks = restart;
         self
     }
 
@@ -296,7 +295,13 @@ impl Builder {
     ///
     /// The tables remain until an application schema migration drops them. Keep this call in later releases.
     pub fn without_module(mut self, name: impl Into<String>) -> Self {
-        self.application.given_up.push(name.into());
+        self.application.dropped_modules.push(name.into());
+        self
+    }
+
+    /// Calls a method of the module that holds the application's own parts.
+    fn with_root(mut self, add: impl FnOnce(Module) -> Module) -> Self {
+        self.application.root = add(self.application.root);
         self
     }
 }

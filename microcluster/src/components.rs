@@ -1,8 +1,8 @@
-//! The components that live as long as the daemon. `daemon/start.rs` builds them, and
-//! `State::components` hands them out. Those that live as long as a membership are fields of `Node`.
+//! The components that live as long as the daemon, which `State::components` hands out. Those that live as long as a
+//! membership are fields of `Node`.
 //!
-//! This is the only module that names types of higher layers. It has no logic, and `tests/product/layers.rs` checks
-//! that no module reads a field of a layer above its own.
+//! This is the only module that names types of higher layers. It only constructs them, and `tests/product/layers.rs`
+//! checks that no module reads a field of a layer above its own.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,11 +11,16 @@ use crate::api::{
     Authenticator, Description, Executions, ForwardedClients, HeldSessions, KeyedRoutes, OtherListeners,
     RunningHandlers,
 };
-use crate::backup::{Backups, FileVersion, Restores, Shipping};
+use crate::application::Application;
+use crate::backup::{Backups, Credentials, FileVersion, Import, Restores, Shipping};
+use crate::changes::{Feed, Histories};
 use crate::cluster::ModuleTables;
+use crate::db::{Counter, ModuleSchemas, SchemaUpdate};
 use crate::diagnosis::ProblemMetric;
-use crate::jobs::{JobProgress, MemberJobs};
+use crate::extension::Described;
+use crate::jobs::{Job, JobProgress, MemberJobs};
 use crate::listener::Proxies;
+use crate::module::SystemParts;
 use crate::oidc::Issuers;
 use crate::presence::RecentHeartbeats;
 use crate::readiness::Health;
@@ -28,6 +33,20 @@ pub(crate) struct Components {
     pub supervisor: Supervisor,
     /// The Tokio runtimes, which keep Raft and the health checks apart from the application's handlers.
     pub runtimes: Runtimes,
+    /// What the built-in modules have registered.
+    pub system: SystemParts,
+
+    /// The application's schema migrations, oldest first.
+    pub schema: Vec<SchemaUpdate>,
+    pub module_schemas: ModuleSchemas,
+    /// The tables whose rows stay with the cluster in a restore.
+    pub credential_tables: Vec<String>,
+    /// The counters whose values must not be reissued after a restore or a recovery.
+    pub counters: Vec<Counter>,
+    /// The feeds, by name.
+    pub feeds: Vec<(String, Feed)>,
+    /// The histories of tables that the application and its modules write themselves.
+    pub histories: Histories,
 
     /// The load balancers whose PROXY protocol headers are trusted.
     pub proxies: Arc<Proxies>,
@@ -50,7 +69,9 @@ pub(crate) struct Components {
     /// Tells a caller on the control socket which listener serves a route that the socket lacks.
     pub other_listeners: OtherListeners,
 
-    /// The jobs that this member runs for the cluster.
+    /// The jobs that one member runs at a time.
+    pub runner_jobs: Vec<Job>,
+    /// Those of them that are running on this member.
     pub job_progress: Arc<JobProgress>,
     /// The member jobs, member tasks and caches, which run on every member.
     pub member_jobs: MemberJobs,
@@ -83,6 +104,8 @@ pub(crate) struct OptionalComponents {
     /// Whether the application means its authenticator to grant built-in groups.
     pub grants_built_in_groups: bool,
     pub shipping: Option<Arc<Shipping>>,
+    /// The file that a bootstrap imports.
+    pub import: Option<Import>,
     /// Finds the schema version of a restored file.
     pub file_version: Option<FileVersion>,
     pub log_levels: Option<LogLevels>,
@@ -95,34 +118,66 @@ impl fmt::Debug for OptionalComponents {
     }
 }
 
-#[cfg(test)]
 impl Components {
-    /// The components of a daemon without an application, on the current runtime.
-    pub fn for_test() -> Components {
+    /// Creates the components of a validated application with these servers.
+    pub fn new(
+        application: &Application,
+        servers: &Described,
+        supervisor: Supervisor,
+        runtimes: Runtimes,
+        proxies: Arc<Proxies>,
+        health: Health,
+    ) -> Components {
+        let Application { settings, root, module_schemas, .. } = application;
+        let tables = application.credential_tables.clone();
+        let credential_tables: Vec<String> = tables.iter().map(|table| table.name.clone()).collect();
+        let credentials = Credentials { tables, access_queries: root.access_queries.clone() };
+        let (member_jobs, runner_jobs) = MemberJobs::split_off(root.jobs.clone());
+        let presence_groups = runner_jobs.iter().filter_map(Job::presence_group).map(str::to_owned);
+        let additional_routes = servers.additional.iter().map(|server| (&server.name, &server.routes[..]));
         Components {
-            supervisor: Supervisor::default(),
-            runtimes: Runtimes::current(),
-            proxies: Arc::default(),
-            issuers: None,
-            module_tables: ModuleTables::default(),
+            supervisor,
+            runtimes,
+            system: root.system.clone(),
+            schema: root.schema.clone(),
+            module_schemas: module_schemas.clone(),
+            module_tables: ModuleTables::new(settings.modules.keys(), module_schemas, &credential_tables),
+            credential_tables,
+            counters: root.counters.clone(),
+            feeds: root.feeds.clone(),
+            histories: root.histories.clone(),
+            proxies,
+            // The type is public, so applications and modules can also set and read it as a shared value.
+            issuers: root.values.find(),
             sql_sessions: Arc::default(),
-            openapi: Description::new(&[]),
-            keyed_routes: KeyedRoutes::default(),
+            openapi: Description::new(&servers.core),
+            keyed_routes: KeyedRoutes::new(&servers.core),
             running_handlers: RunningHandlers::default(),
             executions: Executions::default(),
             forwarded_clients: ForwardedClients::default(),
-            other_listeners: OtherListeners::new(&[], std::iter::empty()),
-            job_progress: Arc::default(),
-            member_jobs: MemberJobs::default(),
-            heartbeats: Arc::new(RecentHeartbeats::new(std::iter::empty())),
+            other_listeners: OtherListeners::new(&servers.core, additional_routes),
+            job_progress: Arc::new(JobProgress::new(&runner_jobs)),
+            heartbeats: Arc::new(RecentHeartbeats::new(presence_groups)),
+            runner_jobs,
+            member_jobs,
             backups: Backups::default(),
-            restores: Arc::new(Restores::new(Vec::new(), crate::backup::Credentials::default())),
+            restores: Arc::new(Restores::new(root.counters.clone(), credentials)),
             pending_rebuild: PendingRebuild::default(),
-            health: Arc::default(),
+            health: Arc::new(health),
             problem_metric: Arc::default(),
-            measurements: Measurements::default(),
-            optional: OptionalComponents::default(),
-            application_values: SharedValues::default(),
+            measurements: Measurements(root.measurements.clone()),
+            optional: application.optional.clone(),
+            application_values: root.values.clone(),
         }
+    }
+
+    /// The components of a daemon without an application, on the current runtime.
+    #[cfg(test)]
+    #[allow(clippy::expect_used)]
+    pub fn for_test() -> Components {
+        let application = Application::new(crate::config::Settings::default(), crate::modules::built_in());
+        let servers = crate::extension::check(&[], None).expect("no servers are valid");
+        let (supervisor, runtimes) = (Supervisor::default(), Runtimes::current());
+        Components::new(&application, &servers, supervisor, runtimes, Arc::default(), Health::default())
     }
 }

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use microcluster_client::{Address, DaemonConfig, HostAddress, Name, Secret, ServerConfig};
+use microcluster_db::WriteTimeouts;
 use serde::{Deserialize, Serialize};
 
 use crate::yaml;
@@ -139,6 +140,17 @@ pub(crate) struct Settings {
     pub modules: BTreeMap<String, Option<u64>>,
     /// The backups that this member makes by itself.
     pub backups: Option<BackupSchedule>,
+    /// Whether the application has configured an S3 bucket.
+    pub ships_log: bool,
+    /// A bootstrap restores its file after `post_bootstrap` instead of before it.
+    pub restores_last: bool,
+    /// Whether a removed member runs `on_stop` and `on_start`.
+    pub restart_hooks: bool,
+    /// The default failure domain, used if the bootstrap or join names none.
+    pub failure_domain: u64,
+    /// Whether the daemon reports to systemd for the whole process.
+    pub notifies_systemd: bool,
+    pub write_timeouts: WriteTimeouts,
     /// This member's values of the application's settings that must be equal on all members.
     pub uniform: BTreeMap<String, String>,
     /// Why settings were rejected. See `Builder::reject_setting`.

@@ -2,8 +2,6 @@
 
 mod address_change;
 mod after_conversion;
-mod application;
-mod application_parts;
 mod auto_init;
 mod bootstrap;
 mod crash_recovery;
@@ -13,14 +11,13 @@ mod hedged_calls;
 mod identity_check;
 mod join;
 mod member_tasks;
-mod modules;
 mod outdated_member;
 mod pem_files;
 mod phases;
 mod pre_init_listener;
 mod previous_daemon;
 mod rebuild;
-mod registration;
+pub(crate) mod registration;
 mod reset;
 mod second_cluster_guard;
 mod server_certificate;
@@ -44,22 +41,22 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, Span};
 
-use self::application_parts::ApplicationParts;
 use self::member_tasks::RunningMember;
 use self::pre_init_listener::PreInit;
 use self::second_cluster_guard::PreviousCluster;
 use self::servers::Servers;
 use self::signals::{SecondSignal, Signal, Signals};
+use crate::api::Route;
+use crate::application::Application;
 use crate::cluster::{HookError, TooOld};
 use crate::error::{Chain, Fatal};
-use crate::hooks::Event;
+use crate::hooks::{Event, Runner};
 use crate::listener::Listener;
 use crate::logging::tell_without_log;
 use crate::runtimes::ReservedThreads;
 use crate::state::{Command, InitError, InitRequest, InitialRestore, Lifecycle, State};
 use crate::tasks::Tasks;
 
-pub(crate) use application::Application;
 pub use error::{RunError, StartError};
 
 /// The maximum number of commands that wait for the main loop.
@@ -118,7 +115,7 @@ impl Handle {
 
 /// Runs a daemon until a signal or its control API stops it.
 pub(crate) fn run(mut application: Application) -> BoxFuture<'static, Result<(), RunError>> {
-    application.notifies_systemd = true;
+    application.settings.notifies_systemd = true;
     Box::pin(run_until_ended(application))
 }
 
@@ -126,7 +123,7 @@ pub(crate) fn run(mut application: Application) -> BoxFuture<'static, Result<(),
 pub(crate) fn start(application: Application) -> BoxFuture<'static, Result<Handle, StartError>> {
     // Boxed, like `run`: otherwise the crate of every application would compile the whole daemon again.
     Box::pin(async move {
-        let notifies_systemd = application.notifies_systemd;
+        let notifies_systemd = application.settings.notifies_systemd;
         let handle = start::start(application).await?;
         if notifies_systemd {
             systemd::ready(&handle.state);
@@ -183,8 +180,9 @@ async fn migration_failure(state: &State) -> String {
 
 async fn run_until_ended(application: Application) -> Result<(), RunError> {
     let failed = |source| StartError::File { action: "wait for", path: "signals".into(), source };
-    let mut signals = Signals::new(&application.stop_signals).map_err(failed)?;
-    let _second = SecondSignal::new(&application.stop_signals).map_err(failed)?;
+    let stop_signals = application.stop_signals.clone().unwrap_or_else(signals::default_stop_signals);
+    let mut signals = Signals::new(&stop_signals).map_err(failed)?;
+    let _second = SecondSignal::new(&stop_signals).map_err(failed)?;
     let mut handle = tokio::select! {
         started = start(application) => started?,
         signal = signals.next_end() => {
@@ -248,7 +246,9 @@ struct CoreShared {
     /// Set during a rebuild, in which the database is allowed to stop.
     is_rebuilding: AtomicBool,
     previous_cluster: Arc<PreviousCluster>,
-    application: ApplicationParts,
+    /// The application's routes in addition to the Core API.
+    routes: Vec<Route>,
+    hooks: Runner,
     control: mpsc::Sender<TaskMessage>,
 }
 
@@ -261,7 +261,7 @@ impl Core {
         };
         let state = self.shared.state.clone();
         let asked_to_stop = CancellationToken::new();
-        let notifies_systemd = self.shared.application.notifies_systemd;
+        let notifies_systemd = self.shared.state.settings().notifies_systemd;
         let mut delay = Box::pin(shutdown_delay::run(state, asked_to_stop.clone(), notifies_systemd));
         let ended = loop {
             tokio::select! {
@@ -352,7 +352,7 @@ impl CoreShared {
                 () = shared.state.stopping().cancelled() => return,
                 () = shared.state.has_settled() => {}
             }
-            match shared.application.hooks.run(&shared.state, None, Event::OnStart).await {
+            match shared.hooks.run(&shared.state, None, Event::OnStart).await {
                 Ok(()) => shared.state.set_started(),
                 Err(HookError::Stopped { .. }) => {}
                 Err(e) => shared.give_up(Fatal::new("the application's hook on_start failed").caused_by(e)).await,

@@ -149,6 +149,7 @@ mod readiness;
 
 // L4
 mod api;
+mod application;
 mod backup;
 mod extension;
 mod module;
@@ -159,6 +160,7 @@ mod app;
 mod builder;
 mod daemon;
 mod listener;
+mod modules;
 #[cfg(feature = "test-util")]
 pub mod testing;
 /// In-process clusters for an application's tests.

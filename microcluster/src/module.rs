@@ -1,6 +1,7 @@
 //! Modules: named bundles of tables, servers, feeds, jobs, hooks and shared values, typically provided by a library.
 
 mod jobs;
+mod system;
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -17,6 +18,8 @@ use crate::jobs::Job;
 use crate::metrics::Metrics;
 use crate::readiness::Check;
 use crate::state::{Measurement, SharedValues, State, UserCleanup};
+
+pub(crate) use system::{NodeContext, Start, SystemParts};
 
 /// A reusable component of a daemon with its own schema, such as a library shared by several applications. Add it with
 /// [`Builder::module`](crate::Builder::module).
@@ -70,6 +73,7 @@ pub struct Module {
     pub(crate) checks: Vec<Check>,
     pub(crate) pem_files: Vec<PathBuf>,
     pub(crate) measurements: Vec<Measurement>,
+    pub(crate) system: SystemParts,
 }
 
 impl Module {
@@ -94,6 +98,7 @@ impl Module {
             checks: Vec::new(),
             pem_files: Vec::new(),
             measurements: Vec::new(),
+            system: SystemParts::default(),
         }
     }
 

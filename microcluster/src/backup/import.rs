@@ -3,7 +3,6 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use microcluster_client::{RestoreOptions, RestoreReport};
 use percent_encoding::percent_decode_str;
@@ -15,12 +14,11 @@ use tokio::sync::oneshot;
 use super::checksummed_archive::ArchiveError;
 use super::early_unpack::Source;
 use super::file_version::FileVersion;
-use super::import_watch::{note_import, watch_imported_file};
+use super::import_watch::note_import;
 use super::restore::{RestoreError, Takeover, Versioning, restore, restore_file};
 use super::restore_source::SourceError;
 use crate::cluster::Node;
 use crate::state::{InitError, InitialRestore, State};
-use crate::supervisor::Task;
 use crate::tasks::blocking;
 
 /// The file that a new cluster starts with.
@@ -33,7 +31,7 @@ pub(crate) struct Import {
 impl Import {
     /// Fails if the file does not exist. After any other error, [`Import::run`] reports the cause.
     pub async fn check_exists(&self) -> Result<(), InitError> {
-        let Ok(file) = path_of(&self.file) else { return Ok(()) };
+        let Ok(file) = self.path() else { return Ok(()) };
         if tokio::fs::try_exists(&file).await.unwrap_or(true) {
             return Ok(());
         }
@@ -42,16 +40,14 @@ impl Import {
         Err(InitError::Import { path: file.display().to_string(), reason: reason.to_owned() })
     }
 
-    /// Warns of changes to the file until the daemon stops.
-    pub async fn watch(self, state: State, task: Arc<Task>) {
-        if let Ok(file) = path_of(&self.file) {
-            watch_imported_file(state, file, &task).await;
-        }
+    /// The path of the file, which the application may have named by a URI.
+    pub(super) fn path(&self) -> rusqlite::Result<PathBuf> {
+        path_of(&self.file)
     }
 
     /// Restores the file, and waits for its missing migrations.
     pub async fn run(&self, state: &State, node: &Node) -> Result<(), RestoreError> {
-        let from = path_of(&self.file).map_err(RestoreError::Copy)?;
+        let from = self.path().map_err(RestoreError::Copy)?;
         let file = from.display().to_string();
         note_import(state, &from).await;
         let copy = move |to: &Path| copy_sqlite_file(&from, to).map(|()| None).map_err(RestoreError::Copy);

@@ -3,6 +3,7 @@
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::state::State;
@@ -16,8 +17,11 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Watches the file on every member: on one that has joined, a library would create it.
-pub(super) async fn watch_imported_file(state: State, file: PathBuf, task: &Task) {
-    task.repeat(ImportWatch { state, file, is_unchanged: true }).await;
+pub(crate) async fn watch_imported_file(state: State, task: Arc<Task>) {
+    let Some(import) = &state.components().optional.import else { return };
+    if let Ok(file) = import.path() {
+        task.repeat(ImportWatch { state, file, is_unchanged: true }).await;
+    }
 }
 
 struct ImportWatch {

@@ -143,14 +143,6 @@ impl Restores {
     pub fn new(counters: Vec<Counter>, credentials: Credentials) -> Restores {
         Restores { counters, credentials: Arc::new(credentials), running: Mutex::default() }
     }
-
-    pub fn counters(&self) -> Vec<Counter> {
-        self.counters.clone()
-    }
-
-    pub fn credential_tables(&self) -> Vec<String> {
-        self.credentials.table_names()
-    }
 }
 
 /// Replaces the application's tables on all members with those in `source`: a backup, an SQLite file, or an SQL

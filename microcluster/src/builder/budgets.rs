@@ -37,7 +37,7 @@ impl Builder {
 
     /// Sets the deadlines of the writes and transactions that start on this member.
     pub fn write_timeouts(mut self, timeouts: crate::db::WriteTimeouts) -> Self {
-        self.application.write_timeouts = timeouts;
+        self.application.settings.write_timeouts = timeouts;
         self
     }
 

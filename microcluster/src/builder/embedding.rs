@@ -81,7 +81,7 @@ impl Builder {
     /// bootstraps from a backup, or is already a member does not read the file. Every member logs a warning if the file
     /// changes later.
     pub fn import(mut self, file: impl Into<PathBuf>, version: impl Into<FileVersion>) -> Self {
-        self.application.import = Some(Import { file: file.into(), version: version.into() });
+        self.application.optional.import = Some(Import { file: file.into(), version: version.into() });
         self
     }
 
@@ -90,7 +90,7 @@ impl Builder {
     /// are kept. Default: `true`. With `false`, the hook sees empty tables, which the restore then replaces; that suits
     /// a hook that only seeds a new cluster.
     pub fn restore_before_post_bootstrap(mut self, before: bool) -> Self {
-        self.application.restores_last = !before;
+        self.application.settings.restores_last = !before;
         self
     }
 

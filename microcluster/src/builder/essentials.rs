@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::Builder;
 use crate::changes::Feed;
 use crate::daemon::{self, Handle, RunError, StartError};
-use crate::db::{Internal, SchemaUpdate};
+use crate::db::SchemaUpdate;
 use crate::extension::Server;
 use crate::hooks::Hooks;
 
@@ -22,34 +22,28 @@ impl Builder {
     /// Call this only once; otherwise startup fails. With two lists, adding a migration to the first would renumber the
     /// second.
     #[doc(alias("migrations", "migrate"))]
-    pub fn schema<S: Into<SchemaUpdate>>(mut self, updates: impl IntoIterator<Item = S>) -> Self {
-        self.application.note_list("schema");
-        self.application.schema = Internal::numbered(updates.into_iter().map(Into::into).collect());
-        self.application.settings.schema_external_version = self.application.schema.len() as u64;
-        self
+    pub fn schema<S: Into<SchemaUpdate>>(self, updates: impl IntoIterator<Item = S>) -> Self {
+        self.with_root(|root| root.schema(updates))
     }
 
     /// Adds a server, created with [`Server::core_api`](crate::Server::core_api) or
     /// [`Server::listen`](crate::Server::listen). Its name follows the rules for member names: dot-separated labels of
     /// letters, digits and hyphens. If servers conflict, startup fails before any listener opens.
-    pub fn server(mut self, name: impl Into<String>, server: impl Into<Server>) -> Self {
-        self.application.servers.push((name.into(), server.into()));
-        self
+    pub fn server(self, name: impl Into<String>, server: impl Into<Server>) -> Self {
+        self.with_root(|root| root.server(name, server))
     }
 
     /// Adds lifecycle [`Hooks`], which run when the daemon or its cluster changes. If this is called several times, the
     /// hooks for an event run sequentially.
-    pub fn hooks(mut self, hooks: impl Hooks) -> Self {
-        self.application.hooks.add(hooks);
-        self
+    pub fn hooks(self, hooks: impl Hooks) -> Self {
+        self.with_root(|root| root.hooks(hooks))
     }
 
     /// Shares a value with all handlers, which extract it as [`Shared`](crate::Shared), and with hooks, which call
     /// [`State::shared`](crate::State::shared). Values are keyed by type, so a second value of the same type replaces
     /// the first.
-    pub fn shared<T: Send + Sync + 'static>(mut self, value: Arc<T>) -> Self {
-        self.application.values.insert(value);
-        self
+    pub fn shared<T: Send + Sync + 'static>(self, value: Arc<T>) -> Self {
+        self.with_root(|root| root.shared(value))
     }
 
     /// Sets the application version that the API reports. Default: the version of this crate.
@@ -65,9 +59,8 @@ impl Builder {
     /// Startup fails if a feed cannot track one of its tables. Adding a table to a feed, or removing one, takes effect
     /// with the next schema migration.
     #[doc(alias("cdc", "change_data_capture"))]
-    pub fn feed(mut self, name: impl Into<String>, feed: impl Into<Feed>) -> Self {
-        self.application.feeds.push((name.into(), feed.into()));
-        self
+    pub fn feed(self, name: impl Into<String>, feed: impl Into<Feed>) -> Self {
+        self.with_root(|root| root.feed(name, feed))
     }
 
     /// Sets whether a member that has missed [`Hooks::on_new_member`] or [`Hooks::post_remove`] runs it later, because
@@ -80,7 +73,7 @@ impl Builder {
     /// [`State::known_members`](crate::State::known_members) in `post_bootstrap`, `post_join` or `on_start`, without
     /// calls. A late call runs after `on_start`. If it fails, it is retried with backoff and shows in the status.
     pub fn reconcile_hooks(mut self, reconcile: bool) -> Self {
-        self.application.hooks.reconciles = Some(reconcile);
+        self.application.root.hooks.reconciles = Some(reconcile);
         self
     }
 

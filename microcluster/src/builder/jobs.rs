@@ -4,8 +4,6 @@ use std::time::Duration;
 
 use super::Builder;
 use crate::error::Result;
-use crate::jobs::{Job, JobKind, cache_job};
-use crate::presence::absence_job;
 use crate::state::State;
 
 /// # Background work
@@ -48,7 +46,7 @@ impl Builder {
         F: Fn(State) -> R + Send + Sync + 'static,
         R: Future<Output = Result<()>> + Send + 'static,
     {
-        self.add_job(Job::new(name, JobKind::Interval(interval), work))
+        self.with_root(|root| root.job(name, interval, work))
     }
 
     /// Adds a periodic job whose last success the cluster stores, so that a failover or restart does not repeat it.
@@ -80,7 +78,7 @@ impl Builder {
         F: Fn(State) -> R + Send + Sync + 'static,
         R: Future<Output = Result<()>> + Send + 'static,
     {
-        self.add_job(Job::new(name, JobKind::Persistent(interval), work))
+        self.with_root(|root| root.persistent_job(name, interval, work))
     }
 
     /// Adds a long-running task, which runs on one member for as long as that member is the job runner.
@@ -109,7 +107,7 @@ impl Builder {
         F: Fn(State) -> R + Send + Sync + 'static,
         R: Future<Output = Result<()>> + Send + 'static,
     {
-        self.add_job(Job::new(name, JobKind::Continuous, work))
+        self.with_root(|root| root.leader_task(name, work))
     }
 
     /// Adds a job that runs on every member, to keep its machine in step with the database.
@@ -155,7 +153,7 @@ impl Builder {
         F: Fn(State) -> R + Send + Sync + 'static,
         R: Future<Output = Result<()>> + Send + 'static,
     {
-        self.add_job(Job::new(name, JobKind::Member(interval), work).watching(tables))
+        self.with_root(|root| root.member_job(name, tables, interval, work))
     }
 
     /// Adds a long-running task, which runs on every member.
@@ -188,7 +186,7 @@ impl Builder {
         F: Fn(State) -> R + Send + Sync + 'static,
         R: Future<Output = Result<()>> + Send + 'static,
     {
-        self.add_job(Job::new(name, JobKind::MemberTask, work))
+        self.with_root(|root| root.member_task(name, work))
     }
 
     /// Adds a value that every member loads from `tables`, and reloads after their rows change. Handlers get it by its
@@ -233,7 +231,7 @@ impl Builder {
         F: Fn(State) -> R + Send + Sync + 'static,
         R: Future<Output = Result<T>> + Send + 'static,
     {
-        self.add_job(cache_job(name, tables, false, load))
+        self.with_root(|root| root.cache(name, tables, load))
     }
 
     /// Like [`Builder::cache`], for a value that is better stale than unavailable, such as a status page.
@@ -247,7 +245,7 @@ impl Builder {
         F: Fn(State) -> R + Send + Sync + 'static,
         R: Future<Output = Result<T>> + Send + 'static,
     {
-        self.add_job(cache_job(name, tables, true, load))
+        self.with_root(|root| root.stale_cache(name, tables, load))
     }
 
     /// Declares a presence group, with a handler that is called for each name that misses its heartbeat. See
@@ -272,16 +270,11 @@ impl Builder {
         F: Fn(State, String) -> R + Send + Sync + 'static,
         R: Future<Output = Result<()>> + Send + 'static,
     {
-        self.add_job(absence_job(group, handler))
+        self.with_root(|root| root.on_absent(group, handler))
     }
 
     /// Declares a presence group without a handler, for an application that only lists the present names.
     pub fn presence(self, group: &str) -> Self {
-        self.on_absent(group, |_, _| std::future::ready(Ok(())))
-    }
-
-    fn add_job(mut self, job: Job) -> Self {
-        self.application.jobs.push(job);
-        self
+        self.with_root(|root| root.presence(group))
     }
 }

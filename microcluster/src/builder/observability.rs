@@ -9,8 +9,7 @@ use tokio::sync::Semaphore;
 use super::Builder;
 use crate::error::Result;
 use crate::metrics::Metrics;
-use crate::readiness::Check;
-use crate::state::{CpuProfiler, LogLevels, Measurement, State};
+use crate::state::{CpuProfiler, LogLevels, State};
 
 /// # Monitoring and request handling
 impl Builder {
@@ -31,13 +30,12 @@ impl Builder {
     /// network clients are connected. Members, users and control socket clients see its error message; other clients
     /// see only its name. `microctl cluster upgrade --wait` waits for it; see [`State::needs_schema`].
     #[doc(alias("health_check", "readiness"))]
-    pub fn check<F, R>(mut self, name: &str, check: F) -> Self
+    pub fn check<F, R>(self, name: &str, check: F) -> Self
     where
         F: Fn(State) -> R + Send + Sync + 'static,
         R: Future<Output = Result<()>> + Send + 'static,
     {
-        self.application.checks.push(Check::new(name, check));
-        self
+        self.with_root(|root| root.check(name, check))
     }
 
     /// Keeps the connections, endless streams and WebSockets of clients open while `/readyz` fails. By default the
@@ -71,13 +69,12 @@ impl Builder {
     /// Each scrape starts with empty metrics. For counters that persist between scrapes, see [`State::metrics`]. All
     /// collectors together have a timeout of five seconds.
     #[doc(alias = "collector")]
-    pub fn measure<F, R>(mut self, measure: F) -> Self
+    pub fn measure<F, R>(self, measure: F) -> Self
     where
         F: Fn(State, Metrics) -> R + Send + Sync + 'static,
         R: Future<Output = Result<()>> + Send + 'static,
     {
-        self.application.measurements.push(Measurement::new(measure));
-        self
+        self.with_root(|root| root.measure(measure))
     }
 
     /// Sets an address (`ip:port`) that serves only `/livez` and `/readyz`, over plain HTTP, for load balancers. It is
@@ -142,9 +139,8 @@ impl Builder {
     /// its package may have restarted it unattended, and fails `status --check`. The caller chooses the safe behaviour
     /// in place of the setting. `reason` has the cause and the next step.
     #[doc(hidden)]
-    pub fn reject_setting(mut self, reason: impl Into<String>) -> Self {
-        self.application.settings.rejected.push(reason.into());
-        self
+    pub fn reject_setting(self, reason: impl Into<String>) -> Self {
+        self.with_root(|root| root.reject_setting(reason))
     }
 
     /// Limits the number of concurrent application and SQL requests. Default: 4,096. The daemon rejects further

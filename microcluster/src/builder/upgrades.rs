@@ -29,9 +29,8 @@ impl Builder {
     /// The declaration covers handlers, hooks and jobs. The cluster can apply the migrations between any two
     /// statements, so SQL written for the older schema must also work with the newer one. Startup fails if `version`
     /// exceeds the number of migrations.
-    pub fn serves_schema_since(mut self, version: u64) -> Self {
-        self.application.settings.serves_since.schema = Some(version);
-        self
+    pub fn serves_schema_since(self, version: u64) -> Self {
+        self.with_root(|root| root.serves_schema_since(version))
     }
 
     /// Declares that the application's statements store the same rows with every SQLite version from the given one up
@@ -50,7 +49,7 @@ impl Builder {
     /// schema, this is a single append-only list. A member with new entries serves requests immediately, but reports
     /// them ([`State::has_extension`](crate::State::has_extension)) only once all members have them.
     pub fn api_extensions<S: Into<String>>(mut self, extensions: impl IntoIterator<Item = S>) -> Self {
-        self.application.note_list("api_extensions");
+        self.application.api_extension_lists += 1;
         self.application.settings.api_extensions = extensions.into_iter().map(Into::into).collect();
         self
     }

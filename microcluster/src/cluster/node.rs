@@ -4,7 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::changes::Feeds;
+use crate::changes::{Feed, Feeds};
 use crate::cluster::hooks::calls::{HookCalls, NodeHooks};
 use crate::cluster::hooks::known_members::KnownMembers;
 use crate::cluster::local::LocalMember;
@@ -26,9 +26,9 @@ use crate::cluster::procedures::settings::SettingsStore;
 use crate::cluster::procedures::upgrade::{UpgradeParts, Upgrades};
 use crate::cluster::procedures::users::Users;
 use crate::config::{MemberConfig, RoleFlags};
-use crate::db::{Condition, Database, Fact, Level, ModuleSchemas, SchemaUpdate};
+use crate::db::{Condition, Counter, Database, Fact, Level, ModuleSchemas, SchemaUpdate};
 use crate::tasks::Tasks;
-use crate::tls::CertificateCell;
+use crate::tls::{CertificateCell, TicketKey};
 
 /// The components of a member. It dereferences to the context that they share.
 pub(crate) struct Node {
@@ -56,13 +56,15 @@ pub(crate) struct Node {
     pub certificates: Arc<Certificates>,
     pub tokens: Arc<JoinTokens>,
     pub joins: Joins,
+    /// The certificate that machines with a ticket see on the cluster address.
+    pub ticket_key: TicketKey,
     pub fleet: Arc<Fleet>,
     pub users: Arc<Users>,
     pub upgrades: Arc<Upgrades>,
 }
 
 /// What a `Node` is made of.
-pub(crate) struct NodeParts {
+pub(crate) struct NodeParts<'a> {
     pub local: Arc<LocalMember>,
     pub config: MemberConfig,
     /// The lowest level of a cluster in which this member serves.
@@ -70,7 +72,7 @@ pub(crate) struct NodeParts {
     pub role_flags: RoleFlags,
     pub pending_timeout: Duration,
     pub external_schema: Vec<SchemaUpdate>,
-    pub feeds: Arc<Feeds>,
+    pub feeds: &'a [(String, Feed)],
     pub module_schemas: ModuleSchemas,
     pub app_db: Database,
     pub server_certificate: CertificateCell,
@@ -78,8 +80,10 @@ pub(crate) struct NodeParts {
 }
 
 impl Node {
-    pub fn new(parts: NodeParts) -> Node {
+    pub fn new(parts: NodeParts<'_>) -> Node {
         let local = parts.local.clone();
+        let (feeds, ticket_key) = (Arc::new(Feeds::new(parts.feeds)), TicketKey::default());
+        feeds.protect(&parts.app_db);
         let config = Arc::new(CurrentConfig::new(local.dir.clone(), parts.config.clone(), local.listens_on));
         let liveness = Arc::new(Liveness::new(local.clone()));
         let tokens = Arc::new(JoinTokens::new(local.clone()));
@@ -97,7 +101,7 @@ impl Node {
         let announcer = Arc::new(Announcer::new(local.clone(), config.clone(), membership.clone()));
         let application = UpgradeParts {
             app_db: parts.app_db.clone(),
-            feeds: parts.feeds.clone(),
+            feeds: feeds.clone(),
             serves_since: parts.serves_since,
             external_schema: parts.external_schema,
             module_schemas: parts.module_schemas,
@@ -121,12 +125,13 @@ impl Node {
             graceful_stop: GracefulStop::new(membership.clone(), upgrades.clone()),
             known_members: KnownMembers::new(local.clone()),
             events: Arc::new(Events::new(local.clone())),
-            fleet: Arc::new(Fleet::new(local.clone(), tokens.clone())),
+            fleet: Arc::new(Fleet::new(local.clone(), tokens.clone(), ticket_key.clone())),
             users: Arc::new(Users::new(local.clone())),
             transports: Tasks::new("Raft transports"),
             phase: NodePhase::default(),
             app_db: parts.app_db,
-            feeds: parts.feeds,
+            feeds,
+            ticket_key,
             local,
             config,
             liveness,
@@ -140,6 +145,11 @@ impl Node {
             certificates,
             joins,
         }
+    }
+
+    /// The sequence numbers of the feeds and of the cluster events.
+    pub fn history_counters(&self) -> Vec<Counter> {
+        self.feeds.counters().into_iter().chain([self.events.history.counter()]).collect()
     }
 
     /// Whether the cluster has a quorum, and this member's whole condition. Asks the leader.

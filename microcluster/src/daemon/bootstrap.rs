@@ -106,7 +106,7 @@ impl CoreShared {
         request: &InitRequest,
         restore: Option<InitialRestore>,
     ) -> Result<Option<PendingRestore>, InitError> {
-        if let (Some(import), None, None) = (&self.application.import, &request.token, &restore) {
+        if let (Some(import), None, None) = (&self.state.components().optional.import, &request.token, &restore) {
             import.check_exists().await?;
         }
         let Some(restore) = restore else { return Ok(None) };
@@ -115,7 +115,7 @@ impl CoreShared {
 
     /// Checks a request, and listens on its address.
     async fn listen_for(&self, request: &InitRequest) -> Result<TcpListener, InitError> {
-        self.application.hooks.finish_own_removal(&self.state).await?;
+        self.hooks.finish_own_removal(&self.state).await?;
         let address = self.state.settings().listens_on(request.address);
         self.check_address(address)?;
         self.make_way_for(address).await;
@@ -170,7 +170,7 @@ impl CoreShared {
 
     /// Runs a hook of a bootstrap or a join.
     pub(super) async fn run_hook(&self, node: Option<&Arc<Node>>, event: Event) -> Result<(), InitError> {
-        self.application.hooks.run(&self.state, node.cloned(), event).await.map_err(InitError::Hook)
+        self.hooks.run(&self.state, node.cloned(), event).await.map_err(InitError::Hook)
     }
 
     async fn bootstrap(
@@ -198,7 +198,7 @@ impl CoreShared {
         let me = MemberLocal::new(name.clone(), address, server.certificate.pem.clone());
         let trusted = TrustedMember::new(me.clone()).map_err(|e| InitError::BadResponse { reason: e.to_string() })?;
         let trust = Trust::new([trusted].into_iter().collect());
-        let failure_domain = request.failure_domain.unwrap_or(self.application.failure_domain);
+        let failure_domain = request.failure_domain.unwrap_or(self.state.settings().failure_domain);
         let servers = self.state.server_addresses().pre_init();
         let config =
             MemberConfig { host, servers, failure_domain, ..MemberConfig::new(FIRST_ID, name.clone(), address) };
@@ -209,7 +209,7 @@ impl CoreShared {
         node.system_db.internal().initialise(Peer { name: name.to_string(), address: address.to_string() }).await?;
         self.reached("Raft begun");
         // A restore would replace the imported tables.
-        let import = self.application.import.as_ref().filter(|_| restore.is_none());
+        let import = self.state.components().optional.import.as_ref().filter(|_| restore.is_none());
         match import {
             Some(_) => node.upgrades.prepare_import().await?,
             None => node.upgrades.apply_first_migrations().await?,
@@ -227,7 +227,7 @@ impl CoreShared {
             imported.map_err(|e| InitError::Import { path, reason: Chain(&e).to_string() })?;
             self.reached("imported");
         }
-        self.restore_into(&node, restore.take_if(|_| !self.application.restores_last)).await?;
+        self.restore_into(&node, restore.take_if(|_| !self.state.settings().restores_last)).await?;
         // The cluster is complete, but the caller was not told yet, so the hook can still reject it.
         self.run_hook(Some(&node), Event::PostBootstrap { config: request.config.clone() }).await?;
         self.restore_into(&node, restore).await?;

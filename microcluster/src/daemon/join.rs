@@ -122,7 +122,7 @@ impl CoreShared {
             members: response.cluster_members,
             is_rebuild: false,
             is_agreed: false,
-            failure_domain: request.failure_domain.unwrap_or(self.application.failure_domain),
+            failure_domain: request.failure_domain.unwrap_or(self.state.settings().failure_domain),
             role: request.role,
         })
     }

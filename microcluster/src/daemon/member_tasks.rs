@@ -15,22 +15,19 @@ use super::servers::reconcile_servers;
 use super::upgrade_hook::watch_versions;
 use super::{CoreShared, TaskMessage};
 use crate::api::{Api, ListenerKind, close_records, expire_records};
-use crate::backup::{release_replaced_tables, run_backup_schedule};
-use crate::changes::{Feeds, Histories};
 use crate::cluster::rebuild::divergence_check::{detect_divergence, follow_comparisons};
 use crate::cluster::{
     LocalMember, Node, NodeParts, Peers, Versions, announce_address, coordinate_upgrades, correct_clock_skew,
-    discover_peers, expire_registrations, install_certificates, maintain_feeds, probe_disk, publish_failure_domain,
-    reconcile_membership, record_recovery_counters, refresh_trust_store, refresh_users, removal_found,
-    rotate_member_certificate, run_event_log, schema, send_heartbeats, serves_since, track_registrations,
-    vacuum_when_due,
+    discover_peers, install_certificates, probe_disk, publish_failure_domain, reconcile_membership,
+    record_recovery_counters, refresh_trust_store, refresh_users, removal_found, rotate_member_certificate, schema,
+    send_heartbeats, serves_since, vacuum_when_due,
 };
 use crate::config::MemberConfig;
 use crate::db::{AsInternal, Internal};
 use crate::db::{Database, Options, RaftState, Timings};
 use crate::hooks::Runner;
-use crate::jobs::{GRACE, run_jobs, spawn_member_jobs};
 use crate::listener::Listener;
+use crate::module::{NodeContext, Start};
 use crate::runtimes::Runtimes;
 use crate::state::{InitError, State};
 use crate::supervisor::Task;
@@ -105,7 +102,7 @@ impl CoreShared {
             is_member,
             connector: Arc::new(peers.clone()),
             internal_schema: schema::INTERNAL.to_vec(),
-            timings: Timings { writes: self.application.write_timeouts, ..Timings::default() },
+            timings: Timings { writes: state.settings().write_timeouts, ..Timings::default() },
             budgets: state.budgets().clone(),
             runtime: state.runtimes().raft,
             supervisor: state.supervisor(),
@@ -115,9 +112,7 @@ impl CoreShared {
         let db = self.changes.detached("database", Internal::<Database>::open(options)).await??;
         peers.set_recovery_generation(db.internal().generation());
         db.internal().set_clock_compared(false);
-        let feeds = Feeds::new(&self.application.feeds);
-        feeds.protect(&db);
-        db.internal().set_credential_tables(state.components().restores.credential_tables());
+        db.internal().set_credential_tables(state.components().credential_tables.clone());
         let local = Arc::new(LocalMember {
             id: config.id,
             name: config.name.clone(),
@@ -138,20 +133,20 @@ impl CoreShared {
             serves_since: serves_since(state.settings()),
             role_flags: state.settings().role_flags,
             pending_timeout: state.settings().pending_timeout,
-            external_schema: self.application.schema.clone(),
-            feeds: Arc::new(feeds),
-            module_schemas: self.application.module_schemas.clone(),
+            external_schema: state.components().schema.clone(),
+            feeds: &state.components().feeds,
+            module_schemas: state.components().module_schemas.clone(),
             app_db: db,
             server_certificate: state.server_certificate().clone(),
             hooks,
         };
-        Ok(Arc::new_cyclic(|node| Node::new(parts(self.application.hooks.of_node(state, node.clone())))))
+        Ok(Arc::new_cyclic(|node| Node::new(parts(self.hooks.of_node(state, node.clone())))))
     }
 
     /// Serves the cluster address, and starts the background tasks.
     pub(super) async fn serve(&self, node: &Arc<Node>, tcp: TcpListener) -> Result<(), InitError> {
         let member = self.state.server_certificate().clone();
-        let (cluster, tickets) = (node.cluster_certificate.clone(), node.fleet.ticket_key.clone());
+        let (cluster, tickets) = (node.cluster_certificate.clone(), node.ticket_key.clone());
         let certificates = ClusterResolver { tickets, cluster, member, former: node.certificates.load_former().await };
         let resolver =
             WatchingResolver { certificates, trust: node.trust.clone(), previous: self.previous_cluster.clone() };
@@ -160,7 +155,7 @@ impl CoreShared {
         node.certificates.load_ca_settings().await.ok();
         let (ca, names) = (node.certificates.ca.clone(), node.listener_names());
         let config = config.overridden_by(move |server_name, local| ca.for_connection(&names, server_name, local));
-        let api = Api::core(ListenerKind::Tls, &self.application.routes, &self.state, &self.requests);
+        let api = Api::core(ListenerKind::Tls, &self.routes, &self.state, &self.requests);
         let listener = Listener::tls(tcp, config, ListenerKind::Tls, api);
         let tasks = Tasks::new("background tasks");
         self.servers.attach(node);
@@ -169,7 +164,7 @@ impl CoreShared {
         Ok(())
     }
 
-    /// Starts the tasks that a joiner needs too. The application's jobs wait for the member's phases.
+    /// Starts the tasks that a joiner needs too.
     fn spawn_node_tasks(&self, node: &Arc<Node>, tasks: &Tasks) {
         let (supervisor, context) = (self.state.supervisor(), self.task_context(node, tasks));
         let converted = AfterConversion::new(self.state.supervisor(), node, tasks);
@@ -178,13 +173,6 @@ impl CoreShared {
         supervisor.spawn(tasks, "cluster time", &node.liveness, correct_clock_skew);
         supervisor
             .spawn(tasks, "users", node, |node, task| refresh_users(node.users.clone(), node.liveness.clone(), task));
-        supervisor.spawn(tasks, "issuers", &self.state, |state, task| async move {
-            if let Some(issuers) = &state.components().issuers {
-                issuers.refresh_keys(state.state_dir(), &task).await;
-            }
-        });
-        converted.spawn("registrations", &node.fleet, track_registrations);
-        converted.spawn("registration expiry", &node.fleet, expire_registrations);
         supervisor.spawn(tasks, "certificates", &node.certificates, install_certificates);
         converted.spawn("certificate renewal", node, |node, task| {
             rotate_member_certificate(node.certificates.clone(), node.upgrades.clone(), task)
@@ -199,7 +187,7 @@ impl CoreShared {
         let Runtimes { app, control, .. } = self.state.runtimes();
         let heartbeats = supervisor.restarting("heartbeats", &context, move |it, task| {
             let interval = it.state.settings().heartbeat_interval;
-            let ships_log = it.state.components().optional.shipping.is_some();
+            let ships_log = it.state.settings().ships_log;
             send_heartbeats(it.node.hooks.clone(), interval, ships_log, it.tasks, app.clone(), task)
         });
         tasks.spawn_on(&control, "heartbeats", converted.delay(heartbeats));
@@ -212,30 +200,18 @@ impl CoreShared {
         });
         supervisor.spawn(tasks, "upgrades", &context, run_upgrades);
         supervisor.spawn(tasks, "phases", &context, |it, task| advance_phases(it.state, it.node, task));
-        if !self.application.jobs.is_empty() {
-            // Critical, because nothing else would cancel the jobs when another member takes over.
-            let runner = run_jobs(self.application.jobs.clone(), self.state.clone(), node.clone(), tasks.clone());
-            tasks.spawn("job runner", supervisor.critical("job runner", Box::pin(runner)));
-        }
-        spawn_member_jobs(&self.state, node, tasks);
-        let heartbeats = self.state.components().heartbeats.clone();
-        converted.spawn("presence", &node.system_db, move |db, task| heartbeats.clone().track_uptime(db, task));
         converted.spawn("operations", &context, |it, task| close_records(it.state, it.node, task));
         converted.spawn("operation expiry", &context, |it, task| expire_records(it.state, it.node, task));
-        converted.spawn("feeds", &node.upgrades, maintain_feeds);
-        converted.spawn("events", &node.events, run_event_log);
         converted.spawn("vacuum", node, |node, task| vacuum_when_due(node.system_db.clone(), node.id, task));
-        let mut counters = self.state.components().restores.counters();
-        counters.extend(node.feeds.counters().into_iter().chain([node.events.history.counter()]));
+        let counters = [self.state.components().counters.clone(), node.history_counters()].concat();
         converted.spawn("counters", node, move |node, task| {
             record_recovery_counters(node.system_db.clone(), node.upgrades.clone(), counters.clone(), task)
         });
-        let histories = self.application.histories.clone();
-        converted.spawn("histories", node, move |node, _| run_histories(histories.clone(), node));
         supervisor.spawn(tasks, "database watch", &context, |it, _| {
             watch_database(it.node.system_db.clone(), it.control, it.tasks)
         });
         supervisor.spawn(tasks, "quorum watch", &node.system_db, |db, _| retry_after_outages(db));
+        self.spawn_module_tasks(&[Start::Listening, Start::Converted], node, tasks);
     }
 
     /// Starts the tasks that run only once a bootstrap or a join is complete.
@@ -250,13 +226,7 @@ impl CoreShared {
         });
         converted.spawn("late hooks", &context, |it, task| it.hooks.deliver_missed_changes(it.state, it.node, task));
         converted.spawn("newer members", &context, |it, task| watch_versions(it.hooks, it.state, it.node, task));
-        // Backups start only now, because a bootstrap that is rolled back must not have claimed an S3 prefix.
-        converted.spawn("backups", &context, |it, task| run_backup_schedule(it.state, it.node, task));
-        converted.spawn("replaced tables", node, release_replaced_tables);
-        converted.spawn("declarations", &context, |it, task| {
-            it.state.components().restores.clone().check_declarations(it.node, task)
-        });
-        let has_migrations = !self.application.schema.is_empty() || !self.state.settings().modules.is_empty();
+        let has_migrations = !self.state.components().schema.is_empty() || !self.state.settings().modules.is_empty();
         if has_migrations {
             converted.spawn("foreign keys", &context, |it, task| async move {
                 it.node.upgrades.wait_until_upgraded().await;
@@ -279,32 +249,26 @@ impl CoreShared {
                 it.control.send(TaskMessage::Removed).await.ok();
             }
         });
+        self.spawn_module_tasks(&[Start::Member], node, tasks);
+    }
+
+    /// Spawns the tasks of the built-in modules that have one of these start conditions.
+    fn spawn_module_tasks(&self, starts: &[Start], node: &Arc<Node>, tasks: &Tasks) {
+        let context = NodeContext { state: self.state.clone(), node: node.clone(), tasks: tasks.clone() };
+        let converted = AfterConversion::new(self.state.supervisor(), node, tasks);
+        for (start, task) in self.state.components().system.node_tasks.iter().filter(|it| starts.contains(&it.0)) {
+            let run = task.run.clone();
+            let run = move |context, task| run(context, task);
+            match start {
+                Start::Listening => self.state.supervisor().spawn(tasks, task.name, &context, run),
+                Start::Converted | Start::Member => converted.spawn(task.name, &context, run),
+            }
+        }
     }
 
     fn task_context(&self, node: &Arc<Node>, tasks: &Tasks) -> TaskContext {
-        let (state, hooks, control) = (self.state.clone(), self.application.hooks.clone(), self.control.clone());
+        let (state, hooks, control) = (self.state.clone(), self.hooks.clone(), self.control.clone());
         TaskContext { state, node: node.clone(), hooks, control, tasks: tasks.clone() }
-    }
-
-    /// Stops the running parts of a member, if there are any.
-    pub(super) async fn stop_member(&self, drain: Duration) {
-        // The jobs are cancelled by now, and drop themselves after their grace period.
-        self.has_ended_jobs(GRACE * 2).await;
-        let running = self.running.lock().await.take();
-        if let Some(running) = running {
-            running.stop(drain, async {}).await;
-        }
-    }
-}
-
-/// Reads the histories for this member's subscribers, and trims them while it leads.
-async fn run_histories(histories: Histories, node: Arc<Node>) {
-    if histories.is_empty() {
-        return;
-    }
-    node.upgrades.wait_until_serving().await;
-    if let Err(error) = histories.run(&node.app_db).await {
-        tracing::debug!(%error, "the histories are closed");
     }
 }
 

@@ -27,7 +27,7 @@ impl CoreShared {
     pub(super) fn wait_for_new_version(&self, node: &Node, too_old: &TooOld) {
         tracing::error!("the cluster was upgraded without this member, which is now waiting: {too_old}");
         self.state.set_lifecycle(Lifecycle::LeftBehind { name: node.name.clone(), address: node.address });
-        let context = (self.application.hooks.clone(), self.state.clone());
+        let context = (self.hooks.clone(), self.state.clone());
         let calls = self
             .state
             .supervisor()

@@ -4,14 +4,7 @@ use std::path::{Path, PathBuf};
 
 use microcluster_client::pem;
 
-use super::application::Application;
 use crate::state_dir::StateDir;
-
-/// The certificate files that the application's settings name, apart from those of its servers.
-pub(super) fn configured(application: &Application) -> Vec<PathBuf> {
-    let bundle = std::env::var_os("AWS_CA_BUNDLE").filter(|_| application.optional.shipping.is_some());
-    application.pem_files.iter().cloned().chain(bundle.map(PathBuf::from)).collect()
-}
 
 /// A rejected setting for each incomplete file among `paths` and the key pairs of the member and the cluster. Blocks.
 pub(super) fn rejections(dir: &StateDir, mut paths: Vec<PathBuf>) -> Vec<String> {

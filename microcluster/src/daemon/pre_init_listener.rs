@@ -35,7 +35,7 @@ impl CoreShared {
         let config = tls::server_config(self.state.server_certificate().clone())
             .map_err(|e| StartError::Tls { reason: e.to_string() })?;
         let requests = Tasks::new("requests of the pre-init address");
-        let api = Api::core(ListenerKind::PreInit, &self.application.routes, &self.state, &requests);
+        let api = Api::core(ListenerKind::PreInit, &self.routes, &self.state, &requests);
         pre_init.open = Some((Listener::tls(tcp, config, ListenerKind::PreInit, api), requests));
         Ok(())
     }

@@ -72,7 +72,7 @@ pub(super) async fn check(state: &State) -> Result<(), StartError> {
 }
 
 /// Makes this daemon a member whenever it belongs to no cluster.
-pub(super) async fn join_automatically(state: State) {
+pub(crate) async fn join_automatically(state: State) {
     let Unattended { register: ticket, bootstrap: file, .. } = &state.settings().unattended;
     if ticket.is_none() && file.is_none() {
         return;

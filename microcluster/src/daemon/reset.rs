@@ -72,10 +72,10 @@ impl CoreShared {
 
     /// Stops the member's running parts, and forgets its cluster. A failure stops the daemon.
     pub(super) async fn reset(&self, force: bool) {
-        let hooks = &self.application.hooks;
+        let hooks = &self.hooks;
         let is_recorded = self.record_own_removal(force).await;
         // If `on_start` has not finished yet, it will run anyway, so the hooks need no restart.
-        let restarts_hooks = self.application.restart_hooks && self.state.is_started();
+        let restarts_hooks = self.state.settings().restart_hooks && self.state.is_started();
         if restarts_hooks {
             let node = self.running.lock().await.as_ref().map(|running| running.node.clone());
             if let Err(e) = hooks.run(&self.state, node, Event::OnStop).await {
@@ -106,7 +106,7 @@ impl CoreShared {
 
     /// With `reconcile_hooks`, records that this member's own `post_remove` is due. Returns whether it did.
     async fn record_own_removal(&self, force: bool) -> bool {
-        let hooks = &self.application.hooks;
+        let hooks = &self.hooks;
         // A full disk must not prevent the reset, which may free space.
         let unrecorded = |e: &InitError| tracing::warn!(error = %Chain(e), "cannot record that post_remove is due");
         hooks.is_reconciling() && hooks.note_own_removal(self.state.dir(), force).await.inspect_err(unrecorded).is_ok()
@@ -114,7 +114,7 @@ impl CoreShared {
 
     /// Runs this member's own `post_remove` in the background, if it is still due.
     pub(super) fn retry_own_removal(&self) {
-        let context = (self.application.hooks.clone(), self.state.clone());
+        let context = (self.hooks.clone(), self.state.clone());
         self.state.supervisor().spawn(&self.changes, "own post_remove", &context, |(hooks, state), task| {
             hooks.retry_own_removal(state, task)
         });

@@ -8,6 +8,7 @@ use crate::cluster::phase::Phase;
 use crate::db::AsInternal;
 use crate::error::Chain;
 use crate::hooks::Event;
+use crate::jobs::GRACE;
 use crate::state::Lifecycle;
 use crate::tasks::blocking;
 
@@ -75,6 +76,16 @@ impl Core {
 }
 
 impl CoreShared {
+    /// Stops the running parts of a member, if there are any.
+    pub(super) async fn stop_member(&self, drain: Duration) {
+        // The jobs are cancelled by now, and drop themselves after their grace period.
+        self.has_ended_jobs(GRACE * 2).await;
+        let running = self.running.lock().await.take();
+        if let Some(running) = running {
+            running.stop(drain, async {}).await;
+        }
+    }
+
     async fn drain_requests(&self, drain: Duration) {
         let mut drained = std::pin::pin!(self.requests.shutdown(drain));
         if tokio::time::timeout(QUIET_DRAIN.min(drain / 2), drained.as_mut()).await.is_err() {
@@ -97,7 +108,7 @@ impl CoreShared {
             return;
         }
         let limit = if drain.is_zero() { ON_STOP_TIMEOUT } else { drain };
-        if let Err(e) = self.application.hooks.run_within(&self.state, None, Event::OnStop, limit).await {
+        if let Err(e) = self.hooks.run_within(&self.state, None, Event::OnStop, limit).await {
             tracing::error!(error = %Chain(&e), "a hook failed during shutdown");
         }
     }

@@ -10,7 +10,6 @@ use microcluster_client::Address;
 use tokio::net::TcpListener;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
-use super::application_parts::ApplicationParts;
 use super::crash_recovery::{Stored, load};
 use super::identity_check::StoredMember;
 use super::member_tasks::MemberIdentity;
@@ -19,15 +18,11 @@ use super::rebuild::CorruptMember;
 use super::second_cluster_guard::PreviousCluster;
 use super::servers::{Servers, check_plain_http, reload_certificates};
 use super::unusable_files::with_remedy;
-use super::{
-    Application, COMMANDS_MAX, Core, CoreShared, Handle, StartError, auto_init, dns_refresh, identity_check,
-    registration,
-};
-use crate::api::{Api, Description, Executions, KeyedRoutes, ListenerKind, OtherListeners, RunningHandlers};
+use super::{COMMANDS_MAX, Core, CoreShared, Handle, StartError, auto_init, dns_refresh, identity_check, registration};
+use crate::api::{Api, ListenerKind};
+use crate::application::Application;
 use crate::audit::AuditLog;
-use crate::backup::{Backups, Restores};
-use crate::changes::Feeds;
-use crate::cluster::{HookError, ModuleTables, Node, Peers, Standing};
+use crate::cluster::{HookError, Node, Peers, Standing};
 use crate::components::Components;
 use crate::config::{MemberConfig, Settings};
 use crate::db;
@@ -35,14 +30,12 @@ use crate::db::AsInternal;
 use crate::error::Chain;
 use crate::extension::{self, Described};
 use crate::hooks::{Event, Runner};
-use crate::jobs::{self, Job, MemberJobs};
 use crate::listener::{self, Listener, Proxies, group_id, raise_files_max};
 use crate::memory_release::release_free_memory;
-use crate::presence::RecentHeartbeats;
 use crate::readiness::{Health, release_clients_while_unready};
 use crate::recovery;
 use crate::runtimes::Runtimes;
-use crate::state::{InitError, Lifecycle, Measurements, PendingRebuild, State, incident_metrics};
+use crate::state::{InitError, Lifecycle, State, incident_metrics};
 use crate::supervisor::Supervisor;
 use crate::tasks::{Tasks, blocking};
 use crate::tls::CertificateCell;
@@ -52,7 +45,7 @@ use crate::trust_store::Trust;
 const READ_RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// Starts a daemon, and returns when it is up.
-pub(super) async fn start(application: Application) -> Result<Handle, StartError> {
+pub(super) async fn start(mut application: Application) -> Result<Handle, StartError> {
     raise_files_max();
     if cfg!(panic = "abort") {
         tracing::warn!(
@@ -61,27 +54,21 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
         );
     }
     db::check_hooks().map_err(StartError::invalid)?;
-    application.check_lists()?;
-    application.settings.budgets.check().map_err(StartError::invalid)?;
-    application.settings.operation_limits.check().map_err(StartError::invalid)?;
     auto_init::cluster_address(&application.settings.unattended)?;
-    let application = application.with_modules()?;
-    jobs::check(&application.jobs).map_err(StartError::invalid)?;
-    Feeds::check(&application.feeds, &application.all_updates()).map_err(StartError::invalid)?;
-    let mut pem_files = super::pem_files::configured(&application);
-    let Application { settings, values, mut checks, jobs, credentials, module_schemas, .. } = application;
+    application.validate().map_err(StartError::invalid)?;
+    let (settings, root) = (application.settings.clone(), &application.root);
+    let (mut checks, mut pem_files) = (root.checks.clone(), root.pem_files.clone());
     let no_threads = |source| StartError::File { action: "start", path: "threads".into(), source };
     let supervisor = Supervisor::default();
     let (runtimes, threads) = Runtimes::start(&supervisor).map_err(no_threads)?;
-    let (member_jobs, jobs) = MemberJobs::split_off(jobs);
     let proxies = Arc::new(Proxies::parse(&settings.proxies).map_err(StartError::invalid)?);
     let previous_cluster = Arc::new(PreviousCluster::default());
     checks.extend(settings.unattended.may_bootstrap().then(|| previous_cluster.clone().check()));
     let readiness = Health::new(checks).map_err(StartError::invalid)?;
-    let described = extension::check(&application.servers, application.pre_init_listen.as_deref());
+    let described = extension::check(&root.servers, application.pre_init_listen.as_deref());
     let described = described.map_err(StartError::invalid)?;
     let mut settings = complete_settings(settings, &described, application.listen.as_deref())?;
-    let health = application.health_listen.map(|text| parse_listen(&text, "for health checks")).transpose()?;
+    let health = application.health_listen.as_ref().map(|text| parse_listen(text, "for health checks")).transpose()?;
     let fallbacks =
         described.additional.iter().filter(|server| server.pre_init && !server.dedicated && !server.without_tls);
     let pre_init_listeners: Vec<Address> =
@@ -93,12 +80,12 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
     settings.rejected.extend(blocking("PEM files", move || super::pem_files::rejections(&checked, pem_files)).await?);
     let (dir, server, stored) =
         blocking("state directory", move || load(dir, &pre_init_listeners).map_err(with_remedy)).await??;
-    settings.rejected.extend(values.find::<crate::oidc::Issuers>().iter().flat_map(|issuers| issuers.mistakes.clone()));
+    settings.rejected.extend(application.issuer_mistakes());
     let loaded = dir.clone();
     settings.rejected.extend(blocking("daemon.yaml", move || super::crash_recovery::config_mistake(&loaded)).await?);
     check_rejected(&settings, &stored)?;
     if matches!(stored, Stored::Member(_)) && !application.skipped_entries.is_empty() {
-        let (dir, entries) = (dir.clone(), application.skipped_entries);
+        let (dir, entries) = (dir.clone(), application.skipped_entries.clone());
         let path = dir.database();
         let skipped = blocking("skipped entries", move || recovery::skip_at_start(&dir, &entries)).await?;
         skipped.map_err(|error| StartError::Content { path, reason: Chain(&error).to_string() })?;
@@ -106,34 +93,8 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
     let group = socket_group_id(&settings)?;
     let (commands_in, commands) = mpsc::channel(COMMANDS_MAX);
     let (control, internal) = mpsc::channel(COMMANDS_MAX);
+    let components = Components::new(&application, &described, supervisor, runtimes, proxies.clone(), readiness);
     let Described { core: routes, roots, additional, .. } = described;
-    let additional_routes = additional.iter().map(|server| (&server.name, &server.routes[..]));
-    let components = Components {
-        supervisor,
-        runtimes,
-        proxies: proxies.clone(),
-        // The type is public, so applications and modules can also set and read it as a shared value.
-        issuers: values.find(),
-        module_tables: ModuleTables::new(settings.modules.keys(), &module_schemas, &credentials.table_names()),
-        sql_sessions: Arc::default(),
-        openapi: Description::new(&routes),
-        keyed_routes: KeyedRoutes::new(&routes),
-        running_handlers: RunningHandlers::default(),
-        executions: Executions::default(),
-        forwarded_clients: crate::api::ForwardedClients::default(),
-        other_listeners: OtherListeners::new(&routes, additional_routes),
-        job_progress: Arc::new(jobs::JobProgress::new(&jobs)),
-        member_jobs,
-        heartbeats: Arc::new(RecentHeartbeats::new(jobs.iter().filter_map(Job::presence_group).map(str::to_owned))),
-        backups: Backups::default(),
-        restores: Arc::new(Restores::new(application.counters, credentials)),
-        pending_rebuild: PendingRebuild::default(),
-        health: Arc::new(readiness),
-        problem_metric: Arc::default(),
-        measurements: Measurements(application.measurements),
-        optional: application.optional,
-        application_values: values,
-    };
     let audit = application.audit_log.map(open_audit_log).transpose()?;
     let state = State::new(settings, components, roots, dir, CertificateCell::new(server), commands_in, audit);
     let loading = state.clone();
@@ -158,21 +119,8 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
         pre_init: Mutex::default(),
         is_rebuilding: AtomicBool::new(false),
         previous_cluster,
-        application: ApplicationParts {
-            routes,
-            hooks: Runner::new(application.hooks, state.settings().hook_timeout),
-            restart_hooks: application.restart_hooks,
-            failure_domain: application.failure_domain,
-            jobs,
-            schema: application.schema,
-            feeds: application.feeds,
-            histories: application.histories,
-            module_schemas,
-            import: application.import,
-            restores_last: application.restores_last,
-            notifies_systemd: application.notifies_systemd,
-            write_timeouts: application.write_timeouts,
-        },
+        routes,
+        hooks: Runner::new(application.root.hooks, state.settings().hook_timeout),
         control: control.clone(),
     });
     application.slot.fill(&state);
@@ -283,7 +231,7 @@ impl CoreShared {
     }
 
     async fn pre_start(&self) -> Result<(), StartError> {
-        let reason = match self.application.hooks.run(&self.state, None, Event::PreStart).await {
+        let reason = match self.hooks.run(&self.state, None, Event::PreStart).await {
             Ok(()) => return Ok(()),
             Err(HookError::Failed { hook, error }) => format!("the hook {hook} failed: {}", Chain(&error)),
             Err(other) => other.to_string(),
@@ -401,12 +349,12 @@ impl CoreShared {
         self.retry_own_removal();
         let (supervisor, tasks, state) = (self.state.supervisor(), &self.changes, &self.state);
         supervisor.spawn(tasks, "client release", state, release_clients_while_unready);
-        supervisor.spawn(tasks, "unattended join", state, |state, _| registration::join_automatically(state));
         supervisor.spawn(tasks, "server certificates", &self.servers, reload_certificates);
         supervisor.spawn(tasks, "incidents", state, |state, _| incident_metrics::count_incidents(state));
         supervisor.spawn(tasks, "memory", &state.budgets().memory, release_free_memory);
-        if let Some(import) = self.application.import.clone() {
-            supervisor.spawn(tasks, "imported file", state, move |state, task| import.clone().watch(state, task));
+        for task in &state.components().system.daemon_tasks {
+            let run = task.run.clone();
+            supervisor.spawn(tasks, task.name, state, move |state, task| run(state, task));
         }
     }
 }

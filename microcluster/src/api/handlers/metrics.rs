@@ -58,15 +58,8 @@ impl State {
             for certificate in self.certificate_validities(&node).await {
                 measure_certificate(&core, &certificate);
             }
-            if let Some(shipping) = &self.components().optional.shipping {
-                shipping.measure(node.now(), &core);
-            }
         }
-        if let Some(issuers) = &self.components().issuers {
-            issuers.measure(&core);
-        }
-        self.components().backups.measure(self, &core);
-        self.components().problem_metric.measure(self.dir().control_socket(), &core);
+        self.components().system.metrics.iter().for_each(|measure| measure(self, &core));
         // A daemon has this certificate before it is a member.
         measure_certificate(&core, &Validity::of("server", &self.server_certificate().current().certificate, ""));
         self.components().measurements.run(self, &application).await;

@@ -50,12 +50,6 @@ pub(super) struct Replaced {
     pub warnings: Vec<String>,
 }
 
-impl Credentials {
-    pub fn table_names(&self) -> Vec<String> {
-        self.tables.iter().map(|table| table.name.clone()).collect()
-    }
-}
-
 impl Rows {
     pub fn of_cluster(db: &Connection, table: &CredentialTable) -> rusqlite::Result<Rows> {
         let held = match HeldTable::all(db)?.into_iter().find(|held| held.table == table.name) {

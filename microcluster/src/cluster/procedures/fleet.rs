@@ -23,12 +23,12 @@ pub(crate) struct Fleet {
     /// The machines that wait for their approval, while this member leads.
     heard: Polls,
     /// The certificate that machines with a ticket see on the cluster address.
-    pub ticket_key: TicketKey,
+    ticket_key: TicketKey,
 }
 
 impl Fleet {
-    pub fn new(local: Arc<LocalMember>, tokens: Arc<JoinTokens>) -> Fleet {
+    pub fn new(local: Arc<LocalMember>, tokens: Arc<JoinTokens>, ticket_key: TicketKey) -> Fleet {
         let system_db = local.system_db.clone();
-        Fleet { local, system_db, tokens, heard: Polls::default(), ticket_key: TicketKey::default() }
+        Fleet { local, system_db, tokens, heard: Polls::default(), ticket_key }
     }
 }

@@ -1,16 +1,16 @@
-//! Merges an application's modules into its daemon configuration.
+//! Merges an application's modules into its root module.
 
 use microcluster_client::Name;
 
-use super::{Application, StartError};
+use super::Application;
 use crate::backup::CredentialTable;
-use crate::db::{ModuleVersions, SchemaUpdate};
+use crate::db::ModuleVersions;
 use crate::module::Module;
 use crate::state::PartError;
 
 /// An invalid module configuration.
 #[derive(Debug, thiserror::Error)]
-enum ModuleError {
+pub(super) enum ModuleError {
     #[error("{name:?} cannot be the name of a module: {source}")]
     Name { name: String, source: microcluster_client::NameError },
     #[error("there are two modules named {name}; add each module once")]
@@ -18,7 +18,7 @@ enum ModuleError {
     #[error(
         "the module {name} was added, although Builder::without_module declares that the application has dropped it"
     )]
-    GivenUp { name: String },
+    Dropped { name: String },
     #[error("Module::schema was called twice for the module {name}; pass all migrations in one list, oldest first")]
     SchemaTwice { name: String },
     #[error(
@@ -36,36 +36,28 @@ enum ModuleError {
 
 impl Application {
     /// Adds the modules in the order of their names, so that the order of the calls does not matter.
-    pub(super) fn with_modules(mut self) -> Result<Application, StartError> {
-        let wrong = |e: ModuleError| StartError::Description { reason: e.to_string() };
-        let given_up = std::mem::take(&mut self.given_up);
-        for name in &given_up {
-            check_name(name).map_err(wrong)?;
+    pub(super) fn merge_modules(&mut self) -> Result<(), ModuleError> {
+        for name in &self.dropped_modules {
+            check_name(name)?;
             self.settings.modules.insert(name.clone(), None);
         }
         let mut modules = std::mem::take(&mut self.modules);
         modules.sort_by(|one, other| one.name.cmp(&other.name));
-        let hooks = std::mem::take(&mut self.hooks);
+        let hooks = std::mem::take(&mut self.root.hooks);
         let mut before: Option<String> = None;
         for module in modules {
             let name = module.name.clone();
             if before.as_ref() == Some(&name) {
-                return Err(wrong(ModuleError::NameTwice { name }));
+                return Err(ModuleError::NameTwice { name });
             }
-            if given_up.contains(&name) {
-                return Err(wrong(ModuleError::GivenUp { name }));
+            if self.dropped_modules.contains(&name) {
+                return Err(ModuleError::Dropped { name });
             }
-            self.add_module(module).map_err(wrong)?;
+            self.add_module(module)?;
             before = Some(name);
         }
-        self.hooks.append_own(hooks);
-        self.values.check_parts().map_err(|e| wrong(e.into()))?;
-        Ok(self)
-    }
-
-    /// The schema migrations of the application and its modules, in the order in which a new cluster applies them.
-    pub(super) fn all_updates(&self) -> Vec<SchemaUpdate> {
-        self.schema.iter().chain(self.module_schemas.values().flatten()).cloned().collect()
+        self.root.hooks.append_own(hooks);
+        Ok(self.root.values.check_parts()?)
     }
 
     fn add_module(&mut self, module: Module) -> Result<(), ModuleError> {
@@ -80,24 +72,24 @@ impl Application {
             }
             self.settings.serves_since.modules.insert(name.clone(), since);
         }
-        self.values.append(values).map_err(|value| ModuleError::ValueTwice { name: name.clone(), value })?;
-        self.counters.extend(module.counters);
-        self.pem_files.extend(module.pem_files);
+        self.root.values.append(values).map_err(|value| ModuleError::ValueTwice { name: name.clone(), value })?;
+        self.root.counters.extend(module.counters);
+        self.root.pem_files.extend(module.pem_files);
         let kind = if schema.is_empty() { "external".to_owned() } else { ModuleVersions::kind(&name) };
         for name in credential_tables {
-            if !self.credentials.tables.iter().any(|table| table.name.eq_ignore_ascii_case(&name)) {
-                self.credentials.tables.push(CredentialTable { name, kind: kind.clone() });
+            if !self.credential_tables.iter().any(|table| table.name.eq_ignore_ascii_case(&name)) {
+                self.credential_tables.push(CredentialTable { name, kind: kind.clone() });
             }
         }
-        self.credentials.access_queries.extend(access_queries);
-        self.settings.rejected.extend(module.rejected_settings);
-        self.servers.extend(module.servers);
-        self.feeds.extend(module.feeds);
-        self.histories.append(module.histories);
-        self.hooks.append(module.hooks);
-        self.jobs.extend(module.jobs);
-        self.checks.extend(module.checks);
-        self.measurements.extend(module.measurements);
+        self.root.access_queries.extend(access_queries);
+        self.root.rejected_settings.extend(module.rejected_settings);
+        self.root.servers.extend(module.servers);
+        self.root.feeds.extend(module.feeds);
+        self.root.histories.append(module.histories);
+        self.root.hooks.append(module.hooks);
+        self.root.jobs.extend(module.jobs);
+        self.root.checks.extend(module.checks);
+        self.root.measurements.extend(module.measurements);
         // A module without migrations must not make the cluster wait for an upgrade.
         if !schema.is_empty() {
             self.settings.modules.insert(name.clone(), Some(schema.len() as u64));
@@ -119,13 +111,13 @@ mod tests {
     use super::*;
     use crate::Daemon;
 
-    async fn refused(modules: Vec<Module>, given_up: &[&str]) -> String {
+    async fn rejection(modules: Vec<Module>, dropped: &[&str]) -> String {
         let dir = tempfile::tempdir().unwrap();
         let builder = modules.into_iter().fold(Daemon::builder(dir.path()).shared(Arc::new(1_u8)), |b, m| b.module(m));
-        let builder = given_up.iter().fold(builder, |builder, name| builder.without_module(*name));
-        let refused = builder.start().await.map(|_| ()).unwrap_err().to_string();
+        let builder = dropped.iter().fold(builder, |builder, name| builder.without_module(*name));
+        let rejection = builder.start().await.map(|_| ()).unwrap_err().to_string();
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0, "nothing was opened");
-        refused
+        rejection
     }
 
     fn one_letter(letters: &[(Arc<str>, Arc<char>)]) -> Result<(), String> {
@@ -136,7 +128,7 @@ mod tests {
     #[tokio::test]
     async fn the_start_names_the_module_that_cannot_be_added() {
         let module = Module::new;
-        for (modules, given_up, named) in [
+        for (modules, dropped, named) in [
             (vec![module("a b")], &[][..], "\"a b\" cannot be the name of a module"),
             (vec![module("a"), module("b"), module("a")], &[], "two modules named a;"),
             (vec![module("a")], &["a"], "the module a was added"),
@@ -147,8 +139,8 @@ mod tests {
             (vec![module("a").part(Arc::new('x'))], &[], "the module a has a part for another module"),
             (vec![module("b").part(Arc::new('x')), module("a").take_parts(one_letter)], &[], "only one letter, not b"),
         ] {
-            let refused = refused(modules, given_up).await;
-            assert!(refused.contains(named), "{refused}");
+            let rejection = rejection(modules, dropped).await;
+            assert!(rejection.contains(named), "{rejection}");
         }
     }
 }

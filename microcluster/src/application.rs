@@ -1,0 +1,111 @@
+//! The application's configuration of a daemon, as collected by the builder, and its validation.
+
+mod merge;
+
+use std::path::PathBuf;
+
+use tokio::signal::unix::SignalKind;
+
+use crate::backup::CredentialTable;
+use crate::changes::Feeds;
+use crate::components::OptionalComponents;
+use crate::config::Settings;
+use crate::db::{LogEntries, ModuleSchemas, SchemaUpdate};
+use crate::jobs;
+use crate::module::Module;
+use crate::oidc::Issuers;
+use crate::state::DaemonSlot;
+
+/// What an application has set with the builder.
+#[derive(Clone, Debug)]
+pub(crate) struct Application {
+    pub settings: Settings,
+    /// The application's own schema, servers, jobs and so on. [`Application::validate`] merges the modules into it.
+    pub root: Module,
+    /// The application's modules, until they are merged.
+    pub modules: Vec<Module>,
+    /// The names of modules that the application no longer uses.
+    pub dropped_modules: Vec<String>,
+    /// The schema migrations of the merged modules.
+    pub module_schemas: ModuleSchemas,
+    /// The credential tables of the merged modules.
+    pub credential_tables: Vec<CredentialTable>,
+    pub optional: OptionalComponents,
+    /// The address that is open until bootstrap or join. Parsed at startup.
+    pub pre_init_listen: Option<String>,
+    /// Where the daemon listens as a member, if not on its cluster address. Parsed at startup.
+    pub listen: Option<String>,
+    /// Where `/livez` and `/readyz` are served over plain HTTP. Parsed at startup.
+    pub health_listen: Option<String>,
+    /// The signals that stop the daemon, if not the default ones.
+    pub stop_signals: Option<Vec<SignalKind>>,
+    /// The file of the audit log.
+    pub audit_log: Option<PathBuf>,
+    /// The log entries whose failing writes a sole member drops at startup.
+    pub skipped_entries: Vec<LogEntries>,
+    /// Passes the daemon to the database handles that were made before its start.
+    pub slot: DaemonSlot,
+    /// How often `Builder::api_extensions` was called.
+    pub api_extension_lists: usize,
+}
+
+impl Application {
+    pub fn new(settings: Settings, built_in: Vec<Module>) -> Self {
+        let mut root = Module::new("");
+        built_in.into_iter().for_each(|module| root.system.append(module.system));
+        Application {
+            settings,
+            root,
+            modules: Vec::new(),
+            dropped_modules: Vec::new(),
+            module_schemas: ModuleSchemas::default(),
+            credential_tables: Vec::new(),
+            optional: OptionalComponents::default(),
+            pre_init_listen: None,
+            listen: None,
+            health_listen: None,
+            stop_signals: None,
+            audit_log: None,
+            skipped_entries: Vec::new(),
+            slot: DaemonSlot::default(),
+            api_extension_lists: 0,
+        }
+    }
+
+    /// Merges the modules, and checks everything that needs no file. The error says what the application must change.
+    pub fn validate(&mut self) -> Result<(), String> {
+        self.check_lists()?;
+        self.settings.budgets.check().map_err(|e| e.to_string())?;
+        self.settings.operation_limits.check()?;
+        self.merge_modules().map_err(|e| e.to_string())?;
+        let Application { settings, root, .. } = self;
+        (settings.schema_external_version, settings.serves_since.schema) =
+            (root.schema.len() as u64, root.serves_since);
+        settings.rejected.append(&mut root.rejected_settings);
+        root.pem_files.extend(std::env::var_os("AWS_CA_BUNDLE").filter(|_| settings.ships_log).map(PathBuf::from));
+        jobs::check(&root.jobs).map_err(|e| e.to_string())?;
+        // In the order in which a new cluster applies them.
+        let migrations: Vec<SchemaUpdate> =
+            root.schema.iter().chain(self.module_schemas.values().flatten()).cloned().collect();
+        Feeds::check(&root.feeds, &migrations).map_err(|e| e.to_string())
+    }
+
+    /// The mistakes in the file of the issuers, which count as rejected settings.
+    pub fn issuer_mistakes(&self) -> Vec<String> {
+        self.root.values.find::<Issuers>().map(|issuers| issuers.mistakes.clone()).unwrap_or_default()
+    }
+
+    /// Rejects two lists of one kind. The position of an entry is its version, so a second list would renumber entries
+    /// that were released. Also rejects a version that the schema does not have.
+    fn check_lists(&self) -> Result<(), String> {
+        let updates = self.root.schema.len() as u64;
+        if let Some(since) = self.root.serves_since.filter(|since| *since > updates) {
+            return Err(format!(
+                "Builder::serves_schema_since({since}) names more than the {updates} schema migrations"
+            ));
+        }
+        let calls = [("schema", self.root.schemas), ("api_extensions", self.api_extension_lists)];
+        let Some((name, _)) = calls.into_iter().find(|(_, count)| *count > 1) else { return Ok(()) };
+        Err(format!("Builder::{name} was called twice; pass all entries in one list, oldest first"))
+    }
+}

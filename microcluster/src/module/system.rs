@@ -1,0 +1,106 @@
+//! What only the built-in modules can register: system tasks and core metrics.
+
+use std::fmt;
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+
+use super::Module;
+use crate::cluster::Node;
+use crate::metrics::Metrics;
+use crate::state::State;
+use crate::supervisor::Task;
+use crate::tasks::Tasks;
+
+/// The crate-private part of a [`Module`]. It is empty in an application's modules.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SystemParts {
+    pub daemon_tasks: Vec<SystemTask<State>>,
+    pub node_tasks: Vec<(Start, SystemTask<NodeContext>)>,
+    pub metrics: Vec<fn(&State, &Metrics)>,
+}
+
+/// When a task of a node starts. It stops with the node, and starts again with its successor after a rebuild.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Start {
+    /// As soon as the node listens, also during a bootstrap or a join that may be rolled back.
+    Listening,
+    /// Like `Listening`, but only once the replica has the system tables of the version floor.
+    Converted,
+    /// Like `Converted`, but only once the bootstrap or the join is complete.
+    Member,
+}
+
+/// The values from which the task of a node starts.
+#[derive(Clone)]
+pub(crate) struct NodeContext {
+    pub state: State,
+    pub node: Arc<Node>,
+    /// The owner of the node's tasks.
+    pub tasks: Tasks,
+}
+
+/// A background task that the supervisor restarts after a panic. A task that has nothing to do returns.
+#[derive(Clone)]
+pub(crate) struct SystemTask<C> {
+    pub name: &'static str,
+    pub run: Arc<Run<C>>,
+}
+
+type Run<C> = dyn Fn(C, Arc<Task>) -> BoxFuture<'static, ()> + Send + Sync;
+
+impl Module {
+    /// Creates a built-in module. It has no name, so it reserves no table prefix and records no version.
+    pub(crate) fn built_in() -> Module {
+        Module::new("")
+    }
+
+    /// Adds a task that runs from the start of the daemon until it stops, whether or not the daemon is a member.
+    pub(crate) fn daemon_task<F>(mut self, name: &'static str, run: fn(State, Arc<Task>) -> F) -> Module
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.system.daemon_tasks.push(SystemTask::new(name, run));
+        self
+    }
+
+    /// Adds a task that runs on each member and joiner.
+    pub(crate) fn node_task<F>(
+        mut self,
+        name: &'static str,
+        start: Start,
+        run: fn(NodeContext, Arc<Task>) -> F,
+    ) -> Module
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.system.node_tasks.push((start, SystemTask::new(name, run)));
+        self
+    }
+
+    /// Adds metrics to those of the daemon itself, which take precedence over the application's.
+    pub(crate) fn core_metrics(mut self, measure: fn(&State, &Metrics)) -> Module {
+        self.system.metrics.push(measure);
+        self
+    }
+}
+
+impl SystemParts {
+    pub fn append(&mut self, other: SystemParts) {
+        self.daemon_tasks.extend(other.daemon_tasks);
+        self.node_tasks.extend(other.node_tasks);
+        self.metrics.extend(other.metrics);
+    }
+}
+
+impl<C: 'static> SystemTask<C> {
+    fn new<F: Future<Output = ()> + Send + 'static>(name: &'static str, run: fn(C, Arc<Task>) -> F) -> Self {
+        SystemTask { name, run: Arc::new(move |context, task| Box::pin(run(context, task))) }
+    }
+}
+
+impl<C> fmt::Debug for SystemTask<C> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name)
+    }
+}

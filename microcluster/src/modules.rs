@@ -1,0 +1,18 @@
+//! The built-in modules: the features that the core does not need in order to run a cluster.
+//!
+//! Each has one folder, and registers its routes, tasks and metrics in its function `module`. A module may use the core
+//! and the modules before it in the list. The core uses none, with the exceptions in `tests/product/layers.rs`.
+
+mod backup;
+mod feeds;
+mod fleet;
+mod health;
+mod jobs;
+mod oidc;
+
+use crate::module::Module;
+
+/// The modules of every daemon.
+pub(crate) fn built_in() -> Vec<Module> {
+    vec![feeds::module(), fleet::module(), oidc::module(), backup::module(), jobs::module(), health::module()]
+}
