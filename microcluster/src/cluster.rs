@@ -16,8 +16,8 @@ mod local;
 mod metrics;
 mod node;
 mod observation;
-mod procedures;
-mod tables;
+pub(crate) mod procedures;
+pub(crate) mod tables;
 
 pub(crate) use hooks::calls::{Confirmation, HookError, HookRejection, NodeHooks};
 pub(crate) use hooks::heartbeat::send_heartbeats;

@@ -11,9 +11,8 @@ use microcluster_client::{ClusterEvent, EventKind};
 use rusqlite::Row;
 
 use crate::changes::{Columns, History, Kept};
+use crate::cluster::tables::events::TABLE;
 
-/// The table of the events.
-pub(crate) const TABLE: &str = "core_cluster_events";
 /// How much the cluster keeps. By their number alone, because a wrong clock must not delete events.
 const KEPT: Kept = Kept { age: Duration::MAX, changes: 10_000, bytes: 4 << 20 };
 

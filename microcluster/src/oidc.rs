@@ -20,6 +20,7 @@ use std::path::Path;
 
 use microcluster_client::{Name, Timestamp};
 
+use crate::cluster::procedures::users::credential_cache::Verified;
 #[cfg(feature = "oidc")]
 use crate::http_client::Web;
 use crate::metrics::{Metrics, number};
@@ -32,11 +33,10 @@ use key_refresh::KeyRefresher;
 use key_refresh_disabled::KeyRefresher;
 use token_validation::Token;
 
-pub(crate) use claim_mapping::Verified;
 #[cfg(feature = "oidc")]
 pub use discovery::{Discovery, DiscoveryError};
 pub use issuers_file::IssuersError;
-pub(crate) use token_validation::{TokenError, is_jwt};
+pub(crate) use token_validation::TokenError;
 
 /// The OpenID Connect (OIDC) issuers whose users may authenticate. The handbook's `doc/sign-in.md`
 /// describes the file format.

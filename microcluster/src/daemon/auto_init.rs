@@ -2,7 +2,8 @@
 
 use microcluster_client::{HostAddress, InitConfig, Name};
 
-use super::{CoreShared, StartError, registration};
+use super::second_cluster_guard::{note_member, was_member};
+use super::{CoreShared, StartError};
 use crate::cluster::dns::Advertised;
 use crate::config::Unattended;
 use crate::error::Chain;
@@ -34,7 +35,7 @@ impl CoreShared {
     pub(super) async fn auto_init(&self) -> Result<bool, StartError> {
         let unattended = &self.state.settings().unattended;
         let Some(address) = cluster_address(unattended)? else { return Ok(false) };
-        if !unattended.has_join_token() && registration::was_member(&self.state).await? {
+        if !unattended.has_join_token() && was_member(&self.state).await? {
             tracing::warn!(
                 "this daemon was a member before, so it does not bootstrap another cluster; start it with a join \
                  token, or run `microctl init`"
@@ -54,7 +55,7 @@ impl CoreShared {
             // The daemon keeps running, so that the operator can join it again.
             Err(error @ InitError::PreviousCluster { .. }) => {
                 tracing::error!(%error, "not bootstrapping a second cluster");
-                registration::note_member(&self.state).await?;
+                note_member(&self.state).await?;
                 Ok(false)
             }
             Err(error) => Err(StartError::Init { reason: format!("{name} cannot {action}: {}", Chain(&error)) }),
@@ -96,6 +97,6 @@ impl CoreShared {
                 "this member keeps its cluster address; to change it, run `microctl cluster readdress {configured}`"
             );
         }
-        registration::note_member(&self.state).await
+        note_member(&self.state).await
     }
 }

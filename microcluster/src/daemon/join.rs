@@ -262,7 +262,7 @@ impl Joining<'_> {
             node.system_db.linearize().await?;
             self.wait_for_schema(&node).await?;
             if let Some(role) = self.record.role {
-                node.fleet.set_role(self.record.name.clone(), role).await.map_err(|error| match error {
+                node.set_role(self.record.name.clone(), role).await.map_err(|error| match error {
                     TransactionError::Database(error) => error.into(),
                     TransactionError::Rejected(rejected) => InitError::Role(rejected),
                 })?;

@@ -16,22 +16,19 @@ use microcluster_client::{Backoff, InitConfig, Ticket};
 use self::bootstrap_file::BootstrapFile;
 use self::requests::Requests;
 use super::StartError;
+use super::second_cluster_guard::{WAS_MEMBER, note_member};
 use crate::cluster::dns::Advertised;
 use crate::cluster::fleet::registrations::Approved;
 use crate::config::Unattended;
 use crate::error::{Chain, printable_path};
 use crate::join_token::JoinToken;
 use crate::state::{InitError, InitRequest, Lifecycle, State};
-use crate::state_dir::{FileError, MODE_PUBLIC, read_file, write_file};
-use crate::state_files;
+use crate::state_dir::{FileError, read_file};
 use crate::tasks::{TaskLost, blocking};
 use crate::test_breakpoints;
 use crate::tls::KeyPairError;
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
-/// A marker file that exists once this daemon has been a member. It keeps a removed daemon from bootstrapping a second
-/// cluster.
-const WAS_MEMBER: &str = state_files::WAS_MEMBER;
 
 /// Why this daemon is not a member yet.
 #[derive(Debug, thiserror::Error)]
@@ -197,22 +194,6 @@ async fn register(state: &State, requests: &mut Requests, ticket: &Ticket, port:
         };
         return Ok(state.initialise(request).await?);
     }
-}
-
-/// Records that this daemon has been a member.
-pub(super) async fn note_member(state: &State) -> Result<(), StartError> {
-    let marker = state.state_dir().join(WAS_MEMBER);
-    if state.settings().unattended.may_bootstrap() {
-        blocking("marker", move || if marker.exists() { Ok(()) } else { write_file(&marker, b"", MODE_PUBLIC) })
-            .await??;
-    }
-    Ok(())
-}
-
-/// Whether this daemon has been a member.
-pub(super) async fn was_member(state: &State) -> Result<bool, TaskLost> {
-    let marker = state.state_dir().join(WAS_MEMBER);
-    blocking("marker", move || marker.exists()).await
 }
 
 fn reached(state: &State, step: &str) {

@@ -17,8 +17,13 @@ use rustls::sign::CertifiedKey;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::LazyConfigAcceptor;
 
+use super::StartError;
 use crate::error::Error;
 use crate::readiness::Check;
+use crate::state::State;
+use crate::state_dir::{MODE_PUBLIC, write_file};
+use crate::state_files;
+use crate::tasks::{TaskLost, blocking};
 use crate::tls::{ClusterResolver, MEMBER_SERVER_NAME};
 use crate::trust_store::Trust;
 
@@ -31,6 +36,9 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(10);
 const CALLED: &str = "members of another cluster are calling this address, so this machine has probably lost its \
                       state and bootstrapped a second cluster. Run `microctl reset --force` here, and join the \
                       original again";
+/// A marker file that exists once this daemon has been a member. It keeps a removed daemon from bootstrapping a second
+/// cluster.
+pub(super) const WAS_MEMBER: &str = state_files::WAS_MEMBER;
 
 /// What this process knows about a cluster that the machine may have belonged to.
 #[derive(Debug, Default)]
@@ -105,4 +113,20 @@ async fn opens_raft(stream: TcpStream) -> bool {
 fn is_for_raft(hello: &ClientHello<'_>) -> bool {
     hello.server_name() == Some(MEMBER_SERVER_NAME)
         && hello.alpn().is_some_and(|offered| offered.eq([&b"http/1.1"[..]]))
+}
+
+/// Records that this daemon has been a member.
+pub(super) async fn note_member(state: &State) -> Result<(), StartError> {
+    let marker = state.state_dir().join(WAS_MEMBER);
+    if state.settings().unattended.may_bootstrap() {
+        blocking("marker", move || if marker.exists() { Ok(()) } else { write_file(&marker, b"", MODE_PUBLIC) })
+            .await??;
+    }
+    Ok(())
+}
+
+/// Whether this daemon has been a member.
+pub(super) async fn was_member(state: &State) -> Result<bool, TaskLost> {
+    let marker = state.state_dir().join(WAS_MEMBER);
+    blocking("marker", move || marker.exists()).await
 }

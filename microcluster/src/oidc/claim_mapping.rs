@@ -8,24 +8,11 @@ use serde_json::Value;
 
 use super::issuers_file::IssuerSettings;
 use super::token_validation::{Token, TokenError, items, scalar_text};
+use crate::cluster::procedures::users::credential_cache::Verified;
 
 const NAME_BYTES_MAX: usize = 255;
 const GROUPS_OMITTED: &str = "the issuer has omitted this user's groups from the token, because there are too many; \
     configure it to send only the groups that are assigned to this application";
-
-/// The user of a valid token.
-pub(crate) struct Verified {
-    /// `ISSUER:NAME`.
-    pub name: String,
-    /// The groups at the issuer, each as `ISSUER:GROUP`.
-    pub claimed_groups: Vec<String>,
-    /// The groups of the cluster that the operator gives this user.
-    pub groups: Vec<Name>,
-    /// When the token counts no longer.
-    pub ends_at: Timestamp,
-    /// Why the user may have fewer permissions than expected.
-    pub warning: Option<&'static str>,
-}
 
 /// Checks the claims of a token whose signature is right, and returns its user.
 pub(super) fn user(token: &Token<'_>, issuer: &IssuerSettings, now: Timestamp) -> Result<Verified, TokenError> {

@@ -77,11 +77,6 @@ pub(crate) enum TokenError {
     KeyId { issuer: Name },
 }
 
-/// Whether a bearer token has the form of a signed JSON Web Token.
-pub(crate) fn is_jwt(token: &str) -> bool {
-    token.bytes().filter(|byte| *byte == b'.').count() == 2
-}
-
 impl<'a> Token<'a> {
     pub fn parse(text: &'a str) -> Option<Token<'a>> {
         let (signed, signature) = text.rsplit_once('.')?;
@@ -212,8 +207,9 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::cluster::procedures::users::credential_cache::Verified;
     use crate::fuzz::{almost, cases};
-    use crate::oidc::claim_mapping::{self, Verified};
+    use crate::oidc::claim_mapping;
     use crate::oidc::issuers_file;
 
     const NOW: i64 = 1_800_000_000;

@@ -13,7 +13,6 @@ use crate::api::rbac::Users;
 use crate::api::route::Route;
 use crate::cluster::{Credential, Node, TOKEN_PREFIX};
 use crate::error::Error;
-use crate::oidc::is_jwt;
 use crate::state::State;
 
 /// The credentials of a request that may be a user's. The first valid one is used.
@@ -123,6 +122,11 @@ fn bearer_token(headers: &HeaderMap) -> Option<&str> {
 fn any_bearer_token(headers: &HeaderMap) -> Option<&str> {
     let (scheme, token) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then_some(token.trim())
+}
+
+/// Whether a bearer token has the form of a signed JSON Web Token.
+fn is_jwt(token: &str) -> bool {
+    token.bytes().filter(|byte| *byte == b'.').count() == 2
 }
 
 #[cfg(test)]

@@ -190,7 +190,7 @@ async fn member_change(
     PathName(name): PathName,
     StrictBody(update): StrictBody<MemberUpdate>,
 ) -> Result<ApiResponse<Member>> {
-    state.node()?.fleet.update_labels(name.clone(), update).await?;
+    state.node()?.update_labels(name.clone(), update).await?;
     member_show(state, PathName(name)).await
 }
 
@@ -200,7 +200,7 @@ async fn member_role_set(
     PathName(name): PathName,
     StrictBody(wish): StrictBody<RoleWish>,
 ) -> Result<ApiResponse<Empty>> {
-    state.node()?.fleet.set_role(name, wish).await?;
+    state.node()?.set_role(name, wish).await?;
     Ok(EMPTY)
 }
 

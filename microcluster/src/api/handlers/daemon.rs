@@ -1,14 +1,9 @@
-//! Handlers for the daemon's status, readiness and configuration.
+//! Handlers for the daemon's identity, readiness and configuration.
 
 use std::collections::BTreeMap;
 
-use microcluster_client::{
-    DaemonConfig, DaemonConfigUpdate, DaemonStatus, Empty, Name, ServerConfig, ServerReport, ServerStatus,
-};
+use microcluster_client::{DaemonConfig, DaemonConfigUpdate, Empty, Name, ServerConfig, ServerReport, ServerStatus};
 
-use super::activity::slow_writes;
-use super::health_record;
-use crate::api::caller::Caller;
 use crate::api::core_action::{Access, Chapter, EVERYWHERE, Phase, Route, VIEWERS, get, patch, put};
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Flags, StrictBody};
@@ -106,16 +101,6 @@ pub(crate) fn routes() -> Vec<Route> {
             .allowed_before_init()
             .proxy_target()
             .details("Includes the servers that have no address. This also works before bootstrap or join."),
-        get("/core/1.0/daemon/status", "Show the member's status", status_show)
-            .phase(Phase::Converting)
-            .without_quorum()
-            .reserved()
-            .groups(&[VIEWERS])
-            .proxy_target()
-            .details(
-                "Returns its role, the leader, whether there is a quorum, the state of its database replica, and when \
-                 its certificates expire.",
-            ),
     ])
 }
 
@@ -210,14 +195,6 @@ async fn servers_show(state: State) -> Result<ApiResponse<BTreeMap<Name, ServerR
 
 async fn server_names_list(state: State) -> ApiResponse<Vec<Name>> {
     ApiResponse(state.settings().servers.keys().cloned().collect())
-}
-
-async fn status_show(state: State, caller: Caller) -> Result<ApiResponse<DaemonStatus>> {
-    let node = state.node()?;
-    let (report, slow_writes) = tokio::join!(health_record::status(&state, &node), slow_writes(&node, &caller));
-    let mut report = report?;
-    report.slow_writes = slow_writes;
-    Ok(ApiResponse(report))
 }
 
 async fn update_config(state: &State, update: DaemonConfigUpdate, missing: Missing) -> Result<ApiResponse<Empty>> {

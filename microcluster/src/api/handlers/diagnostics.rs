@@ -5,9 +5,10 @@ use std::time::{Duration, Instant};
 
 use axum::response::{IntoResponse, Response};
 use http::HeaderMap;
-use microcluster_client::{MemberProbe, ProbeResult};
+use microcluster_client::{DaemonStatus, MemberProbe, ProbeResult};
 use serde_json::{Value, json};
 
+use super::activity::slow_writes;
 use super::health_record::{self, uniform_settings};
 use crate::api::caller::Caller;
 use crate::api::core_action::{Chapter, Phase, Route, Success, VIEWERS, get};
@@ -27,6 +28,16 @@ const PROFILE_SECONDS_MAX: u64 = 60;
 
 pub(crate) fn routes() -> Vec<Route> {
     Chapter::Daemon.routes([
+        get("/core/1.0/daemon/status", "Show the member's status", status_show)
+            .phase(Phase::Converting)
+            .without_quorum()
+            .reserved()
+            .groups(&[VIEWERS])
+            .proxy_target()
+            .details(
+                "Returns its role, the leader, whether there is a quorum, the state of its database replica, and when \
+                 its certificates expire.",
+            ),
         get("/core/1.0/daemon/probe", "Show the member's health record", probe_run)
             .phase(Phase::Converting)
             .without_quorum()
@@ -59,6 +70,14 @@ pub(crate) fn routes() -> Vec<Route> {
             .fails(404, "The daemon has no profiler.")
             .fails(409, "Another profile is running."),
     ])
+}
+
+async fn status_show(state: State, caller: Caller) -> Result<ApiResponse<DaemonStatus>> {
+    let node = state.node()?;
+    let (report, slow_writes) = tokio::join!(health_record::status(&state, &node), slow_writes(&node, &caller));
+    let mut report = report?;
+    report.slow_writes = slow_writes;
+    Ok(ApiResponse(report))
 }
 
 async fn probe_run(state: State, caller: Caller, flags: Flags, headers: HeaderMap) -> Result<ApiResponse<MemberProbe>> {

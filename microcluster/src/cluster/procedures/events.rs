@@ -4,20 +4,19 @@ mod lost_writes;
 
 use std::sync::Arc;
 
-use microcluster_client::{ClusterEvent, EventKind, Name};
+use microcluster_client::{ClusterEvent, EventKind};
 
 use crate::changes::{FollowError, Follower, History};
 use crate::cluster::local::LocalMember;
+use crate::cluster::tables::events::{NOW, TABLE};
 use crate::cluster::tables::schema;
 use crate::db::{self, AsInternal, Consistency, Database, Level, PingError, ResponseTimeout};
 use crate::error::Error;
-use crate::events::{self, StoredEvent, TABLE};
+use crate::events::{self, StoredEvent};
 use crate::supervisor::Task;
 
 /// The maximum number of events in a list.
 const LIST_MAX: u64 = 1_000;
-/// The time of the log entry, in milliseconds since 1970.
-const NOW: &str = "CAST(round(unixepoch('subsec') * 1000) AS INTEGER)";
 
 /// The event history of the cluster.
 pub(crate) struct Events {
@@ -128,21 +127,6 @@ impl Events {
         }
         Ok(())
     }
-}
-
-/// Records why the rebuild of a member starts.
-pub(crate) fn record_rebuild(tx: &db::Transaction<'_>, member: &Name, reason: &str) -> Result<(), db::Error> {
-    let sql = format!("INSERT INTO {TABLE} (at, kind, member, detail) VALUES ({NOW}, 'member-rebuilding', ?1, ?2)");
-    tx.execute(&sql, (member.as_str(), reason)).map(drop)
-}
-
-/// Records that a member has diverged, or that several differ without a majority. Idempotent.
-pub(crate) fn replicas_differ(member: Option<&Name>, detail: &str) -> db::Statement {
-    let sql = format!(
-        "INSERT INTO {TABLE} (at, kind, member, detail) SELECT {NOW}, 'replicas-differ', ?1, ?2
-         WHERE NOT EXISTS (SELECT 1 FROM {TABLE} WHERE kind = 'replicas-differ' AND member IS ?1 AND detail = ?2)"
-    );
-    db::Statement::new(sql).bind(member.map(Name::as_str)).bind(detail)
 }
 
 /// Reads the events for this member's subscribers, and records this member's leadership and divergence events.

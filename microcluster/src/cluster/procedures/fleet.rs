@@ -1,5 +1,4 @@
-//! Fleet provisioning: machines that register with a ticket, and the labels and voter eligibility that
-//! operators set.
+//! Fleet provisioning: machines register with a ticket, and join once they are approved.
 
 pub mod filter;
 mod labels_and_voting;
@@ -15,7 +14,7 @@ use crate::cluster::procedures::join::tokens::JoinTokens;
 use crate::db::Database;
 use crate::tls::TicketKey;
 
-/// Manages tickets, the machines that register with them, and the labels of members.
+/// Manages tickets, and the machines that register with them.
 pub(crate) struct Fleet {
     local: Arc<LocalMember>,
     system_db: Database,

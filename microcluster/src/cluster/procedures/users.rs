@@ -3,7 +3,7 @@
 //! The replicated tables are authoritative, and each member caches the valid credentials in memory.
 //! When a credential is revoked or expires, the member closes everything that was opened with it.
 
-mod credential_cache;
+pub(crate) mod credential_cache;
 mod credential_expiry;
 mod first_admin;
 mod limits;

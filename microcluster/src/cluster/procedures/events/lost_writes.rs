@@ -8,8 +8,9 @@ use std::time::Duration;
 use microcluster_client::{ClusterEvent, EventKind};
 
 use crate::cluster::procedures::events::Events;
+use crate::cluster::tables::events::TABLE;
 use crate::db::{self, Consistency, LOG_DIVERGENCE_NOTE};
-use crate::events::{self, TABLE};
+use crate::events;
 use crate::state_dir::read_file;
 use crate::state_files::DIVERGED_REPORTED;
 use crate::supervisor::Task;

@@ -2,7 +2,7 @@
 
 use microcluster_client::{MemberUpdate, Name, RoleWish};
 
-use crate::cluster::procedures::fleet::Fleet;
+use crate::cluster::local::LocalMember;
 use crate::cluster::tables::departures::Roster;
 use crate::cluster::tables::marks::{labels_json, role_json, store_role};
 use crate::cluster::tables::members::{self, MemberRow};
@@ -13,7 +13,7 @@ use crate::error::{Error, TransactionError};
 /// The maximum number of labels of a member.
 pub const LABELS_MAX: usize = 64;
 
-impl Fleet {
+impl LocalMember {
     /// Changes the labels of a member.
     pub async fn update_labels(&self, name: Name, update: MemberUpdate) -> Result<(), Error> {
         let change = move |tx: &Transaction<'_>| {
@@ -68,7 +68,7 @@ impl Fleet {
         };
         self.system_db.internal().try_local_transaction(change).await?;
         tracing::info!(%member, never_votes, never_leads, "an operator changed whether a member may vote and lead");
-        self.local.wake_reconciler();
+        self.wake_reconciler();
         Ok(())
     }
 }

@@ -7,9 +7,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::cluster::local::LocalMember;
+use crate::cluster::procedures::recovery_counters;
 use crate::cluster::procedures::upgrade::Upgrades;
-use crate::cluster::procedures::{events, recovery_counters};
 use crate::cluster::tables::comparison::{Rows, StoredComparison};
+use crate::cluster::tables::events;
 use crate::cluster::tables::settings;
 use crate::db::{self, AsInternal, Comparison, Consistency, Database, Divergence, Verdict};
 use crate::supervisor::{Attempt, FirstRun, Period, Periodic, RetryPolicy, Schedule, Task};

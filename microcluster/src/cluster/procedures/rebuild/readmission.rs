@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use microcluster_client::{JoinResponse, Name, Secret, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::procedures::events;
 use crate::cluster::procedures::join::admission::Joins;
+use crate::cluster::tables::events;
 use crate::cluster::tables::members::{self, MemberRow, NewMember, RowRole};
 use crate::cluster::tables::tokens::{self, TokenRow};
 use crate::db::{self, AsInternal, Level, NodeId};

@@ -14,7 +14,6 @@ use tokio_util::sync::CancellationToken;
 use super::sql_grants::GrantTable;
 use super::table::{self, CredentialRow};
 use crate::db::{Denial, Premise, Requirement};
-use crate::oidc::Verified;
 
 /// The maximum number of characters that the [`User::name`] of an issuer's user takes from the full name.
 const READABLE_MAX: usize = 30;
@@ -133,6 +132,20 @@ impl User {
     pub fn is_in(&self, group: &str) -> bool {
         self.all_groups().any(|joined| joined == group)
     }
+}
+
+/// The user of an issuer's valid token.
+pub(crate) struct Verified {
+    /// `ISSUER:NAME`.
+    pub name: String,
+    /// The groups at the issuer, each as `ISSUER:GROUP`.
+    pub claimed_groups: Vec<String>,
+    /// The groups of the cluster that the operator gives this user.
+    pub groups: Vec<Name>,
+    /// When the token expires.
+    pub ends_at: Timestamp,
+    /// Why the user may have fewer permissions than expected.
+    pub warning: Option<&'static str>,
 }
 
 impl Credential {
