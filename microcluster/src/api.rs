@@ -1,7 +1,7 @@
-//! The Core API: routes, access control and handlers.
+//! HTTP: the listeners, the stages of a request, access control, and the servers and actions of an application.
 //!
-//! - **Routes.** Each core route is an `Action` beside its handler in `api/handlers`. The OpenAPI document is generated
-//!   from them.
+//! - **Routes.** Each core route is an `Action` beside its handler, in the `routes` of its subject. The OpenAPI
+//!   document is generated from them.
 //! - **Memory.** `api/limits/memory_metering.rs` charges both bodies of every request to the budget. Code that expands
 //!   data in between takes a `MemoryReservation` first.
 //! - **Revocation.** Handlers, bodies and WebSockets all wait for the request's `Revocation`
@@ -11,37 +11,38 @@
 //!   was admitted by, and `db` confirms that on each state that the request reads or writes.
 
 pub(crate) mod action;
-mod auth;
+pub(crate) mod auth;
 mod behind_layers;
-mod caller;
+pub(crate) mod caller;
 mod chapter;
 mod connection_user;
-mod context;
+pub(crate) mod context;
 pub(crate) mod core_action;
 mod cors;
-mod disconnect;
+pub(crate) mod description;
+pub(crate) mod disconnect;
 mod dispatch;
-mod envelope;
-mod extract;
-mod forwarding;
-mod handlers;
-mod idempotency_key;
+pub(crate) mod envelope;
+pub(crate) mod extension;
+pub(crate) mod extract;
+pub(crate) mod forwarding;
+pub(crate) mod health_checks;
 mod lifecycle_checks;
-mod limits;
+pub(crate) mod limits;
+pub(crate) mod listener;
+pub(crate) mod metrics;
 mod mounted_service;
-mod openapi;
+pub(crate) mod openapi;
 mod origin_policy;
-mod rare_headers;
-mod rbac;
+pub(crate) mod rare_headers;
+pub(crate) mod rbac;
 mod reader_pause;
 mod release_signal;
-mod request_scope;
-mod route;
+pub(crate) mod request_scope;
+pub(crate) mod route;
 mod slots;
 mod stages;
 mod streams;
-mod tracking;
-mod unknown_outcome;
 
 pub(crate) use auth::custom_authenticator::Authenticator;
 pub use auth::revocation::Revocation;
@@ -50,6 +51,7 @@ pub use caller::{Caller, ClientAddress, ClientCertificates, Notification};
 pub(crate) use connection_user::ConnectionUser;
 pub(crate) use context::RequestContext;
 pub(crate) use cors::AllowedOrigin;
+pub(crate) use description::Description;
 pub use disconnect::Disconnect;
 pub(crate) use dispatch::other_listeners::OtherListeners;
 pub(crate) use dispatch::{Api, allow_header};
@@ -57,16 +59,12 @@ pub(crate) use envelope::{enveloped, fit_to_status};
 pub(crate) use extract::parse_json;
 pub(crate) use forwarding::disconnect_notice::ForwardedClients;
 pub(crate) use forwarding::proxy::FORWARDING_HEADER_BYTES;
-pub(crate) use handlers::description::Description;
-pub(crate) use handlers::metrics::metrics_show;
-pub(crate) use handlers::sql::HeldSessions;
-#[cfg(any(test, feature = "test-util"))]
-pub(crate) use handlers::table;
 pub(crate) use limits::admission_control::{application_key, user_key};
 pub(crate) use limits::backlog::Backlog;
 pub(crate) use limits::body_limits::read_body;
 pub(crate) use limits::memory_metering::meter_replaced_body;
 pub(crate) use limits::unread_body::may_stay_unread;
+pub(crate) use metrics::metrics_show;
 pub(crate) use mounted_service::{ServiceUri, for_service, without_path};
 #[cfg(test)]
 pub(crate) use openapi::tests as openapi_rules;
@@ -88,10 +86,5 @@ pub(crate) use route::{
 pub(crate) use slots::{Admission, ConnectionSlot};
 pub use stages::audit::OwnAuditLine;
 pub(crate) use streams::file_ranges::ServedFile;
-pub(crate) use streams::server_sent_events::{ServerSent, begins_after, stream_events};
 pub(crate) use streams::stream_shutdown::ENDLESS;
 pub(crate) use streams::websocket_close::{ByteStream, End, OwnedStream, READ_BUFFER_BYTES, StreamOwner};
-pub use tracking::Once;
-pub(crate) use tracking::{
-    Executions, KeyedRoutes, OnceEvidence, RunningHandlers, close_records, expire_records, with_tracking,
-};

@@ -10,13 +10,13 @@ use microcluster_client::{
     TokenRequest,
 };
 
-use crate::cluster::RaftMember;
+use crate::certificates::tls::Certificate;
 use crate::db::offline_recovery::salvage::DamageReport;
-use crate::recovery::{self, Forgotten, LocalMembers, PreparedRecovery, Readdressed, RecoverError, Recovery};
+use crate::repair::recovery::{self, Forgotten, LocalMembers, PreparedRecovery, Readdressed, RecoverError, Recovery};
+use crate::repair::recovery_members::RaftMember;
 use crate::state_dir::{FileError, kept_database, read_file};
 use crate::state_files;
 use crate::tasks::blocking;
-use crate::tls::Certificate;
 
 /// How long a member may take to forget its cluster. It finishes the requests of its clients first.
 const RESET_TIMEOUT: Duration = Duration::from_secs(120);

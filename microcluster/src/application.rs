@@ -6,14 +6,14 @@ use std::path::PathBuf;
 
 use tokio::signal::unix::SignalKind;
 
-use crate::backup::CredentialTable;
-use crate::changes::Feeds;
 use crate::components::OptionalComponents;
 use crate::config::Settings;
 use crate::db::{LogEntries, ModuleSchemas, SchemaUpdate};
-use crate::jobs;
 use crate::module::Module;
-use crate::oidc::Issuers;
+use crate::modules::backup::CredentialTable;
+use crate::modules::feeds::Feeds;
+use crate::modules::jobs;
+use crate::modules::oidc::Issuers;
 use crate::state::DaemonSlot;
 
 /// What an application has set with the builder.

@@ -19,15 +19,15 @@ use std::time::Duration;
 use tokio::signal::unix::SignalKind;
 
 use crate::application::Application;
-#[cfg(feature = "s3")]
-use crate::backup::{BackupBucket, Shipping};
-use crate::changes::History;
 use crate::config::{BackupSchedule, Settings};
 use crate::db::{Counter, LogEntries};
 #[cfg(doc)]
 use crate::hooks::Hooks;
 use crate::module::Module;
 use crate::modules;
+#[cfg(feature = "s3")]
+use crate::modules::backup::{BackupBucket, Shipping};
+use crate::modules::feeds::History;
 
 /// Shortest time between two heartbeats.
 const HEARTBEAT_INTERVAL_MIN: Duration = Duration::from_millis(100);

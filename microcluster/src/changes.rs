@@ -30,19 +30,4 @@
 //!
 //! [`History`] is the underlying mechanism. Use it directly for a change log table that you write yourself.
 
-mod feed;
-mod history;
-mod retention;
-mod ring_buffer;
-mod subscriber;
-#[cfg(test)]
-mod tests;
-mod topics;
-mod type_erased;
-
-pub use feed::{Feed, FeedChange, feed_table};
-pub(crate) use feed::{Feeds, removal_of_triggers, schema_alone};
-pub use history::{Columns, History};
-pub use retention::Kept;
-pub use subscriber::{FollowError, Follower};
-pub(crate) use type_erased::Histories;
+pub use crate::modules::feeds::{Columns, Feed, FeedChange, FollowError, Follower, History, Kept, feed_table};

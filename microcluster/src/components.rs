@@ -7,26 +7,26 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::api::{
-    Authenticator, Description, Executions, ForwardedClients, HeldSessions, KeyedRoutes, OtherListeners,
-    RunningHandlers,
-};
+use crate::api::extension::Described;
+use crate::api::listener::Proxies;
+use crate::api::{Authenticator, Description, ForwardedClients, OtherListeners};
 use crate::application::Application;
-use crate::backup::{Backups, Credentials, FileVersion, Import, Restores, Shipping};
-use crate::changes::{Feed, Histories};
-use crate::cluster::ModuleTables;
 use crate::db::{Counter, ModuleSchemas, SchemaUpdate};
-use crate::diagnosis::ProblemMetric;
-use crate::extension::Described;
-use crate::jobs::{Job, JobProgress, MemberJobs};
-use crate::listener::Proxies;
 use crate::module::SystemParts;
-use crate::oidc::Issuers;
-use crate::presence::RecentHeartbeats;
+use crate::modules::backup::{Backups, Credentials, FileVersion, Import, Restores, Shipping};
+use crate::modules::feeds::{Feed, Histories};
+use crate::modules::health::diagnosis::ProblemMetric;
+use crate::modules::jobs::presence::RecentHeartbeats;
+use crate::modules::jobs::{Job, JobProgress, MemberJobs};
+use crate::modules::oidc::Issuers;
+use crate::modules::sql::HeldSessions;
 use crate::readiness::Health;
-use crate::runtimes::Runtimes;
-use crate::state::{CpuProfiler, LogLevels, Measurements, PendingRebuild, SharedValues};
+use crate::repair::pending_rebuild::PendingRebuild;
+use crate::retries::{Executions, KeyedRoutes, RunningHandlers};
+use crate::state::{CpuProfiler, LogLevels, Measurements, SharedValues};
 use crate::supervisor::Supervisor;
+use crate::support::runtimes::Runtimes;
+use crate::users::ModuleTables;
 
 pub(crate) struct Components {
     /// Runs the background tasks, and knows which of them are failing.
@@ -176,7 +176,7 @@ impl Components {
     #[allow(clippy::expect_used)]
     pub fn for_test() -> Components {
         let application = Application::new(crate::config::Settings::default(), crate::modules::built_in());
-        let servers = crate::extension::check(&[], None).expect("no servers are valid");
+        let servers = crate::api::extension::check(&[], None).expect("no servers are valid");
         let (supervisor, runtimes) = (Supervisor::default(), Runtimes::current());
         Components::new(&application, &servers, supervisor, runtimes, Arc::default(), Health::default())
     }

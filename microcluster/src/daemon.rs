@@ -1,35 +1,31 @@
 //! The daemon's handle and main loop.
 
-mod address_change;
+pub(crate) mod address_change;
 mod after_conversion;
 mod auto_init;
-mod bootstrap;
+pub(crate) mod bootstrap;
 mod crash_recovery;
 mod dns_refresh;
 mod error;
-mod hedged_calls;
-mod identity_check;
-mod join;
-mod member_tasks;
+pub(crate) mod hedged_calls;
+pub(crate) mod identity_check;
+pub(crate) mod member_tasks;
 mod outdated_member;
-mod pem_files;
 mod phases;
 mod pre_init_listener;
 mod previous_daemon;
-mod rebuild;
-pub(crate) mod registration;
 mod reset;
-mod second_cluster_guard;
-mod server_certificate;
+pub(crate) mod routes;
+pub(crate) mod second_cluster_guard;
 mod servers;
 mod shutdown;
 mod shutdown_delay;
 mod signals;
 mod start;
 mod systemd;
-mod two_member_recovery;
 mod unusable_files;
 mod upgrade_hook;
+pub mod vacuum;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -47,14 +43,15 @@ use self::second_cluster_guard::PreviousCluster;
 use self::servers::Servers;
 use self::signals::{SecondSignal, Signal, Signals};
 use crate::api::Route;
+use crate::api::listener::Listener;
 use crate::application::Application;
-use crate::cluster::{HookError, TooOld};
 use crate::error::{Chain, Fatal};
 use crate::hooks::{Event, Runner};
-use crate::listener::Listener;
-use crate::logging::tell_without_log;
-use crate::runtimes::ReservedThreads;
+use crate::membership::hooks::calls::HookError;
+use crate::membership::upgrade::TooOld;
 use crate::state::{Command, InitError, InitRequest, InitialRestore, Lifecycle, State};
+use crate::support::logging::tell_without_log;
+use crate::support::runtimes::ReservedThreads;
 use crate::tasks::Tasks;
 
 pub use error::{RunError, StartError};
@@ -207,7 +204,7 @@ async fn run_until_ended(application: Application) -> Result<(), RunError> {
 
 /// Messages to the main loop from the handle and from its own tasks. The API sends [`Command`]s.
 #[derive(Debug)]
-enum TaskMessage {
+pub(crate) enum TaskMessage {
     Stop,
     Reload,
     /// The member's files are corrupt; the string is the reason.
@@ -222,8 +219,8 @@ enum TaskMessage {
 }
 
 /// Everything that the daemon owns. [`Core::run`] is its main loop.
-struct Core {
-    shared: Arc<CoreShared>,
+pub(crate) struct Core {
+    pub shared: Arc<CoreShared>,
     commands: mpsc::Receiver<Command>,
     internal: mpsc::Receiver<TaskMessage>,
     control_socket: Listener,
@@ -233,18 +230,18 @@ struct Core {
 }
 
 /// What the main loop shares with the tasks that it starts, such as a join.
-struct CoreShared {
-    state: State,
+pub(crate) struct CoreShared {
+    pub state: State,
     /// Requests that continue after their clients have disconnected.
     requests: Tasks,
     /// A bootstrap, join, reset or rebuild, and tasks that run until the daemon stops.
-    changes: Tasks,
+    pub changes: Tasks,
     /// The running parts of a member. `None` while the daemon is not a member.
     running: Mutex<Option<RunningMember>>,
     pre_init: Mutex<PreInit>,
-    servers: Arc<Servers>,
+    pub servers: Arc<Servers>,
     /// Set during a rebuild, in which the database is allowed to stop.
-    is_rebuilding: AtomicBool,
+    pub is_rebuilding: AtomicBool,
     previous_cluster: Arc<PreviousCluster>,
     /// The application's routes in addition to the Core API.
     routes: Vec<Route>,
@@ -362,12 +359,12 @@ impl CoreShared {
 
     /// Starts a change of the lifecycle. A panic would leave it half done, so the daemon exits, and its next start
     /// recovers as from a crash.
-    fn spawn_transition(&self, name: &'static str, transition: impl Future<Output = ()> + Send + 'static) {
+    pub fn spawn_transition(&self, name: &'static str, transition: impl Future<Output = ()> + Send + 'static) {
         self.changes.spawn(name, self.state.supervisor().critical(name, Box::pin(transition)));
     }
 
     /// Stops the daemon because of an error.
-    async fn give_up(&self, fatal: Fatal) {
+    pub async fn give_up(&self, fatal: Fatal) {
         self.control.send(TaskMessage::Fatal(fatal)).await.ok();
     }
 }

@@ -12,8 +12,9 @@ use std::sync::Arc;
 
 use microcluster_client::{DaemonConfig, InitConfig, MemberLocal, Name};
 
-pub use crate::cluster::{Departure, RoleStatus};
 use crate::error::Result;
+pub use crate::membership::hooks::known_members::Departure;
+pub use crate::membership::observation::liveness::RoleStatus;
 use crate::state::State;
 
 pub(crate) use order_and_failures::{ApplicationHooks, Event};

@@ -88,22 +88,44 @@
     allow(dead_code, unused_imports, rustdoc::broken_intra_doc_links)
 )]
 
-// The layers, lowest first (doc/architecture.md). A module uses lower layers, its own children, and siblings without a
-// loop. `tests/product/layers.rs` checks that.
+// `doc/architecture.md` has the map, and `tests/product/layers.rs` checks who may import whom.
 
-// L0
-mod audit;
-mod config;
+// What an application sees. `state` is first, because rustdoc lists its methods in the order of the modules.
+mod state;
+
+mod app;
+mod application;
+mod builder;
+pub mod changes;
+pub mod db;
 mod error;
-mod fair_share;
+mod hooks;
+mod module;
+
+// The core, by subject.
+mod api;
+mod certificates;
+mod daemon;
+mod membership;
+mod readiness;
+mod repair;
+mod retries;
+mod users;
+
+// The built-in features.
+mod modules;
+
+// The lists that put the parts together.
+mod components;
+mod node;
+mod routes;
+
+// What all of them build on.
+mod config;
 #[cfg(test)]
 mod fuzz;
-mod logging;
-mod memory_budget;
-mod memory_release;
-mod metrics;
-mod runtimes;
-mod tar_gz;
+mod state_dir;
+mod support;
 #[cfg(not(feature = "internal"))]
 mod yaml;
 #[doc(hidden)]
@@ -114,53 +136,6 @@ use microcluster_db::internal::support::{
     aligned_timers, bulk_io, mistakes, state_files, supervisor, tasks, test_breakpoints, tick_backoff,
 };
 
-// L1
-// Some of it serves only the command line.
-#[cfg(not(feature = "internal"))]
-#[allow(dead_code, unused_imports)]
-mod diagnosis;
-#[doc(hidden)]
-#[cfg(feature = "internal")]
-pub mod diagnosis;
-#[cfg(feature = "web")]
-mod http_client;
-mod join_token;
-mod oidc;
-#[cfg(feature = "s3")]
-mod s3;
-mod state_dir;
-mod tls;
-mod trust_store;
-
-// L2
-pub mod db;
-
-// L3. Rustdoc lists the methods of `State` in the order of the modules.
-mod state;
-
-pub mod changes;
-mod cluster;
-mod components;
-mod events;
-mod hooks;
-mod jobs;
-mod presence;
-mod readiness;
-
-// L4
-mod api;
-mod application;
-mod backup;
-mod extension;
-mod module;
-mod recovery;
-
-// L5
-mod app;
-mod builder;
-mod daemon;
-mod listener;
-mod modules;
 #[cfg(feature = "test-util")]
 pub mod testing;
 /// In-process clusters for an application's tests.
@@ -170,16 +145,16 @@ pub mod testing;
 pub mod testing {}
 
 // The names that a first application needs.
+pub use api::extension::{Access, Endpoint, Json, Path, Query, Resources, Response, Server, Shared, action};
 pub use app::App;
 pub use builder::{Builder, Daemon};
 pub use daemon::{Handle, RunError};
 pub use error::{Error, OrNotFound, Result};
-pub use extension::{Access, Endpoint, Json, Path, Query, Resources, Response, Server, Shared, action};
 pub use hooks::Hooks;
-pub use logging::log_to_stderr;
 pub use microcluster_client::Name;
 pub use module::Module;
 pub use state::State;
+pub use support::logging::log_to_stderr;
 
 pub use axum;
 pub use microcluster_client as client;
@@ -198,36 +173,42 @@ pub use self::{
 pub use api::WatchDeadline;
 #[doc(hidden)]
 #[cfg(feature = "internal")]
-pub use backup::{NewFile, copy_sqlite_file};
-#[doc(hidden)]
-#[cfg(all(feature = "internal", feature = "web"))]
-pub use http_client::{Web, WebError, WebTls};
-#[doc(hidden)]
-#[cfg(feature = "internal")]
-pub use logging::{escape, escaped::Escaped, with_database_target};
-#[doc(hidden)]
-#[cfg(feature = "internal")]
 pub use microcluster_client::BUILT_IN_CA_NAME;
 #[doc(hidden)]
+#[cfg(feature = "internal")]
+pub use modules::backup::{NewFile, copy_sqlite_file};
+#[doc(hidden)]
+#[cfg(feature = "internal")]
+pub use modules::health::diagnosis;
+#[doc(hidden)]
 #[cfg(all(feature = "internal", feature = "oidc"))]
-pub use oidc::{Discovery, DiscoveryError};
+pub use modules::oidc::{Discovery, DiscoveryError};
+#[doc(hidden)]
+#[cfg(all(feature = "internal", feature = "web"))]
+pub use support::http_client::{Web, WebError, WebTls};
+#[doc(hidden)]
+#[cfg(feature = "internal")]
+pub use support::logging::escaped::Escaped;
+#[doc(hidden)]
+#[cfg(feature = "internal")]
+pub use support::logging::{escape, with_database_target};
 
 /// The identity of a request's caller, and single sign-on.
 pub mod authentication {
     pub use crate::api::{Caller, ClientAddress, ClientCertificates, Disconnect, Revocation};
-    pub use crate::cluster::User;
     #[cfg(feature = "oidc")]
-    pub use crate::oidc::{Issuers, IssuersError};
+    pub use crate::modules::oidc::{Issuers, IssuersError};
+    pub use crate::users::User;
 }
 
 /// Scheduled backups, S3 buckets, and the validation of backup files.
 pub mod backups {
+    pub use crate::config::BackupSchedule;
     #[cfg(feature = "s3")]
-    pub use crate::backup::{BackupBucket, Restorable};
-    pub use crate::backup::{
+    pub use crate::modules::backup::{BackupBucket, Restorable};
+    pub use crate::modules::backup::{
         BackupError, FileVersion, ValidatedBackup, check_backup, describe_backup, validate_backup,
     };
-    pub use crate::config::BackupSchedule;
 }
 
 /// The arguments and results of the [`App`] methods that recover from a lost quorum, reset a member or change its
@@ -235,10 +216,10 @@ pub mod backups {
 pub mod disaster_recovery {
     pub use microcluster_db::internal::offline_recovery::salvage::DamageReport;
 
-    pub use crate::cluster::{MembersError, RaftMember};
-    pub use crate::recovery::{
+    pub use crate::repair::recovery::{
         Forgotten, LocalMembers, LogPosition, PreparedRecovery, Readdressed, RecoverError, Recovery,
     };
+    pub use crate::repair::recovery_members::{MembersError, RaftMember};
 }
 
 /// Starting and stopping a daemon, and the arguments of its [`Hooks`] and jobs.
@@ -259,15 +240,15 @@ pub mod members {
     pub use microcluster_client::{MemberLocal, Role};
 
     pub use crate::api::Notification;
-    pub use crate::presence::Presence;
+    pub use crate::modules::jobs::presence::Presence;
     pub use crate::state::{Connect, MemberClient};
 }
 
 /// An application's own Prometheus metrics and audit log entries.
 pub mod monitoring {
     pub use crate::api::OwnAuditLine;
-    pub use crate::extension::metrics;
-    pub use crate::metrics::{Counter, Gauge, Histogram, Metrics};
+    pub use crate::api::extension::metrics;
+    pub use crate::support::metrics::{Counter, Gauge, Histogram, Metrics};
 }
 
 /// More for HTTP routes: additional servers, OpenAPI descriptions, pagination, websockets and resource limits.
@@ -275,14 +256,15 @@ pub mod monitoring {
 /// Pass a handler directly to its [`Endpoint`], and wrap it in [`action`] to set options. Use [`operation`] instead
 /// only if the route should be in the OpenAPI description, and [`service`] only to mount an existing router.
 pub mod routing {
-    pub use crate::api::Once;
-    pub use crate::extension::{
+    pub use crate::api::extension::{
         Action, AdditionalServer, Cached, CoreApiServer, Describe, IntoAction, IntoOperation, List, Page, RequestHead,
-        WebSocket, WebSocketUpgrade, feed, operation, service,
+        WebSocket, WebSocketUpgrade, operation, service,
     };
-    pub use crate::fair_share::{FairShare, Share};
-    pub use crate::memory_budget::MemoryReservation;
-    pub use crate::tls::TlsVersion;
+    pub use crate::certificates::tls::TlsVersion;
+    pub use crate::modules::feeds::action::feed;
+    pub use crate::retries::Once;
+    pub use crate::support::fair_share::{FairShare, Share};
+    pub use crate::support::memory_budget::MemoryReservation;
 }
 
 // Runs the example in the README as a doctest. The crate `cluster-tests` runs those of the handbook, because the

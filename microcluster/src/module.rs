@@ -9,15 +9,16 @@ use std::sync::Arc;
 
 use microcluster_client::Name;
 
-use crate::changes::{Feed, Histories, History};
+use crate::api::extension::Server;
 use crate::db::{Counter, Internal, SchemaUpdate};
 use crate::error::Result;
-use crate::extension::Server;
 use crate::hooks::{ApplicationHooks, Hooks};
-use crate::jobs::Job;
-use crate::metrics::Metrics;
+use crate::modules::feeds::{Feed, Histories, History};
+use crate::modules::jobs::Job;
 use crate::readiness::Check;
-use crate::state::{Measurement, SharedValues, State, UserCleanup};
+use crate::state::{Measurement, SharedValues, State};
+use crate::support::metrics::Metrics;
+use crate::users::removal::UserCleanup;
 
 pub(crate) use system::{NodeContext, Start, SystemParts};
 

@@ -3,12 +3,13 @@
 //! Each has one folder, and registers its routes, tasks and metrics in its function `module`. A module may use the core
 //! and the modules before it in the list. The core uses none, with the exceptions in `tests/product/layers.rs`.
 
-mod backup;
-mod feeds;
-mod fleet;
-mod health;
-mod jobs;
-mod oidc;
+pub(crate) mod backup;
+pub(crate) mod feeds;
+pub(crate) mod fleet;
+pub(crate) mod health;
+pub(crate) mod jobs;
+pub(crate) mod oidc;
+pub(crate) mod sql;
 
 use crate::module::Module;
 

@@ -16,8 +16,8 @@ use tokio::sync::Mutex;
 
 use crate::db::Duty;
 use crate::error::{Error, Result};
-use crate::runtimes::run_on;
 use crate::state::{Lifecycle, LifecycleError, State};
+use crate::support::runtimes::run_on;
 use crate::tasks::{join_all, panic_message};
 
 use cache_checks::cache_checks;

@@ -15,13 +15,9 @@ mod lazy_database;
 mod lifecycle;
 mod log_levels;
 mod metrics_collectors;
-mod pending_rebuild;
 mod server_addresses;
-mod server_certificates;
-mod server_reports;
 mod shared_values;
 mod tenure;
-mod user_removal;
 mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,21 +30,24 @@ use microcluster_db::internal::support::opaque::Opaque;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::audit::AuditLog;
-use crate::changes::{FeedChange, Feeds, Follower};
-use crate::cluster::{Credential, Departure, Node, User};
+use crate::certificates::tls::CertificateCell;
 use crate::components::Components;
 use crate::config::Settings;
 use crate::db::{Budgets, Fence};
 use crate::error::Error;
-use crate::fair_share::FairShare;
-use crate::metrics::Metrics;
-use crate::runtimes::Runtimes;
+use crate::membership::hooks::known_members::Departure;
+use crate::membership::trust_store::TrustedMember;
+use crate::modules::feeds::{FeedChange, Feeds, Follower};
+use crate::node::Node;
 use crate::state_dir::StateDir;
 use crate::supervisor::Supervisor;
-use crate::tls::CertificateCell;
-use crate::trust_store::TrustedMember;
+use crate::support::audit::AuditLog;
+use crate::support::fair_share::FairShare;
+use crate::support::metrics::Metrics;
+use crate::support::runtimes::Runtimes;
+use crate::users::{Credential, User};
 
+use crate::certificates::servers::ServerCertificates;
 pub(crate) use commands::{Command, InitError, InitRequest, InitialRestore, NewIdentity, OnRejection};
 pub use connect::{Connect, MemberClient};
 pub(crate) use cpu_profiler::CpuProfiler;
@@ -60,11 +59,8 @@ pub use lazy_database::LazyDatabase;
 pub(crate) use lifecycle::{Lifecycle, LifecycleError};
 pub(crate) use log_levels::LogLevels;
 pub(crate) use metrics_collectors::{Measurement, Measurements};
-pub(crate) use pending_rebuild::PendingRebuild;
 pub(crate) use server_addresses::ServerAddresses;
-pub(crate) use server_certificates::{ServerCertificateError, ServerCertificates};
 pub(crate) use shared_values::{PartError, SharedValues};
-pub(crate) use user_removal::UserCleanup;
 
 /// A handle to the running daemon. Handlers use it as an extractor, every hook receives it as its first argument, and
 /// tests get it from [`Handle::state`](crate::Handle::state). Cheap to clone.
@@ -179,7 +175,7 @@ impl State {
     /// The state of an uninitialised daemon without its main task.
     #[cfg(test)]
     #[allow(clippy::expect_used)]
-    pub(crate) fn uninitialised(path: &std::path::Path, pair: crate::tls::KeyPair) -> State {
+    pub(crate) fn uninitialised(path: &std::path::Path, pair: crate::certificates::tls::KeyPair) -> State {
         // Without a receiver all commands fail with `ShuttingDown`.
         let (commands, _) = mpsc::channel(1);
         let dir = StateDir::open(path).expect("a state directory");
@@ -529,7 +525,11 @@ impl State {
     /// The state of a starting daemon without its main task.
     pub(crate) fn for_test(path: &std::path::Path) -> State {
         let dir = StateDir::open(path).unwrap();
-        let pair = crate::tls::KeyPair::generate(&crate::tls::Generate { name: "c1", addresses: &[] }).unwrap();
+        let pair = crate::certificates::tls::KeyPair::generate(&crate::certificates::tls::Generate {
+            name: "c1",
+            addresses: &[],
+        })
+        .unwrap();
         let (commands, _) = mpsc::channel(1);
         State::new(
             Settings::new(path.to_owned()),

@@ -33,14 +33,15 @@ use microcluster_client::{Address, Client, Fingerprint, Name};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
-use crate::api::{Route, table};
+use crate::api::Route;
+use crate::api::listener::partition::{self, Way};
 use crate::app::App;
 use crate::builder::{Builder, Daemon};
 use crate::daemon::{Handle, StartError};
-use crate::listener::partition::{self, Way};
-use crate::logging::tell_without_log;
-use crate::runtimes::Runtimes;
+use crate::routes::table;
 use crate::state::{Lifecycle, State};
+use crate::support::logging::tell_without_log;
+use crate::support::runtimes::Runtimes;
 
 pub use address::address_free;
 

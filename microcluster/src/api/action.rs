@@ -19,10 +19,11 @@ use tower::{Service, ServiceExt};
 use self::access::Access;
 use self::layers::Layers;
 use crate::api::{
-    self, BodyRules, Capacity, Confirmation, CoreAccess, IntoOperation, ListenerKind, OnDisconnect, OnceEvidence,
-    OpenApiOperation, OwnInputs, Owner, Phase, Placement, Route, Tracking, Users, Visibility, WhileStopping, erase,
+    self, BodyRules, Capacity, Confirmation, CoreAccess, IntoOperation, ListenerKind, OnDisconnect, OpenApiOperation,
+    OwnInputs, Owner, Phase, Placement, Route, Tracking, Users, Visibility, WhileStopping, erase,
 };
 use crate::error::Error;
+use crate::retries::{OnceEvidence, with_tracking};
 use crate::state::State;
 
 /// A handler with its access rule and other options. Create one with [`action`], or from a whole service with
@@ -44,7 +45,7 @@ use crate::state::State;
 #[must_use]
 pub struct Action {
     /// Its method, path and listeners are set when the action is bound to them.
-    pub(super) route: Route,
+    pub(crate) route: Route,
     /// Reject a request before the handler starts.
     pub(crate) gates: Layers,
     /// `None` for that of the resources.
@@ -336,7 +337,7 @@ impl Action {
         Action { route, gates: Layers::default(), access: None, has_body_limit: false, once, has_two_locks: false }
     }
 
-    pub(super) fn with(mut self, change: impl FnOnce(&mut Route)) -> Action {
+    pub(crate) fn with(mut self, change: impl FnOnce(&mut Route)) -> Action {
         change(&mut self.route);
         self
     }
@@ -361,13 +362,13 @@ impl Action {
         Route { on_disconnect, confirmation, method, path: path.into(), listeners: listeners.to_vec().into(), ..route }
     }
 
-    pub(super) fn into_route(self) -> Route {
+    pub(crate) fn into_route(self) -> Route {
         let mut route = self.route;
         // A tracked request lists itself later, once it has its record, so that its repetitions are not listed.
         if route.tracking.is_tracked() && route.visibility == Visibility::Listed {
             route.visibility = Visibility::Logged;
         }
-        route.handler = self.gates.around(api::with_tracking(&route.tracking, route.handler), false);
+        route.handler = self.gates.around(with_tracking(&route.tracking, route.handler), false);
         route
     }
 }

@@ -1,12 +1,12 @@
 //! Authenticates callers, decides what they may do, and stops their requests when their access is revoked.
 
-pub(super) mod access_checks;
-pub(super) mod application_check;
-pub(super) mod custom_authenticator;
-pub(super) mod doubt;
-pub(super) mod member_authentication;
-pub(super) mod next_node;
-pub(super) mod revocation;
-pub(super) mod session_cookies;
-pub(super) mod sql_access;
-pub(super) mod user_authentication;
+pub(crate) mod access_checks;
+pub(crate) mod application_check;
+pub(crate) mod custom_authenticator;
+pub(crate) mod doubt;
+pub(crate) mod member_authentication;
+pub(crate) mod next_node;
+pub(crate) mod revocation;
+pub(crate) mod session_cookies;
+pub(crate) mod sql_access;
+pub(crate) mod user_authentication;

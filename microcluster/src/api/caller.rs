@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use http::{HeaderName, HeaderValue};
 use microcluster_client::{Fingerprint, Name};
 
-use crate::cluster::User;
+use crate::users::User;
 
 /// The client that sent a request. Handlers use it as an extractor, and custom access checks receive it as an argument.
 ///
@@ -119,7 +119,7 @@ impl Caller {
     }
 
     /// An unknown value is `Anonymous`.
-    pub(in crate::api) fn from_header(value: &HeaderValue) -> Caller {
+    pub(super) fn from_header(value: &HeaderValue) -> Caller {
         let text = value.to_str().unwrap_or_default();
         match text.split_once(' ') {
             None if text == "socket" => Caller::Socket,

@@ -9,7 +9,7 @@ use microcluster_client::Fingerprint;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::cluster::Credential;
+use crate::users::Credential;
 
 /// As many credentials as a connection has concurrent requests by default.
 const CONNECTION_CREDENTIALS_MAX: usize = 256;

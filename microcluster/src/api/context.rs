@@ -20,14 +20,14 @@ use super::disconnect::Disconnect;
 use super::origin_policy::OriginPolicy;
 use super::release_signal::ReleaseSignal;
 use super::route::{Connection, Peer};
-use crate::cluster::Credential;
 use crate::error::Error;
-use crate::fair_share::ClientKey;
-use crate::memory_budget::RequestMemory;
+use crate::membership::trust_store::TrustedAs;
 use crate::readiness::ClientHandle;
 use crate::state::State;
+use crate::support::fair_share::ClientKey;
+use crate::support::memory_budget::RequestMemory;
 use crate::tasks::Tasks;
-use crate::trust_store::TrustedAs;
+use crate::users::Credential;
 
 #[derive(Clone)]
 pub(crate) struct RequestContext {
@@ -145,7 +145,7 @@ impl RequestContext {
     }
 
     /// Takes the context out of the request.
-    pub(super) fn take(request: &mut Request) -> Result<RequestContext, Error> {
+    pub(crate) fn take(request: &mut Request) -> Result<RequestContext, Error> {
         request.extensions_mut().remove().ok_or_else(RequestContext::missing)
     }
 
@@ -244,7 +244,7 @@ impl fmt::Display for RequestId {
 
 impl Disconnect {
     /// The signal of a request. It never fires for a handler that a disconnect cancels.
-    pub(super) fn of(context: &RequestContext) -> Disconnect {
+    pub(crate) fn of(context: &RequestContext) -> Disconnect {
         context.disconnect.clone().unwrap_or_default()
     }
 }

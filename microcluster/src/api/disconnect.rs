@@ -48,7 +48,7 @@ impl Disconnect {
         self.0.get().is_some_and(CancellationToken::is_cancelled)
     }
 
-    pub(super) fn signal(&self) {
+    pub(crate) fn signal(&self) {
         self.token().cancel();
     }
 

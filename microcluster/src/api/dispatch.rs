@@ -1,7 +1,7 @@
 //! Routes a request by its path and method, and gives it an ID, a span and metrics. It then passes the `stages`.
 
 mod error_causes;
-pub(super) mod other_listeners;
+pub(crate) mod other_listeners;
 pub(super) mod request_metrics;
 
 use std::collections::{BTreeMap, HashMap};
@@ -33,22 +33,23 @@ use super::caller::is_forwarded;
 use super::context::{BodySizeLimit, RequestContext, RequestId};
 use super::envelope::log_error;
 use super::forwarding::leader_forwarding::mark_handled;
-use super::handlers::{health, table};
+use super::health_checks;
 use super::limits::admission_control::{is_member, is_reserved};
 use super::limits::unread_body::Unread;
 use super::origin_policy::OriginPolicy;
 use super::release_signal::ReleaseSignal;
 use super::route::{Capacity, Connection, ListenerKind, Peer, Route, Visibility};
 use super::stages::{self, Exchange};
-use crate::cluster::Credential;
 use crate::components::Components;
 use crate::error::Error;
-use crate::memory_budget::MemoryBudget;
-use crate::metrics::Gauge;
 use crate::readiness::ClientHandle;
-use crate::runtimes::{Runtimes, WatchedHandler};
+use crate::routes::table;
 use crate::state::State;
+use crate::support::memory_budget::MemoryBudget;
+use crate::support::metrics::Gauge;
+use crate::support::runtimes::{Runtimes, WatchedHandler};
 use crate::tasks::Tasks;
+use crate::users::Credential;
 use request_metrics::Meter;
 
 /// The maximum number of requests with a token that are handled at the same time, because any client may send them.
@@ -100,7 +101,7 @@ impl Api {
     pub fn of(routes: impl IntoIterator<Item = Route>, state: &State, tasks: &Tasks) -> Api {
         let mut paths: BTreeMap<String, Vec<Arc<Route>>> = BTreeMap::new();
         let routes: Vec<Route> = routes.into_iter().map(watched).collect();
-        for route in health::routes_beside(&routes).into_iter().chain(routes) {
+        for route in health_checks::routes_beside(&routes).into_iter().chain(routes) {
             paths.entry(route.path.clone().into_owned()).or_default().push(Arc::new(route));
         }
         let mut router = Router::new();
@@ -393,8 +394,8 @@ mod tests {
     use super::*;
     use crate::api::core_action::core_action;
     use crate::api::route::Access;
+    use crate::certificates::tls::{Generate, KeyPair};
     use crate::state::Lifecycle;
-    use crate::tls::{Generate, KeyPair};
 
     const DEADLINE: Duration = Duration::from_secs(30);
 

@@ -22,7 +22,7 @@ const SUCCESS_START: &[u8] =
 pub(crate) struct ApiResponse<T>(pub T);
 
 /// A response without content.
-pub(super) const EMPTY: ApiResponse<Empty> = ApiResponse(Empty {});
+pub(crate) const EMPTY: ApiResponse<Empty> = ApiResponse(Empty {});
 
 impl<T: Serialize> IntoResponse for ApiResponse<T> {
     fn into_response(self) -> Response {
@@ -126,7 +126,7 @@ impl IntoResponse for Error {
 }
 
 /// A response with this JSON text.
-pub(super) fn json_response(status: StatusCode, json: impl Into<Body>) -> Response {
+pub(crate) fn json_response(status: StatusCode, json: impl Into<Body>) -> Response {
     let mut response = Response::new(json.into());
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));

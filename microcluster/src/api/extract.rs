@@ -19,22 +19,22 @@ const QUOTED_LENGTH_MAX: usize = 48;
 /// The body as a JSON object. The content type does not matter: clients of the Go daemon send none.
 ///
 /// `IS_HOT` is for routes with a high rate. It compiles a second, faster parser for the type.
-pub(super) struct Body<T, const IS_HOT: bool = false>(pub T);
+pub(crate) struct Body<T, const IS_HOT: bool = false>(pub T);
 
 /// As [`Body`], for a change that an operator asks for. It rejects unknown fields, because a misspelt setting or limit
 /// would otherwise have no effect. Calls between members use [`Body`], so that a later version can add fields.
 ///
 /// With `IS_MAP`, `null` is an object without fields: clients of the Go daemon write an empty map like this.
-pub(super) struct StrictBody<T, const IS_MAP: bool = false>(pub T);
+pub(crate) struct StrictBody<T, const IS_MAP: bool = false>(pub T);
 
 /// The body as two types that share one JSON object: the fields that every version knows, and later ones.
-pub(super) struct BothBodies<A, B>(pub A, pub B);
+pub(crate) struct BothBodies<A, B>(pub A, pub B);
 
 /// The `{name}` in the path.
-pub(super) struct PathName(pub Name);
+pub(crate) struct PathName(pub Name);
 
 /// The query parameters of the request.
-pub(super) struct Flags(Uri);
+pub(crate) struct Flags(Uri);
 
 /// Generic over the router state, because the routers that an application mounts have their own.
 impl<S: Sync> FromRequestParts<S> for State {
@@ -195,7 +195,7 @@ fn without_long_texts(message: &str) -> String {
     short
 }
 
-pub(super) fn parse_object<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
+pub(crate) fn parse_object<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     parse_with_path(check_object(bytes)?)
 }
 
@@ -220,9 +220,9 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::cluster::join::Claim;
-    use crate::cluster::rebuild::readmission::RebuildRequest;
     use crate::fuzz::{almost, cases};
+    use crate::membership::join::Claim;
+    use crate::repair::readmission::RebuildRequest;
 
     #[test]
     fn a_body_must_be_an_object() {

@@ -1,8 +1,8 @@
 //! Limits the number, the size and the memory of requests.
 
-pub(super) mod admission_control;
-pub(super) mod backlog;
-pub(super) mod body_limits;
+pub(crate) mod admission_control;
+pub(crate) mod backlog;
+pub(crate) mod body_limits;
 mod body_pace;
-pub(super) mod memory_metering;
-pub(super) mod unread_body;
+pub(crate) mod memory_metering;
+pub(crate) mod unread_body;

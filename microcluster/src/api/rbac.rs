@@ -1,7 +1,7 @@
 //! The built-in groups for role-based access control (RBAC) of the Core API. Each route names its groups.
 
-use crate::cluster::Credential;
 use crate::error::Error;
+use crate::users::Credential;
 
 /// The users that may use a route, in addition to the callers that its [`Access`](super::route::Access) lets in.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ impl Users {
 }
 
 /// Whether a user may use a route.
-pub(super) fn check(users: &Users, is_core: bool, credential: &Credential) -> Result<(), Error> {
+pub(crate) fn check(users: &Users, is_core: bool, credential: &Credential) -> Result<(), Error> {
     let user = &credential.user;
     match users {
         Users::None => Err(Error::forbidden(
@@ -65,8 +65,8 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::api::handlers::table;
     use crate::api::route::Access;
+    use crate::routes::table;
 
     /// A reviewer has to see which routes a group gets, so a change of the table must change this copy too.
     #[test]

@@ -9,9 +9,9 @@ use super::auth::revocation::Revocation;
 use super::context::RequestContext;
 use super::slots::RequestSlot;
 use crate::db::{Authorization, Requester};
-use crate::fair_share::ClientKey;
-use crate::memory_budget::{Bound, RequestMemory};
 use crate::state::State;
+use crate::support::fair_share::ClientKey;
+use crate::support::memory_budget::{Bound, RequestMemory};
 
 tokio::task_local! {
     static CURRENT: Grant;
@@ -21,9 +21,9 @@ tokio::task_local! {
 /// cannot see this module, so each layer has its own task-local.
 #[derive(Clone, Default)]
 pub(crate) struct RequestScope {
-    pub(super) calls: Option<Arc<CallScope>>,
+    pub(crate) calls: Option<Arc<CallScope>>,
     pub(super) requester: Requester,
-    pub(super) memory: Option<RequestMemory>,
+    pub(crate) memory: Option<RequestMemory>,
     pub(super) grant: Grant,
 }
 
@@ -53,7 +53,7 @@ impl GuardedWork {
 
 impl RequestScope {
     /// All parts are empty outside of a request, except for the description of a job.
-    pub(super) fn current() -> RequestScope {
+    pub(crate) fn current() -> RequestScope {
         RequestScope {
             requester: Requester::current(|requester| Some(requester.clone())).unwrap_or_default(),
             calls: CallScope::current(),

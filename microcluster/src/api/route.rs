@@ -1,6 +1,6 @@
 //! The route type: path, method, listeners, access rules and handler.
 
-pub(super) mod openapi_operation;
+pub(crate) mod openapi_operation;
 mod own_inputs;
 mod policy;
 
@@ -27,9 +27,9 @@ use super::rbac::Users;
 use super::slots::ConnectionSlot;
 use super::streams::websocket_close::StreamOwner;
 use crate::error::Error;
-use crate::fair_share::ClientKey;
-use crate::runtimes::WatchedHandler;
 use crate::state::State;
+use crate::support::fair_share::ClientKey;
+use crate::support::runtimes::WatchedHandler;
 use openapi_operation::OpenApiOperation;
 pub(crate) use own_inputs::OwnInputs;
 pub(crate) use policy::{BODY_MAX, BodyRules, Capacity, Confirmation, OnDisconnect, Placement, Visibility};
@@ -294,10 +294,10 @@ pub(crate) struct Route {
 pub(crate) const EVERYWHERE: &[ListenerKind] = &[ListenerKind::Unix, ListenerKind::Tls, ListenerKind::PreInit];
 pub(super) const UNIX_AND_TLS: &[ListenerKind] = &[ListenerKind::Unix, ListenerKind::Tls];
 pub(crate) const TLS: &[ListenerKind] = &[ListenerKind::Tls];
-pub(super) const UNIX: &[ListenerKind] = &[ListenerKind::Unix];
+pub(crate) const UNIX: &[ListenerKind] = &[ListenerKind::Unix];
 
 impl Route {
-    pub(super) fn is_core(&self) -> bool {
+    pub(crate) fn is_core(&self) -> bool {
         self.owner == Owner::CoreApi
     }
 
@@ -340,7 +340,7 @@ impl Route {
     }
 
     /// Changes the route's OpenAPI operation, if it has one.
-    pub(super) fn describe(&mut self, change: impl FnOnce(&mut OpenApiOperation)) {
+    pub(crate) fn describe(&mut self, change: impl FnOnce(&mut OpenApiOperation)) {
         if let Some(operation) = &mut self.openapi {
             change(Arc::make_mut(operation));
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::fair_share::{ClientKey, Share};
+use crate::support::fair_share::{ClientKey, Share};
 
 /// The slot that a connection holds in its listener.
 pub(crate) trait ConnectionSlot: Send + Sync {

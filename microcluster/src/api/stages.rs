@@ -1,7 +1,7 @@
 //! The stages between a request's route and its response. `doc/request-path.md` says what each one decides.
 
 mod admit;
-pub(super) mod audit;
+pub(crate) mod audit;
 mod authenticate;
 mod authorize;
 mod exchange;

@@ -1,7 +1,6 @@
 //! Long-lived responses: server-sent events, watches and WebSockets.
 
-pub(super) mod file_ranges;
-pub(super) mod server_sent_events;
-pub(super) mod stream_shutdown;
-pub(super) mod websocket_close;
+pub(crate) mod file_ranges;
+pub(crate) mod stream_shutdown;
+pub(crate) mod websocket_close;
 pub(super) mod websocket_frames;

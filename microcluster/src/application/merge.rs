@@ -3,9 +3,9 @@
 use microcluster_client::Name;
 
 use super::Application;
-use crate::backup::CredentialTable;
 use crate::db::ModuleVersions;
 use crate::module::Module;
+use crate::modules::backup::CredentialTable;
 use crate::state::PartError;
 
 /// An invalid module configuration.

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use super::Builder;
+use crate::api::extension::RequestHead;
 use crate::api::{Authenticator, Caller};
-use crate::cluster::User;
 use crate::error::Result;
-use crate::extension::RequestHead;
 #[cfg(feature = "oidc")]
-use crate::oidc::Issuers;
+use crate::modules::oidc::Issuers;
 use crate::state::State;
+use crate::users::User;
 
 /// # Authentication
 impl Builder {

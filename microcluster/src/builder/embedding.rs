@@ -6,8 +6,8 @@ use axum::Router;
 use axum::extract::DefaultBodyLimit;
 
 use super::Builder;
-use crate::backup::{FileVersion, Import};
-use crate::extension::{Access, AdditionalServer, Resources, Server, service};
+use crate::api::extension::{Access, AdditionalServer, Resources, Server, service};
+use crate::modules::backup::{FileVersion, Import};
 use crate::state::LazyDatabase;
 
 /// The default body limit of axum's extractors, which the daemon otherwise replaces with its own.

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use super::Builder;
-use crate::changes::Feed;
+use crate::api::extension::Server;
 use crate::daemon::{self, Handle, RunError, StartError};
 use crate::db::SchemaUpdate;
-use crate::extension::Server;
 use crate::hooks::Hooks;
+use crate::modules::feeds::Feed;
 
 /// # Essentials
 impl Builder {

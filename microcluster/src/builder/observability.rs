@@ -8,8 +8,8 @@ use tokio::sync::Semaphore;
 
 use super::Builder;
 use crate::error::Result;
-use crate::metrics::Metrics;
 use crate::state::{CpuProfiler, LogLevels, State};
+use crate::support::metrics::Metrics;
 
 /// # Monitoring and request handling
 impl Builder {

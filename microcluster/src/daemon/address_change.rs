@@ -13,13 +13,15 @@ use tokio::sync::oneshot;
 use tracing::{Instrument, Span};
 
 use super::identity_check::StoredMember;
-use super::rebuild::CorruptMember;
 use super::{Core, CoreShared, StartError};
-use crate::cluster::dns::Advertised;
-use crate::cluster::{Node, QUEUE_TIMEOUT, was_removed};
+use crate::api::listener;
 use crate::config::MemberConfig;
 use crate::error::{Chain, Fatal};
-use crate::listener;
+use crate::membership::changes::QUEUE_TIMEOUT;
+use crate::membership::local::dns::Advertised;
+use crate::membership::observation::trust::was_removed;
+use crate::node::Node;
+use crate::repair::rebuild::CorruptMember;
 use crate::state::{InitError, Lifecycle, OnRejection};
 use crate::tasks::blocking;
 
@@ -150,7 +152,7 @@ fn advertised(node: &Node) -> Advertised {
 }
 
 /// The address of this machine from which packets to another member would leave. Sends nothing.
-pub(super) fn own_ip_towards(other: Address) -> io::Result<IpAddr> {
+pub(crate) fn own_ip_towards(other: Address) -> io::Result<IpAddr> {
     let any: IpAddr = if other.ip().is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0))?;
     socket.connect(other.socket_addr())?;

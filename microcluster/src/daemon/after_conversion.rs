@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
 
-use crate::cluster::Node;
+use crate::node::Node;
 use crate::supervisor::{Supervisor, Task};
 use crate::tasks::Tasks;
 

@@ -4,10 +4,10 @@ use microcluster_client::{HostAddress, InitConfig, Name};
 
 use super::second_cluster_guard::{note_member, was_member};
 use super::{CoreShared, StartError};
-use crate::cluster::dns::Advertised;
 use crate::config::Unattended;
 use crate::error::Chain;
-use crate::join_token::JoinToken;
+use crate::membership::join::token_encoding::JoinToken;
+use crate::membership::local::dns::Advertised;
 use crate::state::{InitError, InitRequest, Lifecycle, machine_name};
 
 const EMPTY_TOKEN: &str = "the join token is empty; to join a cluster, create one with `microctl tokens add NAME` on a \

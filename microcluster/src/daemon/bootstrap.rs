@@ -10,24 +10,25 @@ use tokio::sync::oneshot;
 
 use super::CoreShared;
 use super::member_tasks::{MemberIdentity, versions};
-use super::server_certificate::ensure_server_carries;
 use super::servers::NotOpened;
-use crate::backup::PendingRestore;
-use crate::cluster::Node;
-use crate::cluster::certificates::{self, CLUSTER, CertificateRow, cluster_pair};
-use crate::cluster::members::{self, NewMember, RowRole};
-use crate::cluster::{QUEUE_TIMEOUT, marks, settings};
+use crate::api::listener;
+use crate::certificates::own_certificate::ensure_server_carries;
+use crate::certificates::tls::{KeyPair, SharedPair, install, listener_names};
+use crate::certificates::{self, CLUSTER, CertificateRow, cluster_pair};
 use crate::config::MemberConfig;
 use crate::db::progress::{done_bytes, unless_stalled};
 use crate::db::{self, AsInternal, Consistency, NodeId, Peer};
 use crate::error::Chain;
 use crate::hooks::Event;
-use crate::listener;
+use crate::membership::changes::QUEUE_TIMEOUT;
+use crate::membership::tables::members::{self, NewMember, RowRole};
+use crate::membership::tables::{marks, settings};
+use crate::membership::trust_store::{Trust, TrustedMember};
+use crate::modules::backup::PendingRestore;
+use crate::node::Node;
 use crate::state::{InitError, InitRequest, InitialRestore, Lifecycle, NewIdentity};
 use crate::tasks::blocking;
 use crate::test_breakpoints;
-use crate::tls::{KeyPair, SharedPair, install, listener_names};
-use crate::trust_store::{Trust, TrustedMember};
 
 /// The id of the member that bootstraps a cluster.
 const FIRST_ID: NodeId = 1;
@@ -164,12 +165,12 @@ impl CoreShared {
     }
 
     /// Marks the end of a step of a bootstrap or a join, for tests.
-    pub(super) fn reached(&self, step: &str) {
+    pub(crate) fn reached(&self, step: &str) {
         test_breakpoints::reached(step, self.state.dir().path());
     }
 
     /// Runs a hook of a bootstrap or a join.
-    pub(super) async fn run_hook(&self, node: Option<&Arc<Node>>, event: Event) -> Result<(), InitError> {
+    pub(crate) async fn run_hook(&self, node: Option<&Arc<Node>>, event: Event) -> Result<(), InitError> {
         self.hooks.run(&self.state, node.cloned(), event).await.map_err(InitError::Hook)
     }
 
@@ -284,7 +285,7 @@ impl CoreShared {
     }
 
     /// The last step of a bootstrap, a join and a start.
-    pub(super) async fn become_member(&self, node: &Arc<Node>) {
+    pub(crate) async fn become_member(&self, node: &Arc<Node>) {
         self.state.set_lifecycle(Lifecycle::Member(node.clone()));
         node.certificates.back_up_own().await;
         self.servers.forget_pre_init().await;
@@ -299,12 +300,12 @@ impl CoreShared {
     }
 
     /// Removes everything that a failed rebuild has created.
-    pub(super) async fn undo(&self) {
+    pub(crate) async fn undo(&self) {
         self.undo_init(None).await;
     }
 
     /// Removes everything that a failed bootstrap or join has created. `failure` is the event for the application.
-    pub(super) async fn undo_init(&self, failure: Option<Event>) {
+    pub(crate) async fn undo_init(&self, failure: Option<Event>) {
         // No drain time is needed, because the member has not served clients yet.
         self.stop_member(Duration::ZERO).await;
         match self.forget().await {
@@ -314,7 +315,7 @@ impl CoreShared {
     }
 
     /// Lets the application undo the effects of its hooks, before the next bootstrap or join can begin.
-    pub(super) async fn clean_up(&self, failure: Option<Event>) {
+    pub(crate) async fn clean_up(&self, failure: Option<Event>) {
         if let Some(event) = failure
             && let Err(e) = self.run_hook(None, event).await
         {
@@ -325,7 +326,7 @@ impl CoreShared {
 }
 
 /// The event for the failure of a request.
-pub(super) fn failure_of(request: &InitRequest) -> Event {
+pub(crate) fn failure_of(request: &InitRequest) -> Event {
     let member = NewIdentity { name: request.name.clone(), address: request.address };
     Event::OnInitFailed { bootstrap: request.token.is_none(), config: request.config.clone(), member }
 }
@@ -337,6 +338,6 @@ impl From<NotOpened> for InitError {
 }
 
 /// Whether a retry may succeed after a database error.
-pub(super) fn is_transient(error: &db::Error) -> bool {
+pub(crate) fn is_transient(error: &db::Error) -> bool {
     !matches!(error, db::Error::ShuttingDown | db::Error::Fatal(_))
 }

@@ -5,19 +5,19 @@ use microcluster_client::Address;
 
 use super::StartError;
 use super::identity_check::{self, StoredMember};
-use super::server_certificate::load_or_make_server;
-use crate::cluster::join::JoinRecord;
+use crate::certificates::own_certificate::load_or_make_server;
+use crate::certificates::tls::{self, KeyPair};
 use crate::config::MemberConfig;
 use crate::error::Chain;
-use crate::recovery::{self, ImportError, RegenerateError};
+use crate::membership::join::JoinRecord;
+use crate::membership::trust_store::TrustSet;
+use crate::repair::recovery::{self, ImportError, RegenerateError};
 use crate::state::machine_name;
 use crate::state_dir::{FileError, StateDir, read_file};
-use crate::tls::{self, KeyPair};
-use crate::trust_store::TrustSet;
 use crate::yaml;
 
 /// What this daemon is according to its state directory.
-pub(super) enum Stored {
+pub(crate) enum Stored {
     Nothing,
     Joiner(Box<JoinRecord>),
     Member(Box<StoredMember>),
@@ -25,7 +25,7 @@ pub(super) enum Stored {
 
 /// Reads the state directory, and finishes or removes what a crash has left half done. The daemon's first certificate
 /// is valid for `pre_init_listeners`.
-pub(super) fn load(dir: StateDir, pre_init_listeners: &[Address]) -> Result<(StateDir, KeyPair, Stored), StartError> {
+pub(crate) fn load(dir: StateDir, pre_init_listeners: &[Address]) -> Result<(StateDir, KeyPair, Stored), StartError> {
     if dir.is_resetting() {
         tracing::info!("finishing an interrupted reset");
         if dir.known_members().exists() && dir.daemon_config().exists() && dir.pending_post_remove()?.is_none() {
@@ -122,9 +122,9 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::certificates::tls::{Generate, SharedPair};
     use crate::fuzz::{PAIR, almost, cases};
     use crate::state_dir::{MODE_PUBLIC, write_file};
-    use crate::tls::{Generate, SharedPair};
 
     fn record() -> JoinRecord {
         JoinRecord {

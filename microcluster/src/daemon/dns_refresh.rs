@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use microcluster_client::HostAddress;
 
 use super::StartError;
-use crate::cluster::Node;
-use crate::cluster::dns::{self, Advertised};
 use crate::config::MemberConfig;
+use crate::membership::local::dns::{self, Advertised};
+use crate::node::Node;
 use crate::state::{InitError, OnRejection, State};
 use crate::supervisor::{Attempt, FirstRun, Period, Periodic, RetryPolicy, Schedule, Task};
 use crate::tasks::blocking;

@@ -1,16 +1,15 @@
 //! Errors that prevent a daemon from starting, or that stop it.
 
-use std::fmt;
-use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::{fmt, io};
 
 use super::address_change;
+use crate::certificates::tls::LoadError;
 use crate::db;
 use crate::error::{Fatal, chain};
 use crate::state_dir::{self, FileError};
 use crate::tasks::TaskLost;
-use crate::tls::LoadError;
 
 /// Why a daemon failed to start.
 #[derive(Debug, thiserror::Error)]

@@ -8,10 +8,10 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::Instant;
 
 /// How long to wait for a response before the next member is asked.
-pub(super) const NEXT_CALL_AFTER: Duration = Duration::from_millis(250);
+pub(crate) const NEXT_CALL_AFTER: Duration = Duration::from_millis(250);
 
 /// Members that are asked now or later.
-pub(super) struct HedgedCalls<T, F> {
+pub(crate) struct HedgedCalls<T, F> {
     waiting: VecDeque<T>,
     running: FuturesUnordered<F>,
     next_at: Instant,

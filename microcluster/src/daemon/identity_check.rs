@@ -3,22 +3,23 @@
 use std::time::Duration;
 
 use super::StartError;
-use crate::cluster::members::{self, MemberRow};
-use crate::cluster::{Peers, already_running, dns};
+use crate::certificates::tls::{self, KeyPair, LoadError};
 use crate::config::MemberConfig;
 use crate::db::offline_recovery::look;
 use crate::error::chain;
+use crate::membership::changes::already_running;
+use crate::membership::local::{Peers, dns};
+use crate::membership::tables::members::{self, MemberRow};
+use crate::membership::trust_store::{Trust, TrustSet};
 use crate::state::State;
 use crate::state_dir::{SERVER_TRUSTED, StateDir};
 use crate::tasks::blocking;
-use crate::tls::{self, KeyPair, LoadError};
-use crate::trust_store::{Trust, TrustSet};
 
 /// Timeout of the TLS handshake with this member's recorded address. A start may wait this long.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What the state directory of a member holds.
-pub(super) struct StoredMember {
+pub(crate) struct StoredMember {
     pub config: MemberConfig,
     pub cluster: KeyPair,
     pub trusted: TrustSet,

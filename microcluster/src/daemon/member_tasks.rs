@@ -9,31 +9,39 @@ use tokio::sync::{Notify, mpsc};
 use super::after_conversion::AfterConversion;
 use super::dns_refresh::follow_host;
 use super::phases::advance_phases;
-use super::rebuild::rebuild_when_permitted;
 use super::second_cluster_guard::WatchingResolver;
 use super::servers::reconcile_servers;
 use super::upgrade_hook::watch_versions;
 use super::{CoreShared, TaskMessage};
-use crate::api::{Api, ListenerKind, close_records, expire_records};
-use crate::cluster::rebuild::divergence_check::{detect_divergence, follow_comparisons};
-use crate::cluster::{
-    LocalMember, Node, NodeParts, Peers, Versions, announce_address, coordinate_upgrades, correct_clock_skew,
-    discover_peers, install_certificates, probe_disk, publish_failure_domain, reconcile_membership,
-    record_recovery_counters, refresh_trust_store, refresh_users, removal_found, rotate_member_certificate, schema,
-    send_heartbeats, serves_since, vacuum_when_due,
-};
+use crate::api::listener::Listener;
+use crate::api::{Api, ListenerKind};
+use crate::certificates::tls::{self, CertificateCell, ClusterResolver, KeyPair};
+use crate::certificates::{install_certificates, rotate_member_certificate};
 use crate::config::MemberConfig;
-use crate::db::{AsInternal, Internal};
-use crate::db::{Database, Options, RaftState, Timings};
+use crate::daemon::vacuum::vacuum_when_due;
+use crate::db::{AsInternal, Database, Internal, Options, RaftState, Timings};
 use crate::hooks::Runner;
-use crate::listener::Listener;
+use crate::membership::changes::{announce_address, reconcile_membership};
+use crate::membership::hooks::heartbeat::send_heartbeats;
+use crate::membership::local::{LocalMember, Peers};
+use crate::membership::member_config::publish_failure_domain;
+use crate::membership::observation::liveness::{correct_clock_skew, probe_disk};
+use crate::membership::observation::trust::{discover_peers, refresh_trust_store, removal_found};
+use crate::membership::tables::schema;
+use crate::membership::tables::versions::Versions;
+use crate::membership::trust_store::Trust;
+use crate::membership::upgrade::{coordinate_upgrades, serves_since};
 use crate::module::{NodeContext, Start};
-use crate::runtimes::Runtimes;
+use crate::node::{Node, NodeParts};
+use crate::repair::divergence_check::{detect_divergence, follow_comparisons};
+use crate::repair::rebuild::rebuild_when_permitted;
+use crate::repair::recovery_counters::record_recovery_counters;
+use crate::retries::{close_records, expire_records};
 use crate::state::{InitError, State};
 use crate::supervisor::Task;
+use crate::support::runtimes::Runtimes;
 use crate::tasks::Tasks;
-use crate::tls::{self, CertificateCell, ClusterResolver, KeyPair};
-use crate::trust_store::Trust;
+use crate::users::refresh_users;
 
 /// How long Raft's connections may take to close once the database is closed.
 const TRANSPORTS_STOP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -46,7 +54,7 @@ pub(super) struct RunningMember {
 }
 
 /// The identity that a node needs to open its database.
-pub(super) struct MemberIdentity {
+pub(crate) struct MemberIdentity {
     pub config: MemberConfig,
     /// Whether the node was a member before, so that its database must exist.
     pub is_member: bool,
@@ -79,7 +87,7 @@ impl RunningMember {
 }
 
 /// The versions that the joiners and the members of a cluster must have in common.
-pub(super) fn versions(state: &State) -> Versions {
+pub(crate) fn versions(state: &State) -> Versions {
     Versions {
         schema_internal: schema::INTERNAL.len() as u64,
         schema_external: state.settings().schema_external_version,
@@ -91,7 +99,7 @@ pub(super) fn versions(state: &State) -> Versions {
 
 impl CoreShared {
     /// Opens the database of a node.
-    pub(super) async fn open_node(&self, identity: MemberIdentity) -> Result<Arc<Node>, InitError> {
+    pub(crate) async fn open_node(&self, identity: MemberIdentity) -> Result<Arc<Node>, InitError> {
         let MemberIdentity { config, is_member, trust, cluster } = identity;
         let state = &self.state;
         let identity = state.server_certificate().current().identity();
@@ -144,7 +152,7 @@ impl CoreShared {
     }
 
     /// Serves the cluster address, and starts the background tasks.
-    pub(super) async fn serve(&self, node: &Arc<Node>, tcp: TcpListener) -> Result<(), InitError> {
+    pub(crate) async fn serve(&self, node: &Arc<Node>, tcp: TcpListener) -> Result<(), InitError> {
         let member = self.state.server_certificate().clone();
         let (cluster, tickets) = (node.cluster_certificate.clone(), node.ticket_key.clone());
         let certificates = ClusterResolver { tickets, cluster, member, former: node.certificates.load_former().await };

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use super::upgrade_hook::while_left_behind;
 use super::{Core, CoreShared};
-use crate::cluster::{Node, TooOld};
 use crate::error::Fatal;
+use crate::membership::upgrade::TooOld;
+use crate::node::Node;
 use crate::state::Lifecycle;
 
 impl Core {

@@ -4,9 +4,9 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cluster::Node;
-use crate::cluster::phase::{Phase, PhaseChanges};
 use crate::db::{Consistency, Watch};
+use crate::membership::local::phase::{Phase, PhaseChanges};
+use crate::node::Node;
 use crate::state::{Lifecycle, State};
 use crate::supervisor::{Attempt, Period, Periodic, Schedule, Task};
 

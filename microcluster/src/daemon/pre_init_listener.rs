@@ -6,10 +6,10 @@ use std::time::Duration;
 use microcluster_client::Address;
 
 use super::{CoreShared, StartError};
+use crate::api::listener::{self, Listener};
 use crate::api::{Api, ListenerKind};
-use crate::listener::{self, Listener};
+use crate::certificates::tls;
 use crate::tasks::{Tasks, join_all};
-use crate::tls;
 
 /// The maximum number of listeners whose requests may still run. Each failed bootstrap or join can leave one.
 const STOPPED_MAX: usize = 16;

@@ -6,9 +6,9 @@ use tokio::sync::oneshot;
 use tracing::{Instrument, Span};
 
 use super::{Core, CoreShared};
-use crate::cluster::HookError;
 use crate::error::{Chain, Fatal};
 use crate::hooks::Event;
+use crate::membership::hooks::calls::HookError;
 use crate::state::{InitError, Lifecycle, LifecycleError};
 use crate::tasks::blocking;
 
@@ -54,7 +54,7 @@ impl Core {
 
 impl CoreShared {
     /// Records the pending reset of a member that was removed before its rebuild could finish.
-    pub(super) async fn mark_removed_in_rebuild(&self) -> Result<(), Fatal> {
+    pub(crate) async fn mark_removed_in_rebuild(&self) -> Result<(), Fatal> {
         self.mark_reset_keeping_database().await?;
         if self.record_own_removal(true).await {
             self.retry_own_removal();
@@ -63,7 +63,7 @@ impl CoreShared {
     }
 
     /// Records a pending reset that keeps the database.
-    pub(super) async fn mark_reset_keeping_database(&self) -> Result<(), Fatal> {
+    pub(crate) async fn mark_reset_keeping_database(&self) -> Result<(), Fatal> {
         let dir = self.state.dir().clone();
         let failed = |e: Box<dyn Error + Send + Sync>| Fatal::new("cannot record the pending reset").caused_by(e);
         let marked = blocking("reset marker", move || dir.mark_reset_keeping_database()).await;
@@ -71,7 +71,7 @@ impl CoreShared {
     }
 
     /// Stops the member's running parts, and forgets its cluster. A failure stops the daemon.
-    pub(super) async fn reset(&self, force: bool) {
+    pub(crate) async fn reset(&self, force: bool) {
         let hooks = &self.hooks;
         let is_recorded = self.record_own_removal(force).await;
         // If `on_start` has not finished yet, it will run anyway, so the hooks need no restart.

@@ -18,14 +18,14 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::LazyConfigAcceptor;
 
 use super::StartError;
+use crate::certificates::tls::{ClusterResolver, MEMBER_SERVER_NAME};
 use crate::error::Error;
+use crate::membership::trust_store::Trust;
 use crate::readiness::Check;
 use crate::state::State;
 use crate::state_dir::{MODE_PUBLIC, write_file};
 use crate::state_files;
 use crate::tasks::{TaskLost, blocking};
-use crate::tls::{ClusterResolver, MEMBER_SERVER_NAME};
-use crate::trust_store::Trust;
 
 /// How long a daemon listens before an unattended bootstrap. Members retry a lost peer at least once a second.
 const LISTEN_TIME: Duration = Duration::from_secs(3);
@@ -38,11 +38,11 @@ const CALLED: &str = "members of another cluster are calling this address, so th
                       original again";
 /// A marker file that exists once this daemon has been a member. It keeps a removed daemon from bootstrapping a second
 /// cluster.
-pub(super) const WAS_MEMBER: &str = state_files::WAS_MEMBER;
+pub(crate) const WAS_MEMBER: &str = state_files::WAS_MEMBER;
 
 /// What this process knows about a cluster that the machine may have belonged to.
 #[derive(Debug, Default)]
-pub(super) struct PreviousCluster {
+pub(crate) struct PreviousCluster {
     /// This process has bootstrapped unattended, and its cluster never had a second member.
     is_possible: AtomicBool,
     has_called: AtomicBool,
@@ -116,7 +116,7 @@ fn is_for_raft(hello: &ClientHello<'_>) -> bool {
 }
 
 /// Records that this daemon has been a member.
-pub(super) async fn note_member(state: &State) -> Result<(), StartError> {
+pub(crate) async fn note_member(state: &State) -> Result<(), StartError> {
     let marker = state.state_dir().join(WAS_MEMBER);
     if state.settings().unattended.may_bootstrap() {
         blocking("marker", move || if marker.exists() { Ok(()) } else { write_file(&marker, b"", MODE_PUBLIC) })

@@ -12,15 +12,16 @@ use microcluster_client::{Address, Backoff, Name};
 use tokio::sync::{Mutex, watch};
 
 use crate::api::Api;
-use crate::cluster::Node;
+use crate::api::extension::Additional;
+use crate::api::listener::{self, Listener};
+use crate::certificates::servers::ServerCertificateError;
+use crate::certificates::tls::{self, listener_names};
 use crate::config::{MemberConfig, Settings};
 use crate::error::Chain;
-use crate::extension::Additional;
-use crate::listener::{self, Listener};
-use crate::state::{Lifecycle, ServerCertificateError, State};
+use crate::node::Node;
+use crate::state::{Lifecycle, State};
 use crate::supervisor::{Attempt, FirstRun, Period, Periodic, RetryPolicy, Schedule, Task};
 use crate::tasks::{Tasks, join_all};
-use crate::tls::{self, listener_names};
 
 use certificate_selection::{Resolver, ServerCertificate};
 
@@ -34,7 +35,7 @@ const NOT_LISTENING: &str = "a server could not be opened";
 const CLOSE_MARGIN: Duration = Duration::from_secs(10);
 
 /// The additional servers, open or not.
-pub(super) struct Servers {
+pub(crate) struct Servers {
     described: Vec<Additional>,
     state: State,
     open: Mutex<Opened>,
@@ -305,7 +306,7 @@ pub(super) fn check_plain_http(
 
 /// Until the daemon stops, makes the open servers present new certificates. While the daemon is uninitialised this also
 /// retries opening the pre-init servers.
-pub(super) async fn reload_certificates(servers: Arc<Servers>, task: Arc<Task>) {
+pub(crate) async fn reload_certificates(servers: Arc<Servers>, task: Arc<Task>) {
     if !servers.described.is_empty() {
         task.repeat(CertificateReload { servers, task: &task }).await;
     }

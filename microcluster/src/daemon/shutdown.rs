@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use super::{Core, CoreShared};
-use crate::cluster::StopIntent;
-use crate::cluster::phase::Phase;
 use crate::db::AsInternal;
 use crate::error::Chain;
 use crate::hooks::Event;
-use crate::jobs::GRACE;
+use crate::membership::changes::StopIntent;
+use crate::membership::local::phase::Phase;
+use crate::modules::jobs::GRACE;
 use crate::state::Lifecycle;
 use crate::tasks::blocking;
 
@@ -77,7 +77,7 @@ impl Core {
 
 impl CoreShared {
     /// Stops the running parts of a member, if there are any.
-    pub(super) async fn stop_member(&self, drain: Duration) {
+    pub(crate) async fn stop_member(&self, drain: Duration) {
         // The jobs are cancelled by now, and drop themselves after their grace period.
         self.has_ended_jobs(GRACE * 2).await;
         let running = self.running.lock().await.take();

@@ -7,8 +7,8 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::systemd;
-use crate::cluster::StopIntent;
 use crate::db::AsInternal;
+use crate::membership::changes::StopIntent;
 use crate::state::{State, incident_metrics};
 
 /// How often clients are released again, and the open transactions are counted.

@@ -14,32 +14,36 @@ use super::crash_recovery::{Stored, load};
 use super::identity_check::StoredMember;
 use super::member_tasks::MemberIdentity;
 use super::previous_daemon::lock_state_dir;
-use super::rebuild::CorruptMember;
 use super::second_cluster_guard::PreviousCluster;
 use super::servers::{Servers, check_plain_http, reload_certificates};
 use super::unusable_files::with_remedy;
-use super::{COMMANDS_MAX, Core, CoreShared, Handle, StartError, auto_init, dns_refresh, identity_check, registration};
+use super::{COMMANDS_MAX, Core, CoreShared, Handle, StartError, auto_init, dns_refresh, identity_check};
+use crate::api::extension::{self, Described};
+use crate::api::listener::{self, Listener, Proxies, group_id, raise_files_max};
 use crate::api::{Api, ListenerKind};
 use crate::application::Application;
-use crate::audit::AuditLog;
-use crate::cluster::{HookError, Node, Peers, Standing};
+use crate::certificates::tls::CertificateCell;
 use crate::components::Components;
 use crate::config::{MemberConfig, Settings};
 use crate::db;
 use crate::db::AsInternal;
 use crate::error::Chain;
-use crate::extension::{self, Described};
 use crate::hooks::{Event, Runner};
-use crate::listener::{self, Listener, Proxies, group_id, raise_files_max};
-use crate::memory_release::release_free_memory;
+use crate::membership::hooks::calls::HookError;
+use crate::membership::local::Peers;
+use crate::membership::trust_store::Trust;
+use crate::membership::upgrade::Standing;
+use crate::modules::fleet::unattended;
+use crate::node::Node;
 use crate::readiness::{Health, release_clients_while_unready};
-use crate::recovery;
-use crate::runtimes::Runtimes;
+use crate::repair::rebuild::CorruptMember;
+use crate::repair::recovery;
 use crate::state::{InitError, Lifecycle, State, incident_metrics};
 use crate::supervisor::Supervisor;
+use crate::support::audit::AuditLog;
+use crate::support::memory_release::release_free_memory;
+use crate::support::runtimes::Runtimes;
 use crate::tasks::{Tasks, blocking};
-use crate::tls::CertificateCell;
-use crate::trust_store::Trust;
 
 /// How long a page must stay unreadable at startup to count as corrupt.
 const READ_RETRY_PAUSE: Duration = Duration::from_secs(2);
@@ -77,7 +81,9 @@ pub(super) async fn start(mut application: Application) -> Result<Handle, StartE
     let named_pairs = described.additional.iter().flat_map(|server| &server.named);
     pem_files.extend(named_pairs.map(|pair| pair.certificate.clone()));
     let checked = dir.clone();
-    settings.rejected.extend(blocking("PEM files", move || super::pem_files::rejections(&checked, pem_files)).await?);
+    settings
+        .rejected
+        .extend(blocking("PEM files", move || crate::certificates::pem_files::rejections(&checked, pem_files)).await?);
     let (dir, server, stored) =
         blocking("state directory", move || load(dir, &pre_init_listeners).map_err(with_remedy)).await??;
     settings.rejected.extend(application.issuer_mistakes());
@@ -206,7 +212,7 @@ impl CoreShared {
         Box::pin(self.pre_start()).await?;
         match stored {
             Stored::Nothing => {
-                registration::check(&self.state).await?;
+                unattended::check(&self.state).await?;
                 self.open_pre_init().await?;
                 self.servers.open_each_pre_init().await;
                 // Boxed, because a bootstrap or a join would make the future of the start much larger.
@@ -240,7 +246,7 @@ impl CoreShared {
     }
 
     /// Starts the member that the state directory holds. `tcp` is its listener, if that is already open.
-    pub(super) async fn start_member(
+    pub(crate) async fn start_member(
         self: &Arc<Self>,
         stored: StoredMember,
         tcp: Option<TcpListener>,

@@ -1,11 +1,10 @@
 //! Notifies systemd when the daemon is ready and when it is stopping, and feeds its watchdog. See `sd_notify(3)`.
 //! Does nothing without systemd.
 
-use std::env;
-use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
+use std::{env, io};
 
 use crate::state::State;
 

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cluster::{Node, members};
 use crate::db::{self, Consistency, Watch};
 use crate::error::Chain;
 use crate::hooks::{Event, Runner};
+use crate::membership::tables::members;
+use crate::node::Node;
 use crate::state::State;
 use crate::supervisor::{Attempt, Period, Periodic, Schedule, Task};
 

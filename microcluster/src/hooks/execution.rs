@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
 
-use crate::cluster::HookError;
+use crate::membership::hooks::calls::HookError;
 
 /// A hook blocks if one poll takes this long.
 const BLOCKING_MIN: Duration = Duration::from_secs(1);

@@ -13,11 +13,13 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Runner;
 use super::order_and_failures::Event;
-use crate::cluster::known_members::{DueHook, read_members};
-use crate::cluster::members::JoinId;
-use crate::cluster::{HookError, Node, departures};
 use crate::db::{self, Consistency};
 use crate::error::Chain;
+use crate::membership::hooks::calls::HookError;
+use crate::membership::hooks::known_members::{DueHook, read_members};
+use crate::membership::tables::departures;
+use crate::membership::tables::members::JoinId;
+use crate::node::Node;
 use crate::state::State;
 use crate::supervisor::{RetryPolicy, Task};
 

@@ -15,12 +15,14 @@ use tracing::Instrument;
 
 use super::execution::{Call, HookThread, Stopwatch};
 use super::order_and_failures::{ApplicationHooks, Event};
-use crate::cluster::members::JoinId;
-use crate::cluster::{HookError, Node, NodeHooks, RoleChanges};
 use crate::db::{Requester, RevocableWrites};
 use crate::error::{Chain, Error};
-use crate::runtimes::Runtimes;
+use crate::membership::hooks::calls::{HookError, NodeHooks};
+use crate::membership::observation::liveness::RoleChanges;
+use crate::membership::tables::members::JoinId;
+use crate::node::Node;
 use crate::state::{Freshness, State};
+use crate::support::runtimes::Runtimes;
 use crate::tasks::panic_message;
 
 /// How long a cancelled hook may take to return before it is dropped.

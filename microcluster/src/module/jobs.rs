@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::Module;
 use crate::error::Result;
-use crate::jobs::{Job, JobKind, cache_job};
-use crate::presence::absence_job;
+use crate::modules::jobs::presence::absence_job;
+use crate::modules::jobs::{Job, JobKind, cache_job};
 use crate::state::State;
 
 /// All jobs and caches of a daemon need different names, and so do its presence groups.

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 
 use super::Module;
-use crate::cluster::Node;
-use crate::metrics::Metrics;
+use crate::node::Node;
 use crate::state::State;
 use crate::supervisor::Task;
+use crate::support::metrics::Metrics;
 use crate::tasks::Tasks;
 
 /// The crate-private part of a [`Module`]. It is empty in an application's modules.

@@ -1,9 +1,75 @@
-//! Registers backups.
+//! Backup and restore of the whole cluster.
+//!
+//! A backup is one file with the database as of one log entry. A restore replaces the application's tables on all
+//! members with one log entry; the members, their certificates and the Raft membership stay. An S3 bucket also
+//! receives the log, which allows point-in-time recovery.
+//!
+//! - **A restore** sends a validated SQLite file to all members. Once the leader and a majority have synced it, one log
+//!   entry names the file, and each member installs it like a snapshot. A member that lacks it fetches a peer's state.
+//! - **Log shipping** (`backup/shipping`) uploads committed entries to S3, off the write path. A new leader continues
+//!   the run if the last uploaded digest matches its own log. Point-in-time recovery replays the entries onto a full
+//!   backup, and restores the result.
+//! - **Corruption** is any inconsistency other than a torn log tail or a database that lags the log. A corrupt member
+//!   rejoins under a new Raft ID. With its old ID, it could vote twice and elect a leader that lacks an acknowledged
+//!   write.
+//! - **A recovery** has a random ID. Members with different IDs reject each other, so the old majority cannot reach the
+//!   recovered cluster.
+//! - **Long steps**, which read or write the whole database, report progress instead of having a deadline
+//!   (`db/support/progress.rs`). They register a `Hold`, so that the limit of the write-ahead log does not stop them.
 
-use crate::backup::{release_replaced_tables, run_backup_schedule, watch_imported_file};
-use crate::metrics::Metrics;
+mod atomic_file;
+#[cfg(feature = "s3")]
+mod bucket;
+mod checksummed_archive;
+mod cluster_identity;
+mod create;
+mod directory_thread;
+mod disk_space;
+mod early_unpack;
+mod file_retention;
+mod file_version;
+mod hashing;
+mod import;
+mod import_watch;
+mod last_restore;
+mod mounts;
+mod offline_check;
+mod restore;
+mod restore_source;
+pub(crate) mod routes;
+#[cfg(feature = "s3")]
+mod s3;
+mod schedule;
+mod schedule_lock;
+mod schema_inference;
+#[cfg(feature = "s3")]
+mod shipping;
+#[cfg(not(feature = "s3"))]
+mod shipping_disabled;
+
 use crate::module::{Module, Start};
 use crate::state::State;
+use crate::support::metrics::Metrics;
+
+pub use atomic_file::NewFile;
+#[cfg(feature = "s3")]
+pub use bucket::{BackupBucket, Restorable};
+pub(crate) use create::take;
+pub(crate) use early_unpack::Source;
+pub use file_version::FileVersion;
+pub(crate) use hashing::HashOn;
+pub use import::copy_sqlite_file;
+pub(crate) use import::{Import, PendingRestore};
+pub(crate) use import_watch::watch_imported_file;
+pub(crate) use last_restore::record_restore;
+pub use offline_check::{BackupError, ValidatedBackup, check_backup, describe_backup, validate_backup};
+pub(crate) use restore::{CredentialTable, Credentials, Restores, restore, restore_replaced};
+pub(crate) use schedule::{Backups, release_replaced_tables, run_backup_schedule};
+pub(crate) use schedule_lock::BackupPhase;
+#[cfg(feature = "s3")]
+pub(crate) use shipping::Shipping;
+#[cfg(not(feature = "s3"))]
+pub(crate) use shipping_disabled::Shipping;
 
 pub(super) fn module() -> Module {
     Module::built_in()

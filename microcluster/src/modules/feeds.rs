@@ -1,7 +1,32 @@
-//! Registers feeds.
+//! Change feeds, the histories that they are built on, and the history of cluster events.
+//!
+//! [`crate::changes`] exports the public types, and explains them.
 
-use crate::cluster::{maintain_feeds, run_event_log};
+pub(crate) mod action;
+pub(crate) mod events;
+mod feed;
+mod history;
+mod retention;
+mod ring_buffer;
+pub(crate) mod routes;
+pub(crate) mod server_sent_events;
+mod stored_event;
+mod subscriber;
+#[cfg(test)]
+mod tests;
+mod topics;
+mod type_erased;
+
+use crate::membership::upgrade::maintain_feeds;
 use crate::module::{Module, NodeContext, Start};
+use crate::modules::feeds::events::run_event_log;
+
+pub use feed::{Feed, FeedChange, feed_table};
+pub(crate) use feed::{Feeds, removal_of_triggers, schema_alone};
+pub use history::{Columns, History};
+pub use retention::Kept;
+pub use subscriber::{FollowError, Follower};
+pub(crate) use type_erased::Histories;
 
 pub(super) fn module() -> Module {
     Module::built_in()

@@ -1,8 +1,37 @@
-//! Registers provisioning.
+//! Fleet provisioning: machines register with a ticket, and join once they are approved.
 
-use crate::cluster::{expire_registrations, track_registrations};
-use crate::daemon::registration::join_automatically;
+pub(crate) mod registrations;
+pub(crate) mod tickets;
+pub(crate) mod unattended;
+
+use std::sync::Arc;
+
+use self::registrations::Polls;
+pub(crate) use self::registrations::{expire_registrations, track_registrations};
+use crate::certificates::tls::TicketKey;
+use crate::db::Database;
+use crate::membership::join::tokens::JoinTokens;
+use crate::membership::local::LocalMember;
 use crate::module::{Module, Start};
+use crate::modules::fleet::unattended::join_automatically;
+
+/// Manages tickets, and the machines that register with them.
+pub(crate) struct Fleet {
+    local: Arc<LocalMember>,
+    system_db: Database,
+    tokens: Arc<JoinTokens>,
+    /// The machines that wait for their approval, while this member leads.
+    heard: Polls,
+    /// The certificate that machines with a ticket see on the cluster address.
+    ticket_key: TicketKey,
+}
+
+impl Fleet {
+    pub fn new(local: Arc<LocalMember>, tokens: Arc<JoinTokens>, ticket_key: TicketKey) -> Fleet {
+        let system_db = local.system_db.clone();
+        Fleet { local, system_db, tokens, heard: Polls::default(), ticket_key }
+    }
+}
 
 pub(super) fn module() -> Module {
     Module::built_in()

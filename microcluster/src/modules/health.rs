@@ -1,4 +1,11 @@
-//! Registers health reports.
+//! Health reports: each member's status and health record, and the diagnosis that finds a cluster's problems in them.
+
+// Some of it serves only the command line.
+#[cfg_attr(not(feature = "internal"), allow(dead_code, unused_imports))]
+#[doc(hidden)]
+pub mod diagnosis;
+mod record;
+pub(crate) mod routes;
 
 use crate::module::Module;
 

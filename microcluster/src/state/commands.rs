@@ -12,14 +12,15 @@ use tokio::sync::oneshot;
 use tracing::Span;
 
 use super::{LifecycleError, State};
-use crate::cluster::dns::Advertised;
-use crate::cluster::{FirstAdminCredential, HookError};
+use crate::certificates::tls::{DateError, KeyPairError};
 use crate::db::{self, NodeId};
 use crate::error::{Error, relayed};
-use crate::join_token::JoinToken;
+use crate::membership::hooks::calls::HookError;
+use crate::membership::join::token_encoding::JoinToken;
+use crate::membership::local::dns::Advertised;
 use crate::state_dir::FileError;
 use crate::tasks::TaskLost;
-use crate::tls::{DateError, KeyPairError};
+use crate::users::FirstAdminCredential;
 
 /// Commands to the main task of the daemon, which runs one at a time.
 pub(crate) enum Command {

@@ -8,8 +8,8 @@ use http::StatusCode;
 use microcluster_client::internal::PeerCall;
 use microcluster_client::{Address, Client, Name};
 
-use crate::cluster::Node;
 use crate::error::Error;
+use crate::node::Node;
 
 /// Provides clients for the cluster members, with pooled mutual TLS (mTLS) connections. Returned by
 /// [`crate::State::connect`].
@@ -27,7 +27,7 @@ use crate::error::Error;
 /// ```
 #[derive(Clone)]
 pub struct Connect {
-    pub(super) node: Arc<Node>,
+    pub(crate) node: Arc<Node>,
 }
 
 /// A client for one member.

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use microcluster_client::{Address, Member, Name};
 
 use super::{Connect, State};
-use crate::changes::{FeedChange, Follower};
 use crate::db::{AsInternal, Database};
 use crate::error::Error;
+use crate::modules::feeds::{FeedChange, Follower};
 
 /// # Essentials
 impl State {

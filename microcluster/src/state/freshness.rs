@@ -3,7 +3,7 @@
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::State;
-use crate::cluster::Node;
+use crate::node::Node;
 
 /// What a read with `Consistency::Local` requires of a cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

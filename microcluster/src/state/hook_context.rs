@@ -5,9 +5,10 @@ use std::sync::Arc;
 use microcluster_client::MemberLocal;
 
 use super::{HookCall, State};
-use crate::cluster::{Departure, Node};
 use crate::db::Fence;
 use crate::error::Error;
+use crate::membership::hooks::known_members::Departure;
+use crate::node::Node;
 
 /// Keeps the Core API on the control socket and the lazy databases open until it is dropped.
 pub(crate) struct OpenForHook(State);

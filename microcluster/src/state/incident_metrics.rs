@@ -8,8 +8,8 @@ use tokio::sync::watch::error::RecvError;
 use tokio::time::Instant;
 
 use crate::db::{AsInternal, Database};
-use crate::metrics::Counter;
 use crate::state::{Lifecycle, State};
+use crate::support::metrics::Counter;
 use crate::tasks::blocking;
 
 /// A failover takes less time than this, on a LAN.

@@ -4,9 +4,9 @@
 use tokio::sync::Mutex;
 
 use super::{InitError, Lifecycle, State};
+use crate::certificates::tls::{SharedPair, install};
 use crate::error::{Chain, Error};
 use crate::tasks::blocking;
-use crate::tls::{SharedPair, install};
 
 /// Whether those hooks are running. Locked during a replacement, so that no bootstrap or join misses one.
 #[derive(Default)]

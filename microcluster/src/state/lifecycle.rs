@@ -5,9 +5,10 @@ use std::sync::Arc;
 use microcluster_client::{Address, Name};
 
 use super::State;
-use crate::cluster::phase::Phase;
-use crate::cluster::{Node, WaitsForUpgrade};
 use crate::error::Error;
+use crate::membership::local::phase::Phase;
+use crate::membership::upgrade::WaitsForUpgrade;
+use crate::node::Node;
 
 /// The present state of the daemon.
 #[derive(Clone)]

@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 
 use super::State;
 use crate::error::{Chain, Result};
-use crate::metrics::Metrics;
+use crate::support::metrics::Metrics;
 use crate::tasks::{join_all, panic_message};
 
 /// How long the measurements may take. Less than the 10 s that Prometheus waits for a response.

@@ -7,8 +7,8 @@ use std::io;
 use microcluster_client::{DaemonConfigUpdate, Name, ServerConfig};
 
 use super::{InitError, State};
-use crate::cluster::member_config::{Missing, not_stored};
 use crate::error::Error;
+use crate::membership::member_config::{Missing, not_stored};
 use crate::state_dir::{FileError, MODE_PUBLIC, StateDir, failed, read_file, remove_file, sync_directory, write_file};
 use crate::tasks::blocking;
 use crate::yaml;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::{Lifecycle, State};
-use crate::cluster::Node;
 use crate::db::AsInternal;
+use crate::node::Node;
 
 /// The daemon's time in one cluster.
 #[derive(Default)]

@@ -1,9 +1,9 @@
 //! The schema version and API extensions in effect. During an upgrade, these are the ones that all members have.
 
 use super::State;
-use crate::cluster::Node;
 use crate::db::Level;
 use crate::error::Error;
+use crate::node::Node;
 
 /// # Versions
 impl State {

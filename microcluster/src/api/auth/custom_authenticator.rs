@@ -10,10 +10,10 @@ use super::application_check::{PassedCheck, Reads};
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
 use crate::api::route::{AccessCheck, Head, Route};
-use crate::cluster::{Credential, User};
 use crate::error::Error;
 use crate::state::State;
 use crate::tasks::panic_message;
+use crate::users::{Credential, User};
 
 type Function = dyn Fn(State, Caller, Head<'_>) -> BoxFuture<'static, Result<Option<User>, Error>> + Send + Sync;
 

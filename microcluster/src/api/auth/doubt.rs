@@ -12,9 +12,10 @@ use microcluster_client::{CredentialKind, Fingerprint};
 use super::member_authentication::CLIENT_TIMEOUT;
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
-use crate::cluster::{Credential, Node};
 use crate::error::Error;
-use crate::trust_store::TrustedAs;
+use crate::membership::trust_store::TrustedAs;
+use crate::node::Node;
+use crate::users::Credential;
 
 /// Why a caller that is anonymous or a bare certificate may be someone else.
 #[derive(Clone)]
@@ -29,7 +30,7 @@ pub(crate) enum Doubt {
 
 impl RequestContext {
     /// Fails unless [`RequestContext::caller`] may be shown to a handler, another member or a request's record.
-    pub(in crate::api) async fn confirm_caller(&self) -> Result<(), Error> {
+    pub(crate) async fn confirm_caller(&self) -> Result<(), Error> {
         match &self.doubt {
             None | Some(Doubt::AcceptedCertificate) => Ok(()),
             Some(Doubt::Certificate) => Box::pin(self.confirm_certificate()).await,

@@ -10,10 +10,10 @@ use crate::api::caller::{Caller, PASSED_ON};
 use crate::api::context::RequestContext;
 use crate::api::rare_headers;
 use crate::api::route::{Access, Route};
-use crate::cluster::Peers;
 use crate::db::AsInternal;
 use crate::error::Error;
-use crate::trust_store::TrustedAs;
+use crate::membership::local::Peers;
+use crate::membership::trust_store::TrustedAs;
 
 /// How long the look-up of a certificate waits for a quorum. A client waits for an election, and a member, which has
 /// its own timeouts and retries, does not.

@@ -6,9 +6,9 @@ use futures_util::future::OptionFuture;
 use microcluster_client::Timestamp;
 
 use crate::api::streams::websocket_close::End;
-use crate::cluster::Credential;
 use crate::db::AsInternal;
 use crate::state::State;
+use crate::users::Credential;
 
 /// A node by its serial number, and a credential as that node knows it. Only that node signals the credential's end.
 pub(in crate::api) struct Admission {

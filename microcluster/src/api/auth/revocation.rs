@@ -29,14 +29,14 @@ use crate::api::rare_headers;
 use crate::api::request_scope::{GuardedWork, RequestScope};
 use crate::api::route::{OnDisconnect, Route};
 use crate::api::streams::websocket_close::End;
-use crate::cluster::Credential;
 use crate::db::{AsInternal, Authorization, Denial, Requirement, Revocable, RevocableWrites};
 use crate::error::Error;
 use crate::state::State;
 use crate::tasks::Tasks;
+use crate::users::Credential;
 
 pub(in crate::api) use abort::{cut_off_request, while_valid};
-pub(in crate::api) use cancel_on_disconnect::CancelOnDisconnect;
+pub(crate) use cancel_on_disconnect::CancelOnDisconnect;
 pub(in crate::api) use forwarded::ForwardedCredential;
 
 const UNCONFIRMED: &str = "this member cannot confirm the caller's access";
@@ -269,7 +269,7 @@ impl Revocation {
     }
 
     /// Revokes the access, because the member that has forwarded the request no longer admits its client.
-    pub(in crate::api) fn withdraw(&self) {
+    pub(crate) fn withdraw(&self) {
         self.0.revoke(End::Forbidden);
     }
 

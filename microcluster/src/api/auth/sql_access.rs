@@ -11,10 +11,10 @@ use super::revocation::{RECHECK_INTERVAL, Revocation};
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
 use crate::api::openapi::Describe;
-use crate::cluster::{GrantTable, User, includes};
 use crate::db::{self, AsInternal, Consistency, Database, Denial, Premise, Requirement, Review};
 use crate::error::Error;
 use crate::state::State;
+use crate::users::{GrantTable, User, includes};
 
 /// An extractor for the SQL routes: the handle with the caller's permissions. It also works while the member waits for
 /// an upgrade.

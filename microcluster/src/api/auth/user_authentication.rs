@@ -11,9 +11,10 @@ use super::session_cookies::{is_same_origin, session_cookie};
 use crate::api::context::RequestContext;
 use crate::api::rbac::Users;
 use crate::api::route::Route;
-use crate::cluster::{Credential, Node, TOKEN_PREFIX};
 use crate::error::Error;
+use crate::node::Node;
 use crate::state::State;
+use crate::users::{Credential, TOKEN_PREFIX};
 
 /// The credentials of a request that may be a user's. The first valid one is used.
 pub(crate) struct Shown {

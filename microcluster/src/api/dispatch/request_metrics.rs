@@ -6,7 +6,7 @@ use std::time::Instant;
 use http::{Method, StatusCode};
 use parking_lot::Mutex;
 
-use crate::metrics::{Counter, Histogram, Metrics};
+use crate::support::metrics::{Counter, Histogram, Metrics};
 
 /// Unknown methods share one name, because clients can invent any number.
 static METHODS: [Method; 7] =

@@ -20,7 +20,7 @@ use crate::api::caller::PASSED_ON;
 use crate::api::disconnect::Disconnect;
 use crate::api::rare_headers;
 use crate::api::streams::websocket_close::End;
-use crate::cluster::Node;
+use crate::node::Node;
 
 const HEADER: HeaderName = HeaderName::from_static("microcluster-waiting-client");
 /// Replaces the ID if the client has disconnected before the request is sent.
@@ -113,7 +113,7 @@ impl ForwardedClients {
     }
 
     /// Signals a client's disconnect or revocation. False if its request is not running.
-    pub(in crate::api) fn signal(&self, id: u64, is_revoked: bool) -> bool {
+    pub(crate) fn signal(&self, id: u64, is_revoked: bool) -> bool {
         let Some((disconnect, revocation)) = self.0.lock().get(&id).cloned() else { return false };
         match revocation.filter(|_| is_revoked) {
             Some(revocation) => revocation.withdraw(),

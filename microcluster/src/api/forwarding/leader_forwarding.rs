@@ -13,9 +13,9 @@ use tokio::time::Instant;
 use super::proxy::{Failure, Proxied, no_leader};
 use crate::api::caller::{PASSED_ON, is_forwarded};
 pub(crate) use crate::api::route::Outcome;
-use crate::cluster::Node;
 use crate::db::{Attempt, LeaderCall, NoResponse, ResponseTimeout, Status, call_leader};
 use crate::error::Error;
+use crate::node::Node;
 use crate::state::State;
 
 /// How long a request waits for the election of a leader.

@@ -34,11 +34,11 @@ use crate::api::limits::body_limits;
 use crate::api::rare_headers;
 use crate::api::route::Route;
 use crate::api::streams::stream_shutdown::is_endless;
-use crate::cluster::Node;
-use crate::cluster::proxy_pool::{Destination, SharedConnection};
 use crate::db::ResponseTimeout;
 use crate::error::Error;
-use crate::fair_share::{FairShare, Share};
+use crate::membership::local::proxy_pool::{Destination, SharedConnection};
+use crate::node::Node;
+use crate::support::fair_share::{FairShare, Share};
 
 /// How long a request waits for its client's share of the proxy, and the longest pause between two tries.
 const SHARE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -369,8 +369,8 @@ impl HttpBody for Relayed {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::handlers::table;
     use crate::api::route::Owner;
+    use crate::routes::table;
 
     #[test]
     fn forwarding_takes_longer_than_the_handler_may_take() {

@@ -12,8 +12,8 @@ use super::proxy::Proxied;
 use crate::api::caller::is_forwarded;
 use crate::api::context::{IgnoredTarget, RequestContext};
 use crate::api::route::{Outcome, Route};
-use crate::cluster::Node;
 use crate::error::Error;
+use crate::node::Node;
 use crate::state::State;
 
 /// The Go daemon's routes for the cluster as a whole. Its clients send one target with all their requests, and the

@@ -14,8 +14,8 @@ use crate::api::request_scope::RequestScope;
 use crate::api::route::{Access, Capacity, Connection, ListenerKind, Route};
 use crate::api::slots::Admission;
 use crate::error::Error;
-use crate::fair_share::{ClientKey, Share};
 use crate::state::State;
+use crate::support::fair_share::{ClientKey, Share};
 
 const NO_SLOT: &str = "this member is handling too many concurrent requests; try again, or use another member";
 

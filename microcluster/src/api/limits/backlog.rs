@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::fair_share::ClientKey;
-use crate::memory_budget::{Charge, MemoryBudget, OverBudget};
+use crate::support::fair_share::ClientKey;
+use crate::support::memory_budget::{Charge, MemoryBudget, OverBudget};
 
 /// In the extensions of a request. The listener reports the size, and the API names the client. Clones share one state.
 #[derive(Clone)]

@@ -16,7 +16,7 @@ use super::unread_body::{DRAIN_BYTES_MAX, is_short};
 use crate::api::context::{BodySizeLimit, RequestContext};
 use crate::api::route::{BODY_MAX, Route};
 use crate::error::Error;
-use crate::memory_budget::OverBudget;
+use crate::support::memory_budget::OverBudget;
 
 /// Enough for names, addresses and a token.
 pub(crate) const CONTROL_BODY_MAX: usize = 64 << 10;

@@ -21,8 +21,8 @@ use crate::api::context::{BodyMeter, RequestContext};
 use crate::api::request_scope::RequestScope;
 use crate::api::route::{Access, Capacity, Route};
 use crate::error::Error;
-use crate::fair_share::ClientKey;
-use crate::memory_budget::{Bound, JsonScan, Peak, RequestMemory};
+use crate::support::fair_share::ClientKey;
+use crate::support::memory_budget::{Bound, JsonScan, Peak, RequestMemory};
 
 /// A body up to this size is a part of the request's own state.
 const SMALL_BYTES: u64 = 1 << 10;
@@ -142,7 +142,7 @@ impl Metered {
         };
         self.memory.release_peaks();
         self.memory.hold(bound, data).map_err(|over| match self.is_mutating {
-            true => crate::memory_budget::result_lost(
+            true => crate::support::memory_budget::result_lost(
                 over,
                 &format!("the request was executed with the status {}", status.as_u16()),
             ),

@@ -9,7 +9,7 @@ use crate::api::envelope::ApiResponse;
 use crate::api::extract::{Body, BothBodies, Flags, PathName, StrictBody};
 use crate::api::route::openapi_operation::{OpenApiOperation, Success};
 use crate::api::route::{Handler, OwnInputs, erase, takes_raw_body};
-use crate::api::tracking::{Once, OnceEvidence};
+use crate::retries::{Once, OnceEvidence};
 use crate::state::State;
 
 /// A part of a request or of a response that the description of the API knows. An application's extractor for which

@@ -8,8 +8,8 @@ use serde_json::Value;
 
 use super::describe::method_name;
 use super::markdown;
-use crate::api::handlers::description::document;
-use crate::api::handlers::table;
+use crate::api::description::document;
+use crate::routes::table;
 
 /// If this variable is set, the tests write the reference instead of comparing it.
 const UPDATE: &str = "MICROCLUSTER_WRITE_DOC";

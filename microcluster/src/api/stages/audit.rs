@@ -12,7 +12,7 @@ use super::exchange::Exchange;
 use crate::api::auth::doubt::Doubt;
 use crate::api::caller::{Caller, PASSED_ON};
 use crate::api::route::{Peer, Route};
-use crate::audit::AuditLog;
+use crate::support::audit::AuditLog;
 
 /// A response extension that suppresses the daemon's audit log entry for the request. Use it if the application writes
 /// an entry in its own format with [`State::write_audit_line`](crate::State::write_audit_line).

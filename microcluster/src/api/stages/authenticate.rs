@@ -19,11 +19,11 @@ use crate::api::context::RequestContext;
 use crate::api::forwarding::origin;
 use crate::api::lifecycle_checks::wait_for_start;
 use crate::api::route::{Access, Head, Phase, Route};
-use crate::cluster::Node;
 use crate::db::AsInternal;
 use crate::error::Error;
+use crate::membership::trust_store::TrustedAs;
+use crate::node::Node;
 use crate::state::LifecycleError;
-use crate::trust_store::TrustedAs;
 
 const FORMER_MEMBER: &str =
     "the member that has forwarded this request is no longer in the cluster; try again, or use another member";

@@ -18,8 +18,8 @@ use crate::api::disconnect::Disconnect;
 use crate::api::limits::admission_control::on_connection;
 use crate::api::rare_headers;
 use crate::api::route::{Access, Head, OnDisconnect, Visibility};
-use crate::api::tracking::owner::AcceptedName;
 use crate::error::Error;
+use crate::retries::owner::AcceptedName;
 
 /// The access that a request was granted.
 pub(super) struct Authorized {

@@ -8,9 +8,9 @@ use crate::api::caller::is_forwarded;
 use crate::api::context::RequestContext;
 use crate::api::rare_headers;
 use crate::api::route::{Placement, Tracking};
-use crate::api::tracking::key::RequestKey;
-use crate::api::tracking::locks::HeldLocks;
 use crate::error::Error;
+use crate::retries::key::RequestKey;
+use crate::retries::locks::HeldLocks;
 
 /// Whether a request still needs its member.
 #[derive(PartialEq, Eq)]

@@ -12,8 +12,8 @@ use crate::api::auth::doubt::{Doubt, is_rejection};
 use crate::api::forwarding::chunk_framing;
 use crate::api::reader_pause::{ReaderPause, WatchDeadline};
 use crate::api::streams::stream_shutdown::{end_when, is_endless};
-use crate::api::unknown_outcome;
 use crate::mistakes::warn_once;
+use crate::retries::unknown_outcome;
 
 pub(super) async fn settle(exchange: &mut Exchange<'_>, access: Authorized, mut response: Response) -> Response {
     let Exchange { route, context, unread, .. } = exchange;

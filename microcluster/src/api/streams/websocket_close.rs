@@ -2,20 +2,19 @@
 //! drops it, the underlying stream returns to the daemon, which sends the frame. The stream also counts the
 //! WebSocket's buffers against the memory budget.
 
-use std::fmt;
-use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
+use std::{fmt, io};
 
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::sync::oneshot;
 
 use super::websocket_frames::{Frames, close_frame, ends_with_close_frame};
-use crate::memory_budget::MemoryReservation;
+use crate::support::memory_budget::MemoryReservation;
 
 /// How long the stream may take to return, and then the client to respond to the close frame.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(250);

@@ -11,11 +11,11 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
 use super::OpenServerError;
+use crate::api::extension::Additional;
+use crate::certificates::tls::{self, KeyPair, PairFiles, SniPair};
 use crate::error::Chain;
-use crate::extension::Additional;
 use crate::state::State;
 use crate::tasks::blocking;
-use crate::tls::{self, KeyPair, PairFiles, SniPair};
 
 pub(super) struct ServerCertificate {
     name: Name,

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use microcluster_client::{Name, ServerConfig};
 
 use super::{Servers, check_plain_http};
-use crate::cluster::member_config::{cannot_listen, check_servers, not_opened};
+use crate::api::listener;
 use crate::error::Chain;
-use crate::listener;
+use crate::membership::member_config::{cannot_listen, check_servers, not_opened};
 use crate::state::{InitError, Lifecycle};
 
 impl Servers {

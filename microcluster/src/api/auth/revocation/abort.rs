@@ -54,7 +54,7 @@ pub(in crate::api) async fn while_valid(
 impl Revocation {
     /// Why the handler, which has returned `status`, or one of its writes was stopped. `None` unless the cause is the
     /// loss of the caller's access.
-    pub(in crate::api) fn interruption(&self, status: StatusCode) -> Option<&'static str> {
+    pub(crate) fn interruption(&self, status: StatusCode) -> Option<&'static str> {
         // A member that the handler forwarded the request to has rejected the credential.
         let is_rejected = status == StatusCode::UNAUTHORIZED && self.has_ended();
         if !is_rejected && !self.writes().has_stopped_work() {

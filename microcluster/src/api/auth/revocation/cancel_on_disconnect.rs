@@ -11,7 +11,7 @@ use crate::api::streams::websocket_close::End;
 const HEADER: HeaderName = HeaderName::from_static("microcluster-cancel-on-disconnect");
 
 /// Revokes a request's access if it is dropped before the handler has returned.
-pub(in crate::api) struct CancelOnDisconnect<'a>(pub Option<&'a Revocation>);
+pub(crate) struct CancelOnDisconnect<'a>(pub Option<&'a Revocation>);
 
 impl CancelOnDisconnect<'_> {
     /// `None` unless the client has sent the header.

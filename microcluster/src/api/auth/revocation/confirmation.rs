@@ -11,9 +11,10 @@ use futures_util::FutureExt;
 use hyper::body::Frame;
 
 use super::{GrantedAccess, Revocation};
-use crate::cluster::{Node, includes};
 use crate::db::{self, AccessCheck, AsInternal, Authorization, Consistency, Database, Denial};
 use crate::error::Error;
+use crate::node::Node;
+use crate::users::includes;
 
 /// How long a request that also works without a quorum waits for a read barrier.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -28,12 +29,12 @@ struct Confirmed {
 
 impl Revocation {
     /// Confirms the access on the local replica. `None` if that is known to succeed.
-    pub(in crate::api) fn check(&self) -> Option<AccessCheck> {
+    pub(crate) fn check(&self) -> Option<AccessCheck> {
         self.node()?.app_db.internal().access_check(self.authorization())
     }
 
     /// Confirms the access on the newest state of the cluster.
-    pub(in crate::api) async fn confirm(&self) -> Result<(), Error> {
+    pub(crate) async fn confirm(&self) -> Result<(), Error> {
         let Some(database) = self.database() else { return Ok(()) };
         Ok(barrier(&database, self.authorization()).await?)
     }
@@ -60,7 +61,7 @@ impl Revocation {
     }
 
     /// Fails if the access has been denied.
-    pub(in crate::api) fn verdict(&self) -> Result<(), Error> {
+    pub(crate) fn verdict(&self) -> Result<(), Error> {
         self.authorization().denial().map_or(Ok(()), |denial| Err(self.rejection(denial.into())))
     }
 

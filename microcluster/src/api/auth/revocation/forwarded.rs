@@ -10,8 +10,8 @@ use crate::api::caller::{Caller, PASSED_ON};
 use crate::api::context::RequestContext;
 use crate::api::rare_headers;
 use crate::api::streams::websocket_close::End;
-use crate::cluster::Credential;
 use crate::error::Error;
+use crate::users::Credential;
 
 const HEADER: HeaderName = HeaderName::from_static("microcluster-credential");
 /// The expiry that is sent for a member's certificate: the end of the year 9999.

@@ -1,0 +1,401 @@
+//! Handlers that list, show and remove members, and that serve joining and removed members.
+
+mod go_joiner;
+pub(crate) mod internal;
+pub(crate) mod other_side;
+pub(crate) mod raft_transport;
+mod removal_forwarding;
+pub(crate) mod reset_and_address;
+
+use std::time::Duration;
+
+use axum::Extension;
+use axum::extract::Request;
+use axum::response::{IntoResponse, Response};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use microcluster_client::{
+    ClusterSettings, ClusterSettingsUpdate, Empty, JoinRequest, JoinResponse, Member, MemberUpdate, RoleWish,
+    UpgradeReport, UpgradeRequest,
+};
+
+use self::removal_forwarding::{MaybeBegun, follow_leader};
+use crate::api::caller::Caller;
+use crate::api::context::RequestContext;
+use crate::api::core_action::{
+    APPROVERS, Access, CONTROL_BODY_MAX, Chapter, FILTER_ERRORS, Phase, Route, Success, TLS, VIEWERS, core_action,
+    delete, get, patch, post, put,
+};
+use crate::api::envelope::{ApiResponse, EMPTY};
+use crate::api::extract::{Body, BothBodies, Flags, PathName, StrictBody};
+use crate::api::openapi::{Describe, Types};
+use crate::api::route::{ListenerKind, Outcome};
+use crate::error::{Error, Result};
+use crate::membership::changes::{Removal, RemoveError};
+use crate::membership::filter::members_where;
+use crate::membership::hooks::calls::{Confirmation, HookRejection};
+use crate::membership::join::{Claim, ConfirmError, JoinerState, JoinerVersions};
+use crate::membership::observation::trust::Membership;
+use crate::node::Node;
+use crate::retries::routes::add_running_requests;
+use crate::state::State;
+use crate::tasks::blocking;
+
+/// How often a removal is tried on this member, and the pause in between.
+const REMOVAL_ATTEMPTS: u32 = 10;
+const REMOVAL_PAUSE: Duration = Duration::from_millis(50);
+
+pub(crate) fn routes() -> Vec<Route> {
+    Chapter::Cluster.routes([
+        // A joiner looks up the owners of unknown certificates here.
+        get("/core/1.0/cluster", "List the members", members_list)
+            .phase(Phase::Converting)
+            .without_quorum()
+            .reserved()
+            .groups(&[VIEWERS, APPROVERS])
+            .callers(Access::Joiner)
+            .details(
+                "Includes each member's current `status`. The daemon probes all members concurrently, with a short \
+                 timeout.",
+            )
+            .query(
+                "filter",
+                "A CEL expression, such as `member.labels['rack'] == 'a1'`. `member` has the fields of the response, \
+                 plus `time_since_heartbeat`, measured from the member's reply to this request's probe.",
+            )
+            .fails_with(FILTER_ERRORS),
+        get("/core/1.0/cluster/{name}", "Show one member", member_show)
+            .phase(Phase::Converting)
+            .groups(&[VIEWERS])
+            .fails(404, "There is no member of that name."),
+        patch("/core/1.0/cluster/{name}", "Change a member's labels", member_change)
+            .groups(&[APPROVERS])
+            .body_limit(CONTROL_BODY_MAX)
+            .details("`null` removes a label. Omitted labels are unchanged.")
+            .fails(400, "The member would have too many labels.")
+            .fails(404, "There is no member of that name."),
+        put("/core/1.0/cluster/{name}/role", "Set whether a member may vote and lead", member_role_set)
+            .body_limit(CONTROL_BODY_MAX)
+            .details("For the name of an unused join token, the setting applies to the member that joins with it.")
+            .fails(404, "There is no member or join token of that name.")
+            .fails(409, "No other member may vote."),
+        delete("/core/1.0/cluster/{name}", "Remove a member", member_remove)
+            .without_quorum()
+            .leader_through(removal_forwarding::to_leader)
+            .details(
+                "Any member can be removed, including the leader and the member that receives the request. The \
+                 removed daemon resets its cluster state and can join again. Without `force`, the removal waits for \
+                 the member's requests up to its drain timeout, and the envelope's `warnings` name those that remain.",
+            )
+            .flag(
+                "force",
+                "`1` or `true`: remove the member even if it is unreachable. It resets its cluster state when it \
+                 returns.",
+            )
+            .query(
+                "address",
+                "The member's expected cluster address. If its address differs, the member is not removed.",
+            )
+            .flag(
+                "delete-data",
+                "`1` or `true`: the member deletes its database. Otherwise, or if the member is unreachable, it keeps \
+                 the database in the directory `database.removed`.",
+            )
+            .returns(Success::of::<Empty>())
+            .fails(400, "The `address` parameter is invalid or does not match the member's address.")
+            .fails(404, "There is no member of that name.")
+            .fails(409, "It is the only member, or a majority of the remaining voters is unreachable.")
+            .fails(503, "The member is unreachable and `force` is not set.")
+            .fails(504, "The removal was interrupted, and may still complete. Repeat the request."),
+        put("/core/1.0/leader/{name}", "Transfer leadership to a voter", leader_set)
+            .leader_only()
+            .details("Returns when the member leads. Writes and linearizable reads wait during the transfer.")
+            .fails(404, "There is no member of that name.")
+            .fails(409, "The member is not a voter, never leads, or is outside the preferred failure domain.")
+            .fails(503, "The member is unreachable, is behind, or cannot serve as the leader now."),
+        get("/core/1.0/settings", "Show the cluster settings", settings_show).groups(&[VIEWERS]).details(
+            "The target numbers of voters and stand-bys, which apply once the cluster has enough members, and the \
+             preferred failure domain of the leader. All members share these settings.",
+        ),
+        patch("/core/1.0/settings", "Change the cluster settings", settings_change)
+            .details("Omitted fields are unchanged. Returns the new settings. The leader reassigns roles immediately.")
+            .fails(400, "The number of voters is even, or no member is in the failure domain `leader_domain`."),
+        get("/core/1.0/upgrade", "Show the status of a rolling upgrade", upgrade_show)
+            .phase(Phase::Converting)
+            .proxy_target()
+            .without_quorum()
+            .reserved()
+            .groups(&[VIEWERS])
+            .details(
+                "Shows which members are upgraded, which one is next, what blocks the upgrade, and the downtime that \
+             clients will notice.",
+            ),
+        post("/core/1.0/upgrade", "Continue an upgrade without unresponsive members", upgrade_continue)
+            .body_limit(CONTROL_BODY_MAX)
+            .details("They remain members, and serve requests again once they run the new version.")
+            .fails(404, "There is no member of that name.")
+            .fails(409, "The member is responding, or no member runs a newer version."),
+        core_action(Method::POST, "/core/internal/cluster", joiner_admit)
+            .callers(Access::Token)
+            .leader_only()
+            .body_limit(CONTROL_BODY_MAX),
+        core_action(Method::POST, "/core/internal/cluster/{name}/confirm", joiner_confirm)
+            .callers(Access::Token)
+            .leader_only()
+            .body_limit(CONTROL_BODY_MAX)
+            .on(TLS),
+        core_action(Method::POST, "/core/internal/cluster/{name}/drop", joiner_drop)
+            .callers(Access::Token)
+            .leader_only()
+            .body_limit(CONTROL_BODY_MAX)
+            .on(TLS),
+        core_action(Method::PUT, "/core/internal/cluster/{name}", member_reset).on(TLS),
+    ])
+}
+
+async fn members_list(state: State, flags: Flags) -> Result<MemberList> {
+    let node = state.node()?;
+    let index = node.trust_refresher.list_header();
+    let members = match flags.text("filter") {
+        Some(filter) => members_where(&node, &node.liveness, filter).await?,
+        None => node.liveness.members().await?,
+    };
+    Ok(MemberList { members, index })
+}
+
+/// The members, with the header that tells another member how new the list is.
+pub struct MemberList {
+    members: Vec<Member>,
+    index: (HeaderName, HeaderValue),
+}
+
+impl IntoResponse for MemberList {
+    fn into_response(self) -> Response {
+        ([self.index], ApiResponse(self.members)).into_response()
+    }
+}
+
+impl Describe for MemberList {
+    fn describe_response(types: &mut Types) {
+        ApiResponse::<Vec<Member>>::describe_response(types);
+    }
+}
+
+async fn member_show(state: State, PathName(name): PathName) -> Result<ApiResponse<Member>> {
+    let node = state.node()?;
+    let mut member = node.liveness.member(&name).await?;
+    if member.is_none() {
+        // The local replica may lack a new member.
+        node.system_db.linearize().await?;
+        member = node.liveness.member(&name).await?;
+    }
+    member.map(ApiResponse).ok_or_else(|| RemoveError::NotFound { name }.into())
+}
+
+/// Labels that are left out stay as they are.
+async fn member_change(
+    state: State,
+    PathName(name): PathName,
+    StrictBody(update): StrictBody<MemberUpdate>,
+) -> Result<ApiResponse<Member>> {
+    state.node()?.update_labels(name.clone(), update).await?;
+    member_show(state, PathName(name)).await
+}
+
+/// Whether the member may vote and lead.
+async fn member_role_set(
+    state: State,
+    PathName(name): PathName,
+    StrictBody(wish): StrictBody<RoleWish>,
+) -> Result<ApiResponse<Empty>> {
+    state.node()?.set_role(name, wish).await?;
+    Ok(EMPTY)
+}
+
+/// The response to a removal. Its envelope names the requests that the removal has interrupted.
+#[derive(serde::Serialize)]
+struct Removed {
+    #[serde(flatten)]
+    envelope: microcluster_client::Envelope<Empty>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
+}
+
+/// A leader that is being removed first transfers leadership, and the new leader removes it. With `force`, one of two
+/// members can remove the other even without a quorum.
+async fn member_remove(state: State, PathName(name): PathName, flags: Flags, mut request: Request) -> Result<Response> {
+    let node = state.node()?;
+    let (id, address) = (flags.number("id")?, flags.address("address")?);
+    let (force, delete_data) = (flags.has("force"), flags.has("delete-data"));
+    let removal = Removal { name, id, address, force, delete_data };
+    let is_on_socket = RequestContext::of(request.extensions())?.connection.listener == ListenerKind::Unix;
+    for _ in 0..REMOVAL_ATTEMPTS {
+        let maybe_begun = request.extensions().get::<MaybeBegun>().is_some();
+        match node.membership.remove(&removal).await {
+            Ok(warnings) => {
+                let envelope = microcluster_client::Envelope::success(Empty {});
+                return Ok(axum::Json(Removed { envelope, warnings }).into_response());
+            }
+            // Allowed only on the control socket, because the cluster address is closed meanwhile.
+            Err(RemoveError::LostPartner { id, .. }) if is_on_socket => {
+                if let Some(other) = node.liveness.continuing_side(id).await? {
+                    return Err(Error::conflict(format!(
+                        "{} is not removed: the cluster continues with {} ({}) on the other side of a quorum recovery, \
+                         and this removal would start a second cluster; follow `microctl status`, or stop that daemon \
+                         if it is a test copy",
+                        removal.name, other.name, other.address
+                    )));
+                }
+                // The member could neither stop nor say why.
+                if let Some(fault) = crate::repair::storage_probe::storage_fault(&node).await {
+                    let message = format!("this member cannot write to its disk: {fault}; free space, and try again");
+                    return Err(Error::new(StatusCode::INSUFFICIENT_STORAGE, message));
+                }
+                state.continue_alone(id).await?;
+                state.node()?.membership.remove(&removal).await?;
+                return Ok(EMPTY.into_response());
+            }
+            Err(RemoveError::Interrupted { .. }) => {}
+            Err(RemoveError::Database { .. }) if maybe_begun => break,
+            Err(e) => return Err(e.into()),
+        }
+        tokio::time::sleep(REMOVAL_PAUSE).await;
+        match follow_leader(&node, request).await? {
+            Outcome::Responded(response) => return Ok(response),
+            Outcome::Here(again) => request = again,
+        }
+    }
+    Err(RemoveError::Interrupted { name: removal.name }.into())
+}
+
+async fn leader_set(state: State, PathName(name): PathName) -> Result<ApiResponse<Empty>> {
+    crate::membership::leader_preference::make_leader(&state.node()?.local, name).await?;
+    Ok(EMPTY)
+}
+
+async fn settings_show(state: State) -> Result<ApiResponse<ClusterSettings>> {
+    let node = state.node()?;
+    let mut settings = node.settings.get().await?;
+    settings.name = node.settings.cluster_name().await?;
+    Ok(ApiResponse(settings))
+}
+
+/// Missing fields stay as they are.
+async fn settings_change(
+    state: State,
+    StrictBody(update): StrictBody<ClusterSettingsUpdate>,
+) -> Result<ApiResponse<ClusterSettings>> {
+    let node = state.node()?;
+    let mut settings = node.settings.update(update).await?;
+    if let Some(name) = update.name {
+        node.settings.set_cluster_name(name).await?;
+    }
+    settings.name = node.settings.cluster_name().await?;
+    Ok(ApiResponse(settings))
+}
+
+async fn upgrade_show(state: State, caller: Caller) -> Result<ApiResponse<UpgradeReport>> {
+    let node = state.node()?;
+    let mut report = node.upgrades.report().await?;
+    if report.is_settled && report.error.is_none() {
+        check_application(&mut report, &state, &node).await;
+    }
+    add_running_requests(&mut report, &node, &caller).await;
+    Ok(ApiResponse(report))
+}
+
+/// A member has finished its step only once its application works, unless it has to wait for the others.
+async fn check_application(report: &mut UpgradeReport, state: &State, node: &Node) {
+    if node.upgrades.check_serving().is_err() {
+        report.untested.push("the member waits for the others, so its member jobs have not run".to_owned());
+        return;
+    }
+    let checks = state.components().health.failed_checks(state).await;
+    state.components().member_jobs.add_unproven(report, node.upgrades.coming().is_some());
+    let failures = checks.into_iter().map(|(name, reason)| format!("the readiness check {name:?} fails: {reason}"));
+    report.application_problems.extend(failures);
+    report.is_settled = report.application_problems.is_empty();
+}
+
+/// Continues the upgrade without unresponsive members.
+async fn upgrade_continue(
+    state: State,
+    caller: Caller,
+    StrictBody(request): StrictBody<UpgradeRequest>,
+) -> Result<ApiResponse<UpgradeReport>> {
+    state.node()?.upgrades.skip_members(&request.without).await?;
+    upgrade_show(state, caller).await
+}
+
+/// A joiner asks for admission with its token. In the query: `answering` if it responds at its address already, `clock`
+/// for its time, `sqlite` for its version of SQLite.
+async fn joiner_admit(
+    state: State,
+    headers: HeaderMap,
+    flags: Flags,
+    BothBodies(request, further): BothBodies<JoinRequest, JoinerVersions>,
+) -> Result<ApiResponse<JoinResponse>> {
+    go_joiner::reject(&state, &headers, &request.secret).await?;
+    let joiner = JoinerState {
+        answering: flags.has("answering"),
+        clock_ms: flags.number("clock")?,
+        sqlite: flags.number("sqlite")?,
+        further,
+    };
+    Ok(ApiResponse(state.node()?.joins.admit(request, joiner).await?))
+}
+
+/// An admitted joiner has its database open.
+async fn joiner_confirm(
+    state: State,
+    PathName(name): PathName,
+    Body(claim): Body<Claim>,
+) -> Result<ApiResponse<Confirmation>> {
+    match state.node()?.joins.confirm(name, claim).await {
+        Ok(()) => Ok(ApiResponse(Confirmation::default())),
+        // Respond with success, because the joiner retries after an error, and here it must undo its join instead.
+        Err(ConfirmError::Hook { hook, .. }) => {
+            let refused = Error::from(hook);
+            let (code, message) = (refused.status().as_u16(), refused.message().to_owned());
+            Ok(ApiResponse(Confirmation { refused: Some(HookRejection { code, message }) }))
+        }
+        Err(e) => Err(e.into()),
+    }
+}
+
+/// An admitted joiner gives up.
+async fn joiner_drop(state: State, PathName(name): PathName, Body(claim): Body<Claim>) -> Result<ApiResponse<Empty>> {
+    state.node()?.joins.drop_joiner(name, claim.member_id, claim.secret).await?;
+    Ok(EMPTY)
+}
+
+/// Whether the caller's certificate belongs to a member. A member that was removed while it was down learns of its
+/// removal here.
+pub async fn membership_show(
+    state: State,
+    Extension(context): Extension<RequestContext>,
+) -> Result<ApiResponse<Membership>> {
+    let certificate =
+        context.connection.certificate.ok_or_else(|| Error::forbidden("no client certificate was presented"))?;
+    Ok(ApiResponse(state.node()?.trust_refresher.membership(certificate).await?))
+}
+
+/// This member was removed and forgets the cluster. Its database stays in `database.removed`, unless `?delete-data=1`
+/// deletes it.
+async fn member_reset(state: State, PathName(name): PathName, flags: Flags) -> Result<ApiResponse<Empty>> {
+    let node = state.node()?;
+    let member_name = &node.name;
+    if *member_name != name {
+        return Err(Error::not_found(format!("this is the member {member_name}, not {name}")));
+    }
+    if flags.number("id")?.is_some_and(|id| id != node.id) {
+        return Err(Error::not_found(format!("the member {member_name} has since rejoined with a different ID")));
+    }
+    // Recorded on disk before the response, so that the next start finishes the reset after a crash.
+    let (dir, delete_data) = (state.dir().clone(), flags.has("delete-data"));
+    blocking("reset marker", move || if delete_data { dir.mark_reset() } else { dir.mark_reset_keeping_database() })
+        .await?
+        .map_err(|e| Error::internal("cannot record the reset").caused_by(e))?;
+    node.reached("reset decided");
+    state.reset(flags.has("force")).await?;
+    Ok(EMPTY)
+}

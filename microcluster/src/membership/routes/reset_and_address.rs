@@ -1,0 +1,115 @@
+//! Handlers that reset a daemon's cluster state, and change a member's address.
+
+use axum::Extension;
+use http::Method;
+use microcluster_client::{AddressRequest, Empty, ResetRequest};
+
+use crate::api::context::RequestContext;
+use crate::api::core_action::{CONTROL_BODY_MAX, Chapter, Phase, Route, TLS, core_action, post};
+use crate::api::envelope::{ApiResponse, EMPTY};
+use crate::api::extract::{Body, PathName};
+use crate::error::{Error, Result};
+use crate::membership::changes::{DUPLICATE, Move, Moved};
+use crate::membership::local::dns::Advertised;
+use crate::node::Node;
+use crate::state::{InitError, Lifecycle, OnRejection, State};
+use crate::tasks::blocking;
+
+pub(crate) fn routes() -> Vec<Route> {
+    Chapter::Control.routes([
+        post("/core/control/reset", "Reset the daemon's cluster state", daemon_reset)
+            .on_socket()
+            .allowed_before_init()
+            .body_limit(CONTROL_BODY_MAX)
+            .details(
+                "The daemon responds before the reset, and can be initialised again afterwards. The cluster is not \
+                 notified, so also remove the member from it. The database is kept in `database.removed`.",
+            )
+            .fails(
+                409,
+                "The daemon is a member of a working cluster and `force` is not set, or a join or rebuild is in \
+                 progress.",
+            ),
+        post("/core/control/address", "Change the member's cluster address", address_set)
+            .phase(Phase::Converting)
+            .on_socket()
+            .body_limit(CONTROL_BODY_MAX)
+            .details(
+                "The daemon responds once the cluster has recorded the new address. The member's connections are \
+                 closed during the change.",
+            )
+            .fails(400, "The address is invalid or does not resolve, or this machine does not have it.")
+            .fails(
+                409,
+                "The address is in use, or the cluster cannot reach the member there. The member keeps its old \
+                 address.",
+            ),
+        core_action(Method::PUT, "/core/internal/cluster/{name}/address", member_moved)
+            .phase(Phase::Converting)
+            .on(TLS)
+            .body_limit(CONTROL_BODY_MAX),
+    ])
+}
+
+/// This daemon forgets its cluster, without asking the other members. It responds before the reset is done.
+async fn daemon_reset(state: State, Body(request): Body<ResetRequest>) -> Result<ApiResponse<Empty>> {
+    let node = match state.lifecycle() {
+        Lifecycle::Uninitialised => return Ok(EMPTY),
+        Lifecycle::Member(node) => node,
+        Lifecycle::Initialising(_) => {
+            return Err(Error::conflict(
+                "this daemon is joining or being rebuilt; to cancel that, stop the daemon and run `microctl reset` \
+                 again",
+            ));
+        }
+        other => return Err(other.not_now().into()),
+    };
+    if !request.force {
+        check_not_needed(&node).await?;
+    }
+    tracing::warn!(delete_data = request.delete_data, "resetting this member's cluster state at an operator's request");
+    // Recorded on disk first, so that the next start finishes the reset after a crash.
+    let dir = state.dir().clone();
+    let mark = move || if request.delete_data { dir.mark_reset() } else { dir.mark_reset_keeping_database() };
+    let unrecorded = |e| Error::internal("cannot record the reset").caused_by(e);
+    blocking("reset marker", mark).await?.map_err(unrecorded)?;
+    state.reset(true).await?;
+    Ok(EMPTY)
+}
+
+/// Rejects the reset of a member that has a quorum, because that is probably a mistake.
+async fn check_not_needed(node: &Node) -> Result<()> {
+    if !node.has_quorum().await {
+        return Ok(());
+    }
+    let name = &node.name;
+    let (_, members) = node.own_role().await?;
+    Err(Error::conflict(match members {
+        0 | 1 => format!("{name} is the only member of a working cluster; to reset it anyway, use --force"),
+        _ => format!(
+            "{name} is a member of a working cluster; remove it with `microctl cluster remove {name}`, which resets it \
+             too. With --force it is only reset, and must be removed from the cluster afterwards"
+        ),
+    }))
+}
+
+/// This member gets another cluster address.
+async fn address_set(
+    state: State,
+    Body(AddressRequest { address, .. }): Body<AddressRequest>,
+) -> Result<ApiResponse<Empty>> {
+    let advertised = Advertised::of(&address, state.settings().listen, Some(state.node()?.address)).await;
+    state.set_address(advertised.map_err(Error::bad_request)?, OnRejection::Revert).await?;
+    Ok(EMPTY)
+}
+
+/// A member reports its new address. Never forwarded, because the certificate of the connection proves which member it
+/// is.
+async fn member_moved(
+    state: State,
+    PathName(name): PathName,
+    Extension(context): Extension<RequestContext>,
+    Body(moved): Body<Move>,
+) -> Result<ApiResponse<Moved>> {
+    Ok(ApiResponse(state.node()?.membership.accept_move(name, context.connection.certificate, moved).await?))
+}

@@ -1,0 +1,551 @@
+//! Restores the application's tables in a running cluster.
+
+mod credentials;
+mod declarations;
+mod migration_record;
+mod numbers;
+mod request_records;
+mod revived_access;
+mod schema_compatibility;
+#[cfg(feature = "internal")]
+mod setup;
+mod topology;
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use http::StatusCode;
+use microcluster_client::{BackupDescription, EventKind, RestoreOptions, RestoreReport};
+use rusqlite::Connection;
+use tokio::sync::Mutex;
+
+use super::checksummed_archive::ArchiveError;
+use super::cluster_identity::ClusterIdentity;
+use super::early_unpack::Source;
+use super::file_version::FileVersion;
+use super::restore_source::SourceError;
+use crate::db::{
+    self, ApplicationFileError, AsInternal, Consistency, Counter, Level, PreparedFile, RestoreEpoch, RestoreParameters,
+    SnapshotError, SqlFileError, Statement, Value, keep_application_tables_after, level,
+};
+use crate::error::{Chain, Error};
+use crate::membership::tables::migrations::MigrationRecord;
+use crate::membership::tables::pending_jumps::PendingJump;
+use crate::membership::tables::{schema, skipped_writes};
+use crate::modules::jobs::last_successes;
+use crate::node::Node;
+use crate::repair::storage_probe::storage_fault;
+use crate::state::State;
+use crate::state_files;
+use crate::tasks::{TaskLost, blocking};
+use credentials::{Replaced, Rows, replace_rows};
+use numbers::{Clients, Numbers};
+use request_records::{Origin, RecordTransfer};
+use revived_access::Access;
+use schema_compatibility::{check_recorded_version, level_of_tables, schema_versions};
+use topology::Topology;
+
+pub(crate) use credentials::{CredentialTable, Credentials};
+
+/// The tables with the users, and with the certificate by which they recognise the cluster.
+const USERS: &[&str] =
+    &["core_cluster_users", "core_cluster_credentials", "core_cluster_sql_grants", "core_certificates"];
+/// The access that [`USERS`] grant.
+const USER_ACCESS: &[&str] = &[
+    "SELECT 'user ' || name || iif(member_of = '', '', ' in ' || member_of), name FROM core_cluster_users ORDER BY name",
+    "SELECT kind || ' of user ' || user, fingerprint FROM core_cluster_credentials ORDER BY user",
+    "SELECT 'SQL permissions of group ' || group_name, permissions FROM core_cluster_sql_grants ORDER BY 1",
+];
+/// A file next to the replaced state, with the credential tables that the last restore has dropped, one per line, and
+/// the [digests](Access::digests) of the access that it has removed.
+const DROPPED_CREDENTIALS: &str = state_files::REPLACED_CREDENTIALS;
+/// The most entries in each list of a report.
+const REPORTED_MAX: usize = 10_000;
+/// How long a restore waits for the file's missing migrations. They continue after that.
+const MIGRATIONS_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// What restores on this member need.
+#[derive(Debug)]
+pub(crate) struct Restores {
+    /// The application's counters.
+    counters: Vec<Counter>,
+    credentials: Arc<Credentials>,
+    /// Held during a restore, because each needs disk space for a whole database.
+    running: Mutex<()>,
+}
+
+/// Why the tables were not restored.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RestoreError {
+    #[error("another restore is running on this member; wait for it to finish")]
+    Running,
+    #[error("the file cannot be restored: {}", Chain(.0))]
+    Source(#[from] SourceError),
+    #[error("the file cannot be restored: {}", Chain(.0))]
+    Application(#[from] ApplicationFileError),
+    #[error("this member cannot store the restore file: {0}; repair its disk or free space on it, and try again")]
+    Storage(io::Error),
+    #[error("{0}")]
+    Schema(String),
+    #[error("cannot read the file: {0}")]
+    Copy(rusqlite::Error),
+    #[error("the file's missing migrations fail: {reason}; correct its rows or its schema version")]
+    Migration { reason: String },
+    #[error("the file does not fit this release: {conflict}. Nothing was changed. {way_out}")]
+    Record { conflict: String, way_out: String },
+    #[error(
+        "the file has tables of the module {modules}, which the daemons of this cluster lack; start all of them with \
+         it (microclusterd: --apiserver), and try again"
+    )]
+    Module { modules: String },
+    #[error("{0}")]
+    Access(String),
+    #[error("the file has {found}, and the cluster has {cluster}: upgrade the cluster first")]
+    TooNew { found: Level, cluster: Level },
+    #[error("this member keeps no tables that a restore has replaced{hint}")]
+    NothingReplaced { hint: String },
+    #[error("cannot read the tables that the last restore replaced")]
+    Replaced(#[from] SnapshotError),
+    #[error(transparent)]
+    Cluster(#[from] db::RestoreError),
+    #[error(transparent)]
+    Database(#[from] db::Error),
+    #[error(transparent)]
+    Lost(#[from] TaskLost),
+}
+
+/// Which credentials a restore takes from its file.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Takeover {
+    Nothing,
+    /// The users, the cluster's certificate and all credential tables, if the file comes from a cluster.
+    Users,
+    /// The credential tables that the last restore has dropped.
+    Dropped,
+}
+
+/// How a restore finds the schema version of a file that does not come from a cluster, and which edits of migrations it
+/// accepts in one that does.
+#[derive(Default)]
+pub(super) struct Versioning {
+    /// Without this, the version is inferred from the file's tables.
+    pub version: Option<FileVersion>,
+    pub accepted_changes: Vec<String>,
+    /// Whether the operator also accepts the access that the file brings back.
+    pub accepts_access: bool,
+    /// Whether a new cluster keeps the file's [`Topology`].
+    pub keeps_members: bool,
+}
+
+impl Restores {
+    pub fn new(counters: Vec<Counter>, credentials: Credentials) -> Restores {
+        Restores { counters, credentials: Arc::new(credentials), running: Mutex::default() }
+    }
+}
+
+/// Replaces the application's tables on all members with those in `source`: a backup, an SQLite file, or an SQL
+/// script. With its users, a backup also brings its cluster certificate and the modules' credentials. If the migrations
+/// that a file or script lacks fail, the restore is undone.
+pub(crate) async fn restore(
+    state: &State,
+    node: &Node,
+    source: Source,
+    options: RestoreOptions,
+) -> Result<RestoreReport, RestoreError> {
+    let RestoreOptions { with_users, schema_version: version, accepted_changes, .. } = options;
+    let takeover = if with_users { Takeover::Users } else { Takeover::Nothing };
+    let of_application = || state.components().optional.file_version.clone();
+    let versioning = Versioning {
+        version: version.map(FileVersion::from).or_else(of_application),
+        accepted_changes,
+        accepts_access: options.accepts_access,
+        keeps_members: options.with_members,
+    };
+    let fill = move |path: &Path| {
+        let backup = source.write_to(path)?;
+        version.map_or(Ok(()), |version| check_recorded_version(path, version)).map_err(RestoreError::Schema)?;
+        Ok(backup)
+    };
+    // The error of an earlier migration would be mistaken for that of this file.
+    let was_stuck = node.upgrades.is_stuck();
+    let mut report = restore_file(state, node, takeover, versioning, fill).await?;
+    if !report.is_upgrading || was_stuck {
+        return Ok(report);
+    }
+    match tokio::time::timeout(MIGRATIONS_TIMEOUT, node.upgrades.due_migrations()).await {
+        Ok(Ok(Err(reason))) if report.is_kept && report.schema_version.is_some() => {
+            restore_replaced(state, node, true).await?;
+            // Until this member has compared the versions again, it rejects requests.
+            node.upgrades.refresh().await?;
+            Err(RestoreError::Migration { reason })
+        }
+        // A backup stays, because its rows are hard to correct anywhere else.
+        Ok(Ok(Err(reason))) => {
+            let undo = if report.is_kept { ", or run `microctl restore --undo`" } else { "" };
+            let advice = format!("correct the restored rows with `microctl sql`{undo}");
+            report.warnings.push(format!("the missing migrations fail: {reason}; {advice}"));
+            Ok(report)
+        }
+        _ => Ok(report),
+    }
+}
+
+/// Brings back the tables that the cluster's last restore has replaced, if this member has run it.
+pub(crate) async fn restore_replaced(
+    state: &State,
+    node: &Node,
+    accepts_access: bool,
+) -> Result<RestoreReport, RestoreError> {
+    let db = node.system_db.clone();
+    let last = db.read(Consistency::Linearizable, last_restore_number).await?;
+    let versioning = Versioning { accepts_access, ..Versioning::default() };
+    let restored = restore_file(state, node, Takeover::Dropped, versioning, move |path| {
+        let before = || Connection::open(path).and_then(|file| last_restore_number(&file)).map_err(RestoreError::Copy);
+        // Another member may have run a restore since this one has kept its tables.
+        match db.internal().copy_replaced(path)? && before()? + 1 >= last {
+            true => Ok(None),
+            false => Err(RestoreError::NothingReplaced { hint: String::new() }),
+        }
+    });
+    match restored.await {
+        Err(RestoreError::NothingReplaced { .. }) => {
+            let events = node.events.newest(u64::MAX).await.unwrap_or_default();
+            let last = events.into_iter().rfind(|event| event.kind == EventKind::Restore);
+            let hint = last.and_then(|event| event.member).map(|member| whereabouts(node, &member));
+            Err(RestoreError::NothingReplaced { hint: hint.unwrap_or_default() })
+        }
+        restored => restored,
+    }
+}
+
+/// Runs every check of an SQLite file that needs no cluster, and reduces the file to the application's tables. With
+/// `with_users`, also returns the access of the users in it. `save` gets a cluster's file while it is whole.
+pub(super) fn prepare(
+    file: &Path,
+    with_users: bool,
+    save: &mut dyn FnMut(&Connection) -> rusqlite::Result<()>,
+) -> Result<(PreparedFile, Access), ApplicationFileError> {
+    let (kept, queries) = if with_users { (USERS, USER_ACCESS) } else { (&[][..], &[][..]) };
+    // The preparation drops these tables, and has the better error message for a corrupt file.
+    let users = Access::read(&Connection::open(file)?, queries);
+    Ok((keep_application_tables_after(file, kept, schema::INTERNAL, save)?, users?))
+}
+
+/// Replaces the application's tables with those of the SQLite file that `fill` writes.
+pub(super) async fn restore_file(
+    state: &State,
+    node: &Node,
+    takeover: Takeover,
+    versioning: Versioning,
+    fill: impl FnOnce(&Path) -> Result<Option<BackupDescription>, RestoreError> + Send + 'static,
+) -> Result<RestoreReport, RestoreError> {
+    let restores = &state.components().restores;
+    let _running = restores.running.try_lock().map_err(|_| RestoreError::Running)?;
+    let is_bootstrap = !state.is_member();
+    let replaced = replace_tables(node, restores, takeover, is_bootstrap, versioning, Box::new(fill)).await;
+    if takeover == Takeover::Users {
+        state.reload_server_certificates().await;
+    }
+    match replaced {
+        Err(
+            error @ (RestoreError::Source(_)
+            | RestoreError::Application(_)
+            | RestoreError::Schema(_)
+            | RestoreError::Copy(_)
+            | RestoreError::Cluster(db::RestoreError::File(_))),
+        ) => Err(storage_fault(node).await.map_or(error, RestoreError::Storage)),
+        restored => restored,
+    }
+}
+
+/// Boxed, so that the restore is compiled once for all sources.
+type Fill = Box<dyn FnOnce(&Path) -> Result<Option<BackupDescription>, RestoreError> + Send>;
+
+async fn replace_tables(
+    node: &Node,
+    restores: &Restores,
+    takeover: Takeover,
+    is_bootstrap: bool,
+    versioning: Versioning,
+    fill: Fill,
+) -> Result<RestoreReport, RestoreError> {
+    let file = node.system_db.internal().restore_file();
+    let (path, db) = (file.path(), node.system_db.clone());
+    let identity = ClusterIdentity::local(node).await;
+    let fill_and_prepare = move || -> Result<_, RestoreError> {
+        let backup = fill(&path)?;
+        let _step = db.internal().steps().start("checking the integrity of a restore file", 0);
+        // The preparation drops the record, and has the better error message for a corrupt file.
+        let migrations = Connection::open(&path).and_then(|file| MigrationRecord::read(&file));
+        let owner = backup.as_ref().and_then(|backup| ClusterIdentity::parse(backup.owner.as_deref()?));
+        let origin = match takeover == Takeover::Dropped || owner.is_some() && owner == identity {
+            _ if is_bootstrap => Origin::Predecessor,
+            true => Origin::OwnPast,
+            false => Origin::Other,
+        };
+        let with_users = takeover == Takeover::Users;
+        let marks_sql_keys = db.internal().has_version(Level::SAFE_DEFAULTS);
+        let mut records = RecordTransfer::new(origin, with_users).with_sql_keys(marks_sql_keys);
+        let (mut pending, mut successes) = (Vec::new(), Vec::new());
+        let mut topology = Ok(Topology::default());
+        let (mut prepared, access) = prepare(&path, with_users, &mut |file| {
+            topology = Topology::read(file);
+            pending = PendingJump::all(file)?;
+            if is_bootstrap {
+                successes = last_successes(file)?;
+            }
+            records.copy(file)
+        })?;
+        prepared.rows.extend(successes);
+        Ok((backup, origin, migrations, records, pending, topology, (prepared, access)))
+    };
+    // The task owns the file, so that it is removed only after the work if the caller is cancelled.
+    let db = node.system_db.clone();
+    let prepare_file = move || {
+        let mut corrupt = None;
+        let prepared = db.internal().prepare_file(|| {
+            fill_and_prepare().inspect_err(|error| {
+                if let RestoreError::Replaced(SnapshotError::Damaged { reason }) = error {
+                    corrupt = Some(SnapshotError::Damaged { reason: reason.clone() });
+                }
+            })
+        });
+        // The operation's own error would blame the present database.
+        (file, corrupt.map_or(prepared, |corrupt| Ok(Err(corrupt.into()))))
+    };
+    let (file, prepared) = blocking("restore file", prepare_file).await?;
+    let (backup, origin, migrations, records, pending, topology, (prepared, mut access)) = prepared??;
+    let PreparedFile { level: file_level, rows: mut then, mut warnings } = prepared;
+    let migrations = match file_level {
+        Some(_) => migrations.map_err(ApplicationFileError::from)?,
+        None => MigrationRecord::default(),
+    };
+    let mut report = RestoreReport::default();
+    if versioning.keeps_members {
+        let topology = topology.map_err(ApplicationFileError::from)?;
+        then.extend(topology.keep(&node.name, &mut warnings));
+        report.failure_domains = topology.failure_domains();
+    } else {
+        // Unreadable rows of members must not prevent the restore of the application's tables.
+        let now = node.system_db.read(Consistency::Linearizable, Topology::read).await?;
+        warnings.extend(topology.unwrap_or_default().difference(&now, matches!(origin, Origin::OwnPast)));
+    }
+    // A dump has no credentials to take over.
+    let takes_credentials = if file_level.is_some() { takeover } else { Takeover::Nothing };
+    let cluster = match node.upgrades.awaits_import() {
+        true => node.upgrades.restorable_level().await?,
+        false => node.system_db.read(Consistency::Local, level).await?,
+    };
+    let accepted_changes = versioning.accepted_changes.clone();
+    // A new cluster has revoked nothing.
+    let accepts_access = versioning.accepts_access || is_bootstrap || node.upgrades.awaits_import();
+    let (file_level, schema_version) = match file_level {
+        // The cluster's own tables stay, and so do their versions.
+        Some(Level { external, modules, .. }) => (Level { external, modules, ..cluster }, None),
+        None => {
+            let (found, doubts) = level_of_tables(node, file.path(), cluster, versioning).await?;
+            warnings.extend(doubts);
+            let version = found.external;
+            (found, Some(version))
+        }
+    };
+    let (schema, is_upgrading) = schema_versions(file_level.clone(), node.upgrades.restorable_level().await?)?;
+    let (installation, changes) = migration_record::take_over(node, migrations, &file_level, &accepted_changes).await?;
+    then.extend(installation);
+    warnings.extend(changes);
+
+    let (replaced, granted, current) =
+        keep_credentials(node, restores, file.path(), &file_level, takes_credentials).await?;
+    access.append(granted);
+    let (revived, removed) = (access.beyond(&current), current.beyond(&access).digests());
+    if !accepts_access {
+        // Nobody has revoked what only the undone restore has removed.
+        let record = file.path().with_file_name(DROPPED_CREDENTIALS);
+        let undone = if takeover == Takeover::Dropped { tokio::fs::read_to_string(record).await.ok() } else { None };
+        revived.reject_except(&undone.unwrap_or_default()).map_err(RestoreError::Access)?;
+    }
+    warnings.extend(replaced.warnings);
+    then.extend(replaced.statements);
+    then.extend(node.system_db.read(Consistency::Local, move |db| records.statements(db)).await?);
+    then.push(record(backup.as_ref()));
+    // Undoing a restore would drop the writes of an application that serves the file's schema.
+    let may_be_undone = schema_version.is_some() && !node.upgrades.is_stuck();
+    let is_usable = !is_upgrading || is_bootstrap || !may_be_undone && node.upgrades.serves_at(&file_level);
+    then.push(RestoreEpoch::of_restore(!is_usable || replaced.awaits_migrations));
+    then.extend(backup.as_ref().and_then(|backup| skipped_writes::record(&backup.skipped_writes)));
+    let clients = match origin {
+        _ if node.upgrades.awaits_import() => Clients::New,
+        _ if takeover == Takeover::Users => Clients::Inherited,
+        Origin::Predecessor => Clients::Inherited,
+        Origin::Other if backup.is_some() => Clients::Inherited,
+        Origin::Other | Origin::OwnPast => Clients::Own,
+    };
+    let counters = restores.counters.iter().cloned().chain(node.feeds.counters()).collect();
+    let numbers = Numbers { counters, pending, clients, is_upgrading };
+    let numbers::Plan { counters, statements, doubts } = numbers.plan(node, file.path()).await?;
+    warnings.extend(doubts);
+    then.extend(statements);
+
+    let dropped = file.path().with_file_name(DROPPED_CREDENTIALS);
+    let held = OnceLock::new();
+    let reached = |step: &str| {
+        if step == "restore sent" {
+            // As late as possible, because the current state file can be replaced at any time.
+            held.get_or_init(|| node.system_db.internal().hold_state());
+        }
+        node.reached(step);
+    };
+    let restore_parameters = RestoreParameters { file: 0, schema, counters, then };
+    let db::Restored { index, without_file } =
+        node.system_db.internal().restore(file, restore_parameters, reached).await.inspect_err(|_| {
+            // Otherwise the next start removes it.
+            let _ = node.system_db.internal().forget_unreplaced();
+        })?;
+    // Before the response, because the caller's next join token pins the installed certificate.
+    if takeover == Takeover::Users
+        && let Err(error) = node.certificates.install_everywhere(None).await
+    {
+        warnings.push(format!("{}; once that is fixed, take join tokens from `microctl tokens list`", Chain(&error)));
+    }
+    (report.log_index, report.late_members) = (index, without_file);
+    (report.backup, report.is_upgrading, report.schema_version) = (backup, is_upgrading, schema_version);
+    (report.warnings, report.restored_access) = (bounded(warnings), bounded(revived.descriptions()));
+    let db = node.system_db.clone();
+    let keep = move || {
+        // First, so that no error leaves the tables of an earlier restore to be brought back.
+        db.internal().forget_replaced()?;
+        let Some(held) = held.into_inner().transpose()? else { return Ok(false) };
+        std::fs::write(&dropped, [replaced.dropped, removed].concat().join("\n"))?;
+        db.internal().keep_replaced(held, index)
+    };
+    report.is_kept = blocking("replaced tables", keep).await?.unwrap_or_else(|error| {
+        tracing::warn!(error = %Chain(&error), "cannot keep the replaced tables");
+        report.warnings.push(format!("this restore cannot be undone: {}", Chain(&error)));
+        // Otherwise the next start removes it.
+        let _ = node.system_db.internal().forget_unreplaced();
+        false
+    });
+    Ok(report)
+}
+
+/// Writes the cluster's current credentials into the file. Also returns the access that the file then grants, and the
+/// access that the cluster grants now.
+async fn keep_credentials(
+    node: &Node,
+    restores: &Restores,
+    file: PathBuf,
+    file_level: &Level,
+    takeover: Takeover,
+) -> Result<(Replaced, Access, Access), RestoreError> {
+    let credentials = Arc::clone(&restores.credentials);
+    let mut tables = credentials.tables.clone();
+    match takeover {
+        Takeover::Nothing => {}
+        Takeover::Users => tables.clear(),
+        Takeover::Dropped => {
+            let dropped = tokio::fs::read_to_string(file.with_file_name(DROPPED_CREDENTIALS)).await.unwrap_or_default();
+            tables.retain(|table| !dropped.lines().any(|dropped| dropped == table.name));
+        }
+    }
+    let queries = credentials.access_queries.clone();
+    let read = node.system_db.read(Consistency::Linearizable, move |db| {
+        let mut access = Access::read(db, USER_ACCESS)?;
+        access.append(Access::read(db, &queries)?);
+        Ok((tables.iter().map(|table| Rows::of_cluster(db, table)).collect::<Result<Vec<_>, _>>()?, access))
+    });
+    let (rows, current) = read.await?;
+    let file_level = file_level.clone();
+    let replace = move || -> Result<_, ApplicationFileError> {
+        let replaced = replace_rows(&file, &rows, &file_level)?;
+        Ok((replaced, Access::read(&Connection::open(&file)?, &credentials.access_queries)?))
+    };
+    let (replaced, granted) = blocking("credentials", replace).await??;
+    Ok((replaced, granted, current))
+}
+
+fn bounded(mut list: Vec<String>) -> Vec<String> {
+    if list.len() > REPORTED_MAX {
+        let omitted = list.len() - REPORTED_MAX;
+        list.truncate(REPORTED_MAX);
+        list.push(format!("and {omitted} more"));
+    }
+    list
+}
+
+/// Says where the replaced tables are, if `member` has run the last restore.
+fn whereabouts(node: &Node, member: &str) -> String {
+    if node.name.as_str() == member {
+        return "; it ran the last restore, but has since discarded them. After a quorum recovery, unpack its \
+                db_backup.*.tar.gz, and restore database/state/replaced.db from there; otherwise restore a backup"
+            .to_owned();
+    }
+    let is_member = node.trust.current().members().any(|it| it.name.as_str() == member);
+    match is_member {
+        true => format!("; the last restore was done by {member}: ask that member, with --target {member}"),
+        false => format!("; the last restore was done by {member}, which has left the cluster: restore a backup"),
+    }
+}
+
+fn last_restore_number(db: &Connection) -> rusqlite::Result<i64> {
+    if !schema::has_table(db, "core_cluster_restores")? {
+        return Ok(0);
+    }
+    db.query_row("SELECT ifnull(max(number), 0) FROM core_cluster_restores", (), |row| row.get(0))
+}
+
+/// Records the restore in its own log entry.
+fn record(backup: Option<&BackupDescription>) -> Statement {
+    let (source, made_at) = match backup {
+        Some(backup) => (format!("backup of {}", backup.made_by), Value::Text(backup.made_at.to_string())),
+        None => ("SQLite file or SQL text".to_owned(), Value::Null),
+    };
+    let sql = "INSERT INTO core_cluster_restores (at, source, made_at) \
+               VALUES (CAST(round(unixepoch('subsec') * 1000) AS INTEGER), ?1, ?2)";
+    Statement::new(sql).bind(source).bind(made_at)
+}
+
+impl From<RestoreError> for Error {
+    fn from(error: RestoreError) -> Error {
+        let message = error.to_string();
+        match error {
+            RestoreError::Running | RestoreError::Access(_) => Error::conflict(message),
+            RestoreError::Source(error) if is_disk_full(&error) => {
+                Error::new(StatusCode::INSUFFICIENT_STORAGE, message)
+            }
+            RestoreError::Storage(error) if error.kind() == io::ErrorKind::StorageFull => {
+                Error::new(StatusCode::INSUFFICIENT_STORAGE, message)
+            }
+            RestoreError::Storage(_) => Error::internal(message),
+            RestoreError::Source(_)
+            | RestoreError::Application(_)
+            | RestoreError::Schema(_)
+            | RestoreError::Migration { .. } => Error::bad_request(message),
+            RestoreError::TooNew { .. } | RestoreError::Module { .. } | RestoreError::Record { .. } => {
+                Error::conflict(message)
+            }
+            RestoreError::NothingReplaced { .. } => Error::not_found(message),
+            RestoreError::Replaced(SnapshotError::Damaged { reason }) => Error::conflict(format!(
+                "the database that the last restore replaced is corrupt ({reason}); nothing was changed, restore a \
+                 backup instead"
+            )),
+            RestoreError::Replaced(SnapshotError::DiskFull { .. }) => {
+                Error::new(StatusCode::INSUFFICIENT_STORAGE, message)
+            }
+            RestoreError::Cluster(db::RestoreError::Members { .. }) => Error::unavailable(message),
+            RestoreError::Cluster(db::RestoreError::Database(error)) | RestoreError::Database(error) => error.into(),
+            other => Error::internal("the restore failed; see the daemon's log").caused_by(other),
+        }
+    }
+}
+
+pub(super) fn is_disk_full(error: &SourceError) -> bool {
+    match error {
+        SourceError::Space(SnapshotError::DiskFull { .. }) | SourceError::Sql(SqlFileError::Space(_)) => true,
+        SourceError::Copy(error) | SourceError::Archive(ArchiveError::Write(error)) => {
+            error.kind() == io::ErrorKind::StorageFull
+        }
+        _ => false,
+    }
+}

@@ -1,0 +1,214 @@
+//! Compares a file that does not come from a cluster with the application's schema, and infers its version.
+
+use std::collections::BTreeSet;
+
+use crate::db::rusqlite::{self, Connection};
+use crate::db::{AsInternal, SchemaUpdate, created_tables};
+use crate::modules::feeds::schema_alone;
+
+/// How the operator or the application states a file's version.
+const STATE_IT: &str = "state how many migrations it has, with --schema-version or the application's FileVersion";
+
+/// The names in a schema, in lower case.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Objects {
+    /// Each as `table.column`.
+    columns: BTreeSet<String>,
+    /// Indexes, triggers, views and virtual tables, each as `type name`.
+    others: BTreeSet<String>,
+}
+
+/// The schema after each number of migrations, starting with 0.
+pub(super) struct Versions {
+    /// Stops before the first migration that only a cluster can run.
+    schemas: Vec<Objects>,
+    newest: u64,
+}
+
+impl Objects {
+    pub fn of(connection: &Connection) -> rusqlite::Result<Objects> {
+        let names = |sql| -> rusqlite::Result<BTreeSet<String>> {
+            connection.prepare_cached(sql)?.query_map([], |row| row.get(0))?.collect()
+        };
+        let columns = "SELECT lower(t.name || '.' || c.name) FROM pragma_table_list t, pragma_table_xinfo(t.name) c
+                       WHERE t.schema = 'main' AND t.type = 'table' AND t.name NOT LIKE 'sqlite\\_%' ESCAPE '\\'";
+        let others = "SELECT lower(type || ' ' || name) FROM sqlite_schema
+                      WHERE sql NOT NULL AND (type <> 'table' OR rootpage = 0)";
+        Ok(Objects { columns: names(columns)?, others: names(others)? })
+    }
+
+    /// Whether the file has a module's tables. If only a cluster can run its migrations, the names in their SQL decide.
+    pub fn has_module(&self, updates: &[SchemaUpdate]) -> Result<bool, String> {
+        let versions = Versions::of(updates);
+        let tables: Vec<_> =
+            updates.iter().filter_map(|update| update.internal().text()).flat_map(created_tables).collect();
+        let has = |name: &String| {
+            let (column, other) = (format!("{name}."), format!(" {name}"));
+            self.columns.iter().any(|own| own.starts_with(&column))
+                || self.others.iter().any(|own| own.ends_with(&other))
+        };
+        match versions.at(versions.newest) {
+            Some(schema) => self.has_tables_of(schema),
+            None => Ok(tables.is_empty() || tables.iter().any(has)),
+        }
+    }
+
+    /// Whether the file has the tables of a schema: either all their columns or none.
+    fn has_tables_of(&self, schema: &Objects) -> Result<bool, String> {
+        match schema.columns.difference(&self.columns).next() {
+            None => Ok(true),
+            Some(_) if schema.columns.is_disjoint(&self.columns) => Ok(false),
+            Some(column) => Err(format!("the file has no column {column}, which the application needs")),
+        }
+    }
+}
+
+impl Versions {
+    pub fn of(updates: &[SchemaUpdate]) -> Versions {
+        let mut schemas = vec![Objects::default()];
+        if let Some(connection) = schema_alone(&[]) {
+            schemas.extend(updates.iter().map_while(|update| {
+                connection.execute_batch(update.internal().text()?).ok()?;
+                Objects::of(&connection).ok()
+            }));
+        }
+        Versions { schemas, newest: updates.len() as u64 }
+    }
+
+    /// Whether the file has the tables of the newest version. True if only a cluster can know them.
+    fn has_newest(&self, file: &Objects) -> Result<bool, String> {
+        self.at(self.newest).map_or(Ok(true), |schema| file.has_tables_of(schema))
+    }
+
+    /// Checks a stated version. The file may have more than that, because migrations can be idempotent.
+    pub fn check(&self, file: &Objects, version: u64) -> Result<u64, String> {
+        if version > self.newest {
+            return Err(format!(
+                "the file has schema version {version}, but the application has only {} migrations",
+                self.newest
+            ));
+        }
+        match self.at(version).and_then(|schema| schema.columns.difference(&file.columns).next()) {
+            Some(column) => {
+                Err(format!("the file has no column {column}, so it does not have schema version {version}"))
+            }
+            None => Ok(version),
+        }
+    }
+
+    /// Finds the one version whose objects the file has, ignoring objects that no migration creates. `current` is the
+    /// cluster's version.
+    pub fn infer(&self, file: &Objects, current: u64) -> Result<u64, String> {
+        let has_newest = self.has_newest(file);
+        if self.at(self.newest).is_none() {
+            // The file may also be at the last version that is known here.
+            let lowest = self.schemas.len() as u64 - 1;
+            return if current <= lowest { Ok(current) } else { Err(ambiguous(lowest, current)) };
+        }
+        let known = |names: fn(&Objects) -> &BTreeSet<String>| -> BTreeSet<String> {
+            let is_known = |name: &&String| self.schemas.iter().any(|schema| names(schema).contains(*name));
+            names(file).iter().filter(is_known).cloned().collect()
+        };
+        let own = Objects { columns: known(|schema| &schema.columns), others: known(|schema| &schema.others) };
+        if own.columns.is_empty() && has_newest != Ok(true) {
+            return Err(no_tables());
+        }
+        let mut fitting = self.versions_with(|schema| *schema == own);
+        if fitting.is_empty() {
+            fitting = self.versions_with(|schema| schema.columns == own.columns);
+        }
+        if fitting.is_empty() && has_newest? {
+            let newest = self.at(self.newest).map(|schema| &schema.columns);
+            fitting = self.versions_with(|schema| Some(&schema.columns) == newest);
+        }
+        match fitting[..] {
+            [] => Err(no_tables()),
+            [version] => Ok(version),
+            [lowest, .., highest] => Err(ambiguous(lowest, highest)),
+        }
+    }
+
+    /// Names the objects that the file lacks for its version.
+    pub fn warnings(&self, file: &Objects, version: u64) -> Vec<String> {
+        let missing = self.at(version).into_iter().flat_map(|schema| schema.others.difference(&file.others));
+        missing.map(|name| format!("the file lacks the {name}, which schema version {version} has")).collect()
+    }
+
+    fn at(&self, version: u64) -> Option<&Objects> {
+        self.schemas.get(usize::try_from(version).ok()?)
+    }
+
+    fn versions_with(&self, fits: impl Fn(&Objects) -> bool) -> Vec<u64> {
+        (0_u64..).zip(&self.schemas).filter(|(_, schema)| fits(schema)).map(|(version, _)| version).collect()
+    }
+}
+
+fn ambiguous(lowest: u64, highest: u64) -> String {
+    format!("the file could have any schema version from {lowest} to {highest}; {STATE_IT}")
+}
+
+fn no_tables() -> String {
+    "the file has none of the tables that the application needs".to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SCHEMA: [&str; 6] = [
+        "CREATE TABLE hosts (name, old)",
+        "UPDATE hosts SET name = lower(name)",
+        "ALTER TABLE hosts ADD COLUMN zone",
+        "ALTER TABLE hosts DROP COLUMN old",
+        "CREATE INDEX by_zone ON hosts (zone)",
+        "UPDATE hosts SET zone = 'east'",
+    ];
+
+    fn file(sql: &str) -> Objects {
+        let connection = Connection::open_in_memory().unwrap();
+        connection.execute_batch(&format!("CREATE TABLE unrelated (a); {sql}")).unwrap();
+        Objects::of(&connection).unwrap()
+    }
+
+    fn at(version: usize) -> Objects {
+        file(&SCHEMA[..version].join(";"))
+    }
+
+    #[test]
+    fn the_version_is_inferred_from_columns_and_indexes() {
+        let versions = Versions::of(&SCHEMA.map(SchemaUpdate::from));
+        assert_eq!(versions.infer(&at(0), 6), Err(no_tables()));
+        assert_eq!(versions.infer(&at(1), 6), Err(ambiguous(1, 2)));
+        assert_eq!(versions.infer(&at(3), 6), Ok(3));
+        assert_eq!(versions.infer(&at(4), 6), Ok(4));
+        assert_eq!(versions.infer(&at(5), 6), Err(ambiguous(5, 6)));
+        let extended = Versions::of(&[SCHEMA[0], SCHEMA[3], SCHEMA[2], SCHEMA[5]].map(SchemaUpdate::from));
+        assert_eq!(extended.infer(&at(3), 4), Err(ambiguous(3, 4)));
+        let lacks = "the file has no column hosts.name, which the application needs".to_owned();
+        assert_eq!(versions.infer(&file("CREATE TABLE Hosts (ZONE)"), 6), Err(lacks));
+        assert_eq!(Versions::of(&[]).infer(&at(1), 0), Ok(0));
+    }
+
+    #[test]
+    fn a_function_hides_the_versions_after_it() {
+        let versions =
+            Versions::of(&[SCHEMA[0].into(), SchemaUpdate::named_function("fill", |_| Ok(())), SCHEMA[2].into()]);
+        assert_eq!(versions.infer(&at(1), 3), Err(ambiguous(1, 3)));
+        assert_eq!(versions.check(&at(1), 2), Ok(2));
+    }
+
+    #[test]
+    fn a_stated_version_is_checked() {
+        let versions = Versions::of(&SCHEMA.map(SchemaUpdate::from));
+        assert_eq!(
+            versions.check(&at(6), 7),
+            Err("the file has schema version 7, but the application has only 6 migrations".to_owned())
+        );
+        assert_eq!(
+            versions.check(&at(2), 3),
+            Err("the file has no column hosts.zone, so it does not have schema version 3".to_owned())
+        );
+        let warnings = versions.warnings(&at(4), versions.check(&at(4), 5).unwrap());
+        assert_eq!(warnings, ["the file lacks the index by_zone, which schema version 5 has"]);
+    }
+}

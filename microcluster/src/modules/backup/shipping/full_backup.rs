@@ -1,0 +1,156 @@
+//! Uploads a full backup when one is due.
+
+use std::time::Duration;
+
+use microcluster_client::{Backoff, BackupGap, EventKind};
+
+use super::ownership_check::Expectation;
+use super::retention::expired;
+use super::status::Work;
+use super::{RETRY_DELAY, ShipError, Shipper, sleep_unless_requested};
+use crate::db::{self, AsInternal, Consistency, level};
+use crate::modules::backup::HashOn;
+use crate::modules::backup::bucket::{Full, timestamp};
+use crate::modules::backup::create::{CreateError, check_source, take};
+use crate::repair::divergence_check;
+
+/// The longest time between two listings of the log.
+const AUDIT_INTERVAL: Duration = Duration::from_secs(3600);
+/// The maximum is long, because each attempt can copy the whole database.
+const BACKOFF: Backoff = Backoff::new(RETRY_DELAY, Duration::from_secs(600));
+/// A backup that is dated further in the future comes from a wrong clock, and does not count.
+const AHEAD_MAX_MS: i64 = 3_600_000;
+
+/// What the newest full backup must have for the log after it to be replayed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Basis {
+    level: u64,
+    /// The index of the last repair; 0 while this member's own rows are still in doubt.
+    repaired_at: u64,
+}
+
+impl Shipper<'_> {
+    /// Makes the full backups of the run until it ends. A running upload finishes first, so that a bucket that is
+    /// slower than the writes still receives full backups.
+    pub(super) async fn upload_full_backups(&self, mut expectation: Expectation) {
+        let (mut backoff, mut requests) = (BACKOFF, self.shipping.requests.subscribe());
+        loop {
+            let (basis, request) = (self.basis().await.ok(), *requests.borrow_and_update());
+            let made = self.make_due(&mut expectation).await;
+            self.save(&mut expectation).await;
+            self.shipping.note(Work::Full, request, made.as_ref().err());
+            let wait = made.as_ref().ok().copied();
+            tokio::select! {
+                biased;
+                () = self.ended.cancelled() => return,
+                () = sleep_unless_requested(backoff.next_delay(), &mut requests), if wait.is_none() => {}
+                () = tokio::time::sleep(wait.unwrap_or_default()), if wait.is_some() => {}
+                () = self.other_basis(basis), if wait.is_some() => {}
+                () = self.tampered(&expectation), if wait.is_some() => {}
+            }
+            if wait.is_some() {
+                backoff.reset();
+            }
+        }
+    }
+
+    /// Makes a full backup if the run has no recent one with the current [`Basis`], or if the log after it has a gap.
+    /// Returns how long to wait.
+    async fn make_due(&self, expectation: &mut Expectation) -> Result<Duration, ShipError> {
+        let (db, schedule) = (&self.node.system_db, &self.shipping.schedule);
+        let Some(fulls) = self.own_fulls(expectation).await? else { return Ok(Duration::ZERO) };
+        self.check_fulls(expectation, &fulls);
+        let now_ms = db.internal().now_ms();
+        let deletable = expired(&fulls, schedule, now_ms).min(expectation.ledger.unheld(&fulls, now_ms));
+        let (old, kept) = fulls.split_at(deletable);
+        expectation.ledger.fulls = kept.iter().map(|full| full.object.name.clone()).collect();
+        self.save(expectation).await;
+        // Also before a backup, because the bucket may be full. That backup matters more than a failed deletion.
+        let deleted = self.apply_retention(old, kept).await;
+        let Basis { level, repaired_at } = self.basis().await?;
+        let newest = kept.last().filter(|full| full.run == Some(self.run) && full.index >= repaired_at);
+        match newest {
+            Some(newest) => self.note_full(newest.made_at_ms),
+            // A flush has to wait for the next one.
+            None => self.shipping.known.send_modify(|known| known.has_full = false),
+        }
+        let age_ms = newest.filter(|full| full.level == level).map(|full| db.internal().now_ms() - full.made_at_ms);
+        let age = age_ms.filter(|age| *age > -AHEAD_MAX_MS).map(|age| Duration::from_millis(age.max(0).unsigned_abs()));
+        let gap_since = self.check_log(expectation, kept).await?;
+        let left = age.and_then(|age| schedule.interval.checked_sub(age)).filter(|left| !left.is_zero());
+        if let (Some(left), None) = (left, gap_since) {
+            return deleted.map(|()| left.min(AUDIT_INTERVAL));
+        }
+        // The listings above can take a while, and the backup starts by rewriting the owner record.
+        if !expectation.accepts(self.shipping.bucket.owner().await?.as_ref()) {
+            return Ok(RETRY_DELAY);
+        }
+        self.make(expectation).await?;
+        if let Some(since) = gap_since {
+            tracing::warn!(%since, "the bucket has lost a log segment; a full backup has ended the gap");
+            let gap = |until| BackupGap::new(since, until);
+            self.shipping.known.send_modify(|known| known.shared.gap = known.shared.newest_full.map(gap));
+        }
+        // The next call finds the backup in the bucket, and deletes the oldest one.
+        Ok(RETRY_DELAY)
+    }
+
+    async fn make(&self, expectation: &mut Expectation) -> Result<(), ShipError> {
+        let bucket = &self.shipping.bucket;
+        // The record must be at least as young as the backups, or a lifecycle rule would expire it first.
+        bucket.renew_owner(&expectation.owner).await?;
+        check_source(self.node).await.map_err(ShipError::Take)?;
+        let taken = take(self.state, self.node, false).await.map_err(|error| match error {
+            CreateError::NoQuorum(error) => ShipError::Database(error),
+            error => ShipError::Take(error),
+        })?;
+        let description = &taken.description;
+        let (name, made_at, bytes) =
+            (Full::name(self.run, description), description.made_at, description.database_bytes);
+        let (chunks, written) = taken.chunks(HashOn::Caller);
+        // An error of the writer is also the last item of the stream.
+        let (uploaded, _) = tokio::join!(bucket.upload(&name, bytes, chunks), written);
+        uploaded?;
+        tracing::info!(object = bucket.s3.address.url(&name), "made a backup");
+        expectation.ledger.fulls.push(name);
+        self.note_full((made_at.unix_seconds() + 1) * 1000);
+        self.node.events.record(EventKind::Backup, &made_at.to_string()).await;
+        Ok(())
+    }
+
+    async fn basis(&self) -> Result<Basis, db::Error> {
+        let db = &self.node.system_db;
+        let level = Full::level_of(&db.read(Consistency::Local, level).await?.all_kinds().collect());
+        let repaired_at = divergence_check::repaired_at(db).await?;
+        Ok(Basis { level, repaired_at: if db.internal().divergence().is_known() { 0 } else { repaired_at } })
+    }
+
+    /// Returns after a repair, or when the level of the cluster changes.
+    async fn other_basis(&self, known: Option<Basis>) {
+        let mut changes = self.node.system_db.watch_rows(["core_schema", "core_cluster_settings"]);
+        let mut divergence = self.node.system_db.internal().divergence().subscribe();
+        while self.basis().await.ok() == known {
+            let is_open = tokio::select! {
+                changed = changes.changed() => changed.is_ok(),
+                changed = divergence.changed() => changed.is_ok(),
+            };
+            if !is_open {
+                return std::future::pending().await;
+            }
+        }
+    }
+
+    /// Records the newest full backup of the run. The first one ends the gap before the run.
+    fn note_full(&self, made_at_ms: i64) {
+        let (made_at, is_first) = (timestamp(made_at_ms), !self.has_full.is_cancelled());
+        self.shipping.known.send_modify(|known| {
+            (known.shared.newest_full, known.has_full) = (Some(made_at), true);
+            if is_first {
+                known.shared.restorable_until = Some(made_at);
+                let gap = self.gap.filter(|(since, usual)| made_at.since(*since).is_some_and(|length| length > *usual));
+                known.shared.gap = gap.map(|(since, _)| BackupGap::new(since, made_at)).or(known.shared.gap.take());
+            }
+        });
+        self.has_full.cancel();
+    }
+}

@@ -1,0 +1,144 @@
+//! Subscriptions to cluster events, and the events that no trigger writes: leader changes and backups.
+
+mod lost_writes;
+
+use std::sync::Arc;
+
+use microcluster_client::{ClusterEvent, EventKind};
+
+use crate::db::{self, AsInternal, Consistency, Database, Level, PingError, ResponseTimeout};
+use crate::error::Error;
+use crate::membership::local::LocalMember;
+use crate::membership::tables::events::{NOW, TABLE};
+use crate::membership::tables::schema;
+use crate::modules::feeds::stored_event::{self, StoredEvent};
+use crate::modules::feeds::{FollowError, Follower, History};
+use crate::supervisor::Task;
+
+/// The maximum number of events in a list.
+const LIST_MAX: u64 = 1_000;
+
+/// The event history of the cluster.
+pub(crate) struct Events {
+    local: Arc<LocalMember>,
+    system_db: Database,
+    pub history: History<StoredEvent>,
+}
+
+impl Events {
+    pub fn new(local: Arc<LocalMember>) -> Events {
+        Events { system_db: local.system_db.clone(), local, history: stored_event::history() }
+    }
+
+    /// Subscribes to the events after a sequence number, or to new events for `None`.
+    pub async fn subscribe(&self, after: Option<i64>) -> Result<Follower<StoredEvent>, Error> {
+        self.check_enabled()?;
+        self.history.follow(&self.system_db, after).await.map_err(|e: FollowError| e.into())
+    }
+
+    /// The newest events, oldest first.
+    pub async fn newest(&self, count: u64) -> Result<Vec<ClusterEvent>, Error> {
+        self.read(Consistency::Linearizable, count).await
+    }
+
+    /// The newest events in the local replica, oldest first. Needs no quorum.
+    pub async fn newest_local(&self) -> Result<Vec<ClusterEvent>, Error> {
+        self.read(Consistency::Local, LIST_MAX).await
+    }
+
+    async fn read(&self, consistency: Consistency, count: u64) -> Result<Vec<ClusterEvent>, Error> {
+        self.check_enabled()?;
+        let sql = format!("SELECT * FROM {TABLE} WHERE at IS NOT NULL ORDER BY number DESC LIMIT ?1");
+        let count = count.min(LIST_MAX).cast_signed();
+        let mut newest = self.system_db.query(consistency, &sql, (count,), stored_event::read).await?;
+        newest.reverse();
+        Ok(newest)
+    }
+
+    /// Records a backup or restore by this member. A failure is only logged.
+    pub async fn record(&self, kind: EventKind, made_at: &str) {
+        if let Err(error) = self.add(kind, made_at).await {
+            tracing::warn!(%error, "cannot record a backup or restore in the cluster events");
+        }
+    }
+
+    /// Adds an event about this member, unless there is one with this detail.
+    async fn add(&self, kind: EventKind, detail: &str) -> Result<(), db::Error> {
+        self.system_db.batch(vec![self.addition(kind, detail)]).await.map(drop)
+    }
+
+    fn addition(&self, kind: EventKind, detail: &str) -> db::Statement {
+        let kind = serde_json::to_value(kind).unwrap_or_default();
+        let sql = format!(
+            "INSERT INTO {TABLE} (at, kind, member, detail) SELECT {NOW}, ?1, ?2, ?3
+             WHERE NOT EXISTS (SELECT 1 FROM {TABLE} WHERE kind = ?1 AND member = ?2 AND detail = ?3)"
+        );
+        db::Statement::new(sql).bind(kind.as_str()).bind(self.local.name.as_str()).bind(detail)
+    }
+
+    /// Rejects calls about events until the cluster is converted.
+    fn check_enabled(&self) -> Result<(), Error> {
+        if self.is_enabled() { Ok(()) } else { Err(Error::unavailable(schema::UPGRADING).retry_after(10)) }
+    }
+
+    fn is_enabled(&self) -> bool {
+        self.system_db.internal().has_version(Level::FLOOR)
+    }
+
+    /// Adds an event for each term in which this member leads, and records where that term starts.
+    async fn record_leadership(&self) -> Result<(), db::Error> {
+        let mut status = self.system_db.status_watch();
+        loop {
+            let led = status.wait_for(|status| status.is_leader() && status.has_quorum).await;
+            let term = led.map_err(|_| db::Error::ShuttingDown)?.term;
+            let added = async {
+                self.record_unreachable_leader().await?;
+                let mut statements = vec![self.addition(EventKind::Leader, &format!("term {term}"))];
+                statements.extend(self.system_db.internal().term_start(term).await);
+                self.system_db.batch(statements).await.map(drop)
+            };
+            match added.await {
+                Err(db::Error::ShuttingDown) => return Err(db::Error::ShuttingDown),
+                // The next leader records its own event.
+                Err(error) => {
+                    tracing::debug!(%error, "cannot record in the cluster events that this member is the leader")
+                }
+                Ok(()) => {}
+            }
+            let deposed = status.wait_for(|status| !status.is_leader() || status.term != term).await;
+            drop(deposed.map_err(|_| db::Error::ShuttingDown)?);
+        }
+    }
+
+    /// Records the previous leader as unreachable if it does not respond, so that the events say why another member
+    /// leads. The heartbeats would miss a leader that is back within seconds.
+    async fn record_unreachable_leader(&self) -> Result<(), db::Error> {
+        let sql = format!("SELECT member FROM {TABLE} WHERE kind = 'leader' ORDER BY number DESC LIMIT 1");
+        let name: Option<String> = self.system_db.query_row_as(Consistency::Linearizable, &sql, ()).await?;
+        let last_leader =
+            self.system_db.status().nodes.into_iter().find(|(_, peer)| Some(&*peer.name) == name.as_deref());
+        if let Some((id, peer)) = last_leader
+            && let Err(PingError::Silent { .. }) =
+                self.system_db.internal().ping(id, &peer.address, ResponseTimeout::DIAGNOSIS).await
+        {
+            let sql = "INSERT OR IGNORE INTO core_cluster_silent
+                       SELECT name FROM core_cluster_members WHERE name = ?1 AND role <> 'leaving'";
+            self.system_db.execute(sql, (name,)).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Reads the events for this member's subscribers, and records this member's leadership and divergence events.
+pub(crate) async fn run_event_log(events: Arc<Events>, task: Arc<Task>) {
+    let kept = async {
+        let written = async { tokio::join!(events.record_leadership(), events.record_log_divergence(&task)).0 };
+        tokio::select! {
+            ended = events.history.run(&events.system_db) => ended,
+            ended = written => ended,
+        }
+    };
+    if let Err(error) = kept.await {
+        tracing::debug!(%error, "the event feed is closed");
+    }
+}

@@ -1,0 +1,304 @@
+//! SQL over REST: runs statements and sessions, dumps the database, and lists what is running.
+
+pub(crate) mod activity;
+pub(crate) mod bench;
+pub(crate) mod control_sql;
+mod held_sessions;
+mod idempotency_key;
+mod json;
+mod parameter;
+mod session;
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use axum::response::{IntoResponse, Response};
+use futures_util::stream;
+use http::header::CONTENT_TYPE;
+use http::{Method, StatusCode};
+use microcluster_client::{Consistency, Envelope, SqlBatch, SqlDump, SqlRequest, SqlResults};
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::Deserialize;
+
+use crate::api::auth::sql_access::CallerDatabase;
+use crate::api::core_action::{Chapter, Phase, Route, SQL_BODY_MAX, Success, core_action, get, post};
+use crate::api::envelope::json_response;
+use crate::api::extract::{Body, Flags};
+use crate::db::{
+    self, AsInternal, Contents, DUMP_BYTES_MAX, Database, QueryResult, Statement, WriteForm, written_rows,
+};
+use crate::error::{Error, Result, of_given_sql};
+use crate::support::memory_budget::MemoryReservation;
+pub(crate) use held_sessions::HeldSessions;
+use idempotency_key::IdempotencyKey;
+use json::{results, sizes, text_size};
+use parameter::Parameter;
+use parameter::values;
+use session::session_run;
+
+/// The longest `timeout_ms` for a user who is not an admin, because all other writes wait meanwhile.
+const RESTRICTED_TIMEOUT_MS_MAX: u64 = 60_000;
+/// Results up to this size count as a part of the request's own state.
+const UNRESERVED_BYTES: usize = 2 << 10;
+
+const ABOUT_TIMEOUT: &str =
+    "How long a write may execute, in milliseconds. The default is the member's `--write-timeout`.";
+
+const SQL_ERRORS: &[(u16, &str)] = &[
+    (400, "The SQL is invalid or not allowed, the parameters do not match, or it timed out or was cancelled."),
+    (409, "A unique constraint was violated, or a restore has undone the write with this `Idempotency-Key`."),
+    (413, "The result is too large."),
+    (422, "An earlier request has used the `Idempotency-Key` for different statements."),
+    (500, "A restore has possibly undone the write with this `Idempotency-Key`, which does not run again."),
+    (503, "There is no quorum, or too many requests are queued. Nothing was changed."),
+    (504, "The request timed out; whether the statements ran is unknown."),
+];
+
+pub(crate) fn routes() -> Vec<Route> {
+    Chapter::Database.routes([
+        get("/core/internal/sql", "Dump the database as SQL", database_dump)
+            .with_secrets()
+            .bounded()
+            .sql_users()
+            .phase(Phase::CurrentOrFailedUpgrade)
+            .details(
+                "Returns statements that recreate the application's tables in a new `sqlite3` file or in another \
+                 cluster. They omit the cluster's system tables and the rows of credential tables, which only a \
+                 backup has. A user who is not an admin gets only the tables that they may read.",
+            )
+            .flag("schema", "`1` or `true`: dump only the schema.")
+            .flag(
+                "stream",
+                "`1` or `true`: stream the SQL script, of any size, instead of returning JSON. A complete script ends \
+                 with the line `COMMIT;`.",
+            )
+            .flag(
+                "product",
+                "`1` or `true`, with `schema` and `stream`: omit the cluster's system tables from the schema.",
+            )
+            .returns(Success::of::<SqlDump>())
+            .or_returns("application/sql", "string")
+            .fails(413, "The database is too large for one response; use `stream`."),
+        // Attached, because the database finishes a write without its caller.
+        post("/core/internal/sql", "Run SQL", statements_run)
+            .keyed_sql()
+            .proxy_target()
+            .bounded()
+            .sql_users()
+            .phase(Phase::CurrentOrFailedUpgrade)
+            .body_limit(SQL_BODY_MAX)
+            .typed_body()
+            .attached()
+            .unlogged()
+            .details(
+                "All statements of a request run in one atomic transaction. Integers keep their full 64-bit \
+                 precision, and results have a blob as the string `x'…'`. With the header `Idempotency-Key`, \
+                 a UUID or `CLIENT:NUMBER`, a retried request returns its first response and does not run again. \
+                 A write continues if its client disconnects, unless the request has the header \
+                 `Microcluster-Cancel-On-Disconnect`.",
+            )
+            .returns(Success::of::<SqlResults>())
+            .fails(403, "The user's SQL permissions do not allow a statement. Nothing was changed.")
+            .query("timeout_ms", ABOUT_TIMEOUT)
+            .flag(
+                "tagged",
+                "`1` or `true`: return a string that looks like a blob or an infinite number as `{\"text\": …}`.",
+            )
+            .fails_with(SQL_ERRORS),
+        // For the prompt of `microctl sql`, and so not in the reference. Applications use Hrana.
+        core_action(Method::POST, "/core/internal/sql/session", session_run)
+            .bounded()
+            .sql_users()
+            .proxy_target()
+            .phase(Phase::CurrentOrFailedUpgrade)
+            .body_limit(SQL_BODY_MAX)
+            .attached()
+            .unlogged(),
+    ])
+}
+
+/// The body of POST `/core/internal/sql`: an [`SqlRequest`], or a [`SqlBatch`].
+#[derive(Deserialize)]
+struct SqlCall {
+    query: Option<String>,
+    parameters: Option<Vec<Parameter>>,
+    consistency: Option<Consistency>,
+    statements: Option<Vec<SqlStatement>>,
+    #[serde(default)]
+    piece: bool,
+}
+
+/// One SQL script, or several statements with their own parameters.
+impl JsonSchema for SqlCall {
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn schema_name() -> Cow<'static, str> {
+        "Statements".into()
+    }
+
+    fn json_schema(schemas: &mut SchemaGenerator) -> Schema {
+        json_schema!({ "anyOf": [schemas.subschema_for::<SqlRequest>(), schemas.subschema_for::<SqlBatch>()] })
+    }
+}
+
+#[derive(Deserialize)]
+struct SqlStatement {
+    query: String,
+    parameters: Option<Vec<Parameter>>,
+}
+
+/// One or more statements with shared parameters.
+struct Script {
+    pub query: String,
+    pub parameters: Vec<Parameter>,
+    pub consistency: Consistency,
+}
+
+/// All statements of a request are one transaction.
+async fn statements_run(
+    CallerDatabase(database): CallerDatabase,
+    key: Option<IdempotencyKey>,
+    flags: Flags,
+    Body(asked): Body<SqlCall, true>,
+) -> Result<Response> {
+    let SqlCall { query, parameters, consistency, statements, piece } = asked;
+    let (responded, written) = match (query, statements) {
+        (Some(query), None) if !piece => {
+            let (parameters, consistency) = (parameters.unwrap_or_default(), consistency.unwrap_or_default());
+            let request = Script { query, parameters, consistency };
+            let written = written_rows([request.query.as_str()]);
+            (run(database, key, &flags, request).await?, written)
+        }
+        (None, Some(statements)) if !statements.is_empty() => {
+            let written = written_rows(statements.iter().map(|statement| statement.query.as_str()));
+            // Boxed, so that the future of a single query stays small.
+            (Box::pin(run_batch(database, key, &flags, statements, piece)).await?, written)
+        }
+        _ => {
+            return Err(Error::bad_request("the body must have either a query or a list of one or more statements"));
+        }
+    };
+    respond(&responded, &written, &flags)
+}
+
+fn respond(responded: &[QueryResult], written: &[bool], flags: &Flags) -> Result<Response> {
+    let writes = |index: usize| written.get(index).is_some_and(|is| *is);
+    let sizes = sizes(responded);
+    let bytes = sizes.rows + sizes.json;
+    let _memory = (bytes > UNRESERVED_BYTES).then(|| reserve(responded, written, bytes)).transpose()?;
+    Ok(json_response(StatusCode::OK, results(responded, sizes.json, flags.has("tagged"), writes)))
+}
+
+/// Reserves `bytes` for encoding the results. `written` tells which statements have changed the rows that they return.
+fn reserve(results: &[QueryResult], written: &[bool], bytes: usize) -> Result<MemoryReservation> {
+    let mut memory = MemoryReservation::new();
+    if written.contains(&true) || results.iter().any(|result| matches!(result, QueryResult::Changed { .. })) {
+        memory.grow_after_commit(bytes)?;
+    } else {
+        memory.grow(bytes)?;
+    }
+    Ok(memory)
+}
+
+/// Runs a list of statements. With `is_chunk`, they are a part of a longer script.
+async fn run_batch(
+    database: Database,
+    key: Option<IdempotencyKey>,
+    flags: &Flags,
+    statements: Vec<SqlStatement>,
+    is_chunk: bool,
+) -> Result<Vec<QueryResult>> {
+    let parts = statements.into_iter().map(part).collect::<Result<Vec<_>, _>>()?;
+    if !is_chunk || database.internal().is_restricted() {
+        database.internal().check_schema_change(&parts).await.map_err(of_given_sql)?;
+    }
+    let database = with_timeout(database, flags)?;
+    let form = if is_chunk { WriteForm::Chunk } else { WriteForm::Parts };
+    match key.filter(|_| !database.internal().is_read_only()) {
+        Some(key) => key.run(&database, parts, form).await,
+        None => database.internal().write(parts, form.into()).await.map_err(of_given_sql),
+    }
+}
+
+/// Runs the statements of a query.
+async fn run(
+    database: Database,
+    key: Option<IdempotencyKey>,
+    flags: &Flags,
+    request: Script,
+) -> Result<Vec<QueryResult>> {
+    // As in the Go daemon. A script of only whitespace or comments succeeds.
+    if request.query.is_empty() {
+        return Err(Error::bad_request("the query is empty; give one or more SQL statements"));
+    }
+    let consistency = match request.consistency {
+        Consistency::Linearizable => db::Consistency::Linearizable,
+        Consistency::Local => db::Consistency::Local,
+    };
+    let text = Statement::with(request.query, values(request.parameters)?).map_err(of_given_sql)?;
+    database.internal().check_schema_change(std::slice::from_ref(&text)).await.map_err(of_given_sql)?;
+    let database = with_timeout(database, flags)?;
+    match key.filter(|_| !database.internal().is_read_only()) {
+        Some(key) => Box::pin(key.run(&database, vec![text], WriteForm::Parts)).await,
+        None => database.internal().owned_sql(text, consistency).await.map_err(of_given_sql),
+    }
+}
+
+/// The database with the deadline from `?timeout_ms=`.
+fn with_timeout(database: Database, flags: &Flags) -> Result<Database> {
+    match flags.number("timeout_ms")? {
+        None => Ok(database),
+        Some(0) => Err(Error::bad_request("timeout_ms must be greater than 0; every write has a deadline")),
+        Some(millis) if millis > RESTRICTED_TIMEOUT_MS_MAX && database.internal().is_restricted() => {
+            Err(Error::forbidden(format!(
+                "only admins may set a timeout above {RESTRICTED_TIMEOUT_MS_MAX} ms, because other writes wait"
+            )))
+        }
+        Some(millis) => Ok(database.with_timeout(Duration::from_millis(millis))),
+    }
+}
+
+fn part(statement: SqlStatement) -> Result<Statement> {
+    Statement::with(statement.query, values(statement.parameters.unwrap_or_default())?).map_err(of_given_sql)
+}
+
+/// The application's tables as SQL, or with `schema=1` the schema of all tables. With `stream=1` the response is the
+/// text itself, of any length, and `product=1` leaves the cluster's own tables out of the schema.
+async fn database_dump(CallerDatabase(database): CallerDatabase, flags: Flags) -> Result<Response> {
+    let schema_only = flags.has("schema");
+    if !flags.has("stream") {
+        return dump(&database, schema_only).await;
+    }
+    let contents = Contents { schema_only, application_only: flags.has("product"), ..Contents::default() };
+    let chunks = database.internal().dump_stream(contents).await?;
+    // An error closes the connection before the end of the response, so that the client sees that it is incomplete.
+    let chunks = stream::unfold(chunks, |mut chunks| async { chunks.recv().await.map(|chunk| (chunk, chunks)) });
+    Ok(([(CONTENT_TYPE, "application/sql")], axum::body::Body::from_stream(chunks)).into_response())
+}
+
+/// The dump in one response. Each chunk is encoded when it arrives, so that the dump is in memory only once.
+pub async fn dump(database: &Database, schema_only: bool) -> Result<Response> {
+    let unencodable = |error| Error::internal("cannot serialize the response").caused_by(error);
+    let mut json = serde_json::to_vec(&Envelope::success(SqlDump::default())).map_err(unencodable)?;
+    // The text is the last field.
+    let end = json.split_off(json.len() - r#""}}"#.len());
+    let mut chunks = database.internal().dump_stream(Contents { schema_only, ..Contents::default() }).await?;
+    let (mut size, mut memory) = (0, MemoryReservation::new());
+    while let Some(chunk) = chunks.recv().await {
+        let chunk = chunk?;
+        size += chunk.len();
+        if size > DUMP_BYTES_MAX {
+            return Err(db::Error::TooLarge { what: "the dump", size, limit: DUMP_BYTES_MAX }.into());
+        }
+        let text = String::from_utf8_lossy(&chunk);
+        memory.grow(text_size(&text))?;
+        let quote = json.len();
+        serde_json::to_writer(&mut json, &text).map_err(unencodable)?;
+        json.remove(quote);
+        json.pop();
+    }
+    json.extend(end);
+    Ok(json_response(StatusCode::OK, json))
+}

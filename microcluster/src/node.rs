@@ -1,0 +1,171 @@
+//! The composition root of a member: creates its components and gives each the others that it uses.
+
+pub(crate) mod metrics;
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::certificates::Certificates;
+use crate::certificates::tls::{CertificateCell, TicketKey};
+use crate::config::{MemberConfig, RoleFlags};
+use crate::db::{Condition, Counter, Database, Fact, Level, ModuleSchemas, SchemaUpdate};
+use crate::membership::changes::{Announcer, MembershipChanges};
+use crate::membership::graceful_stop::GracefulStop;
+use crate::membership::health_probe::HealthProbe;
+use crate::membership::hooks::calls::{HookCalls, NodeHooks};
+use crate::membership::hooks::known_members::KnownMembers;
+use crate::membership::join::admission::Joins;
+use crate::membership::join::tokens::JoinTokens;
+use crate::membership::local::LocalMember;
+use crate::membership::local::phase::NodePhase;
+use crate::membership::member_config::CurrentConfig;
+use crate::membership::observation::liveness::Liveness;
+use crate::membership::observation::trust::TrustRefresher;
+use crate::membership::settings::SettingsStore;
+use crate::membership::upgrade::{UpgradeParts, Upgrades};
+use crate::modules::feeds::events::Events;
+use crate::modules::feeds::{Feed, Feeds};
+use crate::modules::fleet::Fleet;
+use crate::repair::permits::RebuildPermits;
+use crate::repair::source_check::SourceCheck;
+use crate::tasks::Tasks;
+use crate::users::Users;
+
+/// The components of a member. It dereferences to the context that they share.
+pub(crate) struct Node {
+    pub local: Arc<LocalMember>,
+    /// The database handle for the application's tables. It cannot write system tables.
+    pub app_db: Database,
+    /// The tasks that serve the Raft connections from other members.
+    pub transports: Tasks,
+    /// Says which kinds of the application's background work may run.
+    pub phase: NodePhase,
+    pub config: Arc<CurrentConfig>,
+    pub feeds: Arc<Feeds>,
+    pub liveness: Arc<Liveness>,
+    pub health_probe: HealthProbe,
+    pub source_check: Arc<SourceCheck>,
+    pub rebuild_permits: RebuildPermits,
+    pub hooks: Arc<HookCalls>,
+    pub known_members: KnownMembers,
+    pub events: Arc<Events>,
+    pub trust_refresher: Arc<TrustRefresher>,
+    pub settings: Arc<SettingsStore>,
+    pub membership: Arc<MembershipChanges>,
+    pub graceful_stop: GracefulStop,
+    pub announcer: Arc<Announcer>,
+    pub certificates: Arc<Certificates>,
+    pub tokens: Arc<JoinTokens>,
+    pub joins: Joins,
+    /// The certificate that machines with a ticket see on the cluster address.
+    pub ticket_key: TicketKey,
+    pub fleet: Arc<Fleet>,
+    pub users: Arc<Users>,
+    pub upgrades: Arc<Upgrades>,
+}
+
+/// What a `Node` is made of.
+pub(crate) struct NodeParts<'a> {
+    pub local: Arc<LocalMember>,
+    pub config: MemberConfig,
+    /// The lowest level of a cluster in which this member serves.
+    pub serves_since: Level,
+    pub role_flags: RoleFlags,
+    pub pending_timeout: Duration,
+    pub external_schema: Vec<SchemaUpdate>,
+    pub feeds: &'a [(String, Feed)],
+    pub module_schemas: ModuleSchemas,
+    pub app_db: Database,
+    pub server_certificate: CertificateCell,
+    pub hooks: Arc<dyn NodeHooks>,
+}
+
+impl Node {
+    pub fn new(parts: NodeParts<'_>) -> Node {
+        let local = parts.local.clone();
+        let (feeds, ticket_key) = (Arc::new(Feeds::new(parts.feeds)), TicketKey::default());
+        feeds.protect(&parts.app_db);
+        let config = Arc::new(CurrentConfig::new(local.dir.clone(), parts.config.clone(), local.listens_on));
+        let liveness = Arc::new(Liveness::new(local.clone()));
+        let tokens = Arc::new(JoinTokens::new(local.clone()));
+        let settings = Arc::new(SettingsStore::new(local.clone(), parts.role_flags));
+        let hooks = Arc::new(HookCalls::new(local.clone(), liveness.clone(), parts.hooks.clone()));
+        let trust_refresher = Arc::new(TrustRefresher::new(local.clone(), liveness.clone()));
+        let membership = Arc::new(MembershipChanges::new(
+            local.clone(),
+            liveness.clone(),
+            trust_refresher.clone(),
+            settings.clone(),
+            hooks.clone(),
+            parts.pending_timeout,
+        ));
+        let announcer = Arc::new(Announcer::new(local.clone(), config.clone(), membership.clone()));
+        let application = UpgradeParts {
+            app_db: parts.app_db.clone(),
+            feeds: feeds.clone(),
+            serves_since: parts.serves_since,
+            external_schema: parts.external_schema,
+            module_schemas: parts.module_schemas,
+        };
+        let upgrades = Arc::new(Upgrades::new(
+            local.clone(),
+            liveness.clone(),
+            membership.clone(),
+            announcer.clone(),
+            application,
+        ));
+        let certificates =
+            Arc::new(Certificates::new(local.clone(), trust_refresher.clone(), parts.server_certificate));
+        let joins =
+            Joins::new(local.clone(), membership.clone(), trust_refresher.clone(), certificates.clone(), hooks.clone());
+        let source_check = Arc::new(SourceCheck::new(local.clone(), upgrades.clone()));
+        Node {
+            rebuild_permits: RebuildPermits::new(local.clone(), source_check.clone()),
+            source_check,
+            health_probe: HealthProbe::new(local.clone(), parts.app_db.clone(), upgrades.clone()),
+            graceful_stop: GracefulStop::new(membership.clone(), upgrades.clone()),
+            known_members: KnownMembers::new(local.clone()),
+            events: Arc::new(Events::new(local.clone())),
+            fleet: Arc::new(Fleet::new(local.clone(), tokens.clone(), ticket_key.clone())),
+            users: Arc::new(Users::new(local.clone())),
+            transports: Tasks::new("Raft transports"),
+            phase: NodePhase::default(),
+            app_db: parts.app_db,
+            feeds,
+            ticket_key,
+            local,
+            config,
+            liveness,
+            tokens,
+            settings,
+            hooks,
+            trust_refresher,
+            membership,
+            announcer,
+            upgrades,
+            certificates,
+            joins,
+        }
+    }
+
+    /// The sequence numbers of the feeds and of the cluster events.
+    pub fn history_counters(&self) -> Vec<Counter> {
+        self.feeds.counters().into_iter().chain([self.events.history.counter()]).collect()
+    }
+
+    /// Whether the cluster has a quorum, and this member's whole condition. Asks the leader.
+    pub async fn quorum_and_condition(&self) -> (bool, Condition) {
+        let (has_quorum, lag) = self.local.quorum_and_lag().await;
+        let upgrade = self.upgrades.check_serving().err().map(|waits| waits.to_string());
+        (has_quorum, self.local.replica_condition().with(Fact::Lagging, lag).with(Fact::WaitsForUpgrade, upgrade))
+    }
+}
+
+impl Deref for Node {
+    type Target = LocalMember;
+
+    fn deref(&self) -> &LocalMember {
+        &self.local
+    }
+}

@@ -1,0 +1,59 @@
+//! Continues a two-member cluster on one member, after an operator has declared the other permanently lost.
+//!
+//! Two voters can commit a write only together, so the survivor has all acknowledged writes and
+//! recovers the cluster from its own log. The recovery has its own number, so the other member is
+//! rejected if it comes back.
+
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+use tracing::{Instrument, Span};
+
+use crate::daemon::identity_check::StoredMember;
+use crate::daemon::{Core, CoreShared};
+use crate::db::NodeId;
+use crate::error::{Chain, Fatal};
+use crate::node::Node;
+use crate::repair::recovery::{self, RecoverError};
+use crate::state::{InitError, Lifecycle};
+use crate::tasks::blocking;
+
+/// The HTTP status when the member cannot continue alone.
+const FAILED: u16 = 500;
+
+impl Core {
+    /// Recovers the cluster without the member `lost`.
+    pub(crate) fn begin_alone(&self, lost: NodeId, span: Span, response: oneshot::Sender<Result<(), InitError>>) {
+        let shared = self.shared.clone();
+        let Lifecycle::Member(node) = shared.state.lifecycle() else {
+            return drop(response.send(Err(shared.state.lifecycle().not_now().into())));
+        };
+        // Set this before spawning the task, so that no removal or rebuild can start concurrently.
+        shared.state.set_lifecycle(Lifecycle::Initialising(None));
+        let alone = async move { drop(response.send(shared.continue_alone(&node, lost).await)) };
+        self.shared.spawn_transition("recovery", alone.instrument(span));
+    }
+}
+
+impl CoreShared {
+    async fn continue_alone(self: &Arc<Self>, node: &Arc<Node>, lost: NodeId) -> Result<(), InitError> {
+        tracing::warn!(lost, "an operator has removed the other voter: this member recovers the cluster from its log");
+        let (config, cluster) = (node.config.current(), node.cluster_certificate.current());
+        let trusted = (*node.trust.current()).clone();
+        self.stop_member(self.state.settings().drain_timeout).await;
+        let dir = self.state.dir().clone();
+        let recovered = blocking("recovery", move || recovery::without(dir, lost)).await?;
+        if let Err(e @ RecoverError::Unfinished { .. }) = recovered {
+            self.give_up(Fatal::new("the recovery will finish at the next start of the daemon").caused_by(e)).await;
+            return Err(InitError::StillJoining);
+        }
+        // After an error that has changed nothing, the member continues as before.
+        if let Err(e) = self.start_member(StoredMember { config, cluster, trusted }, None).await {
+            self.give_up(Fatal::new("this member cannot continue after the recovery").caused_by(e)).await;
+        }
+        recovered.map_err(|e| {
+            let message = format!("this member cannot continue without the other one: {}", Chain(&e));
+            InitError::Rejected { code: FAILED, message, retry_after: None }
+        })
+    }
+}

@@ -1,0 +1,170 @@
+//! Keeps the records of this member in step with its handlers. Only the member itself can know that a handler is over,
+//! so no timeout closes a record.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::api::request_scope::RequestScope;
+use crate::config::OperationLimits;
+use crate::db::{self, Consistency, QueryResult, periodic};
+use crate::error::Chain;
+use crate::membership::tables::request_records::{self, Ending};
+use crate::node::Node;
+use crate::state::State;
+use crate::supervisor::{Attempt, FirstRun, Period, Periodic, Schedule, Task};
+
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
+/// The shortest time between two comparisons of the records with the handlers.
+const COMPARISON_PAUSE: Duration = Duration::from_millis(50);
+
+/// The tracked requests of this process. They outlive a `Node`, which a rebuild or a new address replaces.
+///
+/// A run is listed from before its claim until its record is closed, unless it never starts. An open record of this
+/// process that is not listed has therefore never started, and never will.
+pub(crate) struct Executions {
+    process: i64,
+    /// How each run has ended, if that is not stored yet. `None` while the request's own task is responsible.
+    runs: Mutex<HashMap<i64, Option<Ending>>>,
+    changed: Notify,
+}
+
+/// One run. If it is dropped with an open record, [`close_records`] takes over.
+pub(super) struct Execution<'a> {
+    executions: &'a Executions,
+    pub run: i64,
+    unrecorded: Option<Ending>,
+}
+
+/// The record was interrupted while its handler ran.
+pub(super) struct Abandoned;
+
+impl Default for Executions {
+    fn default() -> Self {
+        Executions { process: rand::random(), runs: Mutex::default(), changed: Notify::new() }
+    }
+}
+
+impl Executions {
+    pub(super) fn begin(&self) -> Execution<'_> {
+        let run = rand::random();
+        self.runs.lock().insert(run, None);
+        Execution { executions: self, run, unrecorded: None }
+    }
+
+    async fn close_due(&self, node: &Node) -> Result<(), db::Error> {
+        let mut due: Vec<_> =
+            self.runs.lock().iter().filter_map(|(run, ending)| Some((*run, ending.clone()?))).collect();
+        // The replica may lack the response that this member has just stored.
+        if !self.unlisted(node, Consistency::Local).await?.is_empty() {
+            due.extend(self.unlisted(node, Consistency::Linearizable).await?);
+        }
+        for (run, ending) in due {
+            node.system_db.batch(request_records::close(run, &ending)).await?;
+            self.runs.lock().remove(&run);
+        }
+        Ok(())
+    }
+
+    async fn unlisted(&self, node: &Node, consistency: Consistency) -> Result<Vec<(i64, Ending)>, db::Error> {
+        let member = node.id;
+        let open = node.system_db.read(consistency, move |db| request_records::open_on(db, member)).await?;
+        let ending = |process| match process == self.process {
+            true => Ending::NeverStarted,
+            false => Ending::Interrupted("its member restarted"),
+        };
+        let runs = self.runs.lock();
+        Ok(open.into_iter().filter(|(run, _)| !runs.contains_key(run)).map(|(run, of)| (run, ending(of))).collect())
+    }
+}
+
+impl Execution<'_> {
+    pub fn process(&self) -> i64 {
+        self.executions.process
+    }
+
+    pub fn start(&mut self) {
+        self.unrecorded = Some(Ending::Interrupted("its handler timed out or panicked"));
+    }
+
+    /// Stores the outcome. If that fails, a background task stores it later, and the client gets its response
+    /// meanwhile.
+    pub async fn finish(mut self, state: &State, ending: Ending) -> Result<(), Abandoned> {
+        let close = request_records::close(self.run, self.unrecorded.insert(ending));
+        let Ok(node) = state.node() else { return Ok(()) };
+        // The caller may have lost its access by now.
+        match RequestScope::default().enter(node.system_db.batch(close)).await {
+            Ok(results) => {
+                self.unrecorded = None;
+                if results.first() == Some(&QueryResult::Changed { rows_affected: 0 }) {
+                    return Err(Abandoned);
+                }
+            }
+            Err(error) => tracing::warn!(error = %Chain(&error), "cannot store a response yet; retrying"),
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Execution<'_> {
+    fn drop(&mut self) {
+        let mut runs = self.executions.runs.lock();
+        match self.unrecorded.take() {
+            Some(ending) => runs.insert(self.run, Some(ending)),
+            None => runs.remove(&self.run),
+        };
+        self.executions.changed.notify_one();
+    }
+}
+
+/// Closes this member's records whose handlers are over, including those from before a restart.
+pub(crate) async fn close_records(state: State, node: Arc<Node>, task: Arc<Task>) {
+    let (executions, mut changes) =
+        (&state.components().executions, node.system_db.watch_rows([request_records::TABLE]));
+    // Close no records during a shutdown. A dropped handler's threads can run until the process exits, so its lock must
+    // stay held.
+    while !state.stopping().is_cancelled() {
+        task.note(executions.close_due(&node).await);
+        tokio::time::sleep(COMPARISON_PAUSE).await;
+        tokio::select! {
+            changed = changes.changed() => if changed.is_err() { return },
+            () = executions.changed.notified() => {}
+            () = task.retry_due() => {}
+        }
+    }
+}
+
+/// The longest time for which a record outlasts its expiry.
+pub(super) fn expiry_interval(limits: OperationLimits) -> Duration {
+    EXPIRY_INTERVAL.min(limits.retention)
+}
+
+/// Deletes expired records while this member leads.
+pub(crate) async fn expire_records(state: State, node: Arc<Node>, task: Arc<Task>) {
+    task.repeat(RecordExpiry { state, node }).await;
+}
+
+struct RecordExpiry {
+    state: State,
+    node: Arc<Node>,
+}
+
+impl Periodic for RecordExpiry {
+    const SCHEDULE: Schedule = Schedule { first_run: FirstRun::WhenDue, retries_early: false, ..Schedule::ESSENTIAL };
+
+    fn period(&self) -> Period {
+        Period::Aligned(expiry_interval(self.state.settings().operation_limits))
+    }
+
+    async fn run(&mut self) -> Attempt {
+        let database = &self.node.system_db;
+        let expire = async {
+            while database.status().is_leader() && database.local_transaction(request_records::delete_expired).await? {}
+            Ok::<_, db::Error>(())
+        };
+        periodic(expire).await.into()
+    }
+}
