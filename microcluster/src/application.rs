@@ -14,6 +14,7 @@ use crate::modules::backup::CredentialTable;
 use crate::modules::feeds::Feeds;
 use crate::modules::jobs;
 use crate::modules::oidc::Issuers;
+use crate::routes;
 use crate::state::DaemonSlot;
 
 /// What an application has set with the builder.
@@ -51,7 +52,7 @@ pub(crate) struct Application {
 
 impl Application {
     pub fn new(settings: Settings, built_in: Vec<Module>) -> Self {
-        let mut root = Module::new("");
+        let mut root = Module::new("").core_routes(routes::of_core);
         built_in.into_iter().for_each(|module| root.system.append(module.system));
         Application {
             settings,

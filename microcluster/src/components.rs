@@ -7,12 +7,12 @@
 use std::fmt;
 use std::sync::Arc;
 
+use crate::api::Route;
 use crate::api::extension::Described;
 use crate::api::listener::Proxies;
 use crate::api::{Authenticator, Description, ForwardedClients, OtherListeners};
 use crate::application::Application;
 use crate::db::{Counter, ModuleSchemas, SchemaUpdate};
-use crate::module::SystemParts;
 use crate::modules::backup::{Backups, Credentials, FileVersion, Import, Restores, Shipping};
 use crate::modules::feeds::{Feed, Histories};
 use crate::modules::health::diagnosis::ProblemMetric;
@@ -23,8 +23,10 @@ use crate::modules::sql::HeldSessions;
 use crate::readiness::Health;
 use crate::repair::pending_rebuild::PendingRebuild;
 use crate::retries::{Executions, KeyedRoutes, RunningHandlers};
+use crate::state::State;
 use crate::state::{CpuProfiler, LogLevels, Measurements, SharedValues};
 use crate::supervisor::Supervisor;
+use crate::support::metrics::Metrics;
 use crate::support::runtimes::Runtimes;
 use crate::users::ModuleTables;
 
@@ -33,8 +35,9 @@ pub(crate) struct Components {
     pub supervisor: Supervisor,
     /// The Tokio runtimes, which keep Raft and the health checks apart from the application's handlers.
     pub runtimes: Runtimes,
-    /// What the built-in modules have registered.
-    pub system: SystemParts,
+    core_routes: Vec<fn() -> Vec<Route>>,
+    /// The metrics of the built-in modules.
+    pub core_metrics: Vec<fn(&State, &Metrics)>,
 
     /// The application's schema migrations, oldest first.
     pub schema: Vec<SchemaUpdate>,
@@ -138,7 +141,8 @@ impl Components {
         Components {
             supervisor,
             runtimes,
-            system: root.system.clone(),
+            core_routes: root.system.routes.clone(),
+            core_metrics: root.system.metrics.clone(),
             schema: root.schema.clone(),
             module_schemas: module_schemas.clone(),
             module_tables: ModuleTables::new(settings.modules.keys(), module_schemas, &credential_tables),
@@ -169,6 +173,11 @@ impl Components {
             optional: application.optional.clone(),
             application_values: root.values.clone(),
         }
+    }
+
+    /// All routes of the Core API.
+    pub fn route_table(&self) -> Vec<Route> {
+        self.core_routes.iter().flat_map(|routes| routes()).collect()
     }
 
     /// The components of a daemon without an application, on the current runtime.

@@ -49,6 +49,7 @@ use crate::error::{Chain, Fatal};
 use crate::hooks::{Event, Runner};
 use crate::membership::hooks::calls::HookError;
 use crate::membership::upgrade::TooOld;
+use crate::module::SystemParts;
 use crate::state::{Command, InitError, InitRequest, InitialRestore, Lifecycle, State};
 use crate::support::logging::tell_without_log;
 use crate::support::runtimes::ReservedThreads;
@@ -246,6 +247,8 @@ pub(crate) struct CoreShared {
     /// The application's routes in addition to the Core API.
     routes: Vec<Route>,
     hooks: Runner,
+    /// Has the tasks of the built-in modules.
+    system: SystemParts,
     control: mpsc::Sender<TaskMessage>,
 }
 

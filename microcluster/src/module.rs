@@ -20,6 +20,8 @@ use crate::state::{Measurement, SharedValues, State};
 use crate::support::metrics::Metrics;
 use crate::users::removal::UserCleanup;
 
+#[cfg(test)]
+pub(crate) use system::SystemTask;
 pub(crate) use system::{NodeContext, Start, SystemParts};
 
 /// A reusable component of a daemon with its own schema, such as a library shared by several applications. Add it with

@@ -10,10 +10,27 @@ pub(crate) mod health;
 pub(crate) mod jobs;
 pub(crate) mod oidc;
 pub(crate) mod sql;
+#[cfg(test)]
+mod tests;
 
 use crate::module::Module;
 
 /// The modules of every daemon.
 pub(crate) fn built_in() -> Vec<Module> {
-    vec![feeds::module(), fleet::module(), oidc::module(), backup::module(), jobs::module(), health::module()]
+    vec![
+        feeds::module(),
+        fleet::module(),
+        oidc::module(),
+        sql::module(),
+        jobs::module(),
+        backup::module(),
+        health::module(),
+    ]
+}
+
+/// All routes of the Core API.
+#[cfg(any(test, feature = "test-util"))]
+pub(crate) fn route_table() -> Vec<crate::api::Route> {
+    let application = crate::application::Application::new(Default::default(), built_in());
+    application.root.system.routes.iter().flat_map(|routes| routes()).collect()
 }

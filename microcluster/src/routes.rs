@@ -1,45 +1,40 @@
-//! The routes of the Core API, one file per subject. A file's `routes` state each route's path, access rules, lifecycle
-//! phase, body limit and OpenAPI text. A handler parses the request, makes one call into `cluster` or `db`, and maps
-//! the result.
+//! The list of the core's routes. The built-in modules register theirs.
+//!
+//! A function `routes` states each route's path, access rules, lifecycle phase, body limit and OpenAPI text. A handler
+//! parses the request, makes one call into its subject or the database, and maps the result.
 
 #[cfg(test)]
 mod tests;
 
-use crate::api::route::Route;
+use crate::api::{Route, description, metrics};
+use crate::certificates::routes as certificates;
+use crate::daemon::routes::{self as daemon, control, log_levels};
+use crate::membership::join::routes as tokens;
+use crate::membership::routes::{self as members, internal, other_side, raft_transport, reset_and_address};
+use crate::repair::routes::{self as repair, rebuild};
+use crate::retries::routes as retries;
+use crate::users::routes::{self as users, permitted_routes, sql_grants};
 
-/// All routes of the Core API.
-pub(crate) fn table() -> Vec<Route> {
+pub(crate) fn of_core() -> Vec<Route> {
     let subjects = [
-        crate::daemon::routes::routes(),
-        crate::api::description::routes(),
-        crate::daemon::routes::log_levels::routes(),
-        crate::api::metrics::routes(),
-        crate::daemon::routes::control::routes(),
-        crate::membership::routes::reset_and_address::routes(),
-        crate::membership::routes::routes(),
-        crate::membership::join::routes::routes(),
-        crate::membership::routes::other_side::routes(),
-        crate::membership::routes::raft_transport::routes(),
-        crate::membership::routes::internal::routes(),
-        crate::certificates::routes::routes(),
-        crate::users::routes::routes(),
-        crate::users::routes::permitted_routes::routes(),
-        crate::users::routes::sql_grants::routes(),
-        crate::retries::routes::routes(),
-        crate::repair::routes::routes(),
-        crate::repair::routes::rebuild::routes(),
-        crate::modules::backup::routes::routes(),
-        crate::modules::backup::routes::initial_restore::routes(),
-        crate::modules::fleet::tickets::routes::routes(),
-        crate::modules::fleet::registrations::routes::routes(),
-        crate::modules::oidc::routes::routes(),
-        crate::modules::sql::routes(),
-        crate::modules::sql::control_sql::routes(),
-        crate::modules::sql::activity::routes(),
-        crate::modules::sql::bench::routes(),
-        crate::modules::jobs::routes::routes(),
-        crate::modules::feeds::routes::routes(),
-        crate::modules::health::routes::routes(),
+        daemon::routes(),
+        description::routes(),
+        log_levels::routes(),
+        metrics::routes(),
+        control::routes(),
+        reset_and_address::routes(),
+        members::routes(),
+        tokens::routes(),
+        other_side::routes(),
+        raft_transport::routes(),
+        internal::routes(),
+        certificates::routes(),
+        users::routes(),
+        permitted_routes::routes(),
+        sql_grants::routes(),
+        retries::routes(),
+        repair::routes(),
+        rebuild::routes(),
     ];
     subjects.into_iter().flatten().collect()
 }

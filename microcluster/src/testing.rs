@@ -38,7 +38,7 @@ use crate::api::listener::partition::{self, Way};
 use crate::app::App;
 use crate::builder::{Builder, Daemon};
 use crate::daemon::{Handle, StartError};
-use crate::routes::table;
+use crate::modules::route_table;
 use crate::state::{Lifecycle, State};
 use crate::support::logging::tell_without_log;
 use crate::support::runtimes::Runtimes;
@@ -366,7 +366,7 @@ pub async fn eventually<T, E: fmt::Display, F: AsyncFnMut() -> Result<T, E>>(wha
 #[must_use]
 pub fn core_routes() -> Vec<(String, String)> {
     let method = |route: &Route| route.method.as_ref().map_or_else(String::new, ToString::to_string);
-    table().iter().map(|route| (method(route), route.path.to_string())).collect()
+    route_table().iter().map(|route| (method(route), route.path.to_string())).collect()
 }
 
 /// Drops the tasks of a runtime. Uses a thread, because a runtime must not wait for another one.

@@ -11,7 +11,6 @@ use crate::api::chapter::CHAPTERS;
 use crate::api::core_action::{Access, Chapter, EVERYWHERE, Route, Success, get};
 use crate::api::envelope::json_response;
 use crate::api::openapi;
-use crate::routes::table;
 use crate::state::State;
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -25,7 +24,7 @@ pub(crate) fn routes() -> Vec<Route> {
 
 /// The response has no envelope, as tools expect it.
 async fn description_show(state: State) -> Response {
-    json_response(StatusCode::OK, state.components().openapi.text())
+    json_response(StatusCode::OK, state.components().openapi.text(|| state.components().route_table()))
 }
 
 /// The description for clients. It is made when the first client asks for it.
@@ -42,14 +41,14 @@ impl Description {
         Description { routes: described.cloned().collect(), document: OnceLock::new() }
     }
 
-    pub fn text(&self) -> Bytes {
+    pub fn text(&self, core: impl FnOnce() -> Vec<Route>) -> Bytes {
         // Texts and numbers can always be written as JSON.
-        let write = || serde_json::to_vec_pretty(&document(&self.routes)).unwrap_or_default().into();
+        let write = || serde_json::to_vec_pretty(&document(&core(), &self.routes)).unwrap_or_default().into();
         self.document.get_or_init(write).clone()
     }
 }
 
-/// The document of the Core API with these routes of the application.
-pub(super) fn document(application: &[Route]) -> Value {
-    openapi::document(&table(), &CHAPTERS, application)
+/// The document of these routes of the Core API and of the application.
+pub(super) fn document(core: &[Route], application: &[Route]) -> Value {
+    openapi::document(core, &CHAPTERS, application)
 }

@@ -43,7 +43,6 @@ use super::stages::{self, Exchange};
 use crate::components::Components;
 use crate::error::Error;
 use crate::readiness::ClientHandle;
-use crate::routes::table;
 use crate::state::State;
 use crate::support::memory_budget::MemoryBudget;
 use crate::support::metrics::Gauge;
@@ -93,7 +92,7 @@ impl Api {
     /// The Core API and the application's routes alongside it, as far as this listener serves them. `tasks` own
     /// the requests that continue without their client.
     pub fn core(listener: ListenerKind, application: &[Route], state: &State, tasks: &Tasks) -> Api {
-        let routes = table().into_iter().chain(application.iter().cloned());
+        let routes = state.components().route_table().into_iter().chain(application.iter().cloned());
         Api::of(routes.filter(|route| route.listeners.contains(&listener)), state, tasks)
     }
 

@@ -66,14 +66,14 @@ mod tests {
 
     use super::*;
     use crate::api::route::Access;
-    use crate::routes::table;
+    use crate::modules::route_table;
 
     /// A reviewer has to see which routes a group gets, so a change of the table must change this copy too.
     #[test]
     fn the_routes_of_viewers_and_approvers_equal_the_reviewed_copy() {
         let of = |group: &str| {
             let is_for = |users: &Users| matches!(users, Users::In(groups) if groups.iter().any(|name| name == group));
-            let routes = table().into_iter().filter(|route| route.access != Access::Open && is_for(&route.users));
+            let routes = route_table().into_iter().filter(|route| route.access != Access::Open && is_for(&route.users));
             let text = |route: &crate::api::Route| Some(format!("{} {}", route.method.as_ref()?, route.path));
             routes.filter_map(|route| text(&route)).collect::<BTreeSet<_>>()
         };
@@ -107,7 +107,7 @@ mod tests {
 
     #[test]
     fn admins_have_nothing_below_internal_but_sql() {
-        for route in table() {
+        for route in route_table() {
             let is_for_users = route.users != Users::None;
             let is_sql = route.path == "/core/internal/sql" || route.path == "/core/internal/sql/session";
             let expected = route.path.starts_with("/core/1.0") || is_sql;

@@ -264,7 +264,7 @@ impl CoreShared {
     fn spawn_module_tasks(&self, starts: &[Start], node: &Arc<Node>, tasks: &Tasks) {
         let context = NodeContext { state: self.state.clone(), node: node.clone(), tasks: tasks.clone() };
         let converted = AfterConversion::new(self.state.supervisor(), node, tasks);
-        for (start, task) in self.state.components().system.node_tasks.iter().filter(|it| starts.contains(&it.0)) {
+        for (start, task) in self.system.node_tasks.iter().filter(|it| starts.contains(&it.0)) {
             let run = task.run.clone();
             let run = move |context, task| run(context, task);
             match start {

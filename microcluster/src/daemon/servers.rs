@@ -162,7 +162,7 @@ impl Servers {
     }
 
     /// Opens all servers, at the addresses in `moved` or else at the application's. Closes those that have neither.
-    pub async fn open_all(&self, moved: &BTreeMap<Name, Address>) -> Result<(), NotOpened> {
+    pub(super) async fn open_all(&self, moved: &BTreeMap<Name, Address>) -> Result<(), NotOpened> {
         let address = |server: &Additional| moved.get(&server.name).copied().or(server.address);
         self.open_at(self.described.iter().map(|server| (server, address(server))).collect()).await
     }

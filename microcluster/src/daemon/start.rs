@@ -126,6 +126,7 @@ pub(super) async fn start(mut application: Application) -> Result<Handle, StartE
         is_rebuilding: AtomicBool::new(false),
         previous_cluster,
         routes,
+        system: application.root.system,
         hooks: Runner::new(application.root.hooks, state.settings().hook_timeout),
         control: control.clone(),
     });
@@ -358,7 +359,7 @@ impl CoreShared {
         supervisor.spawn(tasks, "server certificates", &self.servers, reload_certificates);
         supervisor.spawn(tasks, "incidents", state, |state, _| incident_metrics::count_incidents(state));
         supervisor.spawn(tasks, "memory", &state.budgets().memory, release_free_memory);
-        for task in &state.components().system.daemon_tasks {
+        for task in &self.system.daemon_tasks {
             let run = task.run.clone();
             supervisor.spawn(tasks, task.name, state, move |state, task| run(state, task));
         }

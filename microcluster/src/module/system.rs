@@ -1,4 +1,4 @@
-//! What only the built-in modules can register: system tasks and core metrics.
+//! What only the built-in modules can register: routes below `/core`, system tasks and core metrics.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 
 use super::Module;
+use crate::api::Route;
 use crate::node::Node;
 use crate::state::State;
 use crate::supervisor::Task;
@@ -15,6 +16,8 @@ use crate::tasks::Tasks;
 /// The crate-private part of a [`Module`]. It is empty in an application's modules.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SystemParts {
+    /// Functions, because the routes are needed only to open a listener or to describe the API.
+    pub routes: Vec<fn() -> Vec<Route>>,
     pub daemon_tasks: Vec<SystemTask<State>>,
     pub node_tasks: Vec<(Start, SystemTask<NodeContext>)>,
     pub metrics: Vec<fn(&State, &Metrics)>,
@@ -55,6 +58,12 @@ impl Module {
         Module::new("")
     }
 
+    /// Adds routes to the Core API.
+    pub(crate) fn core_routes(mut self, routes: fn() -> Vec<Route>) -> Module {
+        self.system.routes.push(routes);
+        self
+    }
+
     /// Adds a task that runs from the start of the daemon until it stops, whether or not the daemon is a member.
     pub(crate) fn daemon_task<F>(mut self, name: &'static str, run: fn(State, Arc<Task>) -> F) -> Module
     where
@@ -87,6 +96,7 @@ impl Module {
 
 impl SystemParts {
     pub fn append(&mut self, other: SystemParts) {
+        self.routes.extend(other.routes);
         self.daemon_tasks.extend(other.daemon_tasks);
         self.node_tasks.extend(other.node_tasks);
         self.metrics.extend(other.metrics);

@@ -36,7 +36,7 @@ mod mounts;
 mod offline_check;
 mod restore;
 mod restore_source;
-pub(crate) mod routes;
+mod routes;
 #[cfg(feature = "s3")]
 mod s3;
 mod schedule;
@@ -60,11 +60,10 @@ pub use file_version::FileVersion;
 pub(crate) use hashing::HashOn;
 pub use import::copy_sqlite_file;
 pub(crate) use import::{Import, PendingRestore};
-pub(crate) use import_watch::watch_imported_file;
 pub(crate) use last_restore::record_restore;
 pub use offline_check::{BackupError, ValidatedBackup, check_backup, describe_backup, validate_backup};
 pub(crate) use restore::{CredentialTable, Credentials, Restores, restore, restore_replaced};
-pub(crate) use schedule::{Backups, release_replaced_tables, run_backup_schedule};
+pub(crate) use schedule::Backups;
 pub(crate) use schedule_lock::BackupPhase;
 #[cfg(feature = "s3")]
 pub(crate) use shipping::Shipping;
@@ -73,10 +72,12 @@ pub(crate) use shipping_disabled::Shipping;
 
 pub(super) fn module() -> Module {
     Module::built_in()
-        .daemon_task("imported file", watch_imported_file)
+        .core_routes(routes::routes)
+        .core_routes(routes::initial_restore::routes)
+        .daemon_task("imported file", import_watch::watch_imported_file)
         // Not earlier, because a bootstrap that is rolled back must not have claimed an S3 prefix.
-        .node_task("backups", Start::Member, |it, task| run_backup_schedule(it.state, it.node, task))
-        .node_task("replaced tables", Start::Member, |it, task| release_replaced_tables(it.node, task))
+        .node_task("backups", Start::Member, |it, task| schedule::run_backup_schedule(it.state, it.node, task))
+        .node_task("replaced tables", Start::Member, |it, task| schedule::release_replaced_tables(it.node, task))
         .node_task("declarations", Start::Member, |it, task| {
             it.state.components().restores.clone().check_declarations(it.node, task)
         })

@@ -8,7 +8,7 @@ mod feed;
 mod history;
 mod retention;
 mod ring_buffer;
-pub(crate) mod routes;
+mod routes;
 pub(crate) mod server_sent_events;
 mod stored_event;
 mod subscriber;
@@ -19,7 +19,6 @@ mod type_erased;
 
 use crate::membership::upgrade::maintain_feeds;
 use crate::module::{Module, NodeContext, Start};
-use crate::modules::feeds::events::run_event_log;
 
 pub use feed::{Feed, FeedChange, feed_table};
 pub(crate) use feed::{Feeds, removal_of_triggers, schema_alone};
@@ -30,8 +29,9 @@ pub(crate) use type_erased::Histories;
 
 pub(super) fn module() -> Module {
     Module::built_in()
+        .core_routes(routes::routes)
         .node_task("feeds", Start::Converted, |it, task| maintain_feeds(it.node.upgrades.clone(), task))
-        .node_task("events", Start::Converted, |it, task| run_event_log(it.node.events.clone(), task))
+        .node_task("events", Start::Converted, |it, task| events::run_event_log(it.node.events.clone(), task))
         .node_task("histories", Start::Converted, |it, _| run_histories(it))
 }
 

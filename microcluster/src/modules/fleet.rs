@@ -1,19 +1,29 @@
 //! Fleet provisioning: machines register with a ticket, and join once they are approved.
 
-pub(crate) mod registrations;
-pub(crate) mod tickets;
+mod registrations;
+mod tickets;
 pub(crate) mod unattended;
 
 use std::sync::Arc;
 
-use self::registrations::Polls;
-pub(crate) use self::registrations::{expire_registrations, track_registrations};
+use self::registrations::{Polls, expire_registrations, track_registrations};
+use self::unattended::join_automatically;
 use crate::certificates::tls::TicketKey;
 use crate::db::Database;
 use crate::membership::join::tokens::JoinTokens;
 use crate::membership::local::LocalMember;
 use crate::module::{Module, Start};
-use crate::modules::fleet::unattended::join_automatically;
+
+pub(super) fn module() -> Module {
+    Module::built_in()
+        .core_routes(tickets::routes::routes)
+        .core_routes(registrations::routes::routes)
+        .daemon_task("unattended join", |state, _| join_automatically(state))
+        .node_task("registrations", Start::Converted, |it, task| track_registrations(it.node.fleet.clone(), task))
+        .node_task("registration expiry", Start::Converted, |it, task| {
+            expire_registrations(it.node.fleet.clone(), task)
+        })
+}
 
 /// Manages tickets, and the machines that register with them.
 pub(crate) struct Fleet {
@@ -31,13 +41,4 @@ impl Fleet {
         let system_db = local.system_db.clone();
         Fleet { local, system_db, tokens, heard: Polls::default(), ticket_key }
     }
-}
-
-pub(super) fn module() -> Module {
-    Module::built_in()
-        .daemon_task("unattended join", |state, _| join_automatically(state))
-        .node_task("registrations", Start::Converted, |it, task| track_registrations(it.node.fleet.clone(), task))
-        .node_task("registration expiry", Start::Converted, |it, task| {
-            expire_registrations(it.node.fleet.clone(), task)
-        })
 }

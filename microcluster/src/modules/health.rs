@@ -5,11 +5,12 @@
 #[doc(hidden)]
 pub mod diagnosis;
 mod record;
-pub(crate) mod routes;
+mod routes;
 
 use crate::module::Module;
 
 pub(super) fn module() -> Module {
     Module::built_in()
+        .core_routes(routes::routes)
         .core_metrics(|state, into| state.components().problem_metric.measure(state.dir().control_socket(), into))
 }

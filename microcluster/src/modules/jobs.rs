@@ -25,7 +25,7 @@ mod member_job_wait;
 pub(crate) mod presence;
 mod progress;
 mod retry_backoff;
-pub(crate) mod routes;
+mod routes;
 mod runner_election;
 mod runner_failover;
 mod scheduler;
@@ -38,17 +38,17 @@ pub(crate) use definition::{Job, JobKind, check};
 pub(crate) use execution::GRACE;
 pub(crate) use last_success::last_successes;
 pub(crate) use member_job::RunOutcome;
-pub(crate) use member_job_set::{MemberJobs, spawn_member_jobs};
+pub(crate) use member_job_set::MemberJobs;
 pub(crate) use member_job_wait::{RunRequest, wait_for_local_run};
 pub(crate) use progress::{JobProgress, RunningJobs, report};
-pub(crate) use runner_failover::run_jobs;
 
 pub(super) fn module() -> Module {
-    Module::built_in().node_task("jobs", Start::Listening, |it, _| spawn_jobs(it)).node_task(
-        "presence",
-        Start::Converted,
-        |it, task| it.state.components().heartbeats.clone().track_uptime(it.node.system_db.clone(), task),
-    )
+    Module::built_in()
+        .core_routes(routes::routes)
+        .node_task("jobs", Start::Listening, |it, _| spawn_jobs(it))
+        .node_task("presence", Start::Converted, |it, task| {
+            it.state.components().heartbeats.clone().track_uptime(it.node.system_db.clone(), task)
+        })
 }
 
 /// Spawns the job runner and a task for each member job. They wait for the phases of the node.
@@ -56,8 +56,8 @@ async fn spawn_jobs(NodeContext { state, node, tasks }: NodeContext) {
     let jobs = state.components().runner_jobs.clone();
     if !jobs.is_empty() {
         // Critical, because nothing else would cancel the jobs when another member takes over.
-        let runner = run_jobs(jobs, state.clone(), node.clone(), tasks.clone());
+        let runner = runner_failover::run_jobs(jobs, state.clone(), node.clone(), tasks.clone());
         tasks.spawn("job runner", state.supervisor().critical("job runner", Box::pin(runner)));
     }
-    spawn_member_jobs(&state, &node, &tasks);
+    member_job_set::spawn_member_jobs(&state, &node, &tasks);
 }

@@ -13,7 +13,7 @@ mod jwks;
 mod key_refresh;
 #[cfg(not(feature = "oidc"))]
 mod key_refresh_disabled;
-pub(crate) mod routes;
+mod routes;
 mod token_validation;
 
 use std::collections::BTreeMap;
@@ -39,6 +39,17 @@ use token_validation::Token;
 pub use discovery::{Discovery, DiscoveryError};
 pub use issuers_file::IssuersError;
 pub(crate) use token_validation::TokenError;
+
+pub(super) fn module() -> Module {
+    Module::built_in()
+        .core_routes(routes::routes)
+        .node_task("issuers", Start::Listening, |it, task| async move {
+            if let Some(issuers) = &it.state.components().issuers {
+                issuers.refresh_keys(it.state.state_dir(), &task).await;
+            }
+        })
+        .core_metrics(|state, into| state.components().issuers.iter().for_each(|issuers| issuers.measure(into)))
+}
 
 /// The OpenID Connect (OIDC) issuers whose users may authenticate. The handbook's `doc/sign-in.md`
 /// describes the file format.
@@ -135,14 +146,4 @@ impl Issuers {
             failed.with("issuer", &settings.name).set(number(keys.failure().is_some().into()));
         }
     }
-}
-
-pub(super) fn module() -> Module {
-    Module::built_in()
-        .node_task("issuers", Start::Listening, |it, task| async move {
-            if let Some(issuers) = &it.state.components().issuers {
-                issuers.refresh_keys(it.state.state_dir(), &task).await;
-            }
-        })
-        .core_metrics(|state, into| state.components().issuers.iter().for_each(|issuers| issuers.measure(into)))
 }

@@ -1,8 +1,8 @@
 //! SQL over REST: runs statements and sessions, dumps the database, and lists what is running.
 
 pub(crate) mod activity;
-pub(crate) mod bench;
-pub(crate) mod control_sql;
+mod bench;
+mod control_sql;
 mod held_sessions;
 mod idempotency_key;
 mod json;
@@ -28,6 +28,7 @@ use crate::db::{
     self, AsInternal, Contents, DUMP_BYTES_MAX, Database, QueryResult, Statement, WriteForm, written_rows,
 };
 use crate::error::{Error, Result, of_given_sql};
+use crate::module::Module;
 use crate::support::memory_budget::MemoryReservation;
 pub(crate) use held_sessions::HeldSessions;
 use idempotency_key::IdempotencyKey;
@@ -35,6 +36,14 @@ use json::{results, sizes, text_size};
 use parameter::Parameter;
 use parameter::values;
 use session::session_run;
+
+pub(super) fn module() -> Module {
+    Module::built_in()
+        .core_routes(routes)
+        .core_routes(control_sql::routes)
+        .core_routes(activity::routes)
+        .core_routes(bench::routes)
+}
 
 /// The longest `timeout_ms` for a user who is not an admin, because all other writes wait meanwhile.
 const RESTRICTED_TIMEOUT_MS_MAX: u64 = 60_000;
@@ -54,7 +63,7 @@ const SQL_ERRORS: &[(u16, &str)] = &[
     (504, "The request timed out; whether the statements ran is unknown."),
 ];
 
-pub(crate) fn routes() -> Vec<Route> {
+fn routes() -> Vec<Route> {
     Chapter::Database.routes([
         get("/core/internal/sql", "Dump the database as SQL", database_dump)
             .with_secrets()

@@ -4,9 +4,10 @@ use std::collections::HashSet;
 
 use http::Method;
 
-use super::*;
 use crate::api::core_action::core_action;
+use crate::api::health_checks;
 use crate::api::route::{Access, ListenerKind, Phase, Placement, UNIX};
+use crate::modules::route_table;
 
 /// The member that runs the handler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -147,7 +148,7 @@ fn the_table_equals_the_reviewed_copy() {
         ListenerKind::PreInit => 'p',
         ListenerKind::Additional => 'a',
     };
-    let table = table();
+    let table = route_table();
     assert_eq!(table.len(), EXPECTED.len(), "every route has a row in this test");
     for route in &table {
         let listeners: String = route.listeners.iter().map(letter).collect();
@@ -164,7 +165,7 @@ fn the_table_equals_the_reviewed_copy() {
 
 #[test]
 fn control_routes_are_served_on_the_socket_alone() {
-    for route in table() {
+    for route in route_table() {
         let is_socket = route.path.starts_with("/core/control");
         assert_eq!(route.access == Access::Socket, is_socket, "{}", route.path);
         assert_eq!(*route.listeners == *UNIX, is_socket, "{}", route.path);
@@ -174,8 +175,8 @@ fn control_routes_are_served_on_the_socket_alone() {
 #[test]
 fn a_product_keeps_its_own_health_paths() {
     let left = |path: &'static str| {
-        let route = core_action(Method::GET, path, health::live_show).into_route();
-        health::routes_beside(&[route]).into_iter().map(|route| route.path).collect::<Vec<_>>()
+        let route = core_action(Method::GET, path, health_checks::live_show).into_route();
+        health_checks::routes_beside(&[route]).into_iter().map(|route| route.path).collect::<Vec<_>>()
     };
     assert_eq!(left("/livez"), ["/readyz"]);
     assert_eq!(left("/{*path}"), [""; 0]);
@@ -185,5 +186,5 @@ fn a_product_keeps_its_own_health_paths() {
 #[test]
 fn no_route_is_in_the_table_twice() {
     let mut seen = HashSet::new();
-    assert!(table().iter().all(|route| seen.insert((route.path.clone(), route.method.clone()))));
+    assert!(route_table().iter().all(|route| seen.insert((route.path.clone(), route.method.clone()))));
 }

@@ -4,28 +4,74 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The modules of each layer, lowest first.
+/// The layers of the SDK, lowest first. A subject's folder spans several. A file has the layer of the longest path that
+/// contains it, except that the `routes` of all subjects are one layer.
 const LAYERS: &[&[&str]] = &[
-    &[
-        "audit",
-        "config",
-        "error",
-        "fair_share",
-        "fuzz",
-        "logging",
-        "memory_budget",
-        "memory_release",
-        "metrics",
-        "runtimes",
-        "tar_gz",
-        "yaml",
-    ],
-    &["diagnosis", "oidc", "s3", "state_dir", "tls", "join_token", "trust_store", "http_client"],
+    &["config", "error", "fuzz", "support", "yaml"],
+    &["certificates/tls", "membership/join/token_encoding", "membership/trust_store", "state_dir"],
     &["db"],
-    &["changes", "cluster", "components", "events", "hooks", "jobs", "presence", "readiness", "state"],
-    &["api", "backup", "extension", "module", "recovery"],
-    &["app", "builder", "daemon", "listener"],
+    &["membership/tables"],
+    &["membership/local"],
+    &["membership/observation"],
+    &["membership/hooks"],
+    &["membership"],
+    &["certificates", "users"],
+    &["membership/join", "repair"],
+    &["node"],
+    &["certificates/servers", "repair/pending_rebuild", "state", "users/removal"],
+    &["certificates/server_reports", "hooks", "readiness", "repair/storage_probe"],
+    &["api", "repair/recovery", "retries"],
+    &["routes"],
+    &["api/listener", "application", "module"],
+    &[
+        "certificates/own_certificate",
+        "daemon",
+        "membership/join/joiner",
+        "repair/rebuild",
+        "repair/two_member_recovery",
+    ],
+    &["modules"],
+    &["app", "builder", "changes"],
     &["testing"],
+];
+
+/// Code that lies with its subject but extends a type of another folder, as (path, folder): the daemon's main loop, the
+/// path of a request, or `State`. In the search for cycles it counts as a child of that folder.
+const EXTENSIONS: &[(&str, &str)] = &[
+    ("certificates/own_certificate", "daemon"),
+    ("membership/join/joiner", "daemon"),
+    ("repair/rebuild", "daemon"),
+    ("repair/two_member_recovery", "daemon"),
+    ("retries", "api"),
+    ("certificates/servers", "state"),
+    ("repair/pending_rebuild", "state"),
+    ("users/removal", "state"),
+];
+
+/// The built-in modules. Each uses only modules before it.
+const MODULES: &[&[&str]] = &[&["feeds"], &["fleet"], &["oidc"], &["sql"], &["jobs"], &["backup"], &["health"]];
+
+/// What `Builder` collects and `State` hands out. These name the modules' types, and are not part of the core.
+const BUILDER_AND_STATE: &[&str] = &["application", "components", "module", "state"];
+
+/// The only uses of a built-in module by the core, as (user with its children, module). Each would need an extension
+/// point with a single user. There are at most ten.
+const DIRECT_CALLS: [(&str, &str); 10] = [
+    // They keep state for as long as a membership lasts.
+    ("node", "feeds"),
+    ("node", "fleet"),
+    ("daemon/member_tasks", "feeds"),
+    // The log entry of an upgrade replaces the triggers.
+    ("membership/upgrade", "feeds"),
+    // A wrong ticket or bootstrap file fails the start.
+    ("daemon/start", "fleet"),
+    // A bootstrap imports or restores a file, and the log is flushed before and after the member stops.
+    ("daemon/bootstrap", "backup"),
+    ("daemon/shutdown", "backup"),
+    // The shutdown and two hooks wait for running jobs, and an upgrade waits until the member jobs work.
+    ("daemon/shutdown", "jobs"),
+    ("hooks/runner", "jobs"),
+    ("membership/routes", "jobs"),
 ];
 
 /// The modules of the database, lowest first. Each uses only modules before it.
@@ -49,18 +95,15 @@ const DATABASE_MODULES: &[&[&str]] = &[
 /// The modules of the API server, lowest first. Each uses only modules before it.
 const API_SERVER_MODULES: &[&[&str]] = &[&["wire"], &["kind"], &["auth"], &["store"], &["verb"], &["server"]];
 
-/// The layers of `cluster`, lowest first.
-const CLUSTER_LAYERS: &[&str] = &["tables", "local", "observation", "hooks", "procedures", "node", "metrics"];
-
 /// The only imports that close a cycle between siblings, as (directory, user, used). Do not add one.
 const BACK_IMPORTS: &[(&str, &str, &str)] = &[
     // A request carries its `Revocation`, which is built from its context and enters its scope.
     ("src/api", "request_scope", "auth"),
     ("src/api", "context", "auth"),
     // A history starts its subscribers and its retention, which read it.
-    ("src/changes", "retention", "history"),
-    ("src/changes", "topics", "history"),
-    ("src/changes", "subscriber", "history"),
+    ("src/modules/feeds", "retention", "history"),
+    ("src/modules/feeds", "topics", "history"),
+    ("src/modules/feeds", "subscriber", "history"),
     // SQLite's callbacks use the rules that install them.
     ("db/src/state/execution", "replay", "determinism"),
     // The allocator charges an account, which reads its counter. Tests inject faults into both.
@@ -77,67 +120,50 @@ const BACK_IMPORTS: &[(&str, &str, &str)] = &[
     ("db/src/state/reads", "local_queries", "reader_pool"),
 ];
 
-/// Modules of one layer that use each other, as (user, used). The other direction would be a loop.
-const SIBLINGS: &[(&str, &str)] = &[
-    ("config", "yaml"),
-    ("memory_budget", "error"),
-    ("memory_budget", "fair_share"),
-    ("memory_budget", "metrics"),
-    ("memory_release", "memory_budget"),
-    ("memory_release", "metrics"),
-    ("oidc", "state_dir"),
-    ("oidc", "http_client"),
-    ("s3", "http_client"),
-    ("trust_store", "state_dir"),
-    ("trust_store", "tls"),
-    ("cluster", "changes"),
-    ("cluster", "events"),
-    ("events", "changes"),
-    ("state", "changes"),
-    ("state", "cluster"),
-    ("state", "components"),
-    ("readiness", "state"),
-    ("hooks", "cluster"),
-    ("module", "backup"),
-    ("hooks", "jobs"),
-    ("hooks", "state"),
-    ("jobs", "cluster"),
-    ("jobs", "state"),
-    ("presence", "jobs"),
-    ("presence", "state"),
-    ("tls", "state_dir"),
-    ("builder", "daemon"),
-    ("api", "backup"),
-    ("extension", "api"),
-    ("module", "extension"),
-    ("daemon", "listener"),
-];
-
 #[test]
 fn no_module_uses_what_lies_above_it() {
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let mut files = Vec::new();
-    collect(&source, &mut files);
-    assert!(files.len() > 40, "the source was found");
-    let mut wrong = Vec::new();
-    for file in files {
-        let relative = file.strip_prefix(&source).expect("it is below the source");
-        let first = relative.components().next().expect("it has a name").as_os_str();
-        let module = Path::new(first).file_stem().and_then(|stem| stem.to_str()).expect("a name in UTF-8");
-        if module == "lib" || module == "components" {
-            continue;
-        }
-        let layer = layer(module).unwrap_or_else(|| panic!("{module} has no layer: give it one in this test"));
-        let text = fs::read_to_string(&file).expect("a source file");
-        for used in used_modules(&text).into_iter().chain(modules_of_used_components(&text)) {
-            let Some(lower) = self::layer(&used) else { continue };
-            let is_sibling = SIBLINGS.contains(&(module, used.as_str()));
-            if used != module && (lower > layer || (lower == layer && !is_sibling)) {
-                wrong.push(format!("{}: {module} uses {used}", relative.display()));
+    let (imports, mut wrong) = (sdk_imports(), Vec::new());
+    assert!(imports.len() > 40, "the source was found");
+    for path in LAYERS.iter().copied().flatten() {
+        assert!(imports.keys().any(|module| is_in(module, path)), "remove {path} from LAYERS");
+    }
+    for (module, used) in imports.iter().filter(|(module, _)| module[0] != "components") {
+        let own = layer(module).unwrap_or_else(|| panic!("{module:?} has no layer: give it one in this test"));
+        // The next test checks the uses of built-in modules.
+        let above = used.iter().filter(|path| built_in(path).is_none() && layer(path).is_some_and(|it| it > own));
+        wrong.extend(above.map(|path| format!("{} uses {}", module.join("::"), path.join("::"))));
+    }
+    assert!(wrong.is_empty(), "imports in the wrong direction:\n{}", wrong.join("\n"));
+}
+
+#[test]
+fn the_core_imports_no_built_in_module() {
+    let (mut unused, mut wrong) = (BTreeSet::from(DIRECT_CALLS), Vec::new());
+    let is_core = |module: &[String]| {
+        layer(module) < level(LAYERS, "modules") && !BUILDER_AND_STATE.iter().any(|path| is_in(module, path))
+    };
+    for (module, used) in sdk_imports().iter().filter(|(module, _)| is_core(module)) {
+        for feature in used.iter().filter_map(|path| built_in(path)) {
+            match DIRECT_CALLS.iter().find(|(user, used)| is_in(module, user) && *used == feature) {
+                Some(call) => drop(unused.remove(call)),
+                None => wrong.push(format!("{} uses {feature}", module.join("::"))),
             }
         }
     }
-    assert!(wrong.is_empty(), "arrows upwards or between siblings:\n{}", wrong.join("\n"));
+    assert!(wrong.is_empty(), "register these through `Module` instead:\n{}", wrong.join("\n"));
+    assert!(unused.is_empty(), "remove {unused:?} from DIRECT_CALLS");
+}
+
+#[test]
+fn a_built_in_module_uses_only_earlier_ones() {
+    let mut wrong = Vec::new();
+    for (module, used) in &sdk_imports() {
+        let Some(feature) = built_in(module) else { continue };
+        let own = level(MODULES, feature).unwrap_or_else(|| panic!("{feature} has no place: give it one in this test"));
+        let later = used.iter().filter_map(|path| built_in(path)).filter(|other| level(MODULES, other) > Some(own));
+        wrong.extend(later.map(|other| format!("{} uses {other}", module.join("::"))));
+    }
+    assert!(wrong.is_empty(), "imports in the wrong direction:\n{}", wrong.join("\n"));
 }
 
 /// Only the application's values are found by type at run time.
@@ -146,28 +172,14 @@ fn the_sdk_looks_up_none_of_its_own_components() {
     let (source, mut files) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), Vec::new());
     collect(&source, &mut files);
     files.retain(|file| !names_after(".shared::<", &fs::read_to_string(file).expect("a source file")).is_empty());
-    assert_eq!(files, [source.join("extension/extract.rs")], "add a field to `Components`");
+    assert_eq!(files, [source.join("api/extension/extract.rs")], "add a field to `Components`");
 }
 
 #[test]
 fn a_component_counts_as_a_use_of_its_module() {
-    let code = "state\n    .components()\n    .optional\n    .shipping; f(&state.components().health)";
-    assert_eq!(modules_of_used_components(code), ["backup", "readiness"]);
-}
-
-/// A component receives the components that it uses. Only the metrics read all of them.
-#[test]
-fn no_component_of_a_member_uses_the_whole_node() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/cluster");
-    let mut files = Vec::new();
-    collect(&folder, &mut files);
-    files.retain(|file| {
-        let text = fs::read_to_string(file).expect("a source file");
-        let code = text.lines().filter(|line| !line.trim_start().starts_with("//"));
-        code.flat_map(|line| line.split(|c: char| !c.is_alphanumeric())).any(|word| word == "Node")
-    });
-    files.sort();
-    assert_eq!(files, ["metrics.rs", "node.rs"].map(|name| folder.join(name)));
+    let code = "state\n    .components()\n    .optional\n    .shipping; f(&state.components().health); node.fleet.x()";
+    let paths: Vec<String> = types_of_used_components(code).iter().map(|path| path.join("::")).collect();
+    assert_eq!(paths, ["modules::backup::Shipping", "readiness::Health", "modules::fleet::Fleet"]);
 }
 
 #[test]
@@ -220,11 +232,11 @@ fn no_state_file_is_opened_without_verification() {
         "db/src/state/work_unit/vfs.rs",
         // Backups, and files that are about to be restored.
         "db/src/point_in_time_replay.rs",
-        "src/backup/import.rs",
-        "src/backup/restore.rs",
-        "src/backup/restore/credentials.rs",
-        "src/backup/restore/numbers.rs",
-        "src/backup/restore/schema_compatibility.rs",
+        "src/modules/backup/import.rs",
+        "src/modules/backup/restore.rs",
+        "src/modules/backup/restore/credentials.rs",
+        "src/modules/backup/restore/numbers.rs",
+        "src/modules/backup/restore/schema_compatibility.rs",
     ];
     assert_eq!(names.filter(opens_directly).collect::<BTreeSet<_>>(), allowed.into(), "use `vfs::open`");
 }
@@ -267,34 +279,21 @@ fn no_module_of_the_api_server_uses_one_above_it() {
     assert!(wrong.is_empty(), "modules that use one above them:\n{}", wrong.join("\n"));
 }
 
-/// The exports of `cluster.rs` would hide an import from a higher layer, so the layers may not use them.
-#[test]
-fn no_layer_of_the_cluster_uses_one_above_it() {
-    let height = |path: &[String]| CLUSTER_LAYERS.iter().position(|layer| path.get(1).is_some_and(|it| it == layer));
-    let mut wrong = Vec::new();
-    for (module, used) in imports("src").iter().filter(|(module, _)| module.len() > 1 && module[0] == "cluster") {
-        let own = height(module).unwrap_or_else(|| panic!("{module:?} is in no layer of the cluster"));
-        let above = used
-            .iter()
-            .filter(|path| path.len() > 1 && path[0] == "cluster" && height(path).is_none_or(|other| other > own));
-        wrong.extend(above.map(|path| format!("{} uses {}", module.join("::"), path.join("::"))));
-    }
-    assert!(wrong.is_empty(), "imports in the wrong direction:\n{}", wrong.join("\n"));
-}
-
-/// In every directory, the modules can be ordered so that each uses only earlier ones.
+/// In every directory, the modules of one layer can be ordered so that each uses only earlier ones.
 #[test]
 fn siblings_form_no_import_cycle() {
-    let mut directories: BTreeMap<String, BTreeMap<String, BTreeSet<String>>> = BTreeMap::new();
+    let mut directories: BTreeMap<_, BTreeMap<String, BTreeSet<String>>> = BTreeMap::new();
     for source in ["src", "db/src", "apiserver/src", "../microclusterd/src"] {
         for (module, used) in imports(source) {
-            for depth in 1..module.len() {
+            let own = (source == "src").then(|| layer(&module)).flatten();
+            let place = |path: &Vec<String>| if own.is_some() { with_extended_folder(path) } else { path.clone() };
+            let used: Vec<_> = used.iter().filter(|path| own.is_none() || layer(path) == own).map(place).collect();
+            let module = place(&module);
+            for depth in usize::from(own.is_none())..module.len() {
                 let siblings = used.iter().filter_map(|path| path.strip_prefix(&module[..depth])?.first());
-                let directory = directories.entry(format!("{source}/{}", module[..depth].join("/"))).or_default();
-                directory
-                    .entry(module[depth].clone())
-                    .or_default()
-                    .extend(siblings.filter(|it| **it != module[depth]).cloned());
+                let key = (format!("{source}/{}", module[..depth].join("/")), own);
+                let entry = directories.entry(key).or_default().entry(module[depth].clone()).or_default();
+                entry.extend(siblings.filter(|it| **it != module[depth]).cloned());
             }
         }
     }
@@ -302,15 +301,16 @@ fn siblings_form_no_import_cycle() {
     for parent in
         ["db/src/state", "apiserver/src/kind/schema", "apiserver/src/verb/write", "apiserver/src/verb/write/admission"]
     {
-        let modules = &directories[parent];
+        let modules = &directories[&(parent.to_owned(), None)];
         let items: Vec<_> = modules.values().flatten().filter(|used| !modules.contains_key(*used)).collect();
         assert!(items.is_empty(), "modules of {parent} use its items {items:?}");
     }
     for (directory, user, used) in BACK_IMPORTS {
-        let imports = directories.get_mut(*directory).and_then(|modules| modules.get_mut(*user));
-        assert!(imports.is_some_and(|it| it.remove(*used)), "{directory}: remove {user} -> {used} from BACK_IMPORTS");
+        let mut layers = directories.iter_mut().filter(|((path, _), _)| path == directory);
+        let is_needed = layers.any(|(_, modules)| modules.get_mut(*user).is_some_and(|it| it.remove(*used)));
+        assert!(is_needed, "{directory}: remove {user} -> {used} from BACK_IMPORTS");
     }
-    for (directory, mut modules) in directories {
+    for ((directory, _), mut modules) in directories {
         while let Some(lowest) =
             modules.keys().find(|name| modules[*name].iter().all(|used| !modules.contains_key(used))).cloned()
         {
@@ -336,18 +336,36 @@ fn uses_are_found() {
 
 /// For each module below a source directory, the paths of its own crate that it names outside of comments and tests.
 fn imports(source: &str) -> BTreeMap<Vec<String>, Vec<Vec<String>>> {
+    code_of_modules(source).map(|(module, code)| (module.clone(), paths_in(&code, &module))).collect()
+}
+
+/// Like [`imports`], with the types of the components that a module reads, and with what it takes from its children.
+fn sdk_imports() -> BTreeMap<Vec<String>, Vec<Vec<String>>> {
+    let of_module = |(module, code): (Vec<String>, String)| {
+        let mut used = paths_in(&code, &module);
+        used.extend(types_of_used_components(&code));
+        let children = code.split("mod ").skip(1).map(first_name);
+        let is_used =
+            |child: &String| ["use ", "self::"].iter().any(|start| code.contains(&format!("{start}{child}::")));
+        used.extend(children.filter(is_used).map(|child| [&module[..], &[child]].concat()));
+        (module, used)
+    };
+    code_of_modules("src").filter(|(module, _)| module[0] != "lib").map(of_module).collect()
+}
+
+/// Each module below a source directory, with its code without comments and tests.
+fn code_of_modules(source: &str) -> impl Iterator<Item = (Vec<String>, String)> {
     let (source, mut files) = (Path::new(env!("CARGO_MANIFEST_DIR")).join(source), Vec::new());
     collect(&source, &mut files);
-    let of_file = |file: &PathBuf| {
+    let of_file = move |file: PathBuf| {
         let relative = file.strip_prefix(&source).expect("it is below the source").with_extension("");
         let module: Vec<String> = relative.iter().map(|part| part.to_string_lossy().into_owned()).collect();
-        let text = fs::read_to_string(file).expect("a source file");
+        let text = fs::read_to_string(&file).expect("a source file");
         let lines = text.lines().take_while(|line| !line.ends_with("mod tests {"));
         let code: Vec<&str> = lines.filter(|line| !line.trim_start().starts_with("//")).collect();
-        let paths = paths_in(&code.join("\n"), &module);
-        (module, paths)
+        (module, code.join("\n"))
     };
-    files.iter().map(of_file).filter(|(module, _)| !module.iter().any(|part| part == "tests")).collect()
+    files.into_iter().map(of_file).filter(|(module, _)| !module.iter().any(|part| part == "tests"))
 }
 
 /// The absolute form of each path in the code of `module` that starts with `crate` or `super`.
@@ -383,18 +401,23 @@ fn read_path<'a>(mut code: &'a str, mut path: Vec<String>, paths: &mut Vec<Vec<S
     code
 }
 
-/// The modules that define the fields of `Components` which the code reads.
-fn modules_of_used_components(code: &str) -> Vec<String> {
-    let definition = include_str!("../../src/components.rs");
-    let imports = paths_in(definition, &[]);
-    let module = |field: String| {
-        let declaration = definition.split_once(&format!("pub {field}: ")).expect("a field").1.lines().next();
-        let type_name = first_name(declaration.and_then(|it| it.rsplit('<').next()).expect("a type"));
-        let import = imports.iter().find(|path| path.last() == Some(&type_name));
-        (type_name != "bool").then(|| import.expect("an import")[0].clone())
-    };
+/// The types of the fields of `Components` and of `Node` that the code reads.
+fn types_of_used_components(code: &str) -> Vec<Vec<String>> {
     let code = code.split_whitespace().collect::<Vec<_>>().join(" ").replace(" .", ".").replace(".optional.", ".");
-    code.split(".components().").skip(1).map(first_name).filter_map(module).collect()
+    let code = code.replace("node()?.", "node.");
+    let mut types = Vec::new();
+    for (access, definition) in
+        [(".components().", include_str!("../../src/components.rs")), ("node.", include_str!("../../src/node.rs"))]
+    {
+        let imports = paths_in(definition, &[]);
+        for field in code.split(access).skip(1).map(first_name) {
+            let Some((_, declaration)) = definition.split_once(&format!("pub {field}: ")) else { continue };
+            let words = declaration.lines().next().expect("a type").split(|c: char| !c.is_alphanumeric());
+            let import = |word: &str| imports.iter().find(|path| path.last().is_some_and(|name| name == word));
+            types.extend(words.filter_map(import).cloned());
+        }
+    }
+    types
 }
 
 /// Test builds call into the test modules, for a simulated clock or disk.
@@ -402,8 +425,31 @@ fn without_test_hooks(text: &str) -> String {
     text.replace("crate::tests::", "")
 }
 
-fn layer(module: &str) -> Option<usize> {
-    level(LAYERS, module)
+fn layer(module: &[String]) -> Option<usize> {
+    if built_in(module).is_none() && module.iter().any(|part| part == "routes") {
+        return level(LAYERS, "routes");
+    }
+    (1..=module.len()).rev().find_map(|length| level(LAYERS, &module[..length].join("/")))
+}
+
+/// The built-in module that a path leads into.
+fn built_in(path: &[String]) -> Option<&str> {
+    match path {
+        [root, feature, ..] if root == "modules" && !["built_in", "route_table"].contains(&&**feature) => Some(feature),
+        // The public path of the feeds' types.
+        [root, _, ..] if root == "changes" => Some("feeds"),
+        _ => None,
+    }
+}
+
+/// Moves a path below the folder that it extends, if any.
+fn with_extended_folder(path: &[String]) -> Vec<String> {
+    let Some((part, folder)) = EXTENSIONS.iter().find(|(part, _)| is_in(path, part)) else { return path.to_vec() };
+    [&[(*folder).to_owned()][..], &path[part.matches('/').count()..]].concat()
+}
+
+fn is_in(module: &[String], folder: &str) -> bool {
+    Path::new(&module.join("/")).starts_with(folder)
 }
 
 fn level(order: &[&[&str]], module: &str) -> Option<usize> {

@@ -148,7 +148,7 @@ mod tests {
         let resources = resources.endpoint(Endpoint::new("watch").get(feed("hosts")));
         let server = Server::core_api().resources(resources).into();
         let routes = check(&[("fleet".to_owned(), server)], None).unwrap().core;
-        serde_json::from_slice(&Description::new(&routes).text()).unwrap()
+        serde_json::from_slice(&Description::new(&routes).text(crate::modules::route_table)).unwrap()
     }
 
     #[test]

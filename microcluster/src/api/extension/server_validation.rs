@@ -286,7 +286,7 @@ mod tests {
 
     #[test]
     fn all_paths_of_the_daemon_are_below_core() {
-        for route in crate::routes::table() {
+        for route in crate::modules::route_table() {
             assert!(route.path == "/" || route.path.starts_with("/core/"), "{}", route.path);
         }
     }

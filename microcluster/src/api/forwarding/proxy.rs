@@ -370,12 +370,12 @@ impl HttpBody for Relayed {
 mod tests {
     use super::*;
     use crate::api::route::Owner;
-    use crate::routes::table;
+    use crate::modules::route_table;
 
     #[test]
     fn forwarding_takes_longer_than_the_handler_may_take() {
         let hook_timeout = Duration::from_secs(900);
-        for route in table().iter().filter(|route| route.placement.may_forward()) {
+        for route in route_table().iter().filter(|route| route.placement.may_forward()) {
             let of_route = timeout(route, hook_timeout);
             assert!(of_route > HOOKS_MAX * hook_timeout, "{}: {of_route:?}", route.path);
             let action = |timeout| Route { owner: Owner::Application, timeout, ..route.clone() };

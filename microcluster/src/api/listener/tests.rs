@@ -18,7 +18,7 @@ use tokio_rustls::client::TlsStream;
 use super::{Limits, Listener, bind};
 use crate::api::{Api, ByteStream, CoreAccess, Handler, ListenerKind, Owner, Phase, Route, erase};
 use crate::certificates::tls::{CertificateCell, Generate, KeyPair, server_config};
-use crate::routes::table;
+use crate::modules::route_table;
 use crate::state::State;
 use crate::tasks::Tasks;
 
@@ -412,7 +412,7 @@ async fn mounted(server: &Server, limits: Limits, handler: Handler) -> ([Listene
         phase: Phase::Always,
         body: crate::api::BodyRules { may_be_collected: true, ..Default::default() },
         handler,
-        ..table().into_iter().find(|route| route.path == "/core/1.0").unwrap()
+        ..route_table().into_iter().find(|route| route.path == "/core/1.0").unwrap()
     };
     let (api, path) = (Api::of([route], &server.state, &server.requests), server.dir.path().join("socket"));
     let tcp = bind("127.0.0.1:0".parse().unwrap()).await.unwrap();

@@ -9,20 +9,20 @@ use serde_json::Value;
 use super::describe::method_name;
 use super::markdown;
 use crate::api::description::document;
-use crate::routes::table;
+use crate::modules::route_table;
 
 /// If this variable is set, the tests write the reference instead of comparing it.
 const UPDATE: &str = "MICROCLUSTER_WRITE_DOC";
 
 #[test]
 fn the_checked_in_reference_matches_the_code() {
-    is_checked_in("../doc/rest.md", &markdown::reference(&document(&[])));
+    is_checked_in("../doc/rest.md", &markdown::reference(&document(&route_table(), &[])));
 }
 
 #[test]
 fn every_route_for_clients_is_described_and_nothing_else() {
-    let document = document(&[]);
-    for route in table() {
+    let document = document(&route_table(), &[]);
+    for route in route_table() {
         let is_for_clients = !route.path.starts_with("/core/internal") || route.path == "/core/internal/sql";
         let id = document["paths"][&*route.path][method_name(&route)]["operationId"].as_str();
         assert_eq!(id.is_some(), is_for_clients, "{}", route.path);
@@ -32,7 +32,7 @@ fn every_route_for_clients_is_described_and_nothing_else() {
 
 #[test]
 fn every_operation_says_what_it_does_and_how_it_fails() {
-    let document = document(&[]);
+    let document = document(&route_table(), &[]);
     let tags: Vec<_> = document["tags"].as_array().unwrap().iter().map(|tag| &tag["name"]).collect();
     for (place, operation) in operations(&document) {
         for key in ["operationId", "summary", "description"] {
@@ -56,7 +56,7 @@ fn every_operation_says_what_it_does_and_how_it_fails() {
 
 #[test]
 fn the_document_follows_the_rules_of_openapi() {
-    check_rules(&document(&[]));
+    check_rules(&document(&route_table(), &[]));
 }
 
 /// The rules of the specification that a document can break.
@@ -110,7 +110,7 @@ pub(crate) fn check_rules(document: &Value) {
 
 #[test]
 fn every_reference_has_a_schema_and_every_schema_is_used() {
-    check_references(&document(&[]));
+    check_references(&document(&route_table(), &[]));
 }
 
 pub(crate) fn check_references(document: &Value) {
@@ -127,14 +127,14 @@ pub(crate) fn check_references(document: &Value) {
 #[test]
 fn a_schema_is_the_same_in_requests_and_in_responses() {
     // The second form of a type gets a number.
-    let document = document(&[]);
+    let document = document(&route_table(), &[]);
     let mut names = document["components"]["schemas"].as_object().unwrap().keys();
     assert_eq!(names.find(|name| name.ends_with(char::is_numeric)), None);
 }
 
 #[test]
 fn errors_include_those_before_the_handler() {
-    let document = document(&[]);
+    let document = document(&route_table(), &[]);
     // Their handlers reject a token or an invitation.
     let rejecting = ["post /core/control", "post /core/1.0/users/accept"];
     for (place, operation) in operations(&document) {

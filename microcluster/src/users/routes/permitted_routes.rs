@@ -8,7 +8,6 @@ use crate::api::envelope::ApiResponse;
 use crate::api::rbac;
 use crate::api::rbac::Users;
 use crate::error::Result;
-use crate::routes::table;
 
 pub(crate) fn routes() -> Vec<Route> {
     Chapter::Users.routes([get("/core/1.0/whoami/routes", "List the routes that the caller may use", routes_list)
@@ -29,7 +28,7 @@ async fn routes_list(Extension(context): Extension<RequestContext>) -> Result<Ap
         // Any other caller of this route is a member, or uses the control socket.
         _ => true,
     };
-    let documented = table().into_iter().filter(|route| route.openapi.is_some());
+    let documented = context.state.components().route_table().into_iter().filter(|route| route.openapi.is_some());
     let routes = documented.filter(is_permitted).filter_map(|route| Some(format!("{} {}", route.method?, route.path)));
     let mut routes: Vec<String> = routes.collect();
     routes.sort();
