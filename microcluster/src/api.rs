@@ -64,7 +64,6 @@ pub(crate) use limits::backlog::Backlog;
 pub(crate) use limits::body_limits::read_body;
 pub(crate) use limits::memory_metering::meter_replaced_body;
 pub(crate) use limits::unread_body::may_stay_unread;
-pub(crate) use metrics::metrics_show;
 pub(crate) use mounted_service::{ServiceUri, for_service, without_path};
 #[cfg(test)]
 pub(crate) use openapi::tests as openapi_rules;

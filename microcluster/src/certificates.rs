@@ -3,15 +3,12 @@
 //! This file has the cluster-wide ones: the cluster certificate and those of additional servers. The replicated table
 //! is authoritative; each member installs its rows as files.
 
-mod authority;
 mod built_in_ca;
 mod cluster_rotation;
-mod expiry_warnings;
 mod install;
 mod member_rotation;
 pub(crate) mod own_certificate;
 pub(crate) mod pem_files;
-mod placed_keys;
 mod removal;
 pub(crate) mod routes;
 mod server_reports;
@@ -19,6 +16,8 @@ pub(crate) mod servers;
 pub(crate) mod tls;
 
 use std::collections::BTreeMap;
+use std::fs;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,7 +33,7 @@ pub(crate) use self::install::install_certificates;
 pub(crate) use self::member_rotation::{RenewalError, SERVER, rotate_member_certificate};
 use crate::certificates::tls::{
     BuiltInCa, CaSettings, Certificate, CertificateCell, FormerPairs, KeyPair, KeyPairError, SharedPair, install,
-    limiting_ca,
+    limiting_ca, load,
 };
 use crate::db::{self, Consistency, Database, Transaction};
 use crate::error::Error;
@@ -292,7 +291,7 @@ impl Certificates {
             self.changed.notify_one();
         }
         if row.name == CLUSTER {
-            *self.authority.lock() = authority::describe(&shared);
+            *self.authority.lock() = describe_authority(&shared);
             // Even if the files are unchanged, the listener may still have an older certificate.
             self.local.cluster_certificate.set(shared.pair.clone());
             self.use_ca_settings(row.ca.clone()).await?;
@@ -330,5 +329,36 @@ impl From<InstallError> for Error {
             InstallError::Database(source) => source.into(),
             other => Error::of_file(&other),
         }
+    }
+}
+
+/// Describes the CA of the cluster certificate, for clients that follow its renewals. `None` if it has no CA.
+fn describe_authority(SharedPair { pair, authority }: &SharedPair) -> Option<ClusterAuthority> {
+    if authority.is_empty() {
+        return None;
+    }
+    // A CA may put loopback names into many certificates, so any other name identifies the cluster better.
+    let is_loopback = |name: &String| name == "localhost" || name.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+    let name = pair.certificate.server_names().map(|name| name.to_str().into_owned()).min_by_key(is_loopback)?;
+    Some(ClusterAuthority::new(authority.clone(), name, pair.fingerprint()))
+}
+
+impl Certificates {
+    /// Keeps a copy of the key that an operator has placed, before a cluster-wide key overwrites it. Does nothing if
+    /// a daemon has generated the files, or if they hold a key from these rows.
+    async fn keep_placed_key(&self, row: &CertificateRow, installed: &[CertificateRow]) -> Result<(), InstallError> {
+        let (dir, name) = (self.local.dir.clone(), row.name.clone());
+        let known: Vec<_> = installed.iter().chain([row]).map(|row| row.key.clone()).collect();
+        let keep = move || {
+            let paths = dir.key_pair(&name);
+            let key = fs::read(&paths.key).unwrap_or_default();
+            let is_expendable = key.is_empty()
+                || known.iter().any(|known| known.expose().as_bytes() == key)
+                // Only the link is replaced.
+                || paths.is_additional && paths.key.is_symlink()
+                || matches!(load(&dir, &name), Ok(Some(pair)) if pair.certificate.is_generated);
+            if is_expendable { Ok(()) } else { dir.copy_aside_key_pair(&name) }
+        };
+        Ok(blocking("placed key", keep).await??)
     }
 }

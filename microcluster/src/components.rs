@@ -6,11 +6,13 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
-use crate::api::Route;
+use tokio::sync::Mutex;
+
 use crate::api::extension::Described;
 use crate::api::listener::Proxies;
-use crate::api::{Authenticator, Description, ForwardedClients, OtherListeners};
+use crate::api::{Authenticator, Description, ForwardedClients, OtherListeners, Route};
 use crate::application::Application;
 use crate::db::{Counter, ModuleSchemas, SchemaUpdate};
 use crate::modules::backup::{Backups, Credentials, FileVersion, Import, Restores, Shipping};
@@ -23,8 +25,7 @@ use crate::modules::sql::HeldSessions;
 use crate::readiness::Health;
 use crate::repair::pending_rebuild::PendingRebuild;
 use crate::retries::{Executions, KeyedRoutes, RunningHandlers};
-use crate::state::State;
-use crate::state::{CpuProfiler, LogLevels, Measurements, SharedValues};
+use crate::state::{Measurements, SharedValues, State};
 use crate::supervisor::Supervisor;
 use crate::support::metrics::Metrics;
 use crate::support::runtimes::Runtimes;
@@ -190,3 +191,20 @@ impl Components {
         Components::new(&application, &servers, supervisor, runtimes, Arc::default(), Health::default())
     }
 }
+
+/// Samples the process for the given time, and returns folded stacks.
+type Sample = dyn Fn(Duration) -> Result<String, String> + Send + Sync;
+
+/// The application's CPU profiler.
+pub(crate) struct CpuProfiler {
+    pub sample: Box<Sample>,
+    /// Locked while a profile is running.
+    pub lock: Arc<Mutex<()>>,
+}
+
+/// Changes the levels if some are given, and returns those in force.
+type ChangeLevels = dyn Fn(Option<&str>) -> Result<String, String> + Send + Sync;
+
+/// How the application changes the levels of its log.
+#[derive(Clone)]
+pub(crate) struct LogLevels(pub Arc<ChangeLevels>);

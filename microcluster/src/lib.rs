@@ -247,7 +247,7 @@ pub mod members {
 /// An application's own Prometheus metrics and audit log entries.
 pub mod monitoring {
     pub use crate::api::OwnAuditLine;
-    pub use crate::api::extension::metrics;
+    pub use crate::api::metrics::metrics;
     pub use crate::support::metrics::{Counter, Gauge, Histogram, Metrics};
 }
 

@@ -1,6 +1,5 @@
 //! Named readiness checks, which determine whether this daemon can accept requests.
 
-mod cache_checks;
 mod client_release;
 
 use std::collections::BTreeMap;
@@ -20,7 +19,6 @@ use crate::state::{Lifecycle, LifecycleError, State};
 use crate::support::runtimes::run_on;
 use crate::tasks::{join_all, panic_message};
 
-use cache_checks::cache_checks;
 use client_release::ClientRelease;
 pub(crate) use client_release::{ClientHandle, release_clients_while_unready};
 
@@ -182,6 +180,27 @@ impl fmt::Debug for Check {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Check").field("name", &self.name).finish_non_exhaustive()
     }
+}
+
+/// Returns the check of each cache, and a failure for the check `member`.
+///
+/// A cache may need a migration that waits for the upgrade of the other members. A rolling update continues to them
+/// only if this member passes all checks except `member` and `started`. So during an upgrade, `member` fails in place
+/// of the cache's own check.
+///
+/// A failed reload fails no check: one bad row would take all members out of the load balancer at the same time.
+fn cache_checks(state: &State) -> (Vec<CheckOutcome>, Option<String>) {
+    let awaits_upgrade =
+        state.node().is_ok_and(|node| node.upgrades.check_serving().is_err() || node.upgrades.coming().is_some());
+    let (mut checks, mut member_failure) = (Vec::new(), None);
+    for (name, is_loaded) in state.cache_loads() {
+        let mut failure = (!is_loaded).then(|| format!("the cache {name:?} has not been loaded yet"));
+        if awaits_upgrade {
+            member_failure = member_failure.or(failure.take());
+        }
+        checks.push(CheckOutcome { name: format!("cache.{name}"), failure });
+    }
+    (checks, member_failure)
 }
 
 #[cfg(test)]

@@ -21,11 +21,12 @@
 //! ```
 #![allow(clippy::expect_used, clippy::missing_panics_doc)]
 
-mod address;
 mod servers;
 
 use std::fmt;
+use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
@@ -42,8 +43,6 @@ use crate::modules::route_table;
 use crate::state::{Lifecycle, State};
 use crate::support::logging::tell_without_log;
 use crate::support::runtimes::Runtimes;
-
-pub use address::address_free;
 
 /// How long [`eventually`] waits. Generous, because a busy machine is slow.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -376,4 +375,16 @@ fn end(runtime: Runtime, handle: Handle) {
     // The member and its state refer to each other, and so would keep the directory locked. This ends that, as the end
     // of a process would.
     handle.state().set_lifecycle(Lifecycle::ShuttingDown);
+}
+
+/// Returns a free address. It uses a loopback IP that no other test or outgoing connection uses, so the port stays free
+/// until a daemon binds it, and across restarts of that daemon.
+#[must_use]
+pub fn address_free() -> Address {
+    static NEXT: AtomicU8 = AtomicU8::new(0);
+    let process = std::process::id().to_be_bytes();
+    let last = 1 + NEXT.fetch_add(1, Ordering::Relaxed) % 250;
+    let ip = Ipv4Addr::new(127, 16 + process[2] % 200, process[3], last);
+    let reserved = TcpListener::bind((ip, 0)).or_else(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)));
+    Address::from(reserved.and_then(|listener| listener.local_addr()).expect("a free port"))
 }

@@ -1,19 +1,17 @@
 //! The application's HTTP API: servers, resources, endpoints and actions.
 
 pub(crate) mod extract;
-mod metrics;
 mod operation;
 mod pagination;
 mod query_string;
 mod resources;
-pub(crate) mod response;
+mod response;
 mod server;
 mod server_validation;
 mod version_gate;
 mod websocket;
 
 pub use extract::{Cached, Json, Path, Query, Shared};
-pub use metrics::metrics;
 pub use operation::operation;
 pub use pagination::{List, Page};
 pub use resources::{Endpoint, Resources};

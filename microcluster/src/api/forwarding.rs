@@ -8,4 +8,3 @@ pub(crate) mod origin;
 pub(crate) mod proxy;
 mod replay;
 pub(crate) mod target_forwarding;
-mod tunnel;

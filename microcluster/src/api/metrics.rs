@@ -1,8 +1,9 @@
-//! The handler for daemon and application metrics.
+//! Serves the metrics of the daemon and the application, on the Core API or at a path that the application chooses.
 
 use axum::response::{IntoResponse, Response};
 use http::header::CONTENT_TYPE;
 
+use crate::api::action::{Action, action};
 use crate::api::core_action::{Chapter, Route, Success, VIEWERS, get};
 use crate::certificates::Validity;
 use crate::error::Error;
@@ -23,7 +24,7 @@ pub(crate) fn routes() -> Vec<Route> {
         .returns(Success::Text("text/plain", "The metrics in the Prometheus text format."))])
 }
 
-pub(crate) async fn metrics_show(state: State) -> Result<Response, Error> {
+async fn metrics_show(state: State) -> Result<Response, Error> {
     Ok(([(CONTENT_TYPE, metrics::TEXT)], state.metrics_text().await?).into_response())
 }
 
@@ -66,4 +67,18 @@ impl State {
         let text = Metrics::text(&[&core, self.metrics(), &application]);
         text.map_err(|_| Error::internal("cannot encode the metrics"))
     }
+}
+
+/// Returns an action that responds like `/core/1.0/metrics`, with the metrics of the daemon, the application and its
+/// modules in the Prometheus text format. Use it to expose metrics at a custom address or with a different access rule.
+///
+/// ```
+/// use microcluster::{Access, Daemon, Endpoint, Resources, Server, metrics};
+///
+/// let resources = Resources::at("").endpoint(Endpoint::new("metrics").get(metrics().access(Access::Open)));
+/// let server = Server::listen("127.0.0.1:9443").dedicated_certificate().resources(resources);
+/// let daemon = Daemon::builder("/var/lib/myapp").server("metrics.internal", server);
+/// ```
+pub fn metrics() -> Action {
+    action(async |state: State| metrics_show(state).await.map(super::extension::Response::from))
 }

@@ -7,8 +7,9 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 
 use super::Builder;
+use crate::components::{CpuProfiler, LogLevels};
 use crate::error::Result;
-use crate::state::{CpuProfiler, LogLevels, State};
+use crate::state::State;
 use crate::support::metrics::Metrics;
 
 /// # Monitoring and request handling

@@ -1,12 +1,12 @@
-//! Installs the certificates from the replicated table.
+//! Installs the certificates from the replicated table, and warns of those that expire soon.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use microcluster_client::{CertificateExpiry, Timestamp};
 use tokio::time::Interval;
 
-use super::expiry_warnings::{DATES_INTERVAL, warn};
-use super::{Certificates, InstallError};
+use super::{Certificates, InstallError, Validity};
 use crate::db::{AsInternal, Watch};
 use crate::supervisor::{Attempt, Period, Periodic, RetryPolicy, Schedule, Task};
 
@@ -55,7 +55,7 @@ impl Periodic for Installation {
         let certificates = &self.certificates;
         if std::mem::take(&mut self.are_dates_due) {
             for certificate in certificates.validities().await {
-                warn(&certificate, certificates.local.now());
+                warn_of_expiry(&certificate, certificates.local.now());
             }
         }
         let installed = certificates.install_all().await;
@@ -69,5 +69,57 @@ impl Periodic for Installation {
             certificates.system_db.internal().disk().note("remove a cluster-wide certificate", &removed);
         }
         installed.and(removed).and(refreshed.map_err(InstallError::from)).into()
+    }
+}
+
+/// How often the expiry dates are checked.
+const DATES_INTERVAL: Duration = Duration::from_secs(12 * 3600);
+const SECONDS_PER_DAY: u64 = 86_400;
+
+/// Why a certificate needs a warning.
+#[derive(Debug, PartialEq, Eq)]
+enum Expiry {
+    Soon { days: u64 },
+    Over,
+}
+
+/// Logs a warning if a certificate has expired or expires soon, with the remedy.
+fn warn_of_expiry(certificate: &Validity, now: Timestamp) {
+    let CertificateExpiry { name, expires_at, .. } = &certificate.expiry;
+    let remedy = match name.as_str() {
+        "server" => "the members still accept it from each other; replace it with `microctl certificates set server`",
+        _ => "replace it with `microctl certificates set`, or a generated one with `microctl certificates renew`",
+    };
+    let ca = certificate.limited_by.as_deref();
+    let what = if ca.is_some() { "the CA of a certificate" } else { "a certificate" };
+    match expiry(certificate, now) {
+        Some(Expiry::Over) => tracing::error!(name, ca, %expires_at, "{what} has expired; {remedy}"),
+        Some(Expiry::Soon { days }) => tracing::warn!(name, ca, %expires_at, days, "{what} expires soon; {remedy}"),
+        None => {}
+    }
+}
+
+fn expiry(Validity { expiry, valid_from, .. }: &Validity, now: Timestamp) -> Option<Expiry> {
+    let soon = |left: Duration| Expiry::Soon { days: left.as_secs() / SECONDS_PER_DAY };
+    expiry.is_due(Some(*valid_from), now).then(|| expiry.expires_at.since(now).map_or(Expiry::Over, soon))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warnings_begin_a_month_or_a_quarter_of_the_lifetime_before_the_expiry() {
+        let day = |number: i64| Timestamp::from_unix_seconds(1_900_000_000 + number * 86_400).unwrap_or_default();
+        let warning = |from, until| {
+            let certificate = CertificateExpiry::new("server".into(), day(until));
+            expiry(&Validity { expiry: certificate, valid_from: day(from), limited_by: None }, day(0))
+        };
+        assert_eq!(warning(-365, 31), None);
+        assert_eq!(warning(-365, 29), Some(Expiry::Soon { days: 29 }));
+        assert_eq!(warning(0, 7), None);
+        assert_eq!(warning(-5, 2), None);
+        assert_eq!(warning(-6, 1), Some(Expiry::Soon { days: 1 }));
+        assert_eq!(warning(-7, -1), Some(Expiry::Over));
     }
 }

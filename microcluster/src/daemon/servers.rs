@@ -1,14 +1,13 @@
 //! Opens, closes and moves the application's additional servers.
 
 mod certificate_selection;
-mod pre_init_moves;
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use microcluster_client::{Address, Backoff, Name};
+use microcluster_client::{Address, Backoff, Name, ServerConfig};
 use tokio::sync::{Mutex, watch};
 
 use crate::api::Api;
@@ -18,8 +17,9 @@ use crate::certificates::servers::ServerCertificateError;
 use crate::certificates::tls::{self, listener_names};
 use crate::config::{MemberConfig, Settings};
 use crate::error::Chain;
+use crate::membership::member_config::{cannot_listen, check_servers, not_opened};
 use crate::node::Node;
-use crate::state::{Lifecycle, State};
+use crate::state::{InitError, Lifecycle, State};
 use crate::supervisor::{Attempt, FirstRun, Period, Periodic, RetryPolicy, Schedule, Task};
 use crate::tasks::{Tasks, join_all};
 
@@ -365,5 +365,41 @@ impl Periodic for Reconciliation {
         self.are_open = failed.is_empty();
         self.node.config.servers_opened(wanted, failed);
         if self.are_open { Attempt::Succeeded } else { Attempt::Failed(NOT_LISTENING.to_owned()) }
+    }
+}
+
+impl Servers {
+    /// Stores the addresses, and moves the servers that are already open. Changes nothing if an address cannot be used.
+    pub async fn set_pre_init(&self, servers: BTreeMap<Name, ServerConfig>) -> Result<(), InitError> {
+        match self.state.lifecycle() {
+            Lifecycle::Uninitialised => {}
+            other => return Err(other.not_now().into()),
+        }
+        let (settings, addresses) = (self.state.settings(), self.state.server_addresses());
+        check_servers(&servers, settings.listen, &settings.servers).map_err(InitError::Config)?;
+        let before = addresses.pre_init();
+        let is_moved = |name: &Name| before.get(name) != servers.get(name);
+        for server in self.described.iter().filter(|server| is_moved(&server.name)) {
+            let Some(&ServerConfig { address }) = servers.get(&server.name) else { continue };
+            check_plain_http(server, address, settings).map_err(|e| InitError::Config(not_opened(&e.to_string())))?;
+            let is_bound_here = server.socket.is_some() && server.address == Some(address)
+                || self.open.lock().await.servers.values().any(|open| open.address.overlaps(address));
+            if !is_bound_here && let Err(source) = listener::bind(address.socket_addr()).await {
+                return Err(InitError::Config(cannot_listen(&[(server.name.clone(), address, source)])));
+            }
+        }
+        addresses.store(servers.clone()).await.map_err(InitError::Config)?;
+        let failed = self.open_each_pre_init().await;
+        let Some((_, reason)) = failed.into_iter().find(|(name, _)| is_moved(name)) else { return Ok(()) };
+        addresses.store(before).await.map_err(InitError::Config)?;
+        self.open_each_pre_init().await;
+        Err(InitError::Config(not_opened(&reason)))
+    }
+
+    /// Deletes the stored pre-init addresses, because the member's configuration has them now.
+    pub async fn forget_pre_init(&self) {
+        if let Err(error) = self.state.server_addresses().store(BTreeMap::new()).await {
+            tracing::warn!(error = %Chain(&error), "cannot remove servers.yaml; the next start tries again");
+        }
     }
 }

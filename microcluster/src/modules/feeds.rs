@@ -10,7 +10,6 @@ mod retention;
 mod ring_buffer;
 mod routes;
 pub(crate) mod server_sent_events;
-mod stored_event;
 mod subscriber;
 #[cfg(test)]
 mod tests;

@@ -13,7 +13,6 @@ mod reset_and_address;
 mod salvage;
 mod sole_member;
 mod staging;
-mod two_members;
 
 use std::path::{Path, PathBuf};
 
@@ -22,13 +21,14 @@ use microcluster_client::{Fingerprint, Name, Role, SkippedWrite, Timestamp};
 use crate::config::MemberConfig;
 use crate::db::offline_recovery::{Draft, OfflineError, Outline, look};
 use crate::db::{LogEntries, NodeId};
+use crate::error::chain;
 use crate::membership::tables::members::last_recovery::LastRecovery;
 use crate::membership::tables::members::{self, MemberRow};
 use crate::membership::tables::skipped_writes;
 use crate::repair::divergence_recovery;
 use crate::repair::recovery_counters::jump_ahead;
 use crate::repair::recovery_members::{MembersError, RaftMember, check, listed, membership, rewrite};
-use crate::state_dir::{FileError, StateDir, read_file, reject_go_directory};
+use crate::state_dir::{FileError, StateDir, read_file, reject_go_directory, remove_file};
 use crate::state_files;
 use crate::tasks::blocking;
 
@@ -43,7 +43,6 @@ pub(crate) use reset_and_address::{readdress, reset};
 pub(crate) use salvage::{inspect_database, salvage_database, way_out};
 pub(crate) use sole_member::skip_at_start;
 pub(crate) use staging::finish;
-pub(crate) use two_members::without;
 
 /// A position in the Raft log. Positions are ordered by term, then by index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
@@ -308,6 +307,34 @@ fn own_fingerprint(dir: &StateDir) -> Result<Fingerprint, RecoverError> {
     let not_member = |reason: String| RecoverError::NotMember { path: dir.path().to_owned(), reason };
     let text = read_file(&path)?.ok_or_else(|| not_member("there is no server.crt in it".to_owned()))?;
     Fingerprint::of_pem(&text).map_err(|e| not_member(format!("its server.crt cannot be read: {e}")))
+}
+
+/// Recovers the cluster of a stopped member, whose only voters were this member and `lost`. The other one becomes a
+/// spare, and the caller removes it. Blocks, and needs a runtime.
+pub(crate) fn recover_without(dir: StateDir, lost: NodeId) -> Result<(), RecoverError> {
+    let prepared = PreparedRecovery::of(dir.clone(), &[]).map_err(|error| match error {
+        RecoverError::Database { source }
+            if source.downcast_ref::<OfflineError>().is_some_and(OfflineError::is_unrepeatable_write) =>
+        {
+            let reason =
+                format!("{}; for that option, stop the daemon and run `microctl cluster edit`", chain(&*source));
+            RecoverError::Database { source: reason.into() }
+        }
+        error => error,
+    })?;
+    let node_id = prepared.config.id;
+    if prepared.outline.voters != [node_id, lost].into() {
+        let voters = prepared.outline.voters.len();
+        let reason = format!("its cluster has {voters} voters that may have newer writes; run `microctl cluster edit`");
+        return Err(RecoverError::NotMember { path: dir.path().to_owned(), reason });
+    }
+    let mut members = prepared.members().to_vec();
+    for member in members.iter_mut().filter(|member| member.id != node_id) {
+        member.role = Role::Spare;
+    }
+    prepared.commit_blocking(members)?;
+    // It is for other members, and there are none.
+    Ok(remove_file(&dir.recovery_archive())?)
 }
 
 #[cfg(test)]

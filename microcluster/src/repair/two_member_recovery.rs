@@ -42,7 +42,7 @@ impl CoreShared {
         let trusted = (*node.trust.current()).clone();
         self.stop_member(self.state.settings().drain_timeout).await;
         let dir = self.state.dir().clone();
-        let recovered = blocking("recovery", move || recovery::without(dir, lost)).await?;
+        let recovered = blocking("recovery", move || recovery::recover_without(dir, lost)).await?;
         if let Err(e @ RecoverError::Unfinished { .. }) = recovered {
             self.give_up(Fatal::new("the recovery will finish at the next start of the daemon").caused_by(e)).await;
             return Err(InitError::StillJoining);

@@ -24,9 +24,8 @@ use tokio::time::Instant;
 
 use super::disconnect_notice::DisconnectNotice;
 use super::replay::Replay;
-use super::tunnel::Tunnel;
 use super::{chunk_framing, origin};
-use crate::api::auth::revocation::ForwardedCredential;
+use crate::api::auth::revocation::{ForwardedCredential, Revocation};
 use crate::api::caller::PASSED_ON;
 use crate::api::context::RequestContext;
 use crate::api::limits::admission_control::client_key;
@@ -34,11 +33,13 @@ use crate::api::limits::body_limits;
 use crate::api::rare_headers;
 use crate::api::route::Route;
 use crate::api::streams::stream_shutdown::is_endless;
+use crate::api::streams::websocket_close::{End, StreamOwner};
 use crate::db::ResponseTimeout;
 use crate::error::Error;
 use crate::membership::local::proxy_pool::{Destination, SharedConnection};
 use crate::node::Node;
 use crate::support::fair_share::{FairShare, Share};
+use crate::tasks::Tasks;
 
 /// How long a request waits for its client's share of the proxy, and the longest pause between two tries.
 const SHARE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -363,6 +364,41 @@ impl HttpBody for Relayed {
     fn size_hint(&self) -> SizeHint {
         // The router would announce the length 0 for a response whose length is unknown.
         if self.is_head { SizeHint::default() } else { self.body.size_hint() }
+    }
+}
+
+/// Copies bytes between a client and another member, once that member has accepted a protocol upgrade.
+struct Tunnel {
+    client: OnUpgrade,
+    member: OnUpgrade,
+    /// Set for a WebSocket, whose client gets a close frame.
+    websocket: Option<StreamOwner>,
+    revocation: Revocation,
+}
+
+impl Tunnel {
+    /// Runs until both connections are closed, the caller's access is revoked, or `tasks` stop.
+    async fn run(self, tasks: Tasks) {
+        let (mut client, mut member) = match tokio::try_join!(self.client, self.member) {
+            Ok((client, member)) => (TokioIo::new(client), TokioIo::new(member)),
+            Err(e) => return tracing::debug!(error = %e, "proxied upgrade did not complete"),
+        };
+        let closing = self.websocket.map(|owner| owner.begin_websocket());
+        let end = tokio::select! {
+            copied = tokio::io::copy_bidirectional(&mut client, &mut member) => {
+                if let Err(e) = copied {
+                    tracing::debug!(error = %e, "upgraded proxy connection closed unexpectedly");
+                }
+                // The other member has sent its own close frame, unless the connection broke.
+                End::Stop
+            },
+            () = tasks.stopping() => End::Stop,
+            end = self.revocation.ended() => end,
+        };
+        drop((client, member));
+        if let Some(closing) = closing {
+            closing.end(end).await;
+        }
     }
 }
 

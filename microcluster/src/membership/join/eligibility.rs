@@ -1,14 +1,13 @@
-//! Decides whether the leader admits a joiner: its name, address and certificate must be unused.
-//! `tokens` checks its token, `version_check` its versions, and `declaration_check` its SQL functions.
+//! Decides whether the leader admits a joiner: its name, address and certificate must be unused, and its
+//! versions must fit. `tokens` checks its token, and `declaration_check` its SQL functions.
 
 mod declaration_check;
-mod version_check;
 
 use microcluster_client::{Address, Fingerprint, JoinRequest, MemberLocal, Name, Secret, Timestamp};
 
 use super::JoinerVersions;
-use crate::db::{Declarations, Level, NodeId, SchemaObject};
-use crate::membership::tables::members::{MemberRow, RowRole};
+use crate::db::{Declarations, Level, ModuleVersions, NodeId, SchemaObject};
+use crate::membership::tables::members::{MemberRow, RowRole, highest};
 use crate::membership::tables::tokens::{self, InvalidToken, TokenRow};
 use crate::membership::tables::versions::Versions;
 
@@ -120,13 +119,49 @@ pub(crate) fn admit(situation: &Situation<'_>, joiner: &Joiner) -> Result<Admiss
             return Err(Rejection::CertificateTaken { member: member.name.clone() });
         }
     }
-    version_check::check(situation, joiner)?;
+    check_versions(situation, joiner)?;
     declaration_check::check(situation, joiner)?;
     let earlier = members.iter().find(is_earlier_try).map(|row| {
         let is_same = row.identity.address == *address && row.has_certificate(joiner.fingerprint);
         if is_same { Earlier::Same(row.id) } else { Earlier::Other(row.id) }
     });
     Ok(Admission { token_id: token.id, earlier })
+}
+
+/// Rejects a joiner that is older than the cluster, newer than all members, or cannot serve before the upgrade ends:
+/// its hook `post_join` needs the database.
+fn check_versions(situation: &Situation<'_>, joiner: &Joiner) -> Result<(), Rejection> {
+    let Situation { members, leader, cluster, .. } = situation;
+    let (level, newest) = (joiner.versions.level(), highest(members).highest(&leader.level()).highest(cluster));
+    let is_outside = |part: fn(&Level) -> u64| !(part(cluster)..=part(&newest)).contains(&part(&level));
+    let differs = |what, joiner, cluster| Err(Rejection::VersionDiffers { what, joiner, cluster });
+    let number_differs = |what, part: fn(&Level) -> u64| match is_outside(part) {
+        true => differs(what, part(&level).to_string(), part(cluster).to_string()),
+        false => Ok(()),
+    };
+    number_differs("the internal schema version", |level| level.internal)?;
+    number_differs("the schema version", |level| level.external)?;
+    let extensions = &joiner.versions.extensions;
+    if is_outside(|level| level.extensions)
+        || extensions.iter().zip(&leader.extensions).any(|(one, other)| one != other)
+    {
+        let list = |names: &[String]| format!("[{}]", names.join(", "));
+        return differs("the list of API extensions", list(extensions), list(&leader.extensions));
+    }
+    number_differs("the number of the SQLite version", |level| level.sqlite)?;
+    if !level.modules.lacks(&cluster.modules).is_empty() || has_unknown_updates(&level.modules, &newest.modules) {
+        let list = |modules: &ModuleVersions| format!("[{}]", modules.to_string().trim_start_matches(", "));
+        return differs("the list of modules", list(&level.modules), list(&cluster.modules));
+    }
+    if cluster.is_behind(joiner.serves_since.as_ref().unwrap_or(&level)) {
+        return Err(Rejection::Upgrading);
+    }
+    Ok(())
+}
+
+/// Whether the joiner has module migrations that no member has. This includes modules that all members have dropped.
+fn has_unknown_updates(joiner: &ModuleVersions, newest: &ModuleVersions) -> bool {
+    joiner.versions().any(|(module, version)| version > newest.version(module))
 }
 
 #[cfg(test)]

@@ -7,8 +7,8 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::api::action::{Action, action};
+use crate::api::extension::Response;
 use crate::api::extension::extract::Query;
-use crate::api::extension::response::Response;
 use crate::api::{OpenApiOperation, Success};
 use crate::error::Error;
 use crate::modules::feeds::FeedChange;

@@ -1,18 +1,23 @@
-//! Subscriptions to cluster events, and the events that no trigger writes: leader changes and backups.
+//! Cluster events: a history of changes to members, leadership, certificates and the schema.
+//!
+//! Triggers on the system tables (`membership/tables/schema.rs`) write most events, in the transaction that makes the
+//! change. This file writes those that do not correspond to a row change: leader changes and backups.
 
 mod lost_writes;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, SystemTime};
 
+use bytes::Bytes;
 use microcluster_client::{ClusterEvent, EventKind};
+use rusqlite::Row;
 
 use crate::db::{self, AsInternal, Consistency, Database, Level, PingError, ResponseTimeout};
 use crate::error::Error;
 use crate::membership::local::LocalMember;
 use crate::membership::tables::events::{NOW, TABLE};
 use crate::membership::tables::schema;
-use crate::modules::feeds::stored_event::{self, StoredEvent};
-use crate::modules::feeds::{FollowError, Follower, History};
+use crate::modules::feeds::{Columns, FollowError, Follower, History, Kept};
 use crate::supervisor::Task;
 
 /// The maximum number of events in a list.
@@ -27,7 +32,7 @@ pub(crate) struct Events {
 
 impl Events {
     pub fn new(local: Arc<LocalMember>) -> Events {
-        Events { system_db: local.system_db.clone(), local, history: stored_event::history() }
+        Events { system_db: local.system_db.clone(), local, history: history() }
     }
 
     /// Subscribes to the events after a sequence number, or to new events for `None`.
@@ -50,7 +55,7 @@ impl Events {
         self.check_enabled()?;
         let sql = format!("SELECT * FROM {TABLE} WHERE at IS NOT NULL ORDER BY number DESC LIMIT ?1");
         let count = count.min(LIST_MAX).cast_signed();
-        let mut newest = self.system_db.query(consistency, &sql, (count,), stored_event::read).await?;
+        let mut newest = self.system_db.query(consistency, &sql, (count,), read).await?;
         newest.reverse();
         Ok(newest)
     }
@@ -140,5 +145,42 @@ pub(crate) async fn run_event_log(events: Arc<Events>, task: Arc<Task>) {
     };
     if let Err(error) = kept.await {
         tracing::debug!(%error, "the event feed is closed");
+    }
+}
+
+/// How much the cluster keeps. By their number alone, because a wrong clock must not delete events.
+const KEPT: Kept = Kept { age: Duration::MAX, changes: 10_000, bytes: 4 << 20 };
+
+/// An event, with its form for followers.
+#[derive(Debug)]
+pub(crate) struct StoredEvent {
+    pub event: ClusterEvent,
+    sent: OnceLock<Bytes>,
+}
+
+/// The history of this member.
+pub(crate) fn history() -> History<StoredEvent> {
+    let columns = Columns { table: TABLE, number: "number", time: "at", carried: &["kind", "member", "detail"] };
+    History::new(columns, KEPT, |row| Ok(StoredEvent { event: read(row)?, sent: OnceLock::new() }))
+}
+
+/// Reads an event from a row with all columns.
+pub(crate) fn read(row: &Row<'_>) -> rusqlite::Result<ClusterEvent> {
+    let at = SystemTime::UNIX_EPOCH + Duration::from_millis(row.get::<_, i64>("at")?.unsigned_abs());
+    let kind = EventKind::parse(&row.get::<_, String>("kind")?);
+    let mut event = ClusterEvent::new(row.get("number")?, at.into(), kind);
+    (event.member, event.detail) = (row.get("member")?, row.get("detail")?);
+    Ok(event)
+}
+
+impl StoredEvent {
+    /// The event as a server-sent event, written once for all followers.
+    pub fn sent(&self) -> Bytes {
+        let write = || {
+            // Numbers and texts always have a JSON form.
+            let json = serde_json::to_string(&self.event).unwrap_or_default();
+            format!("id: {}\ndata: {json}\n\n", self.event.number).into()
+        };
+        self.sent.get_or_init(write).clone()
     }
 }

@@ -8,8 +8,8 @@ use crate::api::core_action::{Chapter, Route, Success, VIEWERS, get};
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::Flags;
 use crate::error::Result;
+use crate::modules::feeds::events::StoredEvent;
 use crate::modules::feeds::server_sent_events::{ServerSent, begins_after, stream_events};
-use crate::modules::feeds::stored_event::StoredEvent;
 use crate::state::State;
 
 pub(crate) fn routes() -> Vec<Route> {

@@ -9,8 +9,8 @@ use microcluster_client::{ClusterEvent, EventKind};
 
 use crate::db::{self, Consistency, LOG_DIVERGENCE_NOTE};
 use crate::membership::tables::events::TABLE;
+use crate::modules::feeds::events;
 use crate::modules::feeds::events::Events;
-use crate::modules::feeds::stored_event;
 use crate::state_dir::read_file;
 use crate::state_files::DIVERGED_REPORTED;
 use crate::supervisor::Task;
@@ -27,7 +27,7 @@ impl Events {
         }
         let since_ms = (self.local.now().unix_seconds() - REPORTED_FOR.as_secs().cast_signed()) * 1_000;
         let sql = format!("SELECT * FROM {TABLE} WHERE kind = 'member-diverged' AND at > ?1 ORDER BY number");
-        self.system_db.query(Consistency::Local, &sql, (since_ms,), stored_event::read).await
+        self.system_db.query(Consistency::Local, &sql, (since_ms,), events::read).await
     }
 
     /// Records the note of this member's previous database as an event, if there is one. Idempotent.
