@@ -19,8 +19,8 @@ use tower::{Service, ServiceExt};
 use self::access::Access;
 use self::layers::Layers;
 use crate::api::{
-    self, BodyRules, Capacity, Confirmation, CoreAccess, IntoOperation, ListenerKind, OnDisconnect, OpenApiOperation,
-    OwnInputs, Owner, Phase, Placement, Route, Tracking, Users, Visibility, WhileStopping, erase,
+    self, BodyRules, Capacity, Confirmation, IntoOperation, ListenerKind, OnDisconnect, OpenApiOperation, OwnInputs,
+    Owner, Phase, Placement, Route, RouteAccess, Tracking, Users, Visibility, WhileStopping, erase,
 };
 use crate::error::Error;
 use crate::retries::{OnceEvidence, with_tracking};
@@ -312,7 +312,7 @@ impl Action {
             method: None,
             path: Cow::Borrowed(""),
             listeners: Cow::Borrowed(&[]),
-            access: CoreAccess::Member,
+            access: RouteAccess::Member,
             users: Users::None,
             check: None,
             preflight: None,

@@ -18,7 +18,7 @@ pub(crate) use super::chapter::Chapter;
 pub(crate) use super::limits::body_limits::{CERTIFICATE_BODY_MAX, CONTROL_BODY_MAX, SQL_BODY_MAX};
 pub(crate) use super::openapi::Success;
 pub(crate) use super::rbac::{APPROVERS, VIEWERS};
-pub(crate) use super::route::{Access, EVERYWHERE, Phase, Route, TLS};
+pub(crate) use super::route::{EVERYWHERE, Phase, Route, RouteAccess, TLS};
 
 /// The errors of a list with `?filter=`.
 pub(crate) const FILTER_ERRORS: &[(u16, &str)] = &[
@@ -72,11 +72,11 @@ impl Action {
 
     /// For the users of the control socket alone.
     pub(crate) fn on_socket(self) -> Action {
-        self.on(UNIX).callers(Access::Socket)
+        self.on(UNIX).callers(RouteAccess::Socket)
     }
 
     /// Unlike [`Action::access`], this does not change which users may use the action.
-    pub(crate) fn callers(self, access: Access) -> Action {
+    pub(crate) fn callers(self, access: RouteAccess) -> Action {
         self.with(|route| route.access = access)
     }
 

@@ -8,7 +8,7 @@ use http::StatusCode;
 use serde_json::Value;
 
 use crate::api::chapter::CHAPTERS;
-use crate::api::core_action::{Access, Chapter, EVERYWHERE, Route, Success, get};
+use crate::api::core_action::{Chapter, EVERYWHERE, Route, RouteAccess, Success, get};
 use crate::api::envelope::json_response;
 use crate::api::openapi;
 use crate::state::State;
@@ -16,7 +16,7 @@ use crate::state::State;
 pub(crate) fn routes() -> Vec<Route> {
     Chapter::Daemon.routes([get("/core/1.0/openapi.json", "Show the OpenAPI description", description_show)
         .on(EVERYWHERE)
-        .callers(Access::Open)
+        .callers(RouteAccess::Open)
         .allowed_before_init()
         .details("Covers the Core API, and the application's described routes on it.")
         .returns(Success::Json("This description as OpenAPI 3.1, without the envelope."))])

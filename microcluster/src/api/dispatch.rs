@@ -392,7 +392,7 @@ mod tests {
 
     use super::*;
     use crate::api::core_action::core_action;
-    use crate::api::route::Access;
+    use crate::api::route::RouteAccess;
     use crate::certificates::tls::{Generate, KeyPair};
     use crate::state::Lifecycle;
 
@@ -430,14 +430,15 @@ mod tests {
             StatusCode::OK
         };
         let action = core_action(Method::POST, "/token", handler);
-        let route = action.callers(Access::Token).allowed_before_init().body_limit(100).into_route();
+        let route = action.callers(RouteAccess::Token).allowed_before_init().body_limit(100).into_route();
         (dir, Api::of([route], &state, &Tasks::new("test")))
     }
 
     #[tokio::test]
     async fn a_request_waits_for_a_daemon_that_starts() {
         let (_dir, open) = token_api(&Arc::new(Semaphore::new(0)), &Arc::default());
-        let route = core_action(Method::POST, "/member", async || StatusCode::OK).callers(Access::Open).into_route();
+        let route =
+            core_action(Method::POST, "/member", async || StatusCode::OK).callers(RouteAccess::Open).into_route();
         let api = Api::of([route], &open.state, &open.tasks);
         api.state.set_lifecycle(Lifecycle::Starting);
         let mut response = std::pin::pin!(api.router.clone().call(request(&api, "/member", Body::empty())));

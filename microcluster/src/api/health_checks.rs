@@ -8,7 +8,7 @@ use microcluster_client::internal::QueryString;
 
 use crate::api::Caller;
 use crate::api::action::Action;
-use crate::api::core_action::{Access, Chapter, EVERYWHERE, Route, core_action};
+use crate::api::core_action::{Chapter, EVERYWHERE, Route, RouteAccess, core_action};
 use crate::readiness::CheckOutcome;
 use crate::state::State;
 
@@ -21,7 +21,8 @@ pub(crate) fn routes_beside(routes: &[Route]) -> Vec<Route> {
     }
     let all = [core_action(Method::GET, "/livez", live_show), core_action(Method::GET, "/readyz", ready_check)];
     // Unlogged, because they also respond while the daemon stops, and are asked often.
-    let open = |action: Action| action.on(EVERYWHERE).callers(Access::Open).allowed_before_init().unlogged().reserved();
+    let open =
+        |action: Action| action.on(EVERYWHERE).callers(RouteAccess::Open).allowed_before_init().unlogged().reserved();
     Chapter::Daemon.routes(all.map(open)).into_iter().filter(|route| taken.at(&route.path).is_err()).collect()
 }
 

@@ -3,7 +3,7 @@
 use crate::error::Error;
 use crate::users::Credential;
 
-/// The users that may use a route, in addition to the callers that its [`Access`](super::route::Access) lets in.
+/// The users that may use a route, in addition to the callers that its [`RouteAccess`](super::route::RouteAccess) lets in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Users {
     None,
@@ -35,7 +35,7 @@ pub(crate) fn check(users: &Users, is_core: bool, credential: &Credential) -> Re
     match users {
         Users::None => Err(Error::forbidden(
             "only members of the cluster may do this, not users: use a member's control socket; an application admits \
-             users with `Access::User` or `Access::group`",
+             users with `RouteAccess::User` or `RouteAccess::group`",
         )),
         Users::All => Ok(()),
         Users::WithSql if user.is_admin() => Ok(()),
@@ -65,7 +65,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::api::route::Access;
+    use crate::api::route::RouteAccess;
     use crate::modules::route_table;
 
     /// A reviewer has to see which routes a group gets, so a change of the table must change this copy too.
@@ -73,7 +73,8 @@ mod tests {
     fn the_routes_of_viewers_and_approvers_equal_the_reviewed_copy() {
         let of = |group: &str| {
             let is_for = |users: &Users| matches!(users, Users::In(groups) if groups.iter().any(|name| name == group));
-            let routes = route_table().into_iter().filter(|route| route.access != Access::Open && is_for(&route.users));
+            let routes =
+                route_table().into_iter().filter(|route| route.access != RouteAccess::Open && is_for(&route.users));
             let text = |route: &crate::api::Route| Some(format!("{} {}", route.method.as_ref()?, route.path));
             routes.filter_map(|route| text(&route)).collect::<BTreeSet<_>>()
         };

@@ -121,7 +121,7 @@ impl fmt::Display for Peer {
 
 /// The callers that may use a route. Callers on the control socket may use every route that is served there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Access {
+pub(crate) enum RouteAccess {
     /// All clients.
     Open,
     /// Members of the cluster.
@@ -258,7 +258,7 @@ pub(crate) struct Route {
     pub method: Option<Method>,
     pub path: Cow<'static, str>,
     pub listeners: Cow<'static, [ListenerKind]>,
-    pub access: Access,
+    pub access: RouteAccess,
     /// The users that may use the route too.
     pub users: Users,
     /// Runs after the check of `access`.
@@ -308,7 +308,7 @@ impl Route {
 
     /// Whether the route admits only members, joiners and users.
     pub(super) fn is_guarded(&self) -> bool {
-        matches!(self.access, Access::Member | Access::Joiner)
+        matches!(self.access, RouteAccess::Member | RouteAccess::Joiner)
     }
 
     /// Whether the route treats all clients alike, like the health checks, or authenticates them by a token in the
@@ -319,7 +319,7 @@ impl Route {
 
     /// Whether this is the route of Raft's connections, the only one for joiners and not for users.
     pub(super) fn is_raft_transport(&self) -> bool {
-        self.access == Access::Joiner && self.users == Users::None
+        self.access == RouteAccess::Joiner && self.users == Users::None
     }
 
     /// Whether a member's access needs no confirmation against the member table. Members change the cluster and

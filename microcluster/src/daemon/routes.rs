@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use microcluster_client::{DaemonConfig, DaemonConfigUpdate, Empty, Name, ServerConfig, ServerReport, ServerStatus};
 
-use crate::api::core_action::{Access, Chapter, EVERYWHERE, Phase, Route, VIEWERS, get, patch, put};
+use crate::api::core_action::{Chapter, EVERYWHERE, Phase, Route, RouteAccess, VIEWERS, get, patch, put};
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Flags, StrictBody};
 use crate::db::Duty;
@@ -31,14 +31,14 @@ pub(crate) fn routes() -> Vec<Route> {
     Chapter::Daemon.routes([
         get("/", "List the API roots", roots_list)
             .on(EVERYWHERE)
-            .callers(Access::Open)
+            .callers(RouteAccess::Open)
             .allowed_before_init()
             .details("Returns the path prefix of each API."),
         get("/core/1.0", "Show the daemon's name, address and version", server_show)
             .without_quorum()
             .reserved()
             .on(EVERYWHERE)
-            .callers(Access::Open)
+            .callers(RouteAccess::Open)
             .allowed_before_init()
             .details("`ready` is true if the daemon is a cluster member and has started."),
         get("/core/1.0/ready", "Show whether the daemon is ready", ready_show)

@@ -22,7 +22,7 @@ use self::removal_forwarding::{MaybeBegun, follow_leader};
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
 use crate::api::core_action::{
-    APPROVERS, Access, CONTROL_BODY_MAX, Chapter, FILTER_ERRORS, Phase, Route, Success, TLS, VIEWERS, core_action,
+    APPROVERS, CONTROL_BODY_MAX, Chapter, FILTER_ERRORS, Phase, Route, RouteAccess, Success, TLS, VIEWERS, core_action,
     delete, get, patch, post, put,
 };
 use crate::api::envelope::{ApiResponse, EMPTY};
@@ -52,7 +52,7 @@ pub(crate) fn routes() -> Vec<Route> {
             .without_quorum()
             .reserved()
             .groups(&[VIEWERS, APPROVERS])
-            .callers(Access::Joiner)
+            .callers(RouteAccess::Joiner)
             .details(
                 "Includes each member's current `status`. The daemon probes all members concurrently, with a short \
                  timeout.",
@@ -135,16 +135,16 @@ pub(crate) fn routes() -> Vec<Route> {
             .fails(404, "There is no member of that name.")
             .fails(409, "The member is responding, or no member runs a newer version."),
         core_action(Method::POST, "/core/internal/cluster", joiner_admit)
-            .callers(Access::Token)
+            .callers(RouteAccess::Token)
             .leader_only()
             .body_limit(CONTROL_BODY_MAX),
         core_action(Method::POST, "/core/internal/cluster/{name}/confirm", joiner_confirm)
-            .callers(Access::Token)
+            .callers(RouteAccess::Token)
             .leader_only()
             .body_limit(CONTROL_BODY_MAX)
             .on(TLS),
         core_action(Method::POST, "/core/internal/cluster/{name}/drop", joiner_drop)
-            .callers(Access::Token)
+            .callers(RouteAccess::Token)
             .leader_only()
             .body_limit(CONTROL_BODY_MAX)
             .on(TLS),

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use microcluster_client::InitConfig;
 
 use super::built_in;
-use crate::api::CoreAccess;
+use crate::api::RouteAccess;
 use crate::application::Application;
 use crate::config::Settings;
 use crate::module::{Module, Start, SystemTask};
@@ -122,7 +122,7 @@ fn each_route_is_below_core_and_needs_a_credential() {
         assert!(!system.routes.is_empty());
         for route in system.routes.iter().flat_map(|routes| routes()) {
             assert!(route.is_core() && route.path.starts_with("/core/"), "{}", route.path);
-            if !matches!(route.access, CoreAccess::Member | CoreAccess::Socket) {
+            if !matches!(route.access, RouteAccess::Member | RouteAccess::Socket) {
                 open.insert(route.path.into_owned());
             }
         }

@@ -19,7 +19,7 @@ use crate::api::auth::user_authentication::issued_token;
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
 use crate::api::core_action::{
-    Access, CONTROL_BODY_MAX, Chapter, Phase, Route, Success, TLS, core_action, delete, get, post, put,
+    CONTROL_BODY_MAX, Chapter, Phase, Route, RouteAccess, Success, TLS, core_action, delete, get, post, put,
 };
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, Flags, PathName, StrictBody};
@@ -53,7 +53,7 @@ pub(crate) fn routes() -> Vec<Route> {
             .fails(400, "A token is to be renewable.")
             .fails(409, "The user exists with different groups, or there are too many users or credentials."),
         post("/core/1.0/users/accept", "Accept an invitation", invitation_accept)
-            .callers(Access::Token)
+            .callers(RouteAccess::Token)
             .body_limit(CONTROL_BODY_MAX)
             .details(
                 "The connection's client certificate becomes a credential of the user. The same client can safely \

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use http::{HeaderMap, Method, Uri};
 use microcluster_client::{Name, NameError};
 
-use crate::api::{AcceptedClient, AccessCheck, Caller, ClientCertificates, CoreAccess, Head, Users, application_key};
+use crate::api::{AcceptedClient, AccessCheck, Caller, ClientCertificates, Head, RouteAccess, Users, application_key};
 use crate::error::Error;
 use crate::state::State;
 
@@ -201,13 +201,13 @@ impl Access {
         }
     }
 
-    pub(crate) fn into_parts(self) -> (CoreAccess, Users, Option<AccessCheck>) {
+    pub(crate) fn into_parts(self) -> (RouteAccess, Users, Option<AccessCheck>) {
         match self {
-            Access::Member => (CoreAccess::Member, Users::None, None),
-            Access::Open => (CoreAccess::Open, Users::None, None),
-            Access::User => (CoreAccess::Member, Users::All, None),
-            Access::Group(Group(name)) => (CoreAccess::Member, Users::In(vec![name]), None),
-            Access::Check(Check(check)) => (CoreAccess::Open, Users::None, Some(check)),
+            Access::Member => (RouteAccess::Member, Users::None, None),
+            Access::Open => (RouteAccess::Open, Users::None, None),
+            Access::User => (RouteAccess::Member, Users::All, None),
+            Access::Group(Group(name)) => (RouteAccess::Member, Users::In(vec![name]), None),
+            Access::Check(Check(check)) => (RouteAccess::Open, Users::None, Some(check)),
         }
     }
 }

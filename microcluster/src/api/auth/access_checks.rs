@@ -10,7 +10,7 @@ use crate::api::context::RequestContext;
 use crate::api::lifecycle_checks::{check_phase, wait_for_start};
 use crate::api::rbac;
 use crate::api::rbac::Users;
-use crate::api::route::{Access, Head, ListenerKind, Phase, Route};
+use crate::api::route::{Head, ListenerKind, Phase, Route, RouteAccess};
 use crate::error::Error;
 
 /// Checks what can be checked before the body is read. Returns the application's check, if the route has one.
@@ -36,9 +36,9 @@ async fn check_access(route: &Route, context: &RequestContext, headers: &HeaderM
         return Ok(());
     }
     match route.access {
-        Access::Open | Access::Token => Ok(()),
-        Access::Socket => Err(Error::forbidden("only users of the control socket may do this; send no token")),
-        Access::Member | Access::Joiner => {
+        RouteAccess::Open | RouteAccess::Token => Ok(()),
+        RouteAccess::Socket => Err(Error::forbidden("only users of the control socket may do this; send no token")),
+        RouteAccess::Member | RouteAccess::Joiner => {
             if let Some(user) = &context.user {
                 if route.users == Users::WithSql && !user.user.is_admin() {
                     return Box::pin(sql_access::granted(&context.state, &user.user)).await.map(drop);

@@ -9,7 +9,7 @@ use super::user_authentication;
 use crate::api::caller::{Caller, PASSED_ON};
 use crate::api::context::RequestContext;
 use crate::api::rare_headers;
-use crate::api::route::{Access, Route};
+use crate::api::route::{Route, RouteAccess};
 use crate::db::AsInternal;
 use crate::error::Error;
 use crate::membership::local::Peers;
@@ -38,7 +38,7 @@ pub(crate) fn forwarded_caller(context: &RequestContext, headers: &mut HeaderMap
 /// Admits a member, and a joiner if the route allows it.
 pub(crate) fn check_member(route: &Route, context: &RequestContext, headers: &HeaderMap) -> Result<(), Error> {
     match (&context.member, context.connection.certificate) {
-        (Some((_, trusted_as)), _) if *trusted_as == TrustedAs::Member || route.access == Access::Joiner => Ok(()),
+        (Some((_, trusted_as)), _) if *trusted_as == TrustedAs::Member || route.access == RouteAccess::Joiner => Ok(()),
         (Some(_), _) => {
             Err(Error::forbidden("only members of the cluster may do this: your join is not confirmed yet"))
         }

@@ -11,7 +11,7 @@ use crate::User;
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
 use crate::api::request_scope::RequestScope;
-use crate::api::route::{Access, Capacity, Connection, ListenerKind, Route};
+use crate::api::route::{Capacity, Connection, ListenerKind, Route, RouteAccess};
 use crate::api::slots::Admission;
 use crate::error::Error;
 use crate::state::State;
@@ -85,7 +85,7 @@ pub(crate) fn request_slot(context: &RequestContext, client: ClientKey) -> Resul
 /// and the control socket may, so that users cannot keep that runtime busy.
 pub(crate) fn is_reserved(route: &Route, state: &State, connection: &Connection) -> bool {
     route.capacity == Capacity::Reserved
-        && (route.access == Access::Open
+        && (route.access == RouteAccess::Open
             || connection.listener == ListenerKind::Unix
             || connection.certificate.is_some_and(|certificate| is_member(state, &certificate)))
 }

@@ -19,7 +19,7 @@ use super::backlog::Backlog;
 use super::body_limits::rewrapped;
 use crate::api::context::{BodyMeter, RequestContext};
 use crate::api::request_scope::RequestScope;
-use crate::api::route::{Access, Capacity, Route};
+use crate::api::route::{Capacity, Route, RouteAccess};
 use crate::error::Error;
 use crate::support::fair_share::ClientKey;
 use crate::support::memory_budget::{Bound, JsonScan, Peak, RequestMemory};
@@ -76,7 +76,7 @@ impl Metered {
         client: Option<ClientKey>,
         request: &mut Request,
     ) -> Result<Option<Metered>, Error> {
-        if !(route.capacity == Capacity::Shared || context.user.is_some() || route.access == Access::Open) {
+        if !(route.capacity == Capacity::Shared || context.user.is_some() || route.access == RouteAccess::Open) {
             return Ok(None);
         }
         let client = Some(client.unwrap_or_else(|| client_key(context)));

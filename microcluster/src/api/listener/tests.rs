@@ -16,7 +16,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::{Limits, Listener, bind};
-use crate::api::{Api, ByteStream, CoreAccess, Handler, ListenerKind, Owner, Phase, Route, erase};
+use crate::api::{Api, ByteStream, Handler, ListenerKind, Owner, Phase, Route, RouteAccess, erase};
 use crate::certificates::tls::{CertificateCell, Generate, KeyPair, server_config};
 use crate::modules::route_table;
 use crate::state::State;
@@ -408,7 +408,7 @@ async fn mounted(server: &Server, limits: Limits, handler: Handler) -> ([Listene
         owner: Owner::Application,
         method: None,
         path: "/".into(),
-        access: CoreAccess::Open,
+        access: RouteAccess::Open,
         phase: Phase::Always,
         body: crate::api::BodyRules { may_be_collected: true, ..Default::default() },
         handler,

@@ -9,7 +9,7 @@ use super::axum_types::BINARY;
 use super::schemas::Schemas;
 use crate::api::rbac::Users;
 use crate::api::route::openapi_operation::{OpenApiOperation, Success, Type};
-use crate::api::route::{Access, ListenerKind, Phase, Route, Tracking};
+use crate::api::route::{ListenerKind, Phase, Route, RouteAccess, Tracking};
 
 /// Builds the OpenAPI object of an operation.
 pub(super) fn describe(route: &Route, operation: &OpenApiOperation, id: &str, schemas: &mut Schemas) -> Value {
@@ -279,17 +279,17 @@ fn over(route: &Route) -> String {
 }
 
 /// Whether a client over TLS needs a trusted certificate.
-fn needs_certificate(access: Access) -> bool {
-    matches!(access, Access::Member | Access::Joiner)
+fn needs_certificate(access: RouteAccess) -> bool {
+    matches!(access, RouteAccess::Member | RouteAccess::Joiner)
 }
 
 fn callers(route: &Route) -> String {
     let callers = match route.access {
-        Access::Open => "For all clients.",
-        Access::Member => "For members.",
-        Access::Joiner => "For members and admitted joining daemons.",
-        Access::Token => "For clients with a token.",
-        Access::Socket => "For users of the control socket.",
+        RouteAccess::Open => "For all clients.",
+        RouteAccess::Member => "For members.",
+        RouteAccess::Joiner => "For members and admitted joining daemons.",
+        RouteAccess::Token => "For clients with a token.",
+        RouteAccess::Socket => "For users of the control socket.",
     };
     match &route.users {
         Users::In(groups) if needs_certificate(route.access) => format!("{callers} Groups: {}.", groups.join(", ")),

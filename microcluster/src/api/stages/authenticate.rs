@@ -18,7 +18,7 @@ use crate::api::connection_user::Acceptance;
 use crate::api::context::RequestContext;
 use crate::api::forwarding::origin;
 use crate::api::lifecycle_checks::wait_for_start;
-use crate::api::route::{Access, Head, Phase, Route};
+use crate::api::route::{Head, Phase, Route, RouteAccess};
 use crate::db::AsInternal;
 use crate::error::Error;
 use crate::membership::trust_store::TrustedAs;
@@ -88,7 +88,7 @@ impl Client<'_> {
         if let Ok(node) = self.context.state.joined_node() {
             match self.note_member(&node) {
                 Some(TrustedAs::Member) => return true,
-                Some(TrustedAs::Joiner) if self.route.access == Access::Joiner => return !self.is_forwarding,
+                Some(TrustedAs::Joiner) if self.route.access == RouteAccess::Joiner => return !self.is_forwarding,
                 None if !needs_more && note_user(self.context, self.shown.find_cached(&node)) => return true,
                 Some(TrustedAs::Joiner) | None => {}
             }
@@ -162,7 +162,7 @@ impl Client<'_> {
         let trusted_as = self.note_member(node);
         let Some(certificate) = self.context.connection.certificate else { return Ok(false) };
         let is_user = || node.users.cache.find(CredentialKind::Certificate, &certificate, node.now()).is_some();
-        let needs_member = self.route.access != Access::Joiner && !self.route.ignores_callers();
+        let needs_member = self.route.access != RouteAccess::Joiner && !self.route.ignores_callers();
         match trusted_as {
             Some(TrustedAs::Member) => {}
             _ if self.is_forwarding && !is_user() => node.trust_refresher.confirm(&certificate, MEMBER_TIMEOUT).await?,

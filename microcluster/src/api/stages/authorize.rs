@@ -17,7 +17,7 @@ use crate::api::cors::is_preflight;
 use crate::api::disconnect::Disconnect;
 use crate::api::limits::admission_control::on_connection;
 use crate::api::rare_headers;
-use crate::api::route::{Access, Head, OnDisconnect, Visibility};
+use crate::api::route::{Head, OnDisconnect, RouteAccess, Visibility};
 use crate::error::Error;
 use crate::retries::owner::AcceptedName;
 
@@ -73,7 +73,7 @@ pub(super) async fn authorize(
     }
     context.revocation = Some(revocation.clone());
     let is_mutating = !request.method().is_safe();
-    if route.access == Access::Socket && is_mutating && route.visibility != Visibility::Hidden {
+    if route.access == RouteAccess::Socket && is_mutating && route.visibility != Visibility::Hidden {
         // The span names the user and the process.
         tracing::info!("received a control socket request to change the daemon or its cluster");
     }

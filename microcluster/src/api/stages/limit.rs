@@ -17,7 +17,7 @@ use crate::api::limits::admission_control::{client_key, request_slot};
 use crate::api::limits::body_limits;
 use crate::api::limits::memory_metering::Metered;
 use crate::api::request_scope::{Grant, RequestScope};
-use crate::api::route::{Access, Capacity};
+use crate::api::route::{Capacity, RouteAccess};
 use crate::api::slots::RequestSlot;
 use crate::db::Requester;
 use crate::error::Error;
@@ -31,7 +31,7 @@ pub(super) struct Allotment {
 pub(super) async fn limit(exchange: &mut Exchange<'_>, access: &Authorized) -> Result<(Call, Allotment), Error> {
     limit_body(exchange, access)?;
     let slot = match exchange.route.access {
-        Access::Token => RequestSlot::Token(Box::pin(token_slot(exchange)).await?),
+        RouteAccess::Token => RequestSlot::Token(Box::pin(token_slot(exchange)).await?),
         _ if exchange.route.capacity == Capacity::Shared => {
             RequestSlot::Share(request_slot(exchange.context, client_key(exchange.context))?)
         }

@@ -95,7 +95,7 @@ pub(super) struct RunningRemovals {
 struct RemovalGuard<'a>(&'a RunningRemovals, JoinId);
 
 /// One removal of one member.
-struct Attempt<'a> {
+struct RemovalAttempt<'a> {
     membership: &'a MembershipChanges,
     name: &'a Name,
     join: JoinId,
@@ -156,7 +156,7 @@ impl MembershipChanges {
 
     async fn carry_out(&self, row: &MemberRow, request: Option<Reservation>) -> Result<Vec<String>, RemoveError> {
         let _running = self.removals.begin(row.join).await;
-        let mut attempt = Attempt {
+        let mut attempt = RemovalAttempt {
             membership: self,
             name: &row.identity.name,
             join: row.join,
@@ -216,7 +216,7 @@ impl MembershipChanges {
     }
 }
 
-impl Attempt<'_> {
+impl RemovalAttempt<'_> {
     async fn run(&mut self) -> Result<Commit, RemoveError> {
         let Some((row, reservation)) = self.reserve().await? else { return Ok(Commit::Done(None)) };
         if row.role != RowRole::Leaving {

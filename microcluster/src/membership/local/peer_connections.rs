@@ -237,7 +237,7 @@ impl Peers {
     async fn open_for_raft(self, member: Option<Name>, recorded: String) -> io::Result<PeerStream> {
         let recorded: Address = recorded.parse().map_err(|e| invalid(&e))?;
         let address = member.as_ref().map_or(recorded, |member| self.locations.address(member, recorded));
-        let mut attempt = Attempt { locations: &self.locations, missing: member };
+        let mut attempt = ConnectionAttempt { locations: &self.locations, missing: member };
         let opened = async {
             let tls = self.dial(None, address, "http/1.1").await?;
             match self.member_behind(&tls) {
@@ -264,12 +264,12 @@ impl PeerConnector for Peers {
 }
 
 /// Starts a search for a member unless the connection reaches it. It is a guard, because Raft cancels slow attempts.
-struct Attempt<'a> {
+struct ConnectionAttempt<'a> {
     locations: &'a Locations,
     missing: Option<Name>,
 }
 
-impl Drop for Attempt<'_> {
+impl Drop for ConnectionAttempt<'_> {
     fn drop(&mut self) {
         if let Some(member) = &self.missing {
             self.locations.suspect(member, None);

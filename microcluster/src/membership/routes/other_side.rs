@@ -5,7 +5,7 @@ use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, Method};
 
 use crate::api::context::RequestContext;
-use crate::api::core_action::{Access, Chapter, Phase, Route, TLS, core_action};
+use crate::api::core_action::{Chapter, Phase, Route, RouteAccess, TLS, core_action};
 use crate::api::envelope::ApiResponse;
 use crate::error::{Error, Result};
 use crate::membership::observation::liveness::Introduction;
@@ -18,7 +18,7 @@ pub(crate) fn routes() -> Vec<Route> {
         core_action(Method::GET, "/core/internal/membership", side_show)
             .phase(Phase::Converting)
             .on(TLS)
-            .callers(Access::Open),
+            .callers(RouteAccess::Open),
     ])
 }
 

@@ -8,7 +8,7 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 
 use crate::api::context::RequestContext;
-use crate::api::core_action::{Access, Chapter, Phase, Route, core_action};
+use crate::api::core_action::{Chapter, Phase, Route, RouteAccess, core_action};
 use crate::db::{AsInternal, PROTOCOL};
 use crate::error::{Error, Result};
 use crate::node::Node;
@@ -17,7 +17,7 @@ use crate::state::State;
 pub(crate) fn routes() -> Vec<Route> {
     Chapter::Internal.routes([
         core_action(Method::POST, "/core/internal/database", transport_open)
-            .callers(Access::Joiner)
+            .callers(RouteAccess::Joiner)
             .phase(Phase::Joining)
             .reserved()
             .attached(),

@@ -43,7 +43,7 @@ use crate::tasks::{TaskLost, blocking};
 use credentials::{Replaced, Rows, replace_rows};
 use numbers::{Clients, Numbers};
 use request_records::{Origin, RecordTransfer};
-use revived_access::Access;
+use revived_access::AccessRows;
 use schema_compatibility::{check_recorded_version, level_of_tables, schema_versions};
 use topology::Topology;
 
@@ -59,7 +59,7 @@ const USER_ACCESS: &[&str] = &[
     "SELECT 'SQL permissions of group ' || group_name, permissions FROM core_cluster_sql_grants ORDER BY 1",
 ];
 /// A file next to the replaced state, with the credential tables that the last restore has dropped, one per line, and
-/// the [digests](Access::digests) of the access that it has removed.
+/// the [digests](AccessRows::digests) of the access that it has removed.
 const DROPPED_CREDENTIALS: &str = state_files::REPLACED_CREDENTIALS;
 /// The most entries in each list of a report.
 const REPORTED_MAX: usize = 10_000;
@@ -226,10 +226,10 @@ pub(super) fn prepare(
     file: &Path,
     with_users: bool,
     save: &mut dyn FnMut(&Connection) -> rusqlite::Result<()>,
-) -> Result<(PreparedFile, Access), ApplicationFileError> {
+) -> Result<(PreparedFile, AccessRows), ApplicationFileError> {
     let (kept, queries) = if with_users { (USERS, USER_ACCESS) } else { (&[][..], &[][..]) };
     // The preparation drops these tables, and has the better error message for a corrupt file.
-    let users = Access::read(&Connection::open(file)?, queries);
+    let users = AccessRows::read(&Connection::open(file)?, queries);
     Ok((keep_application_tables_after(file, kept, schema::INTERNAL, save)?, users?))
 }
 
@@ -438,7 +438,7 @@ async fn keep_credentials(
     file: PathBuf,
     file_level: &Level,
     takeover: Takeover,
-) -> Result<(Replaced, Access, Access), RestoreError> {
+) -> Result<(Replaced, AccessRows, AccessRows), RestoreError> {
     let credentials = Arc::clone(&restores.credentials);
     let mut tables = credentials.tables.clone();
     match takeover {
@@ -451,15 +451,15 @@ async fn keep_credentials(
     }
     let queries = credentials.access_queries.clone();
     let read = node.system_db.read(Consistency::Linearizable, move |db| {
-        let mut access = Access::read(db, USER_ACCESS)?;
-        access.append(Access::read(db, &queries)?);
+        let mut access = AccessRows::read(db, USER_ACCESS)?;
+        access.append(AccessRows::read(db, &queries)?);
         Ok((tables.iter().map(|table| Rows::of_cluster(db, table)).collect::<Result<Vec<_>, _>>()?, access))
     });
     let (rows, current) = read.await?;
     let file_level = file_level.clone();
     let replace = move || -> Result<_, ApplicationFileError> {
         let replaced = replace_rows(&file, &rows, &file_level)?;
-        Ok((replaced, Access::read(&Connection::open(&file)?, &credentials.access_queries)?))
+        Ok((replaced, AccessRows::read(&Connection::open(&file)?, &credentials.access_queries)?))
     };
     let (replaced, granted) = blocking("credentials", replace).await??;
     Ok((replaced, granted, current))

@@ -34,7 +34,7 @@ pub(crate) struct RunRequest {
 
 /// The member that has called [`State::wait_for_job`].
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Caller {
+enum Waiter {
     ThisMember,
     OtherMember,
 }
@@ -81,10 +81,10 @@ impl State {
 
 /// Waits for the run on this member, on behalf of another one.
 pub(crate) async fn wait_for_local_run(state: &State, request: &RunRequest) -> Result<RunOutcome> {
-    wait_for_run(state, request, Caller::OtherMember).await
+    wait_for_run(state, request, Waiter::OtherMember).await
 }
 
-async fn wait_for_run(state: &State, request: &RunRequest, caller: Caller) -> Result<RunOutcome> {
+async fn wait_for_run(state: &State, request: &RunRequest, waiter: Waiter) -> Result<RunOutcome> {
     let node = state.node()?;
     let jobs = &state.components().member_jobs.all;
     let Some(job) = jobs.iter().find(|job| *job.job.name == request.job && job.job.kind != JobKind::MemberTask) else {
@@ -94,7 +94,7 @@ async fn wait_for_run(state: &State, request: &RunRequest, caller: Caller) -> Re
     let run = async {
         let applied = node.app_db.applied_index_watch().wait_for(|applied| *applied >= request.index).await.map(drop);
         applied.map_err(|_| crate::db::Error::ShuttingDown)?;
-        run_in_phase(&node, job, request.index, caller).await
+        run_in_phase(&node, job, request.index, waiter).await
     };
     let unavailable = || Error::unavailable("the member is joining, restarting or stopping");
     if !state.is_member() {
@@ -112,11 +112,11 @@ async fn wait_for_run(state: &State, request: &RunRequest, caller: Caller) -> Re
 }
 
 /// Waits for a run that covers `index`, unless a removal holds the job.
-async fn run_in_phase(node: &Node, job: &MemberJob, index: u64, caller: Caller) -> Result<RunOutcome> {
+async fn run_in_phase(node: &Node, job: &MemberJob, index: u64, waiter: Waiter) -> Result<RunOutcome> {
     loop {
         let mut changes = node.phase.changes();
         let phase = node.phase.get();
-        let is_in_pre_remove = phase == Phase::PreRemove && caller == Caller::ThisMember;
+        let is_in_pre_remove = phase == Phase::PreRemove && waiter == Waiter::ThisMember;
         if phase <= *job.job.kind.phases().end() || is_in_pre_remove {
             tokio::select! {
                 outcome = job.run_covering(index, is_in_pre_remove) => return Ok(outcome),
@@ -175,7 +175,7 @@ async fn full_members(node: &Node) -> Result<Vec<MemberRow>> {
 
 async fn wait_for_member(state: &State, node: &Node, member: &MemberRow, request: &RunRequest) -> Result<()> {
     let outcome = match member.id == node.id {
-        true => wait_for_run(state, request, Caller::ThisMember).await?,
+        true => wait_for_run(state, request, Waiter::ThisMember).await?,
         false => wait_for_remote_run(node, member, request).await?,
     };
     let Some(cause) = outcome.error else { return Ok(()) };

@@ -2,13 +2,13 @@
 
 use microcluster_client::Issuer;
 
-use crate::api::core_action::{Access, Chapter, Route, get};
+use crate::api::core_action::{Chapter, Route, RouteAccess, get};
 use crate::api::envelope::ApiResponse;
 use crate::state::State;
 
 pub(crate) fn routes() -> Vec<Route> {
     Chapter::Users.routes([get("/core/1.0/issuers", "List the OpenID Connect (OIDC) issuers", issuers_list)
-        .callers(Access::Open)
+        .callers(RouteAccess::Open)
         .allowed_before_init()
         .details("Returns the settings that a client needs to obtain a token that this member accepts.")])
 }

@@ -3,7 +3,7 @@
 use axum::Extension;
 
 use crate::api::context::RequestContext;
-use crate::api::core_action::{Access, Chapter, Route, get};
+use crate::api::core_action::{Chapter, Route, RouteAccess, get};
 use crate::api::envelope::ApiResponse;
 use crate::api::rbac;
 use crate::api::rbac::Users;
@@ -23,8 +23,10 @@ async fn routes_list(Extension(context): Extension<RequestContext>) -> Result<Ap
     let is_permitted = |route: &Route| match (route.access, &context.user) {
         _ if !route.listeners.contains(&context.connection.listener) => false,
         _ if route.users == Users::WithSql => has_sql,
-        (Access::Member | Access::Joiner, Some(user)) => rbac::check(&route.users, route.is_core(), user).is_ok(),
-        (Access::Socket, Some(_)) => false,
+        (RouteAccess::Member | RouteAccess::Joiner, Some(user)) => {
+            rbac::check(&route.users, route.is_core(), user).is_ok()
+        }
+        (RouteAccess::Socket, Some(_)) => false,
         // Any other caller of this route is a member, or uses the control socket.
         _ => true,
     };

@@ -10,11 +10,11 @@ const NAMED_MAX: usize = 50;
 
 /// Rows of access queries: a description, and a value that changes with the access.
 #[derive(Debug, Default)]
-pub(in crate::modules::backup) struct Access(Vec<(String, String)>);
+pub(in crate::modules::backup) struct AccessRows(Vec<(String, String)>);
 
-impl Access {
+impl AccessRows {
     /// Runs the queries. A query whose tables do not exist in this database has no rows.
-    pub fn read(db: &Connection, queries: &[impl AsRef<str>]) -> rusqlite::Result<Access> {
+    pub fn read(db: &Connection, queries: &[impl AsRef<str>]) -> rusqlite::Result<AccessRows> {
         let is_invalid = |error: &rusqlite::Error| {
             matches!(error, rusqlite::Error::SqlInputError { .. })
                 || error.sqlite_error_code() == Some(rusqlite::ErrorCode::Unknown)
@@ -33,17 +33,17 @@ impl Access {
                 Err(_) => access.push((format!("whatever `{sql}` finds after the missing migrations"), String::new())),
             }
         }
-        Ok(Access(access))
+        Ok(AccessRows(access))
     }
 
-    pub fn append(&mut self, other: Access) {
+    pub fn append(&mut self, other: AccessRows) {
         self.0.extend(other.0);
     }
 
     /// The rows that `other` does not have.
-    pub fn beyond(&self, other: &Access) -> Access {
+    pub fn beyond(&self, other: &AccessRows) -> AccessRows {
         let other: BTreeSet<_> = other.0.iter().collect();
-        Access(self.0.iter().filter(|row| !other.contains(row)).cloned().collect())
+        AccessRows(self.0.iter().filter(|row| !other.contains(row)).cloned().collect())
     }
 
     pub fn descriptions(&self) -> Vec<String> {
@@ -52,7 +52,7 @@ impl Access {
         descriptions
     }
 
-    /// A line for each row, for [`Access::reject_except`]. The values may be secret.
+    /// A line for each row, for [`AccessRows::reject_except`]. The values may be secret.
     pub fn digests(&self) -> Vec<String> {
         self.0.iter().map(digest).collect()
     }
@@ -61,7 +61,7 @@ impl Access {
     pub fn reject_except(&self, digests: &str) -> Result<(), String> {
         let known: BTreeSet<&str> = digests.lines().collect();
         let others = self.0.iter().filter(|row| !known.contains(digest(row).as_str()));
-        let mut named = Access(others.cloned().collect()).descriptions();
+        let mut named = AccessRows(others.cloned().collect()).descriptions();
         if named.len() > NAMED_MAX {
             let omitted = named.split_off(NAMED_MAX).len();
             named.push(format!("and {omitted} more"));
@@ -89,7 +89,7 @@ mod tests {
     #[test]
     fn a_table_that_the_query_cannot_read_counts_as_access_and_a_missing_one_does_not() {
         let db = Connection::open_in_memory().unwrap();
-        let read = || Access::read(&db, &["SELECT user, role FROM roles"]).unwrap().reject_except("");
+        let read = || AccessRows::read(&db, &["SELECT user, role FROM roles"]).unwrap().reject_except("");
         read().unwrap();
         db.execute_batch("CREATE TABLE roles (user, former_name)").unwrap();
         assert!(read().unwrap_err().to_string().contains("FROM roles"));

@@ -6,7 +6,8 @@ use microcluster_client::{Approval, Empty, Fingerprint, RegistrationRecord};
 
 use crate::api::caller::Caller;
 use crate::api::core_action::{
-    APPROVERS, Access, CONTROL_BODY_MAX, Chapter, FILTER_ERRORS, Route, TLS, VIEWERS, core_action, delete, get, post,
+    APPROVERS, CONTROL_BODY_MAX, Chapter, FILTER_ERRORS, Route, RouteAccess, TLS, VIEWERS, core_action, delete, get,
+    post,
 };
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, Flags, StrictBody};
@@ -38,7 +39,7 @@ pub(crate) fn routes() -> Vec<Route> {
             .fails(409, "The machine is already a member."),
         // Only the leader records the machines' polls.
         core_action(Method::POST, "/core/internal/registrations", machine_register)
-            .callers(Access::Token)
+            .callers(RouteAccess::Token)
             .leader_only()
             .body_limit(CONTROL_BODY_MAX)
             .on(TLS)
