@@ -3,7 +3,7 @@
 use crate::error::Error;
 use crate::users::Credential;
 
-/// The users that may use a route, in addition to the callers that its [`RouteAccess`](super::route::RouteAccess) lets in.
+/// The users that may use a route, in addition to the callers that its `RouteAccess` lets in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Users {
     None,

@@ -1,4 +1,4 @@
-//! The leader's side of a join, and the data that it shares with the joiner. `daemon/join/resume_or_undo.rs` describes
+//! The leader's side of a join, and the data that it shares with the joiner. `joiner/resume_or_undo.rs` describes
 //! the steps of the protocol.
 
 pub mod admission;

@@ -1,5 +1,5 @@
 //! Compares all replicas, and stores the result. A member that finds itself wrong there records its divergence, and
-//! then asks for its rebuild (`daemon/rebuild/permit.rs`).
+//! then asks for its rebuild (`rebuild/permit.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -9,7 +9,7 @@ use super::now_ms;
 
 /// The time that new log entries get, and by which things expire.
 ///
-/// The members compare their clocks from time to time (`cluster/observation/liveness/clock_skew.rs`). In between, this
+/// The members compare their clocks from time to time (`observation/liveness/clock_skew.rs`). In between, this
 /// clock advances with the time since the boot, which no operator and no time service sets.
 #[derive(Debug)]
 pub struct ClusterClock {

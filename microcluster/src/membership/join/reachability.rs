@@ -2,7 +2,7 @@
 //!
 //! The leader pushes the log to a joiner, so an unreachable joiner could never become a member. While
 //! the joiner presents its token, it listens on its address and serves its certificate there
-//! (`daemon/join/handshake_responder.rs`).
+//! (`joiner/handshake_responder.rs`).
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;

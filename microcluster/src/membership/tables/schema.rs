@@ -342,7 +342,7 @@ END;
 /// [`Level::SECURE_RANDOM`](crate::db::Level::SECURE_RANDOM). It must change the schema, like [`SAVEPOINTS`].
 ///
 /// `join_id` identifies a member from its join to its departure; NULL stands for `id`. `core_cluster_departures` has
-/// the newest removals. Reservations from before this level are not continued: see `membership/removal.rs`.
+/// the newest removals. Reservations from before this level are not continued: see `changes/removal.rs`.
 const JOIN_IDS: &str = "
 ALTER TABLE core_cluster_members ADD COLUMN join_id INTEGER;
 CREATE TABLE core_cluster_departures (
