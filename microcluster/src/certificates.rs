@@ -30,7 +30,7 @@ use tokio::sync::Notify;
 pub(crate) use self::built_in_ca::put_first;
 pub(crate) use self::cluster_rotation::cluster_pair;
 pub(crate) use self::install::install_certificates;
-pub(crate) use self::member_rotation::{RenewalError, SERVER, rotate_member_certificate};
+pub(crate) use self::member_rotation::{SERVER, rotate_member_certificate};
 use crate::certificates::tls::{
     BuiltInCa, CaSettings, Certificate, CertificateCell, FormerPairs, KeyPair, KeyPairError, SharedPair, install,
     limiting_ca, load,

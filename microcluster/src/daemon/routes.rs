@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use microcluster_client::{DaemonConfig, DaemonConfigUpdate, Empty, Name, ServerConfig, ServerReport, ServerStatus};
 
-use crate::api::core_action::{Chapter, EVERYWHERE, Phase, Route, RouteAccess, VIEWERS, get, patch, put};
+use crate::api::core_action::{Chapter, EVERYWHERE, Route, RouteAccess, VIEWERS, get, patch, put};
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Flags, StrictBody};
 use crate::db::Duty;

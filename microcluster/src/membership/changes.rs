@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 use microcluster_client::Address;
 use parking_lot::Mutex;
 
-pub(crate) use self::address_change::{DUPLICATE, Move, Moved, already_running};
+pub(crate) use self::address_change::{Move, Moved, already_running};
 pub(crate) use self::announce::{Announcer, announce_address};
 pub(crate) use self::candidacy::Candidacy;
 pub(crate) use self::reconcile::reconcile_membership;

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use microcluster_client::{Name, RepairProgress};
 
-use crate::db::{self, AsInternal, Comparison, NodeId, Verdict};
+use crate::db::{AsInternal, Comparison, NodeId, Verdict};
 use crate::error::Error;
 use crate::membership::changes::MembershipChanges;
 use crate::membership::local::LocalMember;

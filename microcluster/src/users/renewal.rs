@@ -9,7 +9,7 @@ use rusqlite::Connection;
 use super::table::{self, CredentialRow};
 use super::token_hashing::hash;
 use super::{Credential, Users, not_renewable};
-use crate::db::{self, AsInternal, Consistency, Transaction};
+use crate::db::{AsInternal, Consistency, Transaction};
 use crate::error::Error;
 use crate::membership::join::token_encoding;
 use crate::membership::tables::columns::parsed;

@@ -1,6 +1,5 @@
 //! Key pairs in an operator's files, which a server presents to the clients that ask for their names (SNI).
 
-use std::io;
 use std::path::{Path, PathBuf};
 
 use microcluster_client::{Secret, pem};

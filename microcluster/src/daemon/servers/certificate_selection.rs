@@ -13,7 +13,6 @@ use rustls::sign::CertifiedKey;
 use super::OpenServerError;
 use crate::api::extension::Additional;
 use crate::certificates::tls::{self, KeyPair, PairFiles, SniPair};
-use crate::error::Chain;
 use crate::state::State;
 use crate::tasks::blocking;
 

@@ -9,10 +9,10 @@ use crate::api::core_action::{CONTROL_BODY_MAX, Chapter, Phase, Route, TLS, core
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, PathName};
 use crate::error::{Error, Result};
-use crate::membership::changes::{DUPLICATE, Move, Moved};
+use crate::membership::changes::{Move, Moved};
 use crate::membership::local::dns::Advertised;
 use crate::node::Node;
-use crate::state::{InitError, Lifecycle, OnRejection, State};
+use crate::state::{Lifecycle, OnRejection, State};
 use crate::tasks::blocking;
 
 pub(crate) fn routes() -> Vec<Route> {

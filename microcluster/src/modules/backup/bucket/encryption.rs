@@ -12,7 +12,7 @@
 //! The objects of version 0.1.2 have no name, and another key ID.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::Read;
 use std::path::Path;
 use std::{fmt, mem};
 
