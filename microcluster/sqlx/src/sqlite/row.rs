@@ -1,7 +1,9 @@
 //! Rows and their columns.
 
+use std::collections::HashMap;
 use std::fmt;
-use std::sync::Arc;
+use std::ops::Deref;
+use std::sync::{Arc, OnceLock};
 
 use microcluster::db::{self, Value};
 use sqlx_core::Error;
@@ -11,9 +13,12 @@ use sqlx_core::row::Row;
 use super::type_info::DataType;
 use super::{Sqlite, SqliteTypeInfo, SqliteValueRef};
 
+/// Up to this many columns, comparing all names is faster than hashing one.
+const SEARCHED_MAX: usize = 32;
+
 /// A row of a result.
 pub struct SqliteRow {
-    pub(super) columns: Arc<[SqliteColumn]>,
+    pub(super) columns: Arc<Columns>,
     pub(super) values: Vec<Value>,
 }
 
@@ -26,18 +31,38 @@ pub struct SqliteColumn {
     type_info: SqliteTypeInfo,
 }
 
-impl SqliteColumn {
-    pub(super) fn list(columns: Vec<db::Column>) -> Arc<[SqliteColumn]> {
+/// The columns that all rows of a result share.
+#[derive(Debug, Default)]
+pub(super) struct Columns {
+    list: Vec<SqliteColumn>,
+    positions: OnceLock<HashMap<String, usize>>,
+}
+
+impl Columns {
+    pub(super) fn new(columns: Vec<db::Column>) -> Arc<Columns> {
         let convert = |(ordinal, column): (usize, db::Column)| {
             let kind = column.declared_type.as_deref().and_then(DataType::declared).unwrap_or(DataType::Null);
             SqliteColumn { ordinal, name: column.name, type_info: SqliteTypeInfo(kind) }
         };
-        columns.into_iter().enumerate().map(convert).collect()
+        Arc::new(Columns { list: columns.into_iter().enumerate().map(convert).collect(), positions: OnceLock::new() })
     }
 
     /// As in sqlx's own driver, the last column of that name wins.
-    pub(super) fn position(columns: &[SqliteColumn], name: &str) -> Result<usize, Error> {
-        columns.iter().rposition(|column| column.name == name).ok_or_else(|| Error::ColumnNotFound(name.to_owned()))
+    pub(super) fn position(&self, name: &str) -> Result<usize, Error> {
+        let index = || self.iter().map(|column| (column.name.clone(), column.ordinal)).collect();
+        let position = match self.len() {
+            0..=SEARCHED_MAX => self.iter().rposition(|column| column.name == name),
+            _ => self.positions.get_or_init(index).get(name).copied(),
+        };
+        position.ok_or_else(|| Error::ColumnNotFound(name.to_owned()))
+    }
+}
+
+impl Deref for Columns {
+    type Target = [SqliteColumn];
+
+    fn deref(&self) -> &[SqliteColumn] {
+        &self.list
     }
 }
 
@@ -72,7 +97,7 @@ impl Row for SqliteRow {
 
 impl ColumnIndex<SqliteRow> for str {
     fn index(&self, row: &SqliteRow) -> Result<usize, Error> {
-        SqliteColumn::position(&row.columns, self)
+        row.columns.position(self)
     }
 }
 
@@ -81,5 +106,22 @@ sqlx_core::impl_column_index_for_row!(SqliteRow);
 impl fmt::Debug for SqliteRow {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map().entries(self.columns.iter().map(Column::name).zip(&self.values)).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_wide_result_is_indexed_and_the_last_column_of_a_name_wins() {
+        for (count, indexed) in [(4, None), (1_000, Some(500))] {
+            let type_info = || SqliteTypeInfo(DataType::Null);
+            let column = |ordinal| SqliteColumn { ordinal, name: format!("c{}", ordinal / 2), type_info: type_info() };
+            let columns = Columns { list: (0..count).map(column).collect(), positions: OnceLock::new() };
+            assert_eq!(columns.position("c1").unwrap(), 3);
+            assert!(matches!(columns.position("C1"), Err(Error::ColumnNotFound(_))));
+            assert_eq!(columns.positions.get().map(HashMap::len), indexed);
+        }
     }
 }

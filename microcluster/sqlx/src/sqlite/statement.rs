@@ -11,6 +11,7 @@ use sqlx_core::sql_str::SqlStr;
 use sqlx_core::statement::Statement;
 use sqlx_core::{Either, Error};
 
+use super::row::Columns;
 use super::{Sqlite, SqliteColumn, SqliteTypeInfo};
 
 /// A statement that is known to compile, from `Executor::prepare`. It can run on any connection.
@@ -18,7 +19,7 @@ use super::{Sqlite, SqliteColumn, SqliteTypeInfo};
 pub struct SqliteStatement {
     pub(super) sql: SqlStr,
     pub(super) parameters: usize,
-    pub(super) columns: Arc<[SqliteColumn]>,
+    pub(super) columns: Arc<Columns>,
 }
 
 impl Statement for SqliteStatement {
@@ -45,7 +46,7 @@ impl Statement for SqliteStatement {
 
 impl ColumnIndex<SqliteStatement> for str {
     fn index(&self, statement: &SqliteStatement) -> Result<usize, Error> {
-        SqliteColumn::position(&statement.columns, self)
+        statement.columns.position(self)
     }
 }
 

@@ -16,7 +16,8 @@ use sqlx_core::sql_str::SqlStr;
 use sqlx_core::{Either, Error};
 
 use super::SqliteConnection;
-use crate::sqlite::{Sqlite, SqliteColumn, SqliteError, SqliteQueryResult, SqliteRow, SqliteStatement, SqliteTypeInfo};
+use crate::sqlite::row::Columns;
+use crate::sqlite::{Sqlite, SqliteError, SqliteQueryResult, SqliteRow, SqliteStatement, SqliteTypeInfo};
 
 /// An item of `fetch_many`: a row, or the end of a statement.
 type Step = Either<SqliteQueryResult, SqliteRow>;
@@ -68,7 +69,7 @@ impl SqliteConnection {
     async fn prepare_statement(&mut self, sql: SqlStr) -> Result<SqliteStatement, Error> {
         self.make_ready().await?;
         let description = self.session.describe(sql.as_str()).await.map_err(SqliteError::wrap)?;
-        let (parameters, columns) = (description.parameters.len(), SqliteColumn::list(description.columns));
+        let (parameters, columns) = (description.parameters.len(), Columns::new(description.columns));
         Ok(SqliteStatement { sql, parameters, columns })
     }
 }
@@ -86,7 +87,7 @@ impl<'c> Executor<'c> for &'c mut SqliteConnection {
         Box::pin(TryAsyncStream::new(move |yielder| async move {
             let Output { results, outcome, mut logger } = self.run(query).await;
             for (StatementResult { columns, rows, rows_affected, last_insert_rowid, .. }, mut remaining) in results {
-                let columns = if rows.is_empty() { Arc::default() } else { SqliteColumn::list(columns) };
+                let columns = if rows.is_empty() { Arc::default() } else { Columns::new(columns) };
                 let mut chunk = Some(rows);
                 while let Some(rows) = chunk {
                     for values in rows {
@@ -111,7 +112,7 @@ impl<'c> Executor<'c> for &'c mut SqliteConnection {
         Box::pin(async move {
             let Output { results, outcome, mut logger } = self.run(query).await;
             let first = results.into_iter().find_map(|(result, _)| {
-                Some(SqliteRow { values: result.rows.into_iter().next()?, columns: SqliteColumn::list(result.columns) })
+                Some(SqliteRow { values: result.rows.into_iter().next()?, columns: Columns::new(result.columns) })
             });
             outcome.map(|()| first.inspect(|_| logger.increment_rows_returned()))
         })
