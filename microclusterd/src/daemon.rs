@@ -4,6 +4,7 @@
 
 #[cfg(any(test, not(feature = "apiserver")))]
 mod absent_flags;
+mod address_space;
 #[cfg(feature = "apiserver")]
 mod api_server;
 mod demo;

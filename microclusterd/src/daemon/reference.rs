@@ -34,6 +34,7 @@ pub(crate) struct Microclusterd {
 
 /// Runs `microclusterd` with the arguments of the process.
 pub fn main() -> ExitCode {
+    super::address_space::limit_arenas();
     #[cfg(not(feature = "apiserver"))]
     if let Some(flag) = super::absent_flags::first(std::env::args_os(), std::env::vars_os()) {
         crate::absent_feature::exit(&flag);

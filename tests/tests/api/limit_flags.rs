@@ -41,6 +41,17 @@ async fn the_default_memory_budget_is_half_of_the_resource_limit() {
     assert_eq!(budget_metric(&daemon, "bytes").await, 512 << 20);
 }
 
+#[cfg(target_env = "gnu")]
+#[tokio::test]
+async fn the_daemon_limits_its_arenas_under_an_address_space_limit() {
+    let mut daemon = Daemon::new("c1");
+    let script = r#"unset MALLOC_ARENA_MAX && ulimit -v 1048576 && exec "$0" "$@""#;
+    daemon.launcher(["sh", "-c", script].map(String::from).into());
+    daemon.start_again().await;
+    let environment = std::fs::read(format!("/proc/{}/environ", daemon.process_id())).unwrap();
+    assert!(environment.split(|byte| *byte == 0).any(|variable| variable == b"MALLOC_ARENA_MAX=2"));
+}
+
 #[tokio::test]
 async fn one_client_can_hold_about_3640_of_the_4096_default_request_slots() {
     let cluster = start(&[]).await;
