@@ -79,7 +79,11 @@ pub fn add(
         .into());
     }
     let is_replaceable = |row: &TokenRow| row.is_expired(now) && members.iter().all(|one| one.token_id != Some(row.id));
-    let (present, mut others): (Vec<_>, Vec<_>) = all_in(tx)?.into_iter().partition(|row| row.name == *name);
+    let count: i64 = tx.query_row("SELECT count(*) FROM core_token_records", (), |row| row.get(0))?;
+    // The other tokens matter only if there are enough for an eviction.
+    let may_evict = usize::try_from(count).is_ok_and(|count| count > EXPIRED_MAX);
+    let rows = if may_evict { all_in(tx)? } else { tx.query(SELECT_ONE, [name.as_str()], from_row)? };
+    let (present, mut others): (Vec<_>, Vec<_>) = rows.into_iter().partition(|row| row.name == *name);
     if !present.iter().all(is_replaceable) {
         return Err(name_taken(name).into());
     }
@@ -152,6 +156,7 @@ pub fn unused(db: &Connection) -> rusqlite::Result<Vec<TokenRow>> {
 
 const INSERT: &str = "INSERT INTO core_token_records (name, secret, expires_at) VALUES (?1, ?2, ?3)";
 const SELECT: &str = "SELECT id, name, secret, expires_at FROM core_token_records ORDER BY name";
+const SELECT_ONE: &str = "SELECT id, name, secret, expires_at FROM core_token_records WHERE name = ?1";
 
 fn from_row(row: &Row<'_>) -> rusqlite::Result<TokenRow> {
     let secret = Secret::new(row.get::<_, String>(2)?);
@@ -193,6 +198,19 @@ mod tests {
         let unused = db.read(Consistency::Local, unused).await.unwrap();
         let names: Vec<_> = unused.iter().map(|token| token.name.as_str()).collect();
         assert_eq!(names, ["c2", "unused"]);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn adding_a_token_reads_only_the_token_of_its_name() {
+        let (_cluster, db) = schema::database().await;
+        let added = db.local_transaction(move |tx| {
+            // Reading this row would fail.
+            tx.execute(INSERT, ("other", "secret", "no time"))?;
+            let name: Name = "new".parse().unwrap();
+            let try_add = || add(tx, &name, &token_encoding::new_secret(), Timestamp::ZERO, Timestamp::now()).is_ok();
+            Ok([all_in(tx).is_ok(), try_add(), try_add()])
+        });
+        assert_eq!(added.await.unwrap(), [false, true, false]);
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
