@@ -7,6 +7,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use microcluster_client::Address;
+use microcluster_db::internal::support::malloc_arenas;
 use tokio::net::TcpListener;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
@@ -87,6 +88,7 @@ pub(super) async fn start(mut application: Application) -> Result<Handle, StartE
     let (dir, server, stored) =
         blocking("state directory", move || load(dir, &pre_init_listeners).map_err(with_remedy)).await??;
     settings.rejected.extend(application.issuer_mistakes());
+    settings.rejected.extend(malloc_arenas::rejection());
     let loaded = dir.clone();
     settings.rejected.extend(blocking("daemon.yaml", move || super::crash_recovery::config_mistake(&loaded)).await?);
     check_rejected(&settings, &stored)?;
