@@ -9,6 +9,10 @@ use super::connection::{self, RestoredTable, TableKind, outcome};
 use super::file_error::ApplicationFileError;
 use super::reindex;
 use crate::state::integrity::{Findings, Mismatch};
+use crate::state::work_unit::without_depth_limit;
+
+/// SQLite visits all tables to check one. Above this many, checking the whole file first is faster.
+const SINGLE_CHECKS_MAX: usize = 100;
 
 /// Fails if the file is corrupt, and returns warnings otherwise. For a cluster's file, intact tables are enough: its
 /// indexes are rebuilt. No connection may have the file open.
@@ -40,8 +44,8 @@ pub(super) fn check(
     }
     warnings.extend(findings.warnings.iter().map(|problem| format!("SQLite's integrity check reports: {problem}")));
     connection.pragma_update(None, "ignore_check_constraints", false)?;
-    // Anything that SQLite finds only now is a violated constraint. The filter only saves time.
-    for table in tables.iter().filter(|table| table.stores_rows() && table.sql.to_lowercase().contains("check")) {
+    // Anything that SQLite finds only now is a violated constraint.
+    for table in possible_violators(&connection, tables)? {
         let found = outcome(problems(&connection, "quick_check", table))?.unwrap_or_default();
         if found.iter().any(|problem| !findings.warnings.contains(problem)) {
             warnings.push(format!(
@@ -51,6 +55,21 @@ pub(super) fn check(
         }
     }
     Ok(warnings)
+}
+
+/// The tables whose rows may violate a CHECK constraint. Leaving out the others only saves time.
+fn possible_violators<'a>(
+    connection: &Connection,
+    tables: &'a [RestoredTable],
+) -> rusqlite::Result<Vec<&'a RestoredTable>> {
+    let has_checks = |table: &&RestoredTable| table.stores_rows() && table.sql.to_lowercase().contains("check");
+    let candidates: Vec<_> = tables.iter().filter(has_checks).collect();
+    let check_all =
+        || connection.query_row("PRAGMA quick_check(1)", [], |row| Ok(row.get_ref(0)?.as_bytes()? == b"ok"));
+    if candidates.len() > SINGLE_CHECKS_MAX && outcome(without_depth_limit(check_all))? == Ok(true) {
+        return Ok(Vec::new());
+    }
+    Ok(candidates)
 }
 
 fn open_and_check(path: &Path) -> rusqlite::Result<(Connection, Findings)> {
@@ -68,4 +87,23 @@ fn problems(connection: &Connection, pragma: &str, table: &RestoredTable) -> rus
     })?;
     lines.retain(|line| line != "ok");
     Ok(lines)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_tables_are_checked_one_by_one_only_if_the_file_has_a_violation() {
+        let database = Connection::open_in_memory().unwrap();
+        for number in 0..=SINGLE_CHECKS_MAX {
+            database.execute_batch(&format!("CREATE TABLE t{number} (a CHECK (a > 0))")).unwrap();
+        }
+        let tables = connection::tables(&database).unwrap();
+        assert_eq!(possible_violators(&database, &tables).unwrap().len(), 0);
+        let violate =
+            "PRAGMA ignore_check_constraints = ON; INSERT INTO t7 VALUES (0); PRAGMA ignore_check_constraints = OFF";
+        database.execute_batch(violate).unwrap();
+        assert_eq!(possible_violators(&database, &tables).unwrap().len(), SINGLE_CHECKS_MAX + 1);
+    }
 }
