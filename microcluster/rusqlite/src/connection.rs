@@ -19,7 +19,7 @@ use crate::migration::Migration;
 use crate::mirror::Mirror;
 use crate::pragma::switch;
 use crate::registry::{DaemonSource, has_option};
-use crate::runtime::{CALLS, wait_for};
+use crate::runtime::{CALLS, run_call, wait_for};
 use crate::statement::{CachedStatement, Statement};
 
 /// How many statements a connection remembers.
@@ -255,7 +255,7 @@ impl Connection {
         call: impl FnOnce(&mut Session) -> Call<'_, T> + Send + 'static,
     ) -> Result<T> {
         let (session, database) = (Arc::clone(&self.session), self.source.database());
-        let (result, is_autocommit, rowid) = wait_for(&CALLS, async move {
+        let (result, is_autocommit, rowid) = run_call(async move {
             let mut session = session.lock().await;
             if session.is_autocommit() {
                 session.set_database(database.await?);
