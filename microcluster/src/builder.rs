@@ -54,6 +54,21 @@ const HOOK_TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 ///     .await
 /// # }
 /// ```
+///
+/// # Effects on the process
+///
+/// - The SDK wraps SQLite's allocator before `main`, for its memory budgets. Do not replace that allocator, or use
+///   SQLite before `main`.
+/// - It hooks SQLite's time zone function to reject `'localtime'` in writes, and registers VFSs for replicated time and
+///   storage errors. Your own connections and the default VFS stay the same.
+/// - To return free memory, it sets glibc's `M_MMAP_THRESHOLD` to 2 MiB and `M_TRIM_THRESHOLD` to 4 MiB, and calls
+///   `malloc_trim`. This affects all users of `malloc`.
+/// - It raises the soft limit of open files to the hard limit. Child processes inherit that.
+/// - It logs through `tracing`. A `log` logger alone prints the span of each request as an error, and openraft floods
+///   it while a member is down, unless you set the filter `openraft=off`.
+/// - It reads no `MICROCLUSTERD_…` variable. Only `microclusterd_options::Options` reads them.
+/// - The log names a handler that blocks its thread for a second. `Options::run` starts at least two worker threads.
+///   `#[tokio::main]` starts one per core, so set its `worker_threads` for machines with a single core.
 #[derive(Debug)]
 pub struct Daemon;
 
@@ -294,6 +309,9 @@ impl Builder {
     /// start in a cluster that has the module's tables, because it could be an older release.
     ///
     /// The tables remain until an application schema migration drops them. Keep this call in later releases.
+    ///
+    /// Members with and without the module serve side by side during the rolling upgrade, unless other migrations are
+    /// pending.
     pub fn without_module(mut self, name: impl Into<String>) -> Self {
         self.application.dropped_modules.push(name.into());
         self

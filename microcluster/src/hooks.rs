@@ -64,6 +64,10 @@ pub(crate) use runner::Runner;
 ///   the removed member. In `on_start` and `on_stop` it is available if the daemon is a member.
 /// - **Missed calls.** A member that was down runs the `on_new_member` and `post_remove` that it has missed, after
 ///   `on_start`. See [`Builder::reconcile_hooks`](crate::Builder::reconcile_hooks).
+///
+/// A member counts as down, and misses a call, if it does not respond for 500 ms, or for 1 s while it runs a hook. Both
+/// times are longer for distant members. On a current-thread runtime, the timeout has no effect on a blocked hook: one
+/// that returns `Ok` late has succeeded. On a multi-threaded runtime, its writes after the timeout are rejected.
 #[allow(unused_variables)]
 pub trait Hooks: Send + Sync + 'static {
     /// Runs before a bootstrap or join, after the request is validated and before anything changes. [`State::new_name`]
@@ -71,6 +75,8 @@ pub trait Hooks: Send + Sync + 'static {
     ///
     /// It can install the member's certificate, with [`App::update_certificate`](crate::App::update_certificate) and
     /// the name `server`, or by writing `server.crt` and `server.key`. The certificate must contain the new name.
+    ///
+    /// The certificate stays if the bootstrap or join fails.
     fn pre_init(&self, state: &State, bootstrap: bool, config: &InitConfig) -> impl Future<Output = Result<()>> + Send {
         async { Ok(()) }
     }
@@ -96,12 +102,17 @@ pub trait Hooks: Send + Sync + 'static {
 
     /// Runs after this daemon has joined and has its role, and all other members have run `on_new_member`. If this hook
     /// fails, the cluster removes the daemon, and the token can be reused.
+    ///
+    /// If the token was revoked just before this hook, a failure is only logged, and the daemon remains a member.
+    /// Simultaneous joins run one at a time, so this hook must not wait for a later member.
     fn post_join(&self, state: &State, config: &InitConfig) -> impl Future<Output = Result<()>> + Send {
         async { Ok(()) }
     }
 
     /// Runs after a bootstrap or join that got as far as `pre_init` has failed and was rolled back, before the failure
     /// is reported. Use it to undo the effects of the earlier hooks. An error is only logged.
+    ///
+    /// It does not run if the daemon crashes or stops during the rollback or a bootstrap.
     fn on_init_failed(
         &self,
         state: &State,
@@ -140,6 +151,9 @@ pub trait Hooks: Send + Sync + 'static {
     ///
     /// The hook waits up to a second for the running member jobs. No other run starts unless the removal fails, or this
     /// member calls [`State::wait_for_job`] during the hook. Member tasks and caches keep running.
+    ///
+    /// A removal without `force` never skips this hook: it fails if the member is down, is being rebuilt or waits for
+    /// an upgrade. If the leader changes during the hook, the next leader runs it again and completes the removal.
     fn pre_remove(&self, state: &State, force: bool) -> impl Future<Output = Result<()>> + Send {
         async { Ok(()) }
     }
@@ -154,6 +168,13 @@ pub trait Hooks: Send + Sync + 'static {
     ///
     /// With [`Builder::restart_hooks`](crate::Builder::restart_hooks), the removed member also runs `on_stop` before it
     /// leaves and `on_start` afterwards.
+    ///
+    /// `force` is also true for a join that was rolled back, and for a departure that is no longer among the 4,096 that
+    /// the cluster remembers.
+    ///
+    /// A member that removes itself may reset before the leader responds. It then reports success without the result of
+    /// the others' hooks if they confirm that it has left, and 504 otherwise. To get that result, send the removal to
+    /// another member.
     fn post_remove(&self, state: &State, force: bool) -> impl Future<Output = Result<()>> + Send {
         async { Ok(()) }
     }
@@ -217,6 +238,9 @@ pub trait Hooks: Send + Sync + 'static {
     ///     }
     /// }
     /// ```
+    ///
+    /// All such members run the hook at about the same time, so stagger their restarts to keep a quorum.
+    /// `Builder::version` is not compared.
     #[doc(alias = "SCHEMA_UPDATE")]
     fn on_upgrade_needed(&self, state: &State) -> impl Future<Output = Result<()>> + Send {
         async { Ok(()) }

@@ -54,6 +54,9 @@ pub(crate) use system::{NodeContext, Start, SystemParts};
 /// let daemon = Daemon::builder("/var/lib/myapp").module(Inventory);
 /// # let _ = daemon;
 /// ```
+///
+/// SQL permissions never cover a module's tables: those with its name and `_` as their prefix, those that its SQL
+/// migrations create, and its credential tables.
 #[doc(alias = "plugin")]
 #[derive(Clone, Debug)]
 #[must_use]

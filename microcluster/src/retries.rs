@@ -1,5 +1,30 @@
 //! Requests that outlive their connection: the list of running handlers, and the records that make a retry safe.
 //! `doc/retries.md` has the promises, and `doc/request-path.md` the design.
+//!
+//! # Owners
+//!
+//! The keys of a user of the cluster are valid with any of its credentials, but not for a later user with the same
+//! name. Those of a user from OIDC or `Builder::authenticate`, or of a client that an access check has named, belong to
+//! the name, which must therefore never be reassigned. Anonymous requests share one limit of records.
+//!
+//! # Running requests
+//!
+//! `microctl status` and `microctl cluster upgrade` list the application's mutating requests that are older than 10 s,
+//! tracked or not, and a shutdown logs those that it waits for. After `pre_remove`, a removal waits for them up to the
+//! member's drain timeout, and those that remain can no longer use the database. A forced removal never waits, and no
+//! removal waits for a handler that is itself removing a member.
+//!
+//! # Cost
+//!
+//! | a handler that inserts one row | log entries | median latency | CPU time of all members |
+//! |---|---|---|---|
+//! | plain write | 1 | 1 | 1 |
+//! | `Once` without a key | 1 | 1.1 | 1.2 |
+//! | `Once` with a key | 1 | 1.6 | 1.4 |
+//! | plain write, `tracked()` | 3 | 3.5 | 3.3 |
+//!
+//! The times are relative to the plain write. `tests/large/keyed_cost.py target/debug` measured them with one client,
+//! and three members of a debug build that shared two cores and kept their files in memory.
 
 mod canonical_json;
 mod executions;

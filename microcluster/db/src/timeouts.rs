@@ -41,6 +41,15 @@ pub struct Timings {
 ///
 /// let timeouts = WriteTimeouts::default().execution(Duration::from_secs(20));
 /// ```
+///
+/// Your own execution timeout replaces the 60 s. The cluster's periodic writes and `microctl status` do not count as
+/// waiting. SQLite cannot be interrupted inside one function call, such as `LIKE` on a huge value, so a write can
+/// overrun its deadline by the duration of that call. SIGTERM cancels the writes that are still running after 1 s.
+///
+/// Clients take turns across the cluster, and the application's own tasks are one client. A client that releases the
+/// lock lets others go first for as long as it held the lock, up to 10 s. The cluster's own operations go first. If the
+/// removal of a user, a credential or an SQL permission has waited for 0.25 s, it cancels the writes of the affected
+/// users.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use]
 pub struct WriteTimeouts {

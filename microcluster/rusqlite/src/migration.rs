@@ -45,6 +45,17 @@ struct Locked<'a>(&'a mut Connection);
 /// `steps` may use transactions, but nothing is committed unless it returns `Ok`. It must not write through another
 /// connection, which would wait for this one.
 ///
+/// Leave `Builder::schema` empty, and import with version 0; the file keeps its `user_version`. On the connection,
+/// `PRAGMA foreign_keys=OFF` protects table rebuilds as before. The call may send 16 MiB of SQL and parameters.
+///
+/// **These migrations do not wait until the other members are upgraded.** The first upgraded member applies them, so
+/// the previous release must work with the new schema. rusqlite_migration also keeps the previous release from starting
+/// again (`DatabaseTooFarAhead`). After restoring an older backup, restart a member to migrate it.
+///
+/// `Builder::schema` does wait for all members. If you move your scripts there, they run with foreign keys on, and the
+/// temporary clusters of tests do not get them. They do not advance `user_version` either, so set it yourself before
+/// you use a dump with the old service.
+///
 /// # Errors
 /// The error of `steps`, or of the enclosing transaction. It is safe to call the function again.
 pub fn migrate<T, E: From<Error>>(

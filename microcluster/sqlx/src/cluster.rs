@@ -37,6 +37,17 @@ pub async fn start(daemon: Builder) -> Result<(Handle, SqlitePool), RunError> {
 ///
 /// The pool connects on first use, so it can be created before the daemon starts. For other pool settings, use
 /// [`SqlitePoolOptions::connect_lazy_with`](sqlx_core::pool::PoolOptions::connect_lazy_with).
+///
+/// The pool logs each reset, and counts it in `microcluster_connection_resets_total`. Use `begin()` for transactions,
+/// also in libraries such as SeaORM, which acquire a connection for each statement. If you run one of these pragmas on
+/// the pool itself, it rejects the dependent statements until you change the pragma back:
+///
+/// - After `foreign_keys=OFF`: `DROP TABLE`, `DELETE` and `REPLACE` of a table whose child rows they could delete or
+///   change. Deletes in triggers are not checked.
+/// - After `legacy_alter_table=ON`: renaming a table that another object refers to.
+///
+/// `Migrator::run` applies these two pragmas to its migrations. A pool from `SqlitePoolOptions` resets and checks
+/// nothing: as with a file, its connections keep their state.
 pub fn pool(database: impl Into<SqliteConnectOptions>) -> SqlitePool {
     let options = SqlitePoolOptions::new().max_connections(CONNECTIONS_MAX).test_before_acquire(false);
     let options = options.after_release(|connection, _| {

@@ -133,6 +133,24 @@ impl Action {
     /// Lets clients choose the member that runs the action with `?target=NAME`. Other members forward the request,
     /// including WebSockets. Without this option, a request for another member receives a 400, unless the handler reads
     /// the parameter itself.
+    ///
+    /// The handler sees the same caller, client address, URI, headers and body, under the same limits and timeouts. A
+    /// forwarded request differs from a direct one in these ways:
+    ///
+    /// - Headers that belong to one connection are not passed on: `Connection`, `Keep-Alive`, `TE`, `Transfer-Encoding`
+    ///   and `Expect`. Headers that start with `microcluster-` are added, and an empty body may gain `Content-Length:
+    ///   0`.
+    /// - `Authorization` is removed if the names of the user's groups exceed about 18 KiB.
+    /// - The first member writes the audit line and sets `x-request-id`. The handler's member logs the cause of a 500.
+    /// - If that member is down, the client gets 503, or 504 if the request may have arrived. A member that stops
+    ///   responding counts as down after about a second.
+    /// - A member that has missed the forwarding member's join responds with 503 until it has caught up.
+    /// - The request counts against the limits of both members.
+    ///
+    /// Without this option, `?target=` is left to a handler that takes a `Query` of a map or of a type with that field,
+    /// axum's `Query`, `RawQuery`, `Uri`, `Request` or `Extension`, or a custom extractor, and to a mounted service.
+    /// The header `Microcluster-Require-Target: 1`, which `Client::on_member` and `microctl query --target` send,
+    /// forces the 400.
     pub fn proxy_target(self) -> Action {
         self.with(|route| route.placement = Placement::Target)
     }
@@ -140,6 +158,9 @@ impl Action {
     /// Runs the action on the leader. Other members forward the request, including WebSockets.
     ///
     /// This is no lock: a handler continues after a change of leader, while the new leader starts others.
+    ///
+    /// The response of such a handler still arrives. A request that has not run yet moves to the new leader, or gets
+    /// 503 if its body exceeds 1 MiB.
     pub fn leader_only(self) -> Action {
         self.with(|route| route.placement = Placement::Leader(None))
     }
@@ -147,6 +168,13 @@ impl Action {
     /// Declares effects that the daemon cannot see: the handler runs programs, writes files, spawns tasks or uses the
     /// rusqlite adapter. Once it has started for a mutating request, a 408, a 503 or the daemon's own 429 becomes a
     /// 504, so that no client repeats the request. Database writes and peer calls count without this option.
+    ///
+    /// The 504 keeps the original message and payload. If the body has no envelope, `Action::errors` renders it again.
+    ///
+    /// A rollback, a rejected write, a write that provably changed no row and a presence heartbeat are not effects.
+    /// Neither is a call that was not sent, or that got 503 or 429. If the daemon cannot prove that a write changed
+    /// nothing, the write counts. So every schema statement counts. Outside a transaction, so does a write over 16 KiB,
+    /// or one that names a table with a `BEFORE` or `INSTEAD OF` trigger.
     pub fn side_effects(self) -> Action {
         let inner = self.route.handler.clone();
         let handler: api::Handler = Arc::new(move |request, state| {
@@ -177,6 +205,12 @@ impl Action {
     /// handler that only writes to the database, use [`Once`](crate::Once) instead. Startup fails for a `GET`, a
     /// mounted service, and with `Once`, [`idempotent`](Action::idempotent) or
     /// [`allowed_before_init`](Action::allowed_before_init).
+    ///
+    /// - A request without a key is recorded too, with only its status. The handler does not see the key.
+    /// - If an access check, a layer or a lock rejects the request, or its upload fails, the key stays unused.
+    /// - A repetition passes the access check and the layers again. A check inside the handler does not run again.
+    /// - The record is closed when the handler returns, so it covers neither a streamed response nor a spawned task.
+    /// - On a full disk, a new request gets 507, even if its handler only deletes rows. Repetitions still work.
     #[doc(alias = "idempotency")]
     pub fn tracked(self) -> Action {
         if self.route.tracking.is_tracked() {
@@ -191,6 +225,12 @@ impl Action {
     ///
     /// A member that does not respond keeps the lock until it restarts or is removed, or until an admin abandons the
     /// operation. The handler's database writes are rejected from then on.
+    ///
+    /// The rejection covers all writes from the handler's own task, and those that other tasks make through its
+    /// `State`.
+    ///
+    /// Peer calls and `forward_to` pass the lock on to their own calls, but share no other lock. If a handler calls a
+    /// route with another lock on three members concurrently, one call runs, and two get 409.
     #[doc(alias("lock", "mutex"))]
     pub fn exclusive(self, lock: impl Into<String>) -> Action {
         let has_two_locks = self.route.tracking.lock().is_some();
@@ -201,6 +241,11 @@ impl Action {
     /// Declares that repeating a request does no harm. A 408, 429 or 503 then keeps its status and `Retry-After`,
     /// whatever effects the request has had, even with [`side_effects`](Action::side_effects). The action also accepts
     /// an `Idempotency-Key`, which it does not need.
+    ///
+    /// Other actions without records reject a key with 400, unless they are a mounted service, or the handler takes a
+    /// `HeaderMap`, `Request`, `Extension` or custom extractor, and so can read it. If only a layer implements keys,
+    /// declare its actions idempotent. The header `Microcluster-Require-Key: 1`, which `Client::once` sends, forces the
+    /// 400 whatever the handler can read.
     pub fn idempotent(self) -> Action {
         self.with(|route| route.is_idempotent = true)
     }
@@ -220,6 +265,11 @@ impl Action {
 
     /// Sets the maximum body size in bytes. A request with a larger body receives a 413. Default:
     /// [that of the resources](crate::Resources::body_limit), or 1 MiB.
+    ///
+    /// `body_limit` counts the bytes that the client sends. If a layer decompresses the body, the result counts against
+    /// the memory budget. Put that layer on the group, so that the daemon sees its output. Behind a mounted router's
+    /// own layer, the daemon counts only what this crate's `Json` reads. There, axum's extractors stop at a sixth of
+    /// the budget, or at `body_limit` if that is higher.
     pub fn body_limit(self, bytes: usize) -> Action {
         Action { has_body_limit: true, ..self }.with(|route| route.body.bytes_max = bytes)
     }
@@ -227,6 +277,9 @@ impl Action {
     /// Sets how long an extractor waits for the body before the client receives a 408. Default: 30 s. A body that
     /// sustains 8 KiB/s may take longer. A handler that takes the raw `Body` or `Request` keeps its own pace. So does a
     /// mounted service for authenticated clients, unless this option is set.
+    ///
+    /// For a custom extractor, and for a mounted service with an anonymous client, the limit applies until that code
+    /// has released the first chunk. This crate's `Json` always applies it.
     pub fn body_timeout(self, timeout: Duration) -> Action {
         self.with(|route| route.body.timeout = Some(timeout))
     }

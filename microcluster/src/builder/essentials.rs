@@ -29,6 +29,17 @@ impl Builder {
     /// Adds a server, created with [`Server::core_api`](crate::Server::core_api) or
     /// [`Server::listen`](crate::Server::listen). Its name follows the rules for member names: dot-separated labels of
     /// letters, digits and hyphens. If servers conflict, startup fails before any listener opens.
+    ///
+    /// Startup also fails for:
+    ///
+    /// - a path below `/core` on the Core API's listeners; an additional server may use such paths;
+    /// - a duplicate path, or an endpoint without an action;
+    /// - overlapping addresses (`0.0.0.0` overlaps every address on its port);
+    /// - `proxy_target()` or `leader_only()` on an additional server, which cannot forward requests;
+    /// - a reserved server name: `cluster`, `core`, `server` or `unix`.
+    ///
+    /// A daemon without a cluster also rejects two actions for one method, and an alias that moves a path parameter. A
+    /// member starts with these mistakes, and fails `microctl status --check`.
     pub fn server(self, name: impl Into<String>, server: impl Into<Server>) -> Self {
         self.with_root(|root| root.server(name, server))
     }

@@ -41,6 +41,14 @@ impl Builder {
     /// An async closure that captures no variables also works: `async |state| …`. Get the job's dependencies from
     /// [`State::shared`]. A name has up to 64 letters, digits, `-`, `_` and `.`. Startup fails if two jobs have the
     /// same name.
+    ///
+    /// A member that never leads starts a job only after no other member has for 5 s. A new job starts as soon as one
+    /// member serves the new release, and a removed job stops with the last old member.
+    ///
+    /// After a partition, the majority elects a new leader within 0.6 to 1.2 s, while the isolated member drops its
+    /// jobs after 1.7 s. These times grow between distant members. Before a run, a member asks a majority whether it is
+    /// still the runner, at most twice a second for each job, so it starts no run after a pause in which it was
+    /// replaced.
     pub fn job<F, R>(self, name: &str, interval: Duration, work: F) -> Self
     where
         F: Fn(State) -> R + Send + Sync + 'static,
@@ -102,6 +110,9 @@ impl Builder {
     ///
     /// The task has no timeout. After an error or panic, it restarts with backoff. If it returns `Ok`, it does not run
     /// again until another member takes over. Otherwise it behaves like a [`Builder::job`].
+    ///
+    /// `microctl status` counts a failed task as recovered once it has run twice as long as its last failed run, but
+    /// for at least 5 s and at most 60 s.
     pub fn leader_task<F, R>(self, name: &str, work: F) -> Self
     where
         F: Fn(State) -> R + Send + Sync + 'static,
@@ -142,6 +153,20 @@ impl Builder {
     ///
     /// [`State::wait_for_job`] waits for the runs that follow a write. Names, intervals and timeouts follow the rules
     /// of [`Builder::job`]. To watch only the members, pass `[""; 0]`.
+    ///
+    /// List a table that the job reads in these cases, in which the daemon does not add it:
+    ///
+    /// - The job also writes to it.
+    /// - Another task or thread reads it without the job's own `state.database()`, as a rusqlite `Connection` does.
+    /// - A query in `Database::read` uses it only in a `NATURAL` join or one with `USING`, which SQLite does not
+    ///   report.
+    ///
+    /// `status` reports a run that has taken longer than `Builder::hook_timeout` (60 s), because changes do not reach
+    /// the machine meanwhile. The run continues until its own timeout. If the interval started the run, the 60 s count
+    /// only from the first change that has to wait for it.
+    ///
+    /// The job counts as triggering itself if its tables change during 20 consecutive runs. Write results to a table
+    /// that it does not watch.
     pub fn member_job<F, R>(
         self,
         name: &str,
@@ -225,6 +250,13 @@ impl Builder {
     ///   serves the last value instead.
     ///
     /// Startup fails if two caches have the same type. The name follows the rules of [`Builder::job`].
+    ///
+    /// A failed reload does not fail `/readyz`, because one bad row would take all members out of the load balancer.
+    /// Joins, `microctl waitready` and the Core API never wait for a cache. To keep an upgraded member ready with
+    /// `serves_schema_since`, let `load` check `state.schema_version()` before it reads a new table.
+    ///
+    /// The slowdown begins after a burst of about 20 reloads. `Linearizable`, `AtLeast` and a `wait_for_job` for the
+    /// cache start a reload immediately, so frequent calls of these cause more reloads.
     pub fn cache<T, F, R>(self, name: &str, tables: impl IntoIterator<Item: AsRef<str>>, load: F) -> Self
     where
         T: Send + Sync + 'static,

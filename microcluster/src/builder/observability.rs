@@ -42,6 +42,10 @@ impl Builder {
     /// Keeps the connections, endless streams and WebSockets of clients open while `/readyz` fails. By default the
     /// daemon closes them, so that a load balancer can choose a healthy member. Use this if clients need this very
     /// member, for example to stream local reads during a partition. Ordinary requests are served in either case.
+    ///
+    /// Without this option, a member sends an HTTP/2 GOAWAY frame and closes idle connections once `/readyz` has failed
+    /// for 2 s, and every 3 s after that. It closes watches, endless streams and WebSockets only if the check `quorum`
+    /// or `member` fails, because they would go stale. Other members and the control socket are exempt.
     #[doc(alias = "goaway")]
     pub fn keep_clients_while_unready(mut self) -> Self {
         self.application.settings.keeps_clients_while_unready = true;

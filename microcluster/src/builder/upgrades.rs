@@ -29,6 +29,9 @@ impl Builder {
     /// The declaration covers handlers, hooks and jobs. The cluster can apply the migrations between any two
     /// statements, so SQL written for the older schema must also work with the newer one. Startup fails if `version`
     /// exceeds the number of migrations.
+    ///
+    /// An upgraded member serves only if every module with pending migrations allows it too. If a function migration
+    /// changes the columns of a table with a feed, members briefly respond with 503 while they recreate its triggers.
     pub fn serves_schema_since(self, version: u64) -> Self {
         self.with_root(|root| root.serves_schema_since(version))
     }

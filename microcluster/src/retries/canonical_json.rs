@@ -2,6 +2,11 @@
 //! written, because a handler may tell `1.0` from `1`.
 //!
 //! Records store these digests, so their computation must not change.
+//!
+//! Two kinds of body must be identical byte for byte:
+//!
+//! - those with a `Content-Type` other than JSON or curl's default, so a multipart request needs the same boundary;
+//! - JSON with a duplicate key, more than 128 levels, or more than 100,000 keys in an object and its enclosing ones.
 
 use std::borrow::Cow;
 

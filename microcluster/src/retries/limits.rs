@@ -1,4 +1,8 @@
 //! Reports how close callers are to their limits of records, and when a full one has room again.
+//!
+//! From 80 % of a limit, `microctl status` names the caller in a warning, which fails no check and fires no alert. The
+//! metric `microcluster_operation_limit_usage_ratio` shows the caller that is closest to a limit. At the limit,
+//! `Retry-After` says when enough records will have expired. A shorter retention applies only to new records.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! Short writes that take effect exactly once, because their record is a part of their transaction.
+//!
+//! The daemon finds `Once` among a handler's arguments, also inside another extractor as a field or a type argument. It
+//! recognises a field by its alignment, so outside a GET, any extractor that is aligned to 512 bytes counts as `Once`.
 
 use std::any::type_name;
 use std::fmt;
@@ -53,6 +56,14 @@ static OTHER_WRITES: LazyLock<Fence> = LazyLock::new(|| {
 /// **The rest of the handler runs for each repetition.** So put all writes into the closure, and all checks that they
 /// would change. If the request has a key, any other write of the handler fails. For other effects, use
 /// [`Action::tracked`](crate::Action::tracked) instead.
+///
+/// Steps such as `wait_for_job` can follow the closure. If one fails with 500, the response has the outcome
+/// `finished-without-body`, which tells the client that the transaction is committed. A task that the handler spawns is
+/// not covered, and starts again for each repetition.
+///
+/// After a restore in place, a write whose record the file lacks is `undone` if the file is a backup of this cluster
+/// since its last recovery, or the tables of `restore --undo`. With any other file, it is `possibly-undone`. Another
+/// cluster's backup brings the records of its own `Once` writes, except those of its users.
 #[doc(alias("idempotency", "exactly_once"))]
 #[must_use]
 pub struct Once {

@@ -112,6 +112,12 @@ impl Connect {
     ///     Ok(())
     /// }
     /// ```
+    ///
+    /// The fifth nested fan-out gets 508 too. The daemon cannot see a loop through a task that runs outside of
+    /// `Revocation::guard`.
+    ///
+    /// A call with an idempotency key gets 422 if the key has already run on another member, unless the call is
+    /// forwarded to the leader or a target.
     #[doc(alias = "broadcast")]
     #[must_use = "each member's call can fail"]
     pub async fn fan_out<T, F, R>(

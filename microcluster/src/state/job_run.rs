@@ -55,6 +55,9 @@ impl State {
     ///     old != new || state.previous_run() != PreviousRun::Succeeded
     /// }
     /// ```
+    ///
+    /// The first run after each start of the daemon gets `Unknown`, and so reloads once. If that is too disruptive,
+    /// compare with a second file that you write only after the reload has succeeded.
     #[must_use]
     pub fn previous_run(&self) -> PreviousRun {
         self.job_run().map(|run| run.previous).unwrap_or_default()

@@ -31,6 +31,9 @@ impl State {
     /// }
     /// ```
     ///
+    /// Any other job fails and is retried. Do not return `Ok` instead, because that postpones a persistent job by its
+    /// whole interval.
+    ///
     /// # Errors
     /// 503 while this member [serves an older schema](crate::Builder::serves_schema_since), and 500 if this release has
     /// fewer migrations.

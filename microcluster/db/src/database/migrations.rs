@@ -75,6 +75,14 @@ enum Update {
 
 impl SchemaUpdate {
     /// Creates a migration from one or more SQL statements.
+    ///
+    /// A pragma such as `foreign_keys=OFF` applies to this migration. To prevent cascading deletes, it also applies to
+    /// later migrations of the same upgrade that drop or rename a table, or that are functions. If the migration sets
+    /// the pragma after its last write, the setting applies to all later migrations of the upgrade.
+    ///
+    /// A migration may define a default or trigger with `'localtime'` if a later migration of the same upgrade drops
+    /// it, so that a new cluster can still run all of your old migrations. A write that evaluates `'localtime'` still
+    /// fails.
     pub fn sql(text: impl Into<String>) -> Self {
         SchemaUpdate {
             update: Update::Sql(text.into().into()),

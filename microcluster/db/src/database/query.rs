@@ -282,6 +282,10 @@ impl Database {
     /// }
     /// ```
     ///
+    /// A single blob or JSON array needs a tuple, such as `(Vec<u8>,)`. Serde's renames apply to columns: with
+    /// `rename_all = "camelCase"`, select `due_at AS dueAt`. For a struct with `flatten`, a column that differs only in
+    /// spelling is not detected.
+    ///
     /// # Errors
     /// Same as [`Database::query`]. If a column cannot be converted, [`Error::Sql`] names it.
     pub async fn query_as<T>(

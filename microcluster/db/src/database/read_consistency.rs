@@ -38,6 +38,8 @@ impl Database {
 
     /// Returns a log index that covers every write and read that this member has served. A later read with
     /// [`Consistency::AtLeast`] and this index, on any member, sees a state that is at least as recent.
+    ///
+    /// A restarted member serves such a read only after it has contacted the leader.
     pub fn seen_index(&self) -> u64 {
         self.inner.forwarder.completed_index().max(*self.inner.shared.applied.borrow())
     }

@@ -62,6 +62,15 @@ const RESULT_BYTES_DEFAULT: usize = 1 << 30;
 ///
 /// `PRAGMA foreign_keys` and similar settings, `last_insert_rowid()` and `changes()` belong to the session. As in
 /// SQLite, foreign keys that are off when a transaction or batch starts stay off until it is over.
+///
+/// After a plain `BEGIN`, a read can fail with `SQLITE_BUSY_SNAPSHOT` too, but only if the write-ahead log reaches half
+/// of its limit meanwhile, or if the member has more than 128 such transactions.
+///
+/// Changing `foreign_keys`, `legacy_alter_table` or `ignore_check_constraints` slows writes down. An ignored pragma
+/// returns the row that SQLite returns, and `wal_checkpoint` reports an empty log. Writes to `sqlite_schema` fail
+/// despite `writable_schema`. A user with SQL permissions cannot inspect the file, or turn on
+/// `ignore_check_constraints` or `writable_schema`. Temporary objects can be created only inside a transaction or
+/// batch.
 pub struct Session {
     database: Database,
     consistency: Consistency,

@@ -46,6 +46,13 @@ impl Database {
     /// }
     /// ```
     ///
+    /// The closure runs on a blocking thread, in its caller's tracing span. On each member, up to 16 closures run
+    /// concurrently without the lock.
+    ///
+    /// The members run the writes again when they commit them. If a count, a rowid or a returned row then differs, the
+    /// result is `ResultMismatch`, which `microcluster_result_mismatches_total` counts. The cause is a bug, or a
+    /// function that is wrongly declared deterministic.
+    ///
     /// # Errors
     /// The closure's own error, after which nothing is changed; [`Error::TooLong`] and [`Error::Busy`] after the
     /// [timeouts](crate::WriteTimeouts); [`Error::ResultMismatch`] after a commit; and as [`Database::execute`].
@@ -97,6 +104,9 @@ impl Database {
     ///
     /// Nothing runs twice, so the caller may await between statements. But all other writes of the cluster wait until
     /// the commit, including those of the same task. Transactions that wait on one member share a commit.
+    ///
+    /// The transaction can therefore start before the previous one is committed, and is rolled back if that one fails.
+    /// Two transactions do not share a commit if one may have read what the other has just changed.
     ///
     /// # Errors
     /// [`Error::NoQuorum`]; [`Error::Busy`] after the [queue timeout](crate::WriteTimeouts::queue);

@@ -36,6 +36,12 @@ impl Database {
     /// A statement that has inserted, updated and deleted no row does not notify, so a worker's empty claim does not
     /// wake that worker. In doubt, the watch is notified: by an `UPDATE` that stores equal values, by a change of
     /// another table whose triggers or foreign keys could have changed a watched one, and by a schema change.
+    ///
+    /// `changed()` fails if a name is neither a table nor a view.
+    ///
+    /// A task that changes a watched table after each notification wakes itself, and fills the Raft log. If it writes
+    /// outside a transaction, the daemon detects that after 50 quick notifications in a row, and logs the watch's
+    /// tables and source line.
     #[track_caller]
     pub fn watch_rows<T: AsRef<str>>(&self, tables: impl IntoIterator<Item = T>) -> Watch {
         self.new_watch(tables, true)

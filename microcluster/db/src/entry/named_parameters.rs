@@ -66,6 +66,9 @@ impl Named {
     ///
     /// A `[u8; N]` is stored as JSON; to match a blob, use a `Vec<u8>`. As in JSON, `Some(None)` is stored as NULL.
     ///
+    /// A list is bound as JSON, so match its elements with `IN (SELECT value FROM json_each(:labels))`; `IN (:labels)`
+    /// matches nothing.
+    ///
     /// # Errors
     /// If `row` is no struct or map, or a field is a NaN, an integer beyond SQLite's range, or an enum variant with
     /// data.

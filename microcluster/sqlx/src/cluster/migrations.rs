@@ -15,6 +15,15 @@ use journal::Folder;
 ///
 /// The cluster records them in `_sqlx_migrations`, and applies those that the table lacks, in the order of their
 /// versions. As with sqlx, the start fails if an applied migration was modified or removed.
+///
+/// - The start also fails if a row of `_sqlx_migrations` was deleted. A member that detects a mismatch after its start
+///   responds with 503.
+/// - The number of migrations is the schema version, so it cannot shrink, and `undo` fails. Add a migration instead.
+/// - `PRAGMA foreign_keys=OFF` works even inside sqlx's transaction.
+/// - Writes fail if they use a column default with `'localtime'`. Rebuild its table in a new migration. You can keep
+///   the old migration: a new cluster accepts it, because the later one removes the default.
+///
+/// Without this function, `Migrator::run` and `undo` work, but do not wait for the other members' upgrade.
 pub fn schema(migrator: &Migrator) -> Vec<SchemaUpdate> {
     schema_with(migrator, SchemaOptions::default())
 }

@@ -146,6 +146,8 @@ impl Access {
     /// });
     /// # let _ = access;
     /// ```
+    ///
+    /// After another error of a repeated check, only that read or write fails.
     pub fn check<F, R>(check: F) -> Access
     where
         F: Fn(State, Caller) -> R + Send + Sync + 'static,

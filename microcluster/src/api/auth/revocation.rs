@@ -75,6 +75,8 @@ pub(crate) const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
 ///     revocation.guard(work).await?
 /// }
 /// ```
+///
+/// A handler that revokes its own caller should do that last, because its later reads and writes fail.
 #[derive(Clone)]
 pub struct Revocation(Arc<GrantedAccess>);
 

@@ -30,6 +30,8 @@ pub struct Path<T>(pub T);
 /// A `Vec` field collects a repeated key, as in `?name=a&name=b`; add `#[serde(default)]` to make it optional. `target`
 /// selects a member, and is skipped unless the type accepts it, even with `#[serde(deny_unknown_fields)]`. On a route
 /// without [`proxy_target`](crate::Action::proxy_target), a type that accepts it makes it an ordinary parameter.
+///
+/// A `Vec` in a flattened struct does not collect repeated keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Query<T>(pub T);
 

@@ -39,6 +39,19 @@ use crate::api::{Describe, IntoOperation, Success, Types};
 ///
 /// A handler can also use text, bytes, `()`, axum's extractors and responses, and tuples with a status or headers.
 /// `impl IntoResponse` hides its type, so wrap it in [`Response::raw`].
+///
+/// A tuple is described by its last element, for every 2xx status. `Response`, `StatusCode` and `Redirect` stand for
+/// any 2xx or 3xx status. Every other status is described as an error envelope, or has no type with `Action::errors`. A
+/// generated client may fail to parse another kind of error, such as a bare `StatusCode::NOT_FOUND`.
+///
+/// A schema has the name of its type, with these exceptions:
+///
+/// - `Page<Host>` is `HostPage`.
+/// - `Host` in a request is `HostInput` if that form differs from a response's, as with an optional field.
+/// - A name that the Core API uses, such as `Role`, gets a prefix: `AppRole`.
+/// - Two types with one name, or two instances of a generic type, are `Host` and `Host2`, and cause a warning. Such a
+///   number can change when you add a route. Avoid it with `#[schemars(rename = "DiskConfig")]`, or with `"{T}List"` on
+///   a generic type.
 #[doc(alias = "openapi")]
 pub fn operation<M>(summary: impl Into<String>, handler: impl IntoOperation<M>) -> Action {
     Action::operation(summary.into(), handler)

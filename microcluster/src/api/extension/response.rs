@@ -53,6 +53,9 @@ impl Response {
     }
 
     /// Streams bytes, without the envelope. An error aborts the response, so the client can tell that it is incomplete.
+    ///
+    /// HTTP/1.0 cannot mark an aborted response, so the daemon then resets the TCP connection. The control socket has
+    /// no such reset, so use HTTP/1.1 there.
     #[must_use]
     pub fn stream<S, E>(content_type: &'static str, stream: S) -> Response
     where
@@ -83,6 +86,9 @@ impl Response {
     ///     Response::endless("text/plain", ticks)
     /// }
     /// ```
+    ///
+    /// The daemon aborts the stream instead if a mounted router compresses it, or if it is both compressed and
+    /// forwarded.
     #[must_use]
     pub fn endless<S, E>(content_type: &'static str, stream: S) -> Response
     where

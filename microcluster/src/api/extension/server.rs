@@ -100,6 +100,11 @@ pub struct CoreApiServer {
 /// The server uses the first of these certificates that exists: its dedicated certificate; a key pair with its name in
 /// `certificates/`, which may be added at runtime; the cluster certificate; and, before bootstrap or join, the daemon's
 /// own certificate.
+///
+/// `microctl certificates set` overwrites the files in `certificates/` after copying them to `NAME.crt.kept` and
+/// `NAME.key.kept`, and `certificates unset` deletes them on the member that runs it. If the files are links, both
+/// commands replace or remove only the link, and never change its target. A command changes nothing if its member
+/// cannot replace the files. Another member with such files keeps trying, and `microctl status` names it.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct AdditionalServer {
@@ -241,6 +246,14 @@ impl AdditionalServer {
     ///
     /// The daemon responds to preflight requests, and adds the CORS headers to all responses that have none, including
     /// errors. It does not start if an origin is invalid.
+    ///
+    /// A server without TLS rejects the writes of all other sites, even if your own `CorsLayer` allows them, so name
+    /// their origins here too.
+    ///
+    /// The server recognises another site's page by its `Origin` header, or by `Referer` for an image, a script or a
+    /// frame. An allowed page must therefore not hide its origin with `Referrer-Policy: no-referrer` or `same-origin`.
+    /// The server's own pages may use those policies if the browser reaches them over HTTPS or loopback, because it
+    /// then identifies their requests with `Sec-Fetch-Site`.
     pub fn cors_origin(mut self, origin: impl Into<String>) -> AdditionalServer {
         self.listener.origins.push(origin.into());
         self

@@ -130,6 +130,8 @@ impl WebSocketUpgrade {
     }
 
     /// Sets the maximum size in bytes of a message from the client. Default: 64 MiB.
+    ///
+    /// One frame is limited to 16 MiB, even with a higher limit.
     #[must_use]
     pub fn message_limit(self, bytes: usize) -> WebSocketUpgrade {
         WebSocketUpgrade {

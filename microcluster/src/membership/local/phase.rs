@@ -1,8 +1,11 @@
 //! The phase of a node, which says what kinds of the application's background work may run.
 //!
 //! The daemon sets it: `daemon/phases.rs` advances it, a change of the lifecycle or a shutdown drains it, and the
-//! runner of `pre_remove` holds it. The loops of the background work only wait for it. `doc/lifecycle.md` has the
-//! table.
+//! runner of `pre_remove` holds it. The loops of the background work only wait for it. `doc/hooks.md` has the
+//! table of events.
+//!
+//! A failed removal releases a held node. A restart does not, because the cluster stores the removal. After a move or a
+//! rebuild, the phases begin again, without `on_start`.
 
 use std::ops::RangeInclusive;
 

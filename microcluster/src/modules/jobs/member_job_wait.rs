@@ -70,6 +70,8 @@ impl State {
     ///
     /// An error does not undo the write, and the member catches up by itself. The list is never empty: if this daemon
     /// is not a member, or if a job waits for itself, it has one error.
+    ///
+    /// A member that is unresponsive for 5 s counts as down.
     #[must_use = "the job can fail on each member"]
     pub async fn wait_for_job(&self, name: &str, timeout: Duration) -> Vec<(Name, Result<()>)> {
         wait_for_members(self, name, timeout).await.unwrap_or_else(|error| {

@@ -50,6 +50,13 @@ const SYNONYMS: [&[&str]; 7] = [
 ///
 /// A global flag of the application may have the name of an argument of those commands. After such a command, the name
 /// means the command's argument.
+///
+/// If the flag and the argument also have the same clap ID and type, they share one value instead, so a global
+/// `--force` also forces `cluster remove`. Likewise, the included commands use a global `--target` of type `String` or
+/// `Name` to choose the member. They also use its default if the type is `Name`, so give a flag whose default is a
+/// placeholder, such as `all`, the type `String`.
+///
+/// With clap's own parser, a new argument of an included command can collide with one of your global flags.
 #[must_use]
 pub fn parse<P: Parser>() -> P {
     let arguments: Vec<OsString> = std::env::args_os().collect();

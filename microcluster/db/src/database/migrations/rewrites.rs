@@ -24,6 +24,9 @@ impl SchemaUpdate {
     /// ];
     /// ```
     ///
+    /// Upgrade such a cluster or backup first with a release that still has the separate migrations. If a cluster has
+    /// seen several texts for one of them, `microctl status` warns until this migration accepts that change too.
+    ///
     /// # Panics
     /// If `count` is 0 or above 100,000, or if a driver such as sqlx records this migration in its own table.
     #[must_use]
@@ -43,6 +46,19 @@ impl SchemaUpdate {
     ///
     /// Copy `id` from the error or warning. It depends only on the two texts, so it is valid for every cluster with
     /// that difference, and not for a later edit. Call this once for each text that your clusters have run.
+    ///
+    /// If the last two applied migrations both have new texts, the release is rejected as a shortened list that has
+    /// grown again, until you accept both changes. A change of indentation is not reported. If one release both edits
+    /// and moves a migration, the cluster reports only the edit.
+    ///
+    /// If a record is older than 0.2.0, and no release since has had its text, the cluster cannot tell comments from
+    /// code. It then recognises only an added header comment, and comments in a script that had none. A function that
+    /// such a record has without a name can get one.
+    ///
+    /// Restored tables without a record, such as those of an SQL script, adopt the release's list unchecked. To load a
+    /// backup whose migrations have moved, restore it into a new cluster with the release that made it, and run the
+    /// migrations that it lacks there by hand. Then pipe that cluster's `microctl sql .dump` into `microctl restore -
+    /// --schema-version N`.
     #[must_use]
     pub fn accept_change(mut self, id: impl Into<String>) -> Self {
         self.accepted_changes.push(id.into());

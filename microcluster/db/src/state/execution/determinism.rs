@@ -10,6 +10,16 @@
 //!
 //! Temporary objects and settings end with their request, so a member that has just started has the same connection
 //! state as the others.
+//!
+//! The allow-list has SQLite's core, date, math, aggregate, window and JSON functions, the collations `BINARY`,
+//! `NOCASE` and `RTRIM`, `json_each` and `json_tree` with their `jsonb` forms, and FTS5 with its four tokenizers,
+//! `fts5vocab`, `highlight()` and `snippet()`. It omits `fts5_locale()`, whose result contains random bytes, and
+//! `fts3_tokenizer()`, `sqlite_log()` and the helper functions of FTS3, FTS5 and R*Tree, which belong to unsupported
+//! features.
+//!
+//! In a write, `sqlite_schema.rootpage` reads as NULL, because it differs between members. In a CHECK constraint,
+//! `date('now')` is stored as `date(julianday())`. Planner statistics are replicated, because the query plan can
+//! determine row order.
 
 pub(crate) mod allow_list;
 mod check_constraints;

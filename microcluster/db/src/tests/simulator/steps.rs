@@ -144,7 +144,7 @@ impl Observed {
 
     pub fn of_write(sql: &str, count: u64, rowid: i64) -> Observed {
         match crate::Verb::of(sql) {
-            // A session ignores the rowid 0, as `doc/sessions.md` says.
+            // A session ignores the rowid 0, as `doc/sql.md` says.
             crate::Verb::Insert if sql.ends_with(", (0, 3, 0)") => Observed::Changed(count, 0),
             crate::Verb::Insert => Observed::Changed(count, rowid),
             crate::Verb::Change => Observed::Changed(count, 0),

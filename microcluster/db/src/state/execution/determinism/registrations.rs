@@ -44,6 +44,9 @@ static DECLARED: RwLock<BTreeSet<String>> = RwLock::new(BTreeSet::new());
 /// # Ok::<(), db::Error>(())
 /// ```
 ///
+/// A write fails if it reads a view that uses an undeclared name. `ALTER TABLE … RENAME` may fail too, because SQLite
+/// then checks all views. Drop the view first, and create it again afterwards.
+///
 /// # Errors
 /// The error of `define` on an empty database, or [`Error::Refused`] if it replaces one of SQLite's own names, such as
 /// `lower` or `NOCASE`: reads would then disagree with the stored indexes.
@@ -61,6 +64,16 @@ pub fn register_functions(
 /// all members and in all later versions of the application. Otherwise the replicas diverge. While any member runs a
 /// version without this call, writes that need the name are rejected. So are calls with a number of arguments that a
 /// member's version does not define.
+///
+/// If a release drops a declaration, writes that need the name are rejected as soon as one member lacks it. A member
+/// that has yet to apply such a write is rebuilt. New members are not affected, because they copy the data. A release
+/// may reword a function's errors, because members do not repeat failed writes.
+///
+/// An auto-extension's name needs this call even if it replaces one of SQLite's. SQLite does not report a replaced
+/// collation or part of FTS5, so the daemon detects that only if it changes the results for a set of test inputs.
+///
+/// An existing or restored schema works without declarations, except for `bm25()` and functions without
+/// `SQLITE_DETERMINISTIC`. Declare those if a write calls them through a default, CHECK constraint, view or trigger.
 pub fn declare_deterministic(name: &str) {
     DECLARED.write().insert(name.to_ascii_lowercase());
 }

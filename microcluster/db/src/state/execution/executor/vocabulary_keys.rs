@@ -5,6 +5,10 @@
 //!
 //! The first run of a write therefore rejects a new key. Stored schemas, backups and migrations cannot be edited, so
 //! they may have one. Members then apply every write on a new connection, until the key is gone.
+//!
+//! That is slow, so members warn at startup. To remove the key, drop the `fts5vocab` table, rebuild the referencing
+//! table without the key, and create the `fts5vocab` table again. SQLite also lists the index of such a table only on a
+//! connection that has used it, so a transaction that stores that list can commit other rows than it saw.
 
 use rusqlite::Connection;
 
