@@ -1,5 +1,8 @@
 //! Ties calls and database writes to the request whose handler makes them. The daemon learns from this whether a failed
 //! request may be repeated. It is in this crate, because the client and the database both report to it.
+//!
+//! A scope also detects loops. It holds the hashes of the peer calls that have led to the request, and a new call fails
+//! if its hash is among them.
 
 use std::fmt;
 use std::pin::Pin;

@@ -1,6 +1,6 @@
 //! Which members a cluster has, and how that changes: joins, removals, roles, addresses and upgrades.
 //!
-//! Each part uses only those before it. `doc/membership-design.md` describes the protocols.
+//! Each part uses only those before it. `doc/design.md` describes the protocols.
 //!
 //! 1. `tables`: the stored rows.
 //! 2. `local`: this member's identity, replica and connections.

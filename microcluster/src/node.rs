@@ -1,4 +1,8 @@
 //! The composition root of a member: creates its components and gives each the others that it uses.
+//!
+//! Each component holds the components that it uses, never the `Node`. Only the handle `system_db` may write system
+//! tables; `app_db` is the application's. The one exception is a request's record, which the daemon adds to an `app_db`
+//! transaction.
 
 pub(crate) mod metrics;
 

@@ -1,5 +1,15 @@
 //! Requests that outlive their connection: the list of running handlers, and the records that make a retry safe.
-//! `doc/retries.md` has the promises, and `doc/request-path.md` the design.
+//! `doc/retries.md` has the promises, and `doc/design.md` the design.
+//!
+//! This module runs between the application's layers and the handler, so that the layers can reject a replay, or encode
+//! it for the client that has asked for it. It inserts a record as the *epilogue* of a transaction: one statement that
+//! follows the application's in the log entry, and is free of their restrictions.
+//!
+//! If a database call fails because the caller has lost its access, the record becomes interrupted, whatever the
+//! handler returns. The handler's status cannot show that, because a handler may ignore the error of a write.
+//!
+//! A client does not check the daemon's version before it sends a key, because the check could reach another member
+//! than the request does.
 //!
 //! # Owners
 //!

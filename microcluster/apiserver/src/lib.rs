@@ -5,6 +5,50 @@
 //!
 //! The `kube` feature gives the application's controllers and handlers an in-process `kube::Client`. The `test-server`
 //! feature adds `TestServer`, an API server for operator tests.
+//!
+//! # Coming from `k8s.io/apiserver`
+//!
+//! | field of `Config` or `RecommendedConfig` | here |
+//! |---|---|
+//! | `ClientConfig`, `SharedInformerFactory` | `state.host_kube()`, with kube's reflectors |
+//! | `LoopbackClientConfig` | `state.kube()` |
+//! | `SecureServing`: `Listener`, `Cert` | `listener`, `microctl certificates set apiserver` |
+//! | `SecureServing`: `SNICerts`, `ClientCA` | `sni_certificate`, `client_ca` |
+//! | `MinTLSVersion`, `HTTP2MaxStreamsPerConnection` | `min_tls_version`, `http2_streams_max` |
+//! | `CipherSuites`, `CurvePreferences` | `install_crypto_provider` |
+//! | `DisableHTTP2` | none: limit streams instead |
+//! | `Authenticator`, `APIAudiences`, `RequestHeaderConfig` | `authenticate`, `audience`, `aggregated` |
+//! | `Authorization`, `RuleResolver` | `authorize`, RBAC |
+//! | `AdmissionControl` | `admit`, `admit_all` |
+//! | `AuditBackend`, `AuditPolicyRuleEvaluator` | `Builder::audit_log`, `audit_policy` |
+//! | `CorsAllowedOriginList` | `cors_origin` |
+//! | `BuildHandlerChainFunc`, `HSTSDirectives`, `TracerProvider` | `layer` |
+//! | `ExternalAddress`, `PublicAddress`, `DiscoveryAddresses` | `advertise` |
+//! | `MergedResourceConfig` | `disable` |
+//! | `PostStartHooks`, `DisabledPostStartHooks` | `post_start_hook`; none are built in |
+//! | `ReadyzChecks`, `HealthzChecks` | `Builder::check` |
+//! | `LivezChecks`, `LivezGracePeriod`, `StorageInitializationTimeout` | none: the daemon stays unready, or exits |
+//! | `RequestTimeout`, `MinRequestTimeout`, `MaxRequestBodyBytes` | `limits` |
+//! | `MaxRequestsInFlight`, `MaxMutatingRequestsInFlight` | `limits` |
+//! | `FlowControl`, `StorageObjectCountTracker` | none: users get fair shares |
+//! | `GoawayChance` | none: only unready members shed clients |
+//! | `ShutdownDelayDuration` | `Builder::shutdown_delay` |
+//! | `ShutdownSendRetryAfter`, `ShutdownWatchTerminationGracePeriod` | built into the shutdown |
+//! | `NonLongRunningRequestWaitGroup`, `WatchRequestWaitGroup` | built into the shutdown |
+//! | `EffectiveVersion` | `version` |
+//! | `FeatureGate`, `EmulationForwardCompatible` | none: features activate once all members are upgraded |
+//! | `RuntimeConfigEmulationForwardCompatible` | none, for the same reason |
+//! | `RESTOptionsGetter` | the replicated database, or `serve` |
+//! | `ResourceTransformers` | none: encrypt the disk |
+//! | `StorageVersionManager`, `EquivalentResourceRegistry` | derived from `definition` and `convert` |
+//! | `OpenAPIConfig`, `OpenAPIV3Config`, `AggregatedDiscoveryGroupManager` | derived in the same way |
+//! | `EnableIndex`, `EnableDiscovery`, `SkipOpenAPIInstallation` | always served; `authorize` can deny them |
+//! | `EnableMetrics` | `/metrics` is always served to admins, viewers, and users whose role has that URL |
+//! | `EnableProfiling`, `EnableContentionProfiling`, `DebugSocketPath`, `Flagz` | `microctl debug` (CPU profiles) |
+//! | `Serializer`, `RequestInfoResolver`, `LongRunningFunc` | fixed, because clients expect Kubernetes' conventions |
+//! | `LegacyAPIGroupPrefixes`, `JSONPatchMaxCopyBytes` | fixed, for the same reason |
+//! | `EgressSelector` | none: webhooks and the host are called directly |
+//! | `APIServerID` | the member's name |
 
 // Each module uses only the modules below it in this list: `microcluster/tests/product/layers.rs` checks that.
 mod server;

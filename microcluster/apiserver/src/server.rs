@@ -14,6 +14,17 @@
 //! - Triggers record deleted owners and namespaces, so the garbage collector is a stateless job.
 //! - Built-in kinds are data (`kind/crd/builtin`, `wire/types`), and so is their validation (`kind/validation`).
 //!   Protobuf is converted to and from JSON at the edge.
+//!
+//! Each module of the crate uses only those after it:
+//!
+//! | module | responsibility |
+//! |---|---|
+//! | `server` | request entry (`auth_filter`, `dispatch`) and built-in controllers |
+//! | `verb` | list, watch, write, apply and discovery |
+//! | `store` | stored and computed objects |
+//! | `auth` | authentication, RBAC, delegation to a host cluster, admission functions and auditing |
+//! | `kind` | CRDs, schemas, selectors and tables |
+//! | `wire` | encodings, errors, patches and their limits |
 
 pub(crate) mod application_kinds;
 pub(crate) mod application_routes;

@@ -27,6 +27,9 @@
 //! it: vote, last purged log id and last log id. This allows older segments to be deleted, and lets recovery detect
 //! missing or swapped segments.
 //!
+//! Truncating a segment in place would be unsafe: a crash could preserve a later append, but lose the truncation before
+//! it.
+//!
 //! # Torn writes and corruption
 //!
 //! A group is the unit of group commit: one write and one fsync, shared by all pending changes. Groups are numbered

@@ -16,6 +16,10 @@
 //!
 //! To become a follower without a new term, a leader without a quorum votes for the reserved node ID 2⁶⁴ − 1. A leader
 //! sends no heartbeats while only its own disk is slow, so that the followers elect another leader.
+//!
+//! A new leader replicates to non-voters only after it has committed an entry. Otherwise its first entry could reach
+//! only a stand-by whose promotion the previous leader has logged. That stand-by could neither campaign nor vote for an
+//! older log, and a connected majority would remain without a leader.
 
 mod adaptive_timeouts;
 mod check_quorum;

@@ -1,4 +1,17 @@
 //! The Raft state machine: a member's SQLite replica, which applies committed entries and serves reads.
+//!
+//! `apply` applies entries on the writer thread (`writer`). The other main modules are:
+//!
+//! | module | responsibility |
+//! |---|---|
+//! | `execution` | running SQL with the same checks and the same result on every member |
+//! | `work_unit` | the time, memory and disk limits of a running statement, and the VFS |
+//! | `outcomes` | storing outcomes for retries, and delivering them to their callers |
+//! | `reads` | read connections, local queries and table watches |
+//! | `replica` | the data that the writer thread shares with readers and background tasks |
+//! | `snapshot` | pinning and copying a consistent view of the state |
+//! | `disk`, `integrity`, `verification` | free space, page checksums, integrity checks and digests |
+//! | `wal` | checkpoints, and the size and recovery of SQLite's write-ahead log |
 
 pub mod activity;
 mod apply;

@@ -1,4 +1,4 @@
-//! Takes a write to the leader and into a log entry, and returns its outcome. `doc/write-path.md` has the design.
+//! Takes a write to the leader and into a log entry, and returns its outcome. `doc/design.md` has the design.
 
 mod authorization;
 mod disk_reserve;

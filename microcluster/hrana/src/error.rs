@@ -19,7 +19,7 @@ pub(crate) struct Error {
     pub code: Code,
 }
 
-/// The machine-readable cause of an error. `doc/hrana.md` lists the values.
+/// The machine-readable cause of an error. The crate's documentation lists the values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub(crate) enum Code {

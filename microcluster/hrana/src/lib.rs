@@ -12,7 +12,108 @@
 //! # let _ = daemon;
 //! ```
 //!
-//! `doc/hrana.md` in the repository describes transactions, failover, limits and error codes.
+//! `doc/clients.md` in the repository describes the drivers, transactions, failover and limits.
+//!
+//! # Routes
+//!
+//! The module has no tables, so you can enable it one member at a time. It serves these routes on the cluster address
+//! and the control socket. `Hrana::at` puts them below a prefix, and version 1 needs `Hrana::with_version_1`.
+//!
+//! | route | purpose |
+//! |---|---|
+//! | `GET /v2`, `GET /v3` | version check; needs no token |
+//! | `POST /v1/execute`, `POST /v1/batch` | one statement or batch; errors have the HTTP status 400 or 500 |
+//! | `POST /v2/pipeline`, `POST /v3/pipeline` | all eight request types |
+//! | `POST /v3/cursor` | a batch whose results are lines of JSON |
+//!
+//! `rows_read` counts returned rows, not scanned ones. In version 1, a batch without conditions stops at its first
+//! error and rolls back its transaction, because Django's backend ignores the errors of steps. A cursor's batch
+//! completes before the response starts, so a slow reader holds no lock.
+//!
+//! # Authentication
+//!
+//! The driver's auth token is a user's API token or an OIDC token. A revocation also rolls back the user's open
+//! transactions. An open transaction keeps the permissions of the token that began it, until that expires. The audit
+//! log has a line for each request, without its SQL, and another with the field `denied` if a statement exceeded the
+//! permissions.
+//!
+//! # Streams
+//!
+//! Each response contains a *baton*, a random token that identifies the stream in the next request. It belongs to one
+//! user, and works once.
+//!
+//! - A stream with a transaction, stored SQL or changed pragmas stays on the member that opened it. Other members
+//!   forward its requests there. It is lost with that member, or after 30 s without a request. The client can then send
+//!   `ROLLBACK` to continue without that state.
+//! - Any other stream needs no state on the server, so every member can resume it from its baton at any time. Idle
+//!   connections in a pool therefore never expire, and survive a failover. The member that accepted such a baton
+//!   rejects its reuse for up to a minute. Later, or on another member, the baton opens an empty stream.
+//!
+//! Drivers close the stream after each statement outside a transaction. The member guards against the loss of its
+//! state:
+//!
+//! - **`BEGIN` and `SAVEPOINT`** fail if the same request also closes the stream, as in the JavaScript and Python
+//!   drivers. So does turning on `legacy_alter_table`, `ignore_check_constraints` or `query_only`.
+//! - **Go's driver** closes the stream in a later request, so these three pragmas succeed and are then lost. The member
+//!   that received `legacy_alter_table=ON` rejects a later rename that depends on it, for at least an hour. To keep a
+//!   pragma, use a transaction or `db.Conn`.
+//! - **`PRAGMA foreign_keys=OFF`** always succeeds, but is lost too. A later `DROP TABLE` that would cascade fails. For
+//!   ten minutes, or until `PRAGMA foreign_keys=ON`, so does each `DELETE` or `REPLACE` of that user that could
+//!   cascade. Unlike in SQLite, the pragma takes effect after `BEGIN`. The URL suffix `/foreign-keys-off/` and the
+//!   JavaScript driver's `client.migrate()` also work.
+//!
+//! An atomic batch that drops a table with foreign keys on runs as an interactive transaction.
+//!
+//! # Differences from Turso's servers
+//!
+//! Turso's `serverless` drivers work too. This server departs from their specification in these points, because other
+//! drivers rely on its behaviour:
+//!
+//! | here | effect |
+//! |---|---|
+//! | `code` is the extended code; there is no `extended_code` | compare only the prefix with `SQLITE_CONSTRAINT` |
+//! | a cursor has no final `replication_index` entry | none; `@libsql/hrana-client` would reject that entry |
+//! | infinity is `1e999`, not null | Python's `libsql` and Go's `serverless` fail; select the value as text |
+//! | a `SELECT` or `UPDATE` repeats the stream's `last_insert_rowid` | read that field only after an `INSERT` |
+//!
+//! # Error codes
+//!
+//! An HTTP error closes the stream and rolls its transaction back, immediately or at its timeout:
+//!
+//! | status | code | cause |
+//! |---|---|---|
+//! | 400 | `REQUEST_INVALID` | malformed body; nothing has run |
+//! | 400 | `BATON_INVALID` | the baton is malformed, or another user's |
+//! | 400 | `STREAM_EXPIRED` | the baton was already used |
+//! | 401 | `UNAUTHORIZED` | the token is invalid or revoked |
+//! | 403 | `FORBIDDEN` | the token is malformed, or its user has no SQL permissions |
+//! | 413, 507 | `REQUEST_TOO_LARGE` | the body exceeds its limit or the memory budget |
+//! | 429 | `TOO_MANY_REQUESTS` | too many streams or concurrent requests, or they hold the memory budget |
+//! | 503 | `UNAVAILABLE` | the member is starting, stopping or waiting for an upgrade |
+//! | 504 | `OUTCOME_UNKNOWN` | the stream's member failed while it had the request |
+//!
+//! Errors of single requests and statements leave the stream open:
+//!
+//! | code | cause |
+//! |---|---|
+//! | `SQLITE_ERROR`, `SQLITE_CONSTRAINT`, `SQLITE_MISMATCH`, `SQLITE_READONLY` | as in SQLite |
+//! | `SQLITE_CONSTRAINT_UNIQUE`, `_PRIMARYKEY`, `_ROWID`, `_FOREIGNKEY` | SQLite's extended codes |
+//! | `SQLITE_CONSTRAINT_NOTNULL`, `_CHECK`, `_TRIGGER`, `_DATATYPE` | the same |
+//! | `SQLITE_TOOBIG`, `SQLITE_FULL` | a value or write is too large; the disk is full |
+//! | `SQLITE_AUTH` | the statement cannot be replicated, or depends on a pragma that was lost with its stream |
+//! | `SQLITE_BUSY` | a write conflict, or a timeout while waiting for the lock |
+//! | `SQLITE_INTERRUPT` | the statement timed out or was cancelled |
+//! | `FORBIDDEN` | the statement exceeds the user's permissions |
+//! | `TRANSACTION_CLOSED` | the transaction was rolled back |
+//! | `UNAVAILABLE` | there is no quorum; nothing was changed |
+//! | `OUTCOME_UNKNOWN` | the write may have been committed |
+//! | `RESPONSE_TOO_LARGE` | the rows exceed the limit or the memory budget |
+//! | `TOO_MANY_REQUESTS` | other requests hold the memory budget; nothing was changed |
+//! | `RESULT_LOST` | the write was committed, but its rows cannot be returned |
+//! | `ARGS_INVALID` | a named argument is missing or unknown, or positional arguments meet `$2` before `$1` |
+//! | `SQL_NOT_FOUND`, `SQL_ID_IN_USE`, `SQL_STORE_FULL` | wrong use of stored SQL |
+//! | `STREAM_CLOSED` | the request follows a `close` |
+//! | `INTERNAL` | see the daemon's log |
 //!
 //! [Hrana over HTTP]: https://github.com/tursodatabase/libsql/blob/main/docs/HRANA_3_SPEC.md
 

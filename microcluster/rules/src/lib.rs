@@ -24,6 +24,8 @@
 //! The functions and their results match the Kubernetes API server, whose responses are recorded in
 //! `tests/rules.jsonl`. Declared sizes ([`Type::at_most`]) bound [`Rule::cost_estimate`], and a [`Budget`] bounds each
 //! evaluation.
+//!
+//! This crate exists because the API server needs both type checks and cost limits.
 
 mod budget;
 mod checker;

@@ -1,4 +1,8 @@
-//! The stages between a request's route and its response. `doc/request-path.md` says what each one decides.
+//! The stages between a request's route and its response. `doc/design.md` says what each one decides.
+//!
+//! `place` and `run` own their `Call`, because they may outlive the client. `supervise` gives them the request's scope,
+//! and stops them or lets them continue. Only the member that runs the handler times the body and counts its bytes, so
+//! a forwarded request fails as a direct one does.
 
 mod admit;
 pub(crate) mod audit;

@@ -1,4 +1,7 @@
 //! Key pairs and the server-side TLS configuration. The client side is in `microcluster_client`.
+//!
+//! Members request the server name `member.microcluster`, and receive the peer's own certificate. Other clients receive
+//! the cluster certificate, which can therefore be rotated while members are down.
 
 mod acceptor;
 mod authority;

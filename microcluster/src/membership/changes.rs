@@ -4,6 +4,22 @@
 //! A join has two requests. The leader first *admits* the joiner as a learner, and *confirms* it as a member once it
 //! has caught up. The *reconciler* is the leader's background task that completes or undoes interrupted changes, and
 //! moves votes.
+//!
+//! All locks are in memory on the leader, and are taken in this order:
+//!
+//! | lock | held |
+//! |---|---|
+//! | `Joins::queue` | from a joiner's `on_new_member` until it has its role |
+//! | `RunningRemovals` | for one member, during its whole removal |
+//! | `MembershipChanges::changes`, the membership lock | while the voters, a role or an address change |
+//! | the database's write lock | for each transaction and each change of the configuration |
+//!
+//! No hook runs under the last three, because a hook could then wait for a lock that its own caller holds.
+//!
+//! A join, a removal or an address change may wait five minutes for the last two. Only a few joiners wait in an open
+//! request, and the leader tells the others to retry. Joiners repeat a request after a timeout, so they would otherwise
+//! use up all request slots. A member that has moved repeats its request, and learns that the first one is still
+//! queued.
 
 mod address_change;
 mod announce;

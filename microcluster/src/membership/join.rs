@@ -1,5 +1,8 @@
 //! The leader's side of a join, and the data that it shares with the joiner. `joiner/resume_or_undo.rs` describes
 //! the steps of the protocol.
+//!
+//! A joiner always starts from a snapshot. Its binary may execute old entries differently, so a replay of the log from
+//! its start could leave its replica without some rows.
 
 pub mod admission;
 mod applicants;

@@ -13,6 +13,11 @@
 //! No code serves a cluster below [`Level::FLOOR`], the level of the previous release. The leader converts an older
 //! cluster in one entry (`upgrade/conversion.rs`), once no member runs an earlier version (`db/raft/version_floor.rs`).
 //! Until then, only the routes and tasks that lead to the first quorum or show the state run.
+//!
+//! The conversion waits up to 10 s for the members that have not started yet. An upgrade of SQLite has no migration
+//! timeout, because it compares all replicas and rebuilds all indexes.
+//!
+//! A release must work with the previous release's internal tables, so code that needs newer ones checks `has_version`.
 
 mod absent_members;
 mod conversion;

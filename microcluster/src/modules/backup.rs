@@ -16,6 +16,27 @@
 //!   recovered cluster.
 //! - **Long steps**, which read or write the whole database, report progress instead of having a deadline
 //!   (`db/support/progress.rs`). They register a `Hold`, so that the limit of the write-ahead log does not stop them.
+//!
+//! A restore keeps the system tables, so they carry what must outlast it. `core_cluster_pending_jumps` has the least
+//! number that each counter may issue, `core_cluster_definitions` the application's CRDs that were in force, and
+//! `core_cluster_granted_kinds` those that the built-in roles cover.
+//!
+//! A backup is one gzip member with SHA-256 checksums. Released versions stop reading after the first member, so it is
+//! not compressed in parallel. They could not read zstd either, and `sha256sum` could not check BLAKE3. A backup
+//! compresses on one thread and hashes on another. Scheduled backups, S3 backups and those of a busy member with two
+//! cores use only one thread, because the second would delay writes.
+//!
+//! Use these terms in names and comments:
+//!
+//! | term | meaning |
+//! |---|---|
+//! | restore | replacing the application's tables from a backup or an SQL file |
+//! | recovery | forcing a new quorum after the old one is permanently lost |
+//! | rebuild | replacing one member's corrupt or diverged replica from the other members |
+//! | repair | rebuilding diverged replicas, automatically or from a member that the operator names |
+//! | salvage | accepting a corrupt replica as it is, if no member has an intact one |
+//! | startup scan | reading the Raft log at startup, and truncating a torn tail |
+//! | regenerate | writing a lost `daemon.yaml` or certificate from the database |
 
 mod atomic_file;
 #[cfg(feature = "s3")]

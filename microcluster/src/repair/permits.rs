@@ -2,6 +2,9 @@
 //!
 //! A rebuild takes a member's vote and its copy out of service. So the member keeps both until the leader is known to
 //! be sound, both have space for the snapshot, and the other voters have a majority without it.
+//!
+//! A permit exists only in the leader's memory, but the row with the role `rebuilding` also blocks the next one,
+//! whichever member leads.
 
 use std::sync::Arc;
 use std::time::Duration;

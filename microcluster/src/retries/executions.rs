@@ -1,5 +1,18 @@
 //! Keeps the records of this member in step with its handlers. Only the member itself can know that a handler is over,
 //! so no timeout closes a record.
+//!
+//! A record names the member's join ID, which survives a rebuild, and a random ID of the process. Each member compares
+//! its open records with the list of runs in its memory:
+//!
+//! | open record | meaning | action |
+//! |---|---|---|
+//! | listed, and its handler has stopped | it was dropped, or its response is not stored yet | store the outcome |
+//! | of this process, but not listed | the claim's outcome was unknown, so the handler never started | delete it |
+//! | of another process | the member has restarted | mark it as interrupted |
+//!
+//! When a member is removed, the removal's last transaction closes that member's records. A record that an operator has
+//! abandoned stays open until one of these steps closes it, because the cluster needs it to reject the handler's later
+//! writes.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,6 +1,9 @@
 //! The locks that a peer call shares with the request that makes it.
 //!
 //! Each value of the header `Microcluster-Lock-Group` after the first is `NAME=GROUP` for a lock that the caller holds.
+//!
+//! The call's claim succeeds on a lock that is already held only if that list has the lock's name and the holder's
+//! group.
 
 use http::{HeaderMap, HeaderValue};
 use microcluster_client::internal::key_headers::LOCK_GROUP;

@@ -1,5 +1,8 @@
 //! The daemon's Tokio runtimes. Raft and the health checks have their own threads, so that neither a flood of requests
 //! nor a handler that blocks can cause an election or fail a liveness probe.
+//!
+//! A connection starts on `control`, and moves to the application's runtime with its first request that is not
+//! reserved.
 
 mod blocked_handlers;
 mod log_limit;

@@ -42,6 +42,41 @@ const REVIEW_GROUPS: [&str; 2] = ["authentication.k8s.io", "authorization.k8s.io
 /// The Kubernetes cluster behind which an [aggregated](crate::ApiServer::aggregated) API server runs.
 ///
 /// The files are read again every 5 seconds, so rotated tokens and certificates need no restart.
+///
+/// # Users
+///
+/// | client | authentication | authorization | sees |
+/// |---|---|---|---|
+/// | through the host | the front proxy's certificate and headers | `SubjectAccessReview` | custom groups |
+/// | direct, with a token of the host | `TokenReview` | `SubjectAccessReview` | custom groups |
+/// | direct, with a certificate of the host | the host's client CA | `SubjectAccessReview` | custom groups |
+/// | this cluster's members and users | as without a host | this cluster's RBAC | all groups |
+///
+/// - A custom group is one without built-in kinds. For the host's users, discovery and OpenAPI list only these, and
+///   other resources get a 404.
+/// - As in Kubernetes, the host's `system:masters` needs no review. `Requester::is_from_host` identifies the host's
+///   users.
+/// - The application's authenticator and authorizer run first.
+/// - Members read the CAs and header names from the host's ConfigMap `kube-system/extension-apiserver-authentication`,
+///   every 5 s and when they see an unknown certificate. The check `apiserver.host` of `/readyz` passes after the first
+///   read. A request with an `X-Remote-User` header gets a 401 if its certificate is still unknown, or is invalid.
+/// - Reviews include the request's API version and selectors. After transient errors, a member tries a review up to
+///   five times. Open watches are checked again every 3 s.
+///
+/// # Namespaces and garbage collection
+///
+/// A new custom object gets 404 if the host lacks its namespace, and 403 if that is terminating. This cluster's
+/// `Namespace` objects only stand in for the host's, and clients cannot delete them. The `namespaceSelector` of a local
+/// policy or webhook does not see the host's labels.
+///
+/// The built-in collector leaves custom objects and their dependents alone, even on a member that starts without a
+/// host. `microctl status` reports such a member.
+///
+/// # Outages
+///
+/// While the host is down, members stay ready. A request that needs the host gets a 503 within 10 s, once its cached
+/// review has expired. The message and the log name the cause, including rejected credentials and missing role
+/// bindings.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct HostCluster {

@@ -21,6 +21,9 @@
 //! assert_eq!(errors[0].to_string(), "spec: Invalid value: low is more than high");
 //! # Ok::<(), Vec<microcluster_apiserver::FieldError>>(())
 //! ```
+//!
+//! An update is checked only for the fields that it changes (ratcheting). The order of a map list does not count as a
+//! change, and rules that use `oldSelf` always apply.
 
 mod cel_rules;
 mod cel_types;

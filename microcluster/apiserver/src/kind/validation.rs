@@ -36,6 +36,13 @@
 //! Only `required` applies to a missing value, except in update entries. A `rule` that cannot be evaluated passes, and
 //! such a `when` is false. Rules therefore need not guard against missing fields or against values of a wrong type,
 //! which the schema reports. Fields that Kubernetes omits when they are zero or false are missing here too.
+//!
+//! Where feature gates relax a check of Kubernetes 1.34, the tables can be more lenient. A service's name may start
+//! with a digit, any container may have a `restartPolicy`, the resources of a suspended job may change, and an
+//! autoscaler with an object or external metric may scale to zero. Fields that 1.34 has switched off are stored
+//! unchecked, except that a claim's `dataSourceRef` with a namespace is dropped. Writing a quantity in another unit
+//! does not count as a change. The only warnings about valid values are those for repeated variables, ports and image
+//! pull secrets.
 
 mod compile;
 mod formats;

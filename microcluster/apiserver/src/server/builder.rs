@@ -132,6 +132,9 @@ impl ApiServer {
     /// - A deleted pod on a node stays `Terminating` until a client deletes it with a grace period of 0.
     /// - New claims and volumes get a finalizer, which keeps them until they are no longer in use.
     /// - A disruption budget blocks evictions even before a controller has written its status.
+    ///
+    /// The server itself removes the finalizers `kubernetes.io/pvc-protection` and `kubernetes.io/pv-protection`, also
+    /// after you switch this off. Its garbage collector gives a pod no grace period if the pod's `Node` does not exist.
     pub fn graceful_deletion(self) -> ApiServer {
         ApiServer { features: Features { is_graceful: true, ..self.features }, ..self }
     }
@@ -151,6 +154,12 @@ impl ApiServer {
     ///
     /// Without a policy, it records writes and denied requests, except those for leases and events. It never records
     /// the contents of objects.
+    ///
+    /// `requestURI` keeps only the query parameters of the Kubernetes API. `sourceIPs` has the peer's address, after
+    /// those in `X-Forwarded-For` only if the peer is a host cluster's front proxy.
+    ///
+    /// A key without a value, such as `users:`, would make its rule match every request. A new daemon does not start
+    /// with such a policy. A member skips the rule, and fails `microctl status --check`.
     pub fn audit_policy(self, policy: AuditPolicy) -> ApiServer {
         ApiServer { audit: policy, ..self }
     }
@@ -256,6 +265,8 @@ impl ApiServer {
     }
 
     /// Adds an admission rule for one kind. See [`Kinds::admit`].
+    ///
+    /// The rule does not run for objects that are deleted with their CRD.
     #[cfg(feature = "kube")]
     pub fn admit<K>(self, rule: impl Admit<K>) -> ApiServer
     where
@@ -293,6 +304,9 @@ impl ApiServer {
     }
 
     /// Adds a kind whose objects the application provides. See [`Kinds::serve`].
+    ///
+    /// A `resourceVersion` of such a kind is valid only on the member that issued it, until that member restarts. A
+    /// watch with any other version gets a 410, and clients list again. These objects cannot own stored objects.
     #[cfg(feature = "kube")]
     pub fn serve<K>(self, source: impl Source<K>) -> ApiServer
     where

@@ -4,6 +4,8 @@
 //!
 //! In an aggregated cluster, the host's collector alone handles the custom kinds, because only it sees all owners and
 //! dependents.
+//!
+//! It works on up to 16 namespaces concurrently. `default` and `kube-system` are never deleted.
 
 mod cascading_deletion;
 

@@ -1,5 +1,9 @@
 //! Writes the effective rules of built-in, generated and aggregated cluster roles into their objects, so that a role
 //! reads as it behaves. Runs on one member. Authorization does not wait for it.
+//!
+//! `system:aggregate-to-view:custom-kinds` and `system:aggregate-to-edit:custom-kinds` are generated for the namespaced
+//! custom kinds that the cluster, or a restored backup, had before version 0.2.0. The annotation
+//! `rbac.authorization.kubernetes.io/autoupdate=false` lets an operator maintain such a role.
 
 use std::time::Duration;
 

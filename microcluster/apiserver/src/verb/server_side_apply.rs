@@ -1,5 +1,10 @@
 //! Server-side apply: several field managers share an object, and each owns the fields that it sets.
 //! `metadata.managedFields` records the ownership.
+//!
+//! Fields that a manager stops sending are removed, unless another manager also owns them. Changing another manager's
+//! field is a conflict, unless the request is forced. Objects from client-side apply are migrated automatically. Lists
+//! are atomic unless the schema sets `x-kubernetes-list-type` to `map` or `set`. An applied `null` is rejected unless
+//! the field is nullable or has a default.
 
 mod compare;
 mod field_set;

@@ -1,5 +1,7 @@
 //! Watch requests: streams the objects of a kind and then every change, one JSON object per line, or as
 //! protobuf frames.
+//!
+//! A watch can resume from before the retained history if no change of its kind has been discarded since.
 
 mod changed_object;
 

@@ -1,4 +1,7 @@
 //! Calls webhooks with JSON over HTTPS, and limits their duration, response size and concurrency.
+//!
+//! Without `caBundle`, the system's CAs are trusted. Within the timeout, a member repeats a call up to ten times after
+//! a 429 or 5xx with `Retry-After`, or after a 307 or 308 to an HTTPS address.
 
 use std::error::Error;
 use std::sync::OnceLock;

@@ -3,6 +3,9 @@
 //! Clients that get their responses together send their next requests together. If the first request got its own log
 //! entry, the others would wait for it to commit, and half of the clients would then always wait for the other half.
 //! PostgreSQL has the same delay (`commit_delay`, `commit_siblings`).
+//!
+//! The sequencer waits for as many writes as it has just answered. It stops when they arrive less often than every
+//! 150 µs on average, and after twice the duration of the last turn or 10 ms. A lone client never waits.
 
 use std::pin::pin;
 use std::time::Duration;

@@ -2,6 +2,9 @@
 //!
 //! Each layer adds the [`Fact`]s that it knows, and then asks about a [`Duty`]. No other code combines facts to decide
 //! whether a member is fit.
+//!
+//! With a separate test for each duty, each test could miss a fault, and a voter that is about to be rebuilt could
+//! count towards the quorum of a restart.
 
 use std::collections::BTreeMap;
 use std::fmt;

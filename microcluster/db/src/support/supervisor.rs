@@ -7,6 +7,10 @@
 //! A [`Periodic`] task declares its period and triggers, and [`Task::repeat`] runs its loop and records each result.
 //!
 //! The supervisor only wraps futures. Their owners spawn, cancel and join them.
+//!
+//! Tasks that only follow events, or that run a protocol such as an upgrade, have their own loops. So do subtasks,
+//! which report through their parent. The loop that feeds systemd's watchdog is not supervised, because systemd itself
+//! acts on its failure.
 
 mod periodic;
 mod task;

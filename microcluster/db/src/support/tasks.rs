@@ -10,6 +10,9 @@
 //!
 //! rustc proves `Send` and `Sync` again for each future, through all nested fields of the values that it holds. Wrap
 //! large, widely shared structs in `Opaque`, which ends that search.
+//!
+//! For the simulator, this crate reads tokio's clock, and starts blocking work and threads only through this module and
+//! `worker`. No blocking job may wait for a task, because the simulator runs both on one thread.
 
 use std::any::Any;
 use std::io;

@@ -4,6 +4,13 @@
 //! [`Requirement`], and has to hold on every state that the request uses: after each read, and under the write lock.
 //!
 //! A request can outlive the database that has admitted it. The next one evaluates all its premises again.
+//!
+//! Only the cluster's own writes can change users, grants and members. Each replica keeps the log index of the last
+//! such write, its *access index*. A premise that was true at that index or later is still true, so the replica does
+//! not evaluate it again. The API server's premises are evaluated again after any write.
+//!
+//! The leader logs a write with a false premise as a rejection, so a resent copy gets the same outcome. The member then
+//! catches up and authorizes the request again. It resends the write with a new premise, or revokes the request.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};

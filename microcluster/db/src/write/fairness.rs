@@ -3,6 +3,9 @@
 //! Writes go in the order of their arrival. But a client that has held the lock for some time yields for as long: its
 //! waiting writes count as arriving only then. A long queue thus gains a client nothing, one with long writes gets
 //! at most half of the time, and no client waits for long behind later arrivals.
+//!
+//! A member's pending request IDs must fit into a window of 4,096. So the leader returns a write that 1,024 later ones
+//! have overtaken, and the member resends it under a new ID.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;

@@ -2,6 +2,14 @@
 //!
 //! Members that want to run transactions, and the plain writes as a whole, take [fair](super::fairness) turns. A turn
 //! starts once the leader has applied its whole log, and makes one entry, or one more for each flush.
+//!
+//! Only one entry with writes is uncommitted at a time, and the detection of rollbacks relies on that. A leader that
+//! truncates several entries does not show a rollback, because elections and membership changes also leave several
+//! uncommitted. Only a later write of the same leader proves that a write was committed.
+//!
+//! A group can be resent after a failover. The new leader has granted no lease for it, so it logs a conflict for each
+//! of the group's requests. A request that was already applied keeps its first outcome. Any other can no longer be
+//! applied, so its member runs the transaction again.
 
 mod lock_queue;
 mod task;

@@ -30,6 +30,9 @@ use crate::error::{Error, Result};
 ///     }
 /// }
 /// ```
+///
+/// From version 1.6 of the `http` crate on, a header value that is given as a string must be ASCII, or the response
+/// becomes a 500. Build other values with `HeaderValue::from_bytes`.
 #[derive(Debug)]
 pub struct Response(axum::response::Response);
 

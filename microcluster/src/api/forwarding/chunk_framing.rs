@@ -1,5 +1,7 @@
 //! Preserves the chunk boundaries of an endless response between two members, so that the forwarding member can close
 //! the stream between two chunks. Each chunk follows its length, in eight bytes.
+//!
+//! Without the lengths, as in a compressed response, the forwarding member aborts the stream instead.
 
 use std::pin::Pin;
 use std::sync::Arc;

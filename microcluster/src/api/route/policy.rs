@@ -1,4 +1,6 @@
 //! A route's policy. Each decision is made once, when the route is built, and the stages only match on it.
+//!
+//! With plain flags instead, several stages would derive the same decision, and would do so again for each request.
 
 use std::time::Duration;
 

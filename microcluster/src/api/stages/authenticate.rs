@@ -1,4 +1,11 @@
 //! Finds out who sends a request. The caller is known, rejected or unknown, and no later stage changes who it is.
+//!
+//! Members and users are found in memory. Only other clients need a read of the cluster's newest state, which
+//! concurrent requests share. While the daemon starts, they wait up to 5 s. The access rule sees a rejected credential
+//! as an anonymous client or a bare certificate.
+//!
+//! Only a Raft connection from an unknown certificate gets 403 without that read. A member that does not know its
+//! leader can never catch up, and that leader has to learn why.
 
 use std::sync::Arc;
 

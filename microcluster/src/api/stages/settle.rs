@@ -1,5 +1,9 @@
 //! Finishes the response. It replaces a status that would invite the client to repeat an effect, and arranges for an
 //! endless stream to be closed.
+//!
+//! A write that changed no row is no effect. The result of a write outside a transaction omits the changes of triggers,
+//! so it counts as having no effect only if it names no table with a `BEFORE` or `INSTEAD OF` trigger, and the schema
+//! has not changed since. The schema is read only if the status depends on it.
 
 use std::sync::Arc;
 

@@ -1,6 +1,14 @@
 //! Transfers the vote of a stopping voter if the placement permits, and checks whether a quorum remains.
 //!
 //! Nothing is stored, and any leader finishes an interrupted swap as it does every joint configuration.
+//!
+//! The voter does not wait for the failure detector:
+//!
+//! 1. It starts to respond that it is stopping, so that of two concurrent stops at least one sees the other.
+//! 2. It evaluates the same function, and stops immediately if no stopping voter would be replaced.
+//! 3. It asks the leader to take the steps. If it is the leader, it replaces the others and transfers leadership first.
+//!
+//! If all members crash during a swap, an election needs majorities of the old and the new voters.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

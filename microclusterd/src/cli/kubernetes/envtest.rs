@@ -1,4 +1,9 @@
 //! `microctl envtest`: a Kubernetes API server for operator tests.
+//!
+//! Without a command, it creates a directory with the user's `kubectl`, and with `kube-apiserver` and `etcd` wrappers
+//! that call `microctl`. The servers exit with the test, even if it panics, and their state is discarded. Unsupported
+//! flags produce a warning. The wrapper can switch off the built-in admission plugins, except `ServiceAccount`, which
+//! runs only with the controllers.
 
 mod assets;
 mod etcd;

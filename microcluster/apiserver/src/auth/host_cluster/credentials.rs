@@ -1,4 +1,7 @@
 //! Reads the host's address and this server's credentials from a kubeconfig or from a pod's service account.
+//!
+//! `exec` plugins, `proxy-url` and `insecure-skip-tls-verify` are rejected. So is a kubeconfig that repeats a key or a
+//! name, except at a member's start: the member then fails `microctl status --check`.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

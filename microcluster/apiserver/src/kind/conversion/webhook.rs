@@ -1,4 +1,13 @@
 //! Calls the conversion webhook of a CRD.
+//!
+//! If the webhook fails, requests for other versions get 500 within 30 s, but the storage version and garbage
+//! collection still work. After the storage version changes, the next update converts each object. Selectors test the
+//! converted object, so they need the webhook for every object that is stored in another version. Server-side apply
+//! detects no conflict between versions that keep a value at different paths. A new CRD is not established while its
+//! `caBundle` contains no certificate.
+//!
+//! Concurrent lists share their calls. Watches that have a selector pause between reads, for 0.6 ms times the number of
+//! the kind's watches, and at most 0.5 s.
 
 use std::sync::Arc;
 use std::time::Duration;

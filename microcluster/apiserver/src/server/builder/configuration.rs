@@ -40,6 +40,9 @@ impl ApiServer {
     /// and its organizations (O) are the groups, so whoever controls a CA can create admins.
     ///
     /// The daemon does not start if the file is unusable. It reloads the file every 5 seconds.
+    ///
+    /// X.509 version 1 and `CA:TRUE` are accepted. An extended key usage, if present, must allow client authentication.
+    /// RSA keys need at least 2,048 bits. There is no revocation list.
     pub fn client_ca(mut self, path: impl Into<PathBuf>) -> ApiServer {
         self.settings.client_ca = Some(path.into());
         self

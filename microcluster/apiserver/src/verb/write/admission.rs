@@ -1,4 +1,19 @@
 //! Dynamic admission control: CEL policies and webhooks.
+//!
+//! Expressions can use `object`, `oldObject`, `request`, `params`, `namespaceObject`, `variables` and `authorizer`. One
+//! that does not compile is rejected, also for an unknown field of `request` or `namespaceObject`. Unknown fields of
+//! `object` are reported later, in a validating policy's `status.typeChecking`. Only a `JSONPatch` can change an atomic
+//! list or map. After a mutation, the built-in plugins run again.
+//!
+//! | failure | response |
+//! |---|---|
+//! | a webhook hangs | 500 after `timeoutSeconds` |
+//! | a webhook is down, or its response is invalid | 500, unless `failurePolicy` is `Ignore` |
+//! | a user's share of the 200 requests that may wait for one webhook is used up | 429, with any `failurePolicy` |
+//! | an expression fails or lacks its parameters | 422, or 403 if it mutates, unless `failurePolicy` is `Ignore` |
+//!
+//! A change to a policy or a webhook applies immediately on the member that accepted it, and on the others after
+//! replication.
 
 mod binding;
 mod configuration;

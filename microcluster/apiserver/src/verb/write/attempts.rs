@@ -1,4 +1,8 @@
 //! Repeats a write whose object has changed meanwhile.
+//!
+//! A patch without a `resourceVersion` therefore never fails because of a concurrent write: it is applied again until
+//! it succeeds or times out. The same holds for conflicts over a quota, a disruption budget or a CRD's names. Admission
+//! rules and webhooks run for each attempt.
 
 use serde_json::Value;
 use tokio::time::Instant;

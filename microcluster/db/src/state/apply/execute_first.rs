@@ -6,6 +6,8 @@
 //! Normally the SQLite transaction stays open while the entry replicates, and is committed when exactly that entry
 //! arrives. If a request cannot share a transaction, it ends the batch: the transaction is rolled back, and the leader
 //! applies the entry as its followers do.
+//!
+//! Followers have no time or memory limits, because a limit could give different results on different machines.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

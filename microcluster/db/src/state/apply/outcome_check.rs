@@ -1,5 +1,14 @@
 //! Notices that a request fails here although it has succeeded in its first run, for example because this binary lacks
 //! an SQL function. Clients have seen the first result, so this replica is the one that has diverged.
+//!
+//! Two kinds of failure are no such evidence, because they can happen on all members:
+//!
+//! - The commit, a transaction's fence and its final checks run only when the entry is applied.
+//! - SQL that needs a new connection sees other counters there than in its first run. Such SQL shows a divergence only
+//!   if it fails because a function or collation is missing.
+//!
+//! A checksum of the changed rows in each entry would not replace the comparison of replicas, because SQLite's hooks
+//! miss some changes.
 
 use super::skipping::{cluster_of, first_unrepeatable, without_values};
 use super::{Applier, ApplyError, RequestPosition};

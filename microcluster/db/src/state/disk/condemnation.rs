@@ -1,5 +1,8 @@
 //! Records that a member's files must not be used any more, until the member is rebuilt. Also distinguishes lost files
 //! from the normal effects of a crash.
+//!
+//! A *corrupt* member still votes and serves until the leader permits its rebuild, and only then is it condemned.
+//! Stored field names call both states *damage*.
 
 use std::fs;
 use std::io;

@@ -4,6 +4,12 @@
 //! SQLite resets the WAL only if all of it is copied when a transaction starts. This thread copies in ever shorter
 //! rounds while the writer thread continues. If no round fits between two commits, the writer thread copies the last
 //! few pages itself.
+//!
+//! A checkpoint starts after a random 3,000 to 6,000 pages. With the same number on all members, they would checkpoint
+//! together, and every quorum would include a busy disk.
+//!
+//! Two small syncs stay on the writer thread when SQLite resets the WAL: those of the page checksums and of the WAL's
+//! header. Both must be durable before the first new frame overwrites an old one.
 
 use std::io;
 use std::ops::Range;

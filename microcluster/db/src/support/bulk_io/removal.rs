@@ -3,6 +3,11 @@
 //! Freeing blocks can take as long as writing them, above all on a file system that discards them. So a descriptor
 //! keeps the removed file alive, and a thread truncates it bit by bit. Closing that descriptor frees the rest, which is
 //! also the response to any error, and what happens in a crash.
+//!
+//! The thread syncs the directory first, so that a power loss cannot bring back a partial file. A file with another
+//! link or an open descriptor, in any process, is never truncated. The thread detects descriptors by asking for a write
+//! lease. A lease does not reveal the readers below an overlay or a FUSE mount, so only files on ext4, XFS, btrfs, ZFS,
+//! F2FS and tmpfs are freed in steps.
 
 use std::collections::VecDeque;
 use std::os::fd::{AsFd, AsRawFd};

@@ -2,6 +2,19 @@
 //!
 //! This makes nothing durable, so the owner syncs the file as usual. Linux reports a failed write-back only once, to
 //! the first call that *waits* for the file. The failure of such a call therefore counts as a failed sync.
+//!
+//! | file | waits for the previous step | after a failed write-back |
+//! |---|---|---|
+//! | the write-ahead log (WAL), and SQL changes to the file of a restore | no | the next sync reports it |
+//! | the database, in a checkpoint | yes | the member stops, as after any failed sync |
+//! | snapshots, backups, uploads for a restore, and a vacuum's copy | yes | the work fails, and its file is deleted |
+//!
+//! A writer that waits also syncs after every 8 MiB. That bounds its dirty pages on a file system that lacks or ignores
+//! `sync_file_range`. A file on FUSE, a network mount or an unknown file system gets only its final sync, because each
+//! sync may upload the whole file.
+//!
+//! The Raft log needs no write-behind, because it extends a segment by 256 KiB at a time. Temporary files of queries
+//! have none, because most are deleted before they reach the disk.
 
 use std::fs::File;
 use std::io::{self, Write};

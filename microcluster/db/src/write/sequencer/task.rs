@@ -1,4 +1,6 @@
 //! The sequencer's task: serves one turn after the other, with one log entry in flight at a time.
+//!
+//! If no other write is waiting or expected, a caller passes its write to the writer thread without waking this task.
 
 use std::collections::VecDeque;
 use std::pin::pin;

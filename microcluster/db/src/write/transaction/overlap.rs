@@ -3,6 +3,21 @@
 //! Its client may see only the committed state and its own writes. No connection has that state, but the group's
 //! differs from it only in the rows that predecessors have changed. So a statement is independent if its condition
 //! matches none of those rows, neither as they are now nor as they are committed (precision locking).
+//!
+//! There are two checks, and a statement of more than 8 KiB fails both:
+//!
+//! - **Repeated query.** This applies to a query on tables that its transaction has not written. A reader repeats the
+//!   query on the committed state, and must get the same rows.
+//! - **Disjoint rows.** This applies to a `SELECT`, `UPDATE` or `DELETE` on one table, whose `WHERE` only compares
+//!   columns with values. The condition is evaluated on both the current and the committed state. It must match fewer
+//!   than 64 rows, and no row that a predecessor has changed.
+//!
+//! The second check relies on SQLite's update hook to list the changed rows. That hook misses rows deleted by
+//! `REPLACE`, tables without rowids, and the old rowid of a moved row. So the check is not used if:
+//!
+//! - the table has a trigger, a conflict clause or no rowids; or
+//! - the group has written the table with anything but a simple `INSERT … VALUES` or a statement that passed this
+//!   check.
 
 use std::collections::{HashMap, HashSet};
 

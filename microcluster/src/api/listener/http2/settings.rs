@@ -1,4 +1,17 @@
-//! Every setting of `h2`. `doc/request-path.md` has them as a table.
+//! Every setting of `h2`.
+//!
+//! `h2` closes the whole connection when one of several limits is exceeded. The listener cannot raise these limits for
+//! trusted clients, because they are fixed at the handshake, before a client has sent its token. So it keeps `h2` from
+//! reaching them. All clients of the control socket and of additional servers count as admitted.
+//!
+//! | setting | anonymous | admitted | member |
+//! |---|---|---|---|
+//! | concurrent streams | 256, of which 8 run | 256 | 256 |
+//! | window of a stream | 1/1024 of the memory budget, from 64 KiB to 1 MiB | the same | the same |
+//! | window of the connection | 1 MiB | unlimited | unlimited |
+//! | request headers | 64 KiB | 64 KiB | 128 KiB |
+//! | requests that are cancelled before they start | 256 | unlimited | unlimited |
+//! | streams with protocol errors | 1,024 | 1,024 | unlimited |
 
 use std::time::Duration;
 

@@ -1,4 +1,8 @@
 //! The members that are trusted although this replica may not have their rows yet.
+//!
+//! A member asks a peer for its member list only if it cannot catch up with a leader, which may have joined while it
+//! was down. The list names the log index that its sender has applied, and counts only while the receiver's own index
+//! is lower. It therefore never brings back a member whose removal the receiver has applied.
 
 use crate::membership::trust_store::TrustSet;
 

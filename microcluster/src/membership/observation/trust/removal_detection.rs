@@ -14,6 +14,9 @@
 //! A response from a member of a different recovery is never trusted: that recovery may have been a
 //! mistake, and the cluster may have continued without it. Members of earlier versions do not name
 //! their recovery, so a single one proves nothing.
+//!
+//! During an outage, all members ask. Each asks only three peers per round, in rotation, because the number of
+//! connections would otherwise grow with the square of the number of members.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,6 +2,9 @@
 //!
 //! Any number of records must fit, so they do not go through the log. The preparation copies them into a table of the
 //! restore file. The entry's statements then compare that table with the cluster's records, and drop it.
+//!
+//! Each `Once` write that the table lacks is marked as undone or possibly undone. Its time or log index could not show
+//! that: after a second restore, a backup can be newer than a write and still lack it.
 
 use rusqlite::{Connection, OptionalExtension};
 

@@ -1,4 +1,13 @@
 //! `microctl cluster upgrade`: reports the progress of a rolling upgrade.
+//!
+//! `--require-quorum` waits while the cluster tolerates no failure, provided that it would tolerate one with all its
+//! members. That includes the rebuild of a corrupt or diverged voter. If that voter needs a restart first,
+//! `shutdown --require-quorum` permits it. The flag does not wait if the only member left to upgrade is an unfit voter,
+//! and the others have a quorum without it. Nor does it wait for a skipped member, unless the upgrade only added a
+//! module, after which that member no longer counts as behind.
+//!
+//! If the members declare different SQL functions, the report cannot name the next member to upgrade, because it cannot
+//! tell whether the new release adds the function or drops it.
 
 use std::time::{Duration, Instant};
 
