@@ -2,6 +2,7 @@
 //! REST reference, `doc/rest.md`, from it.
 
 mod axum_types;
+mod common_causes;
 mod describe;
 mod document;
 #[cfg(test)]

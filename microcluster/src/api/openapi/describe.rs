@@ -6,6 +6,7 @@ use http::Method;
 use serde_json::{Map, Value, json};
 
 use super::axum_types::BINARY;
+use super::common_causes;
 use super::schemas::Schemas;
 use crate::api::rbac::Users;
 use crate::api::route::openapi_operation::{OpenApiOperation, Success, Type};
@@ -203,31 +204,31 @@ fn errors(route: &Route, operation: &OpenApiOperation, has_parameters: bool) -> 
     let mut errors: BTreeMap<u16, Vec<String>> = BTreeMap::new();
     let mut add = |code, reason: &str| errors.entry(code).or_default().push(reason.to_owned());
     if operation.body.is_some() {
-        add(400, "The body is invalid; the message names the field.");
-        add(408, "The body did not arrive in time.");
+        add(400, common_causes::INVALID_BODY);
+        add(408, common_causes::SLOW_BODY);
         add(413, &format!("The body is larger than {} bytes.", route.body.bytes_max));
     }
     if route.is_core() && route.path.contains("{name}") {
-        add(400, "The name in the path is invalid.");
+        add(400, common_causes::INVALID_NAME);
     }
     if route.is_core() && route.path.contains("{fingerprint}") {
         add(400, "The fingerprint in the path is invalid.");
     }
     if route.placement.is_target() {
-        add(400, "The name in `target` is invalid.");
-        add(404, "No member has the name in `target`.");
-        add(503, "The member named in `target` is unreachable.");
+        add(400, common_causes::INVALID_TARGET);
+        add(404, common_causes::UNKNOWN_TARGET);
+        add(503, common_causes::UNREACHABLE_TARGET);
     }
     if route.placement.is_leader() {
         add(503, "The cluster has no leader, or the leader is unreachable.");
     }
     if route.placement.may_forward() {
-        add(504, "The connection to the member handling the request was lost; the outcome is unknown.");
+        add(504, common_causes::CONNECTION_LOST);
     }
     if needs_certificate(route.access) {
-        add(403, "Over TLS: the client did not present a member certificate.");
+        add(403, common_causes::NO_CERTIFICATE);
         if route.users != Users::None {
-            add(401, "The token is invalid, revoked or expired.");
+            add(401, common_causes::INVALID_TOKEN);
         }
     }
     if route.tracking.has_records() {
@@ -251,10 +252,10 @@ fn errors(route: &Route, operation: &OpenApiOperation, has_parameters: bool) -> 
     }
     let uses_the_node = route.phase != Phase::Always || needs_certificate(route.access);
     if uses_the_node {
-        add(503, "The daemon is not a cluster member or is shutting down, or the cluster has no quorum.");
+        add(503, common_causes::NOT_SERVING);
     }
     if route.method.as_ref().is_some_and(|method| *method != Method::GET) {
-        add(504, "The request timed out or the daemon stopped; the outcome is unknown.");
+        add(504, common_causes::TIMED_OUT);
     }
     for (code, reason) in &operation.errors {
         add(*code, reason);
@@ -263,7 +264,7 @@ fn errors(route: &Route, operation: &OpenApiOperation, has_parameters: bool) -> 
         add(400, "A parameter is invalid.");
         add(404, "The object does not exist.");
     }
-    add(500, "Internal error; see the daemon's log for details.");
+    add(500, common_causes::INTERNAL);
     errors
 }
 

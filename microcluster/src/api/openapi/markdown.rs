@@ -4,11 +4,32 @@ use std::fmt::Write;
 
 use serde_json::{Map, Value};
 
+use super::common_causes;
+
 const SCOPE: &str = "\
     This page covers all routes under `/core/1.0` and `/core/control`. Of `/core/internal`, it covers only \
     `/core/internal/sql`, which clients use. The other internal routes carry calls between members, such as Raft, the \
     admission of joiners, heartbeats and hooks, and the sessions of `microctl sql`. \
     [Concepts](concepts.md#the-core-api) explains the three prefixes.";
+
+/// Each status and cause that the reference states once, with the routes that have it.
+const COMMON_STATUSES: [(&str, &str, &str); 12] = [
+    ("400", common_causes::INVALID_BODY, "with a body"),
+    ("400", common_causes::INVALID_NAME, "with a name in the path"),
+    ("400", common_causes::INVALID_TARGET, "with `target`"),
+    ("401", common_causes::INVALID_TOKEN, "that admit users"),
+    ("403", common_causes::NO_CERTIFICATE, "for members"),
+    ("404", common_causes::UNKNOWN_TARGET, "with `target`"),
+    ("408", common_causes::SLOW_BODY, "with a body"),
+    ("500", common_causes::INTERNAL, "all"),
+    ("503", common_causes::NOT_SERVING, "that need the cluster"),
+    ("503", common_causes::UNREACHABLE_TARGET, "with `target`"),
+    ("504", common_causes::TIMED_OUT, "other than `GET`"),
+    ("504", common_causes::CONNECTION_LOST, "with `target`, or that the leader handles"),
+];
+
+/// The cause of the common 403. The document's sentence omits the users that most routes also admit.
+const NOT_ADMITTED: &str = "Over TLS: the client is neither a member nor a user whom the route admits.";
 
 /// The whole reference.
 pub(super) fn reference(document: &Value) -> String {
@@ -17,6 +38,7 @@ pub(super) fn reference(document: &Value) -> String {
     line(&mut out, &text(&document["info"]["description"]));
     line(&mut out, SCOPE);
     line(&mut out, "Every daemon serves this reference as OpenAPI 3.1 at `/core/1.0/openapi.json`.");
+    describe_common_statuses(&mut out);
     for tag in document["tags"].as_array().into_iter().flatten() {
         line(&mut out, &format!("## {}", capital(&text(&tag["name"]))));
         line(&mut out, &text(&tag["description"]));
@@ -38,6 +60,17 @@ pub(super) fn reference(document: &Value) -> String {
     out
 }
 
+fn describe_common_statuses(out: &mut String) {
+    line(out, "## Common statuses");
+    line(out, "These errors apply to many routes. The table of a route lists only its further ones.");
+    let _ = writeln!(out, "| status | routes | cause |\n|---|---|---|");
+    for (code, cause, routes) in COMMON_STATUSES {
+        let cause = if code == "403" { NOT_ADMITTED } else { cause };
+        let _ = writeln!(out, "| {code} | {routes} | {cause} |");
+    }
+    out.push('\n');
+}
+
 fn describe(out: &mut String, path: &str, method: &str, operation: &Value) {
     let text = |key: &str| operation[key].as_str().unwrap_or_default();
     line(out, &format!("### {} `{path}`", method.to_uppercase()));
@@ -57,13 +90,25 @@ fn describe(out: &mut String, path: &str, method: &str, operation: &Value) {
         None => success["description"].as_str().unwrap_or_default().to_owned(),
     };
     let _ = writeln!(out, "- Response: {reply}\n");
-    let _ = writeln!(out, "| status | cause |\n|---|---|");
-    for (code, response) in
-        object(&operation["responses"]).filter(|(code, _)| !matches!(code.as_str(), "200" | "default"))
-    {
-        let _ = writeln!(out, "| {code} | {} |", response["description"].as_str().unwrap_or_default());
+    let errors = object(&operation["responses"]).filter(|(code, _)| !matches!(code.as_str(), "200" | "default"));
+    let errors = errors.map(|(code, response)| (code, own_causes(code, response)));
+    let mut errors = errors.filter(|(_, causes)| !causes.is_empty()).peekable();
+    if errors.peek().is_some() {
+        let _ = writeln!(out, "| status | cause |\n|---|---|");
+        for (code, causes) in errors {
+            let _ = writeln!(out, "| {code} | {causes} |");
+        }
+        out.push('\n');
     }
-    out.push('\n');
+}
+
+/// The description of an error response, without the common causes of its status.
+fn own_causes(code: &str, response: &Value) -> String {
+    let mut causes = response["description"].as_str().unwrap_or_default().to_owned();
+    for (_, cause, _) in COMMON_STATUSES.iter().filter(|(common_code, _, _)| *common_code == code) {
+        causes = causes.replace(*cause, "");
+    }
+    causes.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 fn describe_type(out: &mut String, schema: &Value) {
