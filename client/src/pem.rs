@@ -2,6 +2,9 @@
 //!
 //! The parser of rustls skips a section whose marker does not start its line. So this module puts each marker on a line
 //! of its own, and compares the number of markers with the number of certificates. No message quotes the input.
+//!
+//! Lines that start with `#` are comments. A truncated certificate is an error, but a member that finds one at startup
+//! uses the intact certificates and fails `microctl status --check`.
 
 use std::borrow::Cow;
 use std::fs::File;

@@ -1,4 +1,8 @@
 //! A user that runs unattended: it keeps its credential, and its knowledge of the cluster, up to date.
+//!
+//! A worker trusts the cluster key only once, to learn the members' certificates when it accepts its invitation. A
+//! worker that has missed the replacement of all members that it knew, at most 16, learns no further certificates, and
+//! needs a new invitation before the next rotation of the cluster certificate.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Write};

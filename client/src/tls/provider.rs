@@ -1,4 +1,11 @@
 //! The process-wide crypto provider of all TLS configurations.
+//!
+//! aws-lc-rs is not the default because it takes much longer to compile. rustls also cannot pick a provider when two
+//! are enabled, which makes `ClientConfig::builder()` panic in applications that already use ring. Key generation, JWT
+//! signatures and backup encryption do not use the provider.
+//!
+//! An external server whose own key is P-521 must offer TLS 1.3, because TLS 1.2 also needs that curve for the key
+//! exchange.
 
 use std::sync::{Arc, OnceLock};
 

@@ -113,6 +113,30 @@ impl Builder {
     ///
     /// `microctl status` counts a failed task as recovered once it has run twice as long as its last failed run, but
     /// for at least 5 s and at most 60 s.
+    ///
+    /// Hooks do not run after a restore, which replaces the rows that they have installed. Each restore adds a row to
+    /// `core_cluster_restores`, so a task can watch that table and install the rows again. It also wakes after a
+    /// migration, so the installation must be idempotent:
+    ///
+    /// ```
+    /// use microcluster::{Builder, Result, State};
+    ///
+    /// async fn install(state: State) -> Result<()> {
+    ///     let database = state.database()?;
+    ///     let mut restores = database.watch_rows(["core_cluster_restores"]);
+    ///     loop {
+    ///         database.execute("INSERT INTO zones VALUES ('east') ON CONFLICT DO NOTHING", ()).await?;
+    ///         tokio::select! {
+    ///             changed = restores.changed() => drop(changed?),
+    ///             () = state.cancelled() => return Ok(()),
+    ///         }
+    ///     }
+    /// }
+    ///
+    /// fn application(builder: Builder) -> Builder {
+    ///     builder.schema(["CREATE TABLE zones (name TEXT PRIMARY KEY)"]).leader_task("install", install)
+    /// }
+    /// ```
     pub fn leader_task<F, R>(self, name: &str, work: F) -> Self
     where
         F: Fn(State) -> R + Send + Sync + 'static,
@@ -297,6 +321,9 @@ impl Builder {
     /// The handler is a job, so it runs on one member at a time. It is retried with backoff after a failure, and may
     /// run again after a leader change. The name is removed from [`Presence::list`](crate::Presence::list) once the
     /// handler succeeds.
+    ///
+    /// A restore keeps the cluster's present names, so the handler does not run for a name that only the restored rows
+    /// know. Compare those rows with the present names once the agents have had time to reach the cluster.
     pub fn on_absent<F, R>(self, group: &str, handler: F) -> Self
     where
         F: Fn(State, String) -> R + Send + Sync + 'static,

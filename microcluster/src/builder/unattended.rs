@@ -48,7 +48,7 @@ impl Builder {
     }
 
     /// Registers with the ticket in this file, waits for approval, and joins. Use this to provision machines from one
-    /// image; see `doc/fleet.md` in the handbook. A daemon that is already a member ignores this.
+    /// image; see `doc/membership.md` in the handbook. A daemon that is already a member ignores this.
     ///
     /// The cluster address is the local IP address from which the machine reaches the cluster, with the given port.
     pub fn register(mut self, ticket: impl Into<PathBuf>, port: u16) -> Self {

@@ -1,5 +1,9 @@
 //! Moves a running member to another address, and explains the fix when the machine has lost the
 //! member's address.
+//!
+//! The member is ready only once the cluster has recorded the new address. It can take the address of a stopped member,
+//! and the two then swap addresses in the member list until the stopped one returns. Several members can move at the
+//! same time if each can still reach a member that has not moved.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};

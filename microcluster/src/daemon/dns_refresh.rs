@@ -1,4 +1,8 @@
 //! Keeps the address of a member with a DNS name equal to what that name resolves to.
+//!
+//! The member resolves the name at startup, every 10 s, and every second while it has no quorum. The others resolve it
+//! again whenever a connection to the member fails. Of several addresses, the member prefers one that its machine has
+//! and that is not a loopback address.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

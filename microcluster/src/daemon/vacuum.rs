@@ -1,5 +1,10 @@
 //! Returns the space of deleted rows to the file system, on one member at a time. This also clears the deleted rows
 //! that SQLite has not overwritten.
+//!
+//! The members take turns in ten-minute slots, so one can wait for half an hour in a cluster of three, and five hours
+//! in one of thirty. A member with a nearly full disk vacuums once 8 MiB and a quarter of the file are unused, and may
+//! use its reserve for the copy. A vacuum that only clears deleted rows waits until the disk has twice the database's
+//! size free, plus 112 MiB.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};

@@ -2,6 +2,9 @@
 //!
 //! Nothing runs in the background, so a cluster that nobody watches pays nothing. However many clients ask, a member
 //! commits at most one test write in five seconds.
+//!
+//! The test write has 4 s. Above nine members, non-voters ping only the voters. For its health report, a member waits
+//! at most 3 s for the application's threads and checks, and 5 s for the other parts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

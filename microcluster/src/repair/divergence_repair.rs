@@ -3,6 +3,10 @@
 //! A repair is a series of idempotent steps that the leader derives from a fresh comparison, so it can be interrupted
 //! and resumed at any time. The leader first has to hold the right data, because members are rebuilt from its snapshot.
 //! Then it has the other members rebuilt one at a time, so that the cluster keeps its quorum.
+//!
+//! All members must be up. A chosen non-voter gets a vote so that it can lead, unless it may never vote. A member that
+//! the next comparison would rebuild automatically is rejected. The latest writes are uploaded to S3 first, for at most
+//! 15 s, and a full backup follows the repair, so that the newest state in the bucket is the chosen data.
 
 use std::collections::BTreeSet;
 

@@ -4,6 +4,11 @@
 //! A crash at any point leaves either the old state or the new one. A recovery builds the new database
 //! in the directory `recovering`, next to the old one. Renaming that directory to `recovered` commits
 //! the recovery. `staging::finish` then moves the files into place, immediately or at the next start.
+//!
+//! Before the commit, a recovery checks the member list and the source's checksums, and syncs the new database and a
+//! backup of the old one. The Raft term skips one billion. `restore --undo` still works afterwards on the survivor that
+//! ran the last restore. If its log did not match the chosen one, or its database is on a separate volume, the replaced
+//! tables are only in its `db_backup.*.tar.gz`.
 
 mod archive;
 mod error;

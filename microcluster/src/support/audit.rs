@@ -1,4 +1,7 @@
 //! The audit log: a size-bounded JSON Lines file that records who changed what.
+//!
+//! A request to the API server whose client has disconnected can have two lines, and only its Kubernetes event names
+//! the service account.
 
 mod file;
 

@@ -1,6 +1,9 @@
 //! How many users, credentials and groups there can be.
 //!
 //! Expired users and credentials stay, because the clock may be wrong. They are evicted only to make way at a limit.
+//!
+//! The one that expired first is evicted first. Expired tickets are evicted in the same way once there are 256 tickets,
+//! and expired join tokens once there are more than 1,000 of them.
 
 use microcluster_client::{Name, Timestamp};
 

@@ -2,6 +2,10 @@
 //!
 //! The holder asks for an invitation with the old key, and accepts it with the new one, which proves that it has both.
 //! All credentials that descend from one admin's invitation share an origin, and are revoked together.
+//!
+//! Each certificate lasts for the granted time. The holder stores its new key first, so neither a crash nor a lost
+//! response locks it out. The database keeps about 150 bytes per renewal, so that any earlier fingerprint revokes the
+//! current certificate.
 
 use microcluster_client::{CredentialKind, Fingerprint, Name, Secret, Timestamp};
 use rusqlite::Connection;

@@ -1,4 +1,6 @@
 //! Parses flags that can also be set through environment variables.
+//!
+//! Switches and log levels ignore a trailing `# comment`, which systemd keeps as part of the value.
 
 use std::ffi::OsStr;
 use std::io::{self, Write as _};

@@ -1,4 +1,19 @@
 //! Decides whether a member that has diverged still serves, and stores the results of comparisons in its replica.
+//!
+//! A diverged member has a flag with the index of the entry at which it has diverged. It keeps its vote and applies the
+//! log, because stopping it would let one faulty release cost the quorum, which the rebuild needs. It leaves its
+//! clients to a voter with more correct data, usually any voter without a flag. Until it has transferred leadership to
+//! that voter, the application's writes and transactions wait on all members. It never serves in place of a voter that
+//! it has seen waiting for a release, however long that voter is down.
+//!
+//! If failed writes have flagged all voters, only those that failed last serve. Otherwise one write that fails
+//! everywhere would expose the members that had missed earlier writes. A flag from a comparison, a snapshot or a
+//! recovery does not say up to which entry the rows are correct, so if a voter has such a flag, all serve.
+//!
+//! A member that cannot apply an entry again after its start waits until a correct voter has applied it, and only then
+//! counts as diverged. If it did so without waiting, one start with the wrong release after a power loss would drop
+//! acknowledged writes on all members. It waits only before entries that were in its log at its start, because a client
+//! could otherwise stop the cluster with one write that fails only when it is applied.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

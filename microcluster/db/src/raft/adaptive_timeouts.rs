@@ -3,6 +3,9 @@
 //!
 //! Each member measures for itself, so members may disagree. That cannot affect safety, because no timeout decides
 //! what is committed, what a read returns, or whose transaction is accepted.
+//!
+//! At a round-trip time of 300 ms, a leader reports a lost quorum after 2.3 s instead of 1.2 s. One distant voter among
+//! five, or a distant non-voter, does not slow down the failover of the others.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -9,6 +9,10 @@
 //! - **The leader is a last resort**, and another voter is fit to lead.
 //!
 //! The last two never choose a slower or worse connected voter, so they do not undo the other transfers.
+//!
+//! A member that is set never to lead is a last resort. It keeps the leadership for 2 s, and for twice as long each
+//! time that leadership is transferred back to it, to prevent flapping. Slow members are the last choice in elections
+//! and promotions, but keep their roles unless their disk stalls.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;

@@ -2,6 +2,10 @@
 //!
 //! It is a table of the state file, which exists only in a diverged replica. So it is stored no later than the entry
 //! that has failed, passes to every copy of the replica, and ends when a correct snapshot replaces the file.
+//!
+//! A write that fails here although its first run has succeeded is a divergence, and not an ordinary SQL error: this
+//! member would otherwise silently lack an acknowledged write. The first run is the correct one, because its client has
+//! seen the result. If a transaction fails only on the leader, its client gets an unknown outcome.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

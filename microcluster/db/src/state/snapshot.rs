@@ -1,4 +1,8 @@
 //! Pins and copies a consistent view of the state, and checks that the disk has space for the copy.
+//!
+//! The transfer of a snapshot has no time limit, but restarts after 10 s without progress, after a membership change,
+//! and under a new leader. Meanwhile the leader keeps up to 1 GiB of its log. `microctl init` stops waiting after six
+//! minutes without progress, but the join continues.
 
 mod backup_source;
 mod consistent_snapshot;

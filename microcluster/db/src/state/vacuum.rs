@@ -1,4 +1,6 @@
 //! Shrinks the state file after large deletions: a vacuumed copy catches up with the log and replaces it.
+//!
+//! Each copied page must match its checksum, and the file must not be flagged as corrupt before or after the copy.
 
 use std::collections::BTreeMap;
 use std::io;

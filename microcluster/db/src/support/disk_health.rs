@@ -3,6 +3,14 @@
 //! Linux may drop the dirty pages of a failed sync, and report success for the next one. So a failed sync of the Raft
 //! log, the state file or its write-ahead log is final: the log and SQLite's VFS write nothing more, and Raft stops.
 //! Every other failed file operation has left the page cache intact, and can be repeated.
+//!
+//! | event | the member |
+//! |---|---|
+//! | a write of the Raft log fails | repeats it, transfers leadership, and does not count as a working voter |
+//! | a snapshot, backup, vacuum or certificate cannot be written | discards the file, and retries or reports it |
+//! | a file under `database/` is deleted or replaced | is unready within about 10 s, until it returns or is rebuilt |
+//! | the disk hangs | becomes unready, and fails waiting reads and transactions with 503 after about 2 s |
+//! | any of this happens at startup | exits with the cause, or is rebuilt |
 
 use std::collections::BTreeMap;
 use std::error::Error as StdError;

@@ -1,4 +1,20 @@
 //! Stops a request, its stream and its transactions when the access that admitted it is revoked.
+//!
+//! | admitted by | revoked when |
+//! |---|---|
+//! | a user's token, certificate or session | it is revoked or expires, the user is removed, or its groups change |
+//! | a member's certificate | the member is removed |
+//! | a service account token | it expires, its account or bound Secret is deleted, or the signing key is replaced |
+//! | a certificate that the API server has signed | it is revoked or expires |
+//! | SQL permissions | the user loses one of them |
+//! | RBAC | no role allows the request, or its impersonation, any more |
+//! | an application's check, authenticator or authorizer | it rejects the caller at its next run |
+//! | anything, also an open route | the serving member leaves its cluster, or an upgrade leaves it behind |
+//!
+//! A member that leaves first gives each server its drain timeout. One that has moved or was rebuilt checks its open
+//! requests against its new replica. If an application's check fails right after the request's own write, such as the
+//! deletion of the checked row, the request continues until the next periodic check. The calls between members depend
+//! only on the receiver's trust store.
 
 mod abort;
 mod cancel_on_disconnect;

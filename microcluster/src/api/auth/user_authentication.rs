@@ -1,4 +1,8 @@
 //! Authenticates the user of a request by client certificate, bearer token, OIDC token or session cookie.
+//!
+//! A member reads the cluster's newest state before it rejects a credential. It needs no quorum for one that its
+//! replica knows, or that the application accepts. It honours the caller in a forwarded request only if the sender is a
+//! member, and responds with 503 if it cannot tell. Errors do not reveal whether a token, invitation or user exists.
 
 use std::sync::Arc;
 

@@ -6,6 +6,11 @@
 //!
 //! Clients keep that certificate for years: no release may change the derivation, the subject or the key identifier.
 //! None of them may rest on a default of rcgen, because an application resolves its own version of that crate.
+//!
+//! In the full mode, each issued certificate is backdated by 90 days or more, in case the member's clock is ahead, but
+//! never to before the CA's own start. That is one day before the cluster certificate was generated, and the CA expires
+//! with that certificate. Members also send the cluster certificate, for the clients that pin it. `trust.pem` and
+//! kubeconfigs contain the CA even while it is disabled, so that their clients need no change when it is enabled.
 
 use microcluster_client::{BUILT_IN_CA_NAME, CertificateName, Fingerprint, Timestamp, pem};
 use p256::ecdsa::signature::Signer;

@@ -1,6 +1,9 @@
 //! The key pairs that this member has replaced. A member or a remote that has missed the renewals asks for the
 //! certificate that it knows, and learns the current ones over that connection. No member accepts a former certificate
 //! once it has caught up.
+//!
+//! A member keeps its last eight pairs, and more while another member is down. A stopped member must therefore join
+//! again only if both the cluster certificate and all other members were replaced meanwhile.
 
 use std::path::Path;
 use std::sync::Arc;

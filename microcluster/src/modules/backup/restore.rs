@@ -1,4 +1,12 @@
 //! Restores the application's tables in a running cluster.
+//!
+//! The log entry is written only once the file's integrity and schema version are checked, and the leader and a
+//! majority have stored it. A member that accepts no data for 10 s fetches the tables later. The tables kept from the
+//! previous restore are deleted only after the commit. A member whose replaced tables are corrupt warns, and cannot
+//! undo the restore, so a restore is best run on an intact member.
+//!
+//! Until the missing migrations have run, the reads and writes of running handlers and jobs wait, and fail with
+//! `Error::Busy` after the request timeout.
 
 mod credentials;
 mod declarations;

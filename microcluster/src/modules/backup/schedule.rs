@@ -1,4 +1,9 @@
 //! Scheduled backups to a local directory.
+//!
+//! A member checks its directory at each start, before each backup, and at least hourly, and never uses the disk space
+//! reserved for the database. After three minutes without progress, the other members no longer wait for its turn. A
+//! shutdown cancels a running backup and waits for at most 2 s; the next start repeats it. A write to a file system
+//! that `fsfreeze` has frozen still delays the exit, even after SIGKILL.
 
 use std::io::{self, BufWriter};
 use std::os::unix::fs::MetadataExt;

@@ -1,4 +1,8 @@
 //! Compares a file that does not come from a cluster with the application's schema, and infers its version.
+//!
+//! It compares the names of columns, indexes, triggers and views with the schema after each migration. A file that
+//! matches several versions is rejected. One that matches none counts as current if it has all current columns. If a
+//! migration is a Rust function, no comparison is possible, and the operator must state the version.
 
 use std::collections::BTreeSet;
 

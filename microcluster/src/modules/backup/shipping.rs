@@ -2,6 +2,15 @@
 //!
 //! The leader does the work in the background, and writes never wait for it. The next leader resumes from what the
 //! bucket contains. The other members mirror the leader's status.
+//!
+//! The leader checks the owner of the prefix every minute, the full backups every five minutes, the newest log every
+//! hour, and the whole log after each full backup. It reads an unlisted upload before it counts it as lost, because
+//! listings can lag. It deletes nothing while the members disagree about retention, and uploads nothing while it has a
+//! new key that another member lacks.
+//!
+//! A restore, a repair, a schema migration and an SQLite upgrade each trigger a full backup. These do not make older
+//! ones expire early: each is kept for at least `--backup-keep` times `--backup-every`. The time between a restore and
+//! its backup is reported as a gap only if it exceeds a minute.
 
 mod displaced_writes;
 mod flush;

@@ -1,4 +1,8 @@
 //! Imports another member's recovery archive at startup. The archive's database replaces this member's.
+//!
+//! A member loads an archive only once, because the archive lacks the Raft votes that the member has cast since. If the
+//! archive is corrupt, from another cluster, or does not list this member, the daemon does not start and changes
+//! nothing.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,4 +1,8 @@
 //! Selects the member that the console queries, and fails over to another one when it stops responding.
+//!
+//! The console also fails over if the member loses the quorum or waits for an upgrade. A console that authenticates
+//! with a member's key loses its access when that member is removed. After a revocation, it discards all data of the
+//! cluster.
 
 use std::time::Duration;
 

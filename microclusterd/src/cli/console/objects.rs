@@ -1,5 +1,8 @@
 //! Console handlers for Kubernetes objects. The console asks the API server, which applies the user's roles. An admin's
 //! console reads the stored kinds from the database, so it needs that connection only for computed ones.
+//!
+//! The page is hidden from users other than admins if the API server's port is unreachable, or if it has a certificate
+//! of its own.
 
 mod database;
 

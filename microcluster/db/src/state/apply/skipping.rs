@@ -2,6 +2,11 @@
 //!
 //! The replay continues after every such write, so that one error can name them all. Its result may be used only if an
 //! operator has named their entries.
+//!
+//! The value of `--skip-entry` names the cluster, the term and the index, so a forgotten option affects no other entry.
+//! The term and the index can be ranges. On a member that has diverged, `cluster edit` needs no option: it warns of the
+//! writes that fail, and drops them. On the only member of a cluster, a skip is a recovery, after which the uploads to
+//! S3 continue with a full backup.
 
 use microcluster_client::SkippedWrite;
 use rusqlite::{Connection, OptionalExtension};

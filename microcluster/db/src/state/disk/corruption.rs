@@ -5,6 +5,17 @@
 //!
 //! Corruption of the state file is a stored [`CorruptionVerdict`]. It ends with that file, with a salvage, or when the
 //! check that raised it passes. A [`Fault`] counts as corruption only while it lasts, and is not stored.
+//!
+//! | operation that reads a corrupt page | result |
+//! |---|---|
+//! | a read or a transaction | fails with 500 |
+//! | a write outside a transaction, on the leader | fails with 503, has no effect, and can be repeated |
+//! | a committed write | is not applied, and the member becomes unready |
+//! | a backup, snapshot or vacuum | fails |
+//! | the start of the daemon | the member waits for its rebuild without voting; the only member of a cluster exits |
+//!
+//! A missing file, and a page that stays unreadable for two seconds, count as corruption only while the fault lasts. A
+//! starting daemon exits if it needs the unreadable page and no rebuild can start.
 
 mod verdict;
 

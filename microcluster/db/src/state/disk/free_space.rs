@@ -1,4 +1,8 @@
 //! How much disk space is free, and the reserve that clients cannot use.
+//!
+//! SQLite reuses free pages for new rows, but the Raft log and the write-ahead log need free space on the disk itself.
+//! There are therefore thresholds with and without the free pages. A member that is below them keeps a shorter Raft
+//! log.
 
 use std::io;
 use std::path::Path;

@@ -10,6 +10,10 @@
 //!
 //! A mismatch stops the work unit like an I/O error, so it never becomes a write's outcome. The checksums take about
 //! 2,000 instructions for each page that SQLite writes, or reads from outside its cache.
+//!
+//! The checksums are learned again if their file is missing or invalid, if a full disk has kept it from being updated,
+//! or if another program has emptied the WAL that a crash has left. The member serves requests meanwhile, and an
+//! integrity check follows.
 
 mod sidecar;
 mod table;

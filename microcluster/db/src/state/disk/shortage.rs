@@ -2,6 +2,11 @@
 //!
 //! openraft stops at the first error of the state machine, and a committed entry cannot be skipped. So the state
 //! machine repeats the step until it succeeds, and publishes what it needs meanwhile.
+//!
+//! The member first rolls back, truncates its write-ahead log, and deletes the tables kept for `restore --undo`. It
+//! retries with a backoff of up to 30 s, and immediately when disk space is freed. Each attempt may fill the disk for a
+//! moment. Meanwhile it rejects writes and linearizable reads, with 507 for disk space and otherwise with 503. It
+//! transfers leadership, and lets the others go first in elections. `/readyz` fails, but `/core/1.0/ready` passes.
 
 use std::error::Error as StdError;
 use std::path::Path;

@@ -1,4 +1,6 @@
 //! Prepares any SQLite file for a restore: validates it, and removes everything but the application's tables.
+//!
+//! An SQLite file or script with the rowid 9223372036854775807 is rejected, and so is a script with `ROLLBACK`.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -2,6 +2,9 @@
 //!
 //! The pages come from a pinned view. Once the WAL has to be reset, the unread ones move to a temporary file, which
 //! releases the view. If they do not fit on the disk, the view stays for as long as the disk has space for the WAL.
+//!
+//! Without that file, the backup fails if concurrent writes would use up the member's reserve. It starts with the
+//! temporary file if the disk has space for that, but not also for a WAL at its limit.
 
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::FileExt;

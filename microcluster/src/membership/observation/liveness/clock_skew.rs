@@ -2,6 +2,10 @@
 //!
 //! Cluster time is the median of the voters' clocks. It timestamps writes and decides what has expired,
 //! so a single wrong clock affects neither, even on the leader.
+//!
+//! Each member samples the clocks every 10 s, and before its first write or linearizable read. If half of them disagree
+//! with the other half, it advances its previous cluster time with its monotonic clock. After a restart, it begins with
+//! its own clock.
 
 use std::collections::BTreeMap;
 use std::fmt;

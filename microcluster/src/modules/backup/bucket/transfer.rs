@@ -1,4 +1,7 @@
 //! Uploads and downloads objects of any size in bounded memory, and encrypts and decrypts them.
+//!
+//! An upload buffers one part (8 MiB, more above 70 GiB), and a download reads at most 16 MiB ahead. A restore retries
+//! each request for two minutes, so an outage does not restart its download.
 
 use std::io;
 use std::pin::pin;

@@ -2,6 +2,10 @@
 //!
 //! The plan takes the file's numbers from the file, but the cluster's only when the log entry is applied, because
 //! writes continue until then. Both go into the [pending jumps](pending_jumps), which keep the higher one.
+//!
+//! With a clock that is obviously wrong, feed numbers skip at least one billion instead of continuing from the time. If
+//! the file lacks the table of a feed or a counter, the number skips ahead when the table is created. A new cluster
+//! cannot read a counter that a later migration renames, and warns of that.
 
 use std::path::PathBuf;
 use std::time::SystemTime;

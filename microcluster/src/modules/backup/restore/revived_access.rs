@@ -1,4 +1,7 @@
 //! Finds the access that a restore would bring back, such as a deleted service account or role binding.
+//!
+//! That also covers the Secrets that tokens may be bound to, roles other than the built-in ones, and whatever
+//! `Module::access_query` names. An undo needs `--accept-access` only for access that was revoked after the restore.
 
 use std::collections::BTreeSet;
 

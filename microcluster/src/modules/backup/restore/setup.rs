@@ -1,4 +1,9 @@
 //! Repeats a release's setup after each restore, which replaces all that the setup has written.
+//!
+//! The setup includes the triggers of feeds, the API server's built-in objects and the application's CRDs. It does not
+//! wait for other members. Until a CRD is back, writes of its kind get 503. If the backup's CRD cannot be updated, for
+//! example because it stores a version that the release has dropped, `microctl status` says why. The operator must then
+//! undo the restore, or run a release that has that version.
 
 use std::convert::Infallible;
 

@@ -1,5 +1,7 @@
 //! Finds the writes in a prefix that this cluster lacks, which a takeover would hide from a restore, and words the
 //! advice about them.
+//!
+//! Heartbeats and changes of users or certificates do not count as writes, because a restore would not bring them back.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -56,11 +56,20 @@ pub enum Outage {
     Other,
 }
 
-/// The page of the console that also shows a problem.
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// The sections of `doc/problems.md`, in their order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Topic {
-    Cluster,
+    Quorum,
+    Members,
+    Recovery,
+    Slowness,
+    Disks,
+    Replicas,
+    Upgrades,
+    Access,
+    /// The console's Backups page also shows these.
     Backups,
+    Application,
 }
 
 /// A fault that is reported instead of the problems that it causes. `explanations.rs` finds those that apply.
@@ -101,6 +110,7 @@ pub(super) struct Declaration {
 
 /// Defines the enum `Problem`, its `declaration` and its text. No property has a default, so a kind that omits one does
 /// not compile. `rank`, `message` and `next_step` can use the fields, and the last two are arguments of `format!`.
+/// `handbook` is the Markdown that follows the message in `doc/problems.md`.
 macro_rules! declare_problems {
     ($(
         $(#[$doc:meta])*
@@ -109,6 +119,7 @@ macro_rules! declare_problems {
             writes: $writes:ident $(($outage:ident))?, topic: $topic:ident, explained_by: [$($explanation:ident),*],
             message: ($($message:tt)+),
             next_step: ($($next_step:tt)+),
+            handbook: $handbook:literal,
         }
     )+) => {
         /// Something that needs attention. Its text says what is wrong, and what to do.
@@ -122,6 +133,13 @@ macro_rules! declare_problems {
         impl Problem {
             #[cfg(test)]
             const KINDS: &[&str] = &[$(stringify!($kind)),+];
+
+            #[cfg(test)]
+            fn handbook(&self) -> &'static str {
+                match self {
+                    $(Problem::$kind { .. } => $handbook,)+
+                }
+            }
 
             fn declaration(&self) -> Declaration {
                 match self {

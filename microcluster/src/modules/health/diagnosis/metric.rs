@@ -5,6 +5,13 @@
 //!
 //! A healthy member skips the test write for a scrape. While any member's write is in doubt, all send one, because the
 //! verdicts compare their results.
+//!
+//! | exporter | problems |
+//! |---|---|
+//! | the affected member | its disk, database, slow writes, application, certificates, issuers and local backups |
+//! | each member without a leader | why it has none |
+//! | the leader | unreachable members, links, clocks, stalled disks, test writes, settings, upgrades and jobs |
+//! | the leader | the cluster certificate, credentials and backups to S3 |
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

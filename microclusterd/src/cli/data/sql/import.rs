@@ -3,6 +3,9 @@
 //! `scan` validates the whole file and infers the column types, so an invalid value is reported before anything is
 //! written. `statements` then converts it to an SQL script with the same line numbers. The daemon's errors therefore
 //! refer to lines of the CSV file, and a file that does not fit into one transaction is loaded like a large script.
+//!
+//! To estimate the size of a file's transaction, take the size of the file, and add two bytes per string, four per
+//! empty field and three per row.
 
 mod columns;
 mod dates;

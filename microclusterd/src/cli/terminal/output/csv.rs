@@ -1,4 +1,8 @@
 //! Writes the fields of the formats `csv`, which is exact, and `spreadsheet`, which never contains a formula.
+//!
+//! `csv` quotes the empty string and strings that look like blobs, and with a header also strings that would be
+//! imported as numbers. `spreadsheet` also escapes a formula after a semicolon, tab or line break within a field, and
+//! has a header, a byte-order mark and CRLF line endings.
 
 /// The characters that start a formula, with their full-width forms.
 const FORMULA_STARTS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];

@@ -1,6 +1,10 @@
 //! The file `snapshot-damage-N`, which exists while `state-N.db` is known to be corrupt.
 //!
 //! Earlier versions delete it at startup, so it cannot outlive one of their salvages.
+//!
+//! The file lists the corrupt pages, and a background check completes the list, so the member knows them even if it
+//! loses its checksums. There is no list if the corruption is in the write-ahead log or the schema, or if the disk is
+//! full. Without its checksums, the member then treats every page as corrupt.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};

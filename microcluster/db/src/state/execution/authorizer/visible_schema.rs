@@ -3,6 +3,9 @@
 //!
 //! The authorizer cannot filter rows. So a query gets common table expressions that shadow SQLite's tables, which works
 //! wherever it names them. Writes are never rewritten, because members apply them without the permissions.
+//!
+//! A view on `sqlite_schema` also shows the hidden definitions, and so does a query that goes through the log with
+//! a batch or an idempotency key. A rewritten query cannot use both `*` and the `rowid` of `sqlite_schema`.
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;

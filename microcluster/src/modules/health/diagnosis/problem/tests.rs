@@ -1,8 +1,10 @@
-//! Checks the declarations of the problems against each other and against the handbook.
+//! Checks the declarations of the problems against each other.
+
+mod reference;
 
 use super::*;
 
-/// Each problem, with an ellipsis where names and numbers stand.
+/// Each problem, with an ellipsis where names and numbers stand. Examples of one kind are adjacent.
 fn all() -> Vec<Problem> {
     let text = || "…".to_owned();
     vec![
@@ -104,14 +106,4 @@ fn an_outage_is_an_error_that_comes_first_and_is_never_hidden() {
         let Declaration { severity, rank, explained_by, .. } = problem.declaration();
         assert!(severity == Severity::Error && rank == Rank::Outage && explained_by.is_empty(), "{problem:?}");
     }
-}
-
-#[test]
-fn the_handbook_has_every_message_with_its_kind() {
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../doc/troubleshooting.md");
-    let page = std::fs::read_to_string(page).unwrap();
-    let page = page.split_whitespace().collect::<Vec<_>>().join(" ");
-    let missing: Vec<_> =
-        all().iter().map(|it| format!("`{it}` (**{}**)", it.kind())).filter(|text| !page.contains(text)).collect();
-    assert!(missing.is_empty(), "{missing:#?}");
 }

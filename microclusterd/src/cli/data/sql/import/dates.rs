@@ -1,4 +1,6 @@
 //! Converts the spellings of dates to ISO 8601, the only one that SQLite's date functions read.
+//!
+//! A number stays unchanged, with a note if it looks like a spreadsheet's serial date.
 
 use chrono::{Datelike, NaiveDate, NaiveTime};
 

@@ -1,4 +1,7 @@
 //! Selects the data rows among the records of a CSV file, and checks their number of fields.
+//!
+//! By default, a row without any value is kept only if `-f csv` could have written it: the file has commas and LF line
+//! endings, and no column is `NOT NULL` or in the primary key.
 
 use std::fs::File;
 

@@ -1,4 +1,19 @@
 //! Reads a whole CSV file before anything is written: detects its layout, maps its columns, and checks every value.
+//!
+//! | in the file | result |
+//! |---|---|
+//! | blank lines, trailing separators, a `sep=;` line | ignored |
+//! | a space after each separator of the first line | spaces after separators are skipped in all lines |
+//! | years as column names | accepted; other numeric names need quotes |
+//! | an unnamed first column | the column `index`; skipped if it holds row numbers and the table has no such column |
+//! | an unclosed quote, text after a closing quote, a different number of fields | error |
+//!
+//! The lines of a title above the header must have fewer fields than it. For a new table, each must have one field, and
+//! the last must be blank or padded with separators.
+//!
+//! `1,234` and `12.000` are errors unless another number, such as `0.5`, shows that the file has a decimal point.
+//! `12.000` is ambiguous only in a file with semicolons, in an integer column, or next to whole numbers. Spaces and
+//! apostrophes can separate thousands too.
 
 use std::collections::BTreeMap;
 use std::fs::File;

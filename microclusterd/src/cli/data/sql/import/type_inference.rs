@@ -1,4 +1,9 @@
 //! Collects what the fields of a CSV column have in common, and infers a type that keeps their values.
+//!
+//! The type is `INTEGER`, `REAL`, `BLOB` or `TEXT`, or `NUMERIC` for reals mixed with integers above 2^53. If up to
+//! three words precede or follow all numbers of a column, the import fails, because their lines are probably a title or
+//! a total. It also fails for values that could be numbers or strings, such as `555 123 456`, unless `-f csv` could
+//! have written the file. In both cases, `--as-is` chooses `TEXT`.
 
 use super::records::Cell;
 use super::values::Rules;

@@ -1,4 +1,7 @@
 //! Converts a CSV field to the value for a column. A field that does not fit is an error, and each change is reported.
+//!
+//! `Inf` and `-Inf` are numbers, except in a `TEXT` column. A `BOOLEAN` column also accepts `yes`, `no`, `on`, `off`
+//! and their first letters. An integer column rejects `1.79917E+15`, which is how a spreadsheet rounds a long ID.
 
 use std::fmt;
 
