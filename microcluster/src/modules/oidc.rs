@@ -51,7 +51,7 @@ pub(super) fn module() -> Module {
         .core_metrics(|state, into| state.components().issuers.iter().for_each(|issuers| issuers.measure(into)))
 }
 
-/// The OpenID Connect (OIDC) issuers whose users may authenticate. The handbook's `doc/sign-in.md`
+/// The OpenID Connect (OIDC) issuers whose users may authenticate. The handbook's `doc/users.md`
 /// describes the file format.
 ///
 /// ```no_run

@@ -19,7 +19,7 @@ const INTRODUCTION: &str = "\
 
 This page lists every command and flag of the client, [`microctl`](#microctl), and of the daemon,
 [`microclusterd`](#microclusterd). Every command also accepts `--help` and `--version`. The
-[CLI guide](cli-guide.md) covers output formats, exit codes, durations, SQL scripts and signals.
+[CLI guide](cli.md) covers output formats, exit codes, durations, SQL scripts and signals.
 ";
 
 #[test]

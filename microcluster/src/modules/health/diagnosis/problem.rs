@@ -3,7 +3,7 @@
 //!
 //! `explained_by` names the faults that replace a problem. Whether a kind is detected at all is decided where it is
 //! created, in `findings.rs`, `member.rs` and `probes.rs`. `microctl status` also prints warnings that are
-//! plain text and not problems, such as about the members' different settings (`cli/status.rs`).
+//! plain text and not problems, such as about the members' different settings (`cli/monitoring/status.rs`).
 //!
 //! No problem advises a recovery from quorum loss: `lost_quorum.rs` decides that.
 //!
