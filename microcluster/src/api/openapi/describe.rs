@@ -226,7 +226,7 @@ fn errors(route: &Route, operation: &OpenApiOperation, has_parameters: bool) -> 
         add(504, common_causes::CONNECTION_LOST);
     }
     if needs_certificate(route.access) {
-        add(403, common_causes::NO_CERTIFICATE);
+        add(403, common_causes::NOT_ADMITTED);
         if route.users != Users::None {
             add(401, common_causes::INVALID_TOKEN);
         }

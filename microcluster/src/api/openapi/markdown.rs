@@ -18,7 +18,7 @@ const COMMON_STATUSES: [(&str, &str, &str); 12] = [
     ("400", common_causes::INVALID_NAME, "with a name in the path"),
     ("400", common_causes::INVALID_TARGET, "with `target`"),
     ("401", common_causes::INVALID_TOKEN, "that admit users"),
-    ("403", common_causes::NO_CERTIFICATE, "for members"),
+    ("403", common_causes::NOT_ADMITTED, "that are not open to everyone"),
     ("404", common_causes::UNKNOWN_TARGET, "with `target`"),
     ("408", common_causes::SLOW_BODY, "with a body"),
     ("500", common_causes::INTERNAL, "all"),
@@ -27,9 +27,6 @@ const COMMON_STATUSES: [(&str, &str, &str); 12] = [
     ("504", common_causes::TIMED_OUT, "other than `GET`"),
     ("504", common_causes::CONNECTION_LOST, "with `target`, or that the leader handles"),
 ];
-
-/// The cause of the common 403. The document's sentence omits the users that most routes also admit.
-const NOT_ADMITTED: &str = "Over TLS: the client is neither a member nor a user whom the route admits.";
 
 /// The whole reference.
 pub(super) fn reference(document: &Value) -> String {
@@ -65,7 +62,6 @@ fn describe_common_statuses(out: &mut String) {
     line(out, "These errors apply to many routes. The table of a route lists only its further ones.");
     let _ = writeln!(out, "| status | routes | cause |\n|---|---|---|");
     for (code, cause, routes) in COMMON_STATUSES {
-        let cause = if code == "403" { NOT_ADMITTED } else { cause };
         let _ = writeln!(out, "| {code} | {routes} | {cause} |");
     }
     out.push('\n');
