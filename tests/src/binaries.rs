@@ -18,10 +18,18 @@ pub fn binary(name: &str) -> PathBuf {
         assert!(path.is_file(), "{PROGRAMS} has no {name}: {} is missing", path.display());
         return path;
     }
-    let test = std::env::current_exe().expect("the path of this test");
-    // A test is `target/PROFILE/deps/NAME-HASH`. The programs and the benchmark are in `target/PROFILE`.
-    let directory = test.ancestors().skip(1).find(|path| !path.ends_with("deps")).expect("the build directory");
-    let path = directory.join(name);
+    let path = build_directory().join(name);
     assert!(path.is_file(), "{} is missing: run `cargo build --workspace` first", path.display());
     path
+}
+
+/// `target/PROFILE`, which has the programs and the benchmark. A test is in `build/PACKAGE/HASH/out` below it.
+///
+/// # Panics
+/// When the path of this process is unknown.
+#[must_use]
+pub fn build_directory() -> PathBuf {
+    let program = std::env::current_exe().expect("the path of this program");
+    let is_test = program.parent().is_some_and(|directory| directory.ends_with("out"));
+    program.ancestors().nth(if is_test { 5 } else { 1 }).expect("the build directory").to_owned()
 }

@@ -44,7 +44,7 @@ mod status_invariant;
 mod wait;
 mod writers;
 
-pub use binaries::binary;
+pub use binaries::{binary, build_directory};
 pub use breakpoints::until_held;
 pub use cluster::TestCluster;
 pub use daemon::Daemon;

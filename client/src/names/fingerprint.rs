@@ -82,7 +82,7 @@ impl FromStr for Fingerprint {
             return Err(FingerprintError::Length { length: text.len() });
         }
         let mut bytes = [0; 32];
-        for (byte, digits) in bytes.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
+        for (byte, digits) in bytes.iter_mut().zip(text.as_bytes().as_chunks::<2>().0) {
             // Both are hexadecimal digits: checked above.
             let digit = |c: u8| char::from(c).to_digit(16).unwrap_or_default();
             *byte = u8::try_from(digit(digits[0]) << 4 | digit(digits[1])).unwrap_or_default();

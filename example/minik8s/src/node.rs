@@ -50,16 +50,17 @@ pub struct Settings {
 /// Runs a node until it receives a termination signal, and then stops its pods and jobs.
 ///
 /// # Errors
-/// Fails if the directory is unusable.
+/// Fails if the directory is unusable, or the load of the machine cannot be read.
 pub async fn run(settings: Settings) -> io::Result<()> {
     // The processes of an earlier run have ended with it.
     for old in [PODS, JOBS].map(|name| settings.dir.join(name)).iter().filter(|old| old.exists()) {
         fs::remove_dir_all(old)?;
     }
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let load = Load::new().map_err(io::Error::other)?;
     let mut pods = Pods::new(&settings);
     tokio::select! {
-        () = follow(&settings, &mut pods) => {}
+        () = follow(&settings, &mut pods, load) => {}
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
     }
@@ -68,9 +69,9 @@ pub async fn run(settings: Settings) -> io::Result<()> {
 }
 
 /// Reports to the API server and watches it indefinitely. Pods continue while no member responds.
-async fn follow(settings: &Settings, pods: &mut Pods) {
+async fn follow(settings: &Settings, pods: &mut Pods, mut load: Load) {
     let api = Arc::new(Api::new(settings.servers.clone()));
-    let (mut jobs, mut load) = (Jobs::new(settings, api.clone()), Load::default());
+    let mut jobs = Jobs::new(settings, api.clone());
     let (mut interval, mut last_report) = (tokio::time::interval(INTERVAL), String::new());
     loop {
         interval.tick().await;

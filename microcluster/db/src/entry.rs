@@ -35,7 +35,7 @@ mod value;
 
 pub(crate) use accessed_tables::AccessedTables;
 pub(crate) use binding::{Borrowed, RawText};
-pub(crate) use codec::{CodecError, LOG_ID_BYTES, payload_bytes};
+pub(crate) use codec::{CodecError, LOG_ID_BYTES, PostcardReadError, PostcardWriteError, payload_bytes};
 pub use counter::Counter;
 pub use deserialize::from_row;
 pub(crate) use deserialize::{from_values, require_returning};

@@ -176,7 +176,7 @@ async fn response(
 ) -> CompletedCall {
     let (number, bytes) = (frame.number, frame.body.len());
     // The connection for large calls also ends when it is idle, so its end says nothing about the leader.
-    let followed = Some(followed).filter(|_| Route::of(frame.body.len()) == Route::Prompt);
+    let followed = (Route::of(frame.body.len()) == Route::Prompt).then_some(followed);
     let reply = match frame.call() {
         Ok(call) => run(service, caller, followed, call, has_next).await,
         Err(error) => Reply::Failed(error.to_string()),

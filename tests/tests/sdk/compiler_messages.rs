@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::SystemTime;
 
+use cluster_tests::build_directory;
+
 /// The beginning of each program.
 const USES: &str = "
     use microcluster::{Endpoint, Json, Response, State, action, operation, db::{Database, Error}};
@@ -45,19 +47,24 @@ fn the_compiler_says_what_to_do() {
     }
 }
 
-/// The newest library of the SDK that this compiler can use. The folder can have several, with different features.
+/// The newest library of the SDK that this compiler can use. The build can have several, with different features.
 fn sdk() -> PathBuf {
-    let folder = std::env::current_exe().unwrap().parent().unwrap().to_owned();
-    let is_sdk = |path: &PathBuf| {
-        let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        name.starts_with("libmicrocluster-") && name.ends_with(".rlib")
-    };
-    let mut libraries: Vec<PathBuf> = fs::read_dir(&folder).unwrap().map(|file| file.unwrap().path()).collect();
-    libraries.retain(is_sdk);
+    let is_metadata = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "rmeta");
+    let outputs = output_folders(&build_directory().join("build/microcluster"));
+    let mut libraries: Vec<PathBuf> = outputs.flat_map(|folder| entries(&folder)).filter(is_metadata).collect();
     let changed =
         |path: &PathBuf| fs::metadata(path).and_then(|file| file.modified()).unwrap_or(SystemTime::UNIX_EPOCH);
     libraries.sort_by_key(changed);
     libraries.into_iter().rev().find(|sdk| compile(sdk, "").is_ok()).expect("a library of the SDK beside this test")
+}
+
+fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_dir(folder).into_iter().flatten().map(|entry| entry.unwrap().path())
+}
+
+/// Cargo gives each build of a package its own folder.
+fn output_folders(package: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    entries(package).map(|build| build.join("out"))
 }
 
 /// Checks a program as `cargo check` does. The error is the text of the compiler.
@@ -67,7 +74,8 @@ fn compile(sdk: &Path, program: &str) -> Result<(), String> {
     fs::write(&source, format!("#![allow(unused)]{USES}{program}")).unwrap();
     let mut rustc = Command::new(std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()));
     rustc.args(["--edition", "2024", "--crate-type", "lib", "--emit", "metadata", "--out-dir"]).arg(dir.path());
-    rustc.arg("-L").arg(format!("dependency={}", sdk.parent().unwrap().display()));
+    let folders = entries(&build_directory().join("build")).flat_map(|package| output_folders(&package));
+    rustc.args(folders.map(|folder| format!("-Ldependency={}", folder.display())));
     rustc.arg("--extern").arg(format!("microcluster={}", sdk.display())).arg(&source);
     let output = rustc.output().expect("the compiler starts");
     if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }

@@ -3,10 +3,14 @@
 use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 
 /// The last measurement.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Load(System);
 
 impl Load {
+    pub fn new() -> Result<Load, sysinfo::Error> {
+        System::new().map(Load)
+    }
+
     pub fn refresh(&mut self) {
         self.0.refresh_cpu_usage();
         self.0.refresh_memory();

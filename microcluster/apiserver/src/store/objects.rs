@@ -265,7 +265,7 @@ impl Store {
     ) -> Result<Option<u64>> {
         if let Some(computed) = self.computed(place.resource) {
             // The application has no place for objects that wait for something.
-            return computed.replace(place, from, Some(&body).filter(|_| !deleting)).await;
+            return computed.replace(place, from, (!deleting).then_some(&body)).await;
         }
         let sql = format!(
             "UPDATE apiserver_objects \

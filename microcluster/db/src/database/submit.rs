@@ -70,8 +70,8 @@ impl Database {
     /// Even statements that only read go through the log, because the first attempt may have dropped what they read.
     async fn submit_keyed(&self, key: SentKey<'_>, body: Body) -> Result<Vec<QueryResult>, Error> {
         let shared = key.number.map(|number| NumberedWrite::new(key.name, number, &body)).transpose()?;
-        let name = postcard::to_stdvec(&(key.owner, key.name, key.number.is_some())).map_err(Error::other)?;
-        let statements = postcard::to_stdvec(&body).map_err(Error::other)?;
+        let name = postcard::to_vec(&(key.owner, key.name, key.number.is_some())).map_err(Error::other)?;
+        let statements = postcard::to_vec(&body).map_err(Error::other)?;
         let key = IdempotencyKey {
             name: digest(&name),
             number: key.number.map(u64::cast_signed),

@@ -12,12 +12,19 @@
 //! transactions, and flag 2 applies each request on a new connection. Version 5 is like 4, and its requests may carry a
 //! 256-bit ChaCha20 key and a stream number for each write.
 
+use std::convert::Infallible;
+
 use bytes::Bytes;
 use openraft::{EntryPayload, Membership};
 use thiserror::Error;
 
 use super::raft_types::{Command, Entry, LogId, NodeId, Peer};
 use crate::entry::LeaderId;
+
+/// Why postcard cannot encode a value into a growing buffer.
+pub type PostcardWriteError = postcard::SerializerError<Infallible, Infallible>;
+/// Why postcard cannot decode a slice.
+pub type PostcardReadError = postcard::DeserializerError<postcard::UnexpectedEnd, Infallible>;
 
 /// The only version that this build writes and reads.
 pub(crate) const ENTRY_VERSION: u8 = 1;
@@ -49,7 +56,7 @@ pub enum CodecError {
     Trailing { count: usize },
     /// The payload of a membership entry cannot be decoded.
     #[error("log entry contains an invalid membership")]
-    Membership(#[source] postcard::Error),
+    Membership(#[source] PostcardReadError),
 }
 
 /// The size of the entry's command; 0 for an entry without a command.
@@ -76,7 +83,7 @@ pub(crate) fn encode_entry(entry: &Entry, out: &mut Vec<u8>) {
             // postcard fails only on sequences of unknown length, on failed formatting and on a full buffer. A
             // membership has only vectors, sets and maps of integers and strings, and the vector grows.
             #[allow(clippy::expect_used)]
-            let payload = postcard::to_stdvec(membership).expect("a membership always encodes");
+            let payload = postcard::to_vec(membership).expect("a membership always encodes");
             out.extend_from_slice(&payload);
         }
     }

@@ -163,7 +163,7 @@ mod tests {
         let failure = Failure::Constraint { unique: true, message: "é".to_owned() };
         let value = (failure, 300u64, -2i64, 1.5f64, Some([7u8; 2]), vec![None::<u8>], Duration::new(1, 2));
         let bytes = b"\x00\x01\x02\xc3\xa9\xac\x02\x03\0\0\0\0\0\0\xf8\x3f\x01\x07\x07\x01\x00\x01\x02";
-        assert_eq!(postcard::to_stdvec(&value).ok().as_deref(), Some(&bytes[..]));
+        assert_eq!(postcard::to_vec(&value).ok().as_deref(), Some(&bytes[..]));
         assert_eq!(postcard::from_bytes(bytes), Ok(value));
     }
 }

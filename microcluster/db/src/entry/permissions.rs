@@ -192,13 +192,13 @@ mod tests {
             let mut granted: Vec<_> = patterns.iter().enumerate().map(|(index, it)| (*it, level(index))).collect();
             granted.push(("ab", TableAccess::Read));
             // As 0.1.13 encodes them: unsorted.
-            let encoded = postcard::to_stdvec(&(&granted, vec!["module_*"], "/*tag*/")).unwrap();
+            let encoded = postcard::to_vec(&(&granted, vec!["module_*"], "/*tag*/")).unwrap();
             let permissions: Permissions = postcard::from_bytes(&encoded).unwrap();
             for table in ["", "a", "ab", "abc", "a*", "b", "bb", "éa"] {
                 let scanned = granted.iter().filter(|(pattern, _)| matches(pattern, table)).map(|(_, access)| *access);
                 assert_eq!(Some(permissions.granted(table)), scanned.max(), "{table} in {granted:?}");
             }
-            let again = postcard::to_stdvec(&permissions).unwrap();
+            let again = postcard::to_vec(&permissions).unwrap();
             assert_eq!(postcard::from_bytes::<Permissions>(&again).unwrap(), permissions);
         }
     }

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use openraft::EntryPayload;
 use serde::{Deserialize, Serialize};
 
+use super::codec::{PostcardReadError, PostcardWriteError};
 use super::counter::Counter;
 use super::execution_header::{EXECUTED_VERSION, Execution, SEEDED_VERSION};
 use super::failure::Failure;
@@ -274,7 +275,7 @@ pub enum DecodeError {
     #[error("a log entry is empty")]
     Empty,
     #[error("a log entry cannot be decoded")]
-    Malformed(#[from] postcard::Error),
+    Malformed(#[from] PostcardReadError),
 }
 
 impl Request {
@@ -304,7 +305,7 @@ impl Request {
 
 impl Batch {
     /// Encodes a mark, a restore, or the statements that each member derives from a restore.
-    pub fn encode(&self) -> Result<Command, postcard::Error> {
+    pub fn encode(&self) -> Result<Command, PostcardWriteError> {
         let version = match self.requests.last().map(|request| &request.body) {
             Some(Body::Mark) => MARK_VERSION,
             Some(Body::Restore(_)) => RESTORE_VERSION,
@@ -314,16 +315,17 @@ impl Batch {
     }
 
     /// Encodes requests that have already been executed.
-    pub fn encode_executed(&self, execution: Execution) -> Result<Command, postcard::Error> {
+    pub fn encode_executed(&self, execution: Execution) -> Result<Command, PostcardWriteError> {
         let is_seeded = self.requests.iter().any(|request| request.body.seeded().is_some());
         self.encode_after(&execution.header(if is_seeded { SEEDED_VERSION } else { EXECUTED_VERSION }))
     }
 
-    fn encode_after(&self, header: &[u8]) -> Result<Command, postcard::Error> {
+    fn encode_after(&self, header: &[u8]) -> Result<Command, PostcardWriteError> {
         let mut bytes = Vec::with_capacity(header.len() + self.requests.iter().map(Request::size).sum::<usize>());
         bytes.extend_from_slice(header);
+        postcard::to_extend(self, &mut bytes)?;
         // Without spare capacity, because the log's cache keeps the buffer.
-        Ok(Command(Bytes::from(postcard::to_extend(self, bytes)?.into_boxed_slice())))
+        Ok(Command(Bytes::from(bytes.into_boxed_slice())))
     }
 
     /// Decodes the requests of a log entry.

@@ -4,7 +4,7 @@ use std::io;
 
 use super::layout::FORMAT;
 use super::unrepeatable_writes::UnrepeatableWrites;
-use crate::entry::{DecodeError, Entry, LogId};
+use crate::entry::{DecodeError, Entry, LogId, PostcardReadError, PostcardWriteError};
 
 /// Why entries could not be applied. The daemon stops after this error.
 #[derive(Debug, thiserror::Error)]
@@ -14,7 +14,9 @@ pub enum ApplyError {
     #[error("cannot apply log entry {index}")]
     Entry { index: u64, source: DecodeError },
     #[error("cannot decode the log position in the state file")]
-    Bookkeeping(#[from] postcard::Error),
+    Bookkeeping(#[from] PostcardReadError),
+    #[error("cannot encode a log entry")]
+    Encoding(#[from] PostcardWriteError),
     #[error("this member does not have the restore file for log entry {index}")]
     LacksFile { index: u64 },
     #[error("cannot copy the restore file")]

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use super::error::ApplyError;
 use super::execution::executor::Executor;
 use super::layout::FORMAT;
-use crate::entry::{LogId, StoredMembership};
+use crate::entry::{LogId, PostcardReadError, StoredMembership};
 
 /// The position of the state in the log. The table is in the state file, so it changes in the same transactions.
 pub(super) const TABLE: &str = "CREATE TABLE IF NOT EXISTS microcluster_raft(
@@ -77,7 +77,10 @@ pub(super) fn write_position(executor: &Executor, before: &Position, position: &
     if Arc::ptr_eq(&position.membership, &before.membership) {
         let updated = executor.engine_execute(
             "UPDATE microcluster_raft SET applied_index = ?1, last_applied = ?2",
-            (index.cast_signed(), &*postcard::to_slice(&position.last_applied, &mut [0; LOG_ID_BYTES_MAX])?),
+            (
+                index.cast_signed(),
+                &*postcard::to_slice(&position.last_applied, &mut [0; LOG_ID_BYTES_MAX]).map_err(unencodable)?,
+            ),
         )?;
         if updated == 1 {
             return Ok(());
@@ -90,10 +93,14 @@ pub(super) fn write_position(executor: &Executor, before: &Position, position: &
     Ok(())
 }
 
-fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, postcard::Error> {
-    postcard::to_stdvec(value)
+fn encode<T: Serialize>(value: &T) -> rusqlite::Result<Vec<u8>> {
+    postcard::to_vec(value).map_err(unencodable)
 }
 
-fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, postcard::Error> {
+fn unencodable(error: impl std::error::Error + Send + Sync + 'static) -> rusqlite::Error {
+    rusqlite::Error::ToSqlConversionFailure(error.into())
+}
+
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, PostcardReadError> {
     postcard::from_bytes(bytes)
 }

@@ -354,7 +354,7 @@ async fn streams_beyond_the_bound_are_rejected() {
         match head[3] {
             // SETTINGS, with the limit.
             4 if head[4] == 0 => {
-                let settings = payload.chunks_exact(6).find(|setting| setting[..2] == [0, 3]);
+                let settings = payload.as_chunks::<6>().0.iter().find(|setting| setting[..2] == [0, 3]);
                 reported = settings.map(|setting| u32::from_be_bytes([setting[2], setting[3], setting[4], setting[5]]));
             }
             // RST_STREAM.

@@ -101,7 +101,7 @@ pub(crate) fn client_rejection(pair: &KeyPair, authority: &str, now: Timestamp) 
 fn missing_intermediates<'a>(pair: &KeyPair, authority: &'a str) -> Vec<&'a str> {
     let names = |der: &[u8]| {
         let (_, parsed) = X509Certificate::from_der(der).ok()?;
-        Some((parsed.subject().to_string(), parsed.issuer().to_string())).filter(|_| parsed.validity().is_valid())
+        parsed.validity().is_valid().then_some((parsed.subject().to_string(), parsed.issuer().to_string()))
     };
     let intermediate = |pem: &'a str| {
         let der = pem::first_certificate(pem).ok().filter(|der| !pair.chain().contains(der))?;

@@ -57,7 +57,7 @@ pub(crate) fn reset(path: &Path, request: ResetRequest) -> Result<Forgotten, Rec
     dir.reset()?;
     // A full disk must not prevent the reset, which may free space.
     recorded.or_else(|_| record_hook())?;
-    Ok(Forgotten { name, kept: Some(place).filter(|_| has_database && !request.delete_data) })
+    Ok(Forgotten { name, kept: (has_database && !request.delete_data).then_some(place) })
 }
 
 /// Gives a member another cluster address. When it starts, it resolves a DNS name and tells the cluster.

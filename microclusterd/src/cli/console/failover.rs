@@ -39,7 +39,7 @@ pub(super) struct ClusterView {
 
 /// Why no member has described the cluster.
 pub(super) struct Failure {
-    pub error: Error,
+    pub error: Box<Error>,
     pub exclusion: Option<Exclusion>,
 }
 
@@ -80,7 +80,8 @@ impl Contact {
 
     /// Asks the present member. If it does not serve, continues with a member that does better.
     pub async fn look(&self) -> Result<ClusterView, Failure> {
-        let mut view = ClusterView::of(&self.client()).await.map_err(|error| Failure { error, exclusion: None });
+        let mut view =
+            ClusterView::of(&self.client()).await.map_err(|error| Failure { error: Box::new(error), exclusion: None });
         let ability = view.as_ref().ok().map(ClusterView::ability);
         if ability != Some(Ability::Serves) {
             match self.best_member().await {

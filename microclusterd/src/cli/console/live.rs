@@ -268,7 +268,7 @@ impl Seen {
         }
         // The graphs have a gap then.
         self.push(BTreeMap::new());
-        self.error = Some(message(&error.into()));
+        self.error = Some(message(&(*error).into()));
     }
 
     fn push(&mut self, members: BTreeMap<Name, Stats>) {

@@ -59,7 +59,7 @@ async fn tell_of_upgrade(client: &Client) -> Infallible {
                 "The daemon has started and will be ready once these members are also upgraded: {members}. During a \
                  rolling upgrade, wait with `microctl cluster upgrade --wait 5m` instead. Still waiting …"
             ));
-            return std::future::pending().await;
+            std::future::pending::<()>().await;
         }
     }
 }

@@ -6,12 +6,13 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use fuser::{
-    BackgroundSession, BsdFileFlags, Config, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation,
-    INodeNo, InitFlags, KernelConfig, LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
-    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
+    BackgroundSession, Config, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo,
+    InitFlags, KernelConfig, LockOwner, Mode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
+    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, SecurityContext, SetAttr,
+    WriteFlags,
 };
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -156,15 +157,18 @@ impl Filesystem for Driver {
         }
     }
 
-    #[rustfmt::skip]
     fn setattr(
-        &self, request: &Request, node: INodeNo, mode: Option<u32>, _: Option<u32>, _: Option<u32>, size: Option<u64>,
-        _: Option<TimeOrNow>, _: Option<TimeOrNow>, _: Option<SystemTime>, _: Option<FileHandle>, _: Option<SystemTime>,
-        _: Option<SystemTime>, _: Option<SystemTime>, _: Option<BsdFileFlags>, _: bool, reply: ReplyAttr,
+        &self,
+        request: &Request,
+        node: INodeNo,
+        changes: SetAttr,
+        _: Option<FileHandle>,
+        _: bool,
+        reply: ReplyAttr,
     ) {
         if let Ok(node) = self.state().tree.node(node.0) {
-            node.mode = mode.unwrap_or(node.mode);
-            if let Some(size) = size {
+            node.mode = changes.mode.map_or(node.mode, |mode| mode.bits().into());
+            if let Some(size) = changes.size {
                 node.file.set_length(size as usize);
             }
         }
@@ -177,25 +181,37 @@ impl Filesystem for Driver {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
+        _: FileType,
+        mode: Mode,
+        _: Mode,
         _: u32,
         _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        self.respond_to_entry(parent, self.make(parent, name, FileType::Socket, mode), reply);
+        self.respond_to_entry(parent, self.make(parent, name, FileType::Socket, mode.bits().into()), reply);
     }
 
-    fn mkdir(&self, _: &Request, parent: INodeNo, name: &OsStr, mode: u32, _: u32, _: Owner, reply: ReplyEntry) {
-        self.respond_to_entry(parent, self.make(parent, name, FileType::Directory, mode), reply);
+    fn mkdir(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: Mode,
+        _: Mode,
+        _: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyEntry,
+    ) {
+        self.respond_to_entry(parent, self.make(parent, name, FileType::Directory, mode.bits().into()), reply);
     }
 
     #[rustfmt::skip]
     fn create(
-        &self, _: &Request, parent: INodeNo, name: &OsStr, mode: u32, _: u32, _: i32, _: bool, _: Owner,
-        reply: ReplyCreate,
+        &self, _: &Request, parent: INodeNo, name: &OsStr, mode: Mode, _: Mode, _: OpenFlags, _: bool, _: Owner,
+        _: &[SecurityContext<'_>], reply: ReplyCreate,
     ) {
-        match self.make(parent, name, FileType::RegularFile, mode).and_then(|number| self.attributes(number)) {
+        match self.make(parent, name, FileType::RegularFile, mode.bits().into()).and_then(|number| self.attributes(number)) {
             Ok(file) => reply.created(&name_cached(parent), &file, Generation(0), FileHandle(0), FopenFlags::empty()),
             Err(errno) => reply.error(errno),
         }

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use tokio_util::codec::LengthDelimitedCodec;
 
 use crate::entry::{
-    Claimant, CodecError, LockCall, LockReply, LogId, NodeId, RecoveryId, Retired, SnapshotMeta, Submission,
-    SubmitError, Terms, TypeConfig, Vote, WriteResponse, codec,
+    Claimant, CodecError, LockCall, LockReply, LogId, NodeId, PostcardReadError, PostcardWriteError, RecoveryId,
+    Retired, SnapshotMeta, Submission, SubmitError, Terms, TypeConfig, Vote, WriteResponse, codec,
 };
 use crate::raft::Speed;
 use crate::state::activity::RunningWorkUnit;
@@ -332,7 +332,9 @@ pub(crate) enum MessageError {
     #[error("a frame has the unknown kind {0}")]
     Kind(u8),
     #[error("a frame cannot be decoded")]
-    Malformed(#[from] postcard::Error),
+    Malformed(#[from] PostcardReadError),
+    #[error("a frame cannot be encoded")]
+    Encoding(#[from] PostcardWriteError),
     #[error("a log entry in a frame cannot be decoded")]
     Entry(#[from] CodecError),
 }
@@ -424,7 +426,7 @@ pub(crate) fn put_frame<T: Serialize>(
     body: &T,
 ) -> Result<(), MessageError> {
     let start = begin_frame(buffer, kind, number);
-    *buffer = postcard::to_extend(body, std::mem::take(buffer))?;
+    postcard::to_extend(body, buffer)?;
     end_frame(buffer, start);
     Ok(())
 }
@@ -517,7 +519,7 @@ fn encode_append(buffer: &mut Vec<u8>, request: &AppendEntriesRequest<TypeConfig
         leader_commit: request.leader_commit,
         entries: request.entries.len() as u32,
     };
-    *buffer = postcard::to_extend(&head, std::mem::take(buffer))?;
+    postcard::to_extend(&head, buffer)?;
     for entry in &request.entries {
         let start = buffer.len();
         buffer.extend_from_slice(&[0; 4]);

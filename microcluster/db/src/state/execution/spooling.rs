@@ -31,7 +31,7 @@ pub(crate) fn spool(cursor: &mut Rows<'_>, bytes_max: usize, rows_max: usize) ->
             if spool.size > bytes_max {
                 return Ok(spool);
             }
-            chunk = postcard::to_extend::<[Value], _>(&values, chunk).map_err(|error| stop(io::Error::other(error)))?;
+            postcard::to_extend::<[Value], _>(&values, &mut chunk).map_err(|error| stop(io::Error::other(error)))?;
         }
         if chunk.is_empty() {
             return Ok(spool);

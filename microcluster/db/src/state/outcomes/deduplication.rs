@@ -120,7 +120,8 @@ impl Deduplication {
         while let Some(origin) = self.changed.pop_first() {
             match self.sessions.get(&origin) {
                 Some(session) => {
-                    let state = postcard::to_extend(session, Vec::with_capacity(SESSION_BYTES_USUAL))
+                    let mut state = Vec::with_capacity(SESSION_BYTES_USUAL);
+                    postcard::to_extend(session, &mut state)
                         .map_err(|error| rusqlite::Error::ToSqlConversionFailure(error.into()))?;
                     executor.engine_execute(SAVE, (origin.cast_signed(), state))?;
                 }

@@ -56,7 +56,7 @@ pub(crate) fn remember(
         return Ok(());
     }
     let outcome =
-        postcard::to_stdvec(&kept(outcome)).map_err(|error| rusqlite::Error::ToSqlConversionFailure(error.into()))?;
+        postcard::to_vec(&kept(outcome)).map_err(|error| rusqlite::Error::ToSqlConversionFailure(error.into()))?;
     executor.engine_execute(SAVE, (key.name, key.number, key.statements, time_ms, outcome))?;
     executor.engine_execute(EXPIRE, (executor.last_insert_rowid() - KEPT_MIN, time_ms, SESSION_MS_MAX)).map(drop)
 }

@@ -83,7 +83,7 @@ impl ReadScheduler {
         if may_be_long && took > INLINE_ALWAYS {
             self.long_inline_from.store(micros(now + took.min(INLINE_MAX) * (1 + INLINE_PAUSE)), Ordering::Relaxed);
         }
-        Some(result).filter(|_| work_unit.stopped() != Some(Stopped::Deadline))
+        (work_unit.stopped() != Some(Stopped::Deadline)).then_some(result)
     }
 
     /// Runs `read` on a blocking thread, as the work unit that `start` lists. The read of a client first waits for its

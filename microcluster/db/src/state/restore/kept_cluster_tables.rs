@@ -140,6 +140,6 @@ impl KeyedWrites {
 /// The stored form of a failure, as an SQL literal.
 fn literal(failure: Failure) -> String {
     // Encoding an enum into a vector cannot fail.
-    let bytes = postcard::to_stdvec(&Outcome::Failed(failure)).unwrap_or_default();
+    let bytes = postcard::to_vec(&Outcome::Failed(failure)).unwrap_or_default();
     format!("x'{}'", bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>())
 }

@@ -15,7 +15,8 @@ use tokio::time::{Instant, Interval, MissedTickBehavior};
 use super::lock_queue::{BATCH_REQUESTS_MAX, GroupProposal, Lease, Member, Queue, Turn, Write};
 use super::{NOT_LEADER, Sequencer};
 use crate::entry::{
-    Batch, Claimant, Command, Execution, LockGrant, LockReply, Request, RequestId, Shares, SubmitError,
+    Batch, Claimant, Command, Execution, LockGrant, LockReply, PostcardWriteError, Request, RequestId, Shares,
+    SubmitError,
 };
 use crate::raft::{GroupCommit, Status};
 use crate::state::{BATCH_TIME_MAX, Candidate, Executed, Level, ResponseSender, Writer, WriterError};
@@ -349,6 +350,6 @@ fn ids(requests: &[Request]) -> Vec<RequestId> {
     requests.iter().map(|request| request.id).collect()
 }
 
-fn encoded(command: Result<Command, postcard::Error>) -> Option<Command> {
+fn encoded(command: Result<Command, PostcardWriteError>) -> Option<Command> {
     command.inspect_err(|error| tracing::error!(%error, "cannot encode a log entry")).ok()
 }

@@ -255,7 +255,7 @@ impl Run {
         self.asks_for_connection_state.set(self.asks_for_connection_state.get() | analysis.asks_for_connection_state);
         self.check_write(analysis, &result, is_independent)?;
         if let Some(digest) = self.digest.get() {
-            let seen = postcard::to_stdvec(&(&result, self.last_insert_rowid.get())).map_err(Error::other)?;
+            let seen = postcard::to_vec(&(&result, self.last_insert_rowid.get())).map_err(Error::other)?;
             self.digest.set(Some(crc32c::crc32c_append(digest, &seen)));
         }
         self.writes_bytes.set(bytes);

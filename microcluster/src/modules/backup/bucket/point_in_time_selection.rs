@@ -279,7 +279,7 @@ mod tests {
     fn coverage(fulls: &[(u64, i64)], parts: &[(u64, u64, i64)]) -> (Vec<(i64, i64, usize)>, Vec<u64>) {
         let (run, object, mut spans) = (Run::new(1), |name| Object { name, bytes: 1 }, Vec::new());
         let full = |&(index, second): &(u64, i64)| {
-            let run = Some(run).filter(|_| index > 0);
+            let run = (index > 0).then_some(run);
             Full { object: object(String::new()), run, index, level: 0, made_at_ms: second * 1000 }
         };
         for &(first, last, second) in parts {

@@ -203,7 +203,7 @@ proptest! {
 #[test]
 fn a_wrong_count_of_entries_allocates_no_memory() {
     let head = AppendHead { vote: Vote::new(1, 1), prev_log_id: None, leader_commit: None, entries: u32::MAX };
-    let bytes = postcard::to_stdvec(&head).unwrap();
+    let bytes = postcard::to_vec(&head).unwrap();
     assert!(matches!(decode_append(bytes.into()), Err(MessageError::Short(0))));
     // A request whose text would have almost 2^63 bytes.
     let mut submission = vec![1, 1, 0, 0, 0, 0, 0, 1];
@@ -220,7 +220,7 @@ fn a_frame_over_the_bound_ends_the_connection() {
 }
 
 fn encoded(message: impl Serialize) -> Vec<u8> {
-    postcard::to_stdvec(&message).unwrap()
+    postcard::to_vec(&message).unwrap()
 }
 
 /// postcard encodes the position of a variant, so removing an unused one would renumber those after it.

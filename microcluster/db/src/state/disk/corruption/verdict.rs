@@ -68,7 +68,7 @@ pub(super) fn store(state: &Path, verdict: Option<&CorruptionVerdict>, health: &
 }
 
 fn write(path: &Path, verdict: &CorruptionVerdict) -> io::Result<()> {
-    let body = postcard::to_extend(verdict, Vec::new()).map_err(io::Error::other)?;
+    let body = postcard::to_vec(verdict).map_err(io::Error::other)?;
     let temporary = with_suffix(path, ".new");
     let mut file = File::create(&temporary)?;
     file.write_all(&[&checksum(&body)[..], &body].concat())?;

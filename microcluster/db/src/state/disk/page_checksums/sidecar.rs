@@ -295,7 +295,7 @@ impl Record {
 impl Tail {
     /// Returns the size of the record once it is on stable storage.
     fn append(&mut self, record: &Record) -> io::Result<usize> {
-        let body = postcard::to_extend(record, Vec::new()).map_err(io::Error::other)?;
+        let body = postcard::to_vec(record).map_err(io::Error::other)?;
         let length = u32::try_from(body.len()).map_err(io::Error::other)?;
         self.seed = crc32c::crc32c_append(self.seed, &body);
         let bytes = [&length.to_le_bytes()[..], &self.seed.to_le_bytes(), &body].concat();

@@ -28,7 +28,7 @@ impl NumberedWrite {
         }
         let digest =
             |bytes: &[u8]| Sha256::digest(bytes).iter().take(8).fold(0, |all, byte| all << 8 | u64::from(*byte));
-        let statements = digest(&postcard::to_stdvec(body).map_err(Error::other)?) >> (u64::BITS - Self::DIGEST_BITS);
+        let statements = digest(&postcard::to_vec(body).map_err(Error::other)?) >> (u64::BITS - Self::DIGEST_BITS);
         let sequence = Self::MARK | number << Self::DIGEST_BITS | statements;
         Ok(NumberedWrite(RequestId { origin: digest(client.as_bytes()), sequence }))
     }

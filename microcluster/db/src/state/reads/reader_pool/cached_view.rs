@@ -74,7 +74,7 @@ impl CachedView {
         self.reads.store(0, Ordering::Relaxed);
         let next = |writes| (writes != CLOSED).then(|| (writes | 1) + 1);
         // Fails only after `close`, and then changes nothing.
-        let _ = self.writes.fetch_update(Ordering::SeqCst, Ordering::SeqCst, next);
+        let _ = self.writes.try_update(Ordering::SeqCst, Ordering::SeqCst, next);
     }
 
     /// Closes the view. No other view will begin.

@@ -24,7 +24,8 @@ impl AsyncTransaction {
     /// Whether a quick check shows that these reads give the same rows in this transaction.
     pub(crate) async fn confirms(&self, reads: Arc<ReadTransaction>) -> Result<bool, Error> {
         self.call(0, move |run| {
-            let index = Some(*run.shared.applied.borrow()).filter(|_| !run.is_speculative());
+            let applied = *run.shared.applied.borrow();
+            let index = (!run.is_speculative()).then_some(applied);
             let select = |Statement { sql, parameters }: &Statement, limits| {
                 run.read(sql, &*run.analyze(sql)?, |prepared| collect(prepared, parameters, limits))?
             };

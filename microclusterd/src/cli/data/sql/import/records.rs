@@ -10,7 +10,7 @@ use crate::cli::data::sql::export::is_blank;
 use crate::cli::data::sql::script_chunks::REQUEST_BYTES_MAX;
 
 /// The separators that are detected.
-pub(super) const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
+pub(super) const SEPARATORS: [u8; 4] = *b",;\t|";
 /// The dialect is detected from this many bytes.
 const START_BYTES: u64 = 64 << 10;
 
