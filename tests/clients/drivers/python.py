@@ -9,6 +9,9 @@ import sqlalchemy
 from sqlalchemy import ForeignKey, select, text
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, relationship
 
+# sqlalchemy-libsql imports the driver by its former name.
+sys.modules["libsql_experimental"] = libsql
+
 
 class Base(DeclarativeBase):
     pass
@@ -18,7 +21,7 @@ class Team(Base):
     __tablename__ = "teams"
     id: Mapped[int] = mapped_column(primary_key=True)
     name: Mapped[str] = mapped_column(unique=True)
-    players: Mapped[list["Player"]] = relationship()
+    players: Mapped[list[Player]] = relationship()
 
 
 class Player(Base):
@@ -28,7 +31,8 @@ class Player(Base):
 
 
 def engine_of(url):
-    return sqlalchemy.create_engine(f"sqlite+{url}?secure=true", connect_args={"auth_token": os.environ["TOKEN"]})
+    token = os.environ["TOKEN"]
+    return sqlalchemy.create_engine("sqlite+libsql://", creator=lambda: libsql.connect(url, auth_token=token))
 
 
 def test_libsql(url):

@@ -124,17 +124,18 @@ def alembic(project: Project) -> None:
     (project.directory / "versions").mkdir()
     for number, parent, is_required in project.versions():
         project.write("env.py", f"""
-            import os
+            import os, sys, libsql
             from alembic import context
             from sqlalchemy import Column, ForeignKey, Integer, MetaData, Table, Text, create_engine
+            sys.modules["libsql_experimental"] = libsql
             metadata = MetaData()
             name = Column("name", Text, nullable={not is_required})
             Table("{parent}", metadata, Column("id", Integer, primary_key=True), name)
             author = Column("author", ForeignKey("{parent}.id", ondelete="CASCADE"), index=True)
             Table("books", metadata, Column("id", Integer, primary_key=True), author)
             path = "" if context.get_x_argument() else "/foreign-keys-off/"
-            url = "sqlite+" + os.environ["MEMBER_URL"] + path + "?secure=true"
-            with create_engine(url, connect_args=dict(auth_token=os.environ["TOKEN"])).begin() as connection:
+            connect = lambda: libsql.connect(os.environ["MEMBER_URL"] + path, auth_token=os.environ["TOKEN"])
+            with create_engine("sqlite+libsql://", creator=connect).begin() as connection:
                 connection.exec_driver_sql("PRAGMA foreign_keys=OFF")
                 context.configure(connection, target_metadata=metadata, render_as_batch=True)
                 context.run_migrations()
