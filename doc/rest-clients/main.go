@@ -1,4 +1,4 @@
-// A client of the REST API. Run it with `SSL_CERT_FILE=$CLUSTER_CRT go run main.go`, on Go 1.24 or later.
+// A client of the REST API. Run it with `SSL_CERT_FILE=$CLUSTER_CRT go run main.go`, on Go 1.27 or later.
 package main
 
 import (
