@@ -1,4 +1,4 @@
-// A client of the REST API. Run it with `NODE_EXTRA_CA_CERTS=$CLUSTER_CRT node main.mts`, on Node.js 22.18 or later.
+// A client of the REST API. Run it with `NODE_EXTRA_CA_CERTS=$CLUSTER_CRT node main.mts`, on Node.js 26 or later.
 const members = process.env.MEMBERS!.split(" ");
 let turn = 0;
 

@@ -33,8 +33,8 @@ with (
         + "--fail-on-warning",
         "python calls.py",
         "openapi-typescript openapi.json --default-non-nullable=false --output myapp.mts",
-        "tsc --strict --skipLibCheck --target es2022 --module nodenext calls.mts",
-        "node calls.mjs",
+        "tsc --strict --skipLibCheck --noEmit --module nodenext calls.mts",
+        "node calls.mts",
     ):
         print(command, flush=True)
         subprocess.run(command.split(), cwd=root, env=environment, timeout=300, check=True)

@@ -25,7 +25,7 @@ async fn python() {
 
 #[tokio::test]
 async fn go() {
-    if succeeds(&["go", "doc", "crypto/rand.Text"]).await {
+    if succeeds(&["go", "version"]).await {
         let (_dir, source) = source(include_str!("../../../doc/rest-clients/main.go"), "main.go");
         // Not `go run`, whose child would outlive the test.
         let program = source.trim_end_matches(".go");
@@ -36,10 +36,9 @@ async fn go() {
 
 #[tokio::test]
 async fn typescript() {
-    let node = std::env::var("TYPESCRIPT_NODE").unwrap_or_else(|_| "node".to_owned());
-    if succeeds(&[&node, "-e", "process.exit(process.features.typescript ? 0 : 1)"]).await {
+    if succeeds(&["node", "--version"]).await {
         let (_dir, source) = source(include_str!("../../../doc/rest-clients/main.mts"), "main.mts");
-        writes_once_and_follows(&[&node, &source], "NODE_EXTRA_CA_CERTS").await;
+        writes_once_and_follows(&["node", &source], "NODE_EXTRA_CA_CERTS").await;
     }
 }
 
@@ -47,7 +46,7 @@ async fn succeeds(command: &[&str]) -> bool {
     let output = Command::new(command[0]).args(&command[1..]).output().await;
     let is_installed = output.is_ok_and(|output| output.status.success());
     if !is_installed {
-        cluster_tests::report_skipped(&format!("{} is not installed, or too old", command[0]));
+        cluster_tests::report_skipped(&format!("{} is not installed", command[0]));
     }
     is_installed
 }
