@@ -12,9 +12,7 @@ import tempfile
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
-T = TypeVar("T")
 PACKAGES = "systemd,systemd-sysv,sudo,procps,ca-certificates,haproxy,iproute2"
 # The address of this script on the private network.
 GATEWAY = "10.0.0.100"
@@ -58,7 +56,7 @@ def run(*words: str | Path, stdin: str = "") -> str:
     return done.stdout.strip()
 
 
-def eventually(what: str, attempt: Callable[[], T]) -> T:
+def eventually[T](what: str, attempt: Callable[[], T]) -> T:
     """Repeats `attempt` until it raises no `Failure`."""
     deadline = time.monotonic() + DEADLINE_SECONDS
     while True:

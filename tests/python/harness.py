@@ -100,7 +100,7 @@ class Member:
         if self.process.poll() is not None:
             raise RuntimeError(f"{self.name} has exited")
 
-    def initialise(self, through: "Member", *flags: str) -> None:
+    def initialise(self, through: Member, *flags: str) -> None:
         self.microctl("waitready")
         how = ["--bootstrap"] if through is self else ["--token", through.microctl("tokens", "add", self.name)]
         self.microctl("init", self.name, self.address, *how, *flags)
