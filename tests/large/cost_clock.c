@@ -11,8 +11,8 @@
 static volatile struct { long elapsed, monotonic_start, realtime_start, activity; } *shared;
 static volatile long yielded;
 
-__attribute__((constructor)) static void attach(void) {
-    shared = mmap(0, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED, open(getenv("CLOCK_FILE"), O_RDWR), 0);
+[[gnu::constructor]] static void attach() {
+    shared = mmap(nullptr, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED, open(getenv("CLOCK_FILE"), O_RDWR), 0);
     if (shared == MAP_FAILED) abort();
 }
 
@@ -50,7 +50,7 @@ int epoll_wait(int poll, struct epoll_event *events, int most, int ms) {
 }
 
 /* A loop that yields until a deadline has to finish too. */
-int sched_yield(void) {
+int sched_yield() {
     yielded += 25000;
     return raw(SYS_sched_yield, 0, 0, 0, 0);
 }

@@ -11,18 +11,18 @@
 static void *report(void *path) {
     sigset_t all;
     sigfillset(&all);
-    pthread_sigmask(SIG_BLOCK, &all, NULL);
+    pthread_sigmask(SIG_BLOCK, &all, nullptr);
     int file = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
     for (;; sleep(10)) {
         struct mallinfo2 heap = mallinfo2();
         char line[64];
         int length = snprintf(line, sizeof line, "%20zu %20zu\n", heap.uordblks + heap.hblkhd, heap.fordblks);
-        if (pwrite(file, line, length, 0) != length) return NULL;
+        if (pwrite(file, line, length, 0) != length) return nullptr;
     }
 }
 
-__attribute__((constructor)) static void start(void) {
+[[gnu::constructor]] static void start() {
     pthread_t thread;
     char *path = getenv("SOAK_HEAP");
-    if (path) pthread_create(&thread, NULL, report, path);
+    if (path) pthread_create(&thread, nullptr, report, path);
 }

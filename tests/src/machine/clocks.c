@@ -1,8 +1,8 @@
 // Clocks that are ahead or behind, and run too fast or too slowly.
 
-#define SECOND 1000000000
+constexpr int64_t SECOND = 1'000'000'000;
 
-static int64_t nanoseconds(struct timespec time) { return time.tv_sec * (int64_t)SECOND + time.tv_nsec; }
+static int64_t nanoseconds(struct timespec time) { return time.tv_sec * SECOND + time.tv_nsec; }
 static struct timespec timespec(int64_t time) { return (struct timespec){time / SECOND, time % SECOND}; }
 
 static int64_t true_time(clockid_t clock) {
@@ -21,7 +21,7 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
 }
 
 // SQLite reads the time here.
-int gettimeofday(struct timeval *restrict now, void *restrict zone) {
+int gettimeofday(struct timeval *restrict now, void *restrict) {
     struct timespec time;
     clock_gettime(CLOCK_REALTIME, &time);
     *now = (struct timeval){time.tv_sec, time.tv_nsec / 1000};
@@ -31,7 +31,7 @@ int gettimeofday(struct timeval *restrict now, void *restrict zone) {
 // Tokio's timers wait here.
 int epoll_wait(int poll, struct epoll_event *events, int count, int timeout_ms) {
     begin();
-    return epoll_pwait(poll, events, count, timeout_ms > 0 ? (int)(timeout_ms / speed + 0.99) : timeout_ms, NULL);
+    return epoll_pwait(poll, events, count, timeout_ms > 0 ? (int)(timeout_ms / speed + 0.99) : timeout_ms, nullptr);
 }
 
 // Threads of Rust wait here, until a time of the monotonic clock.
@@ -39,7 +39,7 @@ long syscall(long number, ...) {
     begin();
     long arguments[6];
     va_list list;
-    va_start(list, number);
+    va_start(list);
     for (int index = 0; index < 6; index++) arguments[index] = va_arg(list, long);
     va_end(list);
     struct timespec deadline;

@@ -4,29 +4,30 @@ enum operation { OPEN, CREATE, READ, WRITE, SYNC, RENAME, REMOVE };
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 
-static int is_database(const char *path) { return strstr(path, "/database/log") || strstr(path, "/state/state-"); }
+static bool is_database(const char *path) { return strstr(path, "/database/log") || strstr(path, "/state/state-"); }
 
 /* A run of the same operation on the same file counts as two opportunities at most. */
-static int is_due(enum operation operation, const char *path) {
+static bool is_due(enum operation operation, const char *path) {
     static char last_path[4096];
     static int last_operation, run;
     if (plan->hits > 0) return plan->is_lasting && plan->is_first_sync == (operation == SYNC);
     run = last_operation == (int)operation && strcmp(last_path, path) == 0 ? run + 1 : 1;
     last_operation = operation;
     snprintf(last_path, sizeof last_path, "%s", path);
-    if (run > 2 || plan->skip-- > 0) return 0;
+    if (run > 2 || plan->skip-- > 0) return false;
     plan->is_first_sync = operation == SYNC;
-    return 1;
+    return true;
 }
 
-static int fails(enum operation operation, const char *path) {
+static bool fails(enum operation operation, const char *path) {
     begin();
-    if (plan->error == 0 || !(plan->operations >> operation & 1)) return 0;
-    if (strncmp(path, directory, strlen(directory)) != 0 || (is_database(path) && !plan->includes_database)) return 0;
+    if (plan->error == 0 || !(plan->operations >> operation & 1)) return false;
+    if (strncmp(path, directory, strlen(directory)) != 0) return false;
+    if (is_database(path) && !plan->includes_database) return false;
     /* A file that exists cannot be reported as missing to a reader: it would rightly conclude that there is none. */
-    if (plan->error == ENOENT && operation == OPEN) return 0;
+    if (plan->error == ENOENT && operation == OPEN) return false;
     pthread_mutex_lock(&lock);
-    int is_hit = is_due(operation, path);
+    bool is_hit = is_due(operation, path);
     plan->hits += is_hit;
     pthread_mutex_unlock(&lock);
     if (is_hit) errno = plan->error;
@@ -47,7 +48,7 @@ static const char *path_of(int file, char path[static 4096]) {
     return plan->error == 0 && machine->wal_bytes_max == 0 ? path : resolve(file, path);
 }
 
-static int file_fails(enum operation operation, int file) {
+static bool file_fails(enum operation operation, int file) {
     char path[4096];
     return fails(operation, path_of(file, path));
 }
@@ -60,7 +61,7 @@ static int open_file(const char *path, int flags, va_list rest) {
 #define OPEN_AS(name) \
     int name(const char *path, int flags, ...) { \
         va_list rest; \
-        va_start(rest, flags); \
+        va_start(rest); \
         int file = open_file(path, flags, rest); \
         va_end(rest); \
         return file; \
@@ -84,13 +85,13 @@ ssize_t pread64(int file, void *bytes, size_t count, off64_t offset) {
 }
 
 /* A full disk also rejects overwrites, as file systems with copy on write do. The daemon's log is on another disk. */
-static int lacks_space(int file, off64_t end) {
+static bool lacks_space(int file, off64_t end) {
     char path[4096];
     struct stat status;
     begin();
     int64_t limit = machine->wal_bytes_max;
-    int is_full = machine->is_disk_full ? file != STDERR_FILENO && fstat(file, &status) == 0 && S_ISREG(status.st_mode)
-                                        : limit > 0 && end > limit && strstr(path_of(file, path), ".db-wal");
+    bool is_full = machine->is_disk_full ? file != STDERR_FILENO && fstat(file, &status) == 0 && S_ISREG(status.st_mode)
+                                         : limit > 0 && end > limit && strstr(path_of(file, path), ".db-wal");
     if (is_full) errno = ENOSPC;
     return is_full;
 }
@@ -147,8 +148,7 @@ int fsync(int file) { return sync_file(SYS_fsync, file); }
 int fdatasync(int file) { return sync_file(SYS_fdatasync, file); }
 
 /* Only a call that waits reports lost pages. */
-int sync_file_range(int file, off64_t offset, off64_t count, unsigned flags) {
-    (void)offset, (void)count;
+int sync_file_range(int file, off64_t, off64_t, unsigned flags) {
     return flags & SYNC_FILE_RANGE_WAIT_BEFORE ? fdatasync(file) : -file_fails(WRITE, file);
 }
 

@@ -38,12 +38,12 @@ static long (*true_syscall)(long, ...);
 static int64_t true_time(clockid_t clock);
 
 // Other libraries can call this one before its constructor has run.
-__attribute__((constructor)) static void begin(void) {
-    if (machine != NULL) return;
+[[gnu::constructor]] static void begin() {
+    if (machine != nullptr) return;
     true_clock = dlsym(RTLD_NEXT, "clock_gettime");
     true_syscall = dlsym(RTLD_NEXT, "syscall");
     int file = (int)true_syscall(SYS_openat, AT_FDCWD, getenv("TEST_MACHINE"), O_RDWR);
-    machine = mmap(NULL, sizeof *machine, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
+    machine = mmap(nullptr, sizeof *machine, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
     if (machine == MAP_FAILED) abort();
     close(file);
     plan = &machine->plan;
