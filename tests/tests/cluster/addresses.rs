@@ -152,9 +152,9 @@ async fn a_remote_follows_the_members_and_keeps_its_load_balancer() {
     let balancer = address_free().to_string();
     let invitation = microctl(cluster.any(), &["users", "add", "ann", "-g", "viewers", "--address", &balancer]).await;
     run(&["remote", "add", "prod", invitation.done().trim()]).await.done();
-    for index in 0..2 {
-        readdress(&mut cluster.members[index], address_free()).await;
-        let address = cluster.members[index].address().to_string();
+    for member in &mut cluster.members[..2] {
+        readdress(member, address_free()).await;
+        let address = member.address().to_string();
         eventually("the remote has the new address", async || {
             run(&["--remote", "prod", "cluster", "list"]).await.done();
             let listed = run(&["remote", "list", "--format", "json"]).await.done();

@@ -137,8 +137,7 @@ async fn a_member_with_different_entries_is_rebuilt_before_it_responds_to_reads(
         let mut cluster = TestCluster::start(3).await;
         cluster.members[0].sql("CREATE TABLE t (a)").await;
         let mut copies = Vec::new();
-        for index in 0..3 {
-            let member = &cluster.members[index];
+        for (index, member) in cluster.members.iter().enumerate() {
             for row in 0..10 {
                 member.sql(&format!("INSERT INTO t VALUES ({})", 10 * index + row)).await;
             }
