@@ -1,8 +1,12 @@
 //! Reads and writes YAML files and output. Scalars follow `serde_yaml`, whose fork the versions up to 0.1.5 used.
 
+mod untyped;
+
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_saphyr::{DuplicateKeyPolicy, MergeKeyPolicy, NonFiniteFloatPolicy, UserMessageFormatter};
+
+pub use self::untyped::Untyped;
 
 /// The error returned when YAML cannot be parsed or written. It does not quote source lines, which may hold secrets.
 #[derive(Debug, thiserror::Error)]

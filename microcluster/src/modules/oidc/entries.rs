@@ -7,6 +7,9 @@ use std::fmt;
 use microcluster_client::Name;
 use serde::de::{self, IntoDeserializer, Visitor};
 use serde::{Deserialize, Deserializer};
+use serde_json::Value;
+
+use crate::yaml::Untyped;
 
 /// A list, or a single value without brackets.
 #[derive(Debug, Default)]
@@ -31,6 +34,12 @@ pub(super) fn common_groups<'de, D: Deserializer<'de>>(
         }
     }
     Ok(map)
+}
+
+/// For `deserialize_with`: a map from claims to their values.
+pub(super) fn claims<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Entries<Value>>, D::Error> {
+    let entries = Option::<Entries<Untyped>>::deserialize(deserializer)?;
+    Ok(entries.map(|entries| Entries(entries.0.into_iter().map(|(claim, value)| (claim, value.0)).collect())))
 }
 
 // By hand, because an untagged enum would hide why a value is wrong.

@@ -10,7 +10,7 @@ use microcluster_client::{Issuer, Name, text};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::entries::{Entries, Several, common_groups};
+use super::entries::{Entries, Several, claims, common_groups};
 use crate::yaml::{self, Field};
 
 /// Kubernetes gives names that begin with `system:` permissions of their own.
@@ -52,6 +52,7 @@ pub(super) struct IssuerSettings {
     pub users: BTreeMap<String, Several<Name>>,
     /// Claims that a token must have, with their values. Without it, only the accounts in `groups` and `users` are
     /// users.
+    #[serde(default, deserialize_with = "claims")]
     pub require: Option<Entries<Value>>,
     /// The scopes that clients request in addition to `openid`.
     #[serde(default = "scopes")]

@@ -68,7 +68,7 @@ struct PolicyFile {
     api_version: String,
     kind: String,
     #[serde(default, rename = "metadata")]
-    _metadata: serde_json::Value,
+    _metadata: yaml::Untyped,
     #[serde(default, deserialize_with = "yaml::or_empty")]
     rules: Vec<AuditRule>,
     #[serde(default, deserialize_with = "yaml::or_empty")]

@@ -148,8 +148,8 @@ fn read_kubeconfig(path: &Path) -> Result<HostSettings, String> {
     let file = read_file(path).map_err(|error| error.to_string())?;
     // Without the parser's message, because it may quote a token.
     let at = |error: yaml::Error| error.line.map(|line| format!(", at line {line}")).unwrap_or_default();
-    let (config, mistake) =
-        yaml::from_str_tolerantly::<Value>(&file).map_err(|error| format!("it is not valid YAML{}", at(error)))?;
+    let (yaml::Untyped(config), mistake) =
+        yaml::from_str_tolerantly(&file).map_err(|error| format!("it is not valid YAML{}", at(error)))?;
     let mut ambiguity = mistake.map(|error| format!("it repeats a key{}", at(error)));
     let mut entry = |kind: &str, name: &str| {
         let mut named = items(&config[format!("{kind}s")]).iter().filter(|entry| entry["name"] == name);

@@ -133,6 +133,14 @@ impl<'de> Visitor<'de> for Node<'_> {
         Ok(value.into())
     }
 
+    fn visit_i128<E>(self, value: i128) -> Result<Value, E> {
+        Ok((value as f64).into())
+    }
+
+    fn visit_u128<E>(self, value: u128) -> Result<Value, E> {
+        Ok((value as f64).into())
+    }
+
     fn visit_f64<E>(self, value: f64) -> Result<Value, E> {
         // JSON has no infinite numbers.
         Ok(Number::from_f64(value).map_or(Value::Null, Value::Number))
@@ -220,6 +228,8 @@ mod tests {
             "i": null, "j": 1.5,
         });
         assert_eq!(parse_yaml(text.as_bytes()).unwrap().value, read);
+        let wide = parse_yaml(b"a: [100000000000000000000, -100000000000000000000]").unwrap();
+        assert_eq!(wide.value, json!({"a": [1e20, -1e20]}));
         let merged = "base: &b {x: 1, y: 1}\nnew: {<<: *b, y: 2}\nsame: {k: 1, k: 2}\n";
         let merged = parse_yaml(merged.as_bytes()).unwrap();
         assert_eq!(merged.value["new"], json!({"x": 1, "y": 2}));
