@@ -95,6 +95,23 @@ impl FromRequestParts<State> for Flags {
 }
 
 impl Flags {
+    /// Rejects a parameter that is neither one of the route's `flags` nor of its `others`, and a flag whose value is
+    /// unclear. Routes that delete data call this first, because they would run without a misspelt limit or check.
+    pub fn reject_unknown(&self, flags: &[&str], others: &[&str]) -> Result<(), Error> {
+        for (name, value) in self.query().pairs() {
+            let name: &str = &name;
+            if flags.contains(&name) {
+                if !["1", "true", "0", "false"].iter().any(|known| value.eq_ignore_ascii_case(known)) {
+                    return Err(unreadable(name, "expected 1, true, 0 or false"));
+                }
+            } else if name != "target" && !others.contains(&name) {
+                let known = [flags, others].concat().join(", ");
+                return Err(Error::bad_request(format!("unknown query parameter {name:?}; expected one of: {known}")));
+            }
+        }
+        Ok(())
+    }
+
     /// Whether a flag is set: `name=1` or `name=true`.
     pub fn has(&self, name: &str) -> bool {
         self.query().flag(name)
@@ -262,6 +279,19 @@ mod tests {
         }
         for query in ["", "?schema=0", "?schema", "?schema=", "?xschema=1"] {
             assert!(!flags(query).has("schema"), "{query}");
+        }
+    }
+
+    #[test]
+    fn unknown_parameters_and_unclear_flags_can_be_rejected() {
+        let check = |query: &str| {
+            Flags(format!("/core/1.0/cluster/c2{query}").parse().unwrap()).reject_unknown(&["force"], &["address"])
+        };
+        for query in ["", "?", "?force=0", "?force=True&address=", "?target=c1&"] {
+            assert!(check(query).is_ok(), "{query}");
+        }
+        for query in ["?force", "?force=yes", "?Force=1", "?force=1&addr=x"] {
+            assert_eq!(check(query).unwrap_err().status(), 400, "{query}");
         }
     }
 

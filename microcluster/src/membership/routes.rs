@@ -224,6 +224,7 @@ struct Removed {
 /// members can remove the other even without a quorum.
 async fn member_remove(state: State, PathName(name): PathName, flags: Flags, mut request: Request) -> Result<Response> {
     let node = state.node()?;
+    flags.reject_unknown(&["force", "delete-data"], &["address", "id"])?;
     let (id, address) = (flags.number("id")?, flags.address("address")?);
     let (force, delete_data) = (flags.has("force"), flags.has("delete-data"));
     let removal = Removal { name, id, address, force, delete_data };

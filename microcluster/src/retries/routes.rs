@@ -80,6 +80,7 @@ async fn operations_list(
 }
 
 async fn operations_delete(state: State, flags: Flags) -> Result<ApiResponse<u64>> {
+    flags.reject_unknown(&[], &["owner", "older_than_seconds"])?;
     let owner =
         flags.text("owner").ok_or_else(|| Error::bad_request("name the caller with the query parameter owner"))?;
     let age = i64::try_from(flags.number("older_than_seconds")?.unwrap_or_default()).unwrap_or(i64::MAX);

@@ -160,6 +160,7 @@ async fn user_groups_set(
 }
 
 async fn user_remove(state: State, PathName(name): PathName, flags: Flags) -> Result<ApiResponse<UserRemoval>> {
+    flags.reject_unknown(&["keep_access"], &[])?;
     let withdraws = !flags.has("keep_access");
     let mut withdrawn = if withdraws { state.withdraw_access(&name).await? } else { Vec::new() };
     match state.node()?.users.remove(name.clone()).await {

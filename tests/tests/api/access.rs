@@ -272,6 +272,21 @@ fn each_route_is_listed() {
     assert!(missing.is_empty(), "give these a row: {missing:?}");
 }
 
+#[tokio::test]
+async fn a_deletion_or_restore_rejects_an_unknown_query_parameter() {
+    let cluster = TestCluster::start(1).await;
+    let target = Target::new(&cluster.members[0], Caller::Socket);
+    for request in [
+        "DELETE /core/1.0/cluster/c2?delete_data=1",
+        "DELETE /core/1.0/users/alice?keep-access=1",
+        "DELETE /core/1.0/operations?owner=members&older_than=3600",
+        "POST /core/1.0/restore?dry_run=1",
+    ] {
+        let message = target.send(request, Payload::none()).await.error(400);
+        assert!(message.contains("unknown query parameter"), "{request}: {message}");
+    }
+}
+
 /// A removal can name the id and the address too. Then it does not remove a later member with the same name.
 #[tokio::test]
 async fn a_removal_checks_the_id_and_the_address() {

@@ -140,12 +140,12 @@ fn shipping(state: &State) -> Result<Arc<Shipping>> {
 /// restore on this member replaced.
 async fn backup_restore(state: State, flags: Flags, request: Request) -> Result<ApiResponse<RestoreReport>> {
     let node = state.node()?;
+    let options = restore_options(&flags)?;
     if flags.has("replaced") {
-        let restored = backup::restore_replaced(&state, &node, flags.has("accept_access")).await?;
+        let restored = backup::restore_replaced(&state, &node, options.accepts_access).await?;
         backup::record_restore(&node, &restored).await;
         return Ok(ApiResponse(restored));
     }
-    let options = restore_options(&flags)?;
     if options.with_members {
         return Err(Error::bad_request("only a bootstrap can keep a backup's members; restore without that option"));
     }
@@ -158,6 +158,7 @@ async fn backup_restore(state: State, flags: Flags, request: Request) -> Result<
 }
 
 pub(super) fn restore_options(flags: &Flags) -> Result<RestoreOptions> {
+    flags.reject_unknown(&["users", "members", "accept_access", "replaced"], &["schema_version", "accept_change"])?;
     let mut options = RestoreOptions::default();
     (options.with_users, options.schema_version) = (flags.has("users"), flags.number("schema_version")?);
     (options.accepts_access, options.with_members) = (flags.has("accept_access"), flags.has("members"));
