@@ -161,6 +161,9 @@ async fn a_browser_turns_a_token_into_a_cookie() {
         target.send_with(request, Payload::none(), &[("cookie", cookie.as_str()), ("origin", origin)]).await.status
     };
     assert_eq!(ask("GET /core/1.0/settings", "https://localhost").await, 200);
+    let headers = [("cookie", cookie.as_str()), ("origin", "https://localhost")];
+    let private = target.send_with("GET /core/1.0/settings", Payload::none(), &headers).await;
+    assert_eq!(private.headers["cache-control"], "no-store");
     assert_eq!(ask("GET /core/1.0/settings", "https://localhost:8080").await, 401, "the page of another server");
     assert_eq!(ask("POST /core/1.0/users/session", "https://localhost").await, 400, "a cookie does not prolong itself");
     let kinds = async || {

@@ -1,5 +1,5 @@
-//! Finishes the response. It replaces a status that would invite the client to repeat an effect, and arranges for an
-//! endless stream to be closed.
+//! Finishes the response. It replaces a status that would invite the client to repeat an effect, keeps private data out
+//! of caches, and arranges for an endless stream to be closed.
 //!
 //! A write that changed no row is no effect. The result of a write outside a transaction omits the changes of triggers,
 //! so it counts as having no effect only if it names no table with a `BEFORE` or `INSTEAD OF` trigger, and the schema
@@ -8,7 +8,8 @@
 use std::sync::Arc;
 
 use axum::response::{IntoResponse, Response};
-use http::StatusCode;
+use http::header::CACHE_CONTROL;
+use http::{HeaderValue, StatusCode};
 
 use super::authorize::Authorized;
 use super::exchange::Exchange;
@@ -42,6 +43,10 @@ pub(super) async fn settle(exchange: &mut Exchange<'_>, access: Authorized, mut 
                 route.path
             ));
         }
+    }
+    // A cookie, a certificate or an application's own header does not keep a browser or proxy from storing a response.
+    if !is_mutating && (route.check.is_some() || context.is_authenticated()) {
+        response.headers_mut().entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
     }
     let is_endless = is_endless(&response);
     if !is_endless && response.status() != StatusCode::SWITCHING_PROTOCOLS {

@@ -1,7 +1,7 @@
 //! Handles version, metrics, discovery and OpenAPI requests.
 
 use microcluster::axum::body::Bytes;
-use microcluster::axum::http::header::{ACCEPT, ETAG, HOST, IF_NONE_MATCH};
+use microcluster::axum::http::header::{ACCEPT, CACHE_CONTROL, ETAG, HOST, IF_NONE_MATCH};
 use microcluster::axum::http::{HeaderMap, HeaderValue, StatusCode};
 use serde_json::{Value, json};
 
@@ -75,6 +75,8 @@ impl Request<'_> {
         };
         let mut response = respond(Ok(ApiResponse { status, ..ApiResponse::new(content) }), Encoding::Json, headers);
         response.headers_mut().extend(HeaderValue::try_from(etag).map(|etag| (ETAG, etag)));
+        // Instead of the daemon's `no-store`, so that kubectl keeps the document and revalidates it.
+        response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-cache, private"));
         ApiResponse::new(Content::Response(response))
     }
 
