@@ -29,6 +29,8 @@ pub struct Approve {
     all: bool,
     /// Approve the waiting machines that match a CEL expression
     #[arg(long, value_name = "EXPRESSION", conflicts_with = "machines")]
+    // An empty filter, as from an unset variable, would match all machines.
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     filter: Option<String>,
     /// Member name to use instead of the machine's host name
     #[arg(long = "as", value_name = "NAME", conflicts_with_all = ["all", "filter"])]
@@ -136,6 +138,14 @@ mod tests {
     use microcluster_client::Fingerprint;
 
     use super::*;
+
+    #[test]
+    fn an_approval_rejects_an_empty_filter() {
+        let parse = |filter: &str| {
+            Approve::augment_args(clap::Command::new("approve")).try_get_matches_from(["approve", "--filter", filter])
+        };
+        assert!(parse("true").is_ok() && parse("").is_err());
+    }
 
     #[test]
     fn a_machine_is_found_by_name_or_fingerprint() {
