@@ -103,6 +103,23 @@ async fn a_group_of_the_product_may_use_its_actions() {
 }
 
 #[tokio::test]
+async fn a_daemon_without_a_cluster_does_not_reject_a_token() {
+    let mut cluster = Cluster::start(1, product).await;
+    cluster.add_uninitialised().await;
+    let (member, newcomer) = (cluster.member(0), cluster.member(1));
+    newcomer.app().ready(ENDED).await.unwrap();
+    let operator = newcomer.client().bearer(token(member, "alice", "operators").await);
+    for path in ["/1.0/any-user", "/1.0/operators", "/core/1.0/whoami"] {
+        assert_eq!(ask(&operator, path).await, Err(Some(503)), "{path}");
+    }
+    assert_eq!(ask(&operator, "/1.0/members").await, Err(Some(403)), "no cluster admits a user there");
+
+    let join_token = member.app().new_join_token(newcomer.name().clone(), None).await.unwrap();
+    newcomer.app().join(newcomer.name().clone(), newcomer.address(), join_token, Default::default()).await.unwrap();
+    assert_eq!(ask(&operator, "/1.0/operators").await, Ok("alice in [\"operators\"]".into()));
+}
+
+#[tokio::test]
 async fn a_connection_outlives_the_token_of_its_first_user() {
     let cluster = Cluster::start(1, product).await;
     let member = cluster.member(0);

@@ -14,6 +14,7 @@ use crate::db::AsInternal;
 use crate::error::Error;
 use crate::membership::local::Peers;
 use crate::membership::trust_store::TrustedAs;
+use crate::state::LifecycleError;
 
 /// How long the look-up of a certificate waits for a quorum. A client waits for an election, and a member, which has
 /// its own timeouts and retries, does not.
@@ -46,7 +47,11 @@ pub(crate) fn check_member(route: &Route, context: &RequestContext, headers: &He
             context.state.joined_node()?;
             Err(user_authentication::unknown(&route.users, headers, Some(certificate)))
         }
-        (None, None) => Err(user_authentication::unknown(&route.users, headers, None)),
+        (None, None) => match context.state.joined_node() {
+            // The request's token or key may be valid in the cluster that this daemon has left or will join.
+            Err(reason @ LifecycleError::Uninitialised) if route.is_for_users() => Err(reason.into()),
+            _ => Err(user_authentication::unknown(&route.users, headers, None)),
+        },
     }
 }
 
