@@ -183,6 +183,7 @@ impl Builder {
 impl Builder {
     /// Enables scheduled backups of the cluster on this member. See [`BackupSchedule`]. Default: no backups.
     pub fn backups(mut self, schedule: BackupSchedule) -> Self {
+        self.application.root.rejected_settings.extend(schedule.rejection());
         self.application.settings.backups = Some(schedule);
         self
     }
@@ -197,7 +198,7 @@ impl Builder {
     #[cfg(feature = "s3")]
     #[doc(alias("pitr", "s3"))]
     pub fn backups_to(mut self, bucket: BackupBucket, schedule: BackupSchedule) -> Self {
-        self.application.root.rejected_settings.extend(bucket.missing_choice());
+        self.application.root.rejected_settings.extend(bucket.missing_choice().into_iter().chain(schedule.rejection()));
         self.application.settings.ships_log = true;
         self.application.optional.shipping = Some(Arc::new(Shipping::new(bucket, schedule)));
         self

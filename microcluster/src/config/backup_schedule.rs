@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+const DAILY: Duration = Duration::from_secs(24 * 3600);
+
 /// The schedule and retention of automatic backups.
 ///
 /// ```
@@ -22,14 +24,24 @@ pub struct BackupSchedule {
     /// `None`: the folder `backups` of the state directory.
     pub(crate) dir: Option<PathBuf>,
     pub(crate) log_interval: Duration,
+    was_zero: bool,
 }
 
 impl BackupSchedule {
     /// Takes a backup once per interval, which must be at least one second. Restarting the daemon does not change when
     /// the next backup is due.
+    ///
+    /// With an interval of zero, a daemon without a cluster fails to start. A member starts, takes daily backups, and
+    /// fails `status --check`.
     pub fn every(interval: Duration) -> Self {
-        let interval = interval.max(Duration::from_secs(1));
-        BackupSchedule { interval, kept: 7, dir: None, log_interval: Duration::from_secs(5) }
+        let was_zero = interval.is_zero();
+        let interval = if was_zero { DAILY } else { interval.max(Duration::from_secs(1)) };
+        BackupSchedule { interval, kept: 7, dir: None, log_interval: Duration::from_secs(5), was_zero }
+    }
+
+    /// Zero often means "never", but as an interval it would let retention replace all backups within seconds.
+    pub(crate) fn rejection(&self) -> Option<String> {
+        self.was_zero.then(|| "the backup interval is 0; choose a longer one, or remove the backup settings".into())
     }
 
     /// Sets how many of the newest backups are retained. Default: 7; minimum: 1.
@@ -51,5 +63,20 @@ impl BackupSchedule {
     pub fn log_every(mut self, interval: Duration) -> Self {
         self.log_interval = interval.clamp(Duration::from_millis(100), Duration::from_secs(3600));
         self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Daemon;
+
+    #[tokio::test]
+    async fn an_interval_of_zero_is_rejected_and_deletes_no_backups() {
+        let schedule = BackupSchedule::every(Duration::ZERO);
+        assert_eq!(schedule.interval, DAILY);
+        let dir = tempfile::tempdir().unwrap();
+        let Err(error) = Daemon::builder(dir.path()).backups(schedule).start().await else { panic!("it started") };
+        assert!(error.to_string().contains("the backup interval is 0"), "{error}");
     }
 }

@@ -31,7 +31,7 @@ pub use environment::parse;
 use exit::CountedRuntime;
 use log::{Log, LogFile, Queue};
 use switch::SWITCH;
-use value_parsers::{backup_interval, heartbeat, log_interval, positive, voters};
+use value_parsers::{heartbeat, log_interval, positive, voters};
 
 /// How often there is a backup if only the place for backups was given.
 const DAILY: Duration = Duration::from_secs(24 * 3600);
@@ -171,7 +171,7 @@ pub struct Options {
     #[arg(help_heading = LIMITS, hide_short_help = true)]
     migration_timeout: Option<Duration>,
     /// Interval between scheduled backups [default: 24h with --backup-dir or --backup-to, otherwise none]
-    #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_BACKUP_EVERY", value_parser = backup_interval)]
+    #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_BACKUP_EVERY", value_parser = parse_duration)]
     #[arg(help_heading = BACKUPS)]
     backup_every: Option<Duration>,
     /// Number of scheduled backups to retain

@@ -18,14 +18,6 @@ pub fn positive(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Zero often means "never", but here it would let retention replace all backups within seconds.
-pub(crate) fn backup_interval(text: &str) -> Result<Duration, String> {
-    match parse_duration(text).map_err(|e| e.to_string())? {
-        Duration::ZERO => Err("the interval must be longer than 0 s; to disable backups, omit their flags".into()),
-        duration => Ok(duration),
-    }
-}
-
 pub(crate) fn log_interval(text: &str) -> Result<Duration, String> {
     let interval = parse_duration(text).map_err(|e| e.to_string())?;
     let is_allowed = (Duration::from_millis(100)..=Duration::from_secs(3600)).contains(&interval);
@@ -36,16 +28,5 @@ pub fn voters(text: &str) -> Result<usize, String> {
     match text.parse::<usize>().map_err(|e| e.to_string())? {
         count if count % 2 == 1 => Ok(count),
         _ => Err("an even number of voters tolerates no more failures than one voter fewer; use an odd number".into()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_backup_interval_of_zero_is_rejected() {
-        assert_eq!(backup_interval("1s"), Ok(Duration::from_secs(1)));
-        assert!(backup_interval("0s").unwrap_err().contains("to disable backups"));
     }
 }
