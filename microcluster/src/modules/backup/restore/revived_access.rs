@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use microcluster_client::Fingerprint;
 use rusqlite::Connection;
+use rusqlite::types::ValueRef;
 
 /// How many grants the error of a restore names.
 const NAMED_MAX: usize = 50;
@@ -26,7 +27,9 @@ impl AccessRows {
         for sql in queries.iter().map(AsRef::<str>::as_ref) {
             match db.prepare(sql) {
                 Ok(mut query) => {
-                    let row = |row: &rusqlite::Row<'_>| Ok((row.get(0)?, format!("{:?}", row.get_ref(1)?)));
+                    let row = |row: &rusqlite::Row<'_>| {
+                        Ok((describe(row.get_ref(0)?, sql), format!("{:?}", row.get_ref(1)?)))
+                    };
                     access.extend(query.query_map([], row)?.collect::<rusqlite::Result<Vec<_>>>()?);
                 }
                 Err(error) if !is_invalid(&error) => return Err(error),
@@ -81,6 +84,15 @@ impl AccessRows {
     }
 }
 
+/// Accepts any type, because an error here would make the backup impossible to restore.
+fn describe(description: ValueRef<'_>, sql: &str) -> String {
+    match description {
+        ValueRef::Text(text) => String::from_utf8_lossy(text).into_owned(),
+        ValueRef::Integer(number) => number.to_string(),
+        _ => format!("a row of `{sql}` without a description"),
+    }
+}
+
 fn digest((description, value): &(String, String)) -> String {
     format!("access {}", Fingerprint::of_der(format!("{description}\0{value}").as_bytes()))
 }
@@ -96,5 +108,12 @@ mod tests {
         read().unwrap();
         db.execute_batch("CREATE TABLE roles (user, former_name)").unwrap();
         assert!(read().unwrap_err().to_string().contains("FROM roles"));
+    }
+
+    #[test]
+    fn a_description_need_not_be_a_string() {
+        let db = Connection::open_in_memory().unwrap();
+        let access = AccessRows::read(&db, &["SELECT 7, 1", "SELECT NULL, 1"]).unwrap();
+        assert_eq!(access.descriptions(), ["7", "a row of `SELECT NULL, 1` without a description"]);
     }
 }
