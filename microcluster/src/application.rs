@@ -10,7 +10,7 @@ use crate::components::OptionalComponents;
 use crate::config::Settings;
 use crate::db::{LogEntries, ModuleSchemas, SchemaUpdate};
 use crate::module::Module;
-use crate::modules::backup::CredentialTable;
+use crate::modules::backup::{AccessQuery, CredentialTable};
 use crate::modules::feeds::Feeds;
 use crate::modules::jobs;
 use crate::modules::oidc::Issuers;
@@ -31,6 +31,8 @@ pub(crate) struct Application {
     pub module_schemas: ModuleSchemas,
     /// The credential tables of the merged modules.
     pub credential_tables: Vec<CredentialTable>,
+    /// The access queries of the merged modules.
+    pub access_queries: Vec<AccessQuery>,
     pub optional: OptionalComponents,
     /// The address that is open until bootstrap or join. Parsed at startup.
     pub pre_init_listen: Option<String>,
@@ -61,6 +63,7 @@ impl Application {
             dropped_modules: Vec::new(),
             module_schemas: ModuleSchemas::default(),
             credential_tables: Vec::new(),
+            access_queries: Vec::new(),
             optional: OptionalComponents::default(),
             pre_init_listen: None,
             listen: None,

@@ -135,7 +135,7 @@ impl Components {
         let Application { settings, root, module_schemas, .. } = application;
         let tables = application.credential_tables.clone();
         let credential_tables: Vec<String> = tables.iter().map(|table| table.name.clone()).collect();
-        let credentials = Credentials { tables, access_queries: root.access_queries.clone() };
+        let credentials = Credentials { tables, access_queries: application.access_queries.clone() };
         let (member_jobs, runner_jobs) = MemberJobs::split_off(root.jobs.clone());
         let presence_groups = runner_jobs.iter().filter_map(Job::presence_group).map(str::to_owned);
         let additional_routes = servers.additional.iter().map(|server| (&server.name, &server.routes[..]));

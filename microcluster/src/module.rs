@@ -160,6 +160,8 @@ impl Module {
     /// Adds a query for the access that this module's tables grant, so that a restore does not bring back revoked
     /// access unnoticed. The query returns two columns: a description for the operator, and a value that changes when
     /// the grant does. If a file has rows that the cluster lacks, its restore fails until the operator accepts them.
+    /// The same holds if the query cannot run before the file's missing migrations, unless the file predates the
+    /// module.
     ///
     /// ```
     /// let module = microcluster::Module::new("shop")

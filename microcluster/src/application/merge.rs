@@ -5,7 +5,7 @@ use microcluster_client::Name;
 use super::Application;
 use crate::db::ModuleVersions;
 use crate::module::Module;
-use crate::modules::backup::CredentialTable;
+use crate::modules::backup::{AccessQuery, CredentialTable};
 use crate::state::PartError;
 
 /// An invalid module configuration.
@@ -81,7 +81,7 @@ impl Application {
                 self.credential_tables.push(CredentialTable { name, kind: kind.clone() });
             }
         }
-        self.root.access_queries.extend(access_queries);
+        self.access_queries.extend(access_queries.into_iter().map(|sql| AccessQuery { sql, kind: kind.clone() }));
         self.root.rejected_settings.extend(module.rejected_settings);
         self.root.servers.extend(module.servers);
         self.root.feeds.extend(module.feeds);

@@ -83,7 +83,7 @@ pub use import::copy_sqlite_file;
 pub(crate) use import::{Import, PendingRestore};
 pub(crate) use last_restore::record_restore;
 pub use offline_check::{BackupError, ValidatedBackup, check_backup, describe_backup, validate_backup};
-pub(crate) use restore::{CredentialTable, Credentials, Restores, restore, restore_replaced};
+pub(crate) use restore::{AccessQuery, CredentialTable, Credentials, Restores, restore, restore_replaced};
 pub(crate) use schedule::Backups;
 pub(crate) use schedule_lock::BackupPhase;
 #[cfg(feature = "s3")]

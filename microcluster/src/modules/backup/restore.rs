@@ -55,7 +55,7 @@ use revived_access::AccessRows;
 use schema_compatibility::{check_recorded_version, level_of_tables, schema_versions};
 use topology::Topology;
 
-pub(crate) use credentials::{CredentialTable, Credentials};
+pub(crate) use credentials::{AccessQuery, CredentialTable, Credentials};
 
 /// The tables with the users, and with the certificate by which they recognise the cluster.
 const USERS: &[&str] =
@@ -460,14 +460,14 @@ async fn keep_credentials(
     let queries = credentials.access_queries.clone();
     let read = node.system_db.read(Consistency::Linearizable, move |db| {
         let mut access = AccessRows::read(db, USER_ACCESS)?;
-        access.append(AccessRows::read(db, &queries)?);
+        access.append(AccessRows::of_cluster(db, &queries)?);
         Ok((tables.iter().map(|table| Rows::of_cluster(db, table)).collect::<Result<Vec<_>, _>>()?, access))
     });
     let (rows, current) = read.await?;
     let file_level = file_level.clone();
     let replace = move || -> Result<_, ApplicationFileError> {
         let replaced = replace_rows(&file, &rows, &file_level)?;
-        Ok((replaced, AccessRows::read(&Connection::open(&file)?, &credentials.access_queries)?))
+        Ok((replaced, AccessRows::of_file(&Connection::open(&file)?, &credentials.access_queries, &file_level)?))
     };
     let (replaced, granted) = blocking("credentials", replace).await??;
     Ok((replaced, granted, current))

@@ -16,7 +16,14 @@ pub(crate) struct Credentials {
     /// See [`Module::credential_table`](crate::Module::credential_table).
     pub tables: Vec<CredentialTable>,
     /// See [`Module::access_query`](crate::Module::access_query).
-    pub access_queries: Vec<String>,
+    pub access_queries: Vec<AccessQuery>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct AccessQuery {
+    pub sql: String,
+    /// As in [`CredentialTable`].
+    pub kind: String,
 }
 
 #[derive(Clone, Debug)]

@@ -57,7 +57,8 @@ impl Restores {
             let problem = problem.unwrap_or_else(|error| Some(format!("cannot be read: {error}")))?;
             Some(format!("the credential table {table} {problem}"))
         });
-        let queries = self.credentials.access_queries.iter().filter_map(|sql| match schema.prepare(sql) {
+        let queries = self.credentials.access_queries.iter().map(|query| &query.sql);
+        let queries = queries.filter_map(|sql| match schema.prepare(sql) {
             Ok(query) if query.column_count() >= 2 => None,
             Ok(_) => Some(format!("the access query {sql:?} needs two columns")),
             Err(error) => Some(format!("the access query {sql:?} fails: {error}")),

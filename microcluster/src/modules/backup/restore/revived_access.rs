@@ -9,6 +9,9 @@ use microcluster_client::Fingerprint;
 use rusqlite::Connection;
 use rusqlite::types::ValueRef;
 
+use super::credentials::AccessQuery;
+use crate::db::Level;
+
 /// How many grants the error of a restore names.
 const NAMED_MAX: usize = 50;
 
@@ -16,27 +19,50 @@ const NAMED_MAX: usize = 50;
 #[derive(Debug, Default)]
 pub(in crate::modules::backup) struct AccessRows(Vec<(String, String)>);
 
+/// The result of one query.
+enum Outcome {
+    Rows(Vec<(String, String)>),
+    NoTable,
+    /// The tables exist, but have other columns.
+    Invalid,
+}
+
 impl AccessRows {
-    /// Runs the queries. A query whose tables do not exist in this database has no rows.
-    pub fn read(db: &Connection, queries: &[impl AsRef<str>]) -> rusqlite::Result<AccessRows> {
-        let is_invalid = |error: &rusqlite::Error| {
-            matches!(error, rusqlite::Error::SqlInputError { .. })
-                || error.sqlite_error_code() == Some(rusqlite::ErrorCode::Unknown)
-        };
+    /// Runs queries of the cluster's own tables, which keep their names. A missing table has no rows.
+    pub fn read(db: &Connection, queries: &[&str]) -> rusqlite::Result<AccessRows> {
         let mut access = Vec::new();
-        for sql in queries.iter().map(AsRef::<str>::as_ref) {
-            match db.prepare(sql) {
-                Ok(mut query) => {
-                    let row = |row: &rusqlite::Row<'_>| {
-                        Ok((describe(row.get_ref(0)?, sql), format!("{:?}", row.get_ref(1)?)))
-                    };
-                    access.extend(query.query_map([], row)?.collect::<rusqlite::Result<Vec<_>>>()?);
-                }
-                Err(error) if !is_invalid(&error) => return Err(error),
-                // SQLite has no code for this error.
-                Err(error) if error.to_string().contains("no such table") => {}
-                // The tables have other columns before a migration, and can grant anything.
-                Err(_) => access.push((format!("whatever `{sql}` finds after the missing migrations"), String::new())),
+        for sql in queries {
+            match run(db, sql)? {
+                Outcome::Rows(rows) => access.extend(rows),
+                Outcome::NoTable => {}
+                Outcome::Invalid => access.push(unknown(sql)),
+            }
+        }
+        Ok(AccessRows(access))
+    }
+
+    /// The access that the modules' tables in a file grant. A query that fails before the missing migrations can find
+    /// anything after them, even if its table is missing: a migration can rename a table, or add a view.
+    pub fn of_file(file: &Connection, queries: &[AccessQuery], level: &Level) -> rusqlite::Result<AccessRows> {
+        let mut access = Vec::new();
+        for query in queries {
+            let has_module = level.all_kinds().any(|(kind, version)| kind == query.kind && version > 0);
+            match run(file, &query.sql)? {
+                Outcome::Rows(rows) => access.extend(rows),
+                Outcome::NoTable if !has_module => {}
+                Outcome::NoTable | Outcome::Invalid => access.push(unknown(&query.sql)),
+            }
+        }
+        Ok(AccessRows(access))
+    }
+
+    /// The access that the modules are known to grant now. A query that fails, as during an upgrade, has no rows, so
+    /// that it does not cancel the same failure in the file.
+    pub fn of_cluster(db: &Connection, queries: &[AccessQuery]) -> rusqlite::Result<AccessRows> {
+        let mut access = Vec::new();
+        for query in queries {
+            if let Outcome::Rows(rows) = run(db, &query.sql)? {
+                access.extend(rows);
             }
         }
         Ok(AccessRows(access))
@@ -84,6 +110,28 @@ impl AccessRows {
     }
 }
 
+fn run(db: &Connection, sql: &str) -> rusqlite::Result<Outcome> {
+    let is_invalid = |error: &rusqlite::Error| {
+        matches!(error, rusqlite::Error::SqlInputError { .. })
+            || error.sqlite_error_code() == Some(rusqlite::ErrorCode::Unknown)
+    };
+    let mut query = match db.prepare(sql) {
+        Ok(query) => query,
+        Err(error) if !is_invalid(&error) => return Err(error),
+        // SQLite has no code for this error.
+        Err(error) if error.to_string().contains("no such table") => return Ok(Outcome::NoTable),
+        Err(_) => return Ok(Outcome::Invalid),
+    };
+    let row = |row: &rusqlite::Row<'_>| Ok((describe(row.get_ref(0)?, sql), format!("{:?}", row.get_ref(1)?)));
+    let rows = query.query_map([], row)?.collect::<rusqlite::Result<Vec<_>>>()?;
+    Ok(Outcome::Rows(rows))
+}
+
+/// Stands for the rows of a query that cannot run yet.
+fn unknown(sql: &str) -> (String, String) {
+    (format!("whatever `{sql}` finds after the missing migrations"), String::new())
+}
+
 /// Accepts any type, because an error here would make the backup impossible to restore.
 fn describe(description: ValueRef<'_>, sql: &str) -> String {
     match description {
@@ -100,6 +148,26 @@ fn digest((description, value): &(String, String)) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Compares a file with a cluster whose tables the query cannot read either.
+    fn check(schema: &str, version: u64) -> Result<(), String> {
+        let db = Connection::open_in_memory().unwrap();
+        db.execute_batch(schema).unwrap();
+        let queries = [AccessQuery { sql: "SELECT user, role FROM roles".to_owned(), kind: "external".to_owned() }];
+        let file = AccessRows::of_file(&db, &queries, &Level { external: version, ..Level::default() }).unwrap();
+        file.beyond(&AccessRows::of_cluster(&db, &queries).unwrap()).reject_except("")
+    }
+
+    #[test]
+    fn a_missing_table_counts_as_access_unless_the_file_lacks_the_module() {
+        assert!(check("CREATE TABLE former_name (user, role)", 1).unwrap_err().contains("FROM roles"));
+        check("CREATE TABLE unrelated (id)", 0).unwrap();
+    }
+
+    #[test]
+    fn a_query_that_fails_in_the_cluster_too_counts_as_access() {
+        assert!(check("CREATE TABLE roles (user, former_name)", 1).unwrap_err().contains("FROM roles"));
+    }
 
     #[test]
     fn a_table_that_the_query_cannot_read_counts_as_access_and_a_missing_one_does_not() {
