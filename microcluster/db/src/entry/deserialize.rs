@@ -115,12 +115,14 @@ impl<'a> RowReader<'a> {
     /// A map keeps only the last of several columns with one name. The columns of a join's condition lose nothing.
     fn check_equal_names(self) -> Result<(), RowError> {
         let mut columns: Vec<_> = (0..self.column_count()).map(|index| self.column(index)).collect::<Result<_, _>>()?;
-        while let Some(RowValue { name, value, .. }) = columns.pop() {
-            if columns.iter().any(|other| other.name == name && other.value != value) {
-                return Err(RowError(format!("the query has two columns named {name:?}: rename one of them with AS")));
+        // Sorted, because comparing all pairs of each row would dominate the time of a wide query.
+        columns.sort_unstable_by_key(|column| column.name);
+        match columns.array_windows().find(|[left, right]| left.name == right.name && left.value != right.value) {
+            Some([RowValue { name, .. }, _]) => {
+                Err(RowError(format!("the query has two columns named {name:?}: rename one of them with AS")))
             }
+            None => Ok(()),
         }
-        Ok(())
     }
 
     /// The only column, for a type that is not made of several.
@@ -438,6 +440,14 @@ mod tests {
         assert_eq!(read::<Option<i64>>("SELECT NULL").unwrap(), None);
         assert_eq!(read::<Status>("SELECT 'up'").unwrap(), Status::Up);
         assert_eq!(read::<BTreeMap<String, i64>>("SELECT 1 AS a, 2 AS b").unwrap().len(), 2);
+    }
+
+    #[test]
+    fn a_map_rejects_a_repeated_name_with_another_value_anywhere_in_a_wide_row() {
+        let others: String = (0..1_000).map(|number| format!("{number} AS c{number}, ")).collect();
+        let map = |last: i64| read::<BTreeMap<String, i64>>(&format!("SELECT 7 AS c7, {others} {last} AS c7"));
+        assert_eq!(map(7).unwrap().len(), 1_000);
+        assert!(map(8).unwrap_err().to_string().contains("two columns named \"c7\""));
     }
 
     #[test]
