@@ -403,10 +403,10 @@ declare_problems! {
         label: "not_trusted", severity: Error, rank: Rank::Cause, writes: Continue, topic: Members, explained_by: [],
         message: ("{member} does not trust this member."),
         next_step: (
-            "First run microctl status there. If it has a quorum without this member, this side is an old copy: save \
-             it with microctl backup --local, and stop it. If all members that it knows were replaced while it was \
-             down, it must rejoin: run microctl cluster remove {member} --force, reset it, and join it again. \
-             Otherwise check its log."
+            "First run microctl status there. If it has a quorum without this member, there are two clusters, and \
+             either can be the old copy: compare their newest rows. Save the old copy with microctl backup --local, \
+             and stop it. If all members that {member} knows were replaced while it was down, it must rejoin: run \
+             microctl cluster remove {member} --force, reset it, and join it again. Otherwise check its log."
         ),
         handbook: "A member that was down while all others were replaced knows none of them. Do not run `cluster edit` \
             on it, which would create a second cluster.",
