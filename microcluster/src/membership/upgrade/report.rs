@@ -24,6 +24,8 @@ impl Upgrades {
             self.system_db.linearize().await?;
         }
         let mut standing = self.refresh().await?;
+        // Before the rows are read, because the member can record its functions and become ready in between.
+        let has_declared = !self.has_to_declare();
         let (mut view, level) = (self.view().await?, self.local.versions.level());
         let is_recorded = view.row(self.local.id).is_some_and(|row| row.versions == self.local.versions);
         let is_settled = is_recorded && view.due(&level).is_none() && standing.due().is_none();
@@ -54,7 +56,7 @@ impl Upgrades {
         report.declaration_differences = declarations::differences(&view.rows);
         report.is_complete &= report.declaration_differences.is_empty();
         report.reported_by = Some(self.local.name.clone());
-        let has_started = statuses.get(&self.local.id).is_some_and(|status| status.ready);
+        let has_started = has_declared && statuses.get(&self.local.id).is_some_and(|status| status.ready);
         let is_settled = is_settled && self.announcer.check_recorded().await.is_ok();
         report.is_settled =
             is_settled && (has_started || matches!(standing, Standing::Waits(_) | Standing::Mismatch(_)));
