@@ -35,7 +35,7 @@ pub(crate) fn check(users: &Users, is_core: bool, credential: &Credential) -> Re
     match users {
         Users::None => Err(Error::forbidden(
             "only members of the cluster may do this, not users: use a member's control socket; an application admits \
-             users with `RouteAccess::User` or `RouteAccess::group`",
+             users with `Access::User` or `Access::group`",
         )),
         Users::All => Ok(()),
         Users::WithSql if user.is_admin() => Ok(()),
