@@ -9,11 +9,23 @@ use crate::state::{Lifecycle, LifecycleError, State};
 
 /// How long a request waits for a starting daemon, so that a restart rejects no request.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a request waits for the migrations that the leader is applying. A follower sees them a moment after the
+/// leader, and must not reject the first request after a restore has returned.
+const MIGRATIONS_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) async fn wait_for_start(state: &State) {
     let started = state.until(|lifecycle| !matches!(lifecycle, Lifecycle::Starting));
     // After the timeout, the check of the phase rejects the request.
     tokio::time::timeout(START_TIMEOUT, started).await.ok();
+}
+
+pub(super) async fn wait_for_migrations(state: &State) {
+    if let Ok(node) = state.node()
+        && state.is_started()
+    {
+        // After the timeout, the check of the phase rejects the request.
+        tokio::time::timeout(MIGRATIONS_TIMEOUT, node.upgrades.wait_while_migrating()).await.ok();
+    }
 }
 
 /// Checks the lifecycle phase that the route needs.

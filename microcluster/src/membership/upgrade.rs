@@ -354,6 +354,13 @@ impl Upgrades {
         let _ = self.standing.subscribe().wait_for(Standing::serves).await;
     }
 
+    /// Waits while only the leader's migrations keep this member from serving, unless they fail.
+    pub async fn wait_while_migrating(&self) {
+        let migrating = Standing::Waits(WaitsForUpgrade::default());
+        // This cannot fail, because `self` owns the sender.
+        let _ = self.standing.subscribe().wait_for(|standing| *standing != migrating).await;
+    }
+
     /// Waits until the cluster has all versions of this member, and there is a quorum.
     pub async fn wait_until_upgraded(&self) {
         self.wait_for(|standing| *standing == Standing::Current).await;

@@ -16,7 +16,7 @@ use microcluster::testing::{Cluster, Member, address_free, eventually};
 use microcluster::{Builder, feed};
 use microcluster::{Endpoint, Resources, Server};
 use microcluster_apiserver::ApiServer;
-use microcluster_client::{Change, Client};
+use microcluster_client::{Change, Client, SqlRequest};
 
 pub use application::bootstrap_from;
 
@@ -84,6 +84,8 @@ async fn older_tables_get_the_updates_since_then() {
     let new = Cluster::start(2, |builder| product(builder, &[HOSTS, ZONES])).await;
     let report = new.member(1).client().restore(Cursor::new(backup), false).await.unwrap();
     assert!(report.is_upgrading, "{report:?}");
+    // The other member may not have seen the migration yet.
+    new.member(0).client().sql(&SqlRequest::new("SELECT zone FROM hosts")).await.unwrap();
     for member in new.members() {
         eventually("the member has the newest tables", async || {
             let database = member.state().database()?;

@@ -7,7 +7,7 @@ use super::application_check::PassedCheck;
 use super::member_authentication::{check_member, check_recovery};
 use super::sql_access;
 use crate::api::context::RequestContext;
-use crate::api::lifecycle_checks::{check_phase, wait_for_start};
+use crate::api::lifecycle_checks::{check_phase, wait_for_migrations, wait_for_start};
 use crate::api::rbac;
 use crate::api::rbac::Users;
 use crate::api::route::{Head, ListenerKind, Phase, Route, RouteAccess};
@@ -26,7 +26,10 @@ pub(crate) async fn check(
     }
     check_access(route, context, headers).await?;
     check_recovery(context, headers)?;
-    check_phase(route, context)?;
+    if check_phase(route, context).is_err() {
+        Box::pin(wait_for_migrations(&context.state)).await;
+        check_phase(route, context)?;
+    }
     let Some(check) = &route.check else { return Ok(None) };
     Box::pin(PassedCheck::run(check, context, head)).await.map(Some)
 }
