@@ -42,7 +42,7 @@ PUT    /namespace?userId=root&namespace=alice-trial&period=abc  400 period=abc
 PUT    /namespace?userId=root&namespace=alice-trial&period=4000 400 at most
 PUT    /namespace?userId=root&period=1                          400 nsName is missing
 PUT    /namespace?userId=root&namespace=no-such&period=1        400 there is no namespace no-such
-PUT    /namespace?userId=root&namespace=%0A&period=1            400 a name is not valid
+PUT    /namespace?userId=root&namespace=a%2Fb&period=1          400 a name is not valid
 PUT    /namespace?userId=root&namespace=team-dev&period=1       400 team-dev is no trial
 PUT    /namespace?userId=alice&namespace=alice-trial&period=1   403 alice may not change
 PUT    /namespace?nsName=alice-trial&period=1                   200 Trial Namespace Period Extend Service Success
