@@ -47,11 +47,16 @@ pub(crate) fn check_member(route: &Route, context: &RequestContext, headers: &He
             context.state.joined_node()?;
             Err(user_authentication::unknown(&route.users, headers, Some(certificate)))
         }
-        (None, None) => match context.state.joined_node() {
-            // The request's token or key may be valid in the cluster that this daemon has left or will join.
-            Err(reason @ LifecycleError::Uninitialised) if route.is_for_users() => Err(reason.into()),
-            _ => Err(user_authentication::unknown(&route.users, headers, None)),
-        },
+        (None, None) => {
+            let rejection = user_authentication::unknown(&route.users, headers, None);
+            let may_have_credential = rejection.status() == StatusCode::UNAUTHORIZED
+                || route.is_for_users() && context.state.components().optional.authenticator.is_some();
+            match context.state.joined_node() {
+                // A token or key may be valid in the cluster that this daemon has left or will join.
+                Err(reason @ LifecycleError::Uninitialised) if may_have_credential => Err(reason.into()),
+                _ => Err(rejection),
+            }
+        }
     }
 }
 
