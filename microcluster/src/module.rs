@@ -68,7 +68,8 @@ pub struct Module {
     pub(crate) serves_since: Option<u64>,
     pub(crate) counters: Vec<Counter>,
     pub(crate) credential_tables: Vec<String>,
-    pub(crate) access_queries: Vec<String>,
+    /// Each with whether its tables start empty.
+    pub(crate) access_queries: Vec<(String, bool)>,
     pub(crate) rejected_settings: Vec<String>,
     pub(crate) servers: Vec<(String, Server)>,
     pub(crate) feeds: Vec<(String, Feed)>,
@@ -170,7 +171,15 @@ impl Module {
     /// # let _ = module;
     /// ```
     pub fn access_query(mut self, sql: impl Into<String>) -> Module {
-        self.access_queries.push(sql.into());
+        self.access_queries.push((sql.into(), false));
+        self
+    }
+
+    /// Like [`Module::access_query`], for tables that keep their names and that a migration creates empty. A file
+    /// without them grants nothing.
+    #[doc(hidden)]
+    pub fn stable_access_query(mut self, sql: impl Into<String>) -> Module {
+        self.access_queries.push((sql.into(), true));
         self
     }
 

@@ -81,7 +81,8 @@ impl Application {
                 self.credential_tables.push(CredentialTable { name, kind: kind.clone() });
             }
         }
-        self.access_queries.extend(access_queries.into_iter().map(|sql| AccessQuery { sql, kind: kind.clone() }));
+        let query = |(sql, starts_empty)| AccessQuery { sql, kind: kind.clone(), starts_empty };
+        self.access_queries.extend(access_queries.into_iter().map(query));
         self.root.rejected_settings.extend(module.rejected_settings);
         self.root.servers.extend(module.servers);
         self.root.feeds.extend(module.feeds);

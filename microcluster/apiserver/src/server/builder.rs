@@ -344,7 +344,7 @@ impl From<ApiServer> for Module {
         let mistakes =
             api.audit.mistakes.iter().cloned().chain(api.settings.host.iter().filter_map(HostCluster::mistake));
         let module = mistakes.fold(Module::new(ApiServer::MODULE), Module::reject_setting);
-        let module = objects::access_queries().into_iter().fold(module, Module::access_query);
+        let module = objects::access_queries().into_iter().fold(module, Module::stable_access_query);
         let auth_filter = Arc::new(AuthFilter::new(service, api.audit, api.authenticate, api.authorize));
         let rejected = api.limits.body_bytes.saturating_mul(REJECTED_FACTOR);
         let mut module = member_tasks::add(module, &auth_filter)

@@ -24,6 +24,8 @@ pub(crate) struct AccessQuery {
     pub sql: String,
     /// As in [`CredentialTable`].
     pub kind: String,
+    /// Whether the migration that adds one of its tables leaves it empty.
+    pub starts_empty: bool,
 }
 
 #[derive(Clone, Debug)]

@@ -49,7 +49,7 @@ impl AccessRows {
             let has_module = level.all_kinds().any(|(kind, version)| kind == query.kind && version > 0);
             match run(file, &query.sql)? {
                 Outcome::Rows(rows) => access.extend(rows),
-                Outcome::NoTable if !has_module => {}
+                Outcome::NoTable if query.starts_empty || !has_module => {}
                 Outcome::NoTable | Outcome::Invalid => access.push(unknown(&query.sql)),
             }
         }
@@ -150,23 +150,25 @@ mod tests {
     use super::*;
 
     /// Compares a file with a cluster whose tables the query cannot read either.
-    fn check(schema: &str, version: u64) -> Result<(), String> {
+    fn check(schema: &str, version: u64, starts_empty: bool) -> Result<(), String> {
         let db = Connection::open_in_memory().unwrap();
         db.execute_batch(schema).unwrap();
-        let queries = [AccessQuery { sql: "SELECT user, role FROM roles".to_owned(), kind: "external".to_owned() }];
+        let queries =
+            [AccessQuery { sql: "SELECT user, role FROM roles".to_owned(), kind: "external".to_owned(), starts_empty }];
         let file = AccessRows::of_file(&db, &queries, &Level { external: version, ..Level::default() }).unwrap();
         file.beyond(&AccessRows::of_cluster(&db, &queries).unwrap()).reject_except("")
     }
 
     #[test]
-    fn a_missing_table_counts_as_access_unless_the_file_lacks_the_module() {
-        assert!(check("CREATE TABLE former_name (user, role)", 1).unwrap_err().contains("FROM roles"));
-        check("CREATE TABLE unrelated (id)", 0).unwrap();
+    fn a_missing_table_counts_as_access_unless_it_starts_empty_or_the_file_lacks_the_module() {
+        assert!(check("CREATE TABLE former_name (user, role)", 1, false).unwrap_err().contains("FROM roles"));
+        check("CREATE TABLE unrelated (id)", 0, false).unwrap();
+        check("CREATE TABLE unrelated (id)", 1, true).unwrap();
     }
 
     #[test]
     fn a_query_that_fails_in_the_cluster_too_counts_as_access() {
-        assert!(check("CREATE TABLE roles (user, former_name)", 1).unwrap_err().contains("FROM roles"));
+        assert!(check("CREATE TABLE roles (user, former_name)", 1, true).unwrap_err().contains("FROM roles"));
     }
 
     #[test]
