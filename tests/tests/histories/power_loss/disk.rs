@@ -211,7 +211,8 @@ impl Filesystem for Driver {
         &self, _: &Request, parent: INodeNo, name: &OsStr, mode: Mode, _: Mode, _: OpenFlags, _: bool, _: Owner,
         _: &[SecurityContext<'_>], reply: ReplyCreate,
     ) {
-        match self.make(parent, name, FileType::RegularFile, mode.bits().into()).and_then(|number| self.attributes(number)) {
+        let created = self.make(parent, name, FileType::RegularFile, mode.bits().into());
+        match created.and_then(|number| self.attributes(number)) {
             Ok(file) => reply.created(&name_cached(parent), &file, Generation(0), FileHandle(0), FopenFlags::empty()),
             Err(errno) => reply.error(errno),
         }
