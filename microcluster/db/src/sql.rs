@@ -32,5 +32,5 @@ pub(crate) use no_effect::{
 pub(crate) use removal::{CHILDREN, Removal, after, object_name};
 pub(crate) use script::{Script, expect_one, lacks_statement, prepare_one};
 pub(crate) use setting::Setting;
-pub(crate) use shape::{Shape, listed_rows};
+pub(crate) use shape::{Shape, listed_rows, without_values};
 pub use verb::Verb;

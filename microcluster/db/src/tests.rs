@@ -19,6 +19,7 @@ mod grouped;
 mod limits;
 mod liveness;
 mod long_steps;
+mod long_transactions;
 mod members;
 mod openraft_behaviour;
 mod openraft_suite;

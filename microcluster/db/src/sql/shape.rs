@@ -1,6 +1,6 @@
 //! Recognises the statements that ORMs send most: those that work on the rows of one table, and on nothing else.
 
-use microcluster_client::sql::tokens::{statement_tokens, unquoted};
+use microcluster_client::sql::tokens::{statement_tokens, tokens, unquoted};
 
 /// The keywords of a condition. None of them can be a name without quotes.
 const OPERATORS: &[&str] = &["AND", "OR", "NOT", "IN", "IS", "NULL", "BETWEEN"];
@@ -165,9 +165,35 @@ fn numbered(sql: &str, tokens: &[Token<'_>], start: usize) -> Option<(String, us
     Some((text + &sql[copied..offset(last) + last.text.len()], used))
 }
 
+/// The statement with a `?` in place of each parameter, number, string and blob, so that the statements of a dump are
+/// all alike. The result need not be valid SQL.
+pub(crate) fn without_values(sql: &str) -> String {
+    let (mut text, mut copied, mut follows_value) = (String::with_capacity(sql.len()), 0, false);
+    for (at, token) in tokens(sql) {
+        let continues_value = follows_value && at == copied;
+        follows_value = token.starts_with(|first: char| first.is_ascii_digit() || "'?:@$".contains(first))
+            || token == "." && continues_value
+            || token.eq_ignore_ascii_case("x") && sql[at + 1..].starts_with('\'');
+        text.push_str(&sql[copied..at]);
+        text.push_str(match (follows_value, continues_value) {
+            (true, true) => "",
+            (true, false) => "?",
+            (false, _) => token,
+        });
+        copied = at + token.len();
+    }
+    text
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn values_become_parameters() {
+        let sql = "UPDATE t2 SET x = x'0a', \"1\" = 'it''s' || :a, n = -1.5e3 WHERE t2.x <= ?12 /* 7 */ AND $b;";
+        assert_eq!(without_values(sql), "UPDATE t2 SET x = ?, \"1\" = ? || ?, n = -? WHERE t2.x <= ? /* 7 */ AND ?;");
+    }
 
     #[test]
     fn the_conditions_of_orms_are_copied_with_their_parameters() {

@@ -3,6 +3,7 @@
 
 mod applier_names;
 mod autoincrement;
+mod brief;
 mod closure;
 mod effects;
 mod error_classification;

@@ -190,6 +190,11 @@ impl Connection {
         Ok(analysis)
     }
 
+    /// The result of [`Connection::analyze`], unless that would have to compile the statement.
+    pub fn known_analysis(&self, sql: &str) -> Option<&Analysis> {
+        self.analyses.get(sql).map(Arc::as_ref)
+    }
+
     /// Runs a statement that may change the schema. If it does, the connection may later plan with statistics that were
     /// rolled back.
     pub fn define<T>(&mut self, sql: &str, run: impl FnOnce(&Executor) -> Result<T, Error>) -> Result<T, Error> {

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use self::driver::Driver;
 use self::interactive::Interactive;
@@ -370,13 +370,13 @@ impl Contention {
         }
     }
 
-    /// Completes when a transaction that is idle from now on has to be rolled back.
-    pub async fn idle(&self, timeouts: &WriteTimeouts) -> Stopped {
-        sleep(timeouts.idle).await;
+    /// Completes when a transaction that is idle since `used_at` has to be rolled back.
+    pub async fn idle(&self, timeouts: &WriteTimeouts, used_at: Instant) -> Stopped {
+        sleep(timeouts.idle.saturating_sub(used_at.elapsed())).await;
         if !timeouts.is_idle_set {
             let mut changes = self.0.subscribe();
             let contended = async { *changes.wait_for(Option::is_some).await.ok()? };
-            let Ok(Some(since)) = timeout(UNCONTENDED_MAX - timeouts.idle, contended).await else {
+            let Ok(Some(since)) = timeout_at(used_at + UNCONTENDED_MAX, contended).await else {
                 return Stopped::Idle(UNCONTENDED_MAX);
             };
             sleep_until(since + timeouts.idle).await;

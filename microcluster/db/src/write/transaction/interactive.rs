@@ -3,6 +3,7 @@
 //! The caller sends commands to the transaction's group. No thread waits for the next one.
 
 mod commands;
+mod loan;
 mod session;
 
 use std::ops::Deref;
@@ -13,7 +14,8 @@ use microcluster_client::internal::CallScope;
 use parking_lot::Mutex;
 use rusqlite::Row;
 use serde::de::DeserializeOwned;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
+use tokio::task::coop::consume_budget;
 
 use super::Transactions;
 use super::handle::{as_results, expect_one_row};
@@ -27,7 +29,9 @@ use crate::state::work_unit::{CancelOnDrop, Stopped, WorkUnit};
 use crate::support::requester::Requester;
 use crate::write::{Forwarder, WriteContext};
 
+use commands::CommandSender;
 pub(super) use commands::{Call, Command, Commands};
+pub(super) use loan::BriefStatements;
 
 /// An open transaction that holds the cluster's write lock, from [`Database::begin`](crate::Database::begin).
 /// Dropping it stops its running statement and rolls it back.
@@ -57,7 +61,7 @@ pub(super) use commands::{Call, Command, Commands};
 /// way.
 #[must_use = "a transaction is rolled back when it is dropped"]
 pub struct AsyncTransaction {
-    commands: mpsc::UnboundedSender<Command>,
+    commands: CommandSender,
     work_unit: Arc<WorkUnit>,
     queued: Queued,
     last_insert_rowid: AtomicI64,
@@ -112,12 +116,9 @@ impl AsyncTransaction {
         caller: &WriteContext,
         premises: Premises,
     ) -> Result<AsyncTransaction, Error> {
-        let ((commands, receiver), (started, has_started)) = (mpsc::unbounded_channel(), oneshot::channel());
-        let mut queued = transactions.enqueue(
-            caller,
-            premises,
-            Work::Interactive(Some(Commands { receiver, started: Some(started) })),
-        )?;
+        let (started, has_started) = oneshot::channel();
+        let (commands, receiver) = Commands::channel(started);
+        let mut queued = transactions.enqueue(caller, premises, Work::Interactive(Some(receiver)))?;
         tokio::select! {
             biased;
             Ok(work_unit) = has_started => {
@@ -141,7 +142,7 @@ impl AsyncTransaction {
         self.open_writes.clear();
         self.queued.note_commit();
         // If the transaction is already over, the outcome says why.
-        drop(self.commands.send(Command::Commit));
+        self.commands.send(Command::Commit);
         if !self.queued.commit_outcome().await?.is_ok {
             return Err(lock_lost());
         }
@@ -166,7 +167,7 @@ impl AsyncTransaction {
     pub async fn execute(&self, sql: &str, parameters: impl Parameters) -> Result<u64, Error> {
         let it = Statement::with(sql, parameters)?;
         self.note(sql);
-        self.call(it.size(), move |run| Ok(affected(&run.execute(&it.sql, it.parameters.clone())?))).await
+        self.call_for(it, |run, it| Ok(affected(&run.execute(&it.sql, it.parameters.clone())?))).await
     }
 
     /// See [`Transaction::execute_batch`](super::Transaction::execute_batch).
@@ -249,7 +250,7 @@ impl AsyncTransaction {
 
     /// Starts a savepoint, which is rolled back unless it is committed.
     pub async fn savepoint(&self) -> Result<AsyncSavepoint<'_>, Error> {
-        Ok(AsyncSavepoint { transaction: self, id: self.call(0, |run| run.start_savepoint(None)).await? })
+        Ok(AsyncSavepoint { transaction: self, id: self.call_briefly(|run| run.start_savepoint(None)).await? })
     }
 
     /// The rowid of the row that this transaction inserted last, or 0.
@@ -260,7 +261,7 @@ impl AsyncTransaction {
     async fn rows(&self, sql: &str, parameters: impl Parameters, rows_max: usize) -> Result<Rows, Error> {
         let it = Statement::with(sql, parameters)?;
         self.note(sql);
-        self.call(it.size(), move |run| run.copy_rows(&it.sql, it.parameters.clone(), rows_max)).await
+        self.call_for(it, move |run, it| run.copy_rows(&it.sql, it.parameters.clone(), rows_max)).await
     }
 
     fn note(&self, sql: &str) {
@@ -270,6 +271,40 @@ impl AsyncTransaction {
         }
     }
 
+    /// Runs `work` for one statement: on this thread if the statement is known to be brief.
+    async fn call_for<T: Send + 'static>(
+        &self,
+        statement: Statement,
+        work: impl Fn(&Run, &Statement) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        // A loop of brief statements would otherwise never yield.
+        consume_budget().await;
+        if let Some(result) = self.call_here(|run| run.is_brief(&statement).then(|| work(run, &statement))) {
+            return result;
+        }
+        let bytes = statement.size();
+        self.call(bytes, move |run| work(run, &statement).and_then(|done| run.examine(&statement).map(|()| done))).await
+    }
+
+    /// Runs `work`, which is always brief.
+    async fn call_briefly<T: Send + 'static>(
+        &self,
+        work: impl Fn(&Run) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        consume_budget().await;
+        match self.call_here(|run| Some(work(run))) {
+            Some(result) => result,
+            None => self.call(0, work).await,
+        }
+    }
+
+    /// Runs `work` on this thread, if the group has [lent](loan) the run.
+    fn call_here<T>(&self, work: impl FnOnce(&Run) -> Option<Result<T, Error>>) -> Option<Result<T, Error>> {
+        let (result, rowid) = self.commands.with_lent(|run| Some((work(run)?, run.last_insert_rowid.get())))?;
+        self.last_insert_rowid.store(rowid, Ordering::Relaxed);
+        Some(result.inspect_err(|_| Requester::note_failure()))
+    }
+
     /// Runs `work`, which holds `bytes` of SQL and parameters, inside the transaction.
     async fn call<T: Send + 'static>(
         &self,
@@ -277,8 +312,7 @@ impl AsyncTransaction {
         work: impl Fn(&Run) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         let (command, result) = Command::run(bytes, work);
-        // If the transaction is over, the command is dropped with its sender.
-        drop(self.commands.send(command));
+        self.commands.send(command);
         let waiting = Waiting(self);
         let result = result.await;
         std::mem::forget(waiting);
@@ -307,7 +341,10 @@ impl AsyncSavepoint<'_> {
     #[doc(alias = "release")]
     pub async fn commit(self) -> Result<(), Error> {
         let id = self.id;
-        self.call(0, move |run| run.end_savepoint(id, true)).await
+        self.call_briefly(move |run| run.end_savepoint(id, true)).await?;
+        // Nothing is left to roll back.
+        std::mem::forget(self);
+        Ok(())
     }
 
     /// Undoes the statements.
@@ -333,7 +370,7 @@ impl Drop for AsyncSavepoint<'_> {
             run.abandon_savepoint(id);
             Ok(())
         });
-        drop(self.transaction.commands.send(command));
+        self.transaction.commands.send(command);
     }
 }
 

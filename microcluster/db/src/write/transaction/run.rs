@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use super::Transactions;
 use super::connection::{Connection, ConnectionSlot, note_corruption};
+use super::interactive::BriefStatements;
 use super::rows::Rows;
 use super::savepoint::Mark;
 use super::trial::Trial;
@@ -73,6 +74,7 @@ pub(super) struct Run {
     /// Whether one of the writes calls `last_insert_rowid()` or `changes()`.
     asks_for_connection_state: Cell<bool>,
     pub is_isolated: Cell<bool>,
+    pub brief: RefCell<BriefStatements>,
 }
 
 impl Run {
@@ -106,6 +108,7 @@ impl Run {
             effects: Cell::default(),
             asks_for_connection_state: Cell::default(),
             is_isolated: Cell::default(),
+            brief: RefCell::default(),
         };
         run.environment = run.with(|connection| {
             let environment = replayed.unwrap_or_else(|| (shared.clock.now_ms(), connection.new_seed()));
@@ -218,6 +221,9 @@ impl Run {
     /// Runs and records a statement that does not only read.
     pub fn write(&self, sql: &str, parameters: Vec<Value>, analysis: &Analysis) -> Result<QueryResult, Error> {
         self.require_lock()?;
+        if !analysis.is_ordinary {
+            self.brief.borrow_mut().clear();
+        }
         let (statement, index) = (Statement { sql: sql.to_owned(), parameters }, self.writes.borrow().len() as u64);
         let bytes = self.writes_bytes.get() + statement.size();
         if bytes > REQUEST_BYTES_MAX {

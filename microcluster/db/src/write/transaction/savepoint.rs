@@ -140,6 +140,7 @@ impl Run {
             if writes[mark.writes..].iter().any(|write| write.changes_schema) {
                 // The final rollback then no longer removes the transaction's definitions from memory.
                 connection.is_spent = true;
+                self.brief.borrow_mut().clear();
                 connection.executor.forget_schema()?;
             }
             Ok(())

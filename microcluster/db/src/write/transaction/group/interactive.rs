@@ -155,11 +155,17 @@ impl Interactive {
         while self.work_unit.stopped().is_none() {
             let command = match self.pending.take() {
                 Some(command) => Some(command),
+                None if !self.is_on_trial && !has_predecessors => {
+                    let idle = |used_at| group.contention.idle(&self.caller.timeouts, used_at);
+                    let next;
+                    (run, next) = self.commands.next_lending(run, idle).await?;
+                    next.map_err(|reason| self.work_unit.stop(reason)).ok().flatten()
+                }
                 None => tokio::select! {
                     biased;
                     command = self.commands.next() => command,
                     Some(()) = OptionFuture::from(flush_at.map(sleep_until)) => return suspend(Flush::Delay),
-                    reason = group.contention.idle(&self.caller.timeouts), if !has_predecessors => {
+                    reason = group.contention.idle(&self.caller.timeouts, Instant::now()), if !has_predecessors => {
                         self.work_unit.stop(reason);
                         None
                     }

@@ -1,9 +1,12 @@
 //! The messages from an [`AsyncTransaction`](super::AsyncTransaction) to its group.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 
+use super::loan::Loan;
 use crate::entry::Error;
 use crate::state::work_unit::WorkUnit;
 use crate::write::transaction::run::Run;
@@ -11,8 +14,15 @@ use crate::write::transaction::run::Run;
 /// The group's end of a transaction.
 pub(in crate::write::transaction) struct Commands {
     /// Unbounded, because a caller waits for each result before it sends the next command.
-    pub(super) receiver: mpsc::UnboundedReceiver<Command>,
-    pub(super) started: Option<oneshot::Sender<Arc<WorkUnit>>>,
+    receiver: mpsc::UnboundedReceiver<Command>,
+    started: Option<oneshot::Sender<Arc<WorkUnit>>>,
+    loan: Arc<Mutex<Loan>>,
+}
+
+/// The caller's end of a transaction. Dropping it rolls the transaction back.
+pub(super) struct CommandSender {
+    sender: mpsc::UnboundedSender<Command>,
+    loan: Weak<Mutex<Loan>>,
 }
 
 pub(in crate::write::transaction) enum Command {
@@ -47,7 +57,25 @@ struct ClosureCall<T, F> {
     sender: Option<oneshot::Sender<Response<T>>>,
 }
 
+impl CommandSender {
+    /// If the transaction is over, the command is dropped.
+    pub fn send(&self, command: Command) {
+        self.loan.upgrade().inspect(|loan| loan.lock().commands += 1);
+        drop(self.sender.send(command));
+    }
+
+    /// See [`Loan::with`].
+    pub fn with_lent<T>(&self, work: impl FnOnce(&Run) -> Option<T>) -> Option<T> {
+        self.loan.upgrade()?.lock().with(work)
+    }
+}
+
 impl Commands {
+    pub(super) fn channel(started: oneshot::Sender<Arc<WorkUnit>>) -> (CommandSender, Commands) {
+        let ((sender, receiver), loan) = (mpsc::unbounded_channel(), Arc::new(Mutex::new(Loan::new())));
+        (CommandSender { sender, loan: Arc::downgrade(&loan) }, Commands { receiver, started: Some(started), loan })
+    }
+
     /// Lets `begin()` return. If its caller has given up, the commands end.
     pub fn start(&mut self, work_unit: &Arc<WorkUnit>) {
         drop(self.started.take().map(|started| started.send(Arc::clone(work_unit))));
@@ -55,7 +83,30 @@ impl Commands {
 
     /// `None` once the transaction is dropped.
     pub async fn next(&mut self) -> Option<Command> {
-        self.receiver.recv().await
+        let command = self.receiver.recv().await?;
+        self.loan.lock().commands -= 1;
+        Some(command)
+    }
+
+    /// Like [`Commands::next`], but the caller may use the run meanwhile. Gives up with the result of `idle`, which
+    /// gets the time of the last use. There is no run after a panic of the caller.
+    pub async fn next_lending<I: Future>(
+        &mut self,
+        run: Run,
+        idle: impl Fn(Instant) -> I,
+    ) -> Option<(Run, Result<Option<Command>, I::Output>)> {
+        self.loan.lock().lend(run);
+        let next = loop {
+            let used_at = self.loan.lock().used_at;
+            tokio::select! {
+                biased;
+                command = self.receiver.recv() => break Ok(command),
+                reason = idle(used_at) => if self.loan.lock().used_at == used_at { break Err(reason) },
+            }
+        };
+        let mut loan = self.loan.lock();
+        loan.commands -= usize::from(matches!(next, Ok(Some(_))));
+        Some((loan.run.take()?, next))
     }
 }
 

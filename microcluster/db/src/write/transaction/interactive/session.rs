@@ -10,13 +10,14 @@ use crate::entry::{Description, Error, Statement, StatementResult};
 use crate::sql::TransactionControl;
 use crate::state::reads::local_queries::{Limits, collect};
 use crate::state::{Effects, ReadTransaction};
+use crate::write::transaction::run::Run;
 
 impl AsyncTransaction {
     /// Awaits the daemon's own `work`, which does not count as idle time. It must not use the transaction. The local
     /// replica has the state on which the transaction runs.
     pub(crate) async fn while_busy<T>(&self, work: impl Future<Output = T>) -> T {
         let ((started, has_started), (_busy, done)) = (oneshot::channel(), oneshot::channel());
-        drop(self.commands.send(Command::Wait { started, done }));
+        self.commands.send(Command::Wait { started, done });
         drop(has_started.await);
         work.await
     }
@@ -36,8 +37,7 @@ impl AsyncTransaction {
 
     /// Runs a statement. The limits apply if it only reads.
     pub(crate) async fn run(&self, statement: Statement, limits: Limits) -> Result<StatementResult, Error> {
-        self.call(statement.size(), move |run| {
-            let Statement { sql, parameters } = &statement;
+        self.call_for(statement, move |run, Statement { sql, parameters }| {
             let analysis = run.analyze(sql)?;
             if analysis.is_reading {
                 let result = run.read(sql, &analysis, |prepared| collect(prepared, parameters, limits))??;
@@ -68,7 +68,10 @@ impl AsyncTransaction {
 
     /// Starts, releases or rolls back a named savepoint.
     pub(crate) async fn control(&self, control: TransactionControl) -> Result<(), Error> {
-        self.call(0, move |run| run.control(control.clone())).await
+        // A rollback takes as long as the writes that it undoes.
+        let is_brief = !matches!(control, TransactionControl::RollbackTo(_));
+        let work = move |run: &Run| run.control(control.clone());
+        if is_brief { self.call_briefly(work).await } else { self.call(0, work).await }
     }
 
     /// `false` if a statement has rolled the transaction back; an error if it is over for another reason.
