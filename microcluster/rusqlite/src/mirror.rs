@@ -86,7 +86,9 @@ impl Output<'_> {
         let cell = |(index, column): (usize, &Column)| format!("cell(?1, i, {index}) AS {}", quoted(&column.name));
         let cells: Vec<String> = columns.iter().enumerate().map(cell).collect();
         let cells = if cells.is_empty() { "NULL".to_owned() } else { cells.join(", ") };
-        let sql = format!("WITH n(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n LIMIT ?2) SELECT {cells} FROM n");
+        // The recursion needs a temporary table, which costs more than a point read.
+        let further = if rows.len() > 1 { "UNION ALL SELECT i + 1 FROM n" } else { "" };
+        let sql = format!("WITH n(i) AS (SELECT 0 {further} LIMIT ?2) SELECT {cells} FROM n");
         let count = i64::try_from(rows.len()).unwrap_or(i64::MAX);
         self.mirror.results.lock().insert(self.number, rows);
         // Returns to the cache first, so that the same statement is found there.

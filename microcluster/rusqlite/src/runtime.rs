@@ -1,9 +1,13 @@
 //! Blocks a thread on a future. The future runs on a runtime of the adapter, so it needs nothing from the caller's.
 
 use std::panic::resume_unwind;
-use std::sync::{LazyLock, mpsc};
+use std::pin::pin;
+use std::sync::{Arc, LazyLock, mpsc};
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::{self, Thread};
 
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::{Builder, Runtime, worker_index};
+use tokio::task::coop::unconstrained;
 
 /// Runs the calls of all connections. It runs no application code, so no caller can block it.
 pub(crate) static CALLS: LazyLock<Runtime> = LazyLock::new(|| start("rusqlite"));
@@ -15,11 +19,30 @@ fn start(name: &str) -> Runtime {
     Builder::new_multi_thread().thread_name(name).enable_all().build().expect("cannot start the threads of a runtime")
 }
 
-/// Runs a call of a connection. A thread outside any runtime polls it itself, which saves two thread switches.
+/// Runs a call of a connection. The calling thread polls it itself, which saves two thread switches. The worker of a
+/// runtime does not, because a task that it wakes could not run until the call has returned.
 pub(crate) fn run_call<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> T {
-    let is_plain_thread = Handle::try_current().is_err_and(|error| error.is_missing_context());
     // The guards in a future that is polled during a panic would take that panic for their own.
-    if is_plain_thread && !std::thread::panicking() { CALLS.block_on(future) } else { wait_for(&CALLS, future) }
+    if worker_index().is_some() || thread::panicking() {
+        return wait_for(&CALLS, future);
+    }
+    // Not `block_on`, which panics inside another one.
+    let (_entered, waker) = (CALLS.enter(), Waker::from(Arc::new(Unpark(thread::current()))));
+    let mut future = pin!(unconstrained(future));
+    loop {
+        match future.as_mut().poll(&mut Context::from_waker(&waker)) {
+            Poll::Ready(output) => return output,
+            Poll::Pending => thread::park(),
+        }
+    }
+}
+
+struct Unpark(Thread);
+
+impl Wake for Unpark {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
+    }
 }
 
 /// Runs `future` on `runtime`, and returns its output or continues its panic.
@@ -35,14 +58,23 @@ pub(crate) fn wait_for<T: Send + 'static>(runtime: &Runtime, future: impl Future
 
 #[cfg(test)]
 mod tests {
-    use std::thread;
-
     use super::*;
 
     #[test]
-    fn a_call_switches_threads_only_inside_a_runtime() {
-        let stays = || run_call(async { thread::current().id() }) == thread::current().id();
-        assert!(stays());
+    fn a_call_switches_threads_only_on_a_worker() {
+        let call = || async {
+            for _ in 0..1_000 {
+                tokio::task::coop::consume_budget().await;
+            }
+            tokio::task::yield_now().await;
+            tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+            thread::current().id()
+        };
+        let stays = move || run_call(call()) == thread::current().id();
+        let runtime = Builder::new_multi_thread().worker_threads(1).build().unwrap();
+        assert!(stays() && runtime.block_on(async { stays() }));
+        assert!(runtime.block_on(runtime.spawn_blocking(stays)).unwrap());
+        assert!(!runtime.block_on(runtime.spawn(async move { stays() })).unwrap());
         assert!(!Builder::new_current_thread().build().unwrap().block_on(async { stays() }));
     }
 }
