@@ -57,7 +57,7 @@ pub use premise::Premise;
 pub(crate) use premise::{AccessChanged, Premises};
 pub(crate) use raft_types::{
     Applied, Command, ERA_TERMS, Entry, LeaderId, LogId, Membership, NOBODY, Snapshot, SnapshotData, SnapshotMeta,
-    SnapshotSource, StoredMembership, TypeConfig, Vote,
+    SnapshotSource, SnapshotStream, StoredMembership, TypeConfig, Vote,
 };
 pub use raft_types::{NodeId, Peer};
 pub(crate) use receipt::Receipt;

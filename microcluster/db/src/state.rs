@@ -88,7 +88,9 @@ pub(crate) use replica::Replica;
 pub(crate) use replica::digests::{Digest, TableSums};
 pub(crate) use replica::wal_status::Holder;
 pub use snapshot::check_space;
-pub(crate) use snapshot::{BackupSource, OwnState, PinnedPages, PinnedSnapshot, check_space_for_vacuum, watch_space};
+pub(crate) use snapshot::{
+    OwnState, PageReader, PageSource, PinnedPages, PinnedSnapshot, check_space_for_vacuum, watch_space,
+};
 pub(crate) use state_machine::StateMachine;
 pub use versions::feature_level::Level;
 pub use versions::feature_level::level;

@@ -115,21 +115,13 @@ async fn an_idle_cluster_notices_a_disk_that_hangs() {
 }
 
 #[tokio::test]
-async fn a_joiner_waits_for_space_on_the_leader_and_is_not_blamed() {
+async fn a_join_needs_no_space_for_a_copy_on_the_leader() {
     let cluster = TestCluster::start(1).await;
     let (leader, joiner) = (cluster.any(), Daemon::start("c2").await);
     let token = leader.token(joiner.name()).await;
-    joiner.expect_faults();
     set_free(leader, Some(RESERVE));
-    let observe = async {
-        status_says(leader, "c2 cannot receive a snapshot: on the leader, not enough disk space").await;
-        // A disk counts as stalled after 8 s.
-        tokio::time::sleep(Duration::from_secs(10)).await;
-        let status = microctl(leader, &["status"]).await.done();
-        assert!(!status.contains("its disk is unresponsive") && !leader.log().contains("stalled disks"), "{status}");
-        set_free(leader, None);
-    };
-    tokio::join!(joiner.join(&token), observe).0.unwrap();
+    joiner.join(&token).await.unwrap();
+    assert!(leader.log().contains("sending a snapshot"));
 }
 
 /// The leader reaches both followers, so the cluster has a quorum, but no majority can store a log entry.

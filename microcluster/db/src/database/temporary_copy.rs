@@ -9,15 +9,16 @@ use rusqlite::Connection;
 use tokio_util::sync::DropGuard;
 
 use super::Database;
-use crate::state::{BackupSource, Holder, PinnedPages, SnapshotError};
+use crate::state::{Holder, PageReader, PageSource, PinnedPages, SnapshotError};
 use crate::support::internal_handle::Internal;
 use crate::support::state_files;
 use crate::support::tasks::{TaskLost, blocking};
 
+const ACTION: &str = "copying its database for a backup";
+
 /// The database at one log index, which reads as a SQLite file. Reads block. Dropping it frees what it holds.
 pub struct DatabaseCopy {
-    source: Arc<BackupSource>,
-    page: io::Cursor<Vec<u8>>,
+    pages: PageReader,
     /// The size of the SQLite file.
     pub bytes: u64,
     /// The term and the index of the last log entry in the copy.
@@ -38,17 +39,7 @@ pub enum CopyError {
 
 impl Read for DatabaseCopy {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.page.position() == self.page.get_ref().len() as u64 {
-            self.page = io::Cursor::new(self.source.next_page(std::mem::take(&mut self.page).into_inner())?);
-        }
-        self.page.read(buffer)
-    }
-}
-
-impl Drop for DatabaseCopy {
-    /// Closing a large file that was removed takes long, so the task on Raft's runtime must not be its last owner.
-    fn drop(&mut self) {
-        self.source.abandon("the backup is closed".to_owned());
+        self.pages.read(buffer)
     }
 }
 
@@ -73,21 +64,21 @@ impl Internal<Database> {
         read: impl FnOnce(&Connection) -> rusqlite::Result<T> + Send + 'static,
     ) -> Result<(DatabaseCopy, T), CopyError> {
         let (shared, dir) = (Arc::clone(&self.inner.shared), self.state_dir());
-        let step = shared.steps.start("copying its database for a backup", shared.state_bytes());
+        let step = shared.steps.start(ACTION, shared.state_bytes());
         let meter = step.meter();
         let pin = move || -> Result<_, SnapshotError> {
             let (meta, view, read_value) = PinnedPages::take(&shared, Holder::Copy, read)?;
-            Ok((meta, Arc::new(BackupSource::new(shared, dir, view, &meter)?), read_value))
+            Ok((meta, Arc::new(PageSource::new(shared, dir, view, &meter)?), read_value))
         };
         let (meta, source, read_value) = blocking("copy of the database", pin).await??;
         let (watched, stop) = (Arc::clone(&source), self.inner.cancelled.child_token());
         let _watch = stop.clone().drop_guard();
         self.inner.own_tasks.spawn(async move {
-            if stop.run_until_cancelled(watched.release_for_wal()).await.is_none() {
+            if stop.run_until_cancelled(watched.release_for_wal(ACTION)).await.is_none() {
                 watched.abandon("the member is stopping".to_owned());
             }
         });
         let log = meta.last_log_id.map_or((0, 0), |log_id| (log_id.leader_id.term, log_id.index));
-        Ok((DatabaseCopy { bytes: source.bytes(), source, page: io::Cursor::default(), log, _watch }, read_value))
+        Ok((DatabaseCopy { bytes: source.bytes(), pages: source.reader(true), log, _watch }, read_value))
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use openraft::type_config::alias;
 use serde::{Deserialize, Serialize};
 
@@ -77,7 +78,7 @@ pub struct Applied;
 /// A snapshot that is sent or received.
 #[derive(Debug, Clone)]
 pub enum SnapshotData {
-    /// The state of the sending member, as it is at the time of the copy.
+    /// The state of the sending member, as it is when the transfer starts.
     Own(Arc<dyn SnapshotSource>),
     /// The file that receives the snapshot.
     Incoming(Arc<IncomingSnapshot>),
@@ -88,6 +89,21 @@ pub trait SnapshotSource: fmt::Debug + Send + Sync {
     /// Copies the current state into a new file in `dir`, and describes the position of the copy in the log.
     fn copy_to(&self, dir: &Path, meter: &Meter) -> io::Result<(SnapshotMeta, IncomingSnapshot)>;
 
+    /// Pins the current state, and reads it once for its checksum. A slow receiver may need a file in `dir`. Blocks.
+    fn stream(&self, dir: &Path, meter: &Meter) -> io::Result<SnapshotStream>;
+
     /// The approximate size to announce to the receiver.
     fn announced_bytes(&self) -> u64;
+}
+
+/// A state at one log index, as the bytes of a SQLite file.
+pub struct SnapshotStream {
+    pub(crate) meta: SnapshotMeta,
+    pub(crate) size: u64,
+    /// CRC-32C.
+    pub(crate) checksum: u32,
+    /// Reads block, and so may dropping it.
+    pub(crate) bytes: Box<dyn io::Read + Send>,
+    /// Keeps the reader from holding the write-ahead log, for as long as it is polled.
+    pub(crate) upkeep: BoxFuture<'static, ()>,
 }

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use super::restore::{restore_parameters, taken};
 use super::virtual_time::{self, WRITER, set_latency};
 use crate::entry::SnapshotSource;
-use crate::harness::{Cluster, peer, script, until};
+use crate::harness::{Cluster, number, peer, script, until};
 use crate::state::OwnState;
 use crate::support::internal_handle::AsInternal;
 use crate::support::progress::{Step, done_bytes};
@@ -17,8 +17,12 @@ use crate::{Error, RestoreError, Verdict};
 
 /// A leader with 3 MB that sends a snapshot to joiners, and the empty node 2.
 async fn leader_and_joiner() -> Cluster {
-    let mut cluster = Cluster::new(1).await;
+    let cluster = Cluster::new(1).await;
     script(&cluster.db(1), "CREATE TABLE t(a); INSERT INTO t VALUES (zeroblob(3000000))").await.unwrap();
+    with_joiner(cluster).await
+}
+
+async fn with_joiner(mut cluster: Cluster) -> Cluster {
     cluster.shorten_log_now(1).await;
     cluster.add_dir(2);
     cluster.start(2).await;
@@ -48,7 +52,7 @@ fn a_snapshot_outlasts_the_call_that_adds_its_receiver() {
 }
 
 #[test]
-fn a_joiner_lists_which_disk_is_too_small_for_its_snapshot() {
+fn only_the_joiner_needs_disk_space_for_its_snapshot() {
     virtual_time::run(async || {
         let cluster = leader_and_joiner().await;
         let free = |id| cluster.dir(id).join("free-bytes");
@@ -56,14 +60,36 @@ fn a_joiner_lists_which_disk_is_too_small_for_its_snapshot() {
             fs::write(free(id), (64 << 20).to_string()).unwrap();
         }
         cluster.db(1).internal().add_node(2, peer(2)).await.unwrap();
-        // The joiner's disk comes first, so it is checked before the leader copies anything.
-        for (id, reason) in [(2, "not enough disk space"), (1, "on the leader, not enough disk space")] {
-            let error = || cluster.db(2).internal().steps().list().pop().and_then(|step| step.error);
-            until(reason, async || error().is_some_and(|error| error.starts_with(reason))).await;
-            fs::remove_file(free(id)).unwrap();
-        }
+        let reason = "not enough disk space";
+        let error = || cluster.db(2).internal().steps().list().pop().and_then(|step| step.error);
+        until(reason, async || error().is_some_and(|error| error.starts_with(reason))).await;
+        fs::remove_file(free(2)).unwrap();
         cluster.db(1).internal().add_learner(2, peer(2)).await.unwrap();
         assert_snapshot_is_unlisted(&cluster);
+    });
+}
+
+#[test]
+fn a_slow_joiner_gets_the_rest_of_its_snapshot_from_a_copy_and_does_not_hold_the_wal() {
+    virtual_time::run(async || {
+        const LIMIT: u64 = 2 << 20;
+        let cluster = with_joiner(super::wal_limit::cluster_with_limit::<LIMIT>().await).await;
+        let (db, copies) = (cluster.db(1), || cluster.state_files(1, crate::harness::is_copy).len());
+        cluster.throttle(100_000);
+        db.internal().add_node(2, peer(2)).await.unwrap();
+        until("the transfer runs", async || cluster.state_files(2, crate::harness::is_copy).len() == 1).await;
+        assert_eq!(copies(), 0);
+        let arriving = cluster.state_files(2, crate::harness::is_copy);
+        for _ in 0..5 {
+            // The size of the WAL is not checked after each commit.
+            sleep(Duration::from_millis(10)).await;
+            db.execute("UPDATE t SET a = randomblob(250000)", ()).await.unwrap();
+        }
+        until("the WAL is reset", async || copies() == 1 && cluster.state_bytes(1, ".db-wal") < LIMIT / 2).await;
+        assert_eq!(cluster.state_files(2, crate::harness::is_copy), arriving, "the transfer continues");
+        until("the joiner has caught up", async || db.internal().add_learner(2, peer(2)).await.is_ok()).await;
+        until("the copy is removed", async || copies() == 0).await;
+        assert_eq!(number(&cluster.db(2), "SELECT count(*) + length(a) FROM big, t").await, 254_000);
     });
 }
 

@@ -26,7 +26,7 @@ impl From<i64> for SlowRow {
     }
 }
 
-async fn cluster_with_limit<const BYTES: u64>() -> Cluster {
+pub(super) async fn cluster_with_limit<const BYTES: u64>() -> Cluster {
     let schema = "CREATE TABLE t(a); INSERT INTO t VALUES (1);
         CREATE TABLE big AS WITH RECURSIVE n(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM n LIMIT 4000)
         SELECT hex(zeroblob(500)) FROM n";

@@ -15,7 +15,9 @@ use super::receive_file::receive_file;
 use super::send_snapshot::{SendError, transmit};
 use crate::entry::{IncomingSnapshot, NodeId, Peer};
 use crate::state::Replica;
+use crate::support::files::File;
 use crate::support::progress::{done_bytes, unless_stalled};
+use crate::support::tasks;
 
 /// How long a member may show no progress while it copies its state.
 const STALL_MAX: Duration = Duration::from_secs(600);
@@ -33,7 +35,9 @@ pub(crate) async fn send_file(
     let (mut frames, mut writer) = peers.dedicated(target, address).await.map_err(SendError::Unreachable)?;
     let mut frame = Vec::new();
     start.put(&mut frame).map_err(|error| SendError::Broken(io::Error::other(error)))?;
-    match transmit(&frame, path, &mut frames, &mut writer).await.map_err(SendError::Broken)? {
+    let path = path.to_owned();
+    let file = tasks::io(move || File::open(path)).await.map_err(SendError::Broken)?;
+    match transmit(&frame, Box::new(file), &mut frames, &mut writer).await.map_err(SendError::Broken)? {
         Reply::Stored => Ok(()),
         reply => Err(SendError::unexpected(reply)),
     }

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use parking_lot::Mutex;
 use tokio::io::{AsyncWriteExt, WriteHalf};
 use tokio::time::Instant;
@@ -16,7 +17,7 @@ use super::client::Peers;
 use super::connection::{Frames, next_frame};
 use super::message::{self, Call, Reply, SnapshotStart, kind};
 use super::peer_timeout::ResponseTimeout;
-use crate::entry::{IncomingSnapshot, NodeId, Snapshot, SnapshotData, SnapshotMeta, Vote};
+use crate::entry::{NodeId, Snapshot, SnapshotData, SnapshotStream, Vote};
 use crate::support::errors::chain;
 use crate::support::files::File;
 use crate::support::progress::{INTERVAL, Meter, Progress, Step};
@@ -111,10 +112,10 @@ pub(crate) async fn send(
     vote: Vote,
     snapshot: Snapshot,
 ) -> Result<Vote, SendError> {
-    // Connects before it copies the state, because a member that is down causes many retries.
+    // Connects before it reads the state, because a member that is down causes many retries.
     let (mut frames, mut writer) = peers.dedicated(target, address).await.map_err(SendError::Unreachable)?;
     let transfer = transfers.begin();
-    let (meta, file, (size, checksum)) = tokio::select! {
+    let SnapshotStream { meta, size, checksum, bytes, upkeep } = tokio::select! {
         biased;
         Err(error) = next_frame(&mut frames) => return Err(SendError::Broken(error)),
         prepared = prepare(peers, target, address, dir, snapshot) => prepared?,
@@ -124,9 +125,11 @@ pub(crate) async fn send(
     let mut start = Vec::new();
     let encoded = message::put_frame(&mut start, kind::SNAPSHOT, 1, &SnapshotStart { vote, meta, size, checksum });
     encoded.map_err(|error| SendError::Broken(io::Error::other(error)))?;
-    let sent = transmit(&start, file.path(), &mut frames, &mut writer).await;
-    // On a full disk, removing the copy blocks until it is freed.
-    drop(tasks::blocking("removal of a snapshot", move || drop(file)).await);
+    let sent = tokio::select! {
+        biased;
+        never = upkeep.then(|()| std::future::pending()) => never,
+        sent = transmit(&start, bytes, &mut frames, &mut writer) => sent,
+    };
     match sent.map_err(SendError::Broken)? {
         Reply::Snapshot(vote) => {
             transfer.arrived(target);
@@ -145,20 +148,31 @@ impl SendError {
     }
 }
 
-/// Sends the frame `start` and a file behind it, and returns the reply.
+/// Sends the frame `start` and the bytes of a file behind it, and returns the reply.
 pub(super) async fn transmit(
     start: &[u8],
-    file: &Path,
+    bytes: Box<dyn Read + Send>,
+    frames: &mut Frames,
+    writer: &mut WriteHalf<PeerStream>,
+) -> io::Result<Reply> {
+    let source = Arc::new(Mutex::new(bytes));
+    let reply = transmit_chunks(start, &source, frames, writer).await;
+    // On a full disk, removing a copy blocks until it is freed.
+    drop(tasks::blocking("removal of a snapshot", move || drop(source)).await);
+    reply
+}
+
+async fn transmit_chunks(
+    start: &[u8],
+    source: &Arc<Mutex<Box<dyn Read + Send>>>,
     frames: &mut Frames,
     writer: &mut WriteHalf<PeerStream>,
 ) -> io::Result<Reply> {
     let mut buffer = Vec::with_capacity(CHUNK_BYTES + 64);
     writer.write_all(start).await?;
-    let path = file.to_owned();
-    let source = Arc::new(tasks::io(move || File::open(path)).await?);
     loop {
-        let (source, mut chunk) = (Arc::clone(&source), Vec::with_capacity(CHUNK_BYTES));
-        let read = move || (&*source).take(CHUNK_BYTES as u64).read_to_end(&mut chunk).map(|_| chunk);
+        let (source, mut chunk) = (Arc::clone(source), Vec::with_capacity(CHUNK_BYTES));
+        let read = move || source.lock().by_ref().take(CHUNK_BYTES as u64).read_to_end(&mut chunk).map(|_| chunk);
         let chunk = tasks::io(read).await?;
         if chunk.is_empty() {
             break;
@@ -176,28 +190,21 @@ pub(super) async fn transmit(
     bounded(INSTALL_TIMEOUT, next_frame(frames)).await?.decode().map_err(io::Error::other)
 }
 
-/// Copies and measures the state. The copy may be newer than the snapshot that openraft knows. Then openraft sends some
-/// entries that the member has.
+/// Pins and measures the state. It may be newer than the snapshot that openraft knows. Then openraft sends some entries
+/// that the member has.
 async fn prepare(
     peers: &Peers,
     target: NodeId,
     address: &str,
     dir: &Path,
     snapshot: Snapshot,
-) -> Result<(SnapshotMeta, Arc<IncomingSnapshot>, (u64, u32)), SendError> {
-    let (receiver, meta, file) = match snapshot.snapshot {
-        SnapshotData::Incoming(file) => (Receiver { peers, target, address, bytes: None }, snapshot.meta, file),
-        SnapshotData::Own(own) => {
-            let (receiver, dir) =
-                (Receiver { peers, target, address, bytes: Some(own.announced_bytes()) }, dir.to_owned());
-            let copy = move |meter| own.copy_to(&dir, &meter);
-            let (meta, file) = receiver.waits("waiting for the leader to write a snapshot", copy).await?;
-            (receiver, meta, Arc::new(file))
-        }
+) -> Result<SnapshotStream, SendError> {
+    // openraft sends what the state machine gives it.
+    let SnapshotData::Own(own) = snapshot.snapshot else {
+        return Err(SendError::Broken(io::Error::other("a member sends only its own state")));
     };
-    let path = file.path().to_owned();
-    let measured = receiver.waits("waiting for the leader to check a snapshot", move |meter| measure(&path, &meter));
-    Ok((meta, file, measured.await?))
+    let (receiver, dir) = (Receiver { peers, target, address, bytes: own.announced_bytes() }, dir.to_owned());
+    receiver.waits("waiting for the leader to check a snapshot", move |meter| own.stream(&dir, &meter)).await
 }
 
 /// The member for which a snapshot is prepared.
@@ -205,8 +212,8 @@ struct Receiver<'a> {
     peers: &'a Peers,
     target: NodeId,
     address: &'a str,
-    /// The size of the snapshot; `None` if nothing may be announced.
-    bytes: Option<u64>,
+    /// The size of the snapshot.
+    bytes: u64,
 }
 
 impl Receiver<'_> {
@@ -216,7 +223,7 @@ impl Receiver<'_> {
         action: &str,
         work: impl FnOnce(Meter) -> io::Result<T> + Send + 'static,
     ) -> Result<T, SendError> {
-        let step = Step::unlisted(action, self.bytes.unwrap_or(0));
+        let step = Step::unlisted(action, self.bytes);
         let meter = step.meter();
         let mut work = std::pin::pin!(tasks::io(move || work(meter)));
         loop {
@@ -233,9 +240,8 @@ impl Receiver<'_> {
     /// A lost announcement is no failure: the receiver checks its disk again, and the transfer has its own connection.
     async fn announce(&self, progress: Progress) -> Result<(), SendError> {
         let call = Call::SnapshotAhead(progress);
-        if self.bytes.is_some()
-            && let Ok(Reply::Failed(reason)) =
-                self.peers.ask(self.target, self.address, call, ResponseTimeout::LIVENESS).await
+        if let Ok(Reply::Failed(reason)) =
+            self.peers.ask(self.target, self.address, call, ResponseTimeout::LIVENESS).await
         {
             return Err(SendError::Rejected(reason));
         }
@@ -271,6 +277,7 @@ mod tests {
 
     use super::super::{PeerConnector, PeerStream};
     use super::*;
+    use crate::entry::SnapshotMeta;
     use crate::harness::Cluster;
     use crate::state::OwnState;
 
@@ -283,12 +290,12 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn the_state_is_not_copied_for_a_member_that_is_down() {
+    async fn the_state_is_not_read_for_a_member_that_is_down() {
         let cluster = Cluster::new(1).await;
         let own = OwnState::new(Arc::clone(&cluster.db(1).inner.shared));
         let snapshot = Snapshot { meta: SnapshotMeta::default(), snapshot: SnapshotData::Own(Arc::new(own)) };
         let (peers, transfers) = (Peers::new(Arc::new(Nobody), Arc::default()), SnapshotTransfers::default());
-        // A copy would fail there.
+        // The check of the disk would fail there.
         let dir = Path::new("/nowhere");
         let error = send(&peers, &transfers, 2, "127.0.0.1:2", dir, Vote::new(1, 1), snapshot).await.unwrap_err();
         assert_eq!(error.to_string(), "no member");

@@ -1,68 +1,20 @@
-//! Builds the snapshots for Raft: a read transaction pins a view of the state, which is copied page by page while
-//! writes continue.
+//! A view of the state that a read transaction pins, and that can be copied page by page while writes continue.
 
 use std::path::Path;
-use std::sync::Arc;
-use std::{fmt, io};
 
 use rusqlite::Connection;
 use rusqlite::backup::{Backup, StepResult};
 
-use super::disk_space::check_space;
-use crate::entry::{IncomingSnapshot, SnapshotMeta, SnapshotSource};
+use crate::entry::{IncomingSnapshot, SnapshotMeta};
 use crate::state::error::SnapshotError;
 use crate::state::position::{Position, read_position};
 use crate::state::reads::reader_pool::{Readers, open_read_only};
-use crate::state::replica::Replica;
-use crate::state::replica::wal_status::Holder;
 use crate::state::state_file;
 use crate::support::files::File;
 use crate::support::progress::Meter;
 
 /// The number of pages in one step of the copy: 1 MiB.
 const PAGES_PER_STEP: i32 = 256;
-
-/// The state of this member as a source of snapshots. Pins a view only during the copy, because a view stops SQLite's
-/// write-ahead log from starting again.
-#[derive(Clone)]
-pub(crate) struct OwnState(Arc<Replica>);
-
-impl OwnState {
-    pub(crate) fn new(shared: Arc<Replica>) -> OwnState {
-        OwnState(shared)
-    }
-
-    /// The description of a snapshot of the present state.
-    pub(crate) fn meta(&self) -> Result<SnapshotMeta, SnapshotError> {
-        Ok(PinnedSnapshot::take(&self.0.readers)?.meta())
-    }
-
-    /// Copies the present state into a new file in `dir`.
-    pub(crate) fn copy(&self, dir: &Path, meter: &Meter) -> Result<(SnapshotMeta, IncomingSnapshot), SnapshotError> {
-        let _hold = self.0.wal.hold(Holder::Copy);
-        let pinned = PinnedSnapshot::take(&self.0.readers)?;
-        check_space(dir, pinned.bytes()?)?;
-        Ok((pinned.meta(), pinned.copy_to(dir, meter)?))
-    }
-}
-
-impl SnapshotSource for OwnState {
-    fn copy_to(&self, dir: &Path, meter: &Meter) -> io::Result<(SnapshotMeta, IncomingSnapshot)> {
-        let copied = self.0.check_source().and_then(|()| self.copy(dir, meter));
-        // The copy or a check may have found corruption meanwhile.
-        self.0.check_source().and(copied).map_err(io::Error::other)
-    }
-
-    fn announced_bytes(&self) -> u64 {
-        self.0.state_bytes()
-    }
-}
-
-impl fmt::Debug for OwnState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("OwnState")
-    }
-}
 
 /// A view of the state at one log index, held by an open read transaction.
 #[derive(Debug)]
@@ -91,7 +43,7 @@ impl PinnedSnapshot {
         Ok(())
     }
 
-    fn bytes(&self) -> Result<u64, SnapshotError> {
+    pub(super) fn bytes(&self) -> Result<u64, SnapshotError> {
         let size = "SELECT page_count * page_size FROM pragma_page_count, pragma_page_size";
         self.read(|connection| connection.query_row(size, [], |row| row.get(0)).map(i64::cast_unsigned))
     }

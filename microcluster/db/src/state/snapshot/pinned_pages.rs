@@ -1,4 +1,4 @@
-//! Reads a pinned view of the state as a SQLite file, for a scrub or a backup.
+//! Reads a pinned view of the state as a SQLite file, for a scrub, a backup or a snapshot.
 //!
 //! While a read transaction is open, SQLite changes neither the frames of the write-ahead log (WAL) that it sees, nor
 //! the pages of the file that are in none of them. A page of the view is therefore its last such frame, or else the
@@ -31,8 +31,6 @@ const ATTEMPTS_MAX: usize = 1_000;
 const PAGES_PER_CHECK: u64 = 256;
 /// The WAL may grow by this much however full the disk is.
 const GROWTH_BYTES_FREE: u64 = 8 << 20;
-/// From SQLite's file format: these bytes of the first page are 2 in WAL mode, and otherwise 1.
-const JOURNAL_MODE: std::ops::Range<usize> = 18..20;
 
 /// The pages of the state at one log index.
 pub(crate) struct PinnedPages {
@@ -89,15 +87,15 @@ impl PinnedPages {
         Ok(PinnedPages { view: Mutex::new(view), dir, wal, wal_bytes, frames, page_bytes, pages, _hold: hold })
     }
 
-    /// Reads all pages, also after a mismatch, so that each corrupt one is reported. Calls `advance` with their sizes.
-    pub fn verify(&self, advance: impl Fn(u64) -> Result<(), SnapshotError>) -> Result<(), SnapshotError> {
+    /// Reads all pages, also after a mismatch, so that each corrupt one is reported. Calls `visit` with each.
+    pub fn verify(&self, mut visit: impl FnMut(&[u8]) -> Result<(), SnapshotError>) -> Result<(), SnapshotError> {
         let (mut page, mut result) = (vec![0; self.page_bytes as usize], Ok(()));
         for number in 1..=self.pages {
             match self.read_page(number, &mut page)? {
                 Err(SnapshotError::Sqlite(error)) if is_checksum_mismatch(&error) => result = Err(error.into()),
                 read => read?,
             }
-            advance(self.page_bytes)?;
+            visit(&page)?;
         }
         result
     }
@@ -107,14 +105,10 @@ impl PinnedPages {
         if number.is_multiple_of(PAGES_PER_CHECK) {
             self.check_growth()?;
         }
-        let read = self.view.lock().read(|view| match self.frames.get(&number) {
+        Ok(self.view.lock().read(|view| match self.frames.get(&number) {
             Some(offset) => MainFile::of(view)?.wal()?.read(page, *offset),
             None => MainFile::of(view)?.read(page, (number - 1) * self.page_bytes),
-        });
-        if number == 1 {
-            page[JOURNAL_MODE].fill(1);
-        }
-        Ok(read)
+        }))
     }
 
     /// The view keeps all later writes in the WAL, and their checkpoint may need as much space again. Returns

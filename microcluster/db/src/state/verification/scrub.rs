@@ -86,7 +86,9 @@ pub(crate) fn check_view(
 
 fn check_pages(shared: &Arc<Replica>, meter: &Meter, is_obsolete: &dyn Fn() -> bool) -> Result<(), SnapshotError> {
     let (_, pages, ()) = PinnedPages::take(shared, Holder::Verification, |_| Ok(()))?;
-    pages.verify(|bytes| if is_obsolete() { Err(work_unit::interrupted().into()) } else { Ok(meter.advance(bytes)?) })
+    pages.verify(|page| {
+        if is_obsolete() { Err(work_unit::interrupted().into()) } else { Ok(meter.advance(page.len() as u64)?) }
+    })
 }
 
 /// Reads the pages again whose reads have failed, and names one that is still unreadable.

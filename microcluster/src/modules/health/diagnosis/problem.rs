@@ -296,7 +296,7 @@ declare_problems! {
         label: "snapshot", severity: Error, rank: Rank::Replica, writes: Continue, topic: Replicas, explained_by: [],
         message: ("{member} cannot receive a snapshot: {reason}."),
         next_step: ("Fix that; the transfer is retried."),
-        handbook: "The leader and the receiver each need [disk space](repair.md#disk-space) for a copy.",
+        handbook: "The receiver needs [disk space](repair.md#disk-space) for a copy.",
     }
     Joining { member: String } => {
         label: "joining", severity: Error, rank: Rank::Cause, writes: Continue, topic: Replicas, explained_by: [],

@@ -1,12 +1,13 @@
-//! Supplies the pages of a backup at its receiver's pace, without letting the receiver hold the write-ahead log (WAL).
+//! Supplies the pages of a backup or a snapshot at its receiver's pace, without letting the receiver hold the
+//! write-ahead log (WAL).
 //!
 //! The pages come from a pinned view. Once the WAL has to be reset, the unread ones move to a temporary file, which
 //! releases the view. If they do not fit on the disk, the view stays for as long as the disk has space for the WAL.
 //!
-//! Without that file, the backup fails if concurrent writes would use up the member's reserve. It starts with the
+//! Without that file, the transfer fails if concurrent writes would use up the member's reserve. It starts with the
 //! temporary file if the disk has space for that, but not also for a WAL at its limit.
 
-use std::io::{self, BufWriter, Write};
+use std::io::{self, BufWriter, Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -30,9 +31,11 @@ use crate::support::tasks::blocking;
 /// How often a disk without space for the unread pages is checked.
 const SPACE_INTERVAL: Duration = Duration::from_millis(250);
 const BUFFER_BYTES: usize = 64 << 10;
+/// From SQLite's file format: these bytes of the first page are 2 in WAL mode, and otherwise 1.
+const JOURNAL_MODE: std::ops::Range<usize> = 18..20;
 
 /// The pages of the state at one log index, for one reader that reads them in order.
-pub(crate) struct BackupSource {
+pub(crate) struct PageSource {
     shared: Arc<Replica>,
     dir: PathBuf,
     page_bytes: u64,
@@ -40,6 +43,14 @@ pub(crate) struct BackupSource {
     /// How many pages the reader has got.
     read: AtomicU64,
     place: Mutex<Place>,
+}
+
+/// Reads a [`PageSource`] as a SQLite file. Reads block. Dropping it frees the view or the file.
+pub(crate) struct PageReader {
+    source: Arc<PageSource>,
+    page: io::Cursor<Vec<u8>>,
+    /// Whether the next page is the first one of a file that has to open without a WAL.
+    leaves_wal_mode: bool,
 }
 
 /// Where the unread pages are.
@@ -58,21 +69,21 @@ struct Spill {
     _name: IncomingSnapshot,
 }
 
-impl BackupSource {
+impl PageSource {
     /// `dir` takes the temporary file. Blocks.
     pub fn new(
         shared: Arc<Replica>,
         dir: PathBuf,
         view: PinnedPages,
         meter: &Meter,
-    ) -> Result<BackupSource, SnapshotError> {
+    ) -> Result<PageSource, SnapshotError> {
         if shared.corruption.is_known() {
             // An error is clearer before the first byte than in the middle of a stream.
-            view.verify(|bytes| Ok(meter.advance(bytes)?))?;
+            view.verify(|page| Ok(meter.advance(page.len() as u64)?))?;
         }
         let (page_bytes, pages) = (view.page_bytes(), view.bytes() / view.page_bytes());
         let place = Mutex::new(Place::View(Arc::new(view)));
-        let source = BackupSource { shared, dir, page_bytes, pages, read: AtomicU64::new(0), place };
+        let source = PageSource { shared, dir, page_bytes, pages, read: AtomicU64::new(0), place };
         // Otherwise the WAL could take the space that a slow receiver needs later.
         if !source.has_space(source.bytes().saturating_add(source.shared.budgets.wal_bytes))? {
             source.spill(meter)?;
@@ -85,10 +96,16 @@ impl BackupSource {
         self.pages * self.page_bytes
     }
 
+    /// With `leaves_wal_mode`, the file also opens on a read-only disk.
+    pub fn reader(self: &Arc<Self>, leaves_wal_mode: bool) -> PageReader {
+        PageReader { source: Arc::clone(self), page: io::Cursor::default(), leaves_wal_mode }
+    }
+
     /// Returns the next page in `buffer`, which is empty after the last one. Blocks.
-    pub fn next_page(&self, mut buffer: Vec<u8>) -> io::Result<Vec<u8>> {
+    fn next_page(&self, mut buffer: Vec<u8>) -> io::Result<Vec<u8>> {
         let read = self.read.load(Ordering::SeqCst);
         if read == self.pages {
+            self.abandon("all pages were read".to_owned());
             return Ok(Vec::new());
         }
         buffer.resize(self.page_bytes as usize, 0);
@@ -106,10 +123,11 @@ impl BackupSource {
     }
 
     /// Returns once the view is released, which it is when the WAL needs that. The reader need not make progress.
-    pub async fn release_for_wal(self: &Arc<Self>) {
+    /// A copy is listed as the step `action`.
+    pub async fn release_for_wal(self: &Arc<Self>, action: &'static str) {
         loop {
             self.shared.wal.oversized().await;
-            let step = self.shared.steps.start("copying its database for a backup", 0);
+            let step = self.shared.steps.start(action, 0);
             let (source, meter) = (Arc::clone(self), step.meter());
             let release = move || {
                 source.spill(&meter).unwrap_or_else(|error| {
@@ -162,5 +180,25 @@ impl BackupSource {
             Err(SnapshotError::DiskFull { .. }) => Ok(false),
             checked => checked.map(|()| true),
         }
+    }
+}
+
+impl Read for PageReader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.page.position() == self.page.get_ref().len() as u64 {
+            let mut page = self.source.next_page(std::mem::take(&mut self.page).into_inner())?;
+            if std::mem::take(&mut self.leaves_wal_mode) {
+                page[JOURNAL_MODE].fill(1);
+            }
+            self.page = io::Cursor::new(page);
+        }
+        self.page.read(buffer)
+    }
+}
+
+impl Drop for PageReader {
+    /// Closing a large file that was removed takes long, so a task on Raft's runtime must not be its last owner.
+    fn drop(&mut self) {
+        self.source.abandon("the transfer is closed".to_owned());
     }
 }
