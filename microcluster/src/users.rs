@@ -158,7 +158,7 @@ impl Users {
         });
         write.await?;
         tracing::info!(user = %name, is_token, "a user was granted access");
-        self.notify_members().await;
+        self.notify_members(Some(&name)).await;
         if is_token {
             return Ok(Secret::new(format!("{TOKEN_PREFIX}{}", secret.expose())));
         }
@@ -177,7 +177,7 @@ impl Users {
             self.system_db.internal().try_local_transaction(move |tx| table::set_groups(tx, &user_name, &groups));
         self.revoking(Some(Revoked::User(name.clone())), write).await?;
         tracing::info!(user = %name, "the groups of a user were replaced");
-        self.notify_members().await;
+        self.notify_members(Some(&name)).await;
         Ok(())
     }
 
@@ -187,7 +187,7 @@ impl Users {
         let write = self.system_db.internal().try_local_transaction(move |tx| table::remove(tx, &user_name));
         self.revoking(Some(Revoked::User(name.clone())), write).await?;
         tracing::info!(user = %name, "a user was removed");
-        self.notify_members().await;
+        self.notify_members(Some(&name)).await;
         Ok(())
     }
 
@@ -203,7 +203,7 @@ impl Users {
         let write = self.system_db.internal().try_local_transaction(move |tx| revoke(tx, &user_name, fingerprint));
         self.revoking(Some(Revoked::Credential(current)), write).await?;
         tracing::info!(user = %name, %fingerprint, "a credential was revoked");
-        self.notify_members().await;
+        self.notify_members(Some(&name)).await;
         Ok(())
     }
 
@@ -231,7 +231,7 @@ impl Users {
         let accept = move |tx: &Transaction<'_>| table::accept(tx, invitation, certificate, now);
         let user = self.system_db.internal().try_local_transaction(accept).await?;
         tracing::info!(user = %user.name, fingerprint = %certificate, "an invitation was accepted");
-        self.notify_members().await;
+        self.notify_members(Some(&user.name)).await;
         Ok(user)
     }
 
@@ -244,7 +244,7 @@ impl Users {
         session.made_from = Some(token.fingerprint);
         let grant = CredentialGrant { user: token.user.name.clone(), groups: Vec::new(), credential: session };
         self.system_db.internal().try_local_transaction(move |tx| table::begin_session(tx, &grant, now)).await?;
-        self.notify_members().await;
+        self.notify_members(Some(&token.user.name)).await;
         let User { name, groups, .. } = token.user.clone();
         Ok((secret, SignedIn::new(name, groups, expires_at)))
     }
@@ -305,29 +305,36 @@ impl Users {
         Ok(name.to_owned())
     }
 
-    /// Reloads the users from the local replica, after a notification from another member or a change in the log.
+    /// Reloads all users and SQL permissions from the local replica.
     pub async fn refresh(&self) -> Result<(), db::Error> {
         // One at a time, so that an older result does not overwrite a newer one.
         let _reading = self.cache.reading.lock().await;
         self.refresh_sql_grants().await?;
         if self.is_enabled() {
-            let (users, credentials) = self.system_db.read(Consistency::Local, table::all).await?;
-            self.cache.replace(&users, credentials, self.local.now());
+            let rows = self.system_db.read(Consistency::Local, table::all).await?;
+            self.cache.replace(None, rows, self.local.now());
         }
         Ok(())
     }
 
-    /// Catches up with the leader and reloads the users, after another member has changed them.
-    pub async fn sync(&self) -> Result<(), db::Error> {
+    /// Catches up with the leader, and reloads the one user that has changed, or else everything.
+    pub async fn sync(&self, changed: Option<&Name>) -> Result<(), db::Error> {
         self.system_db.linearize().await?;
-        self.refresh().await
+        let Some(name) = changed.filter(|_| self.is_enabled()) else { return self.refresh().await };
+        let (_reading, user) = (self.cache.reading.lock().await, name.clone());
+        let rows = self.system_db.read(Consistency::Local, move |db| table::of_user(db, &user)).await?;
+        self.cache.replace(Some(name), rows, self.local.now());
+        Ok(())
     }
 
-    /// Makes all members reload the users. Members that do not respond in time learn of the change from the log.
-    async fn notify_members(&self) {
-        let tell = |client: Client| async move { client.query(Method::POST, "/core/internal/users", ()).await };
-        let (followed, ()) =
-            tokio::join!(self.sync(), self.local.notify_others("a change of users", NOTIFY_REQUEST_TIMEOUT, tell));
+    /// Makes all members [`sync`](Users::sync). Members that do not respond in time learn of the change from the log.
+    async fn notify_members(&self, changed: Option<&Name>) {
+        let path = &format!("/core/internal/users{}", changed.map(|name| format!("?user={name}")).unwrap_or_default());
+        let tell = |client: Client| async move { client.query(Method::POST, path, ()).await };
+        let (followed, ()) = tokio::join!(
+            self.sync(changed),
+            self.local.notify_others("a change of users", NOTIFY_REQUEST_TIMEOUT, tell)
+        );
         if let Err(e) = followed {
             tracing::debug!(error = %Chain(&e), "cannot read the users yet");
         }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::sql_grants::GrantTable;
-use super::table::{self, CredentialRow};
+use super::table;
 use crate::db::{Denial, Premise, Requirement};
 
 /// The maximum number of characters that the [`User::name`] of an issuer's user takes from the full name.
@@ -233,8 +233,8 @@ impl CredentialCache {
         self.credentials.read().values().map(|credential| credential.expires_at).min()
     }
 
-    /// Replaces the cache with these rows, and cancels the credentials that are no longer valid.
-    pub(super) fn replace(&self, users: &[(Name, Vec<Name>)], rows: Vec<(Name, CredentialRow)>, now: Timestamp) {
+    /// Replaces the credentials of all users, or `only` those of one, and cancels those that are no longer valid.
+    pub(super) fn replace(&self, only: Option<&Name>, (users, rows): table::Rows, now: Timestamp) {
         let groups: HashMap<&Name, &Vec<Name>> = users.iter().map(|(name, groups)| (name, groups)).collect();
         let mut valid = HashMap::new();
         let mut current = self.credentials.write();
@@ -251,12 +251,14 @@ impl CredentialCache {
             };
             valid.insert(row.fingerprint, known.cloned().unwrap_or_else(new));
         }
-        for (fingerprint, credential) in current.iter() {
-            if !valid.get(fingerprint).is_some_and(|valid| Arc::ptr_eq(valid, credential)) {
-                credential.ended.cancel();
-            }
+        let is_gone = |fingerprint: &Fingerprint, credential: &mut Arc<Credential>| {
+            only.is_none_or(|name| *name == credential.user.name) && !valid.contains_key(fingerprint)
+        };
+        current.extract_if(is_gone).for_each(|(_, gone)| gone.ended.cancel());
+        for (fingerprint, credential) in valid {
+            let replaced = current.insert(fingerprint, Arc::clone(&credential));
+            replaced.filter(|old| !Arc::ptr_eq(old, &credential)).inspect(|old| old.ended.cancel());
         }
-        *current = valid;
     }
 }
 
@@ -266,6 +268,7 @@ mod tests {
 
     use futures_util::FutureExt;
 
+    use super::table::CredentialRow;
     use super::*;
 
     #[test]
@@ -278,22 +281,35 @@ mod tests {
             (name("alice"), CredentialRow::new(CredentialKind::Token, fingerprint, now, later(seconds)))
         };
         let rows = vec![row("stays", 9000), row("expires", 3000), row("revoked", 9000)];
-        let viewer = [(name("alice"), vec![name("viewers")])];
-        users.replace(&viewer, rows, now);
+        let viewer = || vec![(name("alice"), vec![name("viewers")])];
+        users.replace(None, (viewer(), rows), now);
         let find = |text: &str| users.find(CredentialKind::Token, &Fingerprint::of_der(text.as_bytes()), now);
         let [stays, expires, revoked] = ["stays", "expires", "revoked"].map(|text| find(text).unwrap());
         assert_eq!(users.next_expiry(), Some(later(3000)));
         assert!(users.find(CredentialKind::Certificate, &stays.fingerprint, now).is_none(), "it is of another kind");
         let has_ended = |credential: &Credential| credential.ended().now_or_never().is_some();
 
-        users.replace(&viewer, vec![row("stays", 9000), row("expires", 3000)], later(3000));
+        users.replace(None, (viewer(), vec![row("stays", 9000), row("expires", 3000)]), later(3000));
         assert!(has_ended(&expires) && has_ended(&revoked) && !has_ended(&stays));
         assert!(find("expires").is_none() && find("revoked").is_none());
 
-        users.replace(&[(name("alice"), vec![name("admins")])], vec![row("stays", 9000)], now);
+        users.replace(None, (vec![(name("alice"), vec![name("admins")])], vec![row("stays", 9000)]), now);
         assert!(has_ended(&stays), "its user has other rights now");
         assert!(find("stays").unwrap().user.is_in("admins"));
-        users.replace(&[], vec![row("stays", 9000)], now);
+
+        let (of_alice, bob) = (find("stays").unwrap(), name("bob"));
+        let set_bob = |texts: &[&str]| {
+            let rows = texts.iter().map(|text| (bob.clone(), row(text, 9000).1)).collect();
+            users.replace(Some(&bob), (vec![(bob.clone(), Vec::new())], rows), now);
+        };
+        set_bob(&["new"]);
+        let of_bob = find("new").unwrap();
+        assert!(!has_ended(&of_alice) && find("stays").is_some(), "only bob was reloaded");
+        set_bob(&["stays"]);
+        assert!(has_ended(&of_bob) && find("new").is_none());
+        assert!(has_ended(&of_alice) && find("stays").unwrap().user.name == bob, "it has another owner now");
+
+        users.replace(None, (Vec::new(), vec![row("stays", 9000)]), now);
         assert!(users.is_empty());
     }
 }

@@ -7,13 +7,13 @@
 
 use microcluster_client::{Name, Timestamp};
 
-use crate::db::{self, Transaction};
+use crate::db::Transaction;
 use crate::error::Error;
 use crate::membership::tables::columns::parsed;
 
 /// The maximum numbers of users and of credentials in the cluster.
 const USERS_MAX: i64 = 10_000;
-pub(super) const CREDENTIALS_MAX: i64 = 20_000;
+const CREDENTIALS_MAX: i64 = 20_000;
 /// The maximum number of valid credentials of one user. As many expired ones are kept, so that no valid credential is
 /// deleted when a wrong clock makes all of them look expired.
 pub(super) const OWN_CREDENTIALS_MAX: i64 = 32;
@@ -43,10 +43,12 @@ pub(super) fn admit_user(tx: &Transaction<'_>, now: Timestamp) -> Result<Option<
     }
 }
 
-/// Evicts the credentials that expired first, so that one more fits within the table's limit.
-pub(super) fn evict_credentials(tx: &Transaction<'_>, now: Timestamp) -> Result<(), db::Error> {
+/// Checks that another credential can be added. At the limit, evicts those that expired first.
+pub(super) fn admit_credential(tx: &Transaction<'_>, now: Timestamp) -> Result<(), Error> {
     let rows: i64 = tx.query_row("SELECT count(*) FROM core_cluster_credentials", (), |row| row.get(0))?;
     if rows >= CREDENTIALS_MAX {
+        let valid = "SELECT count(*) FROM core_cluster_credentials WHERE expires_at > ?1";
+        check_count(tx.query_row(valid, [now.unix_seconds()], |row| row.get(0))?, CREDENTIALS_MAX, "credentials")?;
         let sql = "DELETE FROM core_cluster_credentials WHERE fingerprint IN (SELECT fingerprint \
                    FROM core_cluster_credentials WHERE expires_at <= ?1 ORDER BY expires_at, fingerprint LIMIT ?2)";
         tx.execute(sql, (now.unix_seconds(), rows + 1 - CREDENTIALS_MAX))?;

@@ -236,8 +236,10 @@ async fn revocation_announce(state: State, Body(revoked): Body<Revoked>) -> Resu
     Ok(EMPTY)
 }
 
-/// Another member has changed the users. The tables are authoritative.
-async fn users_nudge(state: State) -> Result<ApiResponse<Empty>> {
-    state.node()?.users.sync().await?;
+/// Another member has changed the users, or only the one in `?user=`. The tables are authoritative.
+async fn users_nudge(state: State, flags: Flags) -> Result<ApiResponse<Empty>> {
+    let changed = flags.text("user").map(|name| name.parse::<Name>()).transpose();
+    let changed = changed.map_err(|error| Error::bad_request(error.to_string()))?;
+    state.node()?.users.sync(changed.as_ref()).await?;
     Ok(EMPTY)
 }

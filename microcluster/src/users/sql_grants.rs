@@ -207,7 +207,7 @@ impl Users {
         self.revoking(revoked, self.system_db.internal().try_local_transaction(move |tx| put(tx, &group, &json)))
             .await?;
         tracing::info!(group = grant.group, "a group was granted SQL permissions");
-        self.notify_members().await;
+        self.notify_members(None).await;
         Ok(())
     }
 
@@ -222,7 +222,7 @@ impl Users {
             )));
         }
         tracing::info!(group, "the SQL permissions of a group were revoked");
-        self.notify_members().await;
+        self.notify_members(None).await;
         Ok(())
     }
 

@@ -7,7 +7,7 @@ use microcluster_client::{CredentialKind, CredentialRecord, Fingerprint, Name, S
 use rusqlite::{Connection, Row};
 
 use super::credential_expiry::until;
-use super::limits::{self, CREDENTIALS_MAX, GROUPS_MAX, OWN_CREDENTIALS_MAX, check_count};
+use super::limits::{self, GROUPS_MAX, OWN_CREDENTIALS_MAX, check_count};
 use crate::db::{self, Statement, Transaction};
 use crate::error::Error;
 use crate::membership::tables::columns::{bad_text, new_column, new_parsed, parsed};
@@ -73,6 +73,15 @@ pub(super) fn all(db: &Connection) -> rusqlite::Result<Rows> {
     Ok((users, credentials.collect::<rusqlite::Result<_>>()?))
 }
 
+/// Like [`all`], for one user.
+pub(super) fn of_user(db: &Connection, name: &Name) -> rusqlite::Result<Rows> {
+    let mut user = db.prepare_cached("SELECT name, member_of FROM core_cluster_users WHERE name = ?1")?;
+    let user = user.query_map([name.as_str()], |row| Ok((parsed(row, 0)?, groups(row, 1)?)))?;
+    let mut credentials = db.prepare_cached("SELECT * FROM core_cluster_credentials WHERE user = ?1")?;
+    let credentials = credentials.query_map([name.as_str()], credential)?;
+    Ok((user.collect::<rusqlite::Result<_>>()?, credentials.collect::<rusqlite::Result<_>>()?))
+}
+
 /// Inserts a credential, and its user if there is none of that name. Returns the user that it has evicted for that.
 pub(super) fn grant(tx: &Transaction<'_>, grant: &CredentialGrant, now: Timestamp) -> Result<Option<Name>, Error> {
     let mut evicted = None;
@@ -96,13 +105,10 @@ pub(super) fn grant(tx: &Transaction<'_>, grant: &CredentialGrant, now: Timestam
             tx.execute("INSERT INTO core_cluster_users (name, member_of) VALUES (?1, ?2)", values)?;
         }
     }
-    let valid =
-        "SELECT count(*) FILTER (WHERE user = ?1), count(*) FROM core_cluster_credentials WHERE expires_at > ?2";
-    let values = (grant.user.as_str(), now.unix_seconds());
-    let (of_user, all) = tx.query_row(valid, values, |row| Ok((row.get(0)?, row.get(1)?)))?;
-    check_count(of_user, OWN_CREDENTIALS_MAX, "credentials of this user")?;
-    check_count(all, CREDENTIALS_MAX, "credentials")?;
-    limits::evict_credentials(tx, now)?;
+    let valid = "SELECT count(*) FROM core_cluster_credentials WHERE user = ?1 AND expires_at > ?2";
+    let valid = tx.query_row(valid, (grant.user.as_str(), now.unix_seconds()), |row| row.get(0))?;
+    check_count(valid, OWN_CREDENTIALS_MAX, "credentials of this user")?;
+    limits::admit_credential(tx, now)?;
     insert(tx, &grant.user, &grant.credential)?;
     Ok(evicted)
 }
