@@ -68,6 +68,8 @@ pub(crate) struct RequestContext {
     pub full_uri: Option<Arc<Uri>>,
     /// Set until a `Query` extractor has read the request's target.
     pub ignored_target: Option<Arc<IgnoredTarget>>,
+    /// Whether the `Query` extractor rejects the parameters that its type lacks.
+    pub has_strict_query: bool,
     /// Whether only the leader runs the route.
     pub is_for_leader: bool,
     /// How long another member may take to respond, if this one forwards the request.

@@ -250,6 +250,7 @@ impl Api {
             body_max: BodySizeLimit::default(),
             full_uri: None,
             ignored_target: None,
+            has_strict_query: false,
             is_for_leader: false,
             forward_timeout: Duration::ZERO,
         }

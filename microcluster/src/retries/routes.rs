@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::Extension;
-use axum::extract::Path;
+use axum::extract::{Path, Request};
 use http::Method;
 use microcluster_client::{OperationList, OperationRecord, OperationState, RunningRequest, UpgradeReport};
 
@@ -12,6 +12,7 @@ use crate::api::context::RequestContext;
 use crate::api::core_action::{Chapter, Route, core_action, delete, get, post};
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::Flags;
+use crate::api::read_body;
 use crate::db::Consistency;
 use crate::error::{Error, Result};
 use crate::membership::tables::request_records;
@@ -79,8 +80,11 @@ async fn operations_list(
     Ok(ApiResponse(context.state.node()?.system_db.read(Consistency::Linearizable, list).await?))
 }
 
-async fn operations_delete(state: State, flags: Flags) -> Result<ApiResponse<u64>> {
+async fn operations_delete(state: State, flags: Flags, request: Request) -> Result<ApiResponse<u64>> {
     flags.reject_unknown(&[], &["owner", "older_than_seconds"])?;
+    if !matches!(read_body(request).await?.trim_ascii(), b"" | b"null" | b"{}") {
+        return Err(Error::bad_request("this route has no body; give the age as ?older_than_seconds="));
+    }
     let owner =
         flags.text("owner").ok_or_else(|| Error::bad_request("name the caller with the query parameter owner"))?;
     let age = i64::try_from(flags.number("older_than_seconds")?.unwrap_or_default()).unwrap_or(i64::MAX);

@@ -285,6 +285,9 @@ async fn a_deletion_or_restore_rejects_an_unknown_query_parameter() {
         let message = target.send(request, Payload::none()).await.error(400);
         assert!(message.contains("unknown query parameter"), "{request}: {message}");
     }
+    let age = Payload::json(&json!({"older_than_seconds": 3600}));
+    let message = target.send("DELETE /core/1.0/operations?owner=members", age).await.error(400);
+    assert!(message.contains("has no body"), "{message}");
 }
 
 /// A removal can name the id and the address too. Then it does not remove a later member with the same name.

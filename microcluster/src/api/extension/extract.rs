@@ -31,7 +31,10 @@ pub struct Path<T>(pub T);
 /// selects a member, and is skipped unless the type accepts it, even with `#[serde(deny_unknown_fields)]`. On a route
 /// without [`proxy_target`](crate::Action::proxy_target), a type that accepts it makes it an ordinary parameter.
 ///
-/// A `Vec` in a flattened struct does not collect repeated keys.
+/// A `DELETE` request gets 400 for a parameter that the struct lacks, unless another extractor of the handler can read
+/// the query string. Other methods ignore such a parameter, unless the struct has `#[serde(deny_unknown_fields)]`.
+///
+/// A flattened struct ignores unknown parameters, and a `Vec` in it does not collect repeated keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Query<T>(pub T);
 

@@ -26,7 +26,22 @@ pub(super) fn parse<T: DeserializeOwned>(parts: &Parts) -> Result<T, Error> {
     let read = |skips_target| serde_path_to_error::deserialize(&mut Pairs::new(&pairs, skips_target));
     // A map, an enum or a flattened struct does not list its keys, so only an attempt shows whether it takes `target`.
     let parsed = read(false).or_else(|error| if targets_this_member(parts, &pairs) { read(true) } else { Err(error) });
-    parsed.map_err(|error| Error::bad_request(format!("Failed to deserialize query string: {error}")))
+    let parsed = parsed.map_err(|error| Error::bad_request(format!("Failed to deserialize query string: {error}")))?;
+    let is_strict = RequestContext::of(&parts.extensions).is_ok_and(|context| context.has_strict_query);
+    match is_strict.then(|| first_skipped::<T>(&pairs)).flatten() {
+        None => Ok(parsed),
+        Some(name) => Err(Error::bad_request(format!(
+            "unknown query parameter {name:?}; a deletion does not ignore it, so correct its spelling or omit it"
+        ))),
+    }
+}
+
+/// A map or a flattened struct receives every parameter, and so skips none.
+fn first_skipped<T: DeserializeOwned>(pairs: &[(String, String)]) -> Option<String> {
+    let mut first = None;
+    let note = |name: serde_ignored::Path<'_>| _ = first.get_or_insert_with(|| name.to_string());
+    drop(serde_ignored::deserialize::<_, _, T>(&mut Pairs::new(pairs, true), note));
+    first
 }
 
 /// Rejects a target that the route does not follow, if `T` does not read it and no other extractor is left to do so.

@@ -14,11 +14,18 @@ pub(crate) struct OwnInputs {
     pub may_read_target: bool,
     /// The type name of the handler's last [`Query`](crate::Query). Only such an extractor knows its fields.
     pub last_query: Option<&'static str>,
+    /// How many of its extractors are a `Query` or a `List`.
+    queries: u8,
 }
 
 impl OwnInputs {
     /// A service, which receives the whole request.
-    pub const ALL: OwnInputs = OwnInputs { may_read_key: true, may_read_target: true, last_query: None };
+    pub const ALL: OwnInputs = OwnInputs { may_read_key: true, may_read_target: true, last_query: None, queries: 0 };
+
+    /// Whether one `Query` is all that reads the query string, so that a parameter which it skips has no effect.
+    pub fn has_sole_query(&self) -> bool {
+        self.queries == 1 && !self.may_read_target
+    }
 
     /// `T` is a tuple of axum's marker and the extractors.
     pub fn of<H: axum::handler::Handler<T, State>, T>(_handler: &H) -> OwnInputs {
@@ -31,6 +38,8 @@ impl OwnInputs {
     fn add(&mut self, extractor: &'static str, is_optional: bool) {
         let path = extractor.split('<').next().unwrap_or_default();
         let (package, name) = (path.split("::").next(), path.rsplit("::").next());
+        let is_query = package == Some("microcluster") && matches!(name, Some("Query" | "List"));
+        self.queries += u8::from(is_query);
         match (package.unwrap_or_default(), name.unwrap_or_default()) {
             ("core", "Option" | "Result") => arguments(extractor).into_iter().take(1).for_each(|it| self.add(it, true)),
             ("microcluster", "Query") if !is_optional => self.last_query = Some(extractor),

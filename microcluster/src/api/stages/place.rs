@@ -1,8 +1,10 @@
 //! Decides which member runs the handler, and forwards the request if that is another one.
 
 use axum::response::Response;
+use http::Method;
 
 use super::exchange::Call;
+use crate::api::context::RequestContext;
 use crate::api::forwarding::leader_forwarding::to_leader;
 use crate::api::forwarding::target_forwarding::{check_ignored, to_target};
 use crate::api::route::{Outcome, Placement};
@@ -16,6 +18,12 @@ pub(super) enum Placed {
 
 pub(super) async fn place(mut call: Call) -> Result<Placed, Error> {
     check_ignored(&call.route, &call.state, &mut call.request)?;
+    // A deletion would otherwise run without its misspelt filter or condition.
+    if call.request.method() == Method::DELETE
+        && let Some(context) = call.request.extensions_mut().get_mut::<RequestContext>()
+    {
+        context.has_strict_query = call.route.own_inputs.has_sole_query();
+    }
     let forwarded = match call.route.placement {
         Placement::Leader(Some(forward)) => forward(&call.state, call.request),
         Placement::Leader(None) => Box::pin(to_leader(&call.state, call.request)),

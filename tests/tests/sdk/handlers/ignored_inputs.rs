@@ -1,4 +1,5 @@
-//! A target or an idempotency key that nothing would honour is rejected before the handler runs.
+//! A target, an idempotency key or the parameter of a deletion that nothing would honour is rejected before the
+//! handler runs.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -96,4 +97,25 @@ async fn only_a_handler_that_can_read_a_target_or_a_key_receives_it() {
     assert_eq!(status(Method::POST, "/core/control/shutdown", &[key]).await, 400);
     // A client of the Go daemon may send its target with every request.
     assert_eq!(status(Method::GET, "/core/1.0/cluster?target=n2", &[key]).await, 200);
+}
+
+#[tokio::test]
+async fn a_deletion_rejects_a_parameter_that_nothing_reads() {
+    let resources = || {
+        let at = Endpoint::new;
+        Resources::at("1.0")
+            .endpoint(at("sole").get(async |_: Query<Other>| ()).delete(async |_: Query<Other>| ()))
+            .endpoint(at("two").delete(async |_: Query<Other>, _: Query<BTreeMap<String, String>>| ()))
+            .endpoint(at("map").delete(async |_: Query<BTreeMap<String, String>>| ()))
+            .endpoint(at("uri").delete(async |_: Query<Other>, _: Uri| ()))
+    };
+    let cluster = serve(resources).await;
+    let client = cluster.member(0).client();
+    let send = async |method, path: &str| client.query::<serde_json::Value>(method, &format!("/1.0/{path}"), ()).await;
+    let rejected = send(Method::DELETE, "sole?force=1&froce=1").await.unwrap_err();
+    assert!(rejected.code() == Some(400) && rejected.to_string().contains("\"froce\""), "{rejected}");
+    send(Method::GET, "sole?froce=1").await.unwrap();
+    for path in ["sole", "sole?force=1&target=n1", "two?froce=1", "map?froce=1", "uri?froce=1"] {
+        send(Method::DELETE, path).await.unwrap();
+    }
 }
