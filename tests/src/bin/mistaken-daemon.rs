@@ -101,6 +101,7 @@ fn misdeclared_module() -> Module {
         .history(&history("m_good"))
         .history(&history("m_bad"))
         .counter(Counter::new("SELECT max(typo) FROM m_bad", [""; 0]))
+        .counter(Counter::new("SELECT id FROM m_orphan", ["UPDATE m_orphan SET id = ?1"]))
         .credential_table("m_good")
         .credential_table("m_bad")
         .credential_table("m_typo")

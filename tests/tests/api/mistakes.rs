@@ -93,6 +93,7 @@ async fn mistakes_that_cause_no_error_are_logged() {
         "m_parent",
         "NOT NULL constraint failed: m_bad.at",
         "no such column: typo",
+        "FROM m_orphan), 0) has no row",
         "m_bad has a foreign key",
         "m_typo does not exist",
         "needs two columns",
@@ -113,7 +114,8 @@ async fn mistakes_that_cause_no_error_are_logged() {
 async fn a_write_outside_once_is_rejected_if_the_request_has_a_key() {
     // The flag overrides the application's limit of one record.
     let flags = [
-        "--misdeclared",
+        "--migration",
+        "CREATE TABLE m_good (at)",
         "--operation-record-count",
         "9",
         "--operation-record-bytes",

@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use rusqlite::{Connection, OptionalExtension};
 use serde::{Deserialize, Serialize};
 
-use crate::sql::tokens;
+use crate::sql::{begins_with, tokens};
 use crate::support::internal_handle::{AsInternal, Internal};
 
 /// More numbers than a cluster issues while a backup or one member's log is behind.
@@ -56,7 +56,8 @@ impl Counter {
     ///
     /// `jump` is a list of statements with the parameter `?1`. After they run, the counter must issue only values of at
     /// least `?1`, and clients that hold an older value must be able to detect the gap. If the backup predates their
-    /// tables, they run with the migration that creates them.
+    /// tables, they run with the migration that creates them. If they only update a row, that migration must
+    /// insert it.
     pub fn new<S: Into<String>>(newest: impl Into<String>, jump: impl IntoIterator<Item = S>) -> Counter {
         let jump = jump.into_iter().map(Into::into).collect();
         Counter { newest: newest.into(), table: None, jump, follows_time: false }
@@ -75,6 +76,12 @@ impl Internal<Counter> {
             Err(error) if error.sqlite_error_code() == Some(rusqlite::ErrorCode::Unknown) => Ok(None),
             Err(error) => Err(error),
         }
+    }
+
+    /// Whether the jump only updates the counter's row, and the database lacks that row. The jump then has no effect.
+    pub fn lacks_row_in(&self, tables: &Connection) -> bool {
+        let only_updates = !self.jump.is_empty() && self.jump.iter().all(|sql| begins_with(sql, &["UPDATE"]));
+        only_updates && tables.prepare(&self.newest).and_then(|mut query| query.exists([])).is_ok_and(|has| !has)
     }
 
     /// Whether the database has all that the jump writes to.

@@ -8,7 +8,7 @@ use microcluster_client::Backoff;
 use rusqlite::Connection;
 
 use super::Restores;
-use crate::db::{AsInternal, Statement};
+use crate::db::{AsInternal, Consistency, Statement};
 use crate::node::Node;
 use crate::supervisor::{RetryPolicy, Task};
 
@@ -33,7 +33,9 @@ impl Restores {
             let (unchanged, restores) = (vec![Statement::new("SELECT 1")], self.clone());
             let database = node.app_db.internal().accepting_unmigrated();
             let mistakes = database.internal().try_on_schema(unchanged, move |schema| restores.mistakes(schema)).await;
-            match mistakes.map(Option::unwrap_or_default) {
+            let restores = self.clone();
+            let missing_rows = node.system_db.read(Consistency::Local, move |db| Ok(restores.missing_rows(db))).await;
+            match mistakes.and_then(|mistakes| Ok([mistakes.unwrap_or_default(), missing_rows?].concat())) {
                 Ok(mistakes) if mistakes.is_empty() => return task.succeeded(),
                 Ok(mistakes) => task.failed(&format!(
                     "{}; correct the application, because a restore or a recovery could revive revoked keys or reuse \
@@ -44,6 +46,14 @@ impl Restores {
             }
             task.retry_due().await;
         }
+    }
+
+    /// A backup from before such a counter's first number could not make it jump.
+    fn missing_rows(&self, db: &Connection) -> Vec<String> {
+        let counters = self.counters.iter().map(AsInternal::internal).filter(|counter| counter.lacks_row_in(db));
+        let mistake =
+            |query| format!("the counter {query} has no row for its jump to update, so insert one in a migration");
+        counters.map(|counter| mistake(counter.newest_expression())).collect()
     }
 
     /// `schema` is a copy without rows, which this changes.

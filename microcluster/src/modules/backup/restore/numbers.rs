@@ -89,6 +89,13 @@ impl Numbers {
                 Clients::New | Clients::Own if newest.is_none() && !is_in_use => continue,
                 Clients::New | Clients::Own => newest.unwrap_or(0).saturating_add(1),
             };
+            if counter.lacks_row_in(file) {
+                plan.doubts.push(format!(
+                    "the backup has no row for the counter {}, so it starts again; insert the row, with a value above \
+                     the numbers that the cluster has issued",
+                    counter.newest_expression()
+                ));
+            }
             plan.statements.push(Statement::new(pending_jumps::record(counter, &least.to_string())));
             let has_tables = in_file.is_some() && (!self.is_upgrading || counter.can_jump_in(file));
             if has_tables || counter.creates_its_table() {
