@@ -1,6 +1,6 @@
 //! Takes each kind of certificate through each event. Clients connect once, right after the command has returned.
 
-use cluster_tests::{Authority, self_signed};
+use cluster_tests::{Authority, DEADLINE, self_signed};
 use microcluster::testing::Cluster;
 use microcluster_client::Address;
 
@@ -63,10 +63,14 @@ struct Scenario {
 async fn all_events(listener: Listener, source: Source) {
     let [first, second, first_server, second_server, moved] = distinct_addresses();
     let servers = [first_server, second_server];
-    let mut cluster = Cluster::start_each(0, move |index, builder| match listener {
-        Listener::Dedicated => builder.server("api", server(servers[index]).dedicated_certificate()),
-        Listener::Fallback => builder.server("api", server(servers[index])),
-        Listener::Cluster | Listener::Member => builder,
+    let mut cluster = Cluster::start_each(0, move |index, builder| {
+        // A command skips a member that is unresponsive for 300 ms, which a busy machine can cause.
+        let builder = builder.extra_response_time(DEADLINE);
+        match listener {
+            Listener::Dedicated => builder.server("api", server(servers[index]).dedicated_certificate()),
+            Listener::Fallback => builder.server("api", server(servers[index])),
+            Listener::Cluster | Listener::Member => builder,
+        }
     })
     .await;
     cluster.add_uninitialised().await;
