@@ -16,6 +16,7 @@ mod fixed_rate;
 mod go_daemon;
 mod hrana;
 mod idle;
+mod interfaces;
 mod load;
 mod overload;
 mod pgbench;
@@ -112,6 +113,7 @@ enum Part {
     Sql,
     Tasks,
     Sqlx,
+    Interfaces,
     Kv,
     Long,
     Failover,
@@ -159,6 +161,9 @@ async fn main() {
     if runs(Part::Sqlx) {
         let cluster = start(&binary("transaction-daemon"), three_daemons()).await;
         sqlx::compare(&cluster, arguments.rounds, arguments.whole_seconds()).await;
+    }
+    if runs(Part::Interfaces) {
+        std::thread::scope(|scope| scope.spawn(|| interfaces::compare(arguments.rounds)).join()).unwrap();
     }
     if runs(Part::Kv) {
         throughput::compare(&on_sockets(&arguments, "kvd", &[]).await, throughput::KV, &arguments).await;
