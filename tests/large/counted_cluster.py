@@ -36,7 +36,7 @@ def connect(member: Member, over_tls: bool = False) -> socket.socket:
         context = ssl.create_default_context(cafile=member.state / "trust.pem")
         # The default depends on the machine's OpenSSL, and the key exchange is most of a handshake's cost.
         context.set_ecdh_curve("X25519")
-        client = context.wrap_socket(socket.create_connection((host, int(port)), member.limit))
+        client = context.wrap_socket(socket.create_connection((host, int(port)), member.limit), server_hostname=host)
     else:
         client = socket.socket(socket.AF_UNIX)
         client.connect(str(member.state / "control.socket"))
