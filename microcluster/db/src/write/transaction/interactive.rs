@@ -31,7 +31,6 @@ use crate::write::{Forwarder, WriteContext};
 
 use commands::CommandSender;
 pub(super) use commands::{Call, Command, Commands};
-pub(super) use loan::BriefStatements;
 
 /// An open transaction that holds the cluster's write lock, from [`Database::begin`](crate::Database::begin).
 /// Dropping it stops its running statement and rolls it back.

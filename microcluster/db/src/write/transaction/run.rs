@@ -1,12 +1,12 @@
 //! One run of a transaction: executes its statements on the local replica, and records those that write.
 
 use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::Transactions;
 use super::connection::{Connection, ConnectionSlot, note_corruption};
-use super::interactive::BriefStatements;
 use super::rows::Rows;
 use super::savepoint::Mark;
 use super::trial::Trial;
@@ -74,7 +74,9 @@ pub(super) struct Run {
     /// Whether one of the writes calls `last_insert_rowid()` or `changes()`.
     asks_for_connection_state: Cell<bool>,
     pub is_isolated: Cell<bool>,
-    pub brief: RefCell<BriefStatements>,
+    /// Whether the statements of a long interactive transaction are brief, by their text without values. A definition
+    /// or a pragma clears this, because it can change the programs of other statements.
+    pub brief: RefCell<HashMap<String, bool>>,
 }
 
 impl Run {

@@ -4,8 +4,6 @@
 //! rolling everything back. The two thread switches cost more than a small statement. So the group lends the run while
 //! it waits for the next command, and the caller uses it for work that needs no deadline.
 
-use std::collections::HashMap;
-
 use tokio::time::Instant;
 
 use crate::entry::{Error, Statement};
@@ -44,21 +42,10 @@ impl Loan {
     }
 }
 
-/// Whether the statements that a run has seen are brief, by their text [without values](without_values).
-#[derive(Default)]
-pub(in crate::write::transaction) struct BriefStatements(HashMap<String, bool>);
-
-impl BriefStatements {
-    /// Due after a definition or a pragma, which can change the programs of other statements.
-    pub fn clear(&mut self) {
-        self.0.clear();
-    }
-}
-
 impl Run {
     /// Whether an earlier statement has shown that this one needs no deadline.
     pub(super) fn is_brief(&self, statement: &Statement) -> bool {
-        statement.size() <= BYTES_MAX && self.brief.borrow().0.get(&without_values(&statement.sql)) == Some(&true)
+        statement.size() <= BYTES_MAX && self.brief.borrow().get(&without_values(&statement.sql)) == Some(&true)
     }
 
     /// Finds out whether statements like this one, which has just succeeded, are brief. On trial, it does not matter.
@@ -66,7 +53,7 @@ impl Run {
         if self.digest.get().is_some() || statement.size() > BYTES_MAX {
             return Ok(());
         }
-        let (text, known) = (without_values(&statement.sql), &mut self.brief.borrow_mut().0);
+        let (text, mut known) = (without_values(&statement.sql), self.brief.borrow_mut());
         if !known.contains_key(&text) {
             // The text need not compile: SQLite also accepts a string as an alias.
             let is_brief = self.with(|connection| {
