@@ -89,7 +89,7 @@ WORKLOADS = {
 # Each of these counts is the number of calls to the matching functions.
 CALLS = {
     "allocations": "malloc|calloc|realloc|posix_memalign",
-    "polls": "tokio::runtime::task::raw::poll",
+    "polls": "tokio::runtime::task::raw::poll(::<.*>)?",
     "statements": "sqlite3_reset",
     "prepares": "sqlite3_prepare(_v[23])?",
     # `write` wakes a thread through an eventfd.
