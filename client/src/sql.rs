@@ -16,6 +16,9 @@ pub mod tokens;
 pub use script_reader::ScriptReader;
 pub use splitter::{Span, Splitter};
 
+/// Starts the comment in the first line of a dump that lacks tables. Their names follow.
+pub const PARTIAL_DUMP: &str = "this dump lacks what the user may not read:";
+
 /// One statement of an SQL script.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]

@@ -72,8 +72,9 @@ fn routes() -> Vec<Route> {
             .phase(Phase::CurrentOrFailedUpgrade)
             .details(
                 "Returns statements that recreate the application's tables in a new `sqlite3` file or in another \
-                 cluster. They omit the cluster's system tables and the rows of credential tables, which only a \
-                 backup has. A user who is not an admin gets only the tables that they may read.",
+                 cluster. They omit the cluster's system tables, the feeds and the rows of credential tables, which \
+                 only a backup has. A user who is not an admin gets only the tables that they may read; a comment in \
+                 the first line names the others.",
             )
             .flag("schema", "`1` or `true`: dump only the schema.")
             .flag(

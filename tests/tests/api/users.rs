@@ -95,6 +95,10 @@ async fn a_user_with_a_certificate_runs_sql_within_the_permissions_of_a_group() 
         let error = sql(&format!("SELECT * FROM {table}")).await.failed();
         assert!(error.contains(&format!("permission denied for {table}")), "{error}");
     }
+    assert!(dump.starts_with("PRAGMA"), "{dump}");
+    microctl(daemon, &["users", "sql", "revoke", "shop"]).await.done();
+    microctl(daemon, &["users", "sql", "grant", "shop", "--read", "other"]).await.done();
+    assert_eq!(sql(".dump").await.stderr, "Warning: this dump lacks what the user may not read: \"orders\"\n");
     microctl(daemon, &["users", "sql", "revoke", "shop"]).await.done();
     assert!(sql("SELECT 1").await.failed().contains("users sql grant"));
 

@@ -338,6 +338,9 @@ async fn no_way_around_the_permissions_works() {
         streamed.extend(chunk.unwrap());
     }
     for dump in [String::from_utf8(streamed).unwrap(), shop.sql_dump(false).await.unwrap().text] {
+        let (omitted, dump) = dump.split_once('\n').unwrap();
+        assert!(omitted.starts_with("-- this dump lacks") && omitted.contains("\"salaries\""), "{omitted}");
+        assert!(["\"orders\"", "core_", "vault_", "feed_"].iter().all(|part| !omitted.contains(part)), "{omitted}");
         assert!(dump.contains("'tea'"), "{dump}");
         assert!([SECRET, "core_", "vault_", "feed_", "shop_search"].iter().all(|part| !dump.contains(part)), "{dump}");
     }

@@ -34,7 +34,8 @@ type Chunk = Result<Bytes, Error>;
 
 impl Database {
     /// Dumps the application's tables as an SQL script that recreates them, or with `schema_only` the schema of all
-    /// tables. The read is linearizable. A dump has no secrets of the cluster, and no rows of credential tables.
+    /// tables. The read is linearizable. A dump has no secrets of the cluster, no feeds, and no rows of credential
+    /// tables.
     ///
     /// # Errors
     /// [`Error::TooLarge`] if the dump exceeds 256 MiB; otherwise the same as [`Database::read`].

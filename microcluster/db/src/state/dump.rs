@@ -3,9 +3,10 @@
 //! The script has the format of `.dump` in `sqlite3`: the content of a full-text table is dumped as ordinary tables,
 //! and its definition is inserted into `sqlite_schema`.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::fmt::Write;
 
+use microcluster_client::sql::PARTIAL_DUMP;
 use rusqlite::Connection;
 use rusqlite::types::ValueRef;
 
@@ -26,21 +27,25 @@ const CHUNKS_MAX: usize = 3;
 pub struct Contents {
     /// The schema alone, without rows.
     pub schema_only: bool,
-    /// Without the cluster's own tables.
+    /// Without the cluster's own tables. [`Contents::permitted`] then also omits the feeds.
     pub application_only: bool,
     /// Tables whose rows are omitted.
     pub without_rows: Vec<String>,
     /// Only these tables and views, by their names in lower case, and without the triggers of feeds.
     pub only: Option<HashSet<String>>,
+    /// The tables and views that the first line names as omitted.
+    pub withheld: BTreeSet<String>,
 }
 
 impl Contents {
-    /// Omits what `permissions` do not allow to read in the state that `connection` sees.
+    /// Omits what `permissions` do not allow to read in the state that `connection` sees. It also omits the feeds:
+    /// they have deleted rows and hidden columns, and their triggers would keep recording in a plain SQLite file.
     pub fn permitted(self, connection: &Connection, permissions: Option<&Permissions>) -> rusqlite::Result<Contents> {
-        Ok(Contents {
-            only: permissions.map(|permissions| readable_tables(connection, permissions)).transpose()?,
-            ..self
-        })
+        if permissions.is_none() && !self.application_only {
+            return Ok(self);
+        }
+        let (readable, withheld) = readable_tables(connection, permissions)?;
+        Ok(Contents { only: Some(readable), withheld, ..self })
     }
 }
 
@@ -91,6 +96,11 @@ pub(crate) fn dump(connection: &Connection, contents: Contents) -> Result<String
 pub(crate) fn write_dump(connection: &Connection, contents: Contents, sink: Sink<'_>) -> Result<(), Error> {
     let (contents, mut text) = (&contents, String::new());
     let tables = tables(connection, contents)?;
+    if !contents.withheld.is_empty() {
+        // Escaped, because a line break would end the comment.
+        let names: Vec<String> = contents.withheld.iter().map(|name| format!("{name:?}")).collect();
+        let _ = writeln!(text, "-- {PARTIAL_DUMP} {}", names.join(", "));
+    }
     if contents.schema_only {
         for table in tables.iter().filter(|table| !table.is_made_by_fts5()) {
             write_definition(&table.sql, &mut text);
@@ -351,9 +361,6 @@ mod tests {
 
     use super::*;
 
-    const EVERYTHING: Contents =
-        Contents { schema_only: false, application_only: false, without_rows: Vec::new(), only: None };
-
     /// A database that has loaded the text.
     fn restored(text: &str) -> Connection {
         let restored = Connection::open_in_memory().unwrap();
@@ -389,10 +396,10 @@ mod tests {
                  PRAGMA user_version = 7",
             )
             .unwrap();
-        let text = dump(&original, EVERYTHING).unwrap();
+        let text = dump(&original, Contents::default()).unwrap();
         assert!(!text.contains("microcluster_") && !text.contains('\r'), "{text}");
         let restored = restored(&text);
-        assert_eq!(dump(&restored, EVERYTHING).unwrap(), text);
+        assert_eq!(dump(&restored, Contents::default()).unwrap(), text);
         let number = |sql: &str| -> i64 { restored.query_row(sql, [], |row| row.get(0)).unwrap() };
         assert_eq!(number("SELECT count(*) FROM f WHERE f MATCH 'hello'"), 1);
         assert_eq!(number("SELECT rowid FROM bare WHERE bare MATCH 'gone'"), 7);
@@ -424,7 +431,7 @@ mod tests {
             CREATE VIRTUAL TABLE f USING fts5(a, content=f_content);\n";
         connection.execute_batch(schema).unwrap();
         connection.execute_batch("INSERT INTO t VALUES (1)").unwrap();
-        assert_eq!(dump(&connection, Contents { schema_only: true, ..EVERYTHING }).unwrap(), schema);
+        assert_eq!(dump(&connection, Contents { schema_only: true, ..Contents::default() }).unwrap(), schema);
     }
 
     #[test]
@@ -435,7 +442,7 @@ mod tests {
             CREATE INDEX i ON core_cluster_members(id); INSERT INTO core_cluster_members VALUES (3);
             CREATE TABLE core_post(a)";
         connection.execute_batch(schema).unwrap();
-        let text = dump(&connection, Contents { application_only: true, ..EVERYTHING }).unwrap();
+        let text = dump(&connection, Contents { application_only: true, ..Contents::default() }).unwrap();
         assert_eq!(text, "PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\nCREATE TABLE core_post(a);\nCOMMIT;\n");
     }
 }

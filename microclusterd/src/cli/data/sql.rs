@@ -22,14 +22,16 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use clap::Args;
 use microcluster::axum::http::{HeaderName, HeaderValue};
-use microcluster_client::sql::ScriptReader;
+use microcluster_client::sql::{PARTIAL_DUMP, ScriptReader};
 use microcluster_client::{
     Client, Consistency, RunningStatement, SqlRequest, SqlResultType, SqlResults, StatementKind,
 };
 
 use crate::cli::command_line::member_selection::Target;
 use crate::cli::terminal::exit_code::Usage;
-use crate::cli::terminal::output::{Field, Format, Listing, Look, Output, Rendered, note, print, print_bytes};
+use crate::cli::terminal::output::{
+    Field, Format, Listing, Look, Output, Rendered, note, print, print_bytes, show_warnings,
+};
 use catalog::Lookup;
 
 pub(crate) use catalog::{definition, is_system_table};
@@ -242,6 +244,7 @@ async fn run_with(client: &Client, query: &str, form: Form, consistency: Consist
 /// Prints whole lines, because a chunk may end within a character, which could not be escaped for a terminal.
 async fn print_dump(client: &Client) -> anyhow::Result<()> {
     let (mut dump, mut pending) = (client.sql_dump_stream().await?, Vec::new());
+    let mut is_first = true;
     while let Some(chunk) = dump.next().await {
         let chunk = chunk.context(
             "the dump is incomplete; the member's log says if it was cancelled, or held the write-ahead log past \
@@ -250,11 +253,21 @@ async fn print_dump(client: &Client) -> anyhow::Result<()> {
         let (lines, rest) = chunk.split_at(chunk.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1));
         if !lines.is_empty() {
             pending.extend_from_slice(lines);
+            if std::mem::take(&mut is_first) {
+                warn_of_omitted_tables(&pending);
+            }
             print_bytes(&std::mem::take(&mut pending))?;
         }
         pending.extend_from_slice(rest);
     }
     print_bytes(&pending)
+}
+
+/// Repeats the first line of a partial dump on standard error, because the dump usually goes to a file.
+fn warn_of_omitted_tables(start: &[u8]) {
+    let text = String::from_utf8_lossy(start);
+    let comment = text.lines().next().and_then(|line| line.strip_prefix("-- "));
+    show_warnings(comment.filter(|text| text.starts_with(PARTIAL_DUMP)).map(str::to_owned).as_slice());
 }
 
 fn print_results(results: &SqlResults, form: Form) -> anyhow::Result<()> {

@@ -230,12 +230,22 @@ pub(crate) fn covers_whole_schema(permissions: &Permissions) -> bool {
     permissions.granted("") == TableAccess::Schema
 }
 
-/// The names of the tables and views that `permissions` allow to read, without feeds.
-pub(crate) fn readable_tables(connection: &Connection, permissions: &Permissions) -> rusqlite::Result<HashSet<String>> {
+/// The names of the tables and views that `permissions` allow to read, and those of the others that a grant could
+/// cover. Both omit the tables of feeds.
+pub(crate) fn readable_tables(
+    connection: &Connection,
+    permissions: Option<&Permissions>,
+) -> rusqlite::Result<(HashSet<String>, BTreeSet<String>)> {
     let catalog = Catalog::load(connection)?;
-    let is_readable =
-        |table: &&String| catalog.access(permissions, table) >= TableAccess::Read && !catalog.is_feed(table);
-    Ok(catalog.tables.iter().filter(is_readable).cloned().collect())
+    let (mut readable, mut withheld) = (HashSet::new(), BTreeSet::new());
+    for table in catalog.tables.iter().filter(|table| !catalog.is_feed(feed_of(table).unwrap_or(table))) {
+        match permissions.filter(|permissions| catalog.access(permissions, table) < TableAccess::Read) {
+            None => readable.insert(table.clone()),
+            Some(permissions) if is_reserved(permissions, table) => continue,
+            Some(_) => withheld.insert(catalog.owner(table).to_owned()),
+        };
+    }
+    Ok((readable, withheld))
 }
 
 /// The table with the changes of the feed to which this trigger or table of notes belongs.
