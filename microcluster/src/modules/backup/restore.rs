@@ -112,7 +112,7 @@ pub(crate) enum RestoreError {
     Access(String),
     #[error("the file has {found}, and the cluster has {cluster}: upgrade the cluster first")]
     TooNew { found: Level, cluster: Level },
-    #[error("this member keeps no tables that a restore has replaced{hint}")]
+    #[error("this member keeps no tables that the last restore has replaced{hint}")]
     NothingReplaced { hint: String },
     #[error("cannot read the tables that the last restore replaced")]
     Replaced(#[from] SnapshotError),

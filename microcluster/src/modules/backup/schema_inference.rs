@@ -3,6 +3,9 @@
 //! It compares the names of columns, indexes, triggers and views with the schema after each migration. A file that
 //! matches several versions is rejected. One that matches none counts as current if it has all current columns. If a
 //! migration is a Rust function, no comparison is possible, and the operator must state the version.
+//!
+//! A file must also have the keys, `NOT NULL` constraints and defaults of an inferred version, because the application
+//! relies on them. SQLite does not list `CHECK` constraints, so those are not compared.
 
 use std::collections::BTreeSet;
 
@@ -13,6 +16,23 @@ use crate::modules::feeds::schema_alone;
 /// How the operator or the application states a file's version.
 const STATE_IT: &str = "state how many migrations it has, with --schema-version or the application's FileVersion";
 
+/// The constraints of the ordinary tables. A primary key and a unique index both count as a key, and a column of the
+/// primary key as `NOT NULL`. An `INTEGER PRIMARY KEY` is listed too, because it generates the IDs.
+const CONSTRAINTS: &str = "
+    WITH tables AS (SELECT lower(name) AS name FROM pragma_table_list WHERE schema = 'main' AND type = 'table')
+    SELECT format('unique key %s (%s)', t.name, (
+        SELECT group_concat(lower(ifnull(c.name, 'expression')), ', ' ORDER BY lower(c.name))
+        FROM pragma_index_info(i.name) c))
+    FROM tables t, pragma_index_list(t.name) i WHERE i.\"unique\"
+    UNION SELECT format('INTEGER PRIMARY KEY %s.%s', t.name, lower(c.name)) FROM tables t, pragma_table_xinfo(t.name) c
+    WHERE c.pk AND NOT EXISTS (SELECT 1 FROM pragma_index_list(t.name) WHERE origin = 'pk')
+    UNION SELECT format('NOT NULL of %s.%s', t.name, lower(c.name)) FROM tables t, pragma_table_xinfo(t.name) c
+    WHERE c.\"notnull\" OR c.pk
+    UNION SELECT format('default of %s.%s', t.name, lower(c.name)) FROM tables t, pragma_table_xinfo(t.name) c
+    WHERE upper(c.dflt_value) <> 'NULL'
+    UNION SELECT format('foreign key %s.%s to %s', t.name, lower(k.\"from\"), lower(k.\"table\"))
+    FROM tables t, pragma_foreign_key_list(t.name) k";
+
 /// The names in a schema, in lower case.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Objects {
@@ -20,6 +40,8 @@ pub(super) struct Objects {
     columns: BTreeSet<String>,
     /// Indexes, triggers, views and virtual tables, each as `type name`.
     others: BTreeSet<String>,
+    /// See [`CONSTRAINTS`].
+    constraints: BTreeSet<String>,
 }
 
 /// The schema after each number of migrations, starting with 0.
@@ -38,7 +60,7 @@ impl Objects {
                        WHERE t.schema = 'main' AND t.type = 'table' AND t.name NOT LIKE 'sqlite\\_%' ESCAPE '\\'";
         let others = "SELECT lower(type || ' ' || name) FROM sqlite_schema
                       WHERE sql NOT NULL AND (type <> 'table' OR rootpage = 0)";
-        Ok(Objects { columns: names(columns)?, others: names(others)? })
+        Ok(Objects { columns: names(columns)?, others: names(others)?, constraints: names(CONSTRAINTS)? })
     }
 
     /// Whether the file has a module's tables. If only a cluster can run its migrations, the names in their SQL decide.
@@ -100,9 +122,20 @@ impl Versions {
         }
     }
 
-    /// Finds the one version whose objects the file has, ignoring objects that no migration creates. `current` is the
-    /// cluster's version.
+    /// Finds the file's version, and checks that the file has its constraints. `current` is the cluster's version.
     pub fn infer(&self, file: &Objects, current: u64) -> Result<u64, String> {
+        let version = self.fitting_version(file, current)?;
+        match self.at(version).and_then(|schema| schema.constraints.difference(&file.constraints).next()) {
+            Some(constraint) => Err(format!(
+                "the file lacks the {constraint}, which the application relies on; load its rows into the \
+                 application's tables with `microctl sql`, or accept its definitions with --schema-version {version}"
+            )),
+            None => Ok(version),
+        }
+    }
+
+    /// Finds the one version whose objects the file has, ignoring objects that no migration creates.
+    fn fitting_version(&self, file: &Objects, current: u64) -> Result<u64, String> {
         let has_newest = self.has_newest(file);
         if self.at(self.newest).is_none() {
             // The file may also be at the last version that is known here.
@@ -113,13 +146,13 @@ impl Versions {
             let is_known = |name: &&String| self.schemas.iter().any(|schema| names(schema).contains(*name));
             names(file).iter().filter(is_known).cloned().collect()
         };
-        let own = Objects { columns: known(|schema| &schema.columns), others: known(|schema| &schema.others) };
-        if own.columns.is_empty() && has_newest != Ok(true) {
+        let (columns, others) = (known(|schema| &schema.columns), known(|schema| &schema.others));
+        if columns.is_empty() && has_newest != Ok(true) {
             return Err(no_tables());
         }
-        let mut fitting = self.versions_with(|schema| *schema == own);
+        let mut fitting = self.versions_with(|schema| schema.columns == columns && schema.others == others);
         if fitting.is_empty() {
-            fitting = self.versions_with(|schema| schema.columns == own.columns);
+            fitting = self.versions_with(|schema| schema.columns == columns);
         }
         if fitting.is_empty() && has_newest? {
             let newest = self.at(self.newest).map(|schema| &schema.columns);
@@ -134,7 +167,8 @@ impl Versions {
 
     /// Names the objects that the file lacks for its version.
     pub fn warnings(&self, file: &Objects, version: u64) -> Vec<String> {
-        let missing = self.at(version).into_iter().flat_map(|schema| schema.others.difference(&file.others));
+        let Some(schema) = self.at(version) else { return Vec::new() };
+        let missing = schema.others.difference(&file.others).chain(schema.constraints.difference(&file.constraints));
         missing.map(|name| format!("the file lacks the {name}, which schema version {version} has")).collect()
     }
 
@@ -191,6 +225,28 @@ mod tests {
         let lacks = "the file has no column hosts.name, which the application needs".to_owned();
         assert_eq!(versions.infer(&file("CREATE TABLE Hosts (ZONE)"), 6), Err(lacks));
         assert_eq!(Versions::of(&[]).infer(&at(1), 0), Ok(0));
+    }
+
+    #[test]
+    fn a_file_needs_the_constraints_of_an_inferred_version() {
+        let table = "CREATE TABLE staff (id INTEGER PRIMARY KEY, name NOT NULL, role DEFAULT 'vet', \
+                     boss REFERENCES staff, UNIQUE (name, boss))";
+        let versions = Versions::of(&[table.into()]);
+        for (dropped, lacking) in [
+            (" PRIMARY KEY", "INTEGER PRIMARY KEY staff.id"),
+            ("EGER", "INTEGER PRIMARY KEY staff.id"),
+            (" NOT NULL", "NOT NULL of staff.name"),
+            (" DEFAULT 'vet'", "default of staff.role"),
+            (" REFERENCES staff", "foreign key staff.boss to staff"),
+            (", UNIQUE (name, boss)", "unique key staff (boss, name)"),
+        ] {
+            let file = file(&table.replace(dropped, ""));
+            let error = versions.infer(&file, 1).unwrap_err();
+            assert!(error.starts_with(&format!("the file lacks the {lacking},")), "{error}");
+            assert!(versions.warnings(&file, versions.check(&file, 1).unwrap())[0].contains(lacking));
+        }
+        let index = table.replace(", UNIQUE (name, boss))", "); CREATE UNIQUE INDEX own ON Staff (Boss, name)");
+        assert_eq!(versions.infer(&file(&index), 1), Ok(1));
     }
 
     #[test]

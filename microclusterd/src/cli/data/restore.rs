@@ -121,7 +121,8 @@ impl Restore {
                 Some(backup) => origin(&backup, &members(&client).await),
                 None => "not a cluster backup".to_owned(),
             };
-            let effect = "It will replace the application's tables on all members.";
+            let effect =
+                "It will replace the application's tables on all members. Only the last restore can be undone.";
             confirm(&format!("{} is {source}. {effect}", file.display())).await?;
         }
         let report = send(&target.pinned(&client).await?, &local.path, &options, None).await?;
