@@ -1,6 +1,7 @@
 //! Converts the spellings of dates to ISO 8601, the only one that SQLite's date functions read.
 //!
-//! A number stays unchanged, with a note if it looks like a spreadsheet's serial date.
+//! A number stays unchanged if it is a likely Unix time or Julian day, and with a note if it looks like a spreadsheet's
+//! serial date.
 
 use chrono::{Datelike, NaiveDate, NaiveTime};
 
@@ -27,6 +28,8 @@ enum Order {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum DateError {
     Invalid,
+    /// A number that is no likely time.
+    Number,
     /// No field of the column shows whether the day or the month comes first.
     Ambiguous,
     /// Another field of the column has the other order.
@@ -95,6 +98,12 @@ impl DateColumn {
 /// Whether a number could be a spreadsheet's count of days, for a date from 1927 to 2173.
 pub(super) fn is_serial(number: f64) -> bool {
     (10_000.0..100_000.0).contains(&number)
+}
+
+/// Whether a number is 0, a Julian day from 1800 to 2199, or a Unix time that is over three years from 1970. Others,
+/// such as `20260314` or `14.03`, are more likely dates that SQLite cannot read.
+pub(super) fn is_instant(number: f64) -> bool {
+    number == 0.0 || number.abs() >= 1e8 || (2_378_496.5..2_524_593.5).contains(&number)
 }
 
 /// Which of the `SEPARATORS` follows the first number.

@@ -130,7 +130,7 @@ fn each_conversion_is_reported() {
         ("a INT", "a\n\"\"", "", "a INT: NULL", "as NULL"),
         ("a INT", "a\nNA\n\"5\"", "--null NA", "a INT: NULL / 5", ""),
         ("a TEXT", "a\nx'00'\n\"x'00'\"", "", "a TEXT: X'00' / 'x''00'''", "as a blob"),
-        ("a DATE", "a\n2026-01-02\n2026", "", "a DATE: '2026-01-02' / 2026", ""),
+        ("a DATE", "a\n2026-01-02\n0", "", "a DATE: '2026-01-02' / 0", ""),
         ("a DECIMAL, b", "a;b\n1.234,50;x", "--decimal-comma", "a DECIMAL, b: 1234.5 'x'", ""),
         ("", "a\n\"1,50\"\n2", "--decimal-comma", "a TEXT: '1,50' / '2'", ""),
         ("", "a\n\"1,5\"\n2", "--decimal-comma", "a REAL: 1.5 / 2.0", ""),

@@ -6,7 +6,7 @@
 use std::fmt;
 
 use super::Csv;
-use super::dates::{DateColumn, DateError, is_serial};
+use super::dates::{DateColumn, DateError, is_instant, is_serial};
 use super::records::Cell;
 use crate::cli::data::sql::export::{is_blank, is_blob};
 use crate::cli::data::sql::number::{Number, Numeric, is_shortened};
@@ -167,6 +167,9 @@ impl Misfit {
                 "is not a valid date with a four-digit year; write it as YYYY-MM-DD, or pass --null if it means \
                  NULL, or --as-is to store it as text"
             }
+            Misfit::Date(DateError::Number) => {
+                "is no date that SQLite reads; write it as YYYY-MM-DD, or pass --as-is to store it as a number"
+            }
             Misfit::Date(DateError::Ambiguous) => {
                 "could have the day or the month first; write the dates as YYYY-MM-DD, or pass --as-is to store \
                  them as text"
@@ -234,6 +237,9 @@ impl Rules {
             ColumnPurpose::Integer if is_checked && is_shortened(text) => return Err(Misfit::Shortened),
             _ if is_checked && is_shortened(text) => Some(ValueConversion::Shortened),
             ColumnPurpose::Date(_) if is_checked && is_serial(number.value.as_real()) => Some(ValueConversion::Serial),
+            ColumnPurpose::Date(_) if is_checked && !is_instant(number.value.as_real()) => {
+                return Err(Misfit::Date(DateError::Number));
+            }
             _ if plain.is_none() => Some(ValueConversion::Thousands),
             _ => is_respelled.then_some(ValueConversion::Spelling),
         };

@@ -137,4 +137,8 @@ fn dates_are_converted_unless_day_and_month_are_ambiguous() {
     {
         assert_rejected(&[("a DATE", &format!("a\n{text}\n"), "is not a valid date")]);
     }
+    for text in ["20260314", "14032026", "2032026", "14.03", "2026"] {
+        assert_rejected(&[("a DATE", &format!("a\n{text}\n"), "is no date that SQLite reads")]);
+        assert_imported(&[("a DATE", &format!("a\n{text}\n"), "--as-is", text, "")]);
+    }
 }
