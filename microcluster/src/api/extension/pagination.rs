@@ -203,16 +203,19 @@ impl List {
         }
         let own_count = parameters.len();
         let mut conditions = Vec::new();
-        let mut bind = |value: &str| {
-            parameters.push(Value::Text(value.to_owned()));
+        let mut bind = |value: Value| {
+            parameters.push(value);
             format!("?{}", parameters.len())
         };
         for (name, values) in self.filters.iter().filter(|(name, _)| columns.contains_key(*name)) {
-            let texts: Vec<String> = values.iter().map(|value| bind(value)).collect();
+            let texts: Vec<String> = values.iter().map(|value| bind(Value::Text(value.clone()))).collect();
             let mut condition = format!("{} IN ({})", columns[name], texts.join(", "));
-            // SQLite stores a `bool` as 0 or 1.
-            for number in values.iter().filter_map(|value| value.parse::<bool>().ok()).map(u8::from) {
-                condition += &format!(" OR typeof({0}) = 'integer' AND {0} = {number}", identifier(name));
+            let column = identifier(name);
+            let numbers = values.iter().filter_map(|value| number(value, columns[name] != column));
+            let numbers: Vec<String> = numbers.map(&mut bind).collect();
+            if !numbers.is_empty() {
+                let numbers = numbers.join(", ");
+                condition += &format!(" OR typeof({column}) IN ('integer', 'real') AND {column} IN ({numbers})");
             }
             conditions.push(format!("({condition})"));
         }
@@ -284,6 +287,16 @@ fn columns(connection: &Connection, select: &str) -> rusqlite::Result<BTreeMap<S
         (name, compared)
     });
     Ok(columns.collect())
+}
+
+/// The number that a filter's text also means, if SQLite does not convert it. A `bool` is stored as 0 or 1, and Python
+/// writes `True`.
+fn number(text: &str, is_computed: bool) -> Option<Value> {
+    match text.to_ascii_lowercase().parse::<bool>() {
+        Ok(flag) => Some(Value::Integer(flag.into())),
+        Err(_) if is_computed => text.parse().map(Value::Integer).or_else(|_| text.parse().map(Value::Real)).ok(),
+        Err(_) => None,
+    }
 }
 
 fn unknown_filter<T: DeserializeOwned>(name: &str, columns: &BTreeMap<String, String>) -> Error {
@@ -358,9 +371,11 @@ mod tests {
         assert_eq!(ids("/?name=b%26c").await, [9]);
         assert_eq!(ids("/?id=9&id=2&target=n1").await, [2, 9]);
         assert_eq!(ids("/?letters=4&after=9").await, [10]);
+        assert_eq!(ids("/?letters=4.0&after=9").await, [10]);
         assert_eq!(ids("/?letters=5").await, [0; 0]);
         db.execute("INSERT INTO hosts VALUES (1, '1', 'n'), (3, 'true', 'west')", ()).unwrap();
         assert_eq!(ids("/?letters=true").await, [1]);
+        assert_eq!(ids("/?letters=True").await, [1]);
         assert_eq!(ids("/?letters=false&id=1").await, [0; 0]);
         assert_eq!(ids("/?name=true").await, [3]);
     }
