@@ -166,6 +166,8 @@ async fn forwarding_changes_neither_the_request_nor_the_response() {
         ("GET file", none(), &[("range", "bytes=1-7")], 206, "} package"),
         ("GET file", none(), &[("range", "bytes=-5")], 206, "} true\n"),
         ("GET file", none(), &[("range", "bytes=1-7"), ("if-range", "\"older\"")], 200, &length),
+        ("GET file", none(), &[("range", "bytes=1-7"), ("if-match", "\"older\"")], 412, "from the start"),
+        ("GET file", none(), &[("range", "bytes=1-7"), ("if-match", "*")], 206, "} package"),
         ("GET file", none(), &[("range", "bytes=9999999-")], 416, "bytes */"),
     ];
     let user = UserRequest::token("ann".parse().unwrap()).groups(["staff".parse().unwrap()]);

@@ -10,7 +10,7 @@ use axum::body::{Body, Bytes};
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use futures_util::stream;
-use http::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, ETAG, IF_RANGE, LAST_MODIFIED, RANGE};
+use http::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, ETAG, IF_MATCH, IF_RANGE, LAST_MODIFIED, RANGE};
 use http::{HeaderValue, Method, StatusCode};
 
 use crate::error::Error;
@@ -29,6 +29,8 @@ pub(crate) struct ServedFile {
 pub(crate) struct RangeRequest {
     range: HeaderValue,
     condition: Option<HeaderValue>,
+    /// The values of `If-Match`.
+    required: Vec<HeaderValue>,
 }
 
 impl ServedFile {
@@ -69,7 +71,8 @@ impl ServedFile {
 impl RangeRequest {
     pub fn of(request: &Request) -> Option<Box<RangeRequest>> {
         let range = (request.method() == Method::GET).then(|| request.headers().get(RANGE))??.clone();
-        Some(Box::new(RangeRequest { range, condition: request.headers().get(IF_RANGE).cloned() }))
+        let required = request.headers().get_all(IF_MATCH).iter().cloned().collect();
+        Some(Box::new(RangeRequest { range, condition: request.headers().get(IF_RANGE).cloned(), required }))
     }
 
     /// Narrows a file's response to the range. Other responses stay whole, as does one that a middleware has encoded.
@@ -81,6 +84,10 @@ impl RangeRequest {
             && self.condition.as_ref().is_none_or(|version| has(ETAG, version) || has(LAST_MODIFIED, version));
         let length = served.length;
         let Some(range) = parse(&self.range, length).filter(|_| applies) else { return response };
+        if !self.admits(response.headers().get(ETAG)) {
+            let message = "the file does not have the ETag in If-Match; download it from the start";
+            return Error::new(StatusCode::PRECONDITION_FAILED, message).into_response();
+        }
         if range.is_empty() {
             let error = Error::new(StatusCode::RANGE_NOT_SATISFIABLE, format!("the file has only {length} bytes"));
             return ([(CONTENT_RANGE, format!("bytes */{length}"))], error).into_response();
@@ -90,6 +97,12 @@ impl RangeRequest {
             (CONTENT_LENGTH, (range.end - range.start).to_string()),
         ];
         (StatusCode::PARTIAL_CONTENT, headers, response.map(|_| served.body(range))).into_response()
+    }
+
+    fn admits(&self, version: Option<&HeaderValue>) -> bool {
+        let tags = self.required.iter().flat_map(|list| list.as_bytes().split(|byte| *byte == b','));
+        let matches = |tag: &[u8]| tag == b"*" || version.is_some_and(|version| version.as_bytes() == tag);
+        self.required.is_empty() || tags.map(<[u8]>::trim_ascii).any(matches)
     }
 }
 
