@@ -318,9 +318,9 @@ impl Builder {
     /// let daemon = Daemon::builder("/var/lib/myapp").on_absent("agents", agent_absent);
     /// ```
     ///
-    /// The handler is a job, so it runs on one member at a time. It is retried with backoff after a failure, and may
-    /// run again after a leader change. The name is removed from [`Presence::list`](crate::Presence::list) once the
-    /// handler succeeds.
+    /// The handler is a job, so it runs on one member at a time. It is retried with backoff after a failure or the
+    /// [hook timeout](Builder::hook_timeout), and may run again after a leader change. The name is removed from
+    /// [`Presence::list`](crate::Presence::list) once the handler succeeds, unless it has sent a heartbeat meanwhile.
     ///
     /// A restore keeps the cluster's present names, so the handler does not run for a name that only the restored rows
     /// know. Compare those rows with the present names once the agents have had time to reach the cluster.

@@ -1,5 +1,7 @@
 //! Presence tracking across leader changes.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use microcluster::db::Consistency;
@@ -73,6 +75,31 @@ async fn names_that_beat_stay_present_when_the_leader_dies() {
     })
     .await;
     agents.abort();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_absence_is_reported_again_after_a_beat_during_its_handler_or_after_a_stuck_call() {
+    let (calls, mut called) = tokio::sync::mpsc::unbounded_channel();
+    let count = Arc::new(AtomicUsize::new(0));
+    let handler = move |state: State, name: String| {
+        let number = count.fetch_add(1, Ordering::Relaxed);
+        calls.send(number).unwrap();
+        async move {
+            match number {
+                0 => state.presence("agents").beat(&name, Duration::from_secs(1)).await,
+                1 => std::future::pending().await,
+                _ => Ok(()),
+            }
+        }
+    };
+    let describe = move |builder: Builder| builder.hook_timeout(PERIOD / 2).on_absent("agents", handler.clone());
+    let cluster = Cluster::start(1, describe).await;
+    let agents = cluster.member(0).state().presence("agents");
+    agents.beat("a", Duration::from_secs(1)).await.unwrap();
+    for number in 0..3 {
+        assert_eq!(tokio::time::timeout(Duration::from_secs(60), called.recv()).await, Ok(Some(number)));
+    }
+    eventually("the name is removed", async || agents.list().await.unwrap().pop().map_or(Ok(()), Err)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

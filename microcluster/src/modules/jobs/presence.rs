@@ -125,7 +125,7 @@ impl Presence {
             return Err(no_contact());
         }
         let period_ms = i64::try_from(period.as_millis()).unwrap_or(i64::MAX);
-        // This also rewrites a negative period, which versions up to 0.1.15 have stored.
+        // This also rewrites a negative period, which marks a name whose absence is being handled.
         if recorded.is_none_or(|recorded| recorded < period_ms) {
             self.record(&db, name, period_ms).await?;
             memory.note(&self.group, name, period, Instant::now());

@@ -1,6 +1,9 @@
 //! Detects a group's absent names. Runs on the job runner.
 //!
 //! The leader's report decides. The other members can only add heartbeats that they could not deliver.
+//!
+//! While the handler runs, the name's row has a negative period. A heartbeat rewrites such a row, so the name stays, and
+//! its next absence is reported too.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -84,7 +87,6 @@ impl Watcher<'_> {
             self.db.query(Consistency::Local, sql, (self.group,), |row| Ok((row.get(0)?, row.get(1)?))).await?;
         let (mut before, now) = (std::mem::take(&mut self.deadlines), Instant::now());
         for (name, period_ms) in rows {
-            // Versions up to 0.1.15 have stored negative periods.
             let (known, period) = (before.remove(&name), Duration::from_millis(period_ms.unsigned_abs()));
             let at = known.map_or(if is_due { now } else { now + period }, |known| known.at);
             self.deadlines.insert(name, Deadline { at, period });
@@ -138,21 +140,21 @@ impl Watcher<'_> {
         reports
     }
 
-    /// Calls the handler for each absent name, and removes the names for which it succeeds.
+    /// Calls the handler for each absent name, and removes the names for which it succeeds, unless they have returned.
     async fn handle(&mut self, absent: Vec<String>, handler: &Handler) -> Result<()> {
+        let sql = "UPDATE core_cluster_presence SET period_ms = -abs(period_ms) WHERE group_name = ?1 AND name = ?2";
+        self.execute_for(sql, absent.iter()).await?;
+        let limit = self.state.settings().hook_timeout;
         let calls = absent.into_iter().map(|name| async {
-            let handled = handler(self.state.clone(), name.clone()).await;
-            (name, handled)
+            let handled = tokio::time::timeout(limit, handler(self.state.clone(), name.clone())).await;
+            let too_long = |_| Err(Error::internal(format!("it took over {limit:?}; raise Builder::hook_timeout")));
+            (name, handled.unwrap_or_else(too_long))
         });
         let handled: Vec<(String, Result<()>)> =
             futures_util::stream::iter(calls).buffer_unordered(HANDLERS_MAX).collect().await;
-        let sql = "DELETE FROM core_cluster_presence WHERE group_name = ?1 AND name = ?2";
-        let gone = handled.iter().filter(|(_, handled)| handled.is_ok());
-        let gone: Vec<Statement> =
-            gone.map(|(name, _)| Statement::new(sql).bind(self.group).bind(name.as_str())).collect();
-        if !gone.is_empty() {
-            self.db.batch(gone).await?;
-        }
+        let sql = "DELETE FROM core_cluster_presence WHERE group_name = ?1 AND name = ?2 AND period_ms < 0";
+        let gone: Vec<&String> = handled.iter().filter(|(_, handled)| handled.is_ok()).map(|(name, _)| name).collect();
+        self.execute_for(sql, gone.into_iter()).await?;
         let failed = handled.into_iter().find_map(|(name, handled)| Some((name, handled.err()?)));
         match failed {
             None => Ok(()),
@@ -160,6 +162,15 @@ impl Watcher<'_> {
                 Err(Error::internal(format!("the handler of the absent name {name:?} failed")).caused_by(error))
             }
         }
+    }
+
+    /// Runs a statement for each name of the group, in one write.
+    async fn execute_for(&self, sql: &str, names: impl Iterator<Item = &String>) -> Result<()> {
+        let statements: Vec<_> = names.map(|name| Statement::new(sql).bind(self.group).bind(name.as_str())).collect();
+        if !statements.is_empty() {
+            self.db.batch(statements).await?;
+        }
+        Ok(())
     }
 }
 
