@@ -4,6 +4,8 @@
 //! others wait here for the migration that creates their tables. All SQL is plain text, so that it can be part of that
 //! migration's log entry.
 
+use std::time::UNIX_EPOCH;
+
 use rusqlite::Connection;
 
 use super::schema;
@@ -44,7 +46,11 @@ impl PendingJump {
 
     /// The script that runs the jump. It never lowers the counter, which a migration may have set.
     pub fn script(&self) -> String {
-        let least = format!("max({}, {} + 1)", self.least, self.counter.internal().newest_expression());
+        let counter = self.counter.internal();
+        // A far jump also starts from the present value, which was unreadable before a migration that renames it.
+        let far = counter.far_above(0, UNIX_EPOCH);
+        let step = if self.least >= far { far } else { 1 };
+        let least = format!("max({}, {} + {step})", self.least, counter.newest_expression());
         std::iter::once(record(&self.counter, &least)).chain(run(&self.counter)).map(|sql| sql + ";\n").collect()
     }
 }

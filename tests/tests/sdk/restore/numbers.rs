@@ -139,12 +139,13 @@ async fn the_ids_of_the_outbox_rise_through_repeated_disaster_recoveries() {
 }
 
 #[tokio::test]
-async fn a_counter_that_a_migration_renames_gets_a_warning_in_a_recovered_cluster() {
+async fn a_counter_that_a_migration_renames_skips_ahead_in_a_recovered_cluster() {
     let old = Cluster::start(1, |builder| builder.schema([REVISIONS]).counter(revisions())).await;
+    execute(old.member(0), "UPDATE next_revision SET number = 3000000001").await;
     let file = backup(old.member(0)).await;
     let renamed = Counter::new("SELECT next - 1 FROM next_revision", ["UPDATE next_revision SET next = ?1"]);
     let schema = [REVISIONS, "ALTER TABLE next_revision RENAME number TO next"];
     let new = Cluster::start(1, move |builder| builder.schema(schema).counter(renamed.clone())).await;
-    let report = new.member(0).client().restore(file, true).await.unwrap();
-    assert!(report.warnings.iter().any(|it| it.contains("lacks the counter")), "{report:?}");
+    new.member(0).client().restore(file, true).await.unwrap();
+    assert_eq!(number(new.member(0), "SELECT next FROM next_revision").await, 4_000_000_000);
 }

@@ -4,8 +4,7 @@
 //! writes continue until then. Both go into the [pending jumps](pending_jumps), which keep the higher one.
 //!
 //! With a clock that is obviously wrong, feed numbers skip at least one billion instead of continuing from the time. If
-//! the file lacks the table of a feed or a counter, the number skips ahead when the table is created. A new cluster
-//! cannot read a counter that a later migration renames, and warns of that.
+//! the file lacks the table of a feed or a counter, the number skips ahead when a migration creates or renames it.
 
 use std::path::PathBuf;
 use std::time::SystemTime;
@@ -77,13 +76,6 @@ impl Numbers {
             }
             plan.counters.push(counter.reporting_to(pending_jumps::record(counter, "?1")));
             let newest = in_file.max(pending);
-            if self.clients == Clients::Inherited && self.is_upgrading && newest.is_none() && !counter.follows_time() {
-                plan.doubts.push(format!(
-                    "the backup's schema lacks the counter {}, so it continues at one billion; if a migration renames \
-                     it, raise it above the numbers that the lost cluster has issued",
-                    counter.newest_expression()
-                ));
-            }
             let least = match self.clients {
                 Clients::Inherited => counter.far_above(newest.unwrap_or(0), now),
                 Clients::New | Clients::Own if newest.is_none() && !is_in_use => continue,
