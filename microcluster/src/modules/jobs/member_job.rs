@@ -145,7 +145,11 @@ impl MemberJob {
             may_start = node.phase.wait_for(phases.clone()) => may_start.then_some(*phases.end())?,
             () = self.requested_in_pre_remove.notified() => Phase::PreRemove.max(*phases.end()),
         };
-        // The restore of an older backup makes a running member wait for its migrations again.
+        // The restore of an older backup makes a running member wait for its migrations again. Its tables can wake the
+        // job before the member has compared the versions.
+        if self.check_tables(node).await.is_err() {
+            node.upgrades.refresh().await.ok();
+        }
         if self.job.allows_stale() {
             node.upgrades.wait_until_serving_locally().await;
         } else if node.upgrades.check_serving().is_err() {
