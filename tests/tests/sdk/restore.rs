@@ -101,13 +101,15 @@ async fn older_tables_get_the_updates_since_then() {
     let loaded = async |text: &'static str| new.member(0).client().restore(Cursor::new(text), false).await;
     let rejected = loaded("CREATE TABLE hosts(zone);").await.unwrap_err();
     assert!(rejected.code() == Some(400) && rejected.to_string().contains("hosts.name"), "{rejected}");
-    let report = loaded("CREATE TABLE hosts(name); INSERT INTO hosts VALUES ('h2')").await.unwrap();
+    let rejected = loaded("CREATE TABLE hosts(name NOT NULL)").await.unwrap_err();
+    assert!(rejected.code() == Some(400) && rejected.to_string().contains("unique key hosts (name)"), "{rejected}");
+    let report = loaded("CREATE TABLE hosts(name PRIMARY KEY); INSERT INTO hosts VALUES ('h2')").await.unwrap();
     assert_eq!(report.schema_version, Some(1));
     assert_eq!(number(new.member(0), "SELECT count(*) FROM hosts WHERE zone = 'east'").await, 1);
     // The tables of the API server are made again.
-    assert!(
-        loaded("CREATE TABLE hosts(name, zone); INSERT INTO hosts VALUES ('h2', 'west')").await.unwrap().is_upgrading
-    );
+    let newest = "CREATE TABLE hosts(name PRIMARY KEY, zone NOT NULL DEFAULT 'east');
+        INSERT INTO hosts VALUES ('h2', 'west')";
+    assert!(loaded(newest).await.unwrap().is_upgrading);
     eventually("the product can use the tables", async || {
         new.member(0).state().database()?.execute("DELETE FROM hosts", ()).await.map_err(microcluster::Error::from)
     })
