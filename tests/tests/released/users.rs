@@ -16,9 +16,11 @@ use crate::released::programs::{PREVIOUS_RELEASE, released_program};
 async fn users_are_served_and_revoked_at_each_step_of_an_upgrade() {
     let (corp, folder) = (issuer::IssuerServer::start().await, tempfile::tempdir().unwrap());
     let (file, url) = (folder.path().join("issuers.yaml"), corp.issuer().url.clone());
-    let settings = json!([
-        {"name": "corp", "url": url, "audience": "cluster", "name-claim": "email", "groups": {"ops": "admins"}},
-    ]);
+    // `require` is the upgrade step that keeps admitting the group "shop".
+    let settings = json!([{
+        "name": "corp", "url": url, "audience": "cluster", "name-claim": "email", "groups": {"ops": "admins"},
+        "require": {},
+    }]);
     std::fs::write(&file, settings.to_string()).unwrap();
     corp.issuer().token_seconds = 3600;
     let mut daemons = Vec::from(["c1", "c2", "c3"].map(Daemon::new));
