@@ -2,8 +2,8 @@
 //!
 //! The leader's report decides. The other members can only add heartbeats that they could not deliver.
 //!
-//! While the handler runs, the name's row has a negative period. A heartbeat rewrites such a row, so the name stays, and
-//! its next absence is reported too.
+//! While the handler runs, the name's row has a negative period. A heartbeat rewrites such a row, so the name stays,
+//! and its next absence is reported too.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
