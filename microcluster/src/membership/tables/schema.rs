@@ -102,7 +102,7 @@ ALTER TABLE core_cluster_members ADD COLUMN sqlite_since INTEGER NOT NULL DEFAUL
 /// they finished. `error` is NULL while the job works.
 ///
 /// `core_cluster_presence` has the names that are present, with the period within which the next heartbeat must arrive.
-/// That time is negative while the handler of the absent name runs.
+/// That time is negative while the handler of the absent name runs, and can be in a row of 0.1.15 or earlier.
 const JOBS: &str = "
 CREATE TABLE core_cluster_runner (
     id INTEGER PRIMARY KEY CHECK (id = 1),
