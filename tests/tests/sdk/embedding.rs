@@ -147,12 +147,14 @@ async fn a_failed_import_rolls_the_bootstrap_back() {
     let bootstrap = async || member.app().bootstrap(member.name().clone(), member.address(), Default::default()).await;
     let fails_with = async |reason: &str| {
         let error = bootstrap().await.unwrap_err().to_string();
-        assert!(error.contains("old.db") && error.contains(reason), "{error}");
+        assert!(error.contains("old.db") && error.matches(reason).count() == 1, "{error}");
         assert_eq!(member.state().name(), None);
     };
     fails_with("does not exist").await;
     std::fs::write(&path, "a text file that is long enough for a header".repeat(9)).unwrap();
     fails_with("not a database").await;
+    std::fs::write(&path, "").unwrap();
+    fails_with("its database has no tables").await;
     std::fs::remove_file(&path).unwrap();
     let old = old_file(&path, "('h1'), ('h1')");
     fails_with("no such table: history").await;

@@ -89,9 +89,9 @@ pub(crate) struct Restores {
 pub(crate) enum RestoreError {
     #[error("another restore is running on this member; wait for it to finish")]
     Running,
-    #[error("the file cannot be restored: {}", Chain(.0))]
+    #[error("the file cannot be restored")]
     Source(#[from] SourceError),
-    #[error("the file cannot be restored: {}", Chain(.0))]
+    #[error("the file cannot be restored")]
     Application(#[from] ApplicationFileError),
     #[error("this member cannot store the restore file: {0}; repair its disk or free space on it, and try again")]
     Storage(io::Error),
@@ -516,7 +516,7 @@ fn record(backup: Option<&BackupDescription>) -> Statement {
 
 impl From<RestoreError> for Error {
     fn from(error: RestoreError) -> Error {
-        let message = error.to_string();
+        let message = Chain(&error).to_string();
         match error {
             RestoreError::Running | RestoreError::Access(_) => Error::conflict(message),
             RestoreError::Source(error) if is_disk_full(&error) => {
