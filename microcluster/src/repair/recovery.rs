@@ -32,7 +32,9 @@ use crate::membership::tables::members::{self, MemberRow};
 use crate::membership::tables::skipped_writes;
 use crate::repair::divergence_recovery;
 use crate::repair::recovery_counters::jump_ahead;
-use crate::repair::recovery_members::{MembersError, RaftMember, check, listed, membership, rewrite};
+use crate::repair::recovery_members::{
+    MembersError, RaftMember, check, listed, listed_with_joiners, membership, rewrite,
+};
 use crate::state_dir::{FileError, StateDir, read_file, reject_go_directory, remove_file};
 use crate::state_files;
 use crate::tasks::blocking;
@@ -63,7 +65,7 @@ pub struct LogPosition {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct LocalMembers {
-    /// The members, by name.
+    /// The members, by name. A machine that is joining appears as a spare.
     pub members: Vec<RaftMember>,
     /// The last log entry. Recover the cluster on the member where this is newest.
     pub log: LogPosition,
@@ -77,7 +79,7 @@ pub struct LocalMembers {
 pub struct Recovery {
     /// The member that the cluster was recovered on.
     pub name: Name,
-    /// The members after the recovery.
+    /// The members after the recovery. A machine that had not completed its join is not among them.
     pub members: Vec<RaftMember>,
     /// The backup of the old database.
     pub backup: PathBuf,
@@ -104,7 +106,7 @@ pub(crate) fn local(path: &Path) -> Result<LocalMembers, RecoverError> {
     let (outline, (rows, divergence)) =
         look(&dir, |db| Ok((members::all(db)?, divergence_recovery::warning(db, &config)?)))?;
     Ok(LocalMembers {
-        members: listed(&rows, &outline),
+        members: listed_with_joiners(rows, &outline),
         log: LogPosition::of(&outline),
         warnings: divergence.into_iter().chain(warnings(&outline, &config)).collect(),
     })
@@ -207,7 +209,7 @@ impl PreparedRecovery {
     /// # Errors
     /// [`MembersError`] says why the list is invalid.
     pub fn check(&self, members: &[RaftMember]) -> Result<(), MembersError> {
-        check(&self.present, &self.rows, members)
+        check(&self.present, &self.rows, members).map(drop)
     }
 
     /// Performs the recovery with these members. The daemon can be started afterwards.
@@ -220,7 +222,7 @@ impl PreparedRecovery {
 
     /// Like [`commit`](Self::commit), but blocks. Needs a runtime.
     pub(crate) fn commit_blocking(self, members: Vec<RaftMember>) -> Result<Recovery, RecoverError> {
-        self.check(&members)?;
+        let members = check(&self.present, &self.rows, &members)?;
         let PreparedRecovery { dir, mut config, mut draft, outline, staging, continues_incarnation, .. } = self;
         let backup = archive::back_up(&dir)?;
         let mut skipped = std::mem::take(&mut draft.skipped);

@@ -121,14 +121,29 @@ pub(crate) fn listed(rows: &[MemberRow], outline: &Outline) -> Vec<RaftMember> {
     members
 }
 
-/// Checks whether a cluster with the members `present` can continue with the members `given`. Pure.
-pub(crate) fn check(present: &[RaftMember], rows: &[MemberRow], given: &[RaftMember]) -> Result<(), MembersError> {
+/// Like [`listed`], for rows that lack the end of the log. It may complete a join, so joiners appear as spares.
+pub(crate) fn listed_with_joiners(mut rows: Vec<MemberRow>, outline: &Outline) -> Vec<RaftMember> {
+    rows.retain(|row| row.role != RowRole::Pending);
+    listed(&rows, outline)
+}
+
+/// Checks whether a cluster with the members `present` can continue with the members `given`. Returns those without
+/// the joiners, which a recovery leaves behind. Pure.
+pub(crate) fn check(
+    present: &[RaftMember],
+    rows: &[MemberRow],
+    given: &[RaftMember],
+) -> Result<Vec<RaftMember>, MembersError> {
     let mut names = BTreeSet::new();
     // Joiners are not in `present`, but their addresses are taken too.
-    let unlisted = rows.iter().filter(|row| !present.iter().any(|member| member.id == row.id));
+    let unlisted = || rows.iter().filter(|row| !present.iter().any(|member| member.id == row.id));
     let mut addresses: BTreeMap<Address, &Name> =
-        unlisted.map(|row| (row.identity.address, &row.identity.name)).collect();
-    for member in given {
+        unlisted().map(|row| (row.identity.address, &row.identity.name)).collect();
+    let is_joiner = |member: &RaftMember| {
+        unlisted().any(|row| row.role == RowRole::Pending && row.id == member.id && row.identity.name == member.name)
+    };
+    let given: Vec<RaftMember> = given.iter().filter(|member| !is_joiner(member)).cloned().collect();
+    for member in &given {
         let RaftMember { id, name, address, role } = member;
         let Some(known) = present.iter().find(|known| known.name == *name) else {
             return Err(MembersError::Added { name: name.clone() });
@@ -157,7 +172,7 @@ pub(crate) fn check(present: &[RaftMember], rows: &[MemberRow], given: &[RaftMem
     if !given.iter().any(|member| member.role == Role::Voter) {
         return Err(MembersError::NoVoter);
     }
-    Ok(())
+    Ok(given)
 }
 
 /// The new Raft membership: the voters, and all nodes.
@@ -218,12 +233,26 @@ mod tests {
     }
 
     #[test]
+    fn a_recovery_accepts_the_list_of_a_disk_at_any_stage_of_a_join() {
+        let with_joiner = |role: Option<RowRole>| [&rows()[..4], role.map(|role| row(5, role)).as_slice()].concat();
+        let stages = [None, Some(RowRole::Pending), Some(RowRole::Spare)];
+        for (first, applied) in stages.into_iter().enumerate() {
+            let given = listed_with_joiners(with_joiner(applied), &outline());
+            for &logged in &stages[first..] {
+                let rows = with_joiner(logged);
+                let present = listed(&rows, &outline());
+                assert_eq!(check(&present, &rows, &given), Ok(present), "{applied:?}, then {logged:?}");
+            }
+        }
+    }
+
+    #[test]
     fn errors_name_the_member() {
         let present = listed(&rows(), &outline());
         let rejected = |change: fn(&mut Vec<RaftMember>)| {
             let mut given = present.clone();
             given.iter_mut().skip(1).for_each(|member| member.role = Role::Spare);
-            assert_eq!(check(&present, &rows(), &given), Ok(()));
+            assert_eq!(check(&present, &rows(), &given), Ok(given.clone()));
             change(&mut given);
             check(&present, &rows(), &given).unwrap_err().to_string()
         };

@@ -4,13 +4,16 @@ use cluster_tests::{Daemon, TestCluster, Writers, microctl, microctl_with, statu
 
 use super::voters;
 
-/// Kills all members, and recovers the cluster on the first.
-async fn recover_on_first(cluster: &mut TestCluster) {
+/// Kills all members, and recovers the cluster on the first with these voters. Returns the command's warnings.
+async fn recover_on_first(cluster: &mut TestCluster, names: &[&str]) -> String {
     cluster.members.iter_mut().for_each(Daemon::kill);
     cluster.members.truncate(1);
     let survivor = &mut cluster.members[0];
-    microctl_with(survivor, &["cluster", "edit"], &voters(survivor, &["c1"]).await).await.done();
+    let result = microctl_with(survivor, &["cluster", "edit"], &voters(survivor, names).await).await;
+    let warnings = result.stderr.clone();
+    result.done();
     survivor.start_again().await;
+    warnings
 }
 
 #[tokio::test]
@@ -25,7 +28,7 @@ async fn a_joiner_abandons_its_join_after_a_recovery_and_joins_again() {
     joiner.release();
     writers.advance(5).await;
     writers.stop().await;
-    recover_on_first(&mut cluster).await;
+    recover_on_first(&mut cluster, &["c1"]).await;
 
     joiner.spawn();
     joiner.wait_uninitialised().await;
@@ -41,6 +44,27 @@ async fn a_joiner_abandons_its_join_after_a_recovery_and_joins_again() {
 }
 
 #[tokio::test]
+async fn a_recovery_leaves_out_a_listed_joiner() {
+    let mut cluster = TestCluster::of(vec![Daemon::steppable("c1")]).await;
+    let mut joiner = Daemon::start("c2").await;
+    let token = cluster.members[0].token(joiner.name()).await;
+    until_held(&[&cluster.members[0]], "learner", joiner.join(&token)).await.expect("Raft has the joiner");
+    joiner.kill();
+    let warnings = recover_on_first(&mut cluster, &["c1", "c2"]).await;
+    assert!(warnings.contains("c2 had not completed its join"), "{warnings}");
+
+    let survivor = &cluster.members[0];
+    survivor.sql("CREATE TABLE t (a)").await;
+    joiner.spawn();
+    joiner.wait_uninitialised().await;
+    microctl(survivor, &["cluster", "remove", "c2", "--force"]).await.done();
+    // The token of the first join may still exist.
+    drop(survivor.client().revoke_token(joiner.name()).await);
+    joiner.join_retrying(&survivor.token(joiner.name()).await).await;
+    status_says(survivor, "The cluster is healthy").await;
+}
+
+#[tokio::test]
 async fn a_restore_can_be_undone_after_a_recovery() {
     let mut cluster = TestCluster::start(3).await;
     let first = &cluster.members[0];
@@ -49,7 +73,7 @@ async fn a_restore_can_be_undone_after_a_recovery() {
     microctl(first, &["backup", &file]).await.done();
     first.sql("INSERT INTO t VALUES (1)").await;
     microctl(first, &["restore", &file]).await.done();
-    recover_on_first(&mut cluster).await;
+    recover_on_first(&mut cluster, &["c1"]).await;
 
     let survivor = &cluster.members[0];
     assert!(survivor.sql("SELECT a FROM t").await.is_empty());

@@ -64,7 +64,10 @@ pub async fn run(app: &App, Edit { skip_entry }: Edit) -> anyhow::Result<()> {
     .await
     .context("cannot read the member list")??;
     tell("Writing the backup and the recovery archive …");
-    let recovery = prepared.commit(members).await?;
+    let recovery = prepared.commit(members.clone()).await?;
+    for RaftMember { name, .. } in members.iter().filter(|member| !recovery.members.contains(member)) {
+        note(&format!("Warning: {name} had not completed its join, and is not a member. Join it again."));
+    }
     for write in &recovery.skipped_writes {
         note(&format!("Warning: {write}."));
     }
@@ -168,7 +171,7 @@ impl Draft {
 
 impl Drop for Draft {
     fn drop(&mut self) {
-        // A file that stays is harmless: `cluster list --local` shows the same list.
+        // A file that stays is harmless: `cluster list --local` shows the same members.
         let _ = fs::remove_file(&self.0);
     }
 }
