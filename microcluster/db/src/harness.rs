@@ -193,7 +193,7 @@ impl Cluster {
     }
 
     pub async fn new(size: u64) -> Cluster {
-        Cluster::at_level(size, Level::SAFE_DEFAULTS).await
+        Cluster::at_level(size, Level::EXACT_GUARDS).await
     }
 
     /// A cluster whose own tables have this version.
@@ -203,14 +203,14 @@ impl Cluster {
 
     /// A cluster whose members each have these budgets.
     pub async fn with_budgets(size: u64, budgets: fn() -> Budgets) -> Cluster {
-        Cluster::form(size, Level::SAFE_DEFAULTS, Net::default(), budgets).await
+        Cluster::form(size, Level::EXACT_GUARDS, Net::default(), budgets).await
     }
 
     /// A cluster on a simulated network.
     pub async fn on(size: u64, links: &Arc<Links>) -> Cluster {
         Cluster::form(
             size,
-            Level::SAFE_DEFAULTS,
+            Level::EXACT_GUARDS,
             Net { links: Some(Arc::clone(links)), ..Net::default() },
             Budgets::default,
         )
@@ -220,7 +220,7 @@ impl Cluster {
     /// A simulated network for the members that [`Cluster::add_dir`] adds.
     pub fn without_members(links: &Arc<Links>) -> Cluster {
         let net = Arc::new(Net { links: Some(Arc::clone(links)), ..Net::default() });
-        Cluster { net, dirs: BTreeMap::new(), level: Level::SAFE_DEFAULTS, budgets: Budgets::default }
+        Cluster { net, dirs: BTreeMap::new(), level: Level::EXACT_GUARDS, budgets: Budgets::default }
     }
 
     /// Sets the budgets of the members that start from now on.

@@ -260,7 +260,7 @@ async fn open(dir: &std::path::Path, raft: &tokio::runtime::Handle) -> Database 
         node_id: 1,
         is_member: false,
         connector: Arc::new(Nobody),
-        internal_schema: vec![""; crate::Level::SAFE_DEFAULTS as usize],
+        internal_schema: vec![""; crate::Level::EXACT_GUARDS as usize],
         timings: crate::Timings::default(),
         budgets: crate::Budgets::default(),
         runtime: raft.clone(),

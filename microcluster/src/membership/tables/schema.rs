@@ -32,6 +32,7 @@ pub(crate) const INTERNAL: &[&str] = &[
     DECLARED_ARITIES,
     RISING_NUMBERS,
     SAFE_DEFAULTS,
+    EXACT_GUARDS,
 ];
 
 /// `id` is the Raft node id. AUTOINCREMENT never reuses an id, because a member that lost its log must not vote again
@@ -494,6 +495,11 @@ ALTER TABLE core_cluster_tickets ADD COLUMN role TEXT;
 CREATE TABLE core_cluster_kept_marks (name TEXT PRIMARY KEY, labels, never_votes, never_leads) WITHOUT ROWID;
 ";
 
+/// [`Level::EXACT_GUARDS`](crate::db::Level::EXACT_GUARDS): the features of 0.3.0.
+const EXACT_GUARDS: &str = "
+-- Members follow the rules of 0.3.0.
+";
+
 /// The error message for a call that needs an upgrade first.
 pub(crate) const UPGRADING: &str =
     "this is available once all members have this version; `microctl cluster list` shows those that need the upgrade";
@@ -541,6 +547,7 @@ mod tests {
             (DECLARATIONS, Level::MIGRATION_RUNS),
             (RISING_NUMBERS, Level::RENEWED_KEYS),
             (SAFE_DEFAULTS, Level::SAFE_DEFAULTS),
+            (EXACT_GUARDS, Level::EXACT_GUARDS),
         ] {
             assert_eq!(version_of(update), level, "{update}");
         }

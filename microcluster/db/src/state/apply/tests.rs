@@ -47,7 +47,7 @@ fn count_commits(applier: &mut Applier) -> Arc<AtomicU64> {
 
 /// The first entry of a cluster at the present level.
 fn present_level() -> Entry {
-    let level = Level::SAFE_DEFAULTS;
+    let level = Level::EXACT_GUARDS;
     let sql = format!("CREATE TABLE core_schema AS SELECT 'internal' AS kind, {level} AS version; {KEY_PROBE_TABLE}");
     entry_of(1, Scope::Core, Body::Script(sql))
 }

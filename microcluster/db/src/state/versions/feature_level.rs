@@ -43,7 +43,7 @@ impl Level {
     /// The version floor: the level of the previous release, and the lowest at which this version serves. A cluster
     /// below it is converted first, and its routes and tasks wait for that. So the features up to the floor need a
     /// check only in code that replays old entries, reads old backups, or runs before the conversion.
-    pub const FLOOR: u64 = 24;
+    pub const FLOOR: u64 = 25;
 
     // These decide what a log entry does, so they stay for as long as old logs and buckets are replayed.
 
@@ -64,6 +64,9 @@ impl Level {
 
     /// All that 0.2.0 sends, logs or stores, and that 0.1.18 cannot handle.
     pub const SAFE_DEFAULTS: u64 = 25;
+
+    /// All that 0.3.0 sends, logs or stores, and that 0.2.0 cannot handle.
+    pub const EXACT_GUARDS: u64 = 26;
 }
 
 #[allow(missing_docs)]
