@@ -2,7 +2,7 @@
 name: microcluster
 
 x-member: &member
-  image: ${IMAGE:-localhost/microclusterd:0.2.0}
+  image: ${IMAGE:-localhost/microclusterd:0.3.0}
   restart: unless-stopped
   stop_grace_period: 30s
   environment:

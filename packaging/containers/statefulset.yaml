@@ -70,7 +70,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: microcluster}
       containers:
         - name: microclusterd
-          image: localhost/microclusterd:0.2.0
+          image: localhost/microclusterd:0.3.0
           env:
             # A subdirectory, because the root of the volume belongs to root.
             - {name: MICROCLUSTERD_STATE_DIR, value: /state/member}

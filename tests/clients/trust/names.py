@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
 """Checks the built-in CA's names and its full mode against Java and the previous release.
 
-Usage: names.py BINARIES BINARIES_OF_0.1.18
+Usage: names.py BINARIES BINARIES_OF_0.2.0
 
 An upgrade must change no certificate, also if the cluster key has been converted to another form. In the full mode, a
-trust store from keytool and a remote of 0.1.18 must accept every member. It needs java, keytool and openssl in the
+trust store from keytool and a remote of 0.2.0 must accept every member. It needs java, keytool and openssl in the
 PATH. All servers are on loopback.
 """
 
@@ -65,7 +65,7 @@ def check_full_mode(root: Path, members: list[Member], released: Path) -> None:
     invitation = members[0].microctl("users", "add", "operator", "--group", "admins")
     run(root, released / "microctl", "remote", "add", "db", invitation)
     run(root, released / "microctl", "--remote", "db", "cluster", "list")
-    print("full mode: Java and a remote of 0.1.18 accept the members")
+    print("full mode: Java and a remote of 0.2.0 accept the members")
 
 
 def certificates(member: Member) -> tuple[str, str]:

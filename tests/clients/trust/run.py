@@ -2,11 +2,11 @@
 """Checks with third-party clients that one trust file verifies all members, and that older clients keep working.
 
 Usage: run.py growth BINARIES
-       run.py upgrade BINARIES BINARIES_OF_0.1.18
-       run.py own-ca BINARIES BINARIES_OF_0.1.18
+       run.py upgrade BINARIES BINARIES_OF_0.2.0
+       run.py own-ca BINARIES BINARIES_OF_0.2.0
 
 growth   Three members grow to five, one moves, and all crash. The clients keep the files of the first day.
-upgrade  The table of clients in doc/certificates.md: on 0.1.18, after the upgrade, and with the built-in CA.
+upgrade  The table of clients in doc/certificates.md: on 0.2.0, after the upgrade, and with the built-in CA.
 own-ca   The same upgrade with an operator's certificate.
 
 It needs curl, go, kubectl, node, openssl and prometheus in the PATH, and a Python with kopf. All servers are on
@@ -77,6 +77,7 @@ def growth(stack: contextlib.ExitStack, root: Path, binaries: Path) -> None:
 def upgrade(stack: contextlib.ExitStack, root: Path, binaries: Path, released: Path) -> None:
     members = [stack.enter_context(ApiMember(root / f"c{number}", released)) for number in (1, 2, 3)]
     form_cluster(members)
+    members[0].microctl("certificates", "ca", "disable")
     first, certificate = members[0], members[0].read("cluster.crt")
     old = Clients(stack, root / "old", certificate, first.microctl("kubeconfig"))
     old.start_prometheus(metrics_token(first), [member.address for member in members], CLUSTER_NAME)
@@ -89,7 +90,7 @@ def upgrade(stack: contextlib.ExitStack, root: Path, binaries: Path, released: P
     # All work at an address in the cluster certificate. The flags are for other addresses, without and with the CA.
     table: list[tuple[str, Callable[[ApiMember], bool], bool, bool]] = [
         ("remote, this version", lambda member: remote(binaries, member), True, True),
-        ("remote, 0.1.18", lambda member: remote(released, member), True, True),
+        ("remote, 0.2.0", lambda member: remote(released, member), True, True),
         ("Go, by the cluster's name", lambda member: old.go(member.address, CLUSTER_NAME), True, True),
         ("Prometheus, by the cluster's name", lambda member: old.prometheus(member.address, time.time()), True, True),
         ("kubectl", lambda member: old.kubectl(member.api, keeps_server_name=True), True, True),
@@ -112,9 +113,9 @@ def upgrade(stack: contextlib.ExitStack, root: Path, binaries: Path, released: P
         members.append(stack.enter_context(ApiMember(root / name, binaries)))
         members[-1].microctl("waitready")
         members[-1].microctl("init", name, members[-1].address, "--token", tokens[name])
-        print(f"{name} has joined with a token from 0.1.18")
+        print(f"{name} has joined with a token from 0.2.0")
 
-    run_table("0.1.18", has_ca=False)
+    run_table("0.2.0", has_ca=False)
     roll(members, binaries)
     wait_for("the upgrade", lambda: first.microctl("cluster", "upgrade", "--check"))
     run_table("upgraded", has_ca=False)
@@ -151,7 +152,7 @@ def own_ca(stack: contextlib.ExitStack, root: Path, binaries: Path, released: Pa
             assert clients.kubectl(member.api, keeps_server_name=True) and remote(released, member)
         print(f"{stage}: curl, Python, kubectl and a remote accept all members")
 
-    verify("0.1.18")
+    verify("0.2.0")
     roll(members, binaries)
     wait_for("the upgrade", lambda: first.microctl("cluster", "upgrade", "--check"))
     check_ca_is_rejected(first, "inactive")
@@ -171,7 +172,7 @@ def verify_names(stage: str, clients: Clients, members: list[ApiMember], expecte
 
 
 def add_remote(clients: Clients, first: Member, released: Path) -> Callable[[Path, Member], bool]:
-    """Returns a check of whether a version of `microctl` accepts one member, with a remote that 0.1.18 has stored."""
+    """Returns a check of whether a version of `microctl` accepts one member, with a remote that 0.2.0 has stored."""
     invitation = first.microctl("users", "add", "operator", "--group", "admins")
     assert clients.accepts(released / "microctl", "remote", "add", "db", invitation)
     path = clients.home / ".config/microcluster/remotes/db/remote.json"

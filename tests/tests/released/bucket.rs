@@ -76,6 +76,11 @@ async fn bucket_of_0_1_18_restores_to_each_point_in_time() {
     restore_each_point_in_time("254b514").await;
 }
 
+#[tokio::test]
+async fn bucket_of_0_2_0_restores_to_each_point_in_time() {
+    restore_each_point_in_time("847edbf").await;
+}
+
 async fn restore_each_point_in_time(commit: &str) {
     let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(commit);
     let read = |file: &str| fs::read(released.join(file)).unwrap();

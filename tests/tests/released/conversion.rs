@@ -1,4 +1,4 @@
-//! Clusters from before 0.1.18, which this version converts, or leaves to their old members.
+//! Clusters from before 0.2.0, which this version converts, or leaves to their old members.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use cluster_tests::{Daemon, Finished, TestCluster, binary, eventually, microctl}
 use rusqlite::Connection;
 
 use crate::released::manifest::{Released, ran_in_own_network};
-use crate::released::programs::{VERSION_0_1_17, released_program};
+use crate::released::programs::{VERSION_0_1_18, released_program};
 
 const WRITE: [&str; 2] = ["sql", "INSERT INTO texts VALUES ('written since')"];
 const WAIT: [&str; 4] = ["cluster", "upgrade", "--wait", "50s"];
@@ -18,7 +18,7 @@ async fn a_majority_converts_the_cluster_and_the_third_member_follows() {
     if ran_in_own_network("conversion::a_majority_converts_the_cluster_and_the_third_member_follows") {
         return;
     }
-    for commit in ["ac453d1", "ea7dd92"] {
+    for commit in ["ac453d1", "254b514"] {
         let mut released = Released::unpack(commit).await;
         released.start(..2).await;
         released.run("c1", &COMPLETE);
@@ -35,7 +35,7 @@ async fn no_task_fails_on_the_tables_of_an_old_cluster() {
     if ran_in_own_network("conversion::no_task_fails_on_the_tables_of_an_old_cluster") {
         return;
     }
-    for commit in ["f2af619", "ea7dd92"] {
+    for commit in ["f2af619", "254b514"] {
         let mut released = Released::unpack(commit).await;
         released.start(..3).await;
         released.run("c1", &COMPLETE);
@@ -83,7 +83,7 @@ async fn a_member_with_a_new_address_takes_part_in_the_conversion() {
     if ran_in_own_network("conversion::a_member_with_a_new_address_takes_part_in_the_conversion") {
         return;
     }
-    for commit in ["f2af619", "ea7dd92"] {
+    for commit in ["f2af619", "254b514"] {
         let (mut released, address) = (Released::unpack(commit).await, "127.78.0.12:9443");
         released.run("c2", &["cluster", "readdress", address]);
         released.start(..2).await;
@@ -127,7 +127,10 @@ async fn old_logs_replay_to_the_same_rows() {
     if ran_in_own_network("conversion::old_logs_replay_to_the_same_rows") {
         return;
     }
-    for commit in ["38a733a", "ac453d1", "1267e06", "735678b", "f2af619", "aa50baa", "4a6f103", "36f5300", "ea7dd92"] {
+    for commit in [
+        "38a733a", "ac453d1", "1267e06", "735678b", "f2af619", "aa50baa", "4a6f103", "36f5300", "ea7dd92", "254b514",
+        "847edbf",
+    ] {
         let mut released = Released::unpack(commit).await;
         for member in &released.daemons[..3] {
             fs::remove_file(state_file(member, "state-N.db-wal")).unwrap();
@@ -140,8 +143,8 @@ async fn old_logs_replay_to_the_same_rows() {
 
 #[tokio::test]
 #[ignore = "builds a released commit once, which takes minutes: run it by hand before a release"]
-async fn members_that_meet_0_1_17_change_nothing_until_it_stops() {
-    let (old, new) = (released_program(VERSION_0_1_17, "microclusterd", "microclusterd"), binary("microclusterd"));
+async fn members_that_meet_0_1_18_change_nothing_until_it_stops() {
+    let (old, new) = (released_program(VERSION_0_1_18, "microclusterd", "microclusterd"), binary("microclusterd"));
     let mut cluster = cluster_of(&old).await;
     let versions = "SELECT schema_internal, sqlite_version, (SELECT group_concat(version) FROM core_schema)
                     FROM core_cluster_members";

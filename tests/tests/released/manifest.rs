@@ -177,6 +177,14 @@ async fn state_of_0_1_18_opens_completely() {
     }
 }
 
+/// This state has the cluster level 25.
+#[tokio::test]
+async fn state_of_0_2_0_opens_completely() {
+    if !ran_in_own_network("manifest::state_of_0_2_0_opens_completely") {
+        open_state("847edbf").await;
+    }
+}
+
 /// The state has three members, and may have one member of each of the examples `kv`, `inventory`, `minik8s` and
 /// `hypercloud`. All were killed with SIGKILL.
 async fn open_state(commit: &str) {

@@ -4,10 +4,10 @@ use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Version 0.1.18.
-pub const PREVIOUS_RELEASE: &str = "254b514";
+/// Version 0.2.0.
+pub const PREVIOUS_RELEASE: &str = "847edbf";
 /// The last version below the version floor.
-pub const VERSION_0_1_17: &str = "ea7dd92";
+pub const VERSION_0_1_18: &str = "254b514";
 
 /// The path of a released binary. It is built once, unless `MICROCLUSTER_BINARIES_<commit>` names a directory with it.
 pub fn released_program(commit: &str, package: &str, program: &str) -> PathBuf {

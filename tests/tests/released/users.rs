@@ -16,7 +16,7 @@ use crate::released::programs::{PREVIOUS_RELEASE, released_program};
 async fn users_are_served_and_revoked_at_each_step_of_an_upgrade() {
     let (corp, folder) = (issuer::IssuerServer::start().await, tempfile::tempdir().unwrap());
     let (file, url) = (folder.path().join("issuers.yaml"), corp.issuer().url.clone());
-    // `require` is the upgrade step that keeps admitting the group "shop".
+    // `require` admits the group "shop".
     let settings = json!([{
         "name": "corp", "url": url, "audience": "cluster", "name-claim": "email", "groups": {"ops": "admins"},
         "require": {},
