@@ -79,7 +79,6 @@ pub mod internal {
     };
     pub use crate::client::target::REQUIRE_TARGET;
     pub use crate::query_string::QueryString;
-    pub use crate::types::ClusterTrustUpdate;
 
     /// The headers of requests with idempotency keys.
     pub mod key_headers {

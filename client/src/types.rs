@@ -36,7 +36,7 @@ pub use backup::{
     BackupDescription, BackupGap, BackupIncident, BackupRange, BucketSettings, BucketStatus, RestoreOptions,
     RestoreReport,
 };
-pub use built_in_ca::{CaMode, CaUpdate, ClusterTrust, ClusterTrustUpdate};
+pub use built_in_ca::{CaMode, CaUpdate, ClusterTrust};
 pub use certificates::{BootstrapOptions, CertificateRenewal, ClusterAuthority, RenewedCertificate};
 pub use change::{Change, ChangeKind};
 pub use cluster::{HeartbeatInfo, JoinRequest, JoinResponse, Member, MemberLocal, MemberStatus, Role};

@@ -25,7 +25,7 @@ use microcluster_client::{
     Client, CredentialKind, Fingerprint, Invitation, Name, Secret, SignedIn, UserRecord, UserRequest,
 };
 
-use crate::db::{self, AsInternal, Consistency, Database, Level, Transaction};
+use crate::db::{self, AsInternal, Consistency, Database, Transaction};
 use crate::error::{Chain, Error};
 use crate::membership::join::token_encoding;
 use crate::membership::local::LocalMember;
@@ -128,16 +128,8 @@ impl Users {
         if RESERVED.contains(&name.as_str()) {
             return Err(Error::bad_request(format!("a user cannot be named {name}: the API reserves this name")).into());
         }
-        if renewable && (is_token || !self.has_renewals()) {
-            let rejected = if is_token {
-                Error::bad_request("a token cannot be renewable; create an invitation instead")
-            } else {
-                Error::unavailable(
-                    "certificates can be renewable once all members have this version; see `microctl cluster list`",
-                )
-                .retry_after(10)
-            };
-            return Err(rejected.into());
+        if renewable && is_token {
+            return Err(Error::bad_request("a token cannot be renewable; create an invitation instead").into());
         }
         let lifetime = expire_after.unwrap_or(if is_token { TOKEN_LIFETIME } else { CERTIFICATE_LIFETIME });
         let now = self.local.now();
@@ -199,8 +191,8 @@ impl Users {
         current: Fingerprint,
     ) -> Result<(), Error> {
         let user_name = name.clone();
-        let revoke = if self.has_renewals() { table::revoke_with_successors } else { table::revoke };
-        let write = self.system_db.internal().try_local_transaction(move |tx| revoke(tx, &user_name, fingerprint));
+        let write =
+            self.system_db.internal().try_local_transaction(move |tx| table::revoke(tx, &user_name, fingerprint));
         self.revoking(Some(Revoked::Credential(current)), write).await?;
         tracing::info!(user = %name, %fingerprint, "a credential was revoked");
         self.notify_members(Some(&name)).await;
@@ -338,10 +330,6 @@ impl Users {
         if let Err(e) = followed {
             tracing::debug!(error = %Chain(&e), "cannot read the users yet");
         }
-    }
-
-    fn has_renewals(&self) -> bool {
-        self.system_db.internal().has_version(Level::SAFE_DEFAULTS)
     }
 
     /// Whether the cluster has the tables of users.

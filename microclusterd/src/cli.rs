@@ -99,10 +99,13 @@ pub enum Command {
     ///
     /// A cluster member is ready when it has a quorum and is not waiting for an upgrade.
     Waitready(membership::lifecycle::Waitready),
-    // Two commands, `shutdown` and `reset`: applications may match on this enum, so it cannot get another variant.
-    /// Stop or reset the daemon
-    #[command(flatten)]
-    Shutdown(membership::lifecycle::End),
+    /// Stop the daemon and wait for its process to exit
+    Shutdown(membership::lifecycle::Shutdown),
+    /// Reset the daemon so that it can join or bootstrap a cluster again; also works while the daemon is stopped
+    ///
+    /// The database is kept as database.removed in the state directory. The other members are not notified: if they
+    /// still list this member, run `microctl cluster remove NAME --force` on one of them.
+    Reset(membership::lifecycle::Reset),
     /// Manage cluster members, settings, upgrades and recovery
     #[command(subcommand)]
     Cluster(membership::cluster::Command),
@@ -221,10 +224,8 @@ impl Command {
             Command::Init(_) | Command::Bench(_) => None,
             Command::Status(_) => Some("the members' reports"),
             Command::Waitready(_) => Some("the daemon to become ready"),
-            Command::Shutdown(membership::lifecycle::End::Shutdown { .. }) => {
-                Some("the daemon to finish its requests and exit")
-            }
-            Command::Shutdown(membership::lifecycle::End::Reset { .. }) => Some("the daemon to reset"),
+            Command::Shutdown(_) => Some("the daemon to finish its requests and exit"),
+            Command::Reset(_) => Some("the daemon to reset"),
             Command::Cluster(command) => command.awaited(),
             Command::Sql(arguments) => arguments.awaited(),
             Command::Tokens(_) | Command::Certificates(_) | Command::Servers(_) => Some(terminal::waiting::CLUSTER),
@@ -235,7 +236,8 @@ impl Command {
                 Command::Init(arguments) => arguments.run(&context.app()?.local_client()).await,
                 Command::Status(arguments) => arguments.run(&client).await,
                 Command::Waitready(arguments) => arguments.run(&client).await,
-                Command::Shutdown(command) => command.run(context).await,
+                Command::Shutdown(arguments) => arguments.run(context).await,
+                Command::Reset(arguments) => arguments.run(context).await,
                 Command::Cluster(command) => command.run(context).await,
                 Command::Tokens(command) => command.run(&client).await,
                 Command::Certificates(command) => command.run(&client).await,

@@ -8,8 +8,8 @@ use super::Client;
 use crate::query_string::QueryString;
 use crate::{Error, Name};
 
-/// With this header, a request fails instead of running on another member than its target, even on 0.1.18 and where the
-/// handler could read the parameter itself.
+/// With this header, a request fails instead of running on another member than its target, even where the handler
+/// could read the parameter itself.
 pub const REQUIRE_TARGET: HeaderName = HeaderName::from_static("microcluster-require-target");
 
 /// Percent-encodes a value as one segment of a path, or as the value of a query parameter.

@@ -68,16 +68,6 @@ impl ClusterTrust {
     }
 }
 
-// Only for 0.1.18: the body of `PUT /core/1.0/trust`.
-/// A request to enable or disable the built-in CA.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
-pub struct ClusterTrustUpdate {
-    /// Whether members issue themselves certificates from it.
-    pub is_ca_enabled: bool,
-}
-
 /// A change of the built-in CA's settings. Omitted fields stay as they are, and so does the CA itself.
 ///
 /// ```no_run

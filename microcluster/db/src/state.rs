@@ -68,7 +68,7 @@ pub(crate) use execution::executor::{
     Analysis, ConnectionState, Effects, Executor, Footprint, KnownTables, Queried, query as run_query, rebuild_marker,
     reserve_row,
 };
-pub(crate) use execution::replay::{NumberedWrite, Rules};
+pub(crate) use execution::replay::Rules;
 pub(crate) use execution::schema_copy::SchemaCopy;
 pub(crate) use file_lock::{Entered, Preemptible};
 pub use integrity::Findings;

@@ -106,7 +106,6 @@ impl Caller {
             Caller::Anonymous => "anonymous".to_owned(),
             Caller::Member(name) => format!("member {name}"),
             Caller::Certificate(fingerprint) => format!("certificate {fingerprint}"),
-            // Earlier versions treat this form as an unknown client, and reject it.
             Caller::User(User { name, groups, issued: Some(issued) }) => {
                 format!("issued {}", STANDARD.encode(serde_json::to_vec(&(name, groups, issued)).unwrap_or_default()))
             }

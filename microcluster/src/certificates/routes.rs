@@ -1,7 +1,6 @@
 //! Handlers that show, replace, renew and remove the certificates of the cluster, the member and its servers.
 
 use http::Method;
-use microcluster_client::internal::ClusterTrustUpdate;
 use microcluster_client::{
     CaUpdate, CertificateKind, CertificateRenewal, ClusterTrust, Empty, KeyPair, Name, RenewedCertificate, Timestamp,
 };
@@ -75,19 +74,16 @@ pub(crate) fn routes() -> Vec<Route> {
         get("/core/1.0/trust", "Show what clients must trust", trust_show)
             .all_users()
             .details("Returns the content of `trust.pem`, and the state of the built-in CA."),
-        put("/core/1.0/trust", "Enable or disable the built-in CA", trust_set)
+        patch("/core/1.0/trust", "Enable, disable or change the built-in CA", trust_update)
             .details(
                 "While it is enabled, each member presents a certificate from this CA at those of its addresses and \
-                 names that the cluster certificate lacks, or at all of them in the full mode. It keeps its mode.",
-            )
-            .fails(409, "The CA cannot be enabled, because the cluster certificate was supplied by an operator."),
-        patch("/core/1.0/trust", "Change the names and the mode of the built-in CA", trust_update)
-            .details(
-                "The CA stays the same, so clients keep their `trust.pem`. To see which clients of `cluster.crt` a \
-                 change affects, send it as a dry run first, and compare `overridden_names`.",
+                 names that the cluster certificate lacks, or at all of them in the full mode. The CA stays the same, \
+                 so clients keep their `trust.pem`. To see which clients of `cluster.crt` a change affects, \
+                 send it as a dry run first, and compare `overridden_names`.",
             )
             .fails(400, "A name is reserved or a wildcard address, or there are more than 100.")
-            .fails(409, "The CA is disabled or inactive, or a name to remove was not added."),
+            .fails(409, "The CA is disabled or inactive, or a name to remove was not added.")
+            .fails(409, "The CA cannot be enabled, because the cluster certificate was supplied by an operator."),
         core_action(Method::POST, "/core/internal/certificates", certificates_nudge).phase(Phase::Converting),
     ])
 }
@@ -175,11 +171,6 @@ async fn certificate_renew(
 
 async fn trust_show(state: State) -> Result<ApiResponse<ClusterTrust>> {
     Ok(ApiResponse(state.node()?.certificates.trust().await?))
-}
-
-/// Only for 0.1.18: its `microctl` and client enable and disable the CA with this route.
-async fn trust_set(state: State, Body(update): Body<ClusterTrustUpdate>) -> Result<ApiResponse<ClusterTrust>> {
-    trust_update(state, Body(CaUpdate::default().enabled(update.is_ca_enabled))).await
 }
 
 async fn trust_update(state: State, Body(update): Body<CaUpdate>) -> Result<ApiResponse<ClusterTrust>> {

@@ -14,7 +14,6 @@ use tokio::sync::watch;
 
 use crate::db::{AsInternal, Consistency, Database, DiskSpace, NodeId, StateSize};
 use crate::error::Chain;
-use crate::membership::tables::schema::has_table;
 use crate::supervisor::{Attempt, FirstRun, Period, Periodic, RetryPolicy, Schedule, Task};
 
 /// How often the size of the database is checked.
@@ -105,15 +104,14 @@ impl Periodic for Vacuum<'_> {
 /// After an error, the next run checks again.
 async fn needs_clearing(system_db: &Database) -> bool {
     let origin = system_db.read(Consistency::Local, has_foreign_origin).await;
-    let Ok(Some(has_foreign_origin)) = origin else { return false };
+    let Ok(has_foreign_origin) = origin else { return false };
     system_db.internal().needs_clearing(has_foreign_origin).await
 }
 
-/// Whether the data comes from an earlier version or from a restored file. `None` while the cluster can still be rolled
-/// back to a version that keeps deleted rows.
-fn has_foreign_origin(db: &rusqlite::Connection) -> rusqlite::Result<Option<bool>> {
+/// Whether the data comes from a version that kept deleted rows, or from a restored file.
+fn has_foreign_origin(db: &rusqlite::Connection) -> rusqlite::Result<bool> {
     let sql = "SELECT EXISTS (SELECT 1 FROM core_cluster_uncleared) OR EXISTS (SELECT 1 FROM core_cluster_restores)";
-    has_table(db, "core_cluster_uncleared")?.then(|| db.query_row(sql, (), |row| row.get(0))).transpose()
+    db.query_row(sql, (), |row| row.get(0))
 }
 
 fn is_worth_it(size: StateSize, is_urgent: bool) -> bool {
@@ -140,7 +138,7 @@ mod tests {
     #[test]
     fn only_upgraded_and_restored_data_has_a_foreign_origin() {
         use crate::membership::tables::schema::INTERNAL;
-        let (earlier, later) = INTERNAL.split_at(crate::db::Level::SAFE_DEFAULTS as usize - 1);
+        let (earlier, later) = INTERNAL.split_at(INTERNAL.iter().position(|sql| sql.contains("_uncleared")).unwrap());
         let origin = |scripts: &[&[&str]]| {
             let db = rusqlite::Connection::open_in_memory().unwrap();
             db.execute_batch("CREATE TABLE core_schema (kind, version)").unwrap();
@@ -150,10 +148,9 @@ mod tests {
         let member = ["INSERT INTO core_cluster_members (name, address, certificate, role, schema_internal, \
             schema_external, extensions, last_heartbeat) VALUES ('c1', '', '', 'voter', 0, 0, '', '')"];
         let restore = ["INSERT INTO core_cluster_restores (at, source) VALUES (0, '')"];
-        assert_eq!(origin(&[earlier, &member, &restore]), None);
-        assert_eq!(origin(&[earlier, &member, later]), Some(true));
-        assert_eq!(origin(&[earlier, later, &member]), Some(false));
-        assert_eq!(origin(&[earlier, later, &member, &restore]), Some(true));
+        assert!(origin(&[earlier, &member, later]));
+        assert!(!origin(&[earlier, later, &member]));
+        assert!(origin(&[earlier, later, &member, &restore]));
     }
 
     #[test]

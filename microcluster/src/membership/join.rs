@@ -91,7 +91,7 @@ impl SentDeclarations {
 pub(crate) struct Claim {
     pub member_id: NodeId,
     pub secret: Secret,
-    /// The joiner asks only for the log, to run `on_joining`. A leader of an earlier version completes the join.
+    /// The joiner asks only for the log, to run `on_joining`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub as_learner: bool,
 }

@@ -2,13 +2,13 @@
 
 use microcluster_client::{MemberUpdate, Name, RoleWish};
 
-use crate::db::{self, AsInternal, Level, Transaction};
+use crate::db::{AsInternal, Transaction};
 use crate::error::{Error, TransactionError};
 use crate::membership::local::LocalMember;
 use crate::membership::tables::departures::Roster;
 use crate::membership::tables::marks::{labels_json, role_json, store_role};
 use crate::membership::tables::members::{self, MemberRow};
-use crate::membership::tables::{schema, tokens};
+use crate::membership::tables::tokens;
 
 /// The maximum number of labels of a member.
 pub const LABELS_MAX: usize = 64;
@@ -46,9 +46,6 @@ impl LocalMember {
             let row = members::all_in(tx)?.into_iter().find(|row| row.identity.name == name);
             let token = tokens::all_in(tx)?.into_iter().find(|token| token.name == name);
             let token = token.filter(|token| row.as_ref().is_none_or(|row| row.token_id != Some(token.id)));
-            if (never_leads || token.is_some()) && db::level_in(tx)?.internal < Level::SAFE_DEFAULTS {
-                return Err(Error::unavailable(format!("cannot set this role: {}", schema::UPGRADING)).into());
-            }
             if let Some(token) = token {
                 let sql = "UPDATE core_token_records SET role = ?2 WHERE id = ?1";
                 tx.execute(sql, (token.id, role_json(wish)))?;

@@ -124,9 +124,7 @@ impl Issuers {
         issuers.join(" ")
     }
 
-    /// The names of the issuers whose every account is a user.
-    ///
-    /// Only for 0.1.18: the [summary](Issuers::summary) omits this, so that it stays comparable with that release's.
+    /// The names of the issuers whose every account is a user. The [summary](Issuers::summary) omits this.
     pub(crate) fn open_to_all(&self) -> String {
         let open = self.issuers.iter().filter(|issuer| issuer.settings.admits_all());
         let mut names: Vec<&str> = open.map(|issuer| issuer.settings.name.as_str()).collect();

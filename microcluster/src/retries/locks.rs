@@ -1,6 +1,6 @@
 //! The locks that a peer call shares with the request that makes it.
 //!
-//! Each value of the header `Microcluster-Lock-Group` after the first is `NAME=GROUP` for a lock that the caller holds.
+//! Each value of the header `Microcluster-Lock-Group` is `NAME=GROUP` for a lock that the caller holds.
 //!
 //! The call's claim succeeds on a lock that is already held only if that list has the lock's name and the holder's
 //! group.
@@ -63,9 +63,7 @@ impl HeldLocks {
     }
 
     fn header_values(&self) -> Vec<HeaderValue> {
-        let named = self.named.iter().filter_map(|(name, group)| format!("{name}={group}").try_into().ok());
-        // Only for 0.1.18: it takes the first value for the group of the newest lock, and finds the names after it.
-        self.named.last().map(|(_, group)| HeaderValue::from(*group)).into_iter().chain(named).collect()
+        self.named.iter().filter_map(|(name, group)| format!("{name}={group}").try_into().ok()).collect()
     }
 }
 
@@ -81,11 +79,10 @@ mod tests {
     fn a_peer_call_shares_only_the_locks_that_it_names() {
         let mut outer = HeldLocks::default();
         let group = outer.claim("a=1, é").group;
-        assert_eq!(outer.header_values()[0], HeaderValue::from(group), "the previous release skips the first value");
         let mut inner = called_by(&outer);
         assert!(!inner.claim("b").is_shared);
         let nested = called_by(&inner).claim("a=1, é");
         assert_eq!((nested.group, nested.is_shared), (group, true));
-        assert!(!HeldLocks::parse(outer.header_values()[..1].iter()).claim("a=1, é").is_shared);
+        assert!(!called_by(&outer).claim("b").is_shared);
     }
 }

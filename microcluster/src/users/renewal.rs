@@ -37,11 +37,8 @@ impl Users {
         if whole.is_none() {
             self.catch_up().await?;
         }
-        let mut found = Vec::new();
-        if self.has_renewals() {
-            let (name, prefix) = (name.clone(), prefix.clone());
-            found = self.system_db.read(Consistency::Local, move |db| starting_with(db, &name, &prefix)).await?;
-        }
+        let (user, start) = (name.clone(), prefix.clone());
+        let found = self.system_db.read(Consistency::Local, move |db| starting_with(db, &user, &start)).await?;
         let (named, current) = match (found.as_slice(), whole) {
             ([one], _) | ([one, ..], Some(_)) => *one,
             ([], Some(fingerprint)) => (fingerprint, fingerprint),
@@ -175,9 +172,7 @@ mod tests {
             let find = |db: &Connection| starting_with(db, &worker(), &of("first").to_string()[..12]);
             assert_eq!(db.read(Consistency::Local, find).await.unwrap(), [(of("first"), of("third"))]);
             let revoke = async |user: Name| {
-                db.internal()
-                    .try_local_transaction(move |tx| table::revoke_with_successors(tx, &user, of(revoked)))
-                    .await
+                db.internal().try_local_transaction(move |tx| table::revoke(tx, &user, of(revoked))).await
             };
             assert!(revoke("stranger".parse().unwrap()).await.is_err());
             revoke(worker()).await.unwrap();

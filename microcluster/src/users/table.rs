@@ -148,23 +148,13 @@ pub(super) fn remove(tx: &Transaction<'_>, name: &Name) -> Result<(), Error> {
     }
 }
 
-/// Deletes a credential, and the sessions that were made from it.
-pub(super) fn revoke(tx: &Transaction<'_>, name: &Name, fingerprint: Fingerprint) -> Result<(), Error> {
-    let values = (name.as_str(), fingerprint.to_string());
-    tx.execute("DELETE FROM core_cluster_credentials WHERE user = ?1 AND made_from = ?2", values.clone())?;
-    match tx.execute("DELETE FROM core_cluster_credentials WHERE user = ?1 AND fingerprint = ?2", values)? {
-        0 => Err(no_credential(name, &fingerprint)),
-        _ => Ok(()),
-    }
-}
-
-/// Like [`revoke`], but also deletes what has replaced the credential, or is about to.
-pub(super) fn revoke_with_successors(tx: &Transaction<'_>, name: &Name, named: Fingerprint) -> Result<(), Error> {
+/// Deletes a credential, the sessions that were made from it, and what has replaced it or is about to.
+pub(super) fn revoke(tx: &Transaction<'_>, name: &Name, named: Fingerprint) -> Result<(), Error> {
     let sql = "DELETE FROM core_cluster_credentials WHERE user = ?1 AND (?2 IN (fingerprint, made_from) OR origin IN ( \
                SELECT origin FROM core_cluster_credentials c WHERE user = ?1 AND (?2 IN (fingerprint, made_from) \
                OR EXISTS (SELECT 1 FROM core_cluster_replaced_credentials \
                WHERE origin = c.origin AND fingerprint = ?2))))";
-    if tx.execute(sql, (name.as_str(), named.to_string()))? == 0 { revoke(tx, name, named) } else { Ok(()) }
+    if tx.execute(sql, (name.as_str(), named.to_string()))? == 0 { Err(no_credential(name, &named)) } else { Ok(()) }
 }
 
 /// A valid credential, with the name of its user.
@@ -248,7 +238,10 @@ fn delete_predecessors(
 }
 
 pub(super) fn insert(tx: &Transaction<'_>, user: &Name, row: &CredentialRow) -> Result<(), db::Error> {
-    let values = (
+    let sql = "INSERT INTO core_cluster_credentials \
+               (user, kind, fingerprint, created_at, expires_at, access_until, made_from, origin, lifetime) \
+               VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9)";
+    let values = rusqlite::params![
         user.as_str(),
         row.kind.as_str(),
         row.fingerprint.to_string(),
@@ -256,15 +249,10 @@ pub(super) fn insert(tx: &Transaction<'_>, user: &Name, row: &CredentialRow) -> 
         row.expires_at.unix_seconds(),
         row.access_until.map(Timestamp::unix_seconds),
         row.made_from.map(|fingerprint| fingerprint.to_string()),
-    );
-    let sql = "INSERT INTO core_cluster_credentials \
-               (user, kind, fingerprint, created_at, expires_at, access_until, made_from) \
-               VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7)";
-    tx.execute(sql, values)?;
-    // A statement of its own, because the columns are missing until the upgrade from 0.1.18 has finished.
-    let Some(Renewal { origin, lifetime }) = row.renewal else { return Ok(()) };
-    let sql = "UPDATE core_cluster_credentials SET origin = ?2, lifetime = ?3 WHERE fingerprint = ?1";
-    tx.execute(sql, (row.fingerprint.to_string(), origin.to_string(), lifetime.as_secs().cast_signed())).map(drop)
+        row.renewal.as_ref().map(|renewal| renewal.origin.to_string()),
+        row.renewal.as_ref().map(|renewal| renewal.lifetime.as_secs().cast_signed()),
+    ];
+    tx.execute(sql, values).map(drop)
 }
 
 /// Deletes a user's expired credentials beyond the limit, starting with those that expired first.

@@ -61,7 +61,7 @@ pub(crate) fn schema() -> [String; 8] {
 }
 
 /// The schema version of the previous release. A cluster or a backup with an older one is served after its migration.
-pub(crate) const SERVED_SINCE: u64 = 7;
+pub(crate) const SERVED_SINCE: u64 = 8;
 
 /// The queries by which a restore finds the access that it would bring back.
 pub(crate) fn access_queries() -> [String; 3] {

@@ -487,7 +487,7 @@ mod tests {
     async fn knows_the_version_of_the_clusters_own_tables() {
         let cluster = crate::harness::Cluster::new(1).await;
         let db = cluster.db(1);
-        assert!(db.internal().has_version(Level::EXACT_GUARDS) && !db.internal().has_version(Level::EXACT_GUARDS + 1));
+        assert!(db.internal().has_version(Level::EXACT_GUARDS) && !db.internal().has_version(Level::SAFE_DEFAULTS + 1));
         let from = db.read(Consistency::Local, level).await.unwrap();
         let to = Level { internal: Level::EXACT_GUARDS + 1, ..from.clone() };
         let modules = &ModuleSchemas::new();

@@ -11,7 +11,7 @@ use super::Database;
 use super::scripts::{parts, without_end};
 use crate::entry::{Body, ClientWrite, Error, IdempotencyKey, QueryResult, Statement};
 use crate::sql::{begins_with, contains, unsupported_vacuum, unused_setting, unused_temporary};
-use crate::state::{NumberedWrite, WriteTarget};
+use crate::state::WriteTarget;
 use crate::support::internal_handle::{AsInternal, Internal};
 
 /// What the texts of a write may contain.
@@ -35,6 +35,9 @@ pub struct WriteOptions<'a> {
     /// The SQL is the daemon's own, or the caller has validated it and knows that it writes.
     pub is_checked: bool,
 }
+
+/// The largest number of a key. It is enough for the milliseconds since 1970.
+const KEY_NUMBER_MAX: u64 = (1 << 43) - 1;
 
 /// An idempotency key as a client has sent it.
 #[allow(missing_docs)]
@@ -69,15 +72,17 @@ impl Database {
 
     /// Even statements that only read go through the log, because the first attempt may have dropped what they read.
     async fn submit_keyed(&self, key: SentKey<'_>, body: Body) -> Result<Vec<QueryResult>, Error> {
-        let shared = key.number.map(|number| NumberedWrite::new(key.name, number, &body)).transpose()?;
+        if key.number.is_some_and(|number| number > KEY_NUMBER_MAX) {
+            let message = format!("the number of a write is at most {KEY_NUMBER_MAX}; count from 1");
+            return Err(Error::Refused { message });
+        }
         let name = postcard::to_vec(&(key.owner, key.name, key.number.is_some())).map_err(Error::other)?;
         let statements = postcard::to_vec(&body).map_err(Error::other)?;
         let key = IdempotencyKey {
             name: digest(&name),
             number: key.number.map(u64::cast_signed),
             statements: i64::from_be_bytes(digest(&statements)),
-            // Only admins could send keys before, and a restricted client must not get their results.
-            shared_id: shared.filter(|_| !self.internal().is_restricted()).map(NumberedWrite::id),
+            shared_id: None,
         };
         Ok(self.submit(body, Some(key)).await?.1)
     }

@@ -55,8 +55,7 @@ pub enum Failure {
     AccessChanged,
     /// The request has succeeded in its first run, and failed on this member.
     Diverged,
-    /// Replaces the stored outcome of a keyed write that a restore has undone. From
-    /// [`Level::SAFE_DEFAULTS`](crate::Level::SAFE_DEFAULTS) on.
+    /// Replaces the stored outcome of a keyed write that a restore has undone.
     Undone(Undone),
 }
 

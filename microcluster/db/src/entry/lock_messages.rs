@@ -50,18 +50,28 @@ impl Terms {
 /// A member's call to the leader about the write lock.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum LockCall {
-    /// Always rejected. Only for 0.1.18: it identifies the other calls by their positions.
-    Retired,
+    Acquire(Retired),
     /// Extends a lease.
-    Renew { lease: u64 },
+    Renew {
+        lease: u64,
+    },
     /// Logs the writes and releases the lock.
     Commit(TransactionGroup),
     /// Releases the lock without a write.
-    Release { lease: u64 },
+    Release {
+        lease: u64,
+    },
     /// Waits at most `queue` for the lock, for the transactions of these claimants. `origin` identifies the member.
-    Claim { origin: u64, waiting: Vec<Claimant>, queue: Duration },
+    Claim {
+        origin: u64,
+        waiting: Vec<Claimant>,
+        queue: Duration,
+    },
     /// Replaces the claimants of a `Claim` that is waiting.
-    Amend { origin: u64, waiting: Vec<Claimant> },
+    Amend {
+        origin: u64,
+        waiting: Vec<Claimant>,
+    },
     /// Says how long each claimant has just held the lock.
     Charge(Vec<(Claimant, Duration)>),
     /// Like `Commit`, but the member keeps its lease.

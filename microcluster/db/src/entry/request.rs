@@ -142,7 +142,7 @@ pub(crate) struct IdempotencyKey {
     pub number: Option<i64>,
     /// A digest of the statements.
     pub statements: i64,
-    /// The id that the write had while keys were shared by all users, for a retry that spans the upgrade.
+    /// Only in entries of 0.2.0 and earlier: the ID that the write had while all users shared their keys.
     pub shared_id: Option<RequestId>,
 }
 

@@ -9,7 +9,6 @@ use super::request::{NO_SPACE, Outcome, Request, RequestId};
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Submission {
     pub request: Request,
-    /// Only for 0.1.18: it identifies the next field by its position.
     pub reserved: Option<Retired>,
     /// The request is a retry, and may be in the log already.
     pub resent: bool,

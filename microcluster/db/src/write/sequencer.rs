@@ -88,7 +88,7 @@ impl Sequencer {
     /// Serves a call about the write lock. A lease expires when the caller's connection is `closed`.
     pub async fn lock(&self, call: LockCall, closed: Option<&CancellationToken>) -> Result<LockReply, SubmitError> {
         match call {
-            LockCall::Retired => Err(SubmitError::Busy),
+            LockCall::Acquire(retired) => match retired {},
             LockCall::Claim { origin, waiting, queue } => {
                 self.check_leader()?;
                 let grant = self.queue.push_member(origin, waiting, queue.min(TIMEOUT_MAX), closed.cloned())?;

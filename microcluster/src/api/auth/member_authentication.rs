@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use http::{HeaderMap, StatusCode};
-use microcluster_client::internal::key_headers;
 
 use super::user_authentication;
 use crate::api::caller::{Caller, PASSED_ON};
@@ -61,9 +60,9 @@ pub(crate) fn check_member(route: &Route, context: &RequestContext, headers: &He
 }
 
 /// Rejects a member whose database stems from another recovery than this member's, because the two may belong to
-/// different clusters by now. Clients and members of earlier versions send no such header.
+/// different clusters by now. Clients send no such header.
 pub(crate) fn check_recovery(context: &RequestContext, headers: &HeaderMap) -> Result<(), Error> {
-    let header = rare_headers::find(headers, &Peers::RECOVERY).and_then(|_| key_headers::recovery(headers));
+    let header = rare_headers::find(headers, &Peers::RECOVERY);
     let (Some(header), Ok(node)) = (header, context.state.joined_node()) else { return Ok(()) };
     let recovery = header.to_str().ok().and_then(|text| text.parse().ok());
     let recovery = recovery.ok_or_else(|| Error::bad_request(format!("the header {} is invalid", Peers::RECOVERY)))?;

@@ -190,7 +190,7 @@ impl Client<'_> {
     fn forwards_for_client(&self) -> bool {
         let is_client = |value| !matches!(Caller::from_header(value), Caller::Socket | Caller::Member(_));
         let headers = self.request.headers();
-        key_headers::recovery(headers).is_some() && headers.get(PASSED_ON).is_some_and(is_client)
+        headers.contains_key(key_headers::RECOVERY) && headers.get(PASSED_ON).is_some_and(is_client)
     }
 
     /// Finds the user of a token, a session or a cached certificate.

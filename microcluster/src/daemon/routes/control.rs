@@ -104,8 +104,7 @@ async fn daemon_shutdown(state: State) -> Result<ApiResponse<Empty>> {
     Ok(EMPTY)
 }
 
-/// The daemon responds when it has stepped down. Earlier versions would ignore options on `shutdown`, and stop
-/// regardless.
+/// The daemon responds when it has stepped down.
 async fn daemon_stop(
     state: State,
     StrictBody(request): StrictBody<ShutdownRequest>,

@@ -275,13 +275,11 @@ impl RemovalAttempt<'_> {
         let Some(row) = roster.find(join) else { return Ok(Commit::Done(None)) };
         if row.role != RowRole::Leaving {
             self.check_quorum(row, &roster).await?;
-            let (id, leader) = (row.id, membership.local.id);
+            let id = row.id;
             let marked = membership.system_db.internal().try_local_transaction(move |tx| {
                 let roster = Roster::read_in(tx)?;
                 let is_ready = |row: &&MemberRow| roster.is_reserved(row) && (was_full || !row.role.is_full());
                 let Some(row) = roster.find(join).filter(|row| row.id == id).filter(is_ready) else { return Ok(false) };
-                // A leader of an earlier version removes members without checking the reservations.
-                check_others_stay(&Roster { rows: roster.rows.clone(), ..Roster::default() }, row, leader)?;
                 members::mark_leaving(tx, id)?;
                 departures::reserve(tx, join, reservation)?;
                 if reservation.delete_data {

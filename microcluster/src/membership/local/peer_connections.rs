@@ -80,8 +80,7 @@ enum WrongServer {
 }
 
 impl Peers {
-    /// The header with the recovery that the sender's database stems from. Members of earlier versions neither send nor
-    /// read it.
+    /// The header with the recovery that the sender's database stems from.
     pub const RECOVERY: HeaderName = microcluster_client::internal::key_headers::RECOVERY;
 
     /// Connects with the certificate in `identity`, and accepts servers with the certificate of a trusted member.

@@ -23,7 +23,7 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 /// A caller that introduces itself in a header receives this member's introduction. Any other learns whether it is a
-/// member. Earlier versions always respond so, which names their recovery too.
+/// member.
 async fn side_show(state: State, context: Extension<RequestContext>, headers: HeaderMap) -> Result<Response> {
     let Some((header, certificate)) = headers.get(Introduction::HEADER).zip(context.connection.certificate) else {
         return Ok(routes::membership_show(state, context).await?.into_response());

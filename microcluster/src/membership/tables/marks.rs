@@ -4,7 +4,7 @@ use microcluster_client::{Fingerprint, Labels, RoleWish};
 use rusqlite::Row;
 
 use super::columns::{new_column, new_parsed};
-use crate::db::{self, Level, NodeId, Statement, Transaction};
+use crate::db::{self, NodeId, Statement, Transaction};
 
 /// The marks in a member's row. They stay with the member when it gets a new id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -47,20 +47,14 @@ impl Marks {
     }
 }
 
-/// Writes whether a member may vote and lead. Before the cluster has its column, `never_leads` is ignored.
+/// Writes whether a member may vote and lead.
 pub fn store_role(tx: &Transaction<'_>, id: NodeId, never_votes: bool, never_leads: bool) -> Result<(), db::Error> {
-    let id = id.cast_signed();
-    if db::level_in(tx)?.internal >= Level::SAFE_DEFAULTS {
-        tx.execute("UPDATE core_cluster_members SET never_leads = ?2 WHERE id = ?1", (id, never_leads))?;
-    }
-    tx.execute("UPDATE core_cluster_members SET never_votes = ?2 WHERE id = ?1", (id, never_votes)).map(drop)
+    let sql = "UPDATE core_cluster_members SET never_votes = ?2, never_leads = ?3 WHERE id = ?1";
+    tx.execute(sql, (id.cast_signed(), never_votes, never_leads)).map(drop)
 }
 
 /// The marks of a joiner: those that are kept for its name, overridden by the role in its token.
 pub fn of_joiner(tx: &Transaction<'_>, token: i64) -> Result<Marks, db::Error> {
-    if db::level_in(tx)?.internal < Level::SAFE_DEFAULTS {
-        return Ok(Marks::default());
-    }
     let sql = "SELECT * FROM core_token_records LEFT JOIN core_cluster_kept_marks USING (name) WHERE id = ?1";
     let (mut marks, role) = tx.query_row(sql, [token], |row| Ok((Marks::of_row(row)?, role(row)?)))?;
     if let Some(role) = role {
@@ -71,9 +65,6 @@ pub fn of_joiner(tx: &Transaction<'_>, token: i64) -> Result<Marks, db::Error> {
 
 /// Deletes the marks that were kept for the joiner with this token, because its own row has them now.
 pub fn spent(tx: &Transaction<'_>, token: i64) -> Result<(), db::Error> {
-    if db::level_in(tx)?.internal < Level::SAFE_DEFAULTS {
-        return Ok(());
-    }
     let sql = "DELETE FROM core_cluster_kept_marks WHERE name = (SELECT name FROM core_token_records WHERE id = ?1)";
     tx.execute(sql, [token]).map(drop)
 }

@@ -455,7 +455,7 @@ CREATE INDEX core_cluster_operations_by_owner_expiry ON core_cluster_operations 
 CREATE TABLE core_cluster_definitions (name TEXT PRIMARY KEY, restore INTEGER NOT NULL, spec TEXT NOT NULL);
 ";
 
-/// [`Level::SAFE_DEFAULTS`](crate::db::Level::SAFE_DEFAULTS): the features of 0.2.0.
+/// Version 25: the features of 0.2.0.
 const SAFE_DEFAULTS: &str = "
 -- Members follow the rules of 0.2.0.
 -- For a credential that its holder may renew: the admin's invitation that it descends from, and the granted seconds.
@@ -546,7 +546,7 @@ mod tests {
             (JOIN_IDS, Level::SECURE_RANDOM),
             (DECLARATIONS, Level::MIGRATION_RUNS),
             (RISING_NUMBERS, Level::RENEWED_KEYS),
-            (SAFE_DEFAULTS, Level::SAFE_DEFAULTS),
+            (SAFE_DEFAULTS, Level::MIGRATION_CODES),
             (EXACT_GUARDS, Level::EXACT_GUARDS),
         ] {
             assert_eq!(version_of(update), level, "{update}");

@@ -59,10 +59,10 @@ impl Upgrades {
         let names = self.earlier_members.lock().join(", ");
         (cluster.internal < Level::FLOOR && !names.is_empty()).then(|| {
             format!(
-                "the cluster has not completed an upgrade to microcluster 0.1.18, and an earlier version is running on \
+                "the cluster has not completed an upgrade to microcluster 0.2.0, and an earlier version is running on \
                  {names}. For an upgrade with downtime and without a rollback, stop these members and start them with \
-                 this version. For a rolling upgrade, install 0.1.18 first on all members, including this one (from \
-                 0.1.12 or earlier, 0.1.13 before that). You can also go back to the previous version on this member"
+                 this version. For a rolling upgrade, install each release up to 0.2.0 on all members first, \
+                 including this one. You can also go back to the previous version on this member"
             )
         })
     }

@@ -294,8 +294,7 @@ async fn replace_tables(
             false => Origin::Other,
         };
         let with_users = takeover == Takeover::Users;
-        let marks_sql_keys = db.internal().has_version(Level::SAFE_DEFAULTS);
-        let mut records = RecordTransfer::new(origin, with_users).with_sql_keys(marks_sql_keys);
+        let mut records = RecordTransfer::new(origin, with_users);
         let (mut pending, mut successes) = (Vec::new(), Vec::new());
         let mut topology = Ok(Topology::default());
         let (mut prepared, access) = prepare(&path, with_users, &mut |file| {

@@ -12,13 +12,13 @@ use microcluster_client::{Fingerprint, HostAddress, Name, Secret, Ticket, Ticket
 use rusqlite::{Connection, Row};
 
 use crate::certificates::tls::{Generate, KeyPair, TICKET_SERVER_NAME};
-use crate::db::{self, AsInternal, Consistency, Level, Transaction};
+use crate::db::{self, AsInternal, Consistency, Transaction};
 use crate::error::Error;
 use crate::membership::join::token_encoding;
 use crate::membership::labels_and_voting::LABELS_MAX;
 use crate::membership::tables::columns::{labels, parsed, time};
 use crate::membership::tables::marks::{self, labels_json, role_json};
-use crate::membership::tables::{registrations, schema};
+use crate::membership::tables::registrations;
 use crate::modules::fleet::Fleet;
 
 /// The lifetime of a ticket whose request states none.
@@ -72,9 +72,6 @@ impl Fleet {
             return Err(too_many("labels", count, max));
         }
         let domain = request.failure_domain.filter(|domain| *domain != 0);
-        if request.role.is_some() && !self.system_db.internal().has_version(Level::SAFE_DEFAULTS) {
-            return Err(Error::unavailable(format!("cannot give a ticket a role: {}", schema::UPGRADING)));
-        }
         // The column is a signed integer.
         let uses_max =
             i64::try_from(request.uses).map_err(|_| too_many("uses", request.uses, i64::MAX.unsigned_abs()))?;

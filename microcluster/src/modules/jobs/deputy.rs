@@ -13,7 +13,7 @@ use super::definition::Job;
 use super::progress::{RunningJobs, ask};
 use super::runner_election::{CHECK_INTERVAL, LAST_RESORT_DELAY, RunnerLease, last_resorts};
 use super::tenure::Claim;
-use crate::db::{AsInternal, Consistency, Error, Level, NodeId};
+use crate::db::{Consistency, Error, NodeId};
 use crate::tasks::join_all;
 
 /// This member as a deputy of one job runner.
@@ -43,8 +43,7 @@ impl Deputy {
 
     /// Starts and stops those of `jobs` that the runner lacks. Returns after which time to call it again.
     pub async fn check(&mut self, jobs: &[Job]) -> Result<Option<Duration>, Error> {
-        let has_claims = self.host.node.system_db.internal().has_version(Level::SAFE_DEFAULTS);
-        if !has_claims || self.lacking.as_ref().is_some_and(Vec::is_empty) {
+        if self.lacking.as_ref().is_some_and(Vec::is_empty) {
             return Ok(None);
         }
         if Instant::now() >= self.next_check {

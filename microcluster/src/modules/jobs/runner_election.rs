@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::db::{AsInternal, Consistency, Database, Error, Level, NodeId, Status};
+use crate::db::{Consistency, Database, Error, NodeId, Status};
 
 /// The table that records the job runner.
 pub(super) const TABLE: &str = "core_cluster_runner";
@@ -60,9 +60,6 @@ pub(super) fn step(part: RunnerLease, generation: Option<u64>, raft: &Status, la
 
 /// The members that never lead, in the local replica. As the leader, they act like followers here.
 pub(super) async fn last_resorts(db: &Database) -> Result<Vec<NodeId>, Error> {
-    if !db.internal().has_version(Level::SAFE_DEFAULTS) {
-        return Ok(Vec::new());
-    }
     let sql = "SELECT id FROM core_cluster_members WHERE never_leads";
     db.query(Consistency::Local, sql, (), |row| row.get::<_, i64>(0).map(i64::cast_unsigned)).await
 }

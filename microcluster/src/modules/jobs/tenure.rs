@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::db::{AsInternal, Consistency, Database, Error, Fence, Level, NodeId, Value};
+use crate::db::{Consistency, Database, Error, Fence, NodeId, Value};
 
 /// Why a member may run a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,9 +70,6 @@ impl Tenure {
 impl Claim {
     /// The latest claim of each job.
     pub async fn all(db: &Database, consistency: Consistency) -> Result<BTreeMap<String, Claim>, Error> {
-        if !db.internal().has_version(Level::SAFE_DEFAULTS) {
-            return Ok(BTreeMap::new());
-        }
         let sql = "SELECT job, member, generation, number FROM core_cluster_job_claims";
         let rows = db.query(consistency, sql, (), |row| {
             let number = |column| row.get::<_, i64>(column).map(i64::cast_unsigned);

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
-use clap::{Args, Subcommand};
+use clap::Args;
 use microcluster::Forgotten;
 use microcluster_client::{Client, Error, Name, ResetRequest, Server, ShutdownReport, ShutdownRequest};
 use tokio::net::UnixStream;
@@ -64,53 +64,41 @@ async fn tell_of_upgrade(client: &Client) -> Infallible {
     }
 }
 
-/// The commands that stop or reset a daemon.
-#[derive(Debug, Subcommand)]
-pub enum End {
-    /// Stop the daemon and wait for its process to exit
-    Shutdown {
-        /// Maximum time to wait for the daemon to exit, in seconds
-        #[arg(short, long, value_name = "SECONDS", default_value = "120", value_parser = seconds)]
-        timeout: Duration,
-        /// Do not pass this member's vote to another member; use this to shut down the whole cluster
-        #[arg(long)]
-        keep_vote: bool,
-        /// Fail, and keep the daemon running, if the cluster would have no quorum without its vote
-        #[arg(long)]
-        require_quorum: bool,
-    },
-    /// Reset the daemon so that it can join or bootstrap a cluster again; also works while the daemon is stopped
-    #[command(long_about = RESET_ABOUT)]
-    Reset {
-        /// Delete the database instead of keeping it
-        #[arg(long)]
-        delete_data: bool,
-        /// Reset the daemon even if it is a member of a working cluster
-        #[arg(short, long)]
-        force: bool,
-    },
+#[derive(Debug, Args)]
+pub struct Shutdown {
+    /// Maximum time to wait for the daemon to exit, in seconds
+    #[arg(short, long, value_name = "SECONDS", default_value = "120", value_parser = seconds)]
+    timeout: Duration,
+    /// Do not pass this member's vote to another member; use this to shut down the whole cluster
+    #[arg(long)]
+    keep_vote: bool,
+    /// Fail, and keep the daemon running, if the cluster would have no quorum without its vote
+    #[arg(long)]
+    require_quorum: bool,
 }
 
-/// The help of `microctl reset`.
-const RESET_ABOUT: &str = "\
-Reset the daemon so that it can join or bootstrap a cluster again; also works while the daemon is stopped
-
-The database is kept as database.removed in the state directory. The other members are not notified: if they still \
-list this member, run `microctl cluster remove NAME --force` on one of them.";
-
-impl End {
+impl Shutdown {
     pub async fn run(self, context: &Context) -> anyhow::Result<()> {
-        match self {
-            End::Shutdown { timeout, keep_vote, require_quorum } => {
-                let mut request = ShutdownRequest::default();
-                (request.keep_vote, request.require_quorum) = (keep_vote, require_quorum);
-                shut_down(&context.app()?.local_client(), request, timeout).await
-            }
-            End::Reset { delete_data, force } => {
-                let request = ResetRequest::default().delete_data(delete_data).force(force);
-                advise(&forgotten(&context.app()?.reset(request).await?))
-            }
-        }
+        let mut request = ShutdownRequest::default();
+        (request.keep_vote, request.require_quorum) = (self.keep_vote, self.require_quorum);
+        shut_down(&context.app()?.local_client(), request, self.timeout).await
+    }
+}
+
+#[derive(Debug, Args)]
+pub struct Reset {
+    /// Delete the database instead of keeping it
+    #[arg(long)]
+    delete_data: bool,
+    /// Reset the daemon even if it is a member of a working cluster
+    #[arg(short, long)]
+    force: bool,
+}
+
+impl Reset {
+    pub async fn run(self, context: &Context) -> anyhow::Result<()> {
+        let request = ResetRequest::default().delete_data(self.delete_data).force(self.force);
+        advise(&forgotten(&context.app()?.reset(request).await?))
     }
 }
 

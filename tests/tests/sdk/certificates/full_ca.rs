@@ -35,13 +35,13 @@ async fn the_first_certificate_of_the_trust_file_verifies_every_member() {
     remote("--remote prod certificates ca --remove-names db.example").await;
     assert!(!verifies_name(second, "db.example", &ca).await);
 
-    // A disabled CA keeps its mode, also on the route that `microctl` of 0.1.18 uses.
+    // A disabled CA keeps its mode.
     let disabled = microctl(cluster.member(0), "certificates ca disable").await;
     assert!(disabled.stderr.contains("only the CA's certificate") && !verifies(first, &ca).await, "{disabled:?}");
     assert_eq!(microctl(cluster.member(0), "certificates trust").await.done(), format!("{certificate}{ca}"));
     assert!(cluster.members().all(|member| file(member, "trust.pem") == format!("{certificate}{ca}")));
-    let (client, body) = (cluster.member(0).client(), serde_json::json!({"is_ca_enabled": true}));
-    let enabled: ClusterTrust = client.query(http::Method::PUT, "/core/1.0/trust", body).await.unwrap();
+    let (client, body) = (cluster.member(0).client(), serde_json::json!({"is_enabled": true}));
+    let enabled: ClusterTrust = client.query(http::Method::PATCH, "/core/1.0/trust", body).await.unwrap();
     assert_eq!(enabled.ca_mode, CaMode::Full);
     assert!(cluster.members().all(|member| file(member, "trust.pem") == trust));
 

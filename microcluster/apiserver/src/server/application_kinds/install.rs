@@ -43,9 +43,6 @@ pub(super) async fn install(service: &Service, state: &State, own: &Own, replace
         if let Some(stored) = stored.as_ref().filter(|_| !replaces) {
             return accept(own, stored);
         }
-        if stored.is_none() && store.awaits_granted_kinds().await? {
-            return Ok(vec!["the API server's schema migration".to_owned()]);
-        }
         let before = store.spec_before_restore(kind).await?;
         if let Some(before) = before.filter(|before| !is_current && stored_spec != Some(before)) {
             match write(service, state, own, stored.clone(), &before).await {

@@ -2,7 +2,7 @@
 //! any leader can install them again without asking the other members.
 
 use microcluster::db::Consistency;
-use microcluster_db::internal::{AsInternal as _, Level};
+use microcluster_db::internal::AsInternal as _;
 use serde_json::Value;
 
 use super::Store;
@@ -11,16 +11,6 @@ use crate::wire::api_error::{ApiError, Result};
 const LAST_RESTORE: &str = "SELECT ifnull(max(number), 0) FROM core_cluster_restores";
 
 impl Store {
-    /// Whether a restored backup still lacks the migration that lets the built-in roles keep the kinds that exist. A
-    /// CRD that is installed before it would count as one of them.
-    pub async fn awaits_granted_kinds(&self) -> Result<bool> {
-        if !self.database.internal().has_version(Level::SAFE_DEFAULTS) {
-            return Ok(false);
-        }
-        let sql = "SELECT 1 FROM sqlite_schema WHERE name = 'apiserver_granted_kinds'";
-        Ok(self.database.query_row(Consistency::Local, sql, (), |_| Ok(())).await?.is_none())
-    }
-
     /// The number of the newest restore on this member, or 0.
     pub async fn last_restore(&self) -> Result<i64> {
         Ok(self.database.query_row(Consistency::Local, LAST_RESTORE, (), |row| row.get(0)).await?.unwrap_or(0))

@@ -225,15 +225,12 @@ pub(crate) enum Reply {
     Clock(i64),
     /// The file of a restore is on stable storage.
     Stored,
-    /// Only for 0.1.18: it identifies the later replies by their positions.
     HasRoom(Retired),
     Lock(Result<LockReply, SubmitError>),
     Activity(Vec<RunningWorkUnit>),
     /// Whether the member had something to cancel.
     Cancelled(bool),
-    /// Only for 0.1.18: it identifies the later replies by their positions.
     Probe(Retired),
-    /// Only for 0.1.18: it identifies the later replies by their positions.
     Floor(Retired),
     Speed(LinkReport, Speed),
     Progress(Vec<Progress>),

@@ -59,11 +59,12 @@ impl Level {
     /// A repetition of a keyed write renews its key.
     pub const RENEWED_KEYS: u64 = 24;
 
-    /// The migration record says which of its texts have run. It stays for the records in old backups.
-    pub const MIGRATION_RUNS: u64 = 22;
+    // These stay for the records in old backups.
 
-    /// All that 0.2.0 sends, logs or stores, and that 0.1.18 cannot handle.
-    pub const SAFE_DEFAULTS: u64 = 25;
+    /// The migration record says which of its texts have run.
+    pub const MIGRATION_RUNS: u64 = 22;
+    /// The migration record has checksums of the texts without their comments.
+    pub const MIGRATION_CODES: u64 = 25;
 
     /// All that 0.3.0 sends, logs or stores, and that 0.2.0 cannot handle.
     pub const EXACT_GUARDS: u64 = 26;

@@ -35,8 +35,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from
 /// The status with which the cluster asks a joiner to wait for its turn.
 const QUEUED: u16 = 429;
 /// `answering` tells the leader that this joiner responds at its address, so that the leader can try to connect there.
-/// Only for 0.1.18: `backoff` tells such a leader that this joiner understands [`QUEUED`].
-const PATH: &str = "/core/internal/cluster?answering=1&backoff=1";
+const PATH: &str = "/core/internal/cluster?answering=1";
 
 /// The body of the request.
 #[derive(Serialize)]

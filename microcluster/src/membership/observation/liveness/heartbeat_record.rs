@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use microcluster_client::Timestamp;
 
-use crate::db::{self, AsInternal, Consistency, DiskSpace, Level, NodeId, Statement};
+use crate::db::{self, AsInternal, Consistency, DiskSpace, NodeId, Statement};
 use crate::membership::observation::liveness::Liveness;
 use crate::membership::tables::members::{self, MemberRow};
 use crate::membership::tables::settings;
@@ -52,9 +52,7 @@ impl Liveness {
         if !has_space || alive.is_empty() {
             return Ok(());
         }
-        // Earlier versions take the stored time as current.
-        let is_optional = round == Round::Periodic && self.system_db.internal().has_version(Level::SAFE_DEFAULTS);
-        if is_optional && !self.needs_entry(term, rows, responses).await? {
+        if round == Round::Periodic && !self.needs_entry(term, rows, responses).await? {
             return Ok(());
         }
         self.discount_outage(rows, alive).await?;
@@ -102,9 +100,6 @@ impl Liveness {
         };
         let now = self.local.now();
         let mut statements = vec![store(alive, now)];
-        if !self.system_db.internal().has_version(Level::SAFE_DEFAULTS) {
-            return statements;
-        }
         let responding = members::responding(rows);
         for row in rows.iter().filter(|row| responding.contains(&row.id) && !alive.contains(&row.id)) {
             let last_response = self.last_response(row.id);

@@ -12,8 +12,7 @@
 //!   members agree, because a single one may itself have been removed and joined another cluster.
 //!
 //! A response from a member of a different recovery is never trusted: that recovery may have been a
-//! mistake, and the cluster may have continued without it. Members of earlier versions do not name
-//! their recovery, so a single one proves nothing.
+//! mistake, and the cluster may have continued without it.
 //!
 //! During an outage, all members ask. Each asks only three peers per round, in rotation, because the number of
 //! connections would otherwise grow with the square of the number of members.
@@ -47,12 +46,10 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_sec
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Membership {
     pub is_member: bool,
-    /// The recovery that the responding member's database stems from; members of earlier versions leave it out.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub recovery: Option<RecoveryId>,
-    /// Whether the responding member reaches the caller at its cluster address; members of earlier versions leave it
-    /// out.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The recovery that the responding member's database stems from.
+    pub recovery: RecoveryId,
+    /// Whether the responding member reaches the caller at its cluster address, if the caller is a member.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub reaches: Option<bool>,
 }
 
@@ -168,16 +165,13 @@ async fn ask(peers: &Peers, cluster: Fingerprint, address: Address) -> PeerRespo
 /// unknown if the database is lost.
 fn finding(local: Option<RecoveryId>, by_member: Option<Membership>, by_cluster: Option<Membership>) -> Finding {
     let responses: Vec<Membership> = by_member.into_iter().chain(by_cluster).collect();
-    let is_other =
-        |response: &Membership| response.recovery.is_some_and(|other| local.is_some_and(|local| local != other));
+    let is_other = |response: &Membership| local.is_some_and(|local| local != response.recovery);
     if responses.iter().any(|response| response.is_member) {
         Finding::Member
     } else if responses.is_empty() || responses.iter().any(is_other) {
         Finding::Unknown
     } else {
-        Finding::Removed {
-            is_proven: responses.len() == 2 && responses.iter().all(|response| response.recovery.is_some()),
-        }
+        Finding::Removed { is_proven: responses.len() == 2 }
     }
 }
 
@@ -205,7 +199,9 @@ impl TrustRefresher {
             }
             None => None,
         };
-        Ok(Membership { is_member: row.is_some(), recovery: self.local.peers.recovery(), reaches })
+        // Only an empty replica knows no recovery, and this one has served a read.
+        let recovery = self.local.peers.recovery().unwrap_or_default();
+        Ok(Membership { is_member: row.is_some(), recovery, reaches })
     }
 
     /// Writes the recovery that the database stems from into a file, so that requests of this member still name it when
@@ -237,7 +233,7 @@ impl TrustRefresher {
         let trust = ServerTrust::Pinned(cluster.fingerprint());
         let Ok(client) = Client::tls(address, Some(&cluster.identity()), &trust) else { return false };
         let response = client.timeout(ASK_TIMEOUT).query::<Membership>(Method::GET, MEMBERSHIP_PATH, ()).await;
-        let recoveries = response.ok().and_then(|response| response.recovery).zip(self.local.peers.recovery());
+        let recoveries = response.ok().map(|response| response.recovery).zip(self.local.peers.recovery());
         recoveries.is_some_and(|(other, own)| other.term > own.term) && !self.system_db.status().has_quorum
     }
 
@@ -258,17 +254,16 @@ mod tests {
 
     #[test]
     fn a_response_from_another_recovery_proves_nothing() {
-        let mark = |term| Some(RecoveryId { term, ..RecoveryId::default() });
+        let mark = |term| RecoveryId { term, ..RecoveryId::default() };
         let says = |is_member, recovery| Some(Membership { is_member, recovery, reaches: None });
-        let (same, other, unresponsive) = (says(false, mark(1)), says(false, mark(2)), says(false, None));
-        for own in [mark(1), None] {
+        let (same, other) = (says(false, mark(1)), says(false, mark(2)));
+        for own in [Some(mark(1)), None] {
             assert_eq!(finding(own, same, same), PROVEN);
             assert_eq!(finding(own, same, None), CLAIMED, "without the certificate of the cluster");
-            assert_eq!(finding(own, unresponsive, unresponsive), CLAIMED, "its recovery is unknown");
             assert_eq!(finding(own, None, None), Finding::Unknown);
-            assert_eq!(finding(own, says(true, None), same), Finding::Member);
+            assert_eq!(finding(own, says(true, mark(1)), same), Finding::Member);
         }
-        assert_eq!(finding(mark(1), other, other), Finding::Unknown);
+        assert_eq!(finding(Some(mark(1)), other, other), Finding::Unknown);
     }
 
     #[test]

@@ -18,7 +18,7 @@ pub struct MigrationRecord {
     /// By module and number.
     numbers: BTreeMap<(String, u64), Texts>,
     /// For the checksum of a text, that of its code. It lacks the texts that no release has had since
-    /// [`Level::SAFE_DEFAULTS`].
+    /// [`Level::MIGRATION_CODES`].
     codes: BTreeMap<String, String>,
     /// False below [`Level::MIGRATION_RUNS`], where an edit may be in use without being recorded.
     pub(super) has_later_texts: bool,
@@ -64,7 +64,7 @@ impl MigrationRecord {
     }
 
     fn added_codes(&self, lists: &MigrationLists, level: &Level) -> Option<String> {
-        if level.internal < Level::SAFE_DEFAULTS {
+        if level.internal < Level::MIGRATION_CODES {
             return None;
         }
         let missing = lists.0.values().flatten().filter(|listed| !self.codes.contains_key(&listed.checksum));

@@ -119,7 +119,7 @@ fn only_an_edit_that_is_new_to_the_cluster_keeps_a_release_from_serving() {
         ("ab aB", "_s", None),
         ("abc _sc", "__t", None),
     ] {
-        let found = conflicts(releases, Level::SAFE_DEFAULTS, list, "");
+        let found = conflicts(releases, Level::MIGRATION_CODES, list, "");
         assert!(edited.map_or(found.is_empty(), |edited| found.contains(edited)), "{releases} to {list}: {found}");
     }
     let rejection = conflicts("ab", Level::MIGRATION_RUNS, "aB", "");

@@ -41,8 +41,8 @@ pub(super) struct RecordTransfer {
     /// The ID ranges of the file's records. `None` until they are copied.
     copied: Option<Vec<(i64, i64)>>,
     has_user_ids: bool,
-    /// The keys of the SQL route, if the cluster's level lets a restore mark them.
-    sql_keys: Option<KeyedWrites>,
+    /// The keys of the SQL route.
+    sql_keys: KeyedWrites,
 }
 
 impl RecordTransfer {
@@ -50,18 +50,21 @@ impl RecordTransfer {
         // In another running cluster, the same name and ID may have belonged to someone else.
         let keeps_users = with_users && origin != Origin::Other;
         let prefix = format!("restored_{:016x}", rand::random::<u64>());
-        RecordTransfer { origin, keeps_users, prefix, copied: None, has_user_ids: false, sql_keys: None }
-    }
-
-    pub fn with_sql_keys(self, has_level: bool) -> RecordTransfer {
-        RecordTransfer { sql_keys: has_level.then(KeyedWrites::default), ..self }
+        RecordTransfer {
+            origin,
+            keeps_users,
+            prefix,
+            copied: None,
+            has_user_ids: false,
+            sql_keys: KeyedWrites::default(),
+        }
     }
 
     /// Copies the records and the users' IDs in a file that still has the tables of its cluster.
     pub fn copy(&mut self, file: &Connection) -> rusqlite::Result<()> {
         // A new cluster has no keys to compare them with.
-        if let Some(keys) = self.sql_keys.as_mut().filter(|_| self.origin != Origin::Predecessor) {
-            keys.copy(file)?;
+        if self.origin != Origin::Predecessor {
+            self.sql_keys.copy(file)?;
         }
         if !has_table(file, "core_cluster_user_ids")? {
             return Ok(());
@@ -122,10 +125,8 @@ impl RecordTransfer {
             ranges.iter().map(|(first, last)| Statement::new(sql.as_str()).bind(*first).bind(*last)).collect()
         };
         let mut statements = for_each(&id_ranges(cluster, TABLE)?, self.marking());
-        if let Some(keys) = &self.sql_keys {
-            let absent = Undone { is_certain: self.origin == Origin::OwnPast };
-            statements.extend(keys.statements(&id_ranges(cluster, KeyedWrites::TABLE)?, absent));
-        }
+        let absent = Undone { is_certain: self.origin == Origin::OwnPast };
+        statements.extend(self.sql_keys.statements(&id_ranges(cluster, KeyedWrites::TABLE)?, absent));
         let prefix = &self.prefix;
         if let Some(copied) = &self.copied {
             // A record whose ID is taken gets another one.

@@ -5,11 +5,11 @@ use axum::body::BodyDataStream;
 use axum::extract::Request;
 use bytes::Bytes;
 use futures_util::StreamExt;
-use microcluster_client::{ControlRequest, Empty, RestoreReport};
+use microcluster_client::{ControlRequest, RestoreReport};
 use tokio::sync::oneshot;
 
 use crate::api::context::RequestContext;
-use crate::api::core_action::{CONTROL_BODY_MAX, Chapter, Route, get, post};
+use crate::api::core_action::{CONTROL_BODY_MAX, Chapter, Route, post};
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::{Flags, parse_object};
 use crate::daemon::routes::control::initialise;
@@ -18,30 +18,21 @@ use crate::modules::backup::routes::{Upload, restore_options};
 use crate::state::{InitialRestore, State};
 
 pub(crate) fn routes() -> Vec<Route> {
-    Chapter::Control.routes([
-        get("/core/control/restore", "Ask whether a bootstrap checks a backup first", daemon_restore_probe)
-            .on_socket()
-            .allowed_before_init()
-            .details(
-                "Succeeds if the daemon verifies the checksums of a backup before it runs any hook. After an \
-                 error, check the file before you send it.",
-            ),
-        post("/core/control/restore", "Bootstrap a cluster from a file", daemon_restore)
-            .on_socket()
-            .allowed_before_init()
-            .body_limit(usize::MAX)
-            .details(
-                "The body is the JSON of a bootstrap for `/core/control` on one line, followed by a backup, an SQLite \
+    Chapter::Control.routes([post("/core/control/restore", "Bootstrap a cluster from a file", daemon_restore)
+        .on_socket()
+        .allowed_before_init()
+        .body_limit(usize::MAX)
+        .details(
+            "The body is the JSON of a bootstrap for `/core/control` on one line, followed by a backup, an SQLite \
                  file or an SQL script. A corrupt backup is rejected before any hook runs. If the restore fails \
                  later, the bootstrap is rolled back.",
-            )
-            .flag("users", "Also restore a backup's users and the cluster certificate that they trust.")
-            .flag("members", "Keep a backup's settings of placement, and its members' labels and roles by their names.")
-            .query("schema_version", "The number of migrations that an SQLite file or SQL script already has.")
-            .query("accept_change", "The IDs of edited migrations that the error of a restore names, with commas.")
-            .fails(400, "The request is invalid, or the file cannot be restored.")
-            .fails(409, "The daemon is already initialised, the address is in use, or the file is too new."),
-    ])
+        )
+        .flag("users", "Also restore a backup's users and the cluster certificate that they trust.")
+        .flag("members", "Keep a backup's settings of placement, and its members' labels and roles by their names.")
+        .query("schema_version", "The number of migrations that an SQLite file or SQL script already has.")
+        .query("accept_change", "The IDs of edited migrations that the error of a restore names, with commas.")
+        .fails(400, "The request is invalid, or the file cannot be restored.")
+        .fails(409, "The daemon is already initialised, the address is in use, or the file is too new.")])
 }
 
 /// The body is the request for a bootstrap on one line, followed by the file.
@@ -69,11 +60,6 @@ async fn daemon_restore(
     let restore = InitialRestore { source: Box::new(upload), options, report };
     initialise(state, request, parse_object(&line)?, Some(restore)).await?;
     reported.await.map(ApiResponse).map_err(|_| Error::internal("the bootstrap has not restored the file"))
-}
-
-/// Only for 0.1.18: without this route, its `microctl` reads a backup twice.
-async fn daemon_restore_probe() -> ApiResponse<Empty> {
-    ApiResponse(Empty {})
 }
 
 /// Returns the first line, and the bytes that were read beyond it.
