@@ -1,20 +1,16 @@
-//! Parses JSON and YAML, and records duplicate fields.
+//! Parses JSON, and records duplicate fields.
 
-use std::{fmt, thread};
+use std::fmt;
 
-use serde::de::{Deserialize, DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
-use serde_json::{Map, Number, Value};
-use serde_saphyr::{DuplicateKeyPolicy, NonFiniteFloatPolicy};
+use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde_json::{Map, Value};
 
 use crate::wire::api_error::{ApiError, Result};
 use crate::wire::field_path::Path;
 use crate::wire::nesting_limit::{DEPTH_MAX, TOO_DEEP};
 
 /// The most fields that appear twice and are noted.
-const REPEATED_MAX: usize = 100;
-const STACK_BYTES: usize = 16 << 20;
-/// The most values that a YAML document may repeat with `*name`.
-const ALIASED_MAX: usize = 100_000;
+pub(super) const REPEATED_MAX: usize = 100;
 
 /// A value as it was sent.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -31,65 +27,6 @@ pub(crate) fn parse_json(bytes: &[u8]) -> Result<Document> {
     let document = parse(&mut deserializer).and_then(|document| deserializer.end().map(|()| document));
     let document = document.map(|document| Document { bytes: bytes.len(), ..document });
     document.map_err(|e| ApiError::bad_request(format!("cannot parse the body as JSON: {e}")))
-}
-
-/// Reads the first document of a stream.
-pub(crate) fn parse_yaml(bytes: &[u8]) -> Result<Document> {
-    // The parser takes more of the stack for each level than a thread of the runtime has.
-    thread::scope(|scope| {
-        let reader = thread::Builder::new().name("yaml".into()).stack_size(STACK_BYTES);
-        let read = reader.spawn_scoped(scope, || read_yaml(bytes));
-        let read = read.map_err(|e| ApiError::unavailable(format!("cannot start a thread to parse YAML: {e}")))?;
-        read.join().unwrap_or_else(|_| Err(ApiError::internal("the YAML parser panicked")))
-    })
-}
-
-fn read_yaml(bytes: &[u8]) -> Result<Document> {
-    let mut document = match first_document(bytes, DuplicateKeyPolicy::PassThrough) {
-        Ok(Some(document)) => Document { bytes: bytes.len(), ..document },
-        Ok(None) => return Err(ApiError::bad_request("the body is empty")),
-        Err(e) => return Err(ApiError::bad_request(format!("cannot parse the body as YAML: {e}"))),
-    };
-    // The reader names a line only when it rejects the key.
-    if let [only] = &mut document.repeated[..]
-        && let Some(place) = first_document(bytes, DuplicateKeyPolicy::Error).err().and_then(|error| error.location())
-    {
-        let key = only.trim_end_matches('"').rsplit(['.', '"']).next().unwrap_or_default();
-        *only = format!("{only}: line {}: key \"{key}\" already set in map", place.line());
-    }
-    Ok(document)
-}
-
-fn first_document(bytes: &[u8], repeated: DuplicateKeyPolicy) -> Result<Option<Document>, Box<serde_saphyr::Error>> {
-    let budget = serde_saphyr::budget! {
-        max_depth: DEPTH_MAX,
-        flow_nesting_limit: DEPTH_MAX,
-        // The size of the body bounds them.
-        max_events: usize::MAX,
-        max_nodes: usize::MAX,
-        enforce_alias_anchor_ratio: false,
-    };
-    let options = serde_saphyr::options! {
-        budget: budget,
-        duplicate_keys: repeated,
-        non_finite_float_policy: NonFiniteFloatPolicy::PassThrough,
-        strict_booleans: true,
-        leading_zero_numbers_as_strings: true,
-        allow_numeric_underscores: false,
-        lowercase_radix_prefixes_only: true,
-        alias_limits: serde_saphyr::alias_limits! { max_total_replayed_events: ALIASED_MAX },
-        with_snippet: false,
-    };
-    let mut first = None;
-    let read = serde_saphyr::with_deserializer_from_slice_with_options(bytes, options, |deserializer| {
-        first = Some(parse(deserializer)?);
-        Ok(())
-    });
-    // What comes after the first document does not matter.
-    match (first, read) {
-        (None, Err(error)) => Err(Box::new(error)),
-        (first, _) => Ok(first),
-    }
 }
 
 fn parse<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Document, D::Error> {
@@ -133,37 +70,16 @@ impl<'de> Visitor<'de> for Node<'_> {
         Ok(value.into())
     }
 
-    fn visit_i128<E>(self, value: i128) -> Result<Value, E> {
-        Ok((value as f64).into())
-    }
-
-    fn visit_u128<E>(self, value: u128) -> Result<Value, E> {
-        Ok((value as f64).into())
-    }
-
     fn visit_f64<E>(self, value: f64) -> Result<Value, E> {
-        // JSON has no infinite numbers.
-        Ok(Number::from_f64(value).map_or(Value::Null, Value::Number))
+        Ok(value.into())
     }
 
     fn visit_str<E>(self, value: &str) -> Result<Value, E> {
         Ok(value.into())
     }
 
-    fn visit_string<E>(self, value: String) -> Result<Value, E> {
-        Ok(value.into())
-    }
-
     fn visit_unit<E>(self) -> Result<Value, E> {
         Ok(Value::Null)
-    }
-
-    fn visit_none<E>(self) -> Result<Value, E> {
-        Ok(Value::Null)
-    }
-
-    fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
-        Value::deserialize(deserializer)
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
@@ -198,6 +114,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::wire::request::parse_yaml;
 
     #[test]
     fn the_last_of_two_equal_fields_counts() {
@@ -207,34 +124,11 @@ mod tests {
     }
 
     #[test]
-    fn the_first_document_of_yaml_is_read() {
-        let document = parse_yaml(b"a: 1\nb: [x, 'yes', true]\n---\na: 2\n").unwrap();
-        assert_eq!(document.value, json!({"a": 1, "b": ["x", "yes", true]}));
-    }
-
-    #[test]
     fn other_texts_are_rejected() {
         for text in ["", "{", "{} {}", "[1,]"] {
             assert!(parse_json(text.as_bytes()).is_err(), "{text}");
         }
         assert!(parse_yaml(b"a: [").is_err());
-    }
-
-    #[test]
-    fn yaml_has_the_types_of_kubernetes() {
-        let text = "{a: 0755, b: 1_000, c: 0x1f, d: on, e: ~, f: 1e3, g: 2024-01-01, h: !!str 5, i: .inf, j: 1.50}";
-        let read = json!({
-            "a": "0755", "b": "1_000", "c": 31, "d": "on", "e": null, "f": 1000.0, "g": "2024-01-01", "h": "5",
-            "i": null, "j": 1.5,
-        });
-        assert_eq!(parse_yaml(text.as_bytes()).unwrap().value, read);
-        let wide = parse_yaml(b"a: [100000000000000000000, -100000000000000000000]").unwrap();
-        assert_eq!(wide.value, json!({"a": [1e20, -1e20]}));
-        let merged = "base: &b {x: 1, y: 1}\nnew: {<<: *b, y: 2}\nsame: {k: 1, k: 2}\n";
-        let merged = parse_yaml(merged.as_bytes()).unwrap();
-        assert_eq!(merged.value["new"], json!({"x": 1, "y": 2}));
-        assert_eq!(merged.value["same"], json!({"k": 2}));
-        assert!(matches!(&merged.repeated[..], [only] if only.starts_with(r#"duplicate field "same.k""#)));
     }
 
     #[test]
@@ -266,5 +160,7 @@ mod tests {
         let doubled = |number: usize| format!("a{number}: &a{number} [*a{0}, *a{0}]\n", number - 1);
         let bomb = format!("a0: &a0 [x]\n{}", (1..60).map(doubled).collect::<String>());
         assert!(parse_yaml(bomb.as_bytes()).is_err());
+        let long_copies = format!("[&a {}{}]", "x".repeat(1 << 20), ", *a".repeat(10_000));
+        assert!(parse_yaml(long_copies.as_bytes()).is_err());
     }
 }
