@@ -186,6 +186,8 @@ async fn csv_keeps_types_and_warns_about_formulas() {
     assert!(exported.stderr.contains("\"=1+1\" as a formula; `-f spreadsheet`"), "{}", exported.stderr);
     microctl_with(daemon, &["sql", "--import", "-", "b"], &exported.done()).await.done();
     assert_eq!(daemon.sql("SELECT v, typeof(v) FROM b").await, daemon.sql("SELECT v, typeof(v) FROM a").await);
+    let mixed = microctl(daemon, &["sql", "-f", "csv", "DELETE FROM b; SELECT count(*) FROM b"]).await;
+    assert_eq!((&*mixed.stdout, &*mixed.stderr), ("0\n", "Rows affected: 10\n"));
     let safe = microctl(daemon, &["sql", "-f", "spreadsheet", "SELECT '=1+1' AS a, -1 AS b"]).await;
     assert_eq!((&*safe.stdout, &*safe.stderr), ("\u{feff}a,b\r\n'=1+1,-1\r\n", ""));
 }

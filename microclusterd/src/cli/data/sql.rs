@@ -271,28 +271,44 @@ fn warn_of_omitted_tables(start: &[u8]) {
 }
 
 fn print_results(results: &SqlResults, form: Form) -> anyhow::Result<()> {
-    render(results, form, Look::of_stdout())?.print()
+    render(results, form, Look::of_stdout())?.print()?;
+    let all = results.results.iter().flatten();
+    let writes = all.filter(|result| result.kind == SqlResultType::Exec).map(|result| result.rows_affected);
+    if form.format.is_csv()
+        && let Some(rows) = writes.reduce(u64::saturating_add)
+    {
+        note(&format!("Rows affected: {rows}"));
+    }
+    Ok(())
 }
 
-/// The results, one after the other; for programs all of them as one object.
+/// The results, one after the other; for programs all of them as one object. Consecutive statements without rows share
+/// one count, and CSV has only the rows.
 fn render(results: &SqlResults, form: Form, look: Look) -> anyhow::Result<Rendered> {
     let format = form.format;
     if matches!(format, Format::Json | Format::Yaml) {
         return format.render(look, results, |_| Listing::new([""; 0]));
     }
     let results = results.results.as_deref().unwrap_or_default();
-    let mut rendered = Rendered::default();
-    for (index, result) in results.iter().enumerate() {
-        if results.len() > 1 {
-            // Counted from 0, as the tools of the Go implementation do. A spreadsheet would evaluate the arrow.
-            let space = if index > 0 { "\n" } else { "" };
-            let arrow = if format == Format::Spreadsheet { "" } else { "=> " };
-            rendered.append(Rendered::message(&format!("{space}{arrow}Query {index}:\n\n")));
+    let (mut rendered, mut first) = (Rendered::default(), 0);
+    for group in results.chunk_by(|one, next| [one.kind, next.kind] == [SqlResultType::Exec; 2]) {
+        if group.len() < results.len() && !format.is_csv() {
+            // Counted from 0, as the tools of the Go implementation do.
+            let (space, last) = (if first > 0 { "\n" } else { "" }, first + group.len() - 1);
+            let queries = if last == first { format!("Query {first}") } else { format!("Queries {first} to {last}") };
+            rendered.append(Rendered::message(&format!("{space}=> {queries}:\n\n")));
         }
-        rendered.append(match result.kind {
-            SqlResultType::Exec => Rendered::message(&format!("Rows affected: {}\n", result.rows_affected)),
-            SqlResultType::Select => format.render(look, result, |result| export::listing(result, form))?,
-        });
+        first += group.len();
+        match group {
+            [result] if result.kind == SqlResultType::Select => {
+                rendered.append(format.render(look, result, |result| export::listing(result, form))?);
+            }
+            _ if format.is_csv() => {}
+            _ => {
+                let rows: u64 = group.iter().map(|result| result.rows_affected).sum();
+                rendered.append(Rendered::message(&format!("Rows affected: {rows}\n")));
+            }
+        }
     }
     Ok(rendered)
 }
@@ -367,6 +383,26 @@ mod tests {
             "=> Query 0:\n\nRows affected: 1\n\n=> Query 1:\n\n\
              k        n\na        9223372036854775807\nx'00ff'  NULL\n"
         );
+    }
+
+    #[test]
+    fn consecutive_writes_share_one_count() {
+        let mut results = vec![SqlResult::exec(1); 2_000];
+        assert_eq!(rendered(results.clone(), Format::Table), "Rows affected: 2000\n");
+        results.extend([select(), select()]);
+        let text = rendered(results, Format::Compact);
+        assert!(text.starts_with("=> Queries 0 to 1999:\n\nRows affected: 2000\n\n=> Query 2000:\n"), "{text}");
+        assert!(text.contains("=> Query 2001:"), "{text}");
+    }
+
+    #[test]
+    fn csv_has_only_the_rows() {
+        let results = vec![SqlResult::exec(1), select(), SqlResult::exec(2), select()];
+        let rows = "a,9223372036854775807\nx'00ff',\n";
+        assert_eq!(rendered(results.clone(), Format::Csv), rows.repeat(2));
+        let sheet = format!("k,n\n{rows}").replace('\n', "\r\n");
+        assert_eq!(rendered(results, Format::Spreadsheet), format!("\u{feff}{sheet}{sheet}"));
+        assert_eq!(rendered(vec![SqlResult::exec(1)], Format::Csv), "");
     }
 
     #[test]

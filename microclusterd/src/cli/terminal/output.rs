@@ -166,7 +166,9 @@ impl Rendered {
     }
 
     pub fn append(&mut self, other: Rendered) {
-        self.text.push_str(&other.text);
+        // A spreadsheet has one byte-order mark.
+        let has_mark = self.text.starts_with('\u{feff}');
+        self.text.push_str(other.text.strip_prefix('\u{feff}').filter(|_| has_mark).unwrap_or(&other.text));
         self.formula = self.formula.take().or(other.formula);
     }
 

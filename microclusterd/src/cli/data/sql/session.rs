@@ -8,7 +8,7 @@ use microcluster::axum::http::Method;
 use microcluster::db::TransactionControl;
 use microcluster_client::sql::statements;
 use microcluster_client::sql::tokens::begins_with;
-use microcluster_client::{Client, Error, SqlResults};
+use microcluster_client::{Client, Error, SqlResult, SqlResultType, SqlResults};
 use microcluster_db::internal::Pragma;
 use serde::Deserialize;
 use serde_json::json;
@@ -82,10 +82,23 @@ impl Session {
         // If the input stops before this statement has run, the user would still expect its transaction.
         let unended = all.iter().rposition(|statement| begins(statement.text) || ends(statement.text));
         let unended = unended.filter(|index| begins(all[*index].text));
+        // Consecutive statements without rows share one count.
+        let mut writes = Vec::new();
+        let print_count = |writes: &mut Vec<SqlResult>| {
+            if writes.is_empty() { Ok(()) } else { print_results(&SqlResults::from(std::mem::take(writes)), form) }
+        };
         for (index, statement) in all.iter().enumerate() {
             let is_expected = unended.is_some_and(|unended| index <= unended);
-            match self.execute(statement.text, is_expected).await {
-                Ok(_) if is_control(statement.text) => {}
+            let outcome = match self.execute(statement.text, is_expected).await {
+                Ok(_) if is_control(statement.text) => continue,
+                Ok(results) if results.results.iter().flatten().all(|result| result.kind == SqlResultType::Exec) => {
+                    writes.extend(results);
+                    continue;
+                }
+                outcome => outcome,
+            };
+            print_count(&mut writes)?;
+            match outcome {
                 Ok(results) => print_results(&results, form)?,
                 Err(error) if all.len() == 1 => return Err(error),
                 Err(error) => {
@@ -93,7 +106,7 @@ impl Session {
                 }
             }
         }
-        Ok(())
+        print_count(&mut writes)
     }
 
     /// Runs statements that neither begin nor end a transaction.
