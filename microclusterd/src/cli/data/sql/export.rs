@@ -60,7 +60,7 @@ pub(super) fn is_ambiguous(text: &str, has_header: bool) -> bool {
             && (text.contains([';', '|'])
                 || text.contains(char::is_control)
                 || text.trim() != text
-                || Number::parse(text).is_some_and(|number| number.is_plain))
+                || Number::parse(text).is_some_and(|number| number.is_plain || number.is_quantity()))
 }
 
 /// Whether a string has only whitespace, or the Ctrl-Z that ends DOS files.

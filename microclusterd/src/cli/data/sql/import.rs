@@ -9,9 +9,11 @@
 
 mod columns;
 mod dates;
+mod readings;
 mod records;
 mod rows;
 mod scan;
+mod title;
 mod type_inference;
 mod values;
 
@@ -44,6 +46,12 @@ pub(super) struct Csv {
     /// With `--import`: the field separator, or `tab` [default: detected from the first line]
     #[arg(long, value_name = "CHARACTER", value_parser = separator)]
     separator: Option<u8>,
+    /// With `--import`: `csv` if quotes enclose fields, or `literal` if they are text, as in many tab-separated files
+    #[arg(long, value_enum, value_name = "MEANING", hide_possible_values = true)]
+    quotes: Option<Quotes>,
+    /// With `--import`: skip this many lines at the start, such as a title
+    #[arg(long, value_name = "COUNT")]
+    skip_lines: Option<usize>,
     /// With `--import`: treat the first line as data instead of column names
     #[arg(long)]
     no_header: bool,
@@ -57,12 +65,27 @@ pub(super) struct Csv {
     /// them]
     #[arg(long, value_enum, value_name = "ACTION", hide_possible_values = true)]
     empty_rows: Option<EmptyRows>,
+    /// With `--import`: read ambiguous values as numbers with a decimal point, such as 1,234.50
+    #[arg(long, conflicts_with = "decimal_comma")]
+    decimal_point: bool,
     /// With `--import`: read numbers with a decimal comma, such as 1.234,50
     #[arg(long)]
     decimal_comma: bool,
     /// With `--import`: accept values that are ambiguous or do not fit their column, and store them as SQLite does
     #[arg(long)]
     as_is: bool,
+}
+
+impl Csv {
+    fn has_decimal_separator(&self) -> bool {
+        self.decimal_point || self.decimal_comma
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Quotes {
+    Csv,
+    Literal,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

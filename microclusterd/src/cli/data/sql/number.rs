@@ -2,16 +2,23 @@
 
 use std::fmt;
 
+/// What separates thousands with either decimal separator.
+pub(super) const GROUP_SPACES: [char; 5] = [' ', '\u{a0}', '\u{202f}', '\'', '\u{2019}'];
+
 /// A number and how it was written.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Number {
     pub value: Numeric,
     /// Whether `value` has all the digits that were written.
     pub is_exact: bool,
+    /// Whether it is not exact, but only because a program has rounded the 16th or 17th digit of a real differently.
+    pub is_close: bool,
     /// `false` for a spelling that is more likely a code than a quantity: `007`, `+4930123`, `1.` or `12E3`.
     pub is_plain: bool,
     /// The number of digits after the decimal point, unless there is an exponent.
     pub decimals: Option<usize>,
+    /// As in `007`.
+    pub has_leading_zero: bool,
     /// As in `1.10`, but not `1.0`.
     pub has_trailing_zero: bool,
 }
@@ -36,15 +43,19 @@ impl Number {
         let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
         let integer = text.parse::<i64>().ok();
         let is_long_integer = integer.is_none() && unsigned.bytes().all(|byte| byte.is_ascii_digit());
+        let is_exact = integer.is_some() || is_infinite || !is_long_integer && has_digits(real, mantissa);
+        let has_leading_zero = whole.len() > 1 && whole.starts_with('0');
         let is_code = text.starts_with('+')
             || text == "-0"
-            || whole.len() > 1 && whole.starts_with('0')
+            || has_leading_zero
             || mantissa.ends_with('.')
             || exponent.is_some_and(|exponent| fraction.is_empty() && !exponent.starts_with(['+', '-']))
                 && text != shortest(real);
         Some(Number {
             value: integer.map_or(Numeric::Real(real), Numeric::Integer),
-            is_exact: integer.is_some() || is_infinite || !is_long_integer && has_digits(real, mantissa),
+            is_exact,
+            is_close: !is_exact && real.is_normal() && real.fract() != 0.0 && significant(mantissa).len() <= 17,
+            has_leading_zero,
             is_plain: !is_code,
             decimals: (exponent.is_none() && !is_infinite).then_some(fraction.len()),
             has_trailing_zero: exponent.is_none() && fraction.len() > 1 && fraction.ends_with('0'),
@@ -63,12 +74,20 @@ impl Number {
 
     fn parse_grouped(text: &str, thousands: char, decimal: char) -> Option<Number> {
         let text = text.trim_ascii();
+        if !text.starts_with(|c: char| c.is_ascii_digit() || c == decimal || "+-Ii".contains(c)) {
+            return None;
+        }
         let (whole, fraction) = text.split_once(decimal).map_or((text, None), |(whole, rest)| (whole, Some(rest)));
-        let groups: Vec<&str> = whole.split([thousands, ' ', '\u{a0}', '\u{202f}', '\'', '\u{2019}']).collect();
+        let groups: Vec<&str> = whole.split(|c| c == thousands || GROUP_SPACES.contains(&c)).collect();
         if groups.len() > 1 && !are_thousands(groups[0], &groups[1..]) {
             return None;
         }
         Number::parse(&(groups.concat() + &fraction.map(|fraction| format!(".{fraction}")).unwrap_or_default()))
+    }
+
+    /// Whether it has decimals or is negative, which a code such as `+4930123` or `12E3` never is.
+    pub fn is_quantity(&self) -> bool {
+        !self.has_leading_zero && (self.decimals.is_some_and(|count| count > 0) || self.value.as_real() < 0.0)
     }
 
     /// Whether a REAL column keeps all digits. Integers above 2⁵³ may lose some.
@@ -132,16 +151,17 @@ fn shortest(real: f64) -> String {
 
 /// Whether the digits of `mantissa` can be recovered from `real`: as its shortest form, or rounded to their number.
 fn has_digits(real: f64, mantissa: &str) -> bool {
-    let significant = |text: &str| {
-        let digits: String =
-            text.chars().take_while(|c| !matches!(c, 'e' | 'E')).filter(char::is_ascii_digit).collect();
-        digits.trim_matches('0').to_owned()
-    };
     let written = significant(mantissa);
     // No double has more than 767 significant digits.
     let precision = written.len().clamp(1, 767) - 1;
     real.is_finite()
         && (written == significant(&shortest(real)) || written == significant(&format!("{real:.precision$e}")))
+}
+
+/// The digits before the exponent, without leading and trailing zeros.
+fn significant(text: &str) -> String {
+    let digits: String = text.chars().take_while(|c| !matches!(c, 'e' | 'E')).filter(char::is_ascii_digit).collect();
+    digits.trim_matches('0').to_owned()
 }
 
 #[cfg(test)]

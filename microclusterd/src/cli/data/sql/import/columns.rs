@@ -18,6 +18,7 @@ pub(super) const COLUMNS: &str = r#"
     FROM pragma_table_xinfo(?1) WHERE hidden != 1 ORDER BY cid"#;
 /// The name that pandas gives its index in SQL.
 const INDEX: &str = "index";
+const OR_SKIP: &str = "or pass --skip-lines if this line is a title";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct TargetColumn {
@@ -48,7 +49,7 @@ impl TargetColumn {
         }
     }
 
-    fn new(name: &str, declared_type: &str) -> TargetColumn {
+    pub fn new(name: &str, declared_type: &str) -> TargetColumn {
         let (name, kind) = (name.to_owned(), ColumnPurpose::of(declared_type, false));
         TargetColumn {
             name,
@@ -70,7 +71,7 @@ pub(super) struct TargetTable<'a> {
 }
 
 impl TargetTable<'_> {
-    /// The column for each field of the header; `None` for a field that is skipped.
+    /// The column for each field of the header; `None` for a field that is skipped. A new one has no type yet.
     pub fn map_header(
         &self,
         header: &InputRecord,
@@ -87,28 +88,28 @@ impl TargetTable<'_> {
                 _ if name.is_empty() && profile.is_empty() => None,
                 _ if name.is_empty() && position == 0 => self.index_column(profile, line, notes)?,
                 _ if name.is_empty() => {
-                    bail!("line {line}: field {} has values but no column name; add one", position + 1)
+                    bail!("line {line}: field {} has values but no column name; add one, {OR_SKIP}", position + 1)
                 }
                 (None, Some(existing)) => {
                     let names: Vec<&str> = existing.iter().map(|column| column.name.as_str()).collect();
                     bail!(
                         "line {line}: the table {} has no column {name:?}, only {}; if this line is data, add \
-                         --no-header, and if it is a title, remove it",
+                         --no-header, and if it is a title, --skip-lines",
                         self.name,
                         names.join(", ")
                     );
                 }
                 (None, None) if !has_index && is_data(cell, profile) => bail!(
-                    "line {line}: {name:?} looks like data; quote it if it is a column name, remove the line if it \
-                     is a title, or create the table {} and add --no-header",
+                    "line {line}: {name:?} looks like data; quote it if it is a column name, pass --skip-lines if \
+                     it is a title, or create the table {} and add --no-header",
                     self.name
                 ),
-                (None, None) => Some(TargetColumn::new(name, profile.declared_type())),
+                (None, None) => Some(TargetColumn::new(name, "")),
             };
             if let Some(column) = &column
                 && columns.iter().flatten().any(|other| other.name.eq_ignore_ascii_case(&column.name))
             {
-                bail!("line {line}: there are two columns named {:?}; rename one of them", column.name);
+                bail!("line {line}: there are two columns named {:?}; rename one, {OR_SKIP}", column.name);
             }
             columns.push(column);
         }
@@ -132,15 +133,11 @@ impl TargetTable<'_> {
         line: usize,
         notes: &mut Vec<String>,
     ) -> anyhow::Result<Option<TargetColumn>> {
-        let column = if self.columns.is_some() {
-            self.find(INDEX)
-        } else {
-            Some(TargetColumn::new(INDEX, profile.declared_type()))
-        };
+        let column = if self.columns.is_some() { self.find(INDEX) } else { Some(TargetColumn::new(INDEX, "")) };
         notes.push(match column {
             Some(_) => format!("Importing the unnamed first field into the column {INDEX}"),
             None if profile.has_only_digits() => "Skipping the row numbers in the unnamed first field".to_owned(),
-            None => bail!("line {line}: field 1 has values but no column name; add one"),
+            None => bail!("line {line}: field 1 has values but no column name; add one, {OR_SKIP}"),
         });
         Ok(column)
     }

@@ -3,7 +3,7 @@
 //! A number stays unchanged if it is a likely Unix time or Julian day, and with a note if it looks like a spreadsheet's
 //! serial date.
 
-use chrono::{Datelike, NaiveDate, NaiveTime};
+use chrono::{Datelike, NaiveDate, NaiveDateTime, NaiveTime};
 
 const SEPARATORS: [char; 3] = ['/', '.', '-'];
 /// `%B` also accepts the abbreviation of a month.
@@ -17,6 +17,8 @@ pub(super) struct DateColumn {
     pub has_time: bool,
     /// For each of the `SEPARATORS`, the order that a field of the column has proved.
     orders: [Option<Order>; 3],
+    /// Whether a field is a Unix time that cannot be read as the digits of a date.
+    has_unix_time: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,8 +46,9 @@ impl DateColumn {
         DateColumn { has_time, ..DateColumn::default() }
     }
 
-    /// Records the order of day and month, if this field is a date in only one of them.
+    /// Records what a field proves: that the column has Unix times, or the order of day and month.
     pub fn learn(&mut self, text: &str) {
+        self.has_unix_time |= text.trim().parse::<f64>().is_ok_and(is_unix_time) && !is_compact(text);
         let Some(index) = separator_index(text).filter(|index| self.orders[*index].is_none()) else { return };
         self.orders[index] = match both_orders(text.trim(), SEPARATORS[index]) {
             (Some(_), None) => Some(Order::DayFirst),
@@ -77,6 +80,14 @@ impl DateColumn {
         })
     }
 
+    /// Whether a number is 0, a Julian day from 1800 to 2199, or a Unix time. Others, such as `20260314`,
+    /// `20260314100000` or `14.03`, are more likely dates that SQLite cannot read.
+    pub fn is_instant(&self, text: &str, number: f64) -> bool {
+        // Twelve digits are also the milliseconds of a time in 1976.
+        let is_date = is_compact(text) && !(self.has_unix_time && number < 1e12);
+        number == 0.0 || is_unix_time(number) && !is_date || (2_378_496.5..2_524_593.5).contains(&number)
+    }
+
     fn parse_date<'a>(&self, text: &'a str) -> Result<Parsed<'a>, DateError> {
         let named = || WITH_MONTH_NAME.iter().find_map(|format| with_full_year(text, format)).ok_or(DateError::Invalid);
         let Some(index) = separator_index(text) else { return named() };
@@ -100,10 +111,18 @@ pub(super) fn is_serial(number: f64) -> bool {
     (10_000.0..100_000.0).contains(&number)
 }
 
-/// Whether a number is 0, a Julian day from 1800 to 2199, or a Unix time that is over three years from 1970. Others,
-/// such as `20260314` or `14.03`, are more likely dates that SQLite cannot read.
-pub(super) fn is_instant(number: f64) -> bool {
-    number == 0.0 || number.abs() >= 1e8 || (2_378_496.5..2_524_593.5).contains(&number)
+/// Whether a number is over three years from 1970, in seconds.
+fn is_unix_time(number: f64) -> bool {
+    number.abs() >= 1e8
+}
+
+/// Whether digits are a date and a time without separators, to the minute, the second or the millisecond.
+fn is_compact(text: &str) -> bool {
+    let text = text.trim();
+    let is_date = |minute: &str| NaiveDateTime::parse_from_str(minute, "%Y%m%d%H%M").is_ok();
+    matches!(text.split('.').next().map(str::len), Some(12 | 14 | 17))
+        && (text.starts_with("19") || text.starts_with("20"))
+        && text.get(..12).is_some_and(is_date)
 }
 
 /// Which of the `SEPARATORS` follows the first number.

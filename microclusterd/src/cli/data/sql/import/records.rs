@@ -1,11 +1,12 @@
 //! Parses CSV records. The `csv` crate does not report which fields were quoted, and accepts an unclosed quote.
 
 use std::fs::File;
-use std::io::{self, BufRead, Read, Seek};
+use std::io::{BufRead, Read, Seek};
 
 use anyhow::bail;
 use microcluster_client::text::Decoder;
 
+use super::{Csv, Quotes};
 use crate::cli::data::sql::export::is_blank;
 use crate::cli::data::sql::script_chunks::REQUEST_BYTES_MAX;
 
@@ -18,62 +19,51 @@ const START_BYTES: u64 = 64 << 10;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Dialect {
     pub separator: u8,
+    /// Quotes enclose fields.
+    pub has_quotes: bool,
     /// Spaces after a separator are not part of the next field.
     pub is_padded: bool,
-    /// Where the text starts, after a line such as `sep=;` for Excel.
-    text_start: Position,
-    /// Where the records start, after a title.
-    records_start: Position,
+    /// The lines before the text, such as `sep=;` for Excel, and those before the records, with a title.
+    preamble_lines: usize,
+    skipped_lines: usize,
     /// The first line ends with LF alone.
     pub has_line_feeds: bool,
-}
-
-#[derive(Debug, Clone, Copy)]
-struct Position {
-    /// In the decoded text.
-    offset: usize,
-    line: usize,
-}
-
-impl Position {
-    fn next_line(self, text: &[u8]) -> Position {
-        let rest = &text[self.offset..];
-        let end = rest.iter().position(|byte| b"\r\n".contains(byte));
-        let length = end.map_or(rest.len(), |end| end + if rest[end..].starts_with(b"\r\n") { 2 } else { 1 });
-        Position { offset: self.offset + length, line: self.line + 1 }
-    }
 }
 
 impl Dialect {
     /// Detects the dialect from the first line after the title that is not blank. `widths` are the expected field
     /// counts, if any.
-    pub fn detect(file: &File, separator: Option<u8>, widths: &[usize], title_lines: usize) -> anyhow::Result<Dialect> {
-        let mut start = Vec::new();
-        from_start(file)?.take(START_BYTES).read_to_end(&mut start)?;
-        let declared = match start.as_slice() {
-            [b's' | b'S', b'e' | b'E', b'p' | b'P', b'=', byte, b'\r' | b'\n', ..] if is_separator(*byte) => {
-                Some(*byte)
-            }
+    pub fn detect(file: &File, options: &Csv, widths: &[usize], title_lines: usize) -> anyhow::Result<Dialect> {
+        let start = |skipped: usize, bytes: u64| {
+            let mut start = Vec::new();
+            after_lines(file, skipped)?.take(bytes).read_to_end(&mut start)?;
+            anyhow::Ok(start)
+        };
+        let declared = match start(0, 6)?[..] {
+            [b's' | b'S', b'e' | b'E', b'p' | b'P', b'=', byte, b'\r' | b'\n'] if is_separator(byte) => Some(byte),
             _ => None,
         };
-        let first = Position { offset: 0, line: 1 };
-        let text_start = if declared.is_some() { first.next_line(&start) } else { first };
-        let records_start = (0..title_lines).fold(text_start, |position, _| position.next_line(&start));
-        let lines = &start[records_start.offset..];
-        let skipped = lines.iter().take_while(|byte| b" \r\n".contains(byte)).count();
-        let (line, has_line_feeds) = outside_quotes(&lines[skipped..]);
-        let separator = match separator.or(declared) {
+        let preamble_lines = usize::from(declared.is_some()).max(options.skip_lines.unwrap_or(0));
+        let (skipped_lines, has_quotes) = (preamble_lines + title_lines, options.quotes != Some(Quotes::Literal));
+        let lines = start(skipped_lines, START_BYTES)?;
+        let blanks = lines.iter().take_while(|byte| b" \r\n".contains(byte)).count();
+        let (line, has_line_feeds) = outside_quotes(&lines[blanks..], has_quotes);
+        let separator = match options.separator.or(declared) {
             Some(separator) => separator,
             None => detect_separator(&line, widths)?,
         };
         let mut fields = line.split(|byte| *byte == separator).skip(1).filter(|field| !field.is_empty()).peekable();
         let is_padded = fields.peek().is_some() && fields.all(|field| field.starts_with(b" "));
-        Ok(Dialect { separator, is_padded, text_start, records_start, has_line_feeds })
+        Ok(Dialect { separator, has_quotes, is_padded, preamble_lines, skipped_lines, has_line_feeds })
+    }
+
+    pub fn without_quotes(self) -> Dialect {
+        Dialect { has_quotes: false, ..self }
     }
 
     /// The same dialect, with the title lines as its first records.
     pub fn with_title(self) -> Dialect {
-        Dialect { records_start: self.text_start, ..self }
+        Dialect { skipped_lines: self.preamble_lines, ..self }
     }
 }
 
@@ -82,11 +72,11 @@ pub(super) fn is_separator(byte: u8) -> bool {
 }
 
 /// The first record without the content of its quoted fields, and whether it ends without a CR.
-fn outside_quotes(text: &[u8]) -> (Vec<u8>, bool) {
+fn outside_quotes(text: &[u8], has_quotes: bool) -> (Vec<u8>, bool) {
     let (mut outside, mut is_quoted) = (Vec::new(), false);
     for &byte in text {
         match byte {
-            b'"' => {
+            b'"' if has_quotes => {
                 let before = outside.trim_ascii_end().last();
                 let can_open = before.is_none_or(u8::is_ascii_punctuation) || outside.ends_with(b"\t");
                 is_quoted = !is_quoted && can_open;
@@ -114,15 +104,26 @@ fn detect_separator(line: &[u8], widths: &[usize]) -> anyhow::Result<u8> {
         let (one, other) = (char::from(one), char::from(other));
         bail!(
             "the first line contains both {one:?} and {other:?}, so the separator is ambiguous: choose one with \
-             --separator, or remove that line if it is a title"
+             --separator, or pass --skip-lines if that line is a title"
         );
     }
     Ok(candidates.first().copied().unwrap_or(b','))
 }
 
-fn from_start(mut file: &File) -> anyhow::Result<Decoder<File>> {
+/// The text after its first lines.
+fn after_lines(mut file: &File, count: usize) -> anyhow::Result<Decoder<File>> {
     file.rewind()?;
-    Ok(Decoder::new(file.try_clone()?))
+    let (mut text, mut left, mut previous) = (Decoder::new(file.try_clone()?), count, 0);
+    while let Some(&byte) = text.fill_buf()?.first() {
+        let completes_ending = (previous, byte) == (b'\r', b'\n');
+        if left == 0 && !completes_ending {
+            break;
+        }
+        left -= usize::from(b"\r\n".contains(&byte) && !completes_ending);
+        previous = byte;
+        text.consume(1);
+    }
+    Ok(text)
 }
 
 #[derive(Debug, Clone)]
@@ -164,8 +165,7 @@ pub(super) struct Records {
 
 impl Records {
     pub fn open(file: &File, dialect: Dialect) -> anyhow::Result<Records> {
-        let (mut text, Position { offset, line }) = (from_start(file)?, dialect.records_start);
-        io::copy(&mut text.by_ref().take(offset as u64), &mut io::sink())?;
+        let (text, line) = (after_lines(file, dialect.skipped_lines)?, dialect.skipped_lines.saturating_add(1));
         Ok(Records { text, dialect, line, line_ending: '\n', record_bytes: 0 })
     }
 
@@ -200,7 +200,7 @@ impl Records {
         let (line, separator, mut bytes) = (self.line, self.dialect.separator, Vec::new());
         let is_end = |byte: u8| byte == separator || byte == b'\r' || byte == b'\n';
         while self.dialect.is_padded && self.skip(b' ')? {}
-        if !self.skip(b'"')? {
+        if !self.dialect.has_quotes || !self.skip(b'"')? {
             self.read_until(is_end, &mut bytes)?;
             return Ok(Cell { text: String::from_utf8(bytes)?, is_quoted: false });
         }
@@ -240,7 +240,10 @@ impl Records {
             self.text.consume(length);
             self.record_bytes += length;
             if self.record_bytes > REQUEST_BYTES_MAX {
-                bail!("line {}: the row is longer than 16 MiB; is a closing quote missing?", self.line);
+                bail!(
+                    "line {}: the row is longer than 16 MiB; add a missing quote, or pass `--quotes literal`",
+                    self.line
+                );
             }
             if is_complete {
                 return Ok(());
@@ -249,4 +252,5 @@ impl Records {
     }
 }
 
-const QUOTE_ADVICE: &str = "enclose the field in quotes, and write each quote inside it twice";
+const QUOTE_ADVICE: &str = "enclose the field in quotes and write each quote inside it twice, or pass \
+    `--quotes literal` if quotes are text, or --skip-lines if the file starts with a title";

@@ -23,6 +23,13 @@ pub(super) struct Layout {
     pub keeps_empty_rows: bool,
 }
 
+impl Layout {
+    /// `None` if the rows have one field.
+    pub fn separator(&self) -> Option<u8> {
+        (self.width > 1).then_some(self.dialect.separator)
+    }
+}
+
 pub(super) struct Rows {
     records: Records,
     layout: Layout,
@@ -69,5 +76,31 @@ impl Rows {
     }
 }
 
+/// Files with tabs or `|` often have no quoting. Fails if a quoted field then swallows complete rows.
+pub(super) fn reject_swallowed_rows(file: &File, layout: Layout) -> anyhow::Result<()> {
+    if !b"\t|".contains(&layout.dialect.separator) {
+        return Ok(());
+    }
+    // The number of complete rows, and the first line of the first one that has several lines.
+    let count = |dialect| {
+        let (mut records, mut rows, mut spanning) = (Records::open(file, dialect)?, 0_usize, None);
+        while let Some(InputRecord { line, cells }) = records.next_with_values()? {
+            let is_complete = cells.get(layout.width..).is_some_and(|rest| rest.iter().all(Cell::is_blank));
+            rows += usize::from(is_complete && line > layout.header_line);
+            spanning = spanning.or(cells.iter().any(|cell| cell.text.contains(['\r', '\n'])).then_some(line));
+        }
+        anyhow::Ok((rows, spanning))
+    };
+    let (quoted, Some(line)) = count(layout.dialect)? else { return Ok(()) };
+    let (literal, _) = count(layout.dialect.without_quotes())?;
+    if literal > quoted {
+        bail!(
+            "line {line}: a quoted field spans lines that could be rows, so the number of rows is {quoted} \
+             (`--quotes csv`) or {literal} (`--quotes literal`); pass the option that applies"
+        );
+    }
+    Ok(())
+}
+
 const FIELDS_ADVICE: &str =
-    "remove lines that are not data, such as a title, and quote values that contain the separator";
+    "quote values that contain the separator, remove lines that are not data, or pass --skip-lines for a title";

@@ -12,6 +12,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::*;
 use crate::cli::data::sql::export;
+use crate::cli::data::sql::number::Number;
 use crate::cli::terminal::output::Format;
 
 #[derive(Parser)]
@@ -81,7 +82,6 @@ fn a_new_table_gets_types_that_keep_the_values() {
         ("+4930123\n12E3", "TEXT: '+4930123' / '12E3'"),
         ("1.50\n12.00", "REAL: 1.5 / 12.0"),
         ("1.0\n2.25\n3\n25e-02", "REAL: 1.0 / 2.25 / 3.0 / 0.25"),
-        ("1.9\n1.10", "TEXT: '1.9' / '1.10'"),
         ("9007199254740993\n1.5", "NUMERIC: 9007199254740993 / 1.5"),
         ("1\n9223372036854775808", "TEXT: '1' / '9223372036854775808'"),
         ("0.12345678901234567890", "TEXT: '0.12345678901234567890'"),
@@ -132,9 +132,9 @@ fn each_conversion_is_reported() {
         ("a TEXT", "a\nx'00'\n\"x'00'\"", "", "a TEXT: X'00' / 'x''00'''", "as a blob"),
         ("a DATE", "a\n2026-01-02\n0", "", "a DATE: '2026-01-02' / 0", ""),
         ("a DECIMAL, b", "a;b\n1.234,50;x", "--decimal-comma", "a DECIMAL, b: 1234.5 'x'", ""),
-        ("", "a\n\"1,50\"\n2", "--decimal-comma", "a TEXT: '1,50' / '2'", ""),
+        ("", "a\n\"1,50\"\n2", "--decimal-comma", "a REAL: 1.5 / 2.0", ""),
         ("", "a\n\"1,5\"\n2", "--decimal-comma", "a REAL: 1.5 / 2.0", ""),
-        ("", "a\n\"1,5\"", "", "a TEXT: '1,5'", "a number or a string"),
+        ("", "a\n\"1,5\"", "--as-is", "a TEXT: '1,5'", "its numbers as strings"),
         ("", "\"a\",\"b\"\n\"x\",\"\"", "", "a TEXT, b TEXT: 'x' NULL", "quotes every field"),
         ("a, b", "1,", "--no-header --empty-text", "a, b: 1 ''", ""),
         (
@@ -188,7 +188,7 @@ fn an_ambiguous_file_is_rejected_with_the_next_step() {
         (b"a,,b\n1,2,3\n", "", "", "field 2 has values but no column name"),
         (b",id\nx,1\n", typed, "", "field 1 has values but no column name"),
         (b"People\nid,name\n1,x\n", "", "", "line 2: found 2 fields, expected 1"),
-        (b"People\nid;name\n1;x\n", "", "", "such as a title"),
+        (b"People\nid;name\n1;x\n", "", "", "--skip-lines 1"),
         (b"a,b\n1\n", "", "", "line 2: found 1 fields, expected 2"),
         (b"a,b,c\n1,x,\n2,Doe, Jo,\n", "", "", "line 3: found 4 fields, but line 2 has 3"),
         (b"id,name\n1,M\xfcller\n", "", "", "line 2: the input is not UTF-8"),
@@ -201,7 +201,7 @@ fn an_ambiguous_file_is_rejected_with_the_next_step() {
             "line 2: \"1,50\" in the DECIMAL column price is not a number; pass --decimal",
         ),
         (b"id;price\n1;1.5\n", typed, "--decimal-comma", "is not a number"),
-        (b"id;price\n1;2,5\n", "", "", "a number or a string"),
+        (b"id;price\n1;2,5\n", "", "", "could be 2.5 (--decimal-comma) or a string (--as-is)"),
         (b"id\n9223372036854775808\n", typed, "", "would be rounded"),
         (b"ratio\n9007199254740993\n", typed, "", "would be rounded"),
         (b"ok\nmaybe\n", typed, "", "is not a boolean"),
@@ -240,6 +240,7 @@ fn random_value(random: &mut StdRng, declared_type: &str) -> Stored {
         ("REAL", 1) => Stored::Real(*[f64::INFINITY, f64::MIN, 5e-324, 1e16, 1e-7, 100.0, 0.1].choose(random).unwrap()),
         // SQLite stores NaN as NULL.
         ("REAL", 2) => Stored::Real(f64::from_bits(random.random())),
+        ("REAL", 3) if random.random() => Stored::Real(f64::from(random.random_range(1_000..9_999)) / 1e3),
         ("REAL", _) => Stored::Real(random.random_range(-1e3..1e3)),
         ("TEXT", _) => Stored::Text(random_text(random)),
         _ => Stored::Blob((0..random.random_range(0..3)).map(|_| random.random()).collect()),
@@ -276,7 +277,17 @@ fn export_and_import_keep_every_value() {
             }
             let context = format!("TEST_SEED={seed}, {schema:?}, {csv:?}");
             let copy = database(schema);
-            let flags = if has_header { "" } else { "--no-header" };
+            // In a new column, a string such as `1,5` could also be a number.
+            let has_separators = |text: &str| {
+                let grouped = Number::parse_with_comma(text).or(Number::parse_with_thousands(text));
+                grouped.is_some() && Number::parse(text).is_none()
+            };
+            let is_ambiguous = |value: &Stored| matches!(value, Stored::Text(text) if has_separators(text));
+            let flags = match has_header {
+                true if schema.is_empty() && rows.iter().flatten().any(is_ambiguous) => "--as-is",
+                true => "",
+                false => "--no-header",
+            };
             let (text, _) = script(&copy, csv.as_bytes(), flags).unwrap_or_else(|error| panic!("{context}: {error}"));
             copy.execute_batch(&text).unwrap();
             assert_eq!(select(&copy, "SELECT * FROM t"), rows, "{context}");
@@ -292,4 +303,6 @@ fn export_and_import_keep_every_value() {
     }
 }
 
+mod layouts;
+mod numbers;
 mod spreadsheets;

@@ -6,10 +6,10 @@
 use std::fmt;
 
 use super::Csv;
-use super::dates::{DateColumn, DateError, is_instant, is_serial};
+use super::dates::{DateColumn, DateError, is_serial};
 use super::records::Cell;
 use crate::cli::data::sql::export::{is_blank, is_blob};
-use crate::cli::data::sql::number::{Number, Numeric, is_shortened};
+use crate::cli::data::sql::number::{GROUP_SPACES, Number, Numeric, is_shortened};
 
 /// Which fields of a file are quoted, and therefore what quotes mean.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -108,7 +108,9 @@ pub(super) enum ValueConversion {
     Empty,
     Spelling,
     Thousands,
+    LastDigit,
     Shortened,
+    Backslash,
     Date,
     Serial,
 }
@@ -124,6 +126,8 @@ impl ValueConversion {
             ValueConversion::Empty => "as NULL; --as-is keeps empty strings",
             ValueConversion::Spelling => "as a number; a TEXT column keeps the spelling",
             ValueConversion::Thousands => "as a number with thousands separators; --as-is keeps the text",
+            ValueConversion::LastDigit => "as the nearest real, whose last digit differs; a TEXT column keeps it",
+            ValueConversion::Backslash => "as written; to decode PostgreSQL's escapes, export with FORMAT csv there",
             ValueConversion::Shortened => {
                 "as written, but a spreadsheet may have rounded it; to keep all digits, format the column as text there"
             }
@@ -187,8 +191,6 @@ impl Misfit {
 pub(super) struct Rules {
     pub quoting: Quoting,
     pub options: Csv,
-    /// Whether `-f csv` could have written the file.
-    pub may_be_export: bool,
 }
 
 type Converted<'a> = (Value<'a>, Option<ValueConversion>);
@@ -210,7 +212,10 @@ impl Rules {
                 Value::Blob(text),
                 (!matches!(kind, ColumnPurpose::Blob | ColumnPurpose::Any)).then_some(ValueConversion::Blob),
             ),
-            _ if kind == ColumnPurpose::Text => (Value::Text(text), None),
+            _ if kind == ColumnPurpose::Text => {
+                let may_be_escaped = self.options.null.as_deref() == Some("\\N") && text.contains('\\');
+                (Value::Text(text), may_be_escaped.then_some(ValueConversion::Backslash))
+            }
             _ => return self.convert_number(cell, kind),
         })
     }
@@ -224,7 +229,7 @@ impl Rules {
         let Some(number) = plain.or_else(|| self.number_with_thousands(cell).filter(|_| is_quantity)) else {
             return if is_checked { self.convert_text(text, kind) } else { unchanged };
         };
-        let fits = if kind == ColumnPurpose::Real { number.fits_real() } else { number.is_exact };
+        let fits = if kind == ColumnPurpose::Real { number.fits_real() || number.is_close } else { number.is_exact };
         let is_respelled = !number.is_plain || !kind.is_numeric() && (number.has_trailing_zero || number.is_infinite());
         let change = match kind {
             ColumnPurpose::Any | ColumnPurpose::Blob if self.is_string(cell) || !number.is_plain || !fits => {
@@ -237,10 +242,13 @@ impl Rules {
             ColumnPurpose::Integer if is_checked && is_shortened(text) => return Err(Misfit::Shortened),
             _ if is_checked && is_shortened(text) => Some(ValueConversion::Shortened),
             ColumnPurpose::Date(_) if is_checked && is_serial(number.value.as_real()) => Some(ValueConversion::Serial),
-            ColumnPurpose::Date(_) if is_checked && !is_instant(number.value.as_real()) => {
+            ColumnPurpose::Date(dates) if is_checked && !dates.is_instant(text, number.value.as_real()) => {
                 return Err(Misfit::Date(DateError::Number));
             }
-            _ if plain.is_none() => Some(ValueConversion::Thousands),
+            _ if plain.is_none() || self.options.decimal_comma && text.trim_ascii().contains(GROUP_SPACES) => {
+                Some(ValueConversion::Thousands)
+            }
+            _ if number.is_close => Some(ValueConversion::LastDigit),
             _ => is_respelled.then_some(ValueConversion::Spelling),
         };
         Ok((Value::Number(number.value), change))
@@ -280,7 +288,7 @@ impl Rules {
 
     /// For a field that is not a [`Rules::number`]: its value if it has thousands separators and a decimal point.
     pub fn number_with_thousands(&self, cell: &Cell) -> Option<Number> {
-        let is_allowed = !self.options.decimal_comma && !self.options.as_is;
+        let is_allowed = self.options.decimal_point || !self.options.decimal_comma && !self.options.as_is;
         is_allowed.then(|| Number::parse_with_thousands(&cell.text)).flatten().filter(|number| !number.is_infinite())
     }
 }

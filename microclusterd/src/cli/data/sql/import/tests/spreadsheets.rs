@@ -1,13 +1,13 @@
-//! Imports files as spreadsheets and reports write them: with titles, totals, thousands separators and local dates.
+//! Imports files as spreadsheets and reports write them: with titles, totals and local dates.
 
 use super::{database, imported, script};
 
-fn schema(columns: &str) -> String {
+pub(super) fn schema(columns: &str) -> String {
     if columns.is_empty() { String::new() } else { format!("CREATE TABLE t ({columns})") }
 }
 
 /// Each case has the columns, the file, the flags, the values and a part of the notes.
-fn assert_imported(cases: &[(&str, &str, &str, &str, &str)]) {
+pub(super) fn assert_imported(cases: &[(&str, &str, &str, &str, &str)]) {
     for (columns, csv, flags, values, note) in cases {
         let (rows, notes) = imported(&schema(columns), csv, flags);
         assert_eq!(rows.split_once(": ").unwrap().1, *values, "{csv:?}");
@@ -15,44 +15,11 @@ fn assert_imported(cases: &[(&str, &str, &str, &str, &str)]) {
     }
 }
 
-fn assert_rejected(cases: &[(&str, &str, &str)]) {
+pub(super) fn assert_rejected(cases: &[(&str, &str, &str)]) {
     for (columns, csv, expected) in cases {
         let error = script(&database(&schema(columns)), csv.as_bytes(), "").expect_err(csv).to_string();
         assert!(error.contains(expected), "{csv:?}: {error}");
     }
-}
-
-#[test]
-fn thousands_separators_are_removed_or_reported() {
-    let stock = "a;b\r\nbolt;12.000\r\nnut;1.234\r\nclip;950\r\n";
-    let point = "line 2: the point of \"12.000\" in column b may separate thousands; pass --decimal-comma";
-    assert_rejected(&[
-        ("a, b INTEGER", stock, point),
-        ("a, b REAL", stock, point),
-        ("a, b", stock, point),
-        ("", stock, point),
-        ("", &stock.replace(';', "\t"), point),
-        ("b INTEGER", "b\n12.000\n", point),
-        ("b INTEGER", "b\n\"1,234\"\n950\n", "may separate thousands or decimals"),
-        ("", "b\n\"1,234\"\n950\n", "may separate thousands or decimals"),
-        ("b INTEGER", "b\n1.234.567\n", "--decimal-comma"),
-        ("", "a;b\nx;1.234.567\ny;950\n", "--decimal-comma"),
-        ("b REAL", "b\n\"12,34.5\"\n", "is not a number"),
-        ("", "a;b\nx;555 123 456\n", "a number or a string"),
-    ]);
-    assert_imported(&[
-        ("a, b INTEGER", stock, "--decimal-comma", "'bolt' 12000 / 'nut' 1234 / 'clip' 950", ""),
-        ("a, b REAL", "a;b\nx;1.234\n", "--as-is", "'x' 1.234", ""),
-        ("a REAL, b REAL", "a;b\n1.234;1.5\n", "", "1.234 1.5", ""),
-        ("a, b TEXT", "a;b\nx;12.000\n", "", "'x' '12.000'", ""),
-        ("", "a,b\nx,1.234\ny,12.000\n", "", "'x' 1.234 / 'y' 12.0", ""),
-        ("b INTEGER", "b\n\"1,234\"\n\"1,234,567\"\n", "", "1234 / 1234567", "thousands separators"),
-        ("b REAL", "b\n1\u{a0}234.5\n1'234\n", "", "1234.5 / 1234.0", "thousands separators"),
-        ("b REAL", "b\n\"1,234.50\"\n", "--as-is", "'1,234.50'", ""),
-        ("", "b\n\"1,234.50\"\n950\n", "", "1234.5 / 950.0", "thousands separators"),
-        ("", "b\r\n\"1,234.50\"\r\n", "", "1234.5", "thousands separators"),
-        ("", "b\n\"1,234.50\"\n", "", "'1,234.50'", "a number or a string"),
-    ]);
 }
 
 #[test]
@@ -85,7 +52,7 @@ fn a_title_is_skipped_if_it_cannot_be_data() {
     assert_rejected(&[
         ("a, b", "1,x\na,b\n2,y\n", "no column \"1\""),
         ("a INTEGER, b", "Stock\na,b\nx,y\n", "line 3: \"x\""),
-        ("", "name\nDoe, Jo\nRoe, Al\n", "such as a title"),
+        ("", "name\nDoe, Jo\nRoe, Al\n", "--skip-lines for a title"),
         ("", "Stock,March\nid,name\n1,x\n2,y\n", "line 2: \"id\" would turn the numbers"),
     ]);
 }
@@ -95,7 +62,7 @@ fn a_total_does_not_change_the_type_of_a_new_column() {
     let total = "id,n\n1,5\n2,6\nTotal,11\n";
     assert_rejected(&[("", total, "line 4: \"Total\" would turn the numbers in column id into strings; remove")]);
     assert_imported(&[
-        ("", total, "--as-is", "'1' 5 / '2' 6 / 'Total' 11", ""),
+        ("", total, "--as-is", "'1' 5 / '2' 6 / 'Total' 11", "because of \"Total\""),
         ("", "a\n1\nn/a\n2\n", "", "'1' / 'n/a' / '2'", "because of \"n/a\" on line 3"),
         ("", "a\n1\n2\nn/a\n", "--null n/a", "1 / 2 / NULL", ""),
     ]);
@@ -118,6 +85,7 @@ fn dates_are_converted_unless_day_and_month_are_ambiguous() {
         ("a DATETIME", "a\n3/14/2026 1:05 PM\n", "", "'2026-03-14 13:05:00'", "ISO 8601"),
         ("a DATETIME", "a\n2026-03-14 12:05 am\n", "", "'2026-03-14 00:05:00'", "ISO 8601"),
         ("a TIMESTAMP", "a\n2026-03-14 09:30:00+01\n", "", "'2026-03-14 09:30:00+01:00'", "ISO 8601"),
+        ("a DATETIME", "a\n202603141000\n1773446400000\n", "", "202603141000 / 1773446400000", ""),
         ("a DATE", "a\n46095\n", "", "46095", "serial date"),
         ("a DATE", "a\n2461113.5\n1773446400\n", "", "2461113.5 / 1773446400", ""),
         ("a DATE", "a\n3/4/2026\n14.03.2026\nsoon\n", "--as-is", "'3/4/2026' / '14.03.2026' / 'soon'", ""),
@@ -137,7 +105,9 @@ fn dates_are_converted_unless_day_and_month_are_ambiguous() {
     {
         assert_rejected(&[("a DATE", &format!("a\n{text}\n"), "is not a valid date")]);
     }
-    for text in ["20260314", "14032026", "2032026", "14.03", "2026"] {
+    for text in
+        ["20260314", "202603141000", "20260314100000", "20260314100000123", "14032026", "2032026", "14.03", "2026"]
+    {
         assert_rejected(&[("a DATE", &format!("a\n{text}\n"), "is no date that SQLite reads")]);
         assert_imported(&[("a DATE", &format!("a\n{text}\n"), "--as-is", text, "")]);
     }
