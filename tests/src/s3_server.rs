@@ -60,6 +60,10 @@ pub struct Store {
     pub corrupts_next_upload: bool,
     /// The response to CompleteMultipartUpload ends after its status, and no object is created.
     pub aborts_completions: bool,
+    /// An upload to a key with this string fails, and leaves the first half of the object.
+    pub crashes_during: Option<&'static str>,
+    /// CompleteMultipartUpload stores half of the object, and responds as to a repeated request.
+    pub crashes_during_completions: bool,
     /// The status and the code with which the server refuses to delete or overwrite an object.
     pub lock: Option<(u16, &'static str)>,
     /// How listings are split into pages.
@@ -203,6 +207,10 @@ impl Store {
             _ if exists && self.lock.is_some() => return self.locked(),
             _ => self.writes_left = self.writes_left.map(|left| left - 1),
         }
+        if self.crashes_during.is_some_and(|part| key.contains(part)) {
+            self.insert(key, body.slice(..body.len() / 2));
+            return error(500, "InternalError");
+        }
         match query.contains_key("uploadId") {
             true => self.uploads.get_mut(key).unwrap().push(body),
             false => self.insert(key, body),
@@ -235,7 +243,12 @@ impl Store {
                 if others.iter().any(|part| part.len() != parts[0].len() || part.len() < last.len()) {
                     return error(400, "InvalidPart");
                 }
-                self.insert(key, parts.concat().into());
+                let object = Bytes::from(parts.concat());
+                if self.crashes_during_completions {
+                    self.insert(key, object.slice(..object.len() / 2));
+                    return error(404, "NoSuchUpload");
+                }
+                self.insert(key, object);
                 return result("CompleteMultipartUploadResult", "<ETag>1</ETag>");
             }
             (_, true) => drop(self.uploads.remove(key)),

@@ -45,6 +45,9 @@ pub struct BackupDescription {
     /// The writes that point-in-time recovery has dropped from this state.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skipped_writes: Vec<SkippedWrite>,
+    /// The addresses of the corrupt objects that point-in-time recovery has bypassed. The state is complete.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub corrupt_objects: Vec<String>,
 }
 
 impl BackupDescription {
@@ -65,6 +68,7 @@ impl BackupDescription {
             owner: None,
             sdk_version: None,
             skipped_writes: Vec::new(),
+            corrupt_objects: Vec::new(),
         }
     }
 }

@@ -195,7 +195,7 @@ pub struct BackupStatus {
     /// Why new backups are failing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// How many files in the directory have the name of this member's backups, but belong to another cluster.
+    /// How many files in the directory have the name of this member's backups, but are foreign or incomplete.
     pub foreign_files: u64,
 }
 

@@ -38,12 +38,14 @@
 //! | startup scan | reading the Raft log at startup, and truncating a torn tail |
 //! | regenerate | writing a lost `daemon.yaml` or certificate from the database |
 
+mod archive_end;
 mod atomic_file;
 #[cfg(feature = "s3")]
 mod bucket;
 mod checksummed_archive;
 mod cluster_identity;
 mod create;
+mod directory_check;
 mod directory_thread;
 mod disk_space;
 mod early_unpack;

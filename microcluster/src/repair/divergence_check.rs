@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rusqlite::Connection;
 use tokio::time::Instant;
 
 use crate::db::{self, AsInternal, Comparison, Consistency, Database, Divergence, Verdict};
@@ -165,7 +166,12 @@ pub(super) async fn adopt(local: &LocalMember, comparison: &StoredComparison) ->
 /// The log index of the last comparison that has decided whose rows are correct. A backup from before that index may
 /// have wrong rows, or be followed by a write that no member could repeat.
 pub async fn repaired_at(database: &Database) -> Result<u64, db::Error> {
-    let rows = database.read(Consistency::Local, settings::all).await?.unwrap_or_default();
+    database.read(Consistency::Local, last_repair).await
+}
+
+/// As [`repaired_at`], for any copy of the database.
+pub(crate) fn last_repair(db: &Connection) -> rusqlite::Result<u64> {
+    let rows = settings::all(db)?.unwrap_or_default();
     Ok(rows.get(REPAIRED_AT).and_then(|index| index.parse().ok()).unwrap_or(0))
 }
 

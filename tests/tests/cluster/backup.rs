@@ -231,17 +231,25 @@ async fn the_status_tells_of_backups_that_fail() {
 }
 
 #[tokio::test]
-async fn a_directory_for_backups_is_enough_to_have_some() {
+async fn a_directory_is_enough_to_have_backups_and_the_status_checks_it() {
     let mut daemon = Daemon::new("c1");
     let dir = tempfile::tempdir().unwrap();
     daemon.arguments(["--backup-dir", text(dir.path())]);
     daemon.start_again().await;
     daemon.bootstrap().await;
-    eventually("there is a backup", async || match fs::read_dir(dir.path()).unwrap().count() {
-        0 => Err("the directory is empty"),
-        _ => Ok(()),
-    })
-    .await;
+    let status = async || daemon.client().daemon_status().await.unwrap().backups.unwrap();
+    eventually("there is a backup", async || status().await.newest.ok_or("none")).await;
+
+    // The next scheduled backup is a day away.
+    let file = fs::read_dir(dir.path()).unwrap().next().unwrap().unwrap().path();
+    let content = fs::read(&file).unwrap();
+    fs::remove_file(&file).unwrap();
+    let checked = microctl(&daemon, &["status", "--check"]).await;
+    assert!(checked.code == Some(1) && checked.stdout.contains("is missing, incomplete or unreadable"), "{checked:?}");
+    assert!(daemon.client().metrics().await.unwrap().contains("microcluster_backup_failed 1"));
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0, "the status writes nothing");
+    fs::write(&file, content).unwrap();
+    assert_eq!(status().await.error, None);
 }
 
 #[tokio::test]

@@ -14,6 +14,7 @@
 
 mod client;
 mod clock_steps;
+mod fragments;
 mod key_choice;
 mod ownership;
 mod repair;
@@ -281,6 +282,10 @@ async fn a_large_backup_is_sent_whole_or_not_at_all() {
     assert!(site.microctl(daemon, &back_up).await.failed().contains("S3 did not store"));
     assert!(site.s3.keys("").is_empty() && site.s3.store().uploads.is_empty());
     site.s3.store().aborts_completions = false;
+    site.s3.store().crashes_during_completions = true;
+    assert!(site.microctl(daemon, &back_up).await.failed().contains("S3 did not store"));
+    assert_eq!(site.s3.keys(""), [""; 0], "the fragment is deleted");
+    site.s3.store().crashes_during_completions = false;
     // The object exists, although no listing has it yet.
     site.s3.store().unlisted = Some([].into());
     let object = site.microctl(daemon, &back_up).await.done();

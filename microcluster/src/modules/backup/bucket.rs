@@ -1,6 +1,8 @@
 //! The backups of a cluster in S3: full backups, and the log between them.
 
 mod clock_steps;
+mod completeness;
+mod detour;
 mod encryption;
 mod manual_upload;
 mod newest_state;
@@ -24,8 +26,9 @@ use crate::error::chain;
 use crate::modules::backup::s3::{S3, S3Address, S3Error, SettingsError};
 use crate::tasks::TaskLost;
 use clock_steps::Ambiguous;
-use encryption::OperatorKey;
+use encryption::{OperatorKey, Unreadable};
 
+pub(super) use completeness::Completeness;
 pub(super) use encryption::Encryption;
 pub(super) use newest_state::{NewestState, Surplus};
 pub(super) use object_names::{Full, Part, Run, timestamp};
@@ -94,7 +97,7 @@ pub(super) enum BucketError {
     #[error("{address} is a single backup, not a range of time; pass the prefix of a cluster")]
     OneFile { address: String },
     #[error("{address} does not cover {at}: {nearest}; `microctl backup list {address}` shows the recoverable ranges")]
-    NotCovered { address: String, at: Timestamp, nearest: String },
+    NotCovered { address: String, at: Timestamp, nearest: String, reached: Option<Timestamp> },
     #[error(
         "{address} cannot be restored to {at}: the cluster's clock stepped back, and was wrong during the times from \
          about {from} to {until} or has passed them twice, so they are ambiguous; choose an earlier or a later \
@@ -108,9 +111,17 @@ pub(super) enum BucketError {
     #[error("{url} contains a backup from {made_at}, which does not match its name: the object was replaced")]
     Misnamed { url: String, made_at: Timestamp },
     #[error("cannot read {url}")]
-    Decrypt { url: String, source: Box<dyn std::error::Error + Send + Sync> },
+    Decrypt { url: String, source: Unreadable },
     #[error("cannot read {url}")]
     Unpack { url: String, source: SourceError },
+    #[error("{cause}; no other objects lead to the same state, and {advice}")]
+    NoDetour { cause: String, advice: String },
+    #[error(
+        "cannot read {corrupt}: it is corrupt or truncated, and the backup before it precedes a repair or an upgrade \
+         of SQLite, so it may lead to other rows; choose an earlier time with --at, or delete that object to accept \
+         those rows"
+    )]
+    OtherBasis { corrupt: String },
     #[error("cannot apply {url}")]
     Replay { url: String, source: ReplayError },
     #[error("cannot write to {}", .folder.display())]

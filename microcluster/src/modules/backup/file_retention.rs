@@ -1,14 +1,15 @@
 //! The directory with a member's scheduled backups: which files are its own, and which of them are kept.
 
-use std::fs::{self, DirBuilder};
+use std::fs::{self, DirBuilder, File};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use microcluster_client::{BackupDescription, Fingerprint, Timestamp};
 use serde::{Deserialize, Serialize};
 
+use super::archive_end::{self, END_BYTES};
 use super::atomic_file::{part_of, remove_left, sync_if_supported};
 use super::mounts::Mount;
 use super::offline_check::describe_backup;
@@ -96,7 +97,13 @@ impl BackupFiles {
         Ok(backups)
     }
 
-    /// How many files have the name of this member's backups, but belong to another cluster or are unreadable.
+    /// Whether this member has a backup from that second, or a later one.
+    pub fn has_backup_since(&self, time: Timestamp) -> io::Result<bool> {
+        let is_recent = |made_at: &Timestamp| made_at.unix_seconds() >= time.unix_seconds();
+        Ok(self.named()?.iter().any(|(made_at, path)| is_recent(made_at) && self.is_own(path)))
+    }
+
+    /// How many files have the name of this member's backups, but belong to another cluster, or are incomplete.
     pub fn count_foreign(&self) -> io::Result<usize> {
         Ok(self.named()?.iter().filter(|(_, path)| !self.is_own(path)).count())
     }
@@ -111,10 +118,12 @@ impl BackupFiles {
         Ok(backups)
     }
 
+    /// Whether a file is a complete backup of this cluster.
     fn is_own(&self, path: &Path) -> bool {
         let may_lack_owner = self.recorded().is_ok_and(|last| last.is_some_and(|last| !last.always_names_owner));
         let description = path.is_file().then(|| describe_backup(path).ok()).flatten().flatten();
         description.is_some_and(|backup| self.lineage.includes(&backup, may_lack_owner))
+            && is_complete(path).unwrap_or(false)
     }
 
     /// Creates the directory if it is missing. Fails if the last backup was on a disk that is not mounted now.
@@ -203,6 +212,13 @@ impl Lineage {
     }
 }
 
+/// This member renames a backup only once it is synced, but a share can lose its end, and a copy can be interrupted.
+fn is_complete(path: &Path) -> io::Result<bool> {
+    let (file, mut end) = (File::open(path)?, [0; END_BYTES as usize]);
+    file.read_exact_at(&mut end, file.metadata()?.len().saturating_sub(END_BYTES))?;
+    Ok(archive_end::is_complete(file, &end))
+}
+
 /// Parses a time such as `2026-12-23T164722Z`. It has no colons, because tar treats a name with a colon as a file on
 /// another machine.
 pub(super) fn time_in_name(text: &str) -> Option<Timestamp> {
@@ -234,13 +250,8 @@ pub(super) mod tests {
         );
         backup.owner.clone_from(&files.lineage.owner);
         let path = files.path(made_at);
-        checksummed_archive::write(
-            fs::File::create(&path).unwrap(),
-            &backup,
-            database.reopen().unwrap(),
-            HashOn::Caller,
-        )
-        .unwrap();
+        checksummed_archive::write(File::create(&path).unwrap(), &backup, database.reopen().unwrap(), HashOn::Caller)
+            .unwrap();
         path
     }
 

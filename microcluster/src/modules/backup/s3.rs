@@ -48,19 +48,19 @@ pub(crate) struct S3 {
 }
 
 /// An entry of a listing.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Object {
     pub name: String,
     pub bytes: u64,
 }
 
-/// A multipart upload. The object exists only after [`S3::complete`].
+/// A multipart upload. The object is complete only after [`S3::complete`].
 #[derive(Debug)]
 pub(crate) struct Multipart {
     name: String,
     id: String,
     parts: Vec<PartId>,
-    bytes: u64,
+    pub bytes: u64,
 }
 
 impl S3 {

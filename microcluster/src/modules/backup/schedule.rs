@@ -1,9 +1,9 @@
 //! Scheduled backups to a local directory.
 //!
-//! A member checks its directory at each start, before each backup, and at least hourly, and never uses the disk space
-//! reserved for the database. After three minutes without progress, the other members no longer wait for its turn. A
-//! shutdown cancels a running backup and waits for at most 2 s; the next start repeats it. A write to a file system
-//! that `fsfreeze` has frozen still delays the exit, even after SIGKILL.
+//! A member scans its directory at each start and at least every ten minutes, and never uses the disk space reserved
+//! for the database. After three minutes without progress, the other members no longer wait for its turn. A shutdown
+//! cancels a running backup and waits for at most 2 s; the next start repeats it. A write to a file system that
+//! `fsfreeze` has frozen still delays the exit, even after SIGKILL.
 
 use std::io::{self, BufWriter};
 use std::os::unix::fs::MetadataExt;
@@ -19,6 +19,7 @@ use super::HashOn;
 use super::atomic_file::NewFile;
 use super::cluster_identity::{ClusterIdentity, first_term};
 use super::create::{CreateError, check_source, take};
+use super::directory_check::DirectoryCheck;
 use super::directory_thread::{DirectoryThread, Watched, Work};
 use super::disk_space::Bounded;
 use super::file_retention::{BackupFiles, FolderError, Lineage};
@@ -33,10 +34,10 @@ use crate::state_files;
 use crate::supervisor::{Attempt, FirstRun, Period, Periodic, Schedule, Task};
 use crate::support::metrics::{Metrics, number};
 
-/// The longest time between two scans of the directory.
-const PAUSE_MAX: Duration = Duration::from_secs(3600);
-/// The delay after a failed backup, at most.
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(600);
+/// The longest time between two scans of the directory, and after a failed backup.
+const PAUSE_MAX: Duration = Duration::from_secs(600);
+/// The newest backup is late once it is this much older than two intervals.
+const LATE_AFTER: Duration = Duration::from_secs(3600);
 /// How often a missing disk is looked for.
 const MOUNT_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// Records where the last backup is, in the state directory.
@@ -47,6 +48,7 @@ const RECORD: &str = state_files::LAST_BACKUP;
 pub(crate) struct Backups {
     lock: ScheduleLock,
     thread: DirectoryThread,
+    check: DirectoryCheck,
     begun: Instant,
     last: Mutex<LastTry>,
 }
@@ -58,6 +60,10 @@ struct LastTry {
     known: Option<Contents>,
     /// Why the last attempt failed.
     error: Option<String>,
+    /// `None` before the first scan.
+    files: Option<BackupFiles>,
+    /// Why the last check for a status has not found the newest backup.
+    fault: Option<String>,
 }
 
 /// The condition of the directory.
@@ -73,7 +79,7 @@ struct Scan {
 #[derive(Clone, Copy, Debug, Default)]
 struct Contents {
     newest: Option<Timestamp>,
-    /// How many backups of other clusters the directory has under this member's name.
+    /// How many foreign or incomplete backups the directory has under this member's name.
     foreign_files: usize,
 }
 
@@ -101,6 +107,7 @@ impl Default for Backups {
         Backups {
             lock: ScheduleLock::default(),
             thread: DirectoryThread::default(),
+            check: DirectoryCheck::default(),
             begun: Instant::now(),
             last: Mutex::default(),
         }
@@ -108,13 +115,22 @@ impl Default for Backups {
 }
 
 impl Backups {
-    /// `None` for a member without scheduled backups.
-    pub fn status(&self, state: &State) -> Option<BackupStatus> {
+    /// Checks that the newest backup is still there, and returns the status. `None` without scheduled backups.
+    pub async fn status(&self, state: &State) -> Option<BackupStatus> {
+        let LastTry { files, known, .. } = self.last.lock().clone();
+        if let Some((files, newest)) = files.zip(known.and_then(|known| known.newest)) {
+            let checked = self.check.run(files, newest).await;
+            self.last.lock().fault = checked.err();
+        }
+        self.last_status(state)
+    }
+
+    fn last_status(&self, state: &State) -> Option<BackupStatus> {
         let schedule = state.settings().backups.as_ref()?;
         let now = state.joined_node().ok()?.now();
-        let LastTry { scan: Scan { missing_mount, volatile, .. }, known, error } = self.last.lock().clone();
+        let LastTry { scan: Scan { missing_mount, volatile, .. }, known, error, fault, .. } = self.last.lock().clone();
         let Contents { newest, foreign_files } = known.unwrap_or_default();
-        let error = self.thread.stall().or(missing_mount).or(error).or(volatile);
+        let error = self.thread.stall().or(missing_mount).or(error).or(fault).or(volatile);
         let error = error.or_else(|| late(schedule.interval, newest, self.begun.elapsed(), now));
         let mut status = BackupStatus::new(newest, error);
         (status.is_newest_unknown, status.foreign_files) = (known.is_none(), foreign_files as u64);
@@ -133,7 +149,7 @@ impl Backups {
 
     /// Adds the metrics of the scheduled backups.
     pub fn measure(&self, state: &State, into: &Metrics) {
-        let Some(status) = self.status(state) else { return };
+        let Some(status) = self.last_status(state) else { return };
         let help = "1 if the scheduled backups of this member fail, or the newest one is too old";
         into.gauge("microcluster_backup_failed", help).set(number(status.error.is_some().into()));
         if status.is_newest_unknown {
@@ -147,7 +163,7 @@ impl Backups {
 
 /// Reports an overdue backup. The first one is measured from the start of the daemon.
 fn late(interval: Duration, newest: Option<Timestamp>, up: Duration, now: Timestamp) -> Option<String> {
-    let age_max = interval.saturating_mul(2).saturating_add(PAUSE_MAX);
+    let age_max = interval.saturating_mul(2).saturating_add(LATE_AFTER);
     match newest {
         Some(newest) if now.since(newest).is_some_and(|age| age > age_max) => {
             Some(format!("the newest one is from {newest}"))
@@ -224,7 +240,7 @@ struct ReplacedTables<'a> {
 impl Periodic for ReplacedTables<'_> {
     const SCHEDULE: Schedule = Schedule {
         first_run: FirstRun::WhenDue,
-        pause: RETRY_PAUSE_MAX,
+        pause: PAUSE_MAX,
         // The disk may have enough space again before the next trigger, and only a success ends the warning.
         retries_early: true,
         ..Schedule::HOUSEKEEPING
@@ -268,14 +284,15 @@ async fn make_due(state: &State, node: &Node, schedule: &BackupSchedule, backups
         certificate: node.cluster_certificate.current().fingerprint(),
         first_term: first_term(node),
     };
-    let files = BackupFiles::new(dir, node.name.as_str(), state.state_dir().join(RECORD), lineage);
+    let mut files = BackupFiles::new(dir, node.name.as_str(), state.state_dir().join(RECORD), lineage);
     let (scanned, now) = (files.clone(), node.now());
     // Without a thread, the backup fails below, with the reason.
     let scan = backups.thread.run("listing the backups in", &files.dir, move |_| Scan::of(&scanned, now)).await;
     let scan = scan.unwrap_or_default();
     let before = {
         let mut last = backups.last.lock();
-        last.known = scan.contents.or(last.known);
+        (last.known, last.files) = (scan.contents.or(last.known), Some(files.clone()));
+        last.fault.take_if(|_| scan.contents.is_some());
         std::mem::replace(&mut last.scan, scan.clone())
     };
     scan.log_changes(&before, &files.dir);
@@ -286,17 +303,19 @@ async fn make_due(state: &State, node: &Node, schedule: &BackupSchedule, backups
     let contents = scan.contents.unwrap_or_default();
     let age = contents.newest.map(|newest| node.now().since(newest).unwrap_or_default());
     if let Some(left) = age.and_then(|age| schedule.interval.checked_sub(age)).filter(|left| !left.is_zero()) {
+        // A backup is not due after all, for example because its directory is back.
+        backups.last.lock().error.take_if(|_| before.contents.is_none());
         return left.min(PAUSE_MAX);
     }
     let made = {
         let _guard = backups.lock.take(node).await;
-        make(state, node, files, schedule.kept).await
+        make(state, node, &mut files, schedule.kept).await
     };
     match made {
         Ok((path, made_at)) => {
             tracing::info!(path = %path.display(), "made a backup");
             let known = Some(Contents { newest: Some(made_at), ..contents });
-            *backups.last.lock() = LastTry { scan, known, error: None };
+            *backups.last.lock() = LastTry { scan, known, error: None, files: Some(files), fault: None };
             node.events.record(EventKind::Backup, &made_at.to_string()).await;
             schedule.interval.min(PAUSE_MAX)
         }
@@ -304,7 +323,7 @@ async fn make_due(state: &State, node: &Node, schedule: &BackupSchedule, backups
             let reason = Chain(&e).to_string();
             tracing::error!(error = reason, "the scheduled backup failed");
             backups.last.lock().error = Some(reason);
-            schedule.interval.min(RETRY_PAUSE_MAX)
+            schedule.interval.min(PAUSE_MAX)
         }
     }
 }
@@ -332,7 +351,7 @@ impl Scan {
     fn log_changes(&self, before: &Scan, dir: &Path) {
         let (dir, foreign_files) = (dir.display(), self.contents.unwrap_or_default().foreign_files);
         if foreign_files > before.contents.unwrap_or_default().foreign_files {
-            tracing::warn!(%dir, foreign_files, "retention ignores the backups of another cluster in this directory");
+            tracing::warn!(%dir, foreign_files, "retention ignores incomplete backups and those of other clusters");
         }
         if let (Some(error), None) = (&self.missing_mount, &before.missing_mount) {
             tracing::error!(error, "scheduled backups wait for their disk");
@@ -346,7 +365,7 @@ impl Scan {
 async fn make(
     state: &State,
     node: &Node,
-    mut files: BackupFiles,
+    files: &mut BackupFiles,
     kept: usize,
 ) -> Result<(PathBuf, Timestamp), MakeError> {
     check_source(node).await.map_err(MakeError::Take)?;
@@ -370,6 +389,7 @@ async fn make(
     let made_at = taken.description.made_at;
     // The first backup of a cluster creates its ID.
     files.lineage.owner.clone_from(&taken.description.owner);
+    let files = files.clone();
     let write = move |work: &Work| -> Result<PathBuf, MakeError> {
         let path = files.path(made_at);
         let write = || -> io::Result<()> {

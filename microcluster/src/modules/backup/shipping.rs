@@ -14,6 +14,7 @@
 
 mod displaced_writes;
 mod flush;
+mod fragments;
 mod full_backup;
 mod ledger;
 mod log;

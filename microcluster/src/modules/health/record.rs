@@ -103,7 +103,9 @@ async fn check_application(state: &State, node: &Node) -> Result<()> {
 /// The member's status, without slow writes.
 pub(super) async fn status(state: &State, node: &Node) -> Result<DaemonStatus> {
     let health = &state.components().health;
-    let ((quorum, condition), failed_checks) = tokio::join!(node.quorum_and_condition(), health.failed_checks(state));
+    let backups = state.components().backups.status(state);
+    let ((quorum, condition), failed_checks, backups) =
+        tokio::join!(node.quorum_and_condition(), health.failed_checks(state), backups);
     let raft = node.system_db.status();
     let (role, members) = node.own_role().await?;
     let leader =
@@ -148,7 +150,7 @@ pub(super) async fn status(state: &State, node: &Node) -> Result<DaemonStatus> {
     report.not_reached_by = node.liveness.not_reached_by();
     report.has_unknown_leader = node.liveness.has_unknown_leader(state.settings().heartbeat_interval);
     report.cluster_name = node.settings.cluster_name().await?;
-    report.backups = state.components().backups.status(state);
+    report.backups = backups;
     report.bucket = state.components().optional.shipping.as_ref().map(|shipping| shipping.status(node.now()));
     report.failed_issuers = state.components().issuers.as_ref().map(|issuers| issuers.failures()).unwrap_or_default();
     report.jobs = jobs::report(node, &state.components().job_progress).await?;

@@ -28,6 +28,8 @@ const ID_BYTES: usize = 8;
 /// This many bytes at the start of an object tell its [`Encryption`].
 pub(super) const ID_END: usize = MAGIC.len() + ID_BYTES;
 const SALT_BYTES: usize = 32;
+/// S3 limits a name to 1,024 bytes.
+pub(super) const HEADER_BYTES_MAX: u64 = (ID_END + SALT_BYTES + 2 + 1024) as u64;
 const CHUNK_BYTES: usize = 64 << 10;
 const TAG_BYTES: usize = 16;
 const KEY_BYTES_MIN: usize = 32;
@@ -62,6 +64,16 @@ pub(in crate::modules::backup) enum Encryption {
     ThisKey,
     /// Also if no key is given.
     OtherKey,
+}
+
+/// Why an object cannot be decrypted.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(in crate::modules::backup) enum Unreadable {
+    #[error("it is corrupt or truncated")]
+    Corrupt,
+    /// It needs another key or name, or no key.
+    #[error("{0}")]
+    Mismatch(String),
 }
 
 impl OperatorKey {
@@ -172,9 +184,9 @@ impl Cipher {
         to.extend_from_slice(tag.as_ref());
     }
 
-    fn open<'a>(&mut self, chunk: &'a mut [u8], is_last: bool) -> Result<&'a [u8], String> {
+    fn open<'a>(&mut self, chunk: &'a mut [u8], is_last: bool) -> Result<&'a [u8], Unreadable> {
         let nonce = self.next_nonce(is_last);
-        Ok(self.key.open_in_place(nonce, Aad::empty(), chunk).map_err(|_| corrupt_object())?)
+        Ok(self.key.open_in_place(nonce, Aad::empty(), chunk).map_err(|_| Unreadable::Corrupt)?)
     }
 
     fn next_nonce(&mut self, is_last: bool) -> Nonce {
@@ -228,35 +240,44 @@ pub(super) struct Decrypter {
 
 impl Decrypter {
     /// Reads the header at the start of the object `name`, and returns the bytes after it.
-    pub fn start<'a>(key: Option<&OperatorKey>, name: &str, start: &'a [u8]) -> Result<(Decrypter, &'a [u8]), String> {
+    pub fn start<'a>(
+        key: Option<&OperatorKey>,
+        name: &str,
+        start: &'a [u8],
+    ) -> Result<(Decrypter, &'a [u8]), Unreadable> {
+        // After a crash, a file system can leave zeros in place of the content.
+        if MAGIC.starts_with(start) || start.iter().all(|byte| *byte == 0) {
+            return Err(Unreadable::Corrupt);
+        }
+        let mismatch = |reason: &str| Unreadable::Mismatch(reason.to_owned());
         let (key, header) = match (key, start.strip_prefix(MAGIC)) {
             (None, None) => return Ok((Decrypter { cipher: None, pending: Vec::new() }, start)),
-            (None, Some(_)) => return Err("it is encrypted; pass its key file in --backup-key".to_owned()),
+            (None, Some(_)) => return Err(mismatch("it is encrypted; pass its key file in --backup-key")),
             // Otherwise anyone who can write to the bucket could have a database restored.
             (Some(_), None) => {
-                return Err("it is not encrypted; if the cluster had no key at that time, omit --backup-key".to_owned());
+                return Err(mismatch("it is not encrypted; if the cluster had no key at that time, omit --backup-key"));
             }
             (Some(key), Some(header)) => (key, header),
         };
-        let split = |bytes: &'a [u8], at| bytes.split_at_checked(at).ok_or_else(corrupt_object);
+        let split = |bytes: &'a [u8], at| bytes.split_at_checked(at).ok_or(Unreadable::Corrupt);
         let (id, header) = split(header, ID_BYTES)?;
         let key = key.as_utf16.iter().find(|key| key.format(id).is_some()).unwrap_or(key);
         let mut context_bytes = SALT_BYTES;
         let other_key = || {
-            format!(
+            mismatch(&format!(
                 "it is encrypted with another key; pass the key file that the cluster had at that time in \
                  --backup-key{}",
                 key.mismatch_hint()
-            )
+            ))
         };
         if key.format(id).ok_or_else(other_key)? == Format::Named {
             let (length, rest) = split(split(header, SALT_BYTES)?.1, 2)?;
             let (stored, _) = split(rest, usize::from(u16::from_be_bytes([length[0], length[1]])))?;
             if stored != authenticated(name).as_bytes() {
-                return Err(format!(
+                return Err(mismatch(&format!(
                     "it was stored as {:?}, and has been renamed or replaced; only that name is valid for it",
                     String::from_utf8_lossy(stored).chars().take(200).collect::<String>()
-                ));
+                )));
             }
             context_bytes += length.len() + stored.len();
         }
@@ -264,8 +285,18 @@ impl Decrypter {
         Ok((Decrypter { cipher: Some(key.cipher(context)), pending: Vec::new() }, rest))
     }
 
+    /// Skips all chunks but the last of the `bytes` after the header. Also returns how many bytes that are.
+    pub fn at_last_chunk(mut self, bytes: u64) -> (Decrypter, u64) {
+        let chunk_bytes = (CHUNK_BYTES + TAG_BYTES) as u64;
+        let skipped = bytes.saturating_sub(1) / chunk_bytes;
+        if let Some(cipher) = &mut self.cipher {
+            cipher.chunks = skipped;
+        }
+        (self, skipped * chunk_bytes)
+    }
+
     /// Returns the plaintext that these bytes complete. `is_end` says that they are the last of the object.
-    pub fn push(&mut self, bytes: &[u8], is_end: bool) -> Result<Vec<u8>, String> {
+    pub fn push(&mut self, bytes: &[u8], is_end: bool) -> Result<Vec<u8>, Unreadable> {
         self.pending.extend_from_slice(bytes);
         let Some(cipher) = &mut self.cipher else { return Ok(mem::take(&mut self.pending)) };
         let whole = before_last(self.pending.len(), CHUNK_BYTES + TAG_BYTES);
@@ -284,10 +315,6 @@ impl Decrypter {
 /// How many of `length` bytes are in chunks that another byte follows.
 fn before_last(length: usize, chunk_bytes: usize) -> usize {
     length.saturating_sub(1) / chunk_bytes * chunk_bytes
-}
-
-fn corrupt_object() -> String {
-    "it is corrupt or truncated".to_owned()
 }
 
 #[cfg(test)]
@@ -313,9 +340,28 @@ mod tests {
     }
 
     fn decrypted(key: Option<&OperatorKey>, object: &[u8]) -> Result<Vec<u8>, String> {
-        let (mut decrypter, rest) = Decrypter::start(key, NAME, object)?;
-        let (first, second) = rest.split_at(rest.len() / 3);
-        Ok([decrypter.push(first, false)?, decrypter.push(second, true)?].concat())
+        let decrypt = || {
+            let (mut decrypter, rest) = Decrypter::start(key, NAME, object)?;
+            let (first, second) = rest.split_at(rest.len() / 3);
+            Ok([decrypter.push(first, false)?, decrypter.push(second, true)?].concat())
+        };
+        decrypt().map_err(|error: Unreadable| error.to_string())
+    }
+
+    #[test]
+    fn the_last_chunk_shows_whether_an_object_is_complete() {
+        let key = key(TEXT).unwrap();
+        let is_complete = |object: &[u8]| {
+            let (decrypter, rest) = Decrypter::start(Some(&key), NAME, object).unwrap();
+            let (mut decrypter, skipped) = decrypter.at_last_chunk(rest.len() as u64);
+            decrypter.push(&rest[skipped as usize..], true).is_ok()
+        };
+        for length in [0, 1, CHUNK_BYTES, CHUNK_BYTES + 1, 3 * CHUNK_BYTES] {
+            let object = encrypted(Some(&key), &vec![7; length]);
+            assert!(is_complete(&object), "{length}");
+            let mut cuts = (HEADER_BYTES..object.len()).step_by(CHUNK_BYTES + TAG_BYTES).chain([object.len() - 1]);
+            assert!(!cuts.any(|cut| is_complete(&object[..cut])), "{length}");
+        }
     }
 
     #[test]
@@ -329,9 +375,9 @@ mod tests {
         let (mut changed, mut moved) = (object.clone(), object.clone());
         changed[HEADER_BYTES + chunk] ^= 1;
         moved[HEADER_BYTES..HEADER_BYTES + 2 * chunk].rotate_left(chunk);
-        let cut = [HEADER_BYTES - 1, HEADER_BYTES, HEADER_BYTES + chunk].map(|length| object[..length].to_vec());
-        for corrupt in cut.into_iter().chain([changed, moved]) {
-            assert_eq!(decrypted(Some(&key), &corrupt), Err(corrupt_object()));
+        let cut = [0, 5, HEADER_BYTES - 1, HEADER_BYTES, HEADER_BYTES + chunk].map(|length| object[..length].to_vec());
+        for corrupt in cut.into_iter().chain([changed, moved, vec![0; 4096]]) {
+            assert_eq!(decrypted(Some(&key), &corrupt), Err(Unreadable::Corrupt.to_string()));
         }
     }
 
@@ -339,14 +385,14 @@ mod tests {
     fn an_object_is_valid_only_under_its_own_name() {
         let (key, other) = (key(TEXT).unwrap(), "log/run/2.gz");
         let mut object = encrypted(Some(&key), b"rows");
-        let renamed = Decrypter::start(Some(&key), other, &object).map(drop);
+        let renamed = Decrypter::start(Some(&key), other, &object).map(drop).map_err(|error| error.to_string());
         assert_eq!(
             renamed,
             Err(format!("it was stored as {NAME:?}, and has been renamed or replaced; only that name is valid for it"))
         );
         object[HEADER_BYTES - NAME.len()..HEADER_BYTES].copy_from_slice(other.as_bytes());
         let (mut decrypter, rest) = Decrypter::start(Some(&key), other, &object).unwrap();
-        assert_eq!(decrypter.push(rest, true), Err(corrupt_object()), "the header is authenticated");
+        assert_eq!(decrypter.push(rest, true), Err(Unreadable::Corrupt), "the header is authenticated");
     }
 
     #[test]

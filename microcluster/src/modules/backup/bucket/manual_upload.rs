@@ -10,10 +10,10 @@ use microcluster_client::{BackupDescription, BackupStream};
 use super::encryption::{Decrypter, Encryption};
 use super::object_names::{self, Full};
 use super::owner::OWNER;
-use super::{BackupBucket, BucketError, no_backup};
+use super::{BackupBucket, BucketError, Completeness, no_backup};
 use crate::modules::backup::cluster_identity::ClusterIdentity;
 use crate::modules::backup::offline_check::{BackupError, describe};
-use crate::modules::backup::s3::Object;
+use crate::modules::backup::s3::{Object, S3Error};
 
 /// The description is within this many bytes at the start of a backup.
 const DESCRIPTION_WITHIN_BYTES: usize = 1 << 20;
@@ -65,8 +65,24 @@ impl BackupBucket {
         self.check_may_store(&description).await?;
         let name = self.file.clone().unwrap_or_else(|| object_names::manual(&description));
         let chunks = stream::iter([Ok(Bytes::from(start))]).chain(chunks);
-        self.upload(&name, description.database_bytes, chunks).await?;
+        let uploaded = self.upload(&name, description.database_bytes, chunks).await;
+        if let Err(BucketError::S3(S3Error::NotStored { .. })) = uploaded
+            && let Err(error) = self.delete_fragment(&name).await
+        {
+            tracing::debug!(%error, "cannot delete the fragment of a failed upload");
+        }
+        uploaded?;
         Ok(self.s3.address.url(&name))
+    }
+
+    /// Retention never deletes a manual backup. A complete one with this name is from an earlier upload, and stays.
+    async fn delete_fragment(&self, name: &str) -> Result<(), S3Error> {
+        if let Some(object) = self.s3.find(name).await?
+            && self.completeness(&object).await? == Completeness::Fragment
+        {
+            self.s3.delete(name).await?;
+        }
+        Ok(())
     }
 
     async fn check_may_store(&self, backup: &BackupDescription) -> Result<(), BucketError> {

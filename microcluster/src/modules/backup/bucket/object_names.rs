@@ -165,15 +165,23 @@ impl BackupBucket {
         self.s3.visit(&format!("log/{run}/"), Some(&run.parts_from(index)), visit).await
     }
 
-    /// The same segments with adjacent ones merged, so that the result is small for a log of any length.
-    pub(in crate::modules::backup) async fn spans(&self, run: Run, index: u64) -> Result<Vec<Part>, S3Error> {
-        let mut spans = Vec::new();
-        let merge = |part| {
-            merge(&mut spans, part);
+    /// The last of the same segments that is not `skipped`, with the latest time of all of them.
+    pub(in crate::modules::backup) async fn last_part(
+        &self,
+        run: Run,
+        index: u64,
+        skipped: &[Object],
+    ) -> Result<Option<Part>, S3Error> {
+        let (mut last, mut until_ms) = (None, 0);
+        let keep = |part: Part| {
+            if !skipped.contains(&part.object) {
+                until_ms = part.until_ms.max(until_ms);
+                last = Some(Part { until_ms, ..part });
+            }
             ControlFlow::Continue(())
         };
-        self.visit_parts(run, index, merge).await?;
-        Ok(spans)
+        self.visit_parts(run, index, keep).await?;
+        Ok(last)
     }
 
     /// Up to `count_max` of the oldest segments that precede this entry of a run, including those of earlier runs.

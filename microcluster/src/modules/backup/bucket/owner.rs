@@ -50,14 +50,17 @@ impl BucketOwner {
 }
 
 impl BackupBucket {
-    /// Reads the owner. An unreadable object yields an owner that matches no cluster.
+    /// Reads the owner. The fragment of an interrupted write counts as missing. Any other unreadable object yields an
+    /// owner that matches no cluster.
     pub(in crate::modules::backup) async fn owner(&self) -> Result<Option<BucketOwner>, S3Error> {
         match self.s3.read(OWNER, 0..OWNER_BYTES_MAX).await {
-            Ok(text) => Ok(Some(serde_json::from_slice(&text).unwrap_or_default())),
-            Err(error) if error.is(Rejection::NoSuchKey) => Ok(None),
+            Ok(text) => Ok(match serde_json::from_slice(&text) {
+                Err(error) if error.is_eof() && (text.len() as u64) < OWNER_BYTES_MAX => None,
+                parsed => Some(parsed.unwrap_or_default()),
+            }),
+            Err(error) if error.is(Rejection::NoSuchKey) || error.is(Rejection::OutOfRange) => Ok(None),
             // Some servers respond so for a missing key if the policy limits listings to a prefix.
             Err(error) if error.is(Rejection::Forbidden) && matches!(self.s3.find(OWNER).await, Ok(None)) => Ok(None),
-            Err(error) if error.is(Rejection::OutOfRange) => Ok(Some(BucketOwner::default())),
             Err(error) => Err(error),
         }
     }
@@ -65,6 +68,10 @@ impl BackupBucket {
     /// Records the owner of a prefix that has none, and returns whether no other cluster was faster.
     pub(in crate::modules::backup) async fn create_owner(&self, owner: &BucketOwner) -> Result<bool, S3Error> {
         self.s3.create(OWNER, owner.bytes()).await?;
+        if self.owner().await?.is_none() {
+            // A fragment has the name.
+            self.replace_owner(owner).await?;
+        }
         Ok(self.owner().await?.as_ref() == Some(owner))
     }
 

@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
@@ -22,6 +23,7 @@ use crate::modules::backup::hashing::HashOn;
 use crate::modules::backup::offline_check::BackupError;
 use crate::modules::backup::restore_source::{SourceError, unpack};
 use crate::modules::backup::s3::Object;
+use crate::repair::divergence_check::last_repair;
 use crate::tasks::blocking;
 
 /// How many log segments are downloaded concurrently, and how many KiB they may have together.
@@ -29,6 +31,9 @@ const READS_MAX: usize = 16;
 const READ_AHEAD_KIB: u32 = 16 << 10;
 /// The most bytes of entries in a segment. The leader writes a few MiB, or one large entry.
 const PART_BYTES_MAX: u64 = 1 << 30;
+/// The temporary files: the downloaded full backup, and its database.
+const FULL: &str = "full.tar.gz";
+const STATE: &str = "state.db";
 
 /// A downloaded log segment.
 struct Downloaded {
@@ -43,11 +48,12 @@ impl BackupBucket {
     /// copies. `progress` receives the number of bytes downloaded so far.
     ///
     /// The state has all writes that were acknowledged before that time by the cluster's clock, and none that started
-    /// after it.
+    /// after it. If an object is corrupt, the download starts again with others that lead to the same state, such as
+    /// an earlier full backup and more of the log. [`BackupDescription::corrupt_objects`] then names it.
     ///
     /// # Errors
-    /// If the bucket does not cover the time or lacks an object, the key does not match, or S3 fails. Also if the time
-    /// is ambiguous, because the cluster's clock has stepped back by more than 10 s.
+    /// If the bucket does not cover the time or lacks an intact object, the key does not match, or S3 fails. Also if
+    /// the time is ambiguous, because the cluster's clock has stepped back by more than 10 s.
     pub async fn fetch(
         &self,
         at: Option<Timestamp>,
@@ -67,23 +73,50 @@ impl BackupBucket {
         folder: &Path,
         mut progress: impl FnMut(u64, u64),
     ) -> Result<PathBuf, BackupError> {
-        let mut bytes = 0;
+        let downloaded = AtomicU64::new(0);
         let mut count = |more: usize, total: u64| {
-            bytes += more as u64;
-            progress(bytes, total);
+            progress(downloaded.fetch_add(more as u64, Ordering::Relaxed) + more as u64, total);
         };
-        let full = folder.join("full.tar.gz");
         if let Some(name) = &self.file {
             if at.is_some() {
                 return Err(BucketError::OneFile { address: self.to_string() }.into());
             }
             let object = self.s3.find(name).await.map_err(BucketError::from)?;
             let object = object.ok_or_else(|| BucketError::Empty { address: self.to_string() })?;
+            let full = folder.join(FULL);
             self.download_to(&object, folder, &full, &mut |more| count(more, object.bytes)).await?;
             return Ok(full);
         }
         let at_ms = at.map(milliseconds);
-        let Route { full: source, parts, last_ms, target, doubtful, .. } = self.route(at_ms).await?;
+        let wanted = self.route(at_ms).await?;
+        let (mut route, mut corrupt) = (wanted.clone(), Vec::new());
+        loop {
+            let earlier = downloaded.load(Ordering::Relaxed);
+            let count = |more, total: u64| count(more, total.saturating_add(earlier));
+            let bypassed = (route.full.object != wanted.full.object).then_some(&wanted.full);
+            let error = match self.follow(route, at_ms, (&corrupt[..], bypassed), folder, count).await {
+                Ok(backup) => return Ok(backup),
+                Err(error) => error,
+            };
+            let Some(url) = error.corrupt_object().filter(|url| !corrupt.contains(*url)) else {
+                return Err(error.into());
+            };
+            corrupt.push(url.clone());
+            route = self.detour(&wanted, at_ms, &corrupt, &error).await?;
+            remove_state(folder).map_err(|source| BucketError::Folder { folder: folder.to_owned(), source })?;
+        }
+    }
+
+    /// Makes the backup at the end of a route, which avoids these corrupt objects, and perhaps a later full backup.
+    async fn follow(
+        &self,
+        route: Route,
+        at_ms: Option<i64>,
+        (corrupt, bypassed): (&[String], Option<&Full>),
+        folder: &Path,
+        mut count: impl FnMut(usize, u64),
+    ) -> Result<PathBuf, BucketError> {
+        let (Route { full: source, parts, last_ms, target, doubtful, .. }, full) = (route, folder.join(FULL));
         for part in doubtful {
             self.check_earlier(part, at_ms.unwrap_or(i64::MAX)).await?;
         }
@@ -99,11 +132,13 @@ impl BackupBucket {
             target: at_ms.map(|_| target),
             skip: self.skip.clone(),
             made_at: timestamp(at_ms.unwrap_or(last_ms)),
+            corrupt: corrupt.to_vec(),
+            bypassed: bypassed.map(|full| self.s3.address.url(&full.object.name)),
         };
         let replayed = blocking("replay", move || moment.make(&full, downloads));
         let (downloaded, replayed) = tokio::join!(self.download_parts(parts, sender, &mut count), replayed);
         downloaded?;
-        Ok(replayed.map_err(BucketError::from)??)
+        replayed?
     }
 
     /// Fails if the clock has already passed `at_ms` during an earlier segment.
@@ -171,6 +206,17 @@ impl BackupBucket {
     }
 }
 
+/// Removes the database of a failed attempt, with SQLite's files next to it.
+fn remove_state(folder: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        if entry.file_name().to_string_lossy().starts_with(STATE) {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
+}
+
 impl Downloaded {
     fn unzip(&self) -> Result<Bytes, BucketError> {
         let mut entries = Vec::new();
@@ -212,12 +258,16 @@ struct RestorePoint {
     target: Option<Target>,
     skip: Vec<LogEntries>,
     made_at: Timestamp,
+    /// The addresses of the objects that were found corrupt.
+    corrupt: Vec<String>,
+    /// The one among them that `source` replaces.
+    bypassed: Option<String>,
 }
 
 impl RestorePoint {
     /// Applies the segments to the full backup, and writes the result as a backup. Blocks.
     fn make(&self, full: &Path, mut downloads: mpsc::Receiver<Downloaded>) -> Result<PathBuf, BucketError> {
-        let (state, backup) = (self.folder.join("state.db"), self.folder.join("backup.tar.gz"));
+        let (state, backup) = (self.folder.join(STATE), self.folder.join("backup.tar.gz"));
         let unreadable = |source| BucketError::Unpack { url: self.url.clone(), source };
         let not_applied = |source| BucketError::Replay { url: self.url.clone(), source };
         let failed = |source| BucketError::Folder { folder: self.folder.clone(), source };
@@ -241,8 +291,14 @@ impl RestorePoint {
         description.skipped_writes = replay.take_skipped();
         description.skipped_writes.iter_mut().for_each(|write| write.kept_in.clone_from(&self.address));
         // The writes that have failed may be in any segment.
-        let finished = replay.finish(|db| Ok((members::all(db)?, level(db)?)));
-        let (rows, level) = finished.map_err(|source| BucketError::Replay { url: self.address.clone(), source })?;
+        let finished = replay.finish(|db| Ok((members::all(db)?, level(db)?, last_repair(db)?)));
+        let (rows, level, repaired_at) =
+            finished.map_err(|source| BucketError::Replay { url: self.address.clone(), source })?;
+        let has_other_sqlite = description.schema.get("sqlite").is_some_and(|then| *then != level.sqlite);
+        if let Some(corrupt) = self.bypassed.clone().filter(|_| repaired_at > self.source.index || has_other_sqlite) {
+            return Err(BucketError::OtherBasis { corrupt });
+        }
+        description.corrupt_objects.clone_from(&self.corrupt);
         describe_state(&mut description, rows, &level, fs::metadata(&state).map_err(failed)?.len());
         self.write(&description, &state, &backup).map_err(failed)?;
         Ok(backup)

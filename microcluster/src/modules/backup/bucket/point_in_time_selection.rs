@@ -11,7 +11,7 @@ use super::clock_steps::{ClockSteps, Target, is_step, seconds_around};
 use super::object_names::{Full, Part, Run, milliseconds, timestamp};
 use super::{BackupBucket, BucketError};
 use crate::modules::backup::offline_check::BackupError;
-use crate::modules::backup::s3::S3Error;
+use crate::modules::backup::s3::{Object, S3Error};
 
 /// A full backup can be this far ahead of the newest log segment without a gap: the next segment is still to come.
 const LOG_LAG_MAX: Duration = Duration::from_secs(120);
@@ -39,7 +39,7 @@ pub(in crate::modules::backup) struct Coverage {
 }
 
 /// A full backup, and the log segments that follow it without a gap.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Route {
     pub full: Full,
     /// Only segments with entries.
@@ -155,8 +155,9 @@ impl Route {
 }
 
 impl BackupBucket {
-    /// Returns the recoverable time ranges, oldest first. Reads only the names of the objects. The ranges omit
-    /// the times that a backward step of the cluster's clock has made ambiguous.
+    /// Returns the recoverable time ranges, oldest first. Reads only the names of the objects, so only
+    /// [`BackupBucket::fetch`] proves that a time can be restored. The ranges omit the times that a backward step of
+    /// the cluster's clock has made ambiguous.
     ///
     /// # Errors
     /// If S3 does not respond or rejects a request, or there is no backup at this address.
@@ -182,6 +183,12 @@ impl BackupBucket {
 
     /// The objects for a point in time, or for the newest state.
     pub(super) async fn route(&self, at_ms: Option<i64>) -> Result<Route, BucketError> {
+        self.route_without(at_ms, &[]).await
+    }
+
+    /// The same, as if the objects at these addresses were missing.
+    pub(super) async fn route_without(&self, at_ms: Option<i64>, corrupt: &[String]) -> Result<Route, BucketError> {
+        let is_usable = |object: &Object| corrupt.is_empty() || !corrupt.contains(&self.s3.address.url(&object.name));
         let (address, until_ms) = (self.to_string(), at_ms.unwrap_or(i64::MAX));
         let fulls = self.all_fulls().await?;
         // The clock may have stepped back over this time at any later point of the log.
@@ -191,11 +198,12 @@ impl BackupBucket {
             Some(Ok(target)) => target,
             None => Target::at(until_ms),
         };
-        let (earlier, later): (Vec<Full>, Vec<Full>) = fulls.into_iter().partition(|it| steps.precedes(it, &target));
+        let fulls = fulls.into_iter().filter(|full| is_usable(&full.object));
+        let (earlier, later): (Vec<Full>, Vec<Full>) = fulls.partition(|it| steps.precedes(it, &target));
         let manual = earlier.iter().rfind(|full| full.run.is_none()).map(|full| Route::new(full, &[], &target));
         let logged = match newest_in_log(&earlier) {
             Some((run, full)) => {
-                let route = Route::new(full, &self.parts(run, full.index, &target).await?, &target);
+                let route = Route::new(full, &self.parts(run, full.index, &target, is_usable).await?, &target);
                 Some(Route { doubtful: steps.doubtful(full, &target), ..route })
             }
             None => None,
@@ -205,6 +213,7 @@ impl BackupBucket {
             (manual, logged) => manual.into_iter().chain(logged).max_by_key(|route| route.reached_ms),
         };
         let next = later.iter().find(|full| full.made_at_ms > until_ms).map(|full| timestamp(full.made_at_ms));
+        let reached = best.as_ref().map(Route::last_second);
         let nearest = match (best, next) {
             (Some(route), _) if route.reached_ms >= until_ms => return Ok(route),
             (Some(route @ Route { missing: Some(index), .. }), _) => {
@@ -217,7 +226,7 @@ impl BackupBucket {
             (None, None) if later.is_empty() => return Err(BucketError::Empty { address }),
             (None, None) => "it has no full backup from before that time".to_owned(),
         };
-        Err(BucketError::NotCovered { address, at: timestamp(until_ms), nearest })
+        Err(BucketError::NotCovered { address, at: timestamp(until_ms), nearest, reached })
     }
 
     /// Chooses between a manual backup and the end of the log.
@@ -238,10 +247,19 @@ impl BackupBucket {
         self.stored_description(&full.object, self.encryption_of(&full.object).await?).await
     }
 
-    /// The segments of a run from this entry on, until one of them reaches the target without a gap.
-    async fn parts(&self, run: Run, index: u64, target: &Target) -> Result<Vec<Part>, S3Error> {
+    /// The usable segments of a run from this entry on, until one of them reaches the target without a gap.
+    async fn parts(
+        &self,
+        run: Run,
+        index: u64,
+        target: &Target,
+        is_usable: impl Fn(&Object) -> bool,
+    ) -> Result<Vec<Part>, S3Error> {
         let (mut parts, mut next) = (Vec::new(), index + 1);
         let collect = |part: Part| {
+            if !is_usable(&part.object) {
+                return ControlFlow::Continue(());
+            }
             let is_adjacent = part.first <= next;
             let is_last = is_adjacent && target.is_comparable(&part) && part.until_ms >= target.at_ms;
             next = if is_adjacent { next.max(part.last + 1) } else { next };
@@ -262,7 +280,6 @@ pub(super) fn newest_in_log(fulls: &[Full]) -> Option<(Run, &Full)> {
 mod tests {
     use super::*;
     use crate::modules::backup::bucket::object_names::merge;
-    use crate::modules::backup::s3::Object;
 
     /// The last entries of the segments after a backup of entry 10, the time reached, and the missing entry.
     fn route(parts: &[(u64, u64, i64)], until_ms: i64) -> (Vec<u64>, i64, Option<u64>) {

@@ -23,13 +23,13 @@ const READ_BYTES: u64 = 4 << 20;
 const READS_MAX: usize = 4;
 
 impl BackupBucket {
-    /// Uploads an object of at most about `expected_bytes`. It exists only once all of it has arrived.
+    /// Uploads an object of at most about `expected_bytes`. After an error, the bucket may have a fragment of it.
     pub(in crate::modules::backup) async fn upload(
         &self,
         name: &str,
         expected_bytes: u64,
         chunks: impl Stream<Item = io::Result<Bytes>>,
-    ) -> Result<(), BucketError> {
+    ) -> Result<Object, BucketError> {
         let mut multipart = None;
         let uploaded = self.send(name, part_bytes(expected_bytes), chunks, &mut multipart).await;
         if let (Err(_), Some(multipart)) = (&uploaded, &multipart)
@@ -37,16 +37,17 @@ impl BackupBucket {
         {
             tracing::debug!(%error, "cannot delete the parts of a failed upload");
         }
-        uploaded
+        Ok(Object { name: name.to_owned(), bytes: uploaded? })
     }
 
+    /// Returns the size of the object.
     async fn send(
         &self,
         name: &str,
         part_bytes: usize,
         chunks: impl Stream<Item = io::Result<Bytes>>,
         multipart: &mut Option<Multipart>,
-    ) -> Result<(), BucketError> {
+    ) -> Result<u64, BucketError> {
         let (mut chunks, mut body) = (pin!(chunks), Vec::new());
         let mut encrypter = Encrypter::start(self.key.as_ref(), name, &mut body);
         while let Some(chunk) = chunks.next().await {
@@ -60,9 +61,14 @@ impl BackupBucket {
         }
         encrypter.finish(&mut body);
         self.send_whole_parts(name, part_bytes, &mut body, multipart).await?;
-        let Some(upload) = multipart else { return Ok(self.s3.write(name, body.into()).await?) };
+        let Some(upload) = multipart else {
+            let bytes = body.len() as u64;
+            self.s3.write(name, body.into()).await?;
+            return Ok(bytes);
+        };
         self.s3.write_part(upload, body.into()).await?;
-        Ok(self.s3.complete(upload).await?)
+        self.s3.complete(upload).await?;
+        Ok(upload.bytes)
     }
 
     /// Uploads from the start of `body` until at most one part remains.
@@ -90,8 +96,7 @@ impl BackupBucket {
         object: &Object,
         mut take: impl FnMut(Vec<u8>) -> Result<(), BucketError>,
     ) -> Result<(), BucketError> {
-        let unreadable =
-            |reason: String| BucketError::Decrypt { url: self.s3.address.url(&object.name), source: reason.into() };
+        let unreadable = |source| BucketError::Decrypt { url: self.s3.address.url(&object.name), source };
         let read = |start: u64| self.s3.read(&object.name, start..object.bytes.min(start + READ_BYTES));
         let mut ranges =
             stream::iter((0..object.bytes).step_by(READ_BYTES as usize)).map(read).buffered(READS_MAX).fuse();

@@ -100,15 +100,25 @@ fn advice(code: Option<&str>, status: StatusCode, kind: Rejection, action: &str)
         Some("SignatureDoesNotMatch") => "check AWS_SECRET_ACCESS_KEY",
         Some("ExpiredToken" | "InvalidToken") => "renew the credentials and their AWS_SESSION_TOKEN",
         Some("NoSuchBucket") => "create the bucket, or correct its name",
-        Some("NoSuchKey") => "the object was deleted in the meantime; try again",
+        // A bucket in the path of the endpoint makes the listing look like the read of an object.
+        _ if kind == Rejection::NoSuchKey && action == "list" => {
+            "check that AWS_ENDPOINT_URL names only the server, without the bucket"
+        }
+        Some("NoSuchKey") if action == "read" => "the object was deleted in the meantime; try again",
         Some("RequestTimeTooSkewed") => "correct the clock of this machine or of the server",
         Some("AuthorizationHeaderMalformed") => "set AWS_REGION to the region of the bucket",
         Some("InvalidObjectState") => "restore the object from its archive storage class first",
         Some("ObjectLockedByBucketPolicy") => "a lock rule of the bucket protects the object; shorten or remove it",
         Some("BadDigest") => "the data was corrupted in transit; check the network and any proxy",
+        _ if code == Some("EntityTooLarge") || status == StatusCode::PAYLOAD_TOO_LARGE => {
+            "raise the limit for request bodies in the server or its proxy, such as client_max_body_size in nginx"
+        }
+        _ if status == StatusCode::PROXY_AUTHENTICATION_REQUIRED => "check the credentials in HTTP_PROXY",
         _ if status.is_redirection() => "set AWS_REGION to the region of the bucket",
         _ if kind == Rejection::Transient => "the server is failing or overloaded; try again later",
-        _ if action == "write" => "check the quota of the bucket, and that the credentials may write to it",
+        _ if action == "write" && !matches!(status.as_u16(), 404 | 405) => {
+            "check the quota of the bucket, and that the credentials may write to it"
+        }
         _ if kind == Rejection::Forbidden => "check the credentials and their permissions on the bucket",
         _ => "check AWS_ENDPOINT_URL, AWS_REGION and the name of the bucket",
     }
@@ -119,4 +129,27 @@ pub(super) fn element(body: &[u8], name: &str) -> Option<String> {
     let body = String::from_utf8_lossy(body);
     let (_, rest) = body.split_once(&format!("<{name}>"))?;
     Some(rest.split_once('<')?.0.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_advice_fits_the_request() {
+        for (action, status, code, expected) in [
+            ("list", 404, Some("NoSuchKey"), "without the bucket"),
+            ("list", 404, Some("NoSuchBucket"), "create the bucket"),
+            ("read", 404, Some("NoSuchKey"), "deleted in the meantime"),
+            ("write", 413, None, "client_max_body_size"),
+            ("write", 400, Some("EntityTooLarge"), "limit for request bodies"),
+            ("write", 405, None, "check AWS_ENDPOINT_URL"),
+            ("write", 407, None, "HTTP_PROXY"),
+            ("write", 403, Some("QuotaExceeded"), "check the quota"),
+        ] {
+            let status = StatusCode::from_u16(status).unwrap();
+            let advice = advice(code, status, Rejection::of(code, status), action);
+            assert!(advice.contains(expected), "{action} {status}: {advice}");
+        }
+    }
 }

@@ -112,7 +112,9 @@ impl Shipping {
         let survey = self.survey(node, &ledger).await?;
         self.check_ownership(node, &identity, &ledger, &survey)?;
         let has_other_key = self.check_key(&survey).await? == Encryption::OtherKey;
-        let (Fit::Follows(run, index), false) = (survey.fit, has_other_key) else { return Ok(false) };
+        let (Fit::Follows(run, index), false) = (survey.fit, has_other_key || !survey.has_full) else {
+            return Ok(false);
+        };
         let mut sent = Sent::new(index);
         while sent.index < applied {
             if self.send_part(node, run, &mut sent, applied, None).await? == Next::EndRun {

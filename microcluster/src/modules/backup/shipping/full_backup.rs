@@ -58,17 +58,24 @@ impl Shipper<'_> {
     /// Returns how long to wait.
     async fn make_due(&self, expectation: &mut Expectation) -> Result<Duration, ShipError> {
         let (db, schedule) = (&self.node.system_db, &self.shipping.schedule);
-        let Some(fulls) = self.own_fulls(expectation).await? else { return Ok(Duration::ZERO) };
-        self.check_fulls(expectation, &fulls);
+        let Some(listed) = self.own_fulls(expectation).await? else { return Ok(Duration::ZERO) };
+        expectation.examined.update(&self.shipping.bucket, &listed).await?;
+        let (mut fragments, fulls): (Vec<Full>, Vec<Full>) =
+            listed.into_iter().partition(|full| expectation.examined.is_fragment(full));
+        self.check_fulls(expectation, &fulls, &fragments);
+        // Retention deletes only what precedes a backup that is known to be complete.
+        let complete = fulls.iter().rposition(|full| expectation.examined.is_complete(full));
+        fragments.retain(|fragment| complete.is_some_and(|complete| fragment.object < fulls[complete].object));
         let now_ms = db.internal().now_ms();
         let deletable = expired(&fulls, schedule, now_ms).min(expectation.ledger.unheld(&fulls, now_ms));
-        let (old, kept) = fulls.split_at(deletable);
+        let (old, kept) = fulls.split_at(deletable.min(complete.unwrap_or(0)));
         expectation.ledger.fulls = kept.iter().map(|full| full.object.name.clone()).collect();
         self.save(expectation).await;
         // Also before a backup, because the bucket may be full. That backup matters more than a failed deletion.
-        let deleted = self.apply_retention(old, kept).await;
+        let deleted = self.apply_retention(&[&fragments[..], old].concat(), kept).await;
         let Basis { level, repaired_at } = self.basis().await?;
-        let newest = kept.last().filter(|full| full.run == Some(self.run) && full.index >= repaired_at);
+        let newest = complete.map(|complete| &fulls[complete]);
+        let newest = newest.filter(|full| full.run == Some(self.run) && full.index >= repaired_at);
         match newest {
             Some(newest) => self.note_full(newest.made_at_ms),
             // A flush has to wait for the next one.
@@ -110,7 +117,7 @@ impl Shipper<'_> {
         let (chunks, written) = taken.chunks(HashOn::Caller);
         // An error of the writer is also the last item of the stream.
         let (uploaded, _) = tokio::join!(bucket.upload(&name, bytes, chunks), written);
-        uploaded?;
+        expectation.examined.add_upload(uploaded?);
         tracing::info!(object = bucket.s3.address.url(&name), "made a backup");
         expectation.ledger.fulls.push(name);
         self.note_full((made_at.unix_seconds() + 1) * 1000);

@@ -77,10 +77,10 @@ impl Ledger {
         writer
     }
 
-    /// How many of the oldest full backups no hold protects.
+    /// How many of the oldest full backups no hold protects. A hold on a fragment protects the backup before it.
     pub fn unheld(&self, fulls: &[Full], now_ms: i64) -> usize {
-        let is_held = |full: &Full| self.holds.iter().any(|it| it.full == full.object.name && it.until_ms > now_ms);
-        fulls.iter().position(is_held).unwrap_or(fulls.len())
+        let held = |hold: &Hold| fulls.iter().rposition(|full| full.object.name <= hold.full);
+        self.holds.iter().filter(|hold| hold.until_ms > now_ms).filter_map(held).min().unwrap_or(fulls.len())
     }
 
     pub fn knows_writer(&self, writer: Option<&String>) -> bool {

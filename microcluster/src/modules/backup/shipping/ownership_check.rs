@@ -2,6 +2,7 @@
 
 use microcluster_client::{BackupIncident, BackupRange, Timestamp};
 
+use super::fragments::Examined;
 use super::ledger::Ledger;
 use super::retention::expired;
 use super::{ShipError, Shipper, Shipping, sleep_unless_requested};
@@ -14,12 +15,16 @@ use crate::modules::backup::s3::Object;
 const CHECKS_PER_LISTING: u32 = 5;
 /// The status has at most this many recoverable ranges, the newest ones.
 const RANGES_MAX: usize = 100;
+/// The ways in which an object is lost, with the next step.
+const MISSING: &str = "missing; check the lifecycle rules of the bucket, and who may delete from it";
+const TRUNCATED: &str = "incomplete; check the S3 server for crashes and failing disks";
 
 /// What the leader expects the prefix to contain.
 pub(super) struct Expectation {
     identity: ClusterIdentity,
     pub owner: BucketOwner,
     pub ledger: Ledger,
+    pub examined: Examined,
     /// The ledger as the database has it.
     saved: Ledger,
     /// The full backups whose log was listed last; `None` before the first listing.
@@ -28,7 +33,7 @@ pub(super) struct Expectation {
 
 impl Expectation {
     pub fn new(identity: ClusterIdentity, owner: BucketOwner, ledger: Ledger) -> Expectation {
-        Expectation { identity, owner, saved: ledger.clone(), ledger, scanned: None }
+        Expectation { identity, owner, saved: ledger.clone(), ledger, examined: Examined::default(), scanned: None }
     }
 
     /// Whether this leader, or an earlier one of its cluster, wrote this owner record.
@@ -105,7 +110,8 @@ impl Shipper<'_> {
             if check % CHECKS_PER_LISTING == 0
                 && let Ok(fulls) = bucket.fulls().await
             {
-                let names: Vec<&String> = fulls.iter().map(|full| &full.object.name).collect();
+                let fulls = fulls.iter().filter(|full| !expectation.examined.is_fragment(full));
+                let names: Vec<&String> = fulls.map(|full| &full.object.name).collect();
                 if !names.ends_with(&expectation.ledger.fulls.iter().collect::<Vec<_>>()) {
                     return;
                 }
@@ -113,8 +119,8 @@ impl Shipper<'_> {
         }
     }
 
-    /// Reports full backups that have disappeared before retention would delete them.
-    pub(super) fn check_fulls(&self, expectation: &mut Expectation, listed: &[Full]) {
+    /// Reports full backups that have disappeared, or have lost their end, before retention would delete them.
+    pub(super) fn check_fulls(&self, expectation: &mut Expectation, listed: &[Full], fragments: &[Full]) {
         let is_listed = |name: &String| listed.iter().any(|full| full.object.name == *name);
         let absent = expectation.ledger.fulls.iter().filter(|name| !is_listed(name));
         let mut all = listed.to_vec();
@@ -130,7 +136,8 @@ impl Shipper<'_> {
                 format!("{} full backups from {first} to {last} are", lost.len())
             }
         };
-        self.report_loss(expectation, &what);
+        let is_truncated = |full: &&Full| fragments.iter().any(|fragment| fragment.object.name == full.object.name);
+        self.report_loss(expectation, &what, if lost.iter().all(is_truncated) { TRUNCATED } else { MISSING });
     }
 
     /// Lists the log, reports newly missing segments, and updates the recoverable ranges. Lists only the log after the
@@ -145,7 +152,7 @@ impl Shipper<'_> {
         let fulls = if is_complete { kept } else { &kept[kept.len().saturating_sub(1)..] };
         let Coverage { ranges, holes, is_clock_behind } = self.shipping.bucket.coverage(fulls).await?;
         if let Some((_, since)) = holes.iter().find(|(index, _)| !expectation.ledger.holes.contains(index)) {
-            self.report_loss(expectation, &format!("a log segment after {since} is"));
+            self.report_loss(expectation, &format!("a log segment after {since} is"), MISSING);
         }
         expectation.ledger.holes.retain(|index| !is_complete && !holes.contains_key(index));
         expectation.ledger.holes.extend(holes.keys());
@@ -171,8 +178,8 @@ impl Shipper<'_> {
         }
     }
 
-    fn report_loss(&self, expectation: &mut Expectation, what: &str) {
-        let message = format!("{what} missing; check the lifecycle rules of the bucket, and who may delete from it");
+    fn report_loss(&self, expectation: &mut Expectation, what: &str, how: &str) {
+        let message = format!("{what} {how}");
         tracing::error!(bucket = %self.shipping.bucket, detail = message, "backups have disappeared from S3");
         expectation.ledger.loss = Some(BackupIncident::new(self.now(), message));
     }

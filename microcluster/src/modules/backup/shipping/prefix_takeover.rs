@@ -133,10 +133,10 @@ impl Shipping {
         let since = survey.until_ms.map(|until_ms| timestamp(until_ms / 1000 * 1000));
         self.known.send_modify(|known| {
             known.shared.restorable_until = since;
-            known.has_full = matches!(survey.fit, Fit::Follows(..));
+            known.has_full = matches!(survey.fit, Fit::Follows(..)) && survey.has_full;
         });
         let gap = match (survey.fit, since) {
-            (Fit::Follows(..), _) => {
+            (Fit::Follows(..), _) if survey.has_full => {
                 has_full.cancel();
                 None
             }

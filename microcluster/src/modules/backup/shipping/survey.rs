@@ -15,7 +15,9 @@ pub(super) struct Survey {
     /// The newest full backup by a leader, and the newest manual one if there is none.
     pub newest: Option<Full>,
     pub fit: Fit,
-    /// The end of the newest run.
+    /// Whether the newest run has a full backup other than fragments.
+    pub has_full: bool,
+    /// The end of the newest run that has one.
     pub until_ms: Option<i64>,
 }
 
@@ -55,23 +57,50 @@ impl Shipping {
     pub(super) async fn survey(&self, node: &Node, ledger: &Ledger) -> Result<Survey, ShipError> {
         ledger.fulls.iter().rev().take(UNLISTED_FULLS_MAX).for_each(|name| self.bucket.s3.expect_listed(name));
         let owner = self.bucket.owner().await?;
-        let Some((run, full)) = self.bucket.fulls().await?.pop().and_then(|full| Some((full.run?, full))) else {
-            return Ok(Survey { owner, newest: self.bucket.manuals().await?.pop(), fit: Fit::Unknown, until_ms: None });
+        let fulls = self.bucket.fulls().await?;
+        let Some((run, newest)) = fulls.last().and_then(|full| Some((full.run?, full))) else {
+            let newest = self.bucket.manuals().await?.pop();
+            return Ok(Survey { owner, newest, fit: Fit::Unknown, has_full: false, until_ms: None });
         };
-        let mut last = self.bucket.spans(run, full.index).await?.pop();
-        if last.is_none() {
-            // The full backup is ahead of the log.
-            last = self.bucket.spans(run, 0).await?.pop();
-        }
-        let until_ms = last.as_ref().map_or(0, |part| part.until_ms).max(full.made_at_ms);
+        // The name of a fragment still shows how far the log had come.
+        let stored = self.bucket.last_stored(&fulls).await?;
+        let in_run = stored.filter(|full| full.run == Some(run));
+        let full = in_run.unwrap_or(newest);
+        let last = self.log_end(full).await?;
+        let end = match (stored, in_run) {
+            (Some(earlier), None) => self.log_end(earlier).await?,
+            _ => last.clone(),
+        };
+        let until_ms = stored.map(|full| end.map_or(0, |part| part.until_ms).max(full.made_at_ms));
         let is_closed = owner.as_ref().is_some_and(|owner| run.number < owner.first_run);
-        let fit = if is_closed { Fit::Unknown } else { self.fit(node, run, &full, last).await? };
-        Ok(Survey { owner, newest: Some(full), fit, until_ms: Some(until_ms) })
+        let fit = if is_closed { Fit::Unknown } else { self.fit(node, run, newest.index, full, last).await? };
+        Ok(Survey { owner, newest: Some(newest.clone()), fit, has_full: in_run.is_some(), until_ms })
     }
 
-    async fn fit(&self, node: &Node, run: Run, full: &Full, last: Option<Part>) -> Result<Fit, ShipError> {
+    /// The last segment in the run of a full backup that is not a fragment. The earlier ones need no check: each leader
+    /// resumes from this one, and continues only after an acknowledgement.
+    async fn log_end(&self, full: &Full) -> Result<Option<Part>, ShipError> {
+        let (Some(run), mut fragments) = (full.run, Vec::new()) else { return Ok(None) };
+        // The full backup may be ahead of the log.
+        for index in [full.index, 0] {
+            while let Some(last) = self.bucket.last_part(run, index, &fragments).await? {
+                if !self.bucket.is_fragment(&last).await? {
+                    return Ok(Some(last));
+                }
+                tracing::warn!(
+                    object = self.bucket.s3.address.url(&last.object.name),
+                    "ignoring an incomplete segment"
+                );
+                fragments.push(last.object);
+            }
+        }
+        Ok(None)
+    }
+
+    /// `index` is that of the newest name of a full backup in the run.
+    async fn fit(&self, node: &Node, run: Run, index: u64, full: &Full, last: Option<Part>) -> Result<Fit, ShipError> {
         let applied = *node.system_db.applied_index_watch().borrow();
-        if last.as_ref().map_or(0, |part| part.last).max(full.index) > applied {
+        if last.as_ref().map_or(0, |part| part.last).max(index) > applied {
             return Ok(Fit::LogDiverged);
         }
         // The digest of a segment depends on the key.

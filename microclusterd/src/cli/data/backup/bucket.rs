@@ -62,6 +62,12 @@ impl RestorePoint {
         };
         let path = bucket.fetch_with_total(self.at, folder.path(), show).await?;
         let description = describe_backup(&path)?;
+        for url in description.iter().filter(|_| !bucket.is_file()).flat_map(|backup| &backup.corrupt_objects) {
+            note(&format!(
+                "Warning: {url} is corrupt or truncated. The same state was reached from other objects, so no write is \
+                 missing; check the S3 server for crashes and failing disks."
+            ));
+        }
         let skipped = description.as_ref().map_or(&[][..], |backup| &backup.skipped_writes);
         skipped.iter().for_each(|write| note(&format!("Warning: {write}.")));
         if skipped.is_empty() && !self.skip_entry.is_empty() {
