@@ -2,13 +2,16 @@
 //
 // usage: node console-faults.mjs DIRECTORY_OF_THE_BINARIES CHROMIUM
 import assert from "node:assert/strict";
-import { renameSync, writeFileSync } from "node:fs";
+import { once } from "node:events";
+import { mkdirSync, renameSync, symlinkSync, writeFileSync } from "node:fs";
 
-import { checkLayout, delay, numbers, openConsole, query, saved, visit } from "./console-page.mjs";
+import { ENDLESS, checkLayout, delay, numbers, openConsole, query, saved, visit } from "./console-page.mjs";
 import { daemon, freeAddress, member, microctl, pathOf, press, run, sees, stateOf } from "./harness.mjs";
 
 const [commands, daemons] = [{}, {}];
-let admin;
+let admin, onC3;
+
+const memberRow = (name) => `tr:has(th:has-text('${name}')):has(button)`;
 
 const TESTS = {
   async "a download has all rows, exactly as microctl writes them"() {
@@ -16,8 +19,8 @@ const TESTS = {
       .map((format) => microctl("c1", "sql", "-f", ...format, "SELECT * FROM big"));
     assert.match(exact, /^id,value\n1,\n2,""\n3,x'00ff10'\n4,"x'00ff10'"\n5,"a;-b"\n.*\n2500,2500$/s);
     for (const [open, text] of [
-      [() => press(admin, "big"), "Rows 1 to 100"],
       [() => query(admin, "SELECT * FROM big"), "The first 1000 of 2500 rows"],
+      [() => press(admin, "big"), "Rows 1 to 100"],
     ]) {
       await open();
       await sees(admin, "#results", text);
@@ -26,8 +29,6 @@ const TESTS = {
     }
     await sees(admin, "#notices", "the whole table, 2500 rows");
     await checkLayout(admin, "download");
-    await admin.reload();
-    await sees(admin, "#user", "Local admin");
   },
 
   async "different values look different, and a table leaves the typed query"() {
@@ -37,6 +38,26 @@ const TESTS = {
     const cells = await admin.locator("#results td:last-child").allTextContents();
     assert.deepEqual(cells.slice(2, 7), ["blob x'00ff10'", "x'00ff10'", "a;-b", "a\\0b\\r", `${"a".repeat(59)}😀…`]);
     assert.equal(await admin.inputValue("#query"), "SELECT 'a draft'");
+
+    await query(admin, "SELECT NULL AS n, 'NULL' AS t UNION ALL SELECT 1, NULL");
+    await sees(admin, "#results", "2 rows");
+    const looks = await admin.locator("#results td").evaluateAll((all) => all.map((cell) => {
+      const style = (node) => globalThis.getComputedStyle(node);
+      return `${style(cell).textAlign} ${style(cell.firstElementChild ?? cell).borderTopStyle}`;
+    }));
+    assert.deepEqual(looks, ["end dashed", "start none", "end none", "start dashed"]);
+  },
+
+  async "the list of tables follows the cluster, and the last page of a table offers no other"() {
+    await admin.click(".tables summary");
+    microctl("c1", "sql", `DROP TABLE gone; CREATE TABLE pages AS ${numbers(200)} SELECT n FROM c`);
+    await press(admin, "pages");
+    assert.equal(await admin.locator("button:text-is('gone')").count(), 0);
+    assert.ok(await admin.isVisible("button:text-is('core_schema')"), "the system tables stay unfolded");
+    await press(admin, "Next rows");
+    await sees(admin, "#results", "Rows 101 to 200");
+    assert.equal(await admin.locator("#results tbody tr").count(), 100);
+    assert.equal(await admin.locator("button:text-is('Next rows')").count(), 0);
   },
 
   async "SQL that is too large is rejected with the next step"() {
@@ -56,7 +77,6 @@ const TESTS = {
     await sees(admin, "#notices", /Remove bob:.*cannot be cancelled/);
     await release();
     await sees(admin, "#notices", /Remove bob:Done/);
-    await press(admin, "Dismiss");
   },
 
   async "the dialog for a new user says who needs an invitation, and warns of a mistyped group"() {
@@ -115,6 +135,24 @@ const TESTS = {
     await sees(admin, "dialog pre", "name: c2");
     assert.equal(await admin.locator("dialog").count(), 1);
     await press(admin, "Close");
+  },
+
+  async "the lists of kinds and of objects follow the cluster"() {
+    const headers = { Authorization: `Bearer ${microctl("c1", "users", "token", "kubectl", "-g", "admins")}` };
+    const secrets = `https://${commands.c1.split(" ")[2]}/api/v1/namespaces/default/secrets`;
+    const [{ request }, options] = [admin.context(), { headers, failOnStatusCode: true }];
+    const create = (name) => request.post(secrets, { ...options, data: { metadata: { name } } });
+    await create("first");
+    await admin.click(".tables button[value=secrets]");
+    await sees(admin, "#list tbody", "first");
+    await request.delete(`${secrets}/first`, options);
+    await create("second");
+    await sees(admin, "#list tbody", /^second/);
+    assert.equal(await admin.getAttribute(".tables [aria-pressed=true]", "value"), "secrets");
+  },
+
+  async "the notices of finished work go away"() {
+    await admin.locator("#notices > div").first().waitFor({ state: "detached" });
   },
 
   async "Backups describes the cluster, and keeps the last backup of an unreadable directory"() {
@@ -182,20 +220,44 @@ const TESTS = {
     await ann.close();
   },
 
+  async "local consoles fail over, with the member's key or a temporary admin, and their statements name it"() {
+    // As for a user in the group of the socket, who cannot read the member's key.
+    mkdirSync(pathOf("socket"));
+    symlinkSync(pathOf("c3/control.socket"), pathOf("socket/control.socket"));
+    const open = (name) => openConsole(admin.context(), stateOf(name), "members");
+    const temporary = await open("socket");
+    onC3 = await open("c3");
+    await visit(admin, "users");
+    await sees(admin, "tr:has-text('microctl-console-')", /admins.*token/);
+    for (const page of [onC3, temporary]) await sees(page, memberRow("c3"), "online");
+    daemons.c3.kill("SIGKILL");
+    await visit(admin, "activity");
+    for (const [page, user] of [[onC3, /^member c3$/], [temporary, /^microctl-console-/]]) {
+      await sees(page, memberRow("c3"), "unreachable");
+      await sees(page, "tr:has(button):not(:has-text('unreachable'))", "leader");
+      await visit(page, "data");
+      await query(page, ENDLESS);
+      await sees(admin, "tr:has-text('RECURSIVE') th", user);
+      await press(page, "Stop");
+    }
+    await temporary.close();
+    temporary.server.kill();
+    await once(temporary.server, "exit");
+    assert.doesNotMatch(microctl("c1", "users", "list"), /microctl-console-/);
+  },
+
   async "after the removal of its own member, the console says where to start it again"() {
-    for (const [name, isForced, others] of [["c3", true, /members: c1, c2\./], ["c2", false, /members: c1\./]]) {
-      const page = await openConsole(admin.context(), stateOf(name));
+    for (const [name, isDead, others] of [["c3", true, /members: c1, c2\./], ["c2", false, /members: c1\./]]) {
+      const page = isDead ? onC3 : await openConsole(admin.context(), stateOf(name));
       await visit(page, "members");
-      const row = `tr:has(th:has-text('${name}')):has(button)`;
-      await sees(page, row, "online");
-      if (isForced) {
-        daemons[name].kill("SIGKILL");
-        await sees(page, row, "unreachable");
-        await sees(page, "tr:has(button):not(:has-text('unreachable'))", "leader");
-      }
-      await page.click(`${row} button`);
+      await sees(page, memberRow(name), isDead ? "unreachable" : "online");
+      await page.click(`${memberRow(name)} button`);
       await sees(page, "dialog", `This console runs on ${name}`);
-      await page.setChecked("dialog [name=force]", isForced);
+      if (isDead) {
+        await press(page, "Remove");
+        await sees(page, "dialog .failure", "remove it with the Force checkbox");
+        await page.check("dialog [name=force]");
+      }
       await press(page, "Remove");
       await sees(page, "#banner", `${name}, which was removed`);
       await sees(page, "#banner", others);
@@ -211,7 +273,8 @@ await run(TESTS, async (context) => {
     const how = name === "c1" ? ["--bootstrap"] : ["--token", microctl("c1", "tokens", "add", name)];
     daemons[name] = await member(commands[name], name, ...how);
   }
-  microctl("c1", "sql", "--timeout", "1m", `CREATE TABLE small (a); CREATE TABLE big (id INTEGER PRIMARY KEY, value);
+  microctl("c1", "sql", "--timeout", "1m", `CREATE TABLE small (a); CREATE TABLE gone (a);
+    CREATE TABLE big (id INTEGER PRIMARY KEY, value);
     INSERT INTO big (value) VALUES (NULL), (''), (x'00ff10'), ('x''00ff10'''), ('a;-b'), ('a' || char(0, 98, 13)),
       ('${"a".repeat(59)}😀😀');
     ${numbers(2500)} INSERT INTO big SELECT n, n FROM c WHERE n > 7`);

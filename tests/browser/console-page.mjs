@@ -5,15 +5,18 @@ import { readFileSync } from "node:fs";
 
 import { DEADLINE, press, sees, start } from "./harness.mjs";
 
+export const ENDLESS = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c) SELECT max(n) FROM c";
+
 export const numbers = (count) => `WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT ${count})`;
 
-export async function openConsole(context, target) {
-  const { stdout } = start("microctl", [...target, "console", "--no-open"], ["pipe", "inherit"]);
-  const [link] = await once(stdout, "data", { signal: AbortSignal.timeout(DEADLINE) });
+/** The page has the process of its console in `server`. */
+export async function openConsole(context, target, name = "data") {
+  const server = start("microctl", [...target, "console", "--no-open"], ["pipe", "inherit"]);
+  const [link] = await once(server.stdout, "data", { signal: AbortSignal.timeout(DEADLINE) });
   const page = await context.newPage();
   await page.goto(link.toString().trim(), { waitUntil: "commit" });
-  await visit(page, "data");
-  return page;
+  await visit(page, name);
+  return Object.assign(page, { server });
 }
 
 export async function visit(page, name) {

@@ -3,10 +3,8 @@
 // usage: node console.mjs DIRECTORY_OF_THE_BINARIES CHROMIUM
 import assert from "node:assert/strict";
 
-import { checkLayout, delay, numbers, openConsole, query, saved, visit } from "./console-page.mjs";
+import { ENDLESS, checkLayout, delay, numbers, openConsole, query, saved, visit } from "./console-page.mjs";
 import { DEADLINE, daemon, member, microctl, press, run, sees, start, stateOf } from "./harness.mjs";
-
-const ENDLESS = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c) SELECT max(n) FROM c";
 
 let admin, ann;
 
@@ -85,15 +83,40 @@ const TESTS = {
     await visit(page, "operations");
     await sees(page, "tr:has-text('<b>k</b>')", "finished: 200");
     await sees(page, "tr:has-text('exclusive')", "running");
+    await sees(page, "thead", "RequestStateCallerMember");
     await checkLayout(page, "operations");
     await press(page, "Abandon…");
     await press(page, "Abandon");
     await sees(page, "tr:has-text('exclusive')", "interrupted: an admin abandoned it");
+    assert.equal(await page.locator("dialog, tbody button").count(), 0);
     await page.close();
     worker.kill("SIGKILL");
   },
 
-  async "a revoked user is told so"() {
+  async "the second click of a double click, and a second Enter, confirm nothing"() {
+    const revoke = "tr:has-text('ann') button:text-is('Revoke…')";
+    const secondClick = async (selector) => {
+      await admin.hover(selector);
+      await admin.mouse.down({ clickCount: 2 });
+      await admin.mouse.up({ clickCount: 2 });
+    };
+    await visit(admin, "users");
+    await admin.click(revoke);
+    await secondClick("dialog .danger");
+    assert.deepEqual(await admin.locator("dialog button:enabled").allTextContents(), ["Cancel", "Revoke"]);
+    await press(admin, "Cancel");
+    await secondClick(revoke);
+    assert.equal(await admin.locator("dialog").count(), 0);
+
+    await visit(admin, "members");
+    await admin.press("button:text-is('Remove…')", "Enter");
+    await admin.keyboard.press("Enter");
+    assert.equal(await admin.locator("dialog[open]").count(), 0);
+  },
+
+  async "a revoked user is told so, also in a hidden tab"() {
+    // A headless browser hides no tab.
+    await ann.evaluate(() => Object.defineProperty(globalThis.document, "hidden", { value: true }));
     const reloaded = ann.waitForEvent("load");
     microctl("c1", "users", "remove", "ann");
     await reloaded;

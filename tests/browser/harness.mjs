@@ -15,7 +15,7 @@ export const DEADLINE = 120_000;
 
 const [binaries, executablePath] = process.argv.slice(2);
 const root = mkdtempSync(`${tmpdir()}/console-`);
-const env = { HOME: root, ORDERS_JOURNAL: `${root}/journal` };
+export const env = { HOME: root, ORDERS_JOURNAL: `${root}/journal` };
 const [children, scriptErrors] = [[], []];
 
 process.on("exit", () => {

@@ -107,8 +107,8 @@ pub(super) struct SqlClient {
     uri: Uri,
     peer: Arc<str>,
     user: Option<Arc<Credential>>,
-    /// The user of a request that another member has forwarded.
-    forwarded_for: Option<String>,
+    /// The user of a request that another member has forwarded, or the member whose key the client has.
+    other_caller: Option<String>,
 }
 
 /// A target that the route does not follow. The request fails unless one of the handler's `Query` types has that field.
@@ -123,11 +123,12 @@ impl SqlClient {
 
     pub fn of(context: &RequestContext, request: &Request) -> SqlClient {
         let (peer, user) = (Arc::clone(&context.connection.peer_name), context.user.clone());
-        let forwarded_for = match &context.caller {
+        let other_caller = match &context.caller {
             Some(Caller::User(caller)) if user.is_none() => Some(caller.full_name().to_owned()),
+            Some(Caller::Member(name)) => Some(format!("member {name}")),
             _ => None,
         };
-        SqlClient { method: request.method().clone(), uri: request.uri().clone(), peer, user, forwarded_for }
+        SqlClient { method: request.method().clone(), uri: request.uri().clone(), peer, user, other_caller }
     }
 }
 
@@ -136,7 +137,7 @@ impl fmt::Display for SqlClient {
         let path = self.uri.path();
         let path = (0..=path.len().min(SqlClient::PATH_BYTES_MAX)).rev().find_map(|end| path.get(..end)).unwrap_or("");
         [self.method.as_str(), " ", path, " from ", &self.peer].into_iter().try_for_each(|part| f.write_str(part))?;
-        let user = self.user.as_ref().map(|credential| credential.user.full_name()).or(self.forwarded_for.as_deref());
+        let user = self.user.as_ref().map(|credential| credential.user.full_name()).or(self.other_caller.as_deref());
         user.map_or(Ok(()), |name| write!(f, " as {name}"))
     }
 }

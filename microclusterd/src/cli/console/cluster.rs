@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow};
 use microcluster::axum::Json;
 use microcluster::axum::extract::{Path, Query, State};
-use microcluster_client::{Approval, Name, Secret, Timestamp};
+use microcluster_client::{Approval, Error, Name, Secret, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::Console;
@@ -32,7 +32,17 @@ pub(super) async fn member_remove(
 ) -> ApiResult<Vec<String>> {
     let name = name.parse()?;
     let warnings = console.client().remove_cluster_member_with_warnings(&name, removal.force, false).await;
-    Ok(Json(warnings.map_err(about_member(&name))?))
+    Ok(Json(warnings.map_err(about_member(&name)).map_err(with_checkbox)?))
+}
+
+/// Names the dialog's checkbox in place of the flag. A command in backticks stays as it is.
+fn with_checkbox(error: Error) -> Error {
+    let (Some(code), Error::Status { message, .. }) = (error.code(), &error) else { return error };
+    let reword = |(index, part): (usize, &str)| match index % 2 {
+        0 => part.replace("--force", "the Force checkbox"),
+        _ => part.to_owned(),
+    };
+    Error::status(code, message.split('`').enumerate().map(reword).collect::<Vec<_>>().join("`"))
 }
 
 #[derive(Deserialize)]
@@ -77,9 +87,18 @@ pub(super) async fn machine_approve(
     Path(machine): Path<String>,
     Json(NewMember { name }): Json<NewMember>,
 ) -> ApiResult<()> {
-    let approval = if name.is_empty() { Approval::default() } else { Approval::named(name.parse()?) };
-    console.client().approve(&machine.parse()?, &approval).await?;
-    Ok(Json(()))
+    let name = (!name.is_empty()).then(|| name.parse::<Name>()).transpose()?;
+    let (client, approval) = (console.client(), name.clone().map_or_else(Approval::default, Approval::named));
+    match (client.approve(&machine.parse()?, &approval).await, name) {
+        (Ok(_), _) => Ok(Json(())),
+        // The daemon calls a member a "remote", which clients of the Go daemon expect.
+        (Err(error), Some(name)) if error.code() == Some(409) && client.cluster_member(&name).await.is_ok() => {
+            let message =
+                format!("a member named {name} already exists; use another name, or remove that member first");
+            Err(Error::status(409, message).into())
+        }
+        (Err(error), _) => Err(error.into()),
+    }
 }
 
 /// DELETE `/machines/{fingerprint}`

@@ -71,7 +71,7 @@ function ofFiles(members) {
   };
   const remark = ({ error, foreign_files }) => [
     error && `Failing: ${error}.`,
-    foreign_files && `Retention ignores ${counted(foreign_files, "file")} of other clusters.`,
+    foreign_files && `Retention ignores ${counted(foreign_files, "foreign or incomplete file")}.`,
   ].filter(Boolean).join(" ");
   const row = (member) => [member.name, last(member), remark(member.files ?? {}) || "–"];
   return el("section", {},

@@ -1,7 +1,7 @@
 // The Data page: tables and SQL queries.
 import { confirm } from "./dialog.js";
 import { ask, button, el, failure, note } from "./dom.js";
-import { fill } from "./poll.js";
+import { poll } from "./poll.js";
 import { queryResults, tablePage } from "./results.js";
 import { search } from "./search.js";
 import { session, sqlPermissions } from "./session.js";
@@ -16,14 +16,15 @@ const results = el("div", { id: "results", "aria-live": "polite" });
 const lateWrites = el("div", { id: "late-writes", "aria-live": "polite" });
 /** Aborted when the next query starts. */
 let latest = new AbortController();
-let tableList = null;
+/** Updates the list of tables immediately. */
+let updateTables = null;
 
 text.addEventListener("keydown", (event) => {
   if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) run(text.value);
 });
 
 export function open(content) {
-  tableList = el("div", {}, note("Loading…"));
+  const tableList = el("div", {}, note("Loading…"));
   content.replaceChildren(
     el("h1", {}, "Data"),
     el("div", { class: "columns" },
@@ -36,7 +37,7 @@ export function open(content) {
           button("Run", () => run(text.value), "primary"), note(`Ctrl-Enter. ${sqlPermissions()}`)),
         lateWrites,
         results)));
-  listTables(tableList);
+  updateTables = poll(tableList, listTables);
 }
 
 /** Discards all results, because the user's SQL permissions have changed. */
@@ -45,16 +46,14 @@ export function forget() {
   lateWrites.replaceChildren();
 }
 
-function listTables(list) {
+async function listTables() {
   const choices = (names) => el("ul", {}, names.map((name) => el("li", {}, button(name, () => browse(name, 0)))));
-  fill(list, async () => {
-    const { product, cluster } = await ask("tables");
-    const none = session.sql ? "There are no tables that you may read." : "The application has no tables.";
-    return [
-      product.length ? choices(product) : note(none),
-      ...(cluster.length ? [el("details", {}, el("summary", {}, "System tables"), choices(cluster))] : []),
-    ];
-  });
+  const { product, cluster } = await ask("tables");
+  const none = session.sql ? "There are no tables that you may read." : "The application has no tables.";
+  return [
+    product.length ? choices(product) : note(none),
+    ...(cluster.length ? [el("details", {}, el("summary", {}, "System tables"), choices(cluster))] : []),
+  ];
 }
 
 /** Cancels the running read, and shows these nodes. Returns the signal for the new query. */
@@ -112,5 +111,5 @@ async function write(query) {
   } else {
     results.replaceChildren(...nodes);
   }
-  listTables(tableList);
+  updateTables();
 }

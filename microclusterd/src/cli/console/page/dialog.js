@@ -7,6 +7,25 @@ const SENT = "The request was sent, and cannot be cancelled. Waiting for its out
 /** What had the focus before the first dialog. */
 let opener = null;
 
+/** The dialog that the first click of a series has hit; `null` for the page. */
+let clicked = null;
+
+// The first click of a double click can open or close a dialog. The second is not meant for what is there then.
+for (const type of ["mousedown", "click"]) {
+  addEventListener(type, (event) => {
+    const target = event.target.closest("dialog");
+    if (event.detail < 2) clicked = target;
+    if (target === clicked) return;
+    event.preventDefault();
+    event.stopPropagation();
+  }, { capture: true });
+}
+
+// The same for a key that is held down.
+addEventListener("keydown", (event) => {
+  if (event.repeat && event.key === "Enter" && !event.target.matches("#query")) event.preventDefault();
+}, { capture: true });
+
 function dialog(title, ...content) {
   const isOpen = () => document.querySelector("dialog") !== null;
   if (!isOpen()) opener = document.activeElement;
@@ -33,6 +52,8 @@ export function closeDialogs() {
 export function confirm({ title, text, fields = [], action, dismissal = "Cancel", danger = false, change }) {
   const status = el("div", { "aria-live": "polite" });
   const dismiss = button(dismissal, () => box.close());
+  // In a field, a second Enter would submit the form.
+  dismiss.autofocus = !fields.some((node) => node?.querySelector?.("[required]"));
   const submit = el("button", { class: danger ? "danger" : "primary" }, action);
   const form = el("form", { method: "dialog" },
     text && el("p", {}, text), fields, status, el("menu", {}, dismiss, submit));

@@ -13,7 +13,7 @@ export function el(name, properties = {}, ...children) {
   return element;
 }
 
-/** Makes the content of an element equal to new nodes. Equal ones stay, and with them the focus and the selection. */
+/** Makes the content of an element equal to new nodes. Equal ones stay, with their focus, selection and unfolding. */
 export function show(parent, ...children) {
   const nodes = children.flat();
   while (parent.childNodes.length > nodes.length) parent.lastChild.remove();
@@ -32,7 +32,9 @@ function become(old, now) {
     if (old.data !== now.data) old.data = now.data;
     return undefined;
   }
-  for (const { name } of [...old.attributes]) if (!now.hasAttribute(name)) old.removeAttribute(name);
+  for (const { name } of [...old.attributes]) {
+    if (!now.hasAttribute(name) && name !== "open") old.removeAttribute(name);
+  }
   for (const { name, value } of now.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
   for (const listener of LISTENERS) old[listener] = now[listener];
   return show(old, [...now.childNodes]);

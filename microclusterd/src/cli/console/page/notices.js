@@ -1,5 +1,8 @@
-// Reports on work that continues without a dialog. A notice stays on every page until the user dismisses it.
+// Reports on work that continues without a dialog. A notice is on every page; a failure stays until it is dismissed.
 import { button, el, failure, note } from "./dom.js";
+
+/** How long a success stays. */
+const DONE_TIME = 8000;
 
 /** Adds a notice. `progress` may offer an action, and `done` and `failed` show the outcome. */
 export function notice(title) {
@@ -17,7 +20,11 @@ export function notice(title) {
       set(status, ...actions);
       box.scrollIntoView({ block: "nearest" });
     },
-    done: (text) => finish(note(text)),
+    done(text) {
+      finish(note(text));
+      // Timers also run in a hidden tab, but frames do not.
+      requestAnimationFrame(() => setTimeout(() => box.remove(), DONE_TIME));
+    },
     failed: (error) => finish(failure(error)),
   };
 }

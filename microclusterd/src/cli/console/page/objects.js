@@ -1,21 +1,27 @@
 // The Objects page: a read-only view of Kubernetes objects.
 import { inspect } from "./dialog.js";
 import { ask, button, el, note, table, time } from "./dom.js";
-import { fill } from "./poll.js";
+import { poll } from "./poll.js";
 import { search } from "./search.js";
 
-export async function open(content) {
+/** Counting the kinds takes a request for each of them. */
+const KINDS_INTERVAL = 5000;
+
+export function open(content) {
   const kinds = el("div", {}, note("Loading…"));
-  const list = el("div", { id: "list", "aria-live": "polite" });
-  const choose = (resource, chosen) => {
-    for (const other of kinds.querySelectorAll("[aria-pressed]")) other.setAttribute("aria-pressed", other === chosen);
+  const list = el("div", { id: "list" });
+  let chosen = null;
+  const choose = (resource) => {
+    chosen = resource;
+    for (const kind of kinds.querySelectorAll("button")) kind.setAttribute("aria-pressed", kind.value === chosen);
     // A late response fills an element that is no longer on the page.
-    const objectList = el("section", {}, note("Loading…"));
-    list.replaceChildren(objectList);
-    fill(objectList, () => objects(resource));
+    const objectList = el("div", {}, note("Loading…"));
+    const heading = el("div", { class: "heading" }, el("h2", {}, breakable(resource)), search("Search objects"));
+    list.replaceChildren(el("section", {}, heading, objectList));
+    poll(objectList, () => objects(resource));
   };
   const choice = ({ resource, count }) => el("li", {}, el("button",
-    { type: "button", "aria-pressed": "false", onclick: (event) => choose(resource, event.currentTarget) },
+    { type: "button", value: resource, "aria-pressed": `${resource === chosen}`, onclick: () => choose(resource) },
     el("span", {}, breakable(resource)), el("span", {}, count ?? "1000+")));
   content.replaceChildren(
     el("h1", {}, "Objects"),
@@ -23,11 +29,11 @@ export async function open(content) {
       el("section", { class: "tables", "aria-label": "Kinds" },
         el("h2", {}, "Kinds"), search("Search kinds", ".tables li"), kinds),
       list));
-  await fill(kinds, async () => {
+  poll(kinds, async () => {
     const found = await ask("objects");
+    if (chosen === null && found.length) choose(found[0].resource);
     return [found.length ? el("ul", {}, found.map(choice)) : note("There are no objects that you may list.")];
-  });
-  kinds.querySelector("button")?.click();
+  }, KINDS_INTERVAL);
 }
 
 /** A long name, which a narrow column breaks at its dots. */
@@ -45,6 +51,5 @@ async function objects(resource) {
     created ? time(created) : "–",
   ];
   const rest = is_truncated ? [note(`The first ${found.length}; kubectl lists all.`)] : [];
-  const heading = el("div", { class: "heading" }, el("h2", {}, breakable(resource)), search("Search objects"));
-  return [heading, ...rest, table(["Name", "Namespace", "Created"], found.map(row))];
+  return found.length ? [...rest, table(["Name", "Namespace", "Created"], found.map(row))] : note("There are none.");
 }

@@ -5,7 +5,7 @@ import { poll } from "./poll.js";
 import { search } from "./search.js";
 import { session } from "./session.js";
 
-const COLUMNS = ["Request", "State", "SignedInUser", "Member", "Started", "Lock", "ID and key", ""];
+const COLUMNS = ["Request", "State", "Caller", "Member", "Started", "Lock", "ID and key", ""];
 
 export function open(content) {
   const list = el("div", {}, note("Loading…"));

@@ -1,20 +1,8 @@
-// Loads the parts of a page, and repeats that after an error, so that every page recovers with the cluster.
+// Loads the parts of a page repeatedly, so that every page follows the cluster, and recovers with it.
 import { failure, pause, show } from "./dom.js";
 import { applySearch } from "./search.js";
 
 const INTERVAL = 2000;
-
-/** Fills `target` with the nodes that `load` returns. Until that succeeds, it shows the error and tries again. */
-export async function fill(target, load) {
-  for (; target.isConnected; await pause(INTERVAL)) {
-    try {
-      target.replaceChildren(...await load());
-      return;
-    } catch (error) {
-      show(target, failure(error));
-    }
-  }
-}
 
 /** Keeps `target` up to date while it is on the page. Returns a function that updates it immediately. */
 export function poll(target, load, interval = INTERVAL) {

@@ -17,8 +17,10 @@ export function queryResults({ results, milliseconds }) {
 
 /** Loads a page of a table. `browse(table, offset)` opens another one. */
 export async function tablePage(table, offset, signal, browse) {
-  const range = { table, offset, limit: PAGE };
+  // One more row shows whether there is another page.
+  const range = { table, offset, limit: PAGE + 1 };
   const page = await ask("rows", { method: "POST", body: range, signal });
+  const hasMore = page.rows.splice(PAGE).length > 0;
   const count = page.rows.length;
   return [
     el("h2", {}, table),
@@ -26,7 +28,7 @@ export async function tablePage(table, offset, signal, browse) {
     grid(page, (row, column) => load(page, range, row, column)),
     el("div", { class: "run" },
       offset > 0 && button("Previous rows", () => browse(table, offset - PAGE)),
-      count === PAGE && button("Next rows", () => browse(table, offset + PAGE)),
+      hasMore && button("Next rows", () => browse(table, offset + PAGE)),
       tableDownloads(table),
       note(count ? `Rows ${offset + 1} to ${offset + count}` : offset > 0 ? "No more rows" : "0 rows")),
   ];

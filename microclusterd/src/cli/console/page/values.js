@@ -12,14 +12,15 @@ export const textOf = (value, size) => (value?.blob ? value.blob.slice(0, size ?
 
 /** The cell of a value. One that has a `size` is incomplete, and `load` returns `{ value, size }` with more of it. */
 export function cell({ column, value, size, isNumber, load }) {
-  if (value === null) return el("td", { class: "null" }, "null");
+  const properties = { class: isNumber ? "number" : null };
+  if (value === null) return el("td", properties, el("small", { title: "SQL NULL, not a text" }, "NULL"));
   const text = textOf(value, size);
   // A character has one or two UTF-16 units.
   const start = [...text.slice(0, 2 * CELL_LENGTH_MAX)].slice(0, CELL_LENGTH_MAX).join("");
   const isCut = Boolean(size) || start !== text;
   const remark = [size && bytes(size), value.blob && "blob"].filter(Boolean).join(" ");
-  const label = [...(remark ? [el("small", {}, `${remark} `)] : []), ...visible(start), isCut && "…"];
-  if (!isCut && !text.includes("\n")) return el("td", { class: isNumber ? "number" : null }, label);
+  const label = [...(remark ? [el("small", {}, remark), " "] : []), ...visible(start), isCut && "…"];
+  if (!isCut && !text.includes("\n")) return el("td", properties, label);
   const title = value.blob ? `${column} (blob)` : column;
   const open = () => inspect(title, async () => whole(size ? await load() : { value }));
   return el("td", {}, button(label, open, "value"));
