@@ -141,8 +141,8 @@ pub(crate) struct Settings {
     pub backups: Option<BackupSchedule>,
     /// Whether the application has configured an S3 bucket.
     pub ships_log: bool,
-    /// A bootstrap restores its file after `post_bootstrap` instead of before it.
-    pub restores_last: bool,
+    /// Whether a bootstrap restores its file before `post_bootstrap`, if the application has chosen an order.
+    pub restores_before_hook: Option<bool>,
     /// Whether a removed member runs `on_stop` and `on_start`.
     pub restart_hooks: bool,
     /// The default failure domain, used if the bootstrap or join names none.

@@ -31,7 +31,8 @@ pub(crate) use runner::Runner;
 /// impl Hooks for MyHooks {
 ///     async fn post_bootstrap(&self, state: &State, config: &InitConfig) -> Result<()> {
 ///         let zone = config.get("zone").map_or("default", String::as_str);
-///         state.database()?.execute("REPLACE INTO settings (id, zone) VALUES (1, ?1)", [zone]).await?;
+///         // A restored cluster keeps its zone.
+///         state.database()?.execute("INSERT OR IGNORE INTO settings (id, zone) VALUES (1, ?1)", [zone]).await?;
 ///         Ok(())
 ///     }
 ///
@@ -82,7 +83,8 @@ pub trait Hooks: Send + Sync + 'static {
     }
 
     /// Runs once the cluster has its first member, just before the bootstrap is reported as complete. After an import
-    /// or `init --restore`, the tables already have the file's rows.
+    /// or `init --restore`, the tables already have the file's rows. The hook may change or delete restored rows only
+    /// with [`Builder::restore_before_post_bootstrap`](crate::Builder::restore_before_post_bootstrap).
     fn post_bootstrap(&self, state: &State, config: &InitConfig) -> impl Future<Output = Result<()>> + Send {
         async { Ok(()) }
     }

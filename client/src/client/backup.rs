@@ -96,13 +96,15 @@ impl Client {
         self.restore_replaced_with(&RestoreOptions::default()).await
     }
 
-    /// Like [`Client::restore_replaced`]. Of the options, only [`RestoreOptions::accepts_access`] applies.
+    /// Like [`Client::restore_replaced`]. Of the options, only [`RestoreOptions::accepts_access`] and
+    /// [`RestoreOptions::accepts_repeated_numbers`] apply.
     ///
     /// # Errors
     /// Same as [`Client::restore_replaced`].
     pub async fn restore_replaced_with(&self, options: &RestoreOptions) -> Result<RestoreReport, Error> {
         let access = if options.accepts_access { "&accept_access=1" } else { "" };
-        self.restore_at(&format!("/core/1.0/restore?replaced=1{access}"), tokio::io::empty()).await
+        let numbers = if options.accepts_repeated_numbers { "&accept_repeated_numbers=1" } else { "" };
+        self.restore_at(&format!("/core/1.0/restore?replaced=1{access}{numbers}"), tokio::io::empty()).await
     }
 
     /// Uploads the remaining log to S3, and returns once the bucket can restore all writes that were acknowledged

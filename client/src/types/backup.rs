@@ -90,6 +90,14 @@ pub struct RestoreOptions {
     /// Whether access may return that the cluster does not grant now, such as a deleted service account or role
     /// binding. Otherwise such a restore fails with 409, and the error names the access.
     pub accepts_access: bool,
+    /// Whether an SQLite database or an SQL script keeps its own definitions. Otherwise its rows are copied into the
+    /// application's tables, and the restore fails with 400 if they do not fit.
+    pub accepts_definitions: bool,
+    /// Whether a counter may issue numbers again because the file lacks its row. Otherwise the restore fails with 409.
+    pub accepts_repeated_numbers: bool,
+    /// Only for a bootstrap: whether the file is restored before the hook `post_bootstrap`, which may then change its
+    /// rows, or after it. By default the application decides.
+    pub before_hook: Option<bool>,
 }
 
 impl RestoreOptions {
@@ -99,6 +107,9 @@ impl RestoreOptions {
         query.extend(self.schema_version.map(|version| format!("&schema_version={version}")));
         query.extend(self.with_members.then_some("&members=1"));
         query.extend(self.accepts_access.then_some("&accept_access=1"));
+        query.extend(self.accepts_definitions.then_some("&accept_definitions=1"));
+        query.extend(self.accepts_repeated_numbers.then_some("&accept_repeated_numbers=1"));
+        query.extend(self.before_hook.map(|before| format!("&before_hook={}", u8::from(before))));
         if !self.accepted_changes.is_empty() {
             let encode = |byte: u8| match byte.is_ascii_alphanumeric() {
                 true => char::from(byte).to_string(),

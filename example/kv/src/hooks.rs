@@ -14,8 +14,15 @@ impl Hooks for KvHooks {
     async fn post_bootstrap(&self, state: &State, config: &InitConfig) -> Result<()> {
         let name = state.name().map(|name| name.to_string()).unwrap_or_default();
         let owner = config.get("owner").cloned().unwrap_or(name);
-        state.database()?.try_transaction(move |tx| store::write(tx, CREATED, Some(&owner))).await?;
-        Ok(())
+        let database = state.database()?;
+        let create = database.try_transaction(move |tx| {
+            // A restored store keeps its owner.
+            if tx.query_row("SELECT NOT EXISTS (SELECT 1 FROM kv WHERE key = ?1)", [CREATED], |row| row.get(0))? {
+                store::write(tx, CREATED, Some(&owner))?;
+            }
+            Ok(())
+        });
+        create.await
     }
 
     async fn on_new_member(&self, _state: &State, member: &MemberLocal) -> Result<()> {

@@ -9,6 +9,7 @@ mod membership;
 mod migrations;
 mod open;
 mod ping;
+mod pinned_rows;
 mod query;
 mod read_consistency;
 mod replica_check;

@@ -77,26 +77,29 @@ impl Builder {
     ///
     /// The import includes the file's write-ahead log and leaves the file unchanged. It finishes before
     /// [`Hooks::post_bootstrap`](crate::Hooks::post_bootstrap). If it or a migration fails, the bootstrap is rolled
-    /// back. A missing file fails the bootstrap too, so omit this call for a new installation. A daemon that joins,
-    /// bootstraps from a backup, or is already a member does not read the file. Every member logs a warning if the file
-    /// changes later.
+    /// back. Without the file, the daemon bootstraps no cluster and waits for `microctl init`, so omit this call for a
+    /// new installation. A daemon that joins, bootstraps from a backup, or is already a member does not read the file.
+    /// Every member logs a warning if the file changes later.
     pub fn import(mut self, file: impl Into<PathBuf>, version: impl Into<FileVersion>) -> Self {
         self.application.optional.import = Some(Import { file: file.into(), version: version.into() });
         self
     }
 
     /// Sets whether `microctl init --bootstrap --restore` restores its file before
-    /// [`Hooks::post_bootstrap`](crate::Hooks::post_bootstrap). The hook then sees the restored rows, and its writes
-    /// are kept. Default: `true`. With `false`, the hook sees empty tables, which the restore then replaces; that suits
-    /// a hook that only seeds a new cluster.
+    /// [`Hooks::post_bootstrap`](crate::Hooks::post_bootstrap). With `true`, the hook sees the restored rows, and may
+    /// change them. With `false`, it sees empty tables, which the restore then replaces; that suits a hook that only
+    /// seeds a new cluster.
+    ///
+    /// By default the file is restored first, and the bootstrap fails if the hook changes or deletes a restored row.
+    /// It may add rows. An operator's `--restore-order` overrides this setting.
     pub fn restore_before_post_bootstrap(mut self, before: bool) -> Self {
-        self.application.settings.restores_last = !before;
+        self.application.settings.restores_before_hook = Some(before);
         self
     }
 
     /// Sets how `microctl restore` finds the schema version of an SQLite file or SQL script, unless the operator passes
-    /// `--schema-version`. By default the daemon infers it from the file's tables, and rejects a file that fits several
-    /// versions.
+    /// `--schema-version`, or the file is a cluster's dump. By default the daemon infers it from the file's columns,
+    /// and rejects a file that fits several versions.
     pub fn schema_version_of_file(mut self, version: FileVersion) -> Self {
         self.application.optional.file_version = Some(version);
         self

@@ -58,6 +58,11 @@ impl CoreShared {
                 note_member(&self.state).await?;
                 Ok(false)
             }
+            // The daemon keeps running, so that the operator can restore a backup.
+            Err(error @ InitError::NoImportFile { .. }) => {
+                tracing::error!(%error, "not bootstrapping a cluster");
+                Ok(false)
+            }
             Err(error) => Err(StartError::Init { reason: format!("{name} cannot {action}: {}", Chain(&error)) }),
         }
     }

@@ -18,7 +18,7 @@ use crate::certificates::{self, CLUSTER, CertificateRow, cluster_pair};
 use crate::config::MemberConfig;
 use crate::db::progress::{done_bytes, unless_stalled};
 use crate::db::{self, AsInternal, Consistency, NodeId, Peer};
-use crate::error::Chain;
+use crate::error::{Chain, Error};
 use crate::hooks::Event;
 use crate::membership::changes::QUEUE_TIMEOUT;
 use crate::membership::tables::members::{self, NewMember, RowRole};
@@ -36,6 +36,8 @@ const FIRST_ID: NodeId = 1;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 /// How many hooks a join runs one after the other.
 const HOOKS_MAX: u32 = 6;
+/// How an operator finishes a restore with which `post_bootstrap` conflicts.
+const RESTORE_AFTER_HOOK: &str = "To keep only the file's rows, add --restore-order after-hook";
 
 impl CoreShared {
     /// Bootstraps or joins, and responds. Afterwards the daemon is a member, a joiner or uninitialised.
@@ -177,7 +179,7 @@ impl CoreShared {
     async fn bootstrap(
         &self,
         request: &InitRequest,
-        mut restore: Option<PendingRestore>,
+        restore: Option<PendingRestore>,
         tcp: TcpListener,
         server: &KeyPair,
     ) -> Result<(), InitError> {
@@ -228,10 +230,8 @@ impl CoreShared {
             imported.map_err(|e| InitError::Import { path, reason: Chain(&e).to_string() })?;
             self.reached("imported");
         }
-        self.restore_into(&node, restore.take_if(|_| !self.state.settings().restores_last)).await?;
         // The cluster is complete, but the caller was not told yet, so the hook can still reject it.
-        self.run_hook(Some(&node), Event::PostBootstrap { config: request.config.clone() }).await?;
-        self.restore_into(&node, restore).await?;
+        Box::pin(self.restore_and_run_hook(&node, request, restore)).await?;
         // Keep the backup's CA settings, because its clients depend on them. Only an operator's request overrides them,
         // not the application's default.
         if let Some(names) = ca_names.filter(|_| restores_users && request.has_built_in_ca) {
@@ -244,8 +244,46 @@ impl CoreShared {
         Ok(())
     }
 
-    async fn restore_into(&self, node: &Arc<Node>, restore: Option<PendingRestore>) -> Result<(), InitError> {
-        let Some(restore) = restore else { return Ok(()) };
+    /// Runs `post_bootstrap` and the restore. Either order can lose rows of the other, so unless the operator or the
+    /// application has chosen one, the hook may only add rows to the restored ones.
+    async fn restore_and_run_hook(
+        &self,
+        node: &Arc<Node>,
+        request: &InitRequest,
+        restore: Option<PendingRestore>,
+    ) -> Result<(), InitError> {
+        let hook = self.run_hook(Some(node), Event::PostBootstrap { config: request.config.clone() });
+        let Some(restore) = restore else { return hook.await };
+        let before_hook = restore.options.before_hook.or(self.state.settings().restores_before_hook);
+        if before_hook == Some(false) {
+            hook.await?;
+            return self.restore_into(node, restore).await;
+        }
+        self.restore_into(node, restore).await?;
+        let (ran, changed) = if before_hook.is_some() {
+            (hook.await, Vec::new())
+        } else {
+            let compared = node.system_db.internal().changed_during(hook).await;
+            compared
+                .map_err(|e| InitError::Restore(Error::internal("cannot compare the restored rows").caused_by(e)))?
+        };
+        let error = match ran {
+            Ok(()) if changed.is_empty() => return Ok(()),
+            Ok(()) => Error::conflict(format!(
+                "the hook post_bootstrap changes or deletes restored rows in {}. {RESTORE_AFTER_HOOK}; to keep the \
+                 hook's changes, add --restore-order before-hook. An application chooses with \
+                 Builder::restore_before_post_bootstrap",
+                changed.join(", ")
+            )),
+            Err(InitError::Hook(e)) => {
+                Error::new(e.status(), format!("{e}. It ran on the restored tables. {RESTORE_AFTER_HOOK}")).caused_by(e)
+            }
+            Err(other) => return Err(other),
+        };
+        Err(InitError::Restore(error))
+    }
+
+    async fn restore_into(&self, node: &Arc<Node>, restore: PendingRestore) -> Result<(), InitError> {
         // The control socket shows the progress of this node.
         self.state.set_lifecycle(Lifecycle::Initialising(Some(node.clone())));
         Box::pin(restore.run(&self.state, node)).await.map_err(|e| InitError::Restore(e.into()))?;

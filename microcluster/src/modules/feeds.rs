@@ -18,6 +18,7 @@ mod type_erased;
 
 use crate::membership::upgrade::maintain_feeds;
 use crate::module::{Module, NodeContext, Start};
+use crate::state::Lifecycle;
 
 pub use feed::{Feed, FeedChange, feed_table};
 pub(crate) use feed::{Feeds, removal_of_triggers, schema_alone};
@@ -41,7 +42,10 @@ async fn run_histories(NodeContext { state, node, .. }: NodeContext) {
         return;
     }
     node.upgrades.wait_until_serving().await;
-    if let Err(error) = histories.run(&node.app_db).await {
+    // A bootstrap would blame its hook for the restored rows that retention deletes.
+    let daemon = state.clone();
+    let is_initialised = async move { daemon.until(|it| !matches!(it, Lifecycle::Initialising(_))).await };
+    if let Err(error) = histories.run_trimming_after(&node.app_db, Box::pin(is_initialised)).await {
         tracing::debug!(%error, "the histories are closed");
     }
 }

@@ -10,14 +10,11 @@ use std::time::SystemTime;
 use rusqlite::Connection;
 use serde::{Deserialize, Serialize};
 
-use crate::db::{self, AsInternal, Consistency, Counter, Database, Statement, Transaction};
+use crate::db::{self, AsInternal, Autoincrement, Consistency, Counter, Database, Statement, Transaction};
 use crate::membership::tables::pending_jumps::{self, PendingJump};
 use crate::membership::tables::schema;
-use crate::membership::upgrade::Upgrades;
+use crate::membership::upgrade::{Standing, Upgrades};
 use crate::supervisor::Task;
-
-/// How far AUTOINCREMENT is advanced. Less than other counters, because applications display these numbers.
-const ROWS: i64 = 1_000_000;
 
 /// A row of `core_cluster_counters`.
 #[derive(Serialize, Deserialize)]
@@ -44,7 +41,7 @@ pub(crate) async fn record_recovery_counters(
         let is_leader = status.borrow_and_update().is_leader();
         let maintain = async {
             record(&system_db, &counters).await?;
-            run_due_jumps(&system_db, &counters).await
+            run_due_jumps(&system_db, &upgrades, &counters).await
         };
         let awaits_tables = task.note(if is_leader { maintain.await } else { Ok(false) }) == Some(true);
         tokio::select! {
@@ -75,13 +72,18 @@ async fn record(system_db: &Database, counters: &[Counter]) -> Result<(), db::Er
 
 /// Runs the pending jumps whose tables exist, such as those that the application creates outside its migrations.
 /// Removes the others if the application no longer has their counters. Returns whether any still waits.
-async fn run_due_jumps(system_db: &Database, counters: &[Counter]) -> Result<bool, db::Error> {
+async fn run_due_jumps(system_db: &Database, upgrades: &Upgrades, counters: &[Counter]) -> Result<bool, db::Error> {
     let pending = system_db.read(Consistency::Local, |db| {
         Ok(PendingJump::all(db)?.into_iter().map(|jump| (jump.is_due(db), jump)).collect::<Vec<_>>())
     });
+    let pending = pending.await?;
+    // The restore that has recorded them may still need its migrations.
+    if !pending.is_empty() && upgrades.refresh().await? != Standing::Current {
+        return Ok(true);
+    }
     let mut result = Ok(());
     let mut is_any_waiting = false;
-    for (is_due, jump) in pending.await? {
+    for (is_due, jump) in pending {
         if !is_due && counters.iter().any(|counter| jump.is_of(counter)) {
             is_any_waiting = true;
             continue;
@@ -93,8 +95,6 @@ async fn run_due_jumps(system_db: &Database, counters: &[Counter]) -> Result<boo
 }
 
 const SELECT: &str = "SELECT counter FROM core_cluster_counters";
-const JUMP_ROWS: &str =
-    "UPDATE sqlite_sequence SET seq = seq + ?1 WHERE name NOT LIKE 'core\\_%' ESCAPE '\\' AND seq < ?2";
 
 /// Advances all recorded counters of a recovered state, and AUTOINCREMENT in the application's tables.
 pub(crate) fn jump_ahead(db: &Connection) -> rusqlite::Result<()> {
@@ -107,10 +107,7 @@ pub(crate) fn jump_ahead(db: &Connection) -> rusqlite::Result<()> {
             counter.internal().jump_to(&least.to_string()).iter().try_for_each(|sql| db.execute_batch(sql))?;
         }
     }
-    if schema::has_table(db, "sqlite_sequence")? {
-        db.execute(JUMP_ROWS, [ROWS, i64::MAX - ROWS])?;
-    }
-    Ok(())
+    Autoincrement::jump_in(db, Autoincrement::FAR)
 }
 
 /// The statements that do the same in a running cluster. They leave the counters to the leader's task, so that an
@@ -122,7 +119,7 @@ pub(crate) fn jump_statements(db: &Connection) -> rusqlite::Result<Vec<Statement
     let jumps = far_jumps(db, &PendingJump::all(db)?)?;
     let records =
         jumps.iter().map(|jump| Statement::new(pending_jumps::record(&jump.counter, &jump.least.to_string())));
-    Ok(records.chain([Statement::new(JUMP_ROWS).bind(ROWS).bind(i64::MAX - ROWS)]).collect())
+    Ok(records.chain(Autoincrement::jumps(db, Autoincrement::FAR)?).collect())
 }
 
 /// For each recorded counter that has issued numbers, one that is above all those of a lost replica.
@@ -157,8 +154,9 @@ mod tests {
              CREATE TABLE empty (number INTEGER PRIMARY KEY);
              CREATE TABLE orders (id INTEGER PRIMARY KEY AUTOINCREMENT, x);
              INSERT INTO orders (x) VALUES (1), (2);
-             CREATE TABLE core_members (id INTEGER PRIMARY KEY AUTOINCREMENT);
-             INSERT INTO core_members VALUES (3);",
+             CREATE TABLE core_order (id INTEGER PRIMARY KEY AUTOINCREMENT);
+             CREATE TABLE core_cluster_members (id INTEGER PRIMARY KEY AUTOINCREMENT);
+             INSERT INTO core_cluster_members VALUES (3);",
         )
         .unwrap();
         for table in ["history", "empty", "feed", "missing", "awaited"] {
@@ -181,7 +179,8 @@ mod tests {
         assert!(number("SELECT number FROM feed") > 1 << 50);
         assert_eq!(number("SELECT sum(least) FROM core_cluster_pending_jumps"), 1_000_000_005);
         assert_eq!(number("INSERT INTO orders (x) VALUES (3) RETURNING id"), 1_000_003);
-        assert_eq!(number("INSERT INTO core_members DEFAULT VALUES RETURNING id"), 4);
+        assert_eq!(number("INSERT INTO core_order DEFAULT VALUES RETURNING id"), 1_000_001);
+        assert_eq!(number("INSERT INTO core_cluster_members DEFAULT VALUES RETURNING id"), 4);
         jump_ahead(&Connection::open_in_memory().unwrap()).unwrap();
     }
 }

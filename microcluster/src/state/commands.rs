@@ -267,6 +267,12 @@ pub(crate) enum InitError {
     BuiltInCa(Error),
     #[error("cannot import {path}: {reason}")]
     Import { path: String, reason: String },
+    #[error(
+        "cannot import {path}: the file does not exist. To recover a lost cluster, run `microctl init NAME ADDRESS \
+         --bootstrap --restore BACKUP`. Otherwise mount the file's volume or correct the path, and try again; an \
+         empty cluster needs a start without Builder::import"
+    )]
+    NoImportFile { path: String },
     #[error("{0}")]
     Restore(Error),
     #[error("this daemon's migrations differ from the cluster's: {reason}")]
@@ -319,6 +325,7 @@ impl From<InitError> for Error {
             | InitError::Host(_)
             | InitError::Listen { .. }
             | InitError::Import { .. }
+            | InitError::NoImportFile { .. }
             | InitError::Migration { .. }
             | InitError::Role(_)
             | InitError::CertificateFiles { .. }

@@ -126,7 +126,8 @@ async fn a_dump_can_be_loaded_into_another_cluster() {
     assert!(text.len() > 400_000 && text.ends_with("\nCOMMIT;\n") && !text.contains("core_"));
     load(&other.members[0], text.as_bytes()).await.done();
     let again = microctl(&other.members[0], &["sql", ".dump"]).await.done();
-    assert!(again == text, "the dumps differ");
+    // A comment names the cluster.
+    assert!(again.lines().skip(3).eq(text.lines().skip(3)), "the dumps differ");
 }
 
 /// The text is full of quotes and line ends, which take two bytes each in JSON.

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use cluster_tests::{Finished, address_free};
 use microcluster::db::Consistency;
 use microcluster::testing::{Cluster, Member};
-use microcluster::{Daemon, Hooks, InitConfig, Result, State};
+use microcluster::{Daemon, Endpoint, Hooks, InitConfig, Json, Resources, Result, Server, State};
 
 use crate::lifecycle::journal::{Journal, is_uninitialised, join, microctl_at, remove, token};
 
@@ -25,10 +25,14 @@ impl Hooks for Members {
 }
 
 async fn init(member: &Member, script: &str) -> Finished {
+    init_with(member, script, &[]).await
+}
+
+async fn init_with(member: &Member, script: &str, flags: &[&str]) -> Finished {
     let (file, address) = (member.dir().join("old.sql"), member.address().to_string());
     fs::write(&file, script).unwrap();
     let init = ["init", "n1", &address, "--bootstrap", "--cluster-name", "new", "--restore", file.to_str().unwrap()];
-    microctl_at(member.dir(), &init).await
+    microctl_at(member.dir(), &[&init, flags].concat()).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -55,6 +59,74 @@ async fn a_bootstrap_with_a_restore_succeeds_completely_or_not_at_all() {
         assert_eq!(names.unwrap(), expected);
         assert_eq!(member.client().daemon_status().await.unwrap().cluster_name.unwrap().as_str(), "new");
     }
+}
+
+/// Runs the SQL that the operator passes as a setting.
+struct Configured;
+
+impl Hooks for Configured {
+    async fn post_bootstrap(&self, state: &State, config: &InitConfig) -> Result<()> {
+        state.database()?.execute(config.get("sql").unwrap(), ()).await?;
+        Ok(())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hook_changes_restored_rows_only_in_a_chosen_order() {
+    const SETTINGS: &str = "CREATE TABLE settings (name TEXT PRIMARY KEY, value TEXT);
+        CREATE TABLE tags (name TEXT UNIQUE); CREATE VIRTUAL TABLE notes USING fts5(text)";
+    let script = format!(
+        "{SETTINGS}; INSERT INTO settings VALUES ('zone', 'east'); INSERT INTO tags VALUES ('a'), ('b');
+         INSERT INTO notes VALUES ('old')"
+    );
+    let start = |order: Option<bool>| {
+        Cluster::start(0, move |builder| {
+            let builder = builder.schema([SETTINGS]).feed("settings", ["settings"]).hooks(Configured);
+            order.into_iter().fold(builder, microcluster::Builder::restore_before_post_bootstrap)
+        })
+    };
+    let replace = "sql=REPLACE INTO settings VALUES ('zone', 'default')";
+    let mut cluster = start(None).await;
+    let member = &*cluster.add_uninitialised().await;
+    for (sql, reason) in [
+        (replace, "restored rows in settings."),
+        ("sql=UPDATE tags SET name = upper(name)", "restored rows in tags."),
+        ("sql=DELETE FROM notes", "restored rows in notes."),
+        ("sql=ALTER TABLE tags RENAME name TO other", "restored rows in tags."),
+        ("sql=INSERT INTO tags VALUES ('a')", "It ran on the restored tables"),
+    ] {
+        let error = init_with(member, &script, &["--config", sql]).await.failed();
+        assert!(error.contains(reason) && error.contains("--restore-order after-hook"), "{error}");
+        assert!(is_uninitialised(member).await);
+    }
+    for (order, flags, zone) in [
+        (None, &["--config", "sql=REPLACE INTO settings VALUES ('zone', 'east'), ('new', '')"][..], "east"),
+        (None, &["--config", "sql=REPLACE INTO tags VALUES ('a')"], "east"),
+        (None, &["--config", "sql=INSERT INTO notes VALUES ('new')"], "east"),
+        (None, &["--config", replace, "--restore-order", "before-hook"], "default"),
+        (Some(true), &["--config", replace], "default"),
+        (Some(true), &["--config", replace, "--restore-order", "after-hook"], "east"),
+    ] {
+        let mut cluster = start(order).await;
+        let member = &*cluster.add_uninitialised().await;
+        init_with(member, &script, flags).await.done();
+        let (database, sql) = (member.state().database().unwrap(), "SELECT value FROM settings WHERE name = 'zone'");
+        let found: Option<String> = database.query_row_as(Consistency::Linearizable, sql, ()).await.unwrap();
+        assert_eq!(found.unwrap(), zone, "{flags:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restored_cluster_names_the_servers_without_an_address() {
+    async fn bucket_count(_: State) -> Result<Json<u32>> {
+        Ok(Json(0))
+    }
+
+    let routes = || Resources::at("1.0").endpoint(Endpoint::new("buckets").get(bucket_count));
+    let mut cluster =
+        Cluster::start(0, move |builder| builder.server("s3", Server::without_address().resources(routes()))).await;
+    let result = init(cluster.add_uninitialised().await, TABLE).await;
+    assert!(result.code == Some(0) && result.stderr.contains("microctl servers set s3=IP:PORT"), "{result:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

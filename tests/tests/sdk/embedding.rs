@@ -179,6 +179,21 @@ async fn only_a_bootstrap_without_a_restore_needs_the_old_file() {
     assert_eq!(names(&joiner.state().lazy_database()).await.unwrap(), "h1.example");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_without_its_old_file_waits_for_a_backup() {
+    let (dir, address) = (tempfile::tempdir().unwrap(), address_free().to_string());
+    let (state, file) = (dir.path().join("state"), dir.path().join("backup.sql"));
+    let builder = Daemon::builder(&state).schema(SCHEMA).import(dir.path().join("deleted.db"), 1);
+    let daemon = builder.member_name("m0").auto_init(&address).start().await.unwrap();
+    let database = daemon.state().lazy_database();
+    assert_eq!((daemon.state().name(), database.get().unwrap_err().status().as_u16()), (None, 503));
+    std::fs::write(&file, format!("{}; INSERT INTO hosts VALUES ('h1')", SCHEMA[0])).unwrap();
+    let init = ["init", "m0", &address, "--bootstrap", "--restore", file.to_str().unwrap(), "--schema-version", "1"];
+    crate::lifecycle::journal::microctl_at(&state, &init).await.done();
+    assert_eq!(names(&database).await.unwrap(), "h1.example");
+    stop(daemon).await;
+}
+
 #[tokio::test]
 async fn a_wrong_setting_fails_the_first_start() {
     let dir = tempfile::tempdir().unwrap();

@@ -284,6 +284,16 @@ async fn the_data_of_a_go_daemon_moves_with_its_references_to_members() {
     let text = OLD_DUMP.replace(r#"REFERENCES "core_cluster_members""#, "REFERENCES members")
         + "CREATE TABLE members (id INTEGER PRIMARY KEY, name TEXT NOT NULL UNIQUE, has_joined INTEGER NOT NULL);
            INSERT INTO members SELECT id, name, 0 FROM core_cluster_members;";
+    let describe = move |builder: Builder| builder.schema([schema]).hooks(Members).restore_before_post_bootstrap(true);
+    let mut new = Cluster::start(0, describe).await;
+    super::restore::bootstrap_from(new.add_uninitialised().await, text.as_bytes(), &[]).await;
+    let (imported, sql) =
+        (new.member(0).state().database().unwrap(), "SELECT seq FROM sqlite_sequence WHERE name = 'disks'");
+    assert_eq!(
+        imported.query_row_as::<i64>(Consistency::Local, sql, ()).await.unwrap(),
+        Some(9),
+        "an import skips no ID"
+    );
     first.client().restore(Cursor::new(text), false).await.unwrap();
     let repair = include_str!("../../../doc/from-go.md").split("```").find_map(|block| block.strip_prefix("sql\n"));
     first.app().sql(repair.unwrap()).await.unwrap();

@@ -5,6 +5,7 @@ mod credentials;
 mod definitions;
 mod deleted_rows;
 mod dumps;
+mod foreign_files;
 mod granted_kinds;
 mod kinds;
 mod migrations;
@@ -101,8 +102,8 @@ async fn older_tables_get_the_updates_since_then() {
     let loaded = async |text: &'static str| new.member(0).client().restore(Cursor::new(text), false).await;
     let rejected = loaded("CREATE TABLE hosts(zone);").await.unwrap_err();
     assert!(rejected.code() == Some(400) && rejected.to_string().contains("hosts.name"), "{rejected}");
-    let rejected = loaded("CREATE TABLE hosts(name NOT NULL)").await.unwrap_err();
-    assert!(rejected.code() == Some(400) && rejected.to_string().contains("unique key hosts (name)"), "{rejected}");
+    let rejected = loaded("CREATE TABLE hosts(name); INSERT INTO hosts VALUES ('h'), ('h')").await.unwrap_err();
+    assert!(rejected.code() == Some(400) && rejected.to_string().contains("UNIQUE"), "{rejected}");
     let report = loaded("CREATE TABLE hosts(name PRIMARY KEY); INSERT INTO hosts VALUES ('h2')").await.unwrap();
     assert_eq!(report.schema_version, Some(1));
     assert_eq!(number(new.member(0), "SELECT count(*) FROM hosts WHERE zone = 'east'").await, 1);

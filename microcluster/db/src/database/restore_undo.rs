@@ -1,5 +1,7 @@
 //! Retains the state file that the last restore replaced. No copy is needed: the file gets a second name before the
 //! restore removes the first. Its checksums are kept with it, so an undo never copies a corrupt page.
+//!
+//! While a restore can still be rolled back, the files of the one before it are only set aside.
 
 use std::fs;
 use std::io;
@@ -26,6 +28,8 @@ const HELD: &str = state_files::REPLACING;
 const MARK: &str = state_files::REPLACED_DONE;
 /// In place of [`MARK`], the verdict of a corrupt state. That file is kept only for an operator to examine.
 const VERDICT: &str = state_files::REPLACED_DAMAGE;
+/// The files of a replaced state besides the database. The last two say that it is complete.
+const COMPANIONS: [&str; 3] = [state_files::REPLACED_CREDENTIALS, MARK, VERDICT];
 /// The extension of a write-ahead log.
 const LOG: &str = "db-wal";
 /// The number of pages in one step of a copy.
@@ -68,6 +72,22 @@ impl Database {
     fn keeps_replaced(&self) -> bool {
         [MARK, VERDICT].iter().any(|name| self.state_dir().join(name).exists())
     }
+
+    /// Removes the replaced state whose files have this prefix.
+    fn remove_replaced(&self, prefix: &str) -> io::Result<()> {
+        let path = |name: &str| self.state_dir().join(format!("{prefix}{name}"));
+        [MARK, VERDICT].iter().try_for_each(|name| ignore_missing(fs::remove_file(path(name))))?;
+        state_file::remove(&path(state_files::REPLACED))
+    }
+
+    /// Gives the files of a replaced state another prefix, in place of those that have it.
+    fn rename_replaced(&self, from: &str, to: &str) -> io::Result<()> {
+        self.remove_replaced(to)?;
+        let path = |prefix: &str, name: &str| self.state_dir().join(format!("{prefix}{name}"));
+        let database = ["", "-wal", "-shm"].map(|suffix| format!("{}{suffix}", state_files::REPLACED));
+        let mut names = database.iter().map(String::as_str).chain(COMPANIONS);
+        names.try_for_each(|name| ignore_missing(fs::rename(path(from, name), path(to, name))))
+    }
 }
 
 /// Keeps the state that a restore has replaced.
@@ -90,7 +110,7 @@ impl Internal<Database> {
     pub fn keep_replaced(&self, state: HeldState, restored: u64) -> Result<bool, SnapshotError> {
         let dir = self.state_dir();
         let (held, replaced) = (dir.join(HELD), dir.join(state_files::REPLACED));
-        self.forget_replaced()?;
+        self.remove_replaced("")?;
         if self.is_present(&held)? {
             return Ok(state_file::remove(&held).map(|()| false)?);
         }
@@ -116,8 +136,12 @@ impl Internal<Database> {
     /// Removes the files of an unfinished restore, which would otherwise use disk space permanently.
     pub fn forget_unreplaced(&self) -> io::Result<()> {
         let held = self.state_dir().join(HELD);
+        self.forget_earlier()?;
         // If that restore was applied after all, the replaced state is not that of the last one.
-        if !self.keeps_replaced() || held.exists() && !self.is_present(&held)? {
+        if !self.keeps_replaced()
+            || !self.state_dir().join(state_files::REPLACED).exists()
+            || held.exists() && !self.is_present(&held)?
+        {
             self.forget_replaced()?;
         }
         state_file::remove(&held)
@@ -145,11 +169,27 @@ impl Internal<Database> {
         })
     }
 
-    /// Removes the replaced state; returns whether there was one.
+    /// Removes the replaced state, and one that was set aside; returns whether there was one.
     pub fn forget_replaced(&self) -> io::Result<bool> {
-        let (dir, was_kept) = (self.state_dir(), self.keeps_replaced());
-        [MARK, VERDICT].iter().try_for_each(|name| ignore_missing(fs::remove_file(dir.join(name))))?;
-        state_file::remove(&dir.join(state_files::REPLACED))?;
-        Ok(was_kept)
+        let was_kept = self.keeps_replaced();
+        self.remove_replaced("")?;
+        self.forget_earlier().map(|()| was_kept)
+    }
+
+    /// Makes way for the state that a new restore has replaced. The next start removes what is still set aside.
+    pub fn set_replaced_aside(&self) -> io::Result<()> {
+        self.rename_replaced("", state_files::EARLIER_PREFIX)
+    }
+
+    /// Reverts [`set_replaced_aside`](Self::set_replaced_aside), after that restore was rolled back.
+    pub fn bring_back_earlier(&self) -> io::Result<()> {
+        self.rename_replaced(state_files::EARLIER_PREFIX, "")
+    }
+
+    /// Removes the state that was set aside.
+    pub fn forget_earlier(&self) -> io::Result<()> {
+        let prefix = state_files::EARLIER_PREFIX;
+        self.remove_replaced(prefix)?;
+        ignore_missing(fs::remove_file(self.state_dir().join(format!("{prefix}{}", state_files::REPLACED_CREDENTIALS))))
     }
 }

@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use rusqlite::{Connection, OptionalExtension};
 use serde::{Deserialize, Serialize};
 
-use crate::sql::{begins_with, tokens};
+use crate::sql::tokens;
 use crate::support::internal_handle::{AsInternal, Internal};
 
 /// More numbers than a cluster issues while a backup or one member's log is behind.
@@ -31,7 +31,7 @@ const OFFSET_MAX: u128 = 1 << 40;
 /// | after | the counter continues |
 /// |---|---|
 /// | a restore in place, or its undo | above the values of both the file and the cluster |
-/// | `init --restore`, a restore of another cluster's backup, a recovery from quorum loss, or `cluster repair --from` | one billion above the newest known value |
+/// | `init --restore`, a restore of another cluster's backup or dump, a recovery from quorum loss, or `cluster repair --from` | one billion above the newest known value |
 /// | an import | unchanged |
 ///
 /// Two attempts at the same recovery issue the same values. Feeds and histories avoid that, because they jump to the
@@ -57,7 +57,7 @@ impl Counter {
     /// `jump` is a list of statements with the parameter `?1`. After they run, the counter must issue only values of at
     /// least `?1`, and clients that hold an older value must be able to detect the gap. If the backup predates their
     /// tables, they run with the migration that creates them. If they only update a row, that migration must
-    /// insert it.
+    /// insert it: a restore fails if a jump that it needs changes no row.
     pub fn new<S: Into<String>>(newest: impl Into<String>, jump: impl IntoIterator<Item = S>) -> Counter {
         let jump = jump.into_iter().map(Into::into).collect();
         Counter { newest: newest.into(), table: None, jump, follows_time: false }
@@ -78,10 +78,10 @@ impl Internal<Counter> {
         }
     }
 
-    /// Whether the jump only updates the counter's row, and the database lacks that row. The jump then has no effect.
+    /// Whether the query finds no row, or NULL.
     pub fn lacks_row_in(&self, tables: &Connection) -> bool {
-        let only_updates = !self.jump.is_empty() && self.jump.iter().all(|sql| begins_with(sql, &["UPDATE"]));
-        only_updates && tables.prepare(&self.newest).and_then(|mut query| query.exists([])).is_ok_and(|has| !has)
+        let newest = tables.query_row(&self.newest, [], |row| row.get::<_, Option<i64>>(0)).optional();
+        matches!(newest, Ok(None | Some(None)))
     }
 
     /// Whether the database has all that the jump writes to.
@@ -122,10 +122,15 @@ impl Internal<Counter> {
         Counter { table: Some("SELECT 1".to_owned()), ..Counter::new(&self.newest, [statement]) }
     }
 
-    /// Runs the counter's statements on a copy of the schema, and returns the first that fails.
-    pub fn try_on(&self, copy: &Connection) -> Result<(), (&str, rusqlite::Error)> {
+    /// Runs the jump to `least` on a copy, and returns whether it misses its row, or the first statement that fails.
+    /// A history's jump and an empty one miss nothing.
+    pub fn try_on(&self, copy: &Connection, least: i64) -> Result<bool, (&str, rusqlite::Error)> {
         copy.prepare(&self.newest).map_err(|error| (self.newest.as_str(), error))?;
-        self.jump.iter().try_for_each(|sql| copy.execute(sql, [FAR]).map(drop).map_err(|error| (sql.as_str(), error)))
+        let before = copy.total_changes();
+        for sql in &self.jump {
+            copy.execute(sql, [least]).map_err(|error| (sql.as_str(), error))?;
+        }
+        Ok(copy.total_changes() == before && !self.jump.is_empty() && !self.follows_time)
     }
 
     /// The same counter, whose table a jump creates if the database lacks it.

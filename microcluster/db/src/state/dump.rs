@@ -11,6 +11,7 @@ use rusqlite::Connection;
 use rusqlite::types::ValueRef;
 
 use super::execution::authorizer::{BOOKKEEPING_PREFIX, feed_of, is_cluster_table, readable_tables};
+use super::restore::{Autoincrement, DumpOrigin};
 use super::work_unit;
 use crate::entry::{Error, Permissions, Value};
 use crate::sql::{identifier, tokens};
@@ -35,6 +36,8 @@ pub struct Contents {
     pub only: Option<HashSet<String>>,
     /// The tables and views that the first line names as omitted.
     pub withheld: BTreeSet<String>,
+    /// What a comment tells a restore.
+    pub origin: Option<DumpOrigin>,
 }
 
 impl Contents {
@@ -45,7 +48,8 @@ impl Contents {
             return Ok(self);
         }
         let (readable, withheld) = readable_tables(connection, permissions)?;
-        Ok(Contents { only: Some(readable), withheld, ..self })
+        let origin = if self.schema_only { None } else { DumpOrigin::of_cluster(connection)? };
+        Ok(Contents { only: Some(readable), withheld, origin, ..self })
     }
 }
 
@@ -68,7 +72,7 @@ impl DumpedTable {
 }
 
 /// A column of a table that stores rows.
-pub(super) struct DumpedColumn {
+pub(crate) struct DumpedColumn {
     pub name: String,
     pub is_generated: bool,
     /// Whether it is generated on each read, and not stored.
@@ -109,6 +113,7 @@ pub(crate) fn write_dump(connection: &Connection, contents: Contents, sink: Sink
         return sink(&mut text);
     }
     text.push_str("PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n");
+    text.extend(contents.origin.as_ref().map(DumpOrigin::comment));
     for number in ["application_id", "user_version"] {
         let value: i64 = connection.query_row(&format!("PRAGMA {number}"), [], |row| row.get(0))?;
         if value != 0 {
@@ -195,11 +200,8 @@ fn write_definition(sql: &str, text: &mut String) {
 
 fn has_autoincrement(connection: &Connection, tables: &[DumpedTable]) -> rusqlite::Result<bool> {
     for table in tables.iter().filter(|table| table.kind != "virtual") {
-        if let Some(key) = columns(connection, &table.name)?.iter().find(|column| column.is_key) {
-            let (.., is_autoincrement) = connection.column_metadata(Some("main"), &table.name, &key.name)?;
-            if is_autoincrement {
-                return Ok(true);
-            }
+        if Autoincrement::of(connection, &table.name)?.is_some() {
+            return Ok(true);
         }
     }
     Ok(false)
@@ -267,7 +269,7 @@ fn write_rows(connection: &Connection, table: &str, text: &mut String, sink: Sin
 }
 
 /// The columns of a table in the main database, in their order.
-pub(super) fn columns(connection: &Connection, table: &str) -> rusqlite::Result<Vec<DumpedColumn>> {
+pub(crate) fn columns(connection: &Connection, table: &str) -> rusqlite::Result<Vec<DumpedColumn>> {
     let sql = "SELECT name, hidden <> 0, hidden = 2, pk > 0 FROM pragma_table_xinfo(?1, 'main') ORDER BY cid";
     let column = |row: &rusqlite::Row<'_>| {
         let (name, is_generated, is_virtual, is_key) = row.try_into()?;
@@ -277,7 +279,7 @@ pub(super) fn columns(connection: &Connection, table: &str) -> rusqlite::Result<
 }
 
 /// The name of the rowid in a query; `None` if the table has no rowid, or if one of its columns is the rowid.
-pub(super) fn rowid_name(
+pub(crate) fn rowid_name(
     connection: &Connection,
     table: &str,
     columns: &[DumpedColumn],

@@ -7,7 +7,10 @@
 //! After a crash, the entry is applied again. Each step is one transaction that also writes the log position, so the
 //! file itself records which steps are complete.
 
+mod autoincrement;
 mod connection;
+mod definitions;
+mod dump_origin;
 mod file_error;
 mod held_table;
 mod integrity;
@@ -41,6 +44,9 @@ use crate::entry::{
 };
 use kept_cluster_tables::take_over;
 
+pub use autoincrement::Autoincrement;
+pub use definitions::{Definition, adopt_definitions};
+pub use dump_origin::DumpOrigin;
 pub use file_error::ApplicationFileError;
 pub use held_table::HeldTable;
 pub use kept_cluster_tables::KeyedWrites;

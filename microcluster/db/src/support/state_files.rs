@@ -71,4 +71,5 @@ names! {
     REPLACED_DONE = "replaced.done";
     REPLACED_DAMAGE = "replaced.damage";
     REPLACED_CREDENTIALS = "replaced.credentials";
+    EARLIER_PREFIX = "earlier-";
 }

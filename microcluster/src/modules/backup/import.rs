@@ -35,9 +35,7 @@ impl Import {
         if tokio::fs::try_exists(&file).await.unwrap_or(true) {
             return Ok(());
         }
-        let reason = "the file does not exist; mount its volume or correct the path, or start without \
-                      Builder::import for an empty cluster";
-        Err(InitError::Import { path: file.display().to_string(), reason: reason.to_owned() })
+        Err(InitError::NoImportFile { path: file.display().to_string() })
     }
 
     /// The path of the file, which the application may have named by a URI.

@@ -2,8 +2,8 @@
 //!
 //! The log entry is written only once the file's integrity and schema version are checked, and the leader and a
 //! majority have stored it. A member that accepts no data for 10 s fetches the tables later. The tables kept from the
-//! previous restore are deleted only after the commit. A member whose replaced tables are corrupt warns, and cannot
-//! undo the restore, so a restore is best run on an intact member.
+//! previous restore are deleted only once this one can no longer fail. A member whose replaced tables are corrupt
+//! warns, and cannot undo the restore, so a restore is best run on an intact member.
 //!
 //! Until the missing migrations have run, the reads and writes of running handlers and jobs wait, and fail with
 //! `Error::Busy` after the request timeout.
@@ -18,6 +18,7 @@ mod schema_compatibility;
 #[cfg(feature = "internal")]
 mod setup;
 mod topology;
+mod undo;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -25,9 +26,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use http::StatusCode;
-use microcluster_client::{BackupDescription, EventKind, RestoreOptions, RestoreReport};
+use microcluster_client::{BackupDescription, RestoreOptions, RestoreReport};
 use rusqlite::Connection;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, MutexGuard};
 
 use super::checksummed_archive::ArchiveError;
 use super::cluster_identity::ClusterIdentity;
@@ -52,10 +53,11 @@ use credentials::{Replaced, Rows, replace_rows};
 use numbers::{Clients, Numbers};
 use request_records::{Origin, RecordTransfer};
 use revived_access::AccessRows;
-use schema_compatibility::{check_recorded_version, level_of_tables, schema_versions};
+use schema_compatibility::{adopt_tables, check_recorded_version, schema_versions};
 use topology::Topology;
 
 pub(crate) use credentials::{AccessQuery, CredentialTable, Credentials};
+pub(crate) use undo::restore_replaced;
 
 /// The tables with the users, and with the certificate by which they recognise the cluster.
 const USERS: &[&str] =
@@ -110,6 +112,11 @@ pub(crate) enum RestoreError {
     Module { modules: String },
     #[error("{0}")]
     Access(String),
+    #[error(
+        "{problem}, so it would issue numbers again. Nothing was changed. Repeat the command with \
+         --accept-repeated-numbers, and then {remedy}"
+    )]
+    Numbers { problem: String, remedy: String },
     #[error("the file has {found}, and the cluster has {cluster}: upgrade the cluster first")]
     TooNew { found: Level, cluster: Level },
     #[error("this member keeps no tables that the last restore has replaced{hint}")]
@@ -138,38 +145,54 @@ pub(super) enum Takeover {
 /// accepts in one that does.
 #[derive(Default)]
 pub(super) struct Versioning {
-    /// Without this, the version is inferred from the file's tables.
+    /// The operator's number, which comes before the one in a dump.
+    pub stated_version: Option<u64>,
+    /// The application's way to read the version. Without any of these, it is inferred from the file's tables.
     pub version: Option<FileVersion>,
     pub accepted_changes: Vec<String>,
     /// Whether the operator also accepts the access that the file brings back.
     pub accepts_access: bool,
+    /// Whether a foreign file keeps its own definitions.
+    pub accepts_definitions: bool,
+    /// Whether the operator accepts a counter that cannot jump.
+    pub accepts_repeated_numbers: bool,
     /// Whether a new cluster keeps the file's [`Topology`].
     pub keeps_members: bool,
+    /// Whether it reverts a failed restore, whose tables nobody needs.
+    pub is_rollback: bool,
 }
 
 impl Restores {
     pub fn new(counters: Vec<Counter>, credentials: Credentials) -> Restores {
         Restores { counters, credentials: Arc::new(credentials), running: Mutex::default() }
     }
+
+    fn start(&self) -> Result<MutexGuard<'_, ()>, RestoreError> {
+        self.running.try_lock().map_err(|_| RestoreError::Running)
+    }
 }
 
 /// Replaces the application's tables on all members with those in `source`: a backup, an SQLite file, or an SQL
 /// script. With its users, a backup also brings its cluster certificate and the modules' credentials. If the migrations
-/// that a file or script lacks fail, the restore is undone.
+/// that a file or script lacks fail, the restore is rolled back.
 pub(crate) async fn restore(
     state: &State,
     node: &Node,
     source: Source,
     options: RestoreOptions,
 ) -> Result<RestoreReport, RestoreError> {
+    let _running = state.components().restores.start()?;
     let RestoreOptions { with_users, schema_version: version, accepted_changes, .. } = options;
     let takeover = if with_users { Takeover::Users } else { Takeover::Nothing };
-    let of_application = || state.components().optional.file_version.clone();
     let versioning = Versioning {
-        version: version.map(FileVersion::from).or_else(of_application),
+        stated_version: version,
+        version: state.components().optional.file_version.clone(),
         accepted_changes,
         accepts_access: options.accepts_access,
+        accepts_definitions: options.accepts_definitions,
+        accepts_repeated_numbers: options.accepts_repeated_numbers,
         keeps_members: options.with_members,
+        is_rollback: false,
     };
     let fill = move |path: &Path| {
         let backup = source.write_to(path)?;
@@ -178,54 +201,34 @@ pub(crate) async fn restore(
     };
     // The error of an earlier migration would be mistaken for that of this file.
     let was_stuck = node.upgrades.is_stuck();
-    let mut report = restore_file(state, node, takeover, versioning, fill).await?;
-    if !report.is_upgrading || was_stuck {
-        return Ok(report);
-    }
-    match tokio::time::timeout(MIGRATIONS_TIMEOUT, node.upgrades.due_migrations()).await {
-        Ok(Ok(Err(reason))) if report.is_kept && report.schema_version.is_some() => {
-            restore_replaced(state, node, true).await?;
-            // Until this member has compared the versions again, it rejects requests.
-            node.upgrades.refresh().await?;
-            Err(RestoreError::Migration { reason })
-        }
-        // A backup stays, because its rows are hard to correct anywhere else.
-        Ok(Ok(Err(reason))) => {
-            let undo = if report.is_kept { ", or run `microctl restore --undo`" } else { "" };
-            let advice = format!("correct the restored rows with `microctl sql`{undo}");
-            report.warnings.push(format!("the missing migrations fail: {reason}; {advice}"));
-            Ok(report)
-        }
-        _ => Ok(report),
-    }
+    let report = restore_file(state, node, takeover, versioning, fill).await?;
+    let migrated = if report.is_upgrading && !was_stuck { migrate(state, node, report).await } else { Ok(report) };
+    let db = node.system_db.clone();
+    // Otherwise the next start removes it.
+    let _ = blocking("replaced tables", move || db.internal().forget_earlier()).await;
+    migrated
 }
 
-/// Brings back the tables that the cluster's last restore has replaced, if this member has run it.
-pub(crate) async fn restore_replaced(
-    state: &State,
-    node: &Node,
-    accepts_access: bool,
-) -> Result<RestoreReport, RestoreError> {
-    let db = node.system_db.clone();
-    let last = db.read(Consistency::Linearizable, last_restore_number).await?;
-    let versioning = Versioning { accepts_access, ..Versioning::default() };
-    let restored = restore_file(state, node, Takeover::Dropped, versioning, move |path| {
-        let before = || Connection::open(path).and_then(|file| last_restore_number(&file)).map_err(RestoreError::Copy);
-        // Another member may have run a restore since this one has kept its tables.
-        match db.internal().copy_replaced(path)? && before()? + 1 >= last {
-            true => Ok(None),
-            false => Err(RestoreError::NothingReplaced { hint: String::new() }),
+/// Waits for the missing migrations of a restore. Fails only after it has rolled the restore back.
+async fn migrate(state: &State, node: &Node, mut report: RestoreReport) -> Result<RestoreReport, RestoreError> {
+    let Ok(Ok(Err(reason))) = tokio::time::timeout(MIGRATIONS_TIMEOUT, node.upgrades.due_migrations()).await else {
+        return Ok(report);
+    };
+    // A backup stays, because its rows are hard to correct anywhere else.
+    if report.is_kept && report.schema_version.is_some() {
+        match undo::roll_back(state, node).await {
+            Ok(()) => {
+                // Until this member has compared the versions again, it rejects requests.
+                node.upgrades.refresh().await?;
+                return Err(RestoreError::Migration { reason });
+            }
+            Err(error) => report.warnings.push(format!("the rollback of this restore failed: {}", Chain(&error))),
         }
-    });
-    match restored.await {
-        Err(RestoreError::NothingReplaced { .. }) => {
-            let events = node.events.newest(u64::MAX).await.unwrap_or_default();
-            let last = events.into_iter().rfind(|event| event.kind == EventKind::Restore);
-            let hint = last.and_then(|event| event.member).map(|member| whereabouts(node, &member));
-            Err(RestoreError::NothingReplaced { hint: hint.unwrap_or_default() })
-        }
-        restored => restored,
     }
+    let undo = if report.is_kept { ", or run `microctl restore --undo`" } else { "" };
+    let advice = format!("correct the restored rows with `microctl sql`{undo}");
+    report.warnings.push(format!("the missing migrations fail: {reason}; {advice}"));
+    Ok(report)
 }
 
 /// Runs every check of an SQLite file that needs no cluster, and reduces the file to the application's tables. With
@@ -241,7 +244,7 @@ pub(super) fn prepare(
     Ok((keep_application_tables_after(file, kept, schema::INTERNAL, save)?, users?))
 }
 
-/// Replaces the application's tables with those of the SQLite file that `fill` writes.
+/// Replaces the application's tables with those of the SQLite file that `fill` writes. No other restore may be running.
 pub(super) async fn restore_file(
     state: &State,
     node: &Node,
@@ -250,7 +253,6 @@ pub(super) async fn restore_file(
     fill: impl FnOnce(&Path) -> Result<Option<BackupDescription>, RestoreError> + Send + 'static,
 ) -> Result<RestoreReport, RestoreError> {
     let restores = &state.components().restores;
-    let _running = restores.running.try_lock().map_err(|_| RestoreError::Running)?;
     let is_bootstrap = !state.is_member();
     let replaced = replace_tables(node, restores, takeover, is_bootstrap, versioning, Box::new(fill)).await;
     if takeover == Takeover::Users {
@@ -324,7 +326,8 @@ async fn replace_tables(
     };
     let (file, prepared) = blocking("restore file", prepare_file).await?;
     let (backup, origin, migrations, records, pending, topology, (prepared, mut access)) = prepared??;
-    let PreparedFile { level: file_level, rows: mut then, mut warnings } = prepared;
+    let PreparedFile { level: file_level, dump, is_from_go_daemon, rows: mut then, mut warnings } = prepared;
+    let of_file = ..warnings.len();
     let migrations = match file_level {
         Some(_) => migrations.map_err(ApplicationFileError::from)?,
         None => MigrationRecord::default(),
@@ -346,14 +349,17 @@ async fn replace_tables(
         false => node.system_db.read(Consistency::Local, level).await?,
     };
     let accepted_changes = versioning.accepted_changes.clone();
+    let (accepts_repeats, is_rollback) = (versioning.accepts_repeated_numbers, versioning.is_rollback);
     // A new cluster has revoked nothing.
     let accepts_access = versioning.accepts_access || is_bootstrap || node.upgrades.awaits_import();
     let (file_level, schema_version) = match file_level {
         // The cluster's own tables stay, and so do their versions.
         Some(Level { external, modules, .. }) => (Level { external, modules, ..cluster }, None),
         None => {
-            let (found, doubts) = level_of_tables(node, file.path(), cluster, versioning).await?;
-            warnings.extend(doubts);
+            let (found, doubts) = adopt_tables(node, file.path(), cluster, dump.as_ref(), versioning).await?;
+            if let Some(doubts) = doubts {
+                warnings.splice(of_file, doubts);
+            }
             let version = found.external;
             (found, Some(version))
         }
@@ -376,21 +382,25 @@ async fn replace_tables(
     warnings.extend(replaced.warnings);
     then.extend(replaced.statements);
     then.extend(node.system_db.read(Consistency::Local, move |db| records.statements(db)).await?);
-    then.push(record(backup.as_ref()));
+    then.push(record(backup.as_ref(), is_rollback));
     // Undoing a restore would drop the writes of an application that serves the file's schema.
     let may_be_undone = schema_version.is_some() && !node.upgrades.is_stuck();
     let is_usable = !is_upgrading || is_bootstrap || !may_be_undone && node.upgrades.serves_at(&file_level);
     then.push(RestoreEpoch::of_restore(!is_usable || replaced.awaits_migrations));
     then.extend(backup.as_ref().and_then(|backup| skipped_writes::record(&backup.skipped_writes)));
+    let is_others_dump = match dump {
+        Some(dump) => !node.system_db.read(Consistency::Local, move |db| dump.is_of_cluster(db)).await?,
+        None => false,
+    };
     let clients = match origin {
-        _ if node.upgrades.awaits_import() => Clients::New,
+        _ if node.upgrades.awaits_import() || is_bootstrap && is_from_go_daemon => Clients::New,
         _ if takeover == Takeover::Users => Clients::Inherited,
         Origin::Predecessor => Clients::Inherited,
-        Origin::Other if backup.is_some() => Clients::Inherited,
+        Origin::Other if backup.is_some() || is_others_dump => Clients::Inherited,
         Origin::Other | Origin::OwnPast => Clients::Own,
     };
     let counters = restores.counters.iter().cloned().chain(node.feeds.counters()).collect();
-    let numbers = Numbers { counters, pending, clients, is_upgrading };
+    let numbers = Numbers { counters, pending, clients, is_upgrading, accepts_repeats };
     let numbers::Plan { counters, statements, doubts } = numbers.plan(node, file.path()).await?;
     warnings.extend(doubts);
     then.extend(statements);
@@ -398,7 +408,7 @@ async fn replace_tables(
     let dropped = file.path().with_file_name(DROPPED_CREDENTIALS);
     let held = OnceLock::new();
     let reached = |step: &str| {
-        if step == "restore sent" {
+        if step == "restore sent" && !is_rollback {
             // As late as possible, because the current state file can be replaced at any time.
             held.get_or_init(|| node.system_db.internal().hold_state());
         }
@@ -419,10 +429,16 @@ async fn replace_tables(
     (report.log_index, report.late_members) = (index, without_file);
     (report.backup, report.is_upgrading, report.schema_version) = (backup, is_upgrading, schema_version);
     (report.warnings, report.restored_access) = (bounded(warnings), bounded(revived.descriptions()));
+    if is_rollback {
+        return Ok(report);
+    }
     let db = node.system_db.clone();
     let keep = move || {
         // First, so that no error leaves the tables of an earlier restore to be brought back.
-        db.internal().forget_replaced()?;
+        match may_be_undone && is_upgrading {
+            true => db.internal().set_replaced_aside()?,
+            false => _ = db.internal().forget_replaced()?,
+        }
         let Some(held) = held.into_inner().transpose()? else { return Ok(false) };
         std::fs::write(&dropped, [replaced.dropped, removed].concat().join("\n"))?;
         db.internal().keep_replaced(held, index)
@@ -481,31 +497,11 @@ fn bounded(mut list: Vec<String>) -> Vec<String> {
     list
 }
 
-/// Says where the replaced tables are, if `member` has run the last restore.
-fn whereabouts(node: &Node, member: &str) -> String {
-    if node.name.as_str() == member {
-        return "; it ran the last restore, but has since discarded them. After a quorum recovery, unpack its \
-                db_backup.*.tar.gz, and restore database/state/replaced.db from there; otherwise restore a backup"
-            .to_owned();
-    }
-    let is_member = node.trust.current().members().any(|it| it.name.as_str() == member);
-    match is_member {
-        true => format!("; the last restore was done by {member}: ask that member, with --target {member}"),
-        false => format!("; the last restore was done by {member}, which has left the cluster: restore a backup"),
-    }
-}
-
-fn last_restore_number(db: &Connection) -> rusqlite::Result<i64> {
-    if !schema::has_table(db, "core_cluster_restores")? {
-        return Ok(0);
-    }
-    db.query_row("SELECT ifnull(max(number), 0) FROM core_cluster_restores", (), |row| row.get(0))
-}
-
 /// Records the restore in its own log entry.
-fn record(backup: Option<&BackupDescription>) -> Statement {
+fn record(backup: Option<&BackupDescription>, is_rollback: bool) -> Statement {
     let (source, made_at) = match backup {
         Some(backup) => (format!("backup of {}", backup.made_by), Value::Text(backup.made_at.to_string())),
+        None if is_rollback => (undo::ROLLBACK.to_owned(), Value::Null),
         None => ("SQLite file or SQL text".to_owned(), Value::Null),
     };
     let sql = "INSERT INTO core_cluster_restores (at, source, made_at) \
@@ -517,8 +513,11 @@ impl From<RestoreError> for Error {
     fn from(error: RestoreError) -> Error {
         let message = Chain(&error).to_string();
         match error {
-            RestoreError::Running | RestoreError::Access(_) => Error::conflict(message),
+            RestoreError::Running | RestoreError::Access(_) | RestoreError::Numbers { .. } => Error::conflict(message),
             RestoreError::Source(error) if is_disk_full(&error) => {
+                Error::new(StatusCode::INSUFFICIENT_STORAGE, message)
+            }
+            RestoreError::Application(ApplicationFileError::Space(SnapshotError::DiskFull { .. })) => {
                 Error::new(StatusCode::INSUFFICIENT_STORAGE, message)
             }
             RestoreError::Storage(error) if error.kind() == io::ErrorKind::StorageFull => {

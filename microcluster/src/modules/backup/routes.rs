@@ -26,6 +26,8 @@ use crate::state::State;
 
 /// How many chunks of an upload may wait for the restore.
 const CHUNKS_MAX: usize = 4;
+const ACCEPT_DEFINITIONS: &str = "`1` or `true`: an SQLite file or SQL script keeps its own definitions.";
+const ACCEPT_REPEATED_NUMBERS: &str = "`1` or `true`: accept a counter whose jump changes no row.";
 
 pub(crate) fn routes() -> Vec<Route> {
     Chapter::Database.routes([
@@ -79,6 +81,8 @@ pub(crate) fn routes() -> Vec<Route> {
             )
             .query("accept_change", "The IDs of edited migrations that the error of a restore names, with commas.")
             .flag("accept_access", "`1` or `true`: accept that access returns which the cluster does not grant now.")
+            .flag("accept_definitions", ACCEPT_DEFINITIONS)
+            .flag("accept_repeated_numbers", ACCEPT_REPEATED_NUMBERS)
             .flag(
                 "replaced",
                 "`1` or `true`, without a body: undo the last restore on this member by bringing back the tables that \
@@ -86,7 +90,7 @@ pub(crate) fn routes() -> Vec<Route> {
             )
             .fails(400, "The file cannot be restored; the message says why. Nothing was changed.")
             .fails(404, "This member has no replaced tables.")
-            .fails(409, "The tables are too new or bring back access, or another restore is running on this member.")
+            .fails(409, "The tables are too new, bring back access or repeat numbers, or another restore is running.")
             .fails(503, "Too few members are reachable.")
             .fails(507, "The member has too little free disk space for the file."),
         core_action(Method::GET, "/core/internal/backup", backup_phase_show),
@@ -142,12 +146,15 @@ async fn backup_restore(state: State, flags: Flags, request: Request) -> Result<
     let node = state.node()?;
     let options = restore_options(&flags)?;
     if flags.has("replaced") {
-        let restored = backup::restore_replaced(&state, &node, options.accepts_access).await?;
+        let restored = backup::restore_replaced(&state, &node, options).await?;
         backup::record_restore(&node, &restored).await;
         return Ok(ApiResponse(restored));
     }
     if options.with_members {
         return Err(Error::bad_request("only a bootstrap can keep a backup's members; restore without that option"));
+    }
+    if options.before_hook.is_some() {
+        return Err(Error::bad_request("only a bootstrap runs a hook; restore without before_hook"));
     }
     let (upload, send) = Upload::of(Bytes::new(), request.into_body().into_data_stream());
     let restore = backup::restore(&state, &node, Source::Stream(Box::new(upload)), options);
@@ -158,10 +165,22 @@ async fn backup_restore(state: State, flags: Flags, request: Request) -> Result<
 }
 
 pub(super) fn restore_options(flags: &Flags) -> Result<RestoreOptions> {
-    flags.reject_unknown(&["users", "members", "accept_access", "replaced"], &["schema_version", "accept_change"])?;
+    let switches = [
+        "users",
+        "members",
+        "accept_access",
+        "accept_definitions",
+        "accept_repeated_numbers",
+        "before_hook",
+        "replaced",
+    ];
+    flags.reject_unknown(&switches, &["schema_version", "accept_change"])?;
     let mut options = RestoreOptions::default();
     (options.with_users, options.schema_version) = (flags.has("users"), flags.number("schema_version")?);
     (options.accepts_access, options.with_members) = (flags.has("accept_access"), flags.has("members"));
+    options.accepts_definitions = flags.has("accept_definitions");
+    options.accepts_repeated_numbers = flags.has("accept_repeated_numbers");
+    options.before_hook = flags.text("before_hook").map(|_| flags.has("before_hook"));
     let ids = flags.text("accept_change").unwrap_or_default();
     options.accepted_changes = ids.split(',').filter(|id| !id.is_empty()).map(str::to_owned).collect();
     Ok(options)

@@ -1,13 +1,14 @@
-//! Compares a file that does not come from a cluster with the application's schema, and infers its version.
+//! Infers the schema version of a file that does not come from a cluster.
 //!
-//! It compares the names of columns, indexes, triggers and views with the schema after each migration. A file that
-//! matches several versions is rejected. One that matches none counts as current if it has all current columns. If a
-//! migration is a Rust function, no comparison is possible, and the operator must state the version.
-//!
-//! A file must also have the keys, `NOT NULL` constraints and defaults of an inferred version, because the application
-//! relies on them. SQLite does not list `CHECK` constraints, so those are not compared.
+//! It compares the file's columns with the schema after each migration. A file that matches several versions is
+//! rejected, unless the migrations between them only create or drop indexes, views and triggers. One that matches none
+//! counts as current if it has all current columns. If a migration is a Rust function, no comparison is possible, and
+//! the operator must state the version.
 
 use std::collections::BTreeSet;
+
+use microcluster_client::sql::statements;
+use microcluster_client::sql::tokens::begins_with;
 
 use crate::db::rusqlite::{self, Connection};
 use crate::db::{AsInternal, SchemaUpdate, created_tables};
@@ -16,22 +17,16 @@ use crate::modules::feeds::schema_alone;
 /// How the operator or the application states a file's version.
 const STATE_IT: &str = "state how many migrations it has, with --schema-version or the application's FileVersion";
 
-/// The constraints of the ordinary tables. A primary key and a unique index both count as a key, and a column of the
-/// primary key as `NOT NULL`. An `INTEGER PRIMARY KEY` is listed too, because it generates the IDs.
-const CONSTRAINTS: &str = "
-    WITH tables AS (SELECT lower(name) AS name FROM pragma_table_list WHERE schema = 'main' AND type = 'table')
-    SELECT format('unique key %s (%s)', t.name, (
-        SELECT group_concat(lower(ifnull(c.name, 'expression')), ', ' ORDER BY lower(c.name))
-        FROM pragma_index_info(i.name) c))
-    FROM tables t, pragma_index_list(t.name) i WHERE i.\"unique\"
-    UNION SELECT format('INTEGER PRIMARY KEY %s.%s', t.name, lower(c.name)) FROM tables t, pragma_table_xinfo(t.name) c
-    WHERE c.pk AND NOT EXISTS (SELECT 1 FROM pragma_index_list(t.name) WHERE origin = 'pk')
-    UNION SELECT format('NOT NULL of %s.%s', t.name, lower(c.name)) FROM tables t, pragma_table_xinfo(t.name) c
-    WHERE c.\"notnull\" OR c.pk
-    UNION SELECT format('default of %s.%s', t.name, lower(c.name)) FROM tables t, pragma_table_xinfo(t.name) c
-    WHERE upper(c.dflt_value) <> 'NULL'
-    UNION SELECT format('foreign key %s.%s to %s', t.name, lower(k.\"from\"), lower(k.\"table\"))
-    FROM tables t, pragma_foreign_key_list(t.name) k";
+/// Whose definitions the restored tables get.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Definitions {
+    /// The application's, from its migrations.
+    Migrated,
+    /// The file's, because the operator accepts them.
+    Accepted,
+    /// The file's, because the application has created them. So its indexes also tell its version.
+    Original,
+}
 
 /// The names in a schema, in lower case.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,12 +35,11 @@ pub(super) struct Objects {
     columns: BTreeSet<String>,
     /// Indexes, triggers, views and virtual tables, each as `type name`.
     others: BTreeSet<String>,
-    /// See [`CONSTRAINTS`].
-    constraints: BTreeSet<String>,
 }
 
 /// The schema after each number of migrations, starting with 0.
-pub(super) struct Versions {
+pub(super) struct Versions<'a> {
+    updates: &'a [SchemaUpdate],
     /// Stops before the first migration that only a cluster can run.
     schemas: Vec<Objects>,
     newest: u64,
@@ -60,23 +54,26 @@ impl Objects {
                        WHERE t.schema = 'main' AND t.type = 'table' AND t.name NOT LIKE 'sqlite\\_%' ESCAPE '\\'";
         let others = "SELECT lower(type || ' ' || name) FROM sqlite_schema
                       WHERE sql NOT NULL AND (type <> 'table' OR rootpage = 0)";
-        Ok(Objects { columns: names(columns)?, others: names(others)?, constraints: names(CONSTRAINTS)? })
+        Ok(Objects { columns: names(columns)?, others: names(others)? })
     }
 
     /// Whether the file has a module's tables. If only a cluster can run its migrations, the names in their SQL decide.
     pub fn has_module(&self, updates: &[SchemaUpdate]) -> Result<bool, String> {
-        let versions = Versions::of(updates);
-        let tables: Vec<_> =
-            updates.iter().filter_map(|update| update.internal().text()).flat_map(created_tables).collect();
+        let versions = Versions::of(updates, &[]);
+        versions
+            .at(versions.newest)
+            .map_or_else(|| Ok(self.has_any_table(updates)), |schema| self.has_tables_of(schema))
+    }
+
+    /// Whether the file has a table or view that these migrations name, or they name none.
+    pub fn has_any_table(&self, updates: &[SchemaUpdate]) -> bool {
         let has = |name: &String| {
             let (column, other) = (format!("{name}."), format!(" {name}"));
             self.columns.iter().any(|own| own.starts_with(&column))
                 || self.others.iter().any(|own| own.ends_with(&other))
         };
-        match versions.at(versions.newest) {
-            Some(schema) => self.has_tables_of(schema),
-            None => Ok(tables.is_empty() || tables.iter().any(has)),
-        }
+        let tables = named_tables(updates);
+        tables.is_empty() || tables.iter().any(has)
     }
 
     /// Whether the file has the tables of a schema: either all their columns or none.
@@ -89,16 +86,32 @@ impl Objects {
     }
 }
 
-impl Versions {
-    pub fn of(updates: &[SchemaUpdate]) -> Versions {
+/// The tables and views that the SQL of these migrations creates, in lower case.
+pub(super) fn named_tables(updates: &[SchemaUpdate]) -> BTreeSet<String> {
+    updates.iter().filter_map(|update| update.internal().text()).flat_map(created_tables).collect()
+}
+
+impl<'a> Versions<'a> {
+    /// `feeds` are the tables of the feeds. A migration may create one, but no dump has it.
+    pub fn of(updates: &'a [SchemaUpdate], feeds: &[String]) -> Versions<'a> {
         let mut schemas = vec![Objects::default()];
         if let Some(connection) = schema_alone(&[]) {
             schemas.extend(updates.iter().map_while(|update| {
                 connection.execute_batch(update.internal().text()?).ok()?;
-                Objects::of(&connection).ok()
+                let mut objects = Objects::of(&connection).ok()?;
+                let is_of_feed = |column: &str| {
+                    column.split_once('.').is_some_and(|(table, _)| feeds.iter().any(|feed| feed == table))
+                };
+                objects.columns.retain(|column| !is_of_feed(column));
+                Some(objects)
             }));
         }
-        Versions { schemas, newest: updates.len() as u64 }
+        Versions { updates, schemas, newest: updates.len() as u64 }
+    }
+
+    /// The indexes, views and triggers of all versions, each as `type name`.
+    pub fn others(&self) -> BTreeSet<String> {
+        self.schemas.iter().flat_map(|schema| schema.others.iter().cloned()).collect()
     }
 
     /// Whether the file has the tables of the newest version. True if only a cluster can know them.
@@ -106,8 +119,8 @@ impl Versions {
         self.at(self.newest).map_or(Ok(true), |schema| file.has_tables_of(schema))
     }
 
-    /// Checks a stated version. The file may have more than that, because migrations can be idempotent.
-    pub fn check(&self, file: &Objects, version: u64) -> Result<u64, String> {
+    /// Checks a stated or recorded version. The file may have more than that, because migrations can be idempotent.
+    pub fn check(&self, file: &Objects, version: u64, definitions: Definitions) -> Result<u64, String> {
         if version > self.newest {
             return Err(format!(
                 "the file has schema version {version}, but the application has only {} migrations",
@@ -115,27 +128,15 @@ impl Versions {
             ));
         }
         match self.at(version).and_then(|schema| schema.columns.difference(&file.columns).next()) {
-            Some(column) => {
+            Some(column) if definitions != Definitions::Accepted => {
                 Err(format!("the file has no column {column}, so it does not have schema version {version}"))
             }
-            None => Ok(version),
+            _ => Ok(version),
         }
     }
 
-    /// Finds the file's version, and checks that the file has its constraints. `current` is the cluster's version.
-    pub fn infer(&self, file: &Objects, current: u64) -> Result<u64, String> {
-        let version = self.fitting_version(file, current)?;
-        match self.at(version).and_then(|schema| schema.constraints.difference(&file.constraints).next()) {
-            Some(constraint) => Err(format!(
-                "the file lacks the {constraint}, which the application relies on; load its rows into the \
-                 application's tables with `microctl sql`, or accept its definitions with --schema-version {version}"
-            )),
-            None => Ok(version),
-        }
-    }
-
-    /// Finds the one version whose objects the file has, ignoring objects that no migration creates.
-    fn fitting_version(&self, file: &Objects, current: u64) -> Result<u64, String> {
+    /// Finds the file's version, ignoring objects that no migration creates. `current` is the cluster's version.
+    pub fn infer(&self, file: &Objects, current: u64, definitions: Definitions) -> Result<u64, String> {
         let has_newest = self.has_newest(file);
         if self.at(self.newest).is_none() {
             // The file may also be at the last version that is known here.
@@ -150,26 +151,38 @@ impl Versions {
         if columns.is_empty() && has_newest != Ok(true) {
             return Err(no_tables());
         }
-        let mut fitting = self.versions_with(|schema| schema.columns == columns && schema.others == others);
-        if fitting.is_empty() {
-            fitting = self.versions_with(|schema| schema.columns == columns);
-        }
+        let mut fitting = self.versions_with(|schema| schema.columns == columns);
         if fitting.is_empty() && has_newest? {
             let newest = self.at(self.newest).map(|schema| &schema.columns);
             fitting = self.versions_with(|schema| Some(&schema.columns) == newest);
         }
+        let has_same_others = |version: &u64| self.at(*version).is_some_and(|schema| schema.others == others);
+        if definitions == Definitions::Original && fitting.iter().any(has_same_others) {
+            fitting.retain(has_same_others);
+        }
         match fitting[..] {
             [] => Err(no_tables()),
             [version] => Ok(version),
-            [lowest, .., highest] => Err(ambiguous(lowest, highest)),
+            [lowest, .., highest] if !self.leave_rows_alone(lowest, highest) => Err(ambiguous(lowest, highest)),
+            [.., highest] if definitions == Definitions::Migrated => Ok(highest),
+            [lowest, .., highest] => {
+                fitting.iter().copied().rfind(has_same_others).ok_or_else(|| ambiguous(lowest, highest))
+            }
         }
     }
 
-    /// Names the objects that the file lacks for its version.
-    pub fn warnings(&self, file: &Objects, version: u64) -> Vec<String> {
-        let Some(schema) = self.at(version) else { return Vec::new() };
-        let missing = schema.others.difference(&file.others).chain(schema.constraints.difference(&file.constraints));
-        missing.map(|name| format!("the file lacks the {name}, which schema version {version} has")).collect()
+    /// Whether the migrations between two versions only create or drop indexes, views and triggers.
+    fn leave_rows_alone(&self, lowest: u64, highest: u64) -> bool {
+        let is_harmless = |sql: &str| {
+            let mut starts = ["CREATE", "DROP"]
+                .into_iter()
+                .flat_map(|verb| ["INDEX", "UNIQUE", "VIEW", "TRIGGER"].map(|kind| [verb, kind]));
+            starts.any(|start| begins_with(sql, &start))
+        };
+        let mut between = (1_u64..).zip(self.updates).filter(|(version, _)| (lowest + 1..=highest).contains(version));
+        between.all(|(_, update)| {
+            update.internal().text().is_some_and(|text| statements(text).all(|it| is_harmless(it.text)))
+        })
     }
 
     fn at(&self, version: u64) -> Option<&Objects> {
@@ -177,7 +190,10 @@ impl Versions {
     }
 
     fn versions_with(&self, fits: impl Fn(&Objects) -> bool) -> Vec<u64> {
-        (0_u64..).zip(&self.schemas).filter(|(_, schema)| fits(schema)).map(|(version, _)| version).collect()
+        // No file has a version in the middle of a squash.
+        let exist = std::iter::once(true).chain(self.updates.iter().map(|update| !update.internal().is_placeholder()));
+        let versions = (0_u64..).zip(self.schemas.iter().zip(exist));
+        versions.filter(|(_, (schema, exists))| *exists && fits(schema)).map(|(version, _)| version).collect()
     }
 }
 
@@ -212,63 +228,55 @@ mod tests {
         file(&SCHEMA[..version].join(";"))
     }
 
-    #[test]
-    fn the_version_is_inferred_from_columns_and_indexes() {
-        let versions = Versions::of(&SCHEMA.map(SchemaUpdate::from));
-        assert_eq!(versions.infer(&at(0), 6), Err(no_tables()));
-        assert_eq!(versions.infer(&at(1), 6), Err(ambiguous(1, 2)));
-        assert_eq!(versions.infer(&at(3), 6), Ok(3));
-        assert_eq!(versions.infer(&at(4), 6), Ok(4));
-        assert_eq!(versions.infer(&at(5), 6), Err(ambiguous(5, 6)));
-        let extended = Versions::of(&[SCHEMA[0], SCHEMA[3], SCHEMA[2], SCHEMA[5]].map(SchemaUpdate::from));
-        assert_eq!(extended.infer(&at(3), 4), Err(ambiguous(3, 4)));
-        let lacks = "the file has no column hosts.name, which the application needs".to_owned();
-        assert_eq!(versions.infer(&file("CREATE TABLE Hosts (ZONE)"), 6), Err(lacks));
-        assert_eq!(Versions::of(&[]).infer(&at(1), 0), Ok(0));
+    fn infer(schema: &[&str], file: &Objects, definitions: Definitions) -> Result<u64, String> {
+        let updates: Vec<SchemaUpdate> = schema.iter().map(|sql| SchemaUpdate::sql(*sql)).collect();
+        Versions::of(&updates, &[]).infer(file, schema.len() as u64, definitions)
     }
 
     #[test]
-    fn a_file_needs_the_constraints_of_an_inferred_version() {
-        let table = "CREATE TABLE staff (id INTEGER PRIMARY KEY, name NOT NULL, role DEFAULT 'vet', \
-                     boss REFERENCES staff, UNIQUE (name, boss))";
-        let versions = Versions::of(&[table.into()]);
-        for (dropped, lacking) in [
-            (" PRIMARY KEY", "INTEGER PRIMARY KEY staff.id"),
-            ("EGER", "INTEGER PRIMARY KEY staff.id"),
-            (" NOT NULL", "NOT NULL of staff.name"),
-            (" DEFAULT 'vet'", "default of staff.role"),
-            (" REFERENCES staff", "foreign key staff.boss to staff"),
-            (", UNIQUE (name, boss)", "unique key staff (boss, name)"),
-        ] {
-            let file = file(&table.replace(dropped, ""));
-            let error = versions.infer(&file, 1).unwrap_err();
-            assert!(error.starts_with(&format!("the file lacks the {lacking},")), "{error}");
-            assert!(versions.warnings(&file, versions.check(&file, 1).unwrap())[0].contains(lacking));
-        }
-        let index = table.replace(", UNIQUE (name, boss))", "); CREATE UNIQUE INDEX own ON Staff (Boss, name)");
-        assert_eq!(versions.infer(&file(&index), 1), Ok(1));
+    fn the_version_is_inferred_from_columns() {
+        let foreign = |file: &Objects| infer(&SCHEMA, file, Definitions::Migrated);
+        assert_eq!(foreign(&at(0)), Err(no_tables()));
+        assert_eq!(foreign(&at(1)), Err(ambiguous(1, 2)));
+        assert_eq!(foreign(&at(3)), Ok(3));
+        // An export of version 6 without its index would look the same.
+        assert_eq!(foreign(&at(4)), Err(ambiguous(4, 6)));
+        let lacks = "the file has no column hosts.name, which the application needs".to_owned();
+        assert_eq!(foreign(&file("CREATE TABLE Hosts (ZONE)")), Err(lacks));
+        let extended = [SCHEMA[0], SCHEMA[3], SCHEMA[2], SCHEMA[5]];
+        assert_eq!(infer(&extended, &at(3), Definitions::Migrated), Err(ambiguous(3, 4)));
+        assert_eq!(infer(&[], &at(1), Definitions::Migrated), Ok(0));
+    }
+
+    #[test]
+    fn indexes_decide_only_for_a_file_that_keeps_its_definitions() {
+        assert_eq!(infer(&SCHEMA[..5], &at(4), Definitions::Migrated), Ok(5));
+        assert_eq!(infer(&SCHEMA[..5], &at(4), Definitions::Accepted), Ok(4));
+        assert_eq!(infer(&SCHEMA, &at(4), Definitions::Accepted), Err(ambiguous(4, 6)));
+        assert_eq!(infer(&SCHEMA, &at(4), Definitions::Original), Ok(4));
+        assert_eq!(infer(&SCHEMA, &at(5), Definitions::Original), Err(ambiguous(5, 6)));
     }
 
     #[test]
     fn a_function_hides_the_versions_after_it() {
-        let versions =
-            Versions::of(&[SCHEMA[0].into(), SchemaUpdate::named_function("fill", |_| Ok(())), SCHEMA[2].into()]);
-        assert_eq!(versions.infer(&at(1), 3), Err(ambiguous(1, 3)));
-        assert_eq!(versions.check(&at(1), 2), Ok(2));
+        let updates = [SCHEMA[0].into(), SchemaUpdate::named_function("fill", |_| Ok(())), SCHEMA[2].into()];
+        let versions = Versions::of(&updates, &[]);
+        assert_eq!(versions.infer(&at(1), 3, Definitions::Migrated), Err(ambiguous(1, 3)));
+        assert_eq!(versions.check(&at(1), 2, Definitions::Migrated), Ok(2));
     }
 
     #[test]
     fn a_stated_version_is_checked() {
-        let versions = Versions::of(&SCHEMA.map(SchemaUpdate::from));
+        let updates = SCHEMA.map(SchemaUpdate::from);
+        let versions = Versions::of(&updates, &[]);
         assert_eq!(
-            versions.check(&at(6), 7),
+            versions.check(&at(6), 7, Definitions::Accepted),
             Err("the file has schema version 7, but the application has only 6 migrations".to_owned())
         );
         assert_eq!(
-            versions.check(&at(2), 3),
+            versions.check(&at(2), 3, Definitions::Migrated),
             Err("the file has no column hosts.zone, so it does not have schema version 3".to_owned())
         );
-        let warnings = versions.warnings(&at(4), versions.check(&at(4), 5).unwrap());
-        assert_eq!(warnings, ["the file lacks the index by_zone, which schema version 5 has"]);
+        assert_eq!(versions.check(&at(2), 3, Definitions::Accepted), Ok(3));
     }
 }

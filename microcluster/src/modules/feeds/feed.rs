@@ -252,6 +252,11 @@ impl Feeds {
         self.0.iter().map(counter).collect()
     }
 
+    /// The names of the tables with the changes, in lower case.
+    pub fn tables(&self) -> Vec<String> {
+        self.0.keys().map(|name| triggers::Names::new(name).changes.to_ascii_lowercase()).collect()
+    }
+
     /// Reads and shortens all feeds until the database is closed.
     pub async fn run(&self, database: &Database) -> Result<(), db::Error> {
         let mut histories = Histories::default();

@@ -212,11 +212,16 @@ impl<T: Send + Sync + 'static> History<T> {
     /// # Errors
     /// [`Error::ShuttingDown`] when the database is closed.
     pub async fn run(&self, database: &Database) -> Result<(), Error> {
-        self.run_sharing(database, &Semaphore::new(READERS_MAX)).await
+        self.run_sharing(database, &Semaphore::new(READERS_MAX), async {}).await
     }
 
-    /// Like [`History::run`], with a permit of `readers` for each read.
-    pub(super) async fn run_sharing(&self, database: &Database, readers: &Semaphore) -> Result<(), Error> {
+    /// Like [`History::run`], with a permit of `readers` for each read. Retention waits for `trims_after`.
+    pub(super) async fn run_sharing(
+        &self,
+        database: &Database,
+        readers: &Semaphore,
+        trims_after: impl Future<Output = ()>,
+    ) -> Result<(), Error> {
         self.0.ring.open();
         let _closing = Closing(&self.0.ring);
         let (supervisor, table) = (database.internal().supervisor(), &self.0.table);
@@ -228,7 +233,7 @@ impl<T: Send + Sync + 'static> History<T> {
         });
         tokio::select! {
             () = reader => {}
-            () = retention => {}
+            () = async { trims_after.await; retention.await } => {}
         }
         Err(Error::ShuttingDown)
     }

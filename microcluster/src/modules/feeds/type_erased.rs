@@ -15,12 +15,22 @@ use crate::db::{Database, Error};
 pub(crate) struct Histories(Vec<Arc<dyn Run>>);
 
 trait Run: Send + Sync {
-    fn run<'a>(&'a self, database: &'a Database, readers: &'a Semaphore) -> BoxFuture<'a, Result<(), Error>>;
+    fn run<'a>(
+        &'a self,
+        database: &'a Database,
+        readers: &'a Semaphore,
+        trims_after: BoxFuture<'a, ()>,
+    ) -> BoxFuture<'a, Result<(), Error>>;
 }
 
 impl<T: Send + Sync + 'static> Run for History<T> {
-    fn run<'a>(&'a self, database: &'a Database, readers: &'a Semaphore) -> BoxFuture<'a, Result<(), Error>> {
-        self.run_sharing(database, readers).boxed()
+    fn run<'a>(
+        &'a self,
+        database: &'a Database,
+        readers: &'a Semaphore,
+        trims_after: BoxFuture<'a, ()>,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        self.run_sharing(database, readers, trims_after).boxed()
     }
 }
 
@@ -39,8 +49,15 @@ impl Histories {
 
     /// Reads and shortens all histories until the database is closed.
     pub async fn run(&self, database: &Database) -> Result<(), Error> {
-        let readers = Semaphore::new(READERS_MAX);
-        try_join_all(self.0.iter().map(|history| history.run(database, &readers))).await.map(|_| ())
+        self.run_trimming_after(database, async {}.boxed()).await
+    }
+
+    /// Like [`Histories::run`], but shortens them only once `start` has completed.
+    pub async fn run_trimming_after(&self, database: &Database, start: BoxFuture<'static, ()>) -> Result<(), Error> {
+        let (readers, start) = (Semaphore::new(READERS_MAX), start.shared());
+        let runs: Vec<_> =
+            self.0.iter().map(|history| history.run(database, &readers, start.clone().boxed())).collect();
+        try_join_all(runs).await.map(|_| ())
     }
 }
 

@@ -51,9 +51,10 @@ pub struct Restore {
     /// The member that ran the restore keeps the replaced tables until the next restore, or until it needs the disk
     /// space.
     #[arg(long, conflicts_with_all = ["file", "check", "at", "backup_key", "skip_entry", "accept_change"])]
+    #[arg(conflicts_with = "accept_definitions")]
     undo: bool,
     /// Only check that the backup can be restored, and show when it was created
-    #[arg(long, conflicts_with_all = ["target", "accept_change"])]
+    #[arg(long, conflicts_with_all = ["target", "accept_change", "accept_definitions", "accept_repeated_numbers"])]
     check: bool,
     /// Replace the current tables without confirmation
     #[arg(short, long)]
@@ -67,16 +68,24 @@ pub(crate) struct AcceptedChanges {
     /// Restore a backup although this release has edited its migrations; the error of a restore names the IDs
     #[arg(long, value_name = "ID,…", value_delimiter = ',', value_parser = change_id)]
     accept_change: Vec<String>,
+    /// Keep the definitions of an SQLite file or SQL script, instead of copying its rows into the application's tables
+    #[arg(long)]
+    accept_definitions: bool,
+    /// Restore although the file lacks the row of a counter, which then issues its numbers again
+    #[arg(long)]
+    accept_repeated_numbers: bool,
 }
 
 impl AcceptedChanges {
     pub fn is_empty(&self) -> bool {
-        self.accept_change.is_empty()
+        self.accept_change.is_empty() && !self.accept_definitions && !self.accept_repeated_numbers
     }
 
     pub fn options(self, schema_version: Option<u64>) -> RestoreOptions {
         let mut options = RestoreOptions::default();
         (options.schema_version, options.accepted_changes) = (schema_version, self.accept_change);
+        options.accepts_definitions = self.accept_definitions;
+        options.accepts_repeated_numbers = self.accept_repeated_numbers;
         options
     }
 }

@@ -20,7 +20,7 @@ use crate::cli::terminal::exit_code::{AlreadyMember, Usage};
 use crate::cli::terminal::output::{note, tell};
 use crate::cli::terminal::progress::with_steps;
 use crate::cli::terminal::secret_file::{self, read_pem};
-use from_backup::{Kept, Restored};
+use from_backup::{Kept, Order, Restored};
 
 /// The interval of progress lines.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
@@ -81,6 +81,10 @@ pub struct Arguments {
     /// their roles, labels and placement, and prints a join command for each other member in the backup
     #[arg(long, value_name = "WHAT", value_delimiter = ',', requires = "restore", hide_short_help = true)]
     keep: Vec<Kept>,
+    /// With --restore: `before-hook` lets the application's post_bootstrap hook change restored rows; `after-hook`
+    /// discards all that the hook writes to the tables [default: the application's choice]
+    #[arg(long, value_name = "ORDER", requires = "restore", hide_short_help = true)]
+    restore_order: Option<Order>,
     /// Allow --keep while the source cluster is still running; both clusters then have the same users
     #[arg(long, requires = "keep", hide_short_help = true)]
     beside: bool,
@@ -97,7 +101,9 @@ pub struct Arguments {
 
 /// Hides the flags that `restore` shares from the short help of `init` alone.
 fn without_restore_details(flag: Arg) -> Arg {
-    let is_detail = ["at", "backup_key", "skip_entry", "accept_change"].contains(&flag.get_id().as_str());
+    let is_detail =
+        ["at", "backup_key", "skip_entry", "accept_change", "accept_definitions", "accept_repeated_numbers"]
+            .contains(&flag.get_id().as_str());
     if is_detail { flag.hide_short_help(true) } else { flag }
 }
 
@@ -131,10 +137,16 @@ impl Arguments {
                 let mut options = accepted.options(schema_version.map(u64::from));
                 options.with_users = keep.contains(&Kept::Users);
                 options.with_members = keep.contains(&Kept::Members);
+                options.before_hook = self.restore_order.map(|order| order == Order::BeforeHook);
                 let has_domain = self.failure_domain.is_some();
                 Some(Restored { file, options, keep, beside, first: name.clone(), has_domain })
             }
-            None if !accepted.is_empty() => return Err(Usage::new("--accept-change needs --restore").into()),
+            None if !accepted.is_empty() => {
+                return Err(Usage::new(
+                    "--accept-change, --accept-definitions and --accept-repeated-numbers need --restore",
+                )
+                .into());
+            }
             None if moment.is_empty() => None,
             None => {
                 return Err(Usage::new("--at, --backup-key and --skip-entry need --restore s3://BUCKET/PREFIX").into());

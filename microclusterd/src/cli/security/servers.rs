@@ -52,6 +52,11 @@ async fn list(client: &Client, format: Format) -> anyhow::Result<()> {
         _ => format.print(&servers, listing)?,
     }
     mismatches::warn_about_servers(servers.values());
+    note_closed(client, &servers).await
+}
+
+/// Names the servers that have no address. `servers` are the others.
+pub(crate) async fn note_closed(client: &Client, servers: &BTreeMap<Name, ServerReport>) -> anyhow::Result<()> {
     let names = client.server_names().await?;
     for name in names.iter().filter(|name| !servers.contains_key(*name)) {
         note(&format!("The server {name} has no address; open it with `microctl servers set {name}=IP:PORT`"));

@@ -71,13 +71,13 @@ fn expected(kind: Kind) -> Row {
     use Repetition::{PossiblyUndone, Replayed, Runs, Undone};
     let (tables, counter, histories, autoincrement, users, own_keys, keyed_requests, job_runs) = match kind {
         Kind::InPlace | Kind::InPlaceFromS3 => ("early", 3, AboveCluster, 3, "late", "late", [Replayed, Undone], 0),
-        Kind::InPlaceFromScript => ("script", 3, AboveCluster, 1, "late", "late", [PossiblyUndone; 2], 0),
+        Kind::InPlaceFromScript => ("script", 3, AboveCluster, 3, "late", "late", [PossiblyUndone; 2], 0),
         // The job has run at that cluster's bootstrap.
-        Kind::IntoAnotherCluster => ("early", 1_000_000_001, Time, 2, "", "", [Replayed, Runs], 1),
+        Kind::IntoAnotherCluster => ("early", 1_000_000_001, Time, 1_000_002, "", "", [Replayed, Runs], 1),
         Kind::Undo => ("early,late", 3, AboveCluster, 3, "late", "late", [Replayed; 2], 0),
-        Kind::Copy | Kind::CopyFromS3 => ("early", 1_000_000_001, Time, 2, "", "", [Replayed, Runs], 0),
+        Kind::Copy | Kind::CopyFromS3 => ("early", 1_000_000_001, Time, 1_000_002, "", "", [Replayed, Runs], 0),
         Kind::KeepUsers | Kind::KeepUsersFromS3 => {
-            ("early", 1_000_000_001, Time, 2, "early", "early", [Replayed, Runs], 0)
+            ("early", 1_000_000_001, Time, 1_000_002, "early", "early", [Replayed, Runs], 0)
         }
         Kind::QuorumRecovery => ("early,late", 1_000_000_002, Time, 1_000_003, "late", "late", [Replayed; 2], 0),
     };

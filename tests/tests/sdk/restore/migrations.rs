@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use microcluster::db::{Consistency, Database, Error};
 use microcluster::testing::{Cluster, eventually};
-use microcluster_client::SqlRequest;
+use microcluster_client::{RestoreOptions, SqlRequest};
 
 use super::{execute, number, taken};
 
@@ -18,6 +18,12 @@ async fn backup_of_first_release(rows: &str) -> Vec<u8> {
     let old = Cluster::start(1, |builder| builder.schema([LEASES])).await;
     execute(old.member(0), &format!("INSERT INTO leases VALUES {rows}")).await;
     taken(&old.member(0).client()).await
+}
+
+fn first_version() -> RestoreOptions {
+    let mut options = RestoreOptions::default();
+    options.schema_version = Some(1);
+    options
 }
 
 /// Reads and writes in every way through a handle that it has kept, and counts its acknowledged writes.
@@ -72,7 +78,7 @@ async fn a_restore_that_is_undone_loses_no_write_of_an_application_that_serves_i
     let cluster = Cluster::start(2, |builder| builder.schema([LEASES, MILLISECONDS]).serves_schema_since(1)).await;
     let script = format!("{LEASES}; INSERT INTO leases VALUES ('twice', 5), ('twice', 5)");
     let written = while_working(&cluster, async {
-        let error = cluster.member(0).client().restore(Cursor::new(script), false).await.unwrap_err();
+        let error = cluster.member(0).client().restore_with(Cursor::new(script), &first_version()).await.unwrap_err();
         assert!(error.to_string().contains("missing migrations fail"), "{error}");
     });
     let written = written.await;
@@ -102,4 +108,26 @@ async fn a_backup_whose_migration_fails_warns_and_can_be_corrected() {
     let (until, corrected) = tokio::join!(biased; until, client.sql(&correction));
     corrected.unwrap();
     assert_eq!(until, Some(5000));
+}
+
+#[tokio::test]
+async fn a_failed_restore_leaves_the_undo_of_the_one_before_it() {
+    let cluster = Cluster::start(2, |builder| builder.schema([LEASES, MILLISECONDS])).await;
+    let member = cluster.member(0);
+    let backup = taken(&member.client()).await;
+    execute(member, "INSERT INTO leases VALUES ('only in the cluster', 5000)").await;
+    member.client().restore(Cursor::new(backup), false).await.unwrap();
+    let script = format!("{LEASES}; INSERT INTO leases VALUES ('twice', 5), ('twice', 5)");
+    for failing in [0, 0, 1].map(|index| cluster.member(index)) {
+        failing.state().lazy_database().wait().await.unwrap();
+        let error = failing.client().restore_with(Cursor::new(script.clone()), &first_version()).await.unwrap_err();
+        assert!(error.to_string().contains("missing migrations fail"), "{error}");
+        assert_eq!(number(failing, "SELECT count(*) FROM leases").await, 0);
+    }
+    assert_eq!(cluster.member(1).client().restore_replaced().await.unwrap_err().code(), Some(404));
+    member.client().restore_replaced().await.unwrap();
+    member.state().lazy_database().wait().await.unwrap();
+    assert_eq!(number(member, "SELECT sum(until) FROM leases").await, 5000);
+    let mut files = std::fs::read_dir(member.dir().join("database/state")).unwrap();
+    assert!(!files.any(|file| file.unwrap().file_name().to_string_lossy().starts_with("earlier-")));
 }

@@ -149,3 +149,64 @@ async fn a_counter_that_a_migration_renames_skips_ahead_in_a_recovered_cluster()
     new.member(0).client().restore(file, true).await.unwrap();
     assert_eq!(number(new.member(0), "SELECT next FROM next_revision").await, 4_000_000_000);
 }
+
+const INVOICES: &str = "CREATE TABLE counters (name TEXT PRIMARY KEY, value INTEGER)";
+const FIRST_INVOICE: &str = "INSERT INTO counters VALUES ('invoice', 1)";
+
+/// Its query always has a row, and its jump needs one.
+fn invoices() -> Counter {
+    Counter::new("SELECT max(value) FROM counters", ["UPDATE counters SET value = ?1 - 1"])
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_jump_that_changes_no_row_fails_the_restore() {
+    let describe = |builder: Builder| builder.schema([INVOICES]).counter(invoices());
+    let cluster = Cluster::start(1, describe).await;
+    let (member, file) = (cluster.member(0), backup(cluster.member(0)).await);
+    crate::lifecycle::journal::status_shows(member.dir(), "has no row for its jump").await;
+    // No client knows a number yet.
+    member.client().restore(file.clone(), false).await.unwrap();
+    execute(member, FIRST_INVOICE).await;
+    let error = member.client().restore(file.clone(), false).await.unwrap_err().to_string();
+    assert!(error.contains("--accept-repeated-numbers") && error.contains("no number below 2"), "{error}");
+    assert_eq!(number(member, "SELECT value FROM counters").await, 1);
+    let mut options = RestoreOptions::default();
+    options.accepts_repeated_numbers = true;
+    let warnings = member.client().restore_with(file.clone(), &options).await.unwrap().warnings;
+    assert!(warnings[0].contains("changes no row"), "{warnings:?}");
+
+    let mut new = Cluster::start(0, describe).await;
+    let flags = ["--keep", "users", "--beside", "--accept-repeated-numbers"];
+    bootstrap_from(new.add_uninitialised().await, file.get_ref(), &flags).await;
+    let corrected = |builder: Builder| builder.schema([INVOICES, FIRST_INVOICE]).counter(invoices());
+    let mut new = Cluster::start(0, corrected).await;
+    bootstrap_from(new.add_uninitialised().await, file.get_ref(), &[]).await;
+    assert!(number(new.member(0), "SELECT value FROM counters").await >= 999_999_999);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn autoincrement_skips_ahead_whenever_another_cluster_may_have_issued_more() {
+    const TABLES: &str = "CREATE TABLE disks (id INTEGER PRIMARY KEY AUTOINCREMENT);
+        CREATE TABLE core_order (id INTEGER PRIMARY KEY AUTOINCREMENT)";
+    const LATER: &str = "CREATE TABLE pools (id INTEGER PRIMARY KEY AUTOINCREMENT);
+        CREATE TABLE new (id INTEGER PRIMARY KEY AUTOINCREMENT, size); INSERT INTO new (id) SELECT id FROM disks;
+        DROP TABLE disks; ALTER TABLE new RENAME TO disks";
+    let next = async |member: &Member, table: &str| -> i64 {
+        let sql = format!("INSERT INTO {table} DEFAULT VALUES RETURNING id");
+        member.state().lazy_database().wait().await.unwrap().execute_row_as(&sql, ()).await.unwrap().unwrap()
+    };
+    let lost = Cluster::start(1, |builder| builder.schema([TABLES])).await;
+    assert_eq!(next(lost.member(0), "disks").await, 1);
+    let (file, dump) = (backup(lost.member(0)).await, lost.member(0).client().sql_dump(false).await.unwrap().text);
+    lost.member(0).client().restore(Cursor::new(dump.clone()), false).await.unwrap();
+    assert_eq!(next(lost.member(0), "disks").await, 2);
+
+    let other = Cluster::start(1, |builder| builder.schema([TABLES])).await;
+    other.member(0).client().restore(Cursor::new(dump), false).await.unwrap();
+    let mut upgraded = Cluster::start(0, |builder| builder.schema([TABLES, LATER])).await;
+    bootstrap_from(upgraded.add_uninitialised().await, file.get_ref(), &[]).await;
+    for member in [other.member(0), upgraded.member(0)] {
+        assert_eq!([next(member, "disks").await, next(member, "core_order").await], [1_000_002, 1_000_001]);
+    }
+    assert_eq!(next(upgraded.member(0), "pools").await, 1_000_001);
+}

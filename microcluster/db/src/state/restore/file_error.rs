@@ -1,5 +1,6 @@
 //! Why a file cannot be restored.
 
+use crate::state::error::SnapshotError;
 use crate::state::execution::determinism::allow_list::TABLE_MODULES;
 
 /// Why the tables of a file cannot replace the application's.
@@ -21,6 +22,10 @@ pub enum ApplicationFileError {
     ReservedName { kind: String, name: String },
     #[error("{reason}")]
     ForeignKey { reason: String },
+    #[error("{reason}; correct the file, or keep its own definitions with --accept-definitions")]
+    Definitions { reason: String },
+    #[error(transparent)]
+    Space(#[from] SnapshotError),
     #[error("its database has no tables")]
     Empty,
     #[error("its users and certificates exceed {KEPT_BYTES_MAX} bytes; restore it without them")]

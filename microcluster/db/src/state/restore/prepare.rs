@@ -10,6 +10,7 @@ use rusqlite::Connection;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 
 use super::connection::{self, RestoredTable, TableKind, outcome};
+use super::dump_origin::DumpOrigin;
 use super::file_error::{ApplicationFileError, KEPT_BYTES_MAX, largest_rowid};
 use super::kept_cluster_tables::{drop_reserved, is_reserved};
 use super::{integrity, warnings};
@@ -28,6 +29,10 @@ use crate::state::versions::feature_level::{Level, level};
 pub struct PreparedFile {
     /// The versions of the cluster; `None` if the file does not come from a cluster.
     pub level: Option<Level>,
+    /// Set for the dump of a cluster, from version 0.3.0 on.
+    pub dump: Option<DumpOrigin>,
+    /// Whether the file has the tables of the Go daemon.
+    pub is_from_go_daemon: bool,
     /// Statements that write the rows of the requested cluster tables.
     pub rows: Vec<Statement>,
     /// Problems that do not prevent the restore, but will cause trouble after it.
@@ -73,7 +78,7 @@ fn prepare(
     if encoding != "UTF-8" {
         return Err(ApplicationFileError::Encoding { encoding });
     }
-    drop_go_daemon_tables(&connection)?;
+    let is_from_go_daemon = drop_go_daemon_tables(&connection)?;
     let tables = connection::tables(&connection)?;
     if tables.is_empty() {
         return Err(ApplicationFileError::Empty);
@@ -82,9 +87,10 @@ fn prepare(
     let has_table = |name: &str| tables.iter().any(|table| table.name == name);
     // Whatever a cluster has held must remain restorable, so some errors are only warnings for its files.
     let is_from_cluster = has_table("core_schema");
+    let dump = DumpOrigin::stored_in(&connection);
     drop(connection);
-    let mut prepared =
-        PreparedFile { warnings: integrity::check(path, &tables, is_from_cluster)?, ..PreparedFile::default() };
+    let warnings = integrity::check(path, &tables, is_from_cluster)?;
+    let mut prepared = PreparedFile { dump, is_from_go_daemon, warnings, ..PreparedFile::default() };
     let connection = connection::open(path)?;
     for table in tables.iter().filter(|table| table.stores_rows()) {
         if outcome(has_largest_rowid(&connection, &table.name))? == Ok(true) {
@@ -208,24 +214,24 @@ fn rows(connection: &Connection, table: &str) -> Result<Vec<Statement>, Applicat
 /// The Go daemon's tables whose names are not reserved here.
 const GO_DAEMON_TABLES: [&str; 2] = ["schemas", "internal_token_records"];
 
-/// Drops [`GO_DAEMON_TABLES`] if the file comes from a Go daemon.
+/// Drops [`GO_DAEMON_TABLES`] if the file comes from a Go daemon, and returns whether it does.
 ///
 /// Its early versions store the members in `internal_cluster_members`. That table gets its later name, also in the
 /// application's foreign keys, so that the same rules apply to all versions.
-fn drop_go_daemon_tables(connection: &Connection) -> rusqlite::Result<()> {
+fn drop_go_daemon_tables(connection: &Connection) -> rusqlite::Result<bool> {
     let sql = "SELECT m.name FROM pragma_table_list m
         WHERE m.schema = 'main' AND m.name IN ('core_cluster_members', 'internal_cluster_members')
         AND EXISTS (SELECT 1 FROM pragma_table_info(m.name) WHERE name = 'heartbeat')
         AND EXISTS (SELECT 1 FROM pragma_table_info('schemas') WHERE name = 'updated_at')";
     let members =
         connection.prepare(sql)?.query_map([], |row| row.get(0))?.collect::<rusqlite::Result<Vec<String>>>()?;
-    let Some(members) = members.first() else { return Ok(()) };
+    let Some(members) = members.first() else { return Ok(false) };
     let drops = GO_DAEMON_TABLES.map(|table| format!("DROP TABLE IF EXISTS {table};")).concat();
     let rename = match &**members {
         "internal_cluster_members" => "ALTER TABLE internal_cluster_members RENAME TO core_cluster_members;",
         _ => "",
     };
-    connection.execute_batch(&format!("BEGIN IMMEDIATE; {drops} {rename} COMMIT"))
+    connection.execute_batch(&format!("BEGIN IMMEDIATE; {drops} {rename} COMMIT")).map(|()| true)
 }
 
 #[cfg(test)]

@@ -3,12 +3,13 @@
 use std::io::{self, Read};
 use std::path::Path;
 
-use microcluster_client::sql::{ScriptReader, Span, Splitter};
+use microcluster_client::sql::{PARTIAL_DUMP, ScriptReader, Span, Splitter};
 use rusqlite::Connection;
 use rusqlite::limits::Limit;
 
 use super::connection;
-use crate::sql::{begins_with, tokens};
+use super::dump_origin::DumpOrigin;
+use crate::sql::{begins_with, is_bare_vacuum, tokens, unsupported_vacuum};
 use crate::state::error::SnapshotError;
 use crate::state::execution::determinism::with_clock_in_checks;
 use crate::state::snapshot::check_space;
@@ -25,6 +26,11 @@ pub enum SqlFileError {
     Statement { line: usize, message: String },
     #[error("the script stops inside a transaction, so it is truncated")]
     Incomplete,
+    #[error(
+        "it is a partial dump, and a restore would drop the tables that it lacks: {tables}. Dump the database as a \
+         user who may read them, or delete the first line to restore only the others"
+    )]
+    Partial { tables: String },
     #[error(transparent)]
     Space(#[from] SnapshotError),
     #[error("cannot read the script")]
@@ -35,7 +41,14 @@ pub enum SqlFileError {
 
 /// Runs all statements of `text` on a new SQLite file.
 pub fn load_sql(text: impl Read, file: &Path) -> Result<(), SqlFileError> {
-    let mut text = ScriptReader::new(text);
+    let (mut text, mut start) = (ScriptReader::new(text), Vec::new());
+    text.by_ref().take(CHUNK_BYTES as u64).read_to_end(&mut start)?;
+    let first_lines = String::from_utf8_lossy(&start);
+    let comment = first_lines.lines().next().and_then(|line| line.trim_start_matches('\u{feff}').strip_prefix("-- "));
+    if let Some(tables) = comment.and_then(|comment| comment.strip_prefix(PARTIAL_DUMP)) {
+        return Err(SqlFileError::Partial { tables: tables.trim().to_owned() });
+    }
+    let mut text = start.as_slice().chain(text);
     let connection = connection::open(file)?;
     // The script must not access other files.
     connection.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0)?;
@@ -71,7 +84,10 @@ pub fn load_sql(text: impl Read, file: &Path) -> Result<(), SqlFileError> {
     if let Some(span) = splitter.finish() {
         run(&connection, &rest[span.start - begin..span.end - begin], span)?;
     }
-    if connection.is_autocommit() { Ok(()) } else { Err(SqlFileError::Incomplete) }
+    if !connection.is_autocommit() {
+        return Err(SqlFileError::Incomplete);
+    }
+    Ok(DumpOrigin::store(&first_lines, &connection)?)
 }
 
 fn run(connection: &Connection, statement: &[u8], Span { line, .. }: Span) -> Result<(), SqlFileError> {
@@ -84,6 +100,13 @@ fn run(connection: &Connection, statement: &[u8], Span { line, .. }: Span) -> Re
         let cause =
             "ROLLBACK discards a part of the script, as in a dump whose tool hit an error; dump the database again";
         return Err(failed(cause.to_owned()));
+    }
+    // SQLite attaches a file for it. The members compact the restored file themselves.
+    if is_bare_vacuum(statement) {
+        return Ok(());
+    }
+    if let Some(reason) = unsupported_vacuum(statement) {
+        return Err(failed(reason));
     }
     let statement = with_clock_in_checks(statement);
     let result = match connection.execute_batch(&statement) {

@@ -2,13 +2,13 @@
 //! one that its file predates, so it would ignore a misspelt name.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use microcluster_client::Backoff;
 use rusqlite::Connection;
 
 use super::Restores;
-use crate::db::{AsInternal, Consistency, Statement};
+use crate::db::{self, AsInternal, Consistency, Counter, Statement};
 use crate::node::Node;
 use crate::supervisor::{RetryPolicy, Task};
 
@@ -33,9 +33,13 @@ impl Restores {
             let (unchanged, restores) = (vec![Statement::new("SELECT 1")], self.clone());
             let database = node.app_db.internal().accepting_unmigrated();
             let mistakes = database.internal().try_on_schema(unchanged, move |schema| restores.mistakes(schema)).await;
-            let restores = self.clone();
-            let missing_rows = node.system_db.read(Consistency::Local, move |db| Ok(restores.missing_rows(db))).await;
-            match mistakes.and_then(|mistakes| Ok([mistakes.unwrap_or_default(), missing_rows?].concat())) {
+            let with_missing_rows = async {
+                let (mistakes, updating) = mistakes?.unwrap_or_default();
+                let missing =
+                    node.system_db.read(Consistency::Local, move |db| Ok(missing_rows(&updating, db))).await?;
+                Ok::<_, db::Error>([mistakes, missing].concat())
+            };
+            match with_missing_rows.await {
                 Ok(mistakes) if mistakes.is_empty() => return task.succeeded(),
                 Ok(mistakes) => task.failed(&format!(
                     "{}; correct the application, because a restore or a recovery could revive revoked keys or reuse \
@@ -48,20 +52,16 @@ impl Restores {
         }
     }
 
-    /// A backup from before such a counter's first number could not make it jump.
-    fn missing_rows(&self, db: &Connection) -> Vec<String> {
-        let counters = self.counters.iter().map(AsInternal::internal).filter(|counter| counter.lacks_row_in(db));
-        let mistake =
-            |query| format!("the counter {query} has no row for its jump to update, so insert one in a migration");
-        counters.map(|counter| mistake(counter.newest_expression())).collect()
-    }
-
-    /// `schema` is a copy without rows, which this changes.
-    fn mistakes(&self, schema: &Connection) -> Vec<String> {
-        let counters = self.counters.iter().filter_map(|counter| {
-            let (sql, error) = counter.internal().try_on(schema).err()?;
-            Some(format!("the statement {sql:?} of a counter or a history fails on empty tables: {error}"))
-        });
+    /// `schema` is a copy without rows, which this changes. Also returns the counters whose jumps need an existing row.
+    fn mistakes(&self, schema: &Connection) -> (Vec<String>, Vec<Counter>) {
+        let (mut mistakes, mut updating) = (Vec::new(), Vec::new());
+        for counter in &self.counters {
+            match counter.internal().try_on(schema, counter.internal().far_above(0, UNIX_EPOCH)) {
+                Ok(misses_row) => updating.extend(misses_row.then(|| counter.clone())),
+                Err((sql, error)) => mistakes
+                    .push(format!("the statement {sql:?} of a counter or a history fails on empty tables: {error}")),
+            }
+        }
         let tables = self.credentials.tables.iter().map(|table| &table.name).filter_map(|table| {
             let problem = schema.query_row(CREDENTIAL_TABLE_PROBLEM, [table], |row| row.get::<_, Option<String>>(0));
             let problem = problem.unwrap_or_else(|error| Some(format!("cannot be read: {error}")))?;
@@ -73,6 +73,14 @@ impl Restores {
             Ok(_) => Some(format!("the access query {sql:?} needs two columns")),
             Err(error) => Some(format!("the access query {sql:?} fails: {error}")),
         });
-        counters.chain(tables).chain(queries).collect()
+        (mistakes.into_iter().chain(tables).chain(queries).collect(), updating)
     }
+}
+
+/// A backup from before such a counter's first number could not make it jump.
+fn missing_rows(updating: &[Counter], db: &Connection) -> Vec<String> {
+    let counters = updating.iter().map(AsInternal::internal).filter(|counter| counter.lacks_row_in(db));
+    let mistake =
+        |query| format!("the counter {query} has no row for its jump to update, so insert one in a migration");
+    counters.map(|counter| mistake(counter.newest_expression())).collect()
 }

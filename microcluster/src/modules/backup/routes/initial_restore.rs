@@ -14,7 +14,7 @@ use crate::api::envelope::ApiResponse;
 use crate::api::extract::{Flags, parse_object};
 use crate::daemon::routes::control::initialise;
 use crate::error::{Error, Result};
-use crate::modules::backup::routes::{Upload, restore_options};
+use crate::modules::backup::routes::{ACCEPT_DEFINITIONS, ACCEPT_REPEATED_NUMBERS, Upload, restore_options};
 use crate::state::{InitialRestore, State};
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -31,8 +31,11 @@ pub(crate) fn routes() -> Vec<Route> {
         .flag("members", "Keep a backup's settings of placement, and its members' labels and roles by their names.")
         .query("schema_version", "The number of migrations that an SQLite file or SQL script already has.")
         .query("accept_change", "The IDs of edited migrations that the error of a restore names, with commas.")
+        .flag("accept_definitions", ACCEPT_DEFINITIONS)
+        .flag("accept_repeated_numbers", ACCEPT_REPEATED_NUMBERS)
+        .flag("before_hook", "`1`: let `post_bootstrap` change restored rows. `0`: restore after that hook.")
         .fails(400, "The request is invalid, or the file cannot be restored.")
-        .fails(409, "The daemon is already initialised, the address is in use, or the file is too new.")])
+        .fails(409, "The daemon is already initialised, the address is in use, or the file conflicts.")])
 }
 
 /// The body is the request for a bootstrap on one line, followed by the file.

@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 
 use crate::cli::data::backup::LocalFile;
 use crate::cli::data::restore::{described, send, show_restored_access, tell_rest};
+use crate::cli::security::servers::note_closed;
 use crate::cli::terminal::exit_code::Usage;
 use crate::cli::terminal::output::{advise, note, whole_seconds};
 
@@ -25,6 +26,13 @@ const TOKEN_LIFETIME: Duration = Duration::from_secs(3 * 3600);
 pub(super) enum Kept {
     Users,
     Members,
+}
+
+/// When the file is restored, relative to the hook `post_bootstrap`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum Order {
+    BeforeHook,
+    AfterHook,
 }
 
 /// A file whose tables a new cluster begins with.
@@ -99,6 +107,10 @@ impl Restored {
                 "Warning: --keep users revives the credentials and permissions that were revoked after the backup; \
                  check `microctl users list` and `microctl users sql list`.",
             );
+        }
+        // Each member has these addresses in its own configuration, which no backup contains.
+        if let Err(error) = async { note_closed(client, &client.server_reports().await?).await }.await {
+            note(&format!("Cannot check the servers: {error}. Run `microctl servers list`."));
         }
         if let Some(domain) = report.failure_domains.get(&self.first).filter(|_| !self.has_domain) {
             let update = DaemonConfigUpdate { failure_domain: Some(*domain), ..DaemonConfigUpdate::default() };
