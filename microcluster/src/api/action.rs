@@ -131,8 +131,8 @@ impl Action {
     }
 
     /// Lets clients choose the member that runs the action with `?target=NAME`. Other members forward the request,
-    /// including WebSockets. Without this option, a request for another member receives a 400, unless the handler reads
-    /// the parameter itself.
+    /// including WebSockets. Without this option, a request for another member receives a 400, unless the handler
+    /// [reads the parameter itself](Action::reads_query).
     ///
     /// The handler sees the same caller, client address, URI, headers and body, under the same limits and timeouts. A
     /// forwarded request differs from a direct one in these ways:
@@ -146,13 +146,27 @@ impl Action {
     ///   responding counts as down after about a second.
     /// - A member that has missed the forwarding member's join responds with 503 until it has caught up.
     /// - The request counts against the limits of both members.
-    ///
-    /// Without this option, `?target=` is left to a handler that takes a `Query` of a map or of a type with that field,
-    /// axum's `Query`, `RawQuery`, `Uri`, `Request` or `Extension`, or a custom extractor, and to a mounted service.
-    /// The header `Microcluster-Require-Target: 1`, which `Client::on_member` and `microctl query --target` send,
-    /// forces the 400.
     pub fn proxy_target(self) -> Action {
         self.with(|route| route.placement = Placement::Target)
+    }
+
+    /// Declares that the handler reads the query string itself: from the `Uri`, as a map, or in a custom extractor. The
+    /// daemon then leaves `?target=` to the handler, and accepts the parameters of a `DELETE` that its
+    /// [`Query`](crate::Query) lacks.
+    ///
+    /// ```
+    /// use microcluster::action;
+    /// use microcluster::axum::http::Uri;
+    ///
+    /// let echo = action(async |uri: Uri| uri.query().unwrap_or_default().to_owned()).reads_query();
+    /// # let _ = echo;
+    /// ```
+    ///
+    /// A mounted service needs no declaration, and neither does a `Query` whose struct has the field `target`. The
+    /// header `Microcluster-Require-Target: 1`, which `Client::on_member` and `microctl query --target` send, says that
+    /// the client means a member. Such a request for another member still receives a 400.
+    pub fn reads_query(self) -> Action {
+        self.with(|route| route.own_inputs.reads_query = true)
     }
 
     /// Runs the action on the leader. Other members forward the request, including WebSockets.
@@ -242,10 +256,11 @@ impl Action {
     /// whatever effects the request has had, even with [`side_effects`](Action::side_effects). The action also accepts
     /// an `Idempotency-Key`, which it does not need.
     ///
-    /// Other actions without records reject a key with 400, unless they are a mounted service, or the handler takes a
-    /// `HeaderMap`, `Request`, `Extension` or custom extractor, and so can read it. If only a layer implements keys,
-    /// declare its actions idempotent. The header `Microcluster-Require-Key: 1`, which `Client::once` sends, forces the
-    /// 400 whatever the handler can read.
+    /// Other actions without records reject a key with 400. A mounted service receives it, unless the request has the
+    /// header `Microcluster-Require-Key: 1`, which `Client::once` sends.
+    ///
+    /// Declare this also if the handler or a layer implements keys itself. It must then reject a request without a key,
+    /// unless repeating that request does no harm either.
     pub fn idempotent(self) -> Action {
         self.with(|route| route.is_idempotent = true)
     }

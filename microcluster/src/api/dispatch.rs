@@ -168,7 +168,8 @@ impl Api {
         // A Raft transport can move only once, and may arrive before this member has started or trusts its sender.
         let may_be_transport = connection.certificate.is_some() && request.headers().contains_key(UPGRADE);
         route.is_some_and(|route| {
-            route.capacity == Capacity::Reserved && may_be_transport || is_reserved(route, &self.state, connection)
+            route.capacity == Capacity::Reserved && may_be_transport
+                || is_reserved(route, request.uri(), &self.state, connection)
         })
     }
 

@@ -35,6 +35,7 @@ pub(crate) fn routes() -> Vec<Route> {
             .allowed_before_init()
             .details("Returns the path prefix of each API."),
         get("/core/1.0", "Show the daemon's name, address and version", server_show)
+            .proxy_target()
             .without_quorum()
             .reserved()
             .on(EVERYWHERE)

@@ -23,7 +23,7 @@ enum Done {
 /// runs the handler. A reviewer has to see every change of access, so this copy must change too.
 const EXPECTED: &[(&str, &str, &str, RouteAccess, Phase, Done)] = &[
     ("/", "GET", "utp", RouteAccess::Open, Phase::Always, Done::Here),
-    ("/core/1.0", "GET", "utp", RouteAccess::Open, Phase::Always, Done::Here),
+    ("/core/1.0", "GET", "utp", RouteAccess::Open, Phase::Always, Done::Target),
     ("/core/1.0/openapi.json", "GET", "utp", RouteAccess::Open, Phase::Always, Done::Here),
     ("/core/1.0/ready", "GET", "utp", RouteAccess::Member, Phase::Always, Done::Target),
     ("/core/1.0/daemon/config", "GET", "ut", RouteAccess::Member, Phase::Member, Done::Target),
@@ -119,7 +119,7 @@ const EXPECTED: &[(&str, &str, &str, RouteAccess, Phase, Done)] = &[
     ("/core/internal/cluster/{name}", "PUT", "t", RouteAccess::Member, Phase::Member, Done::Here),
     ("/core/internal/registrations", "POST", "t", RouteAccess::Token, Phase::Member, Done::Leader),
     ("/core/internal/membership", "GET", "t", RouteAccess::Open, Phase::Converting, Done::Here),
-    ("/core/internal/sql", "GET", "ut", RouteAccess::Member, Phase::CurrentOrFailedUpgrade, Done::Here),
+    ("/core/internal/sql", "GET", "ut", RouteAccess::Member, Phase::CurrentOrFailedUpgrade, Done::Target),
     ("/core/internal/sql", "POST", "ut", RouteAccess::Member, Phase::CurrentOrFailedUpgrade, Done::Target),
     ("/core/internal/sql/session", "POST", "ut", RouteAccess::Member, Phase::CurrentOrFailedUpgrade, Done::Target),
     ("/core/internal/database", "POST", "ut", RouteAccess::Joiner, Phase::Joining, Done::Here),

@@ -36,7 +36,7 @@ async fn a_request_is_forwarded_to_the_named_member() {
     let passed_on = [("microcluster-passed-on", "socket")];
     let message = tls.send_with("GET /core/1.0/daemon/status?target=c2", Payload::none(), &passed_on).await.error(404);
     assert!(message.contains("c1") && message.contains("c2"), "{message}");
-    let message = socket.send("GET /core/1.0?target=c2", Payload::none()).await.error(400);
+    let message = socket.send("GET /core/1.0/whoami?target=c2", Payload::none()).await.error(400);
     assert!(message.contains("send the request to c2 itself"), "{message}");
     // A caller without access here must not reach another member through this one.
     for caller in [Caller::Untrusted, Caller::Nobody] {

@@ -390,7 +390,10 @@ impl From<ApiServer> for Module {
 /// `rejected` is the size from which on a body is not read.
 fn resources(rejected: usize) -> Resources {
     let endpoint = |path: &str| {
-        let response = || action(serve).access(requester::access()).body_limit(rejected).errors(daemon_errors::answer);
+        let response = || {
+            let action = action(serve).reads_query().access(requester::access());
+            action.body_limit(rejected).errors(daemon_errors::answer)
+        };
         Endpoint::new(path).get(response()).post(response()).put(response()).patch(response()).delete(response())
     };
     Resources::at("").allowed_during_shutdown().endpoint(endpoint("")).endpoint(endpoint("{*path}"))

@@ -29,10 +29,11 @@ pub struct Path<T>(pub T);
 ///
 /// A `Vec` field collects a repeated key, as in `?name=a&name=b`; add `#[serde(default)]` to make it optional. `target`
 /// selects a member, and is skipped unless the type accepts it, even with `#[serde(deny_unknown_fields)]`. On a route
-/// without [`proxy_target`](crate::Action::proxy_target), a type that accepts it makes it an ordinary parameter.
+/// without [`proxy_target`](crate::Action::proxy_target), a struct with that field makes it an ordinary parameter.
 ///
-/// A `DELETE` request gets 400 for a parameter that the struct lacks, unless another extractor of the handler can read
-/// the query string. Other methods ignore such a parameter, unless the struct has `#[serde(deny_unknown_fields)]`.
+/// A `DELETE` request gets 400 for a parameter that the struct lacks, unless the handler has a second `Query` or a
+/// `List`, or declares [`reads_query`](crate::Action::reads_query). Other methods ignore such a parameter, unless the
+/// struct has `#[serde(deny_unknown_fields)]`.
 ///
 /// A flattened struct ignores unknown parameters, and a `Vec` in it does not collect repeated keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

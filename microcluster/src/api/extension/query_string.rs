@@ -31,7 +31,8 @@ pub(super) fn parse<T: DeserializeOwned>(parts: &Parts) -> Result<T, Error> {
     match is_strict.then(|| first_skipped::<T>(&pairs)).flatten() {
         None => Ok(parsed),
         Some(name) => Err(Error::bad_request(format!(
-            "unknown query parameter {name:?}; a deletion does not ignore it, so correct its spelling or omit it"
+            "unknown query parameter {name:?}; a deletion does not ignore it, so correct its spelling or omit it; a \
+             handler that reads it itself needs `reads_query()`"
         ))),
     }
 }
@@ -48,8 +49,7 @@ fn first_skipped<T: DeserializeOwned>(pairs: &[(String, String)]) -> Option<Stri
 pub(super) fn check_ignored_target<T: DeserializeOwned>(parts: &mut Parts, extractor: &str) -> Result<(), Error> {
     let ignored = RequestContext::of(&parts.extensions).ok().and_then(|context| context.ignored_target.clone());
     let Some(ignored) = ignored else { return Ok(()) };
-    // A map or a list receives every parameter.
-    if has_field::<T>(&pairs(parts), TARGET) || !is_struct::<T>() {
+    if has_field::<T>(&pairs(parts), TARGET) {
         if let Some(context) = parts.extensions.get_mut::<RequestContext>() {
             context.ignored_target = None;
         }
@@ -94,42 +94,6 @@ fn has_field<T: DeserializeOwned>(pairs: &[(String, String)], name: &str) -> boo
         |repeated, skips_target| T::deserialize(&mut Pairs { repeated, ..Pairs::new(pairs, skips_target) }).is_ok();
     let repeated = pairs.iter().find(|(key, _)| key == name);
     [false, true].into_iter().any(|skips_target| accepts(None, skips_target) && !accepts(repeated, skips_target))
-}
-
-/// Only a struct, flattened or not, reads a key as an identifier.
-fn is_struct<T: DeserializeOwned>() -> bool {
-    let is_identifier = Cell::new(false);
-    drop(T::deserialize(MapDeserializer::<_, ValueError>::new(std::iter::once((KeyProbe(&is_identifier), ())))));
-    is_identifier.get()
-}
-
-/// A key that has no value, and notes whether it is read as an identifier.
-struct KeyProbe<'a>(&'a Cell<bool>);
-
-impl IntoDeserializer<'_> for KeyProbe<'_> {
-    type Deserializer = Self;
-
-    fn into_deserializer(self) -> Self {
-        self
-    }
-}
-
-impl<'de> Deserializer<'de> for KeyProbe<'_> {
-    type Error = ValueError;
-
-    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, ValueError> {
-        Err(ValueError::custom("a probe has no value"))
-    }
-
-    fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ValueError> {
-        self.0.set(true);
-        self.deserialize_any(visitor)
-    }
-
-    forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf option unit unit_struct newtype_struct
-        seq tuple tuple_struct map struct enum ignored_any
-    }
 }
 
 fn targets_this_member(parts: &Parts, pairs: &[(String, String)]) -> bool {

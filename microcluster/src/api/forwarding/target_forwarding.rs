@@ -18,8 +18,13 @@ use crate::state::State;
 
 /// The Go daemon's routes for the cluster as a whole. Its clients send one target with all their requests, and the
 /// result does not depend on the member.
-const CLUSTER_WIDE_GO_PATHS: [&str; 4] =
-    ["/core/1.0/cluster", "/core/1.0/cluster/{name}", "/core/1.0/tokens/{name}", "/core/control/tokens"];
+const CLUSTER_WIDE_GO_PATHS: [&str; 5] = [
+    "/core/1.0/cluster",
+    "/core/1.0/cluster/{name}",
+    "/core/1.0/tokens/{name}",
+    "/core/control/sql",
+    "/core/control/tokens",
+];
 
 /// Rejects a request whose target neither the route nor its handler would honour.
 pub(crate) fn check_ignored(route: &Route, state: &State, request: &mut Request) -> Result<(), Error> {
@@ -42,9 +47,11 @@ pub(crate) fn check_ignored(route: &Route, state: &State, request: &mut Request)
     if request.headers().contains_key(REQUIRE_TARGET) {
         return Err(Error::bad_request(rejection));
     }
-    if route.own_inputs.may_read_target || route.is_core() && CLUSTER_WIDE_GO_PATHS.contains(&&*route.path) {
+    if route.own_inputs.reads_query || route.is_core() && CLUSTER_WIDE_GO_PATHS.contains(&&*route.path) {
         return Ok(());
     }
+    let advice = if route.is_core() { "" } else { "; a handler that reads `target` itself needs `reads_query()`" };
+    let rejection = rejection + advice;
     let (Some(last_query), Some(context)) =
         (route.own_inputs.last_query, request.extensions_mut().get_mut::<RequestContext>())
     else {

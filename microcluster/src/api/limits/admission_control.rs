@@ -3,8 +3,9 @@
 use std::hash::Hash;
 use std::sync::Arc;
 
-use http::Version;
+use http::{Uri, Version};
 use microcluster_client::Fingerprint;
+use microcluster_client::internal::QueryString;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::User;
@@ -81,11 +82,11 @@ pub(crate) fn request_slot(context: &RequestContext, client: ClientKey) -> Resul
     context.state.request_slots().take(client).ok_or_else(|| Error::throttled(NO_SLOT))
 }
 
-/// Whether the request may use the control runtime. On an open route, every client may. On other routes only members
-/// and the control socket may, so that users cannot keep that runtime busy.
-pub(crate) fn is_reserved(route: &Route, state: &State, connection: &Connection) -> bool {
+/// Whether the request may use the control runtime. On an open route, every client may, unless it names a target.
+/// Otherwise only members and the control socket may, so that users cannot keep that runtime busy.
+pub(crate) fn is_reserved(route: &Route, uri: &Uri, state: &State, connection: &Connection) -> bool {
     route.capacity == Capacity::Reserved
-        && (route.access == RouteAccess::Open
+        && (route.access == RouteAccess::Open && QueryString::of(uri).value("target").is_none()
             || connection.listener == ListenerKind::Unix
             || connection.certificate.is_some_and(|certificate| is_member(state, &certificate)))
 }

@@ -1,18 +1,19 @@
-//! Whether a handler can read `?target=` or `Idempotency-Key` itself, judged by the types of its extractors.
+//! Whether a handler honours `?target=` or `Idempotency-Key` itself: by its declaration, or through a `Query`.
 //!
 //! The daemon rejects a request whose target or key nothing would honour, and has to know that before the handler runs.
-//! The types are compared by name, because a bound on the extractors would exclude those of other crates.
+//! This crate's extractors are found by name, because a bound on the extractors would exclude those of other crates.
 
 use std::any::type_name;
 
 use crate::state::State;
 
-/// What a handler can do with the two inputs. The default is a handler that sees neither.
+/// What a handler does with the two inputs. The default is a handler that sees neither.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct OwnInputs {
-    pub may_read_key: bool,
-    pub may_read_target: bool,
-    /// The type name of the handler's last [`Query`](crate::Query). Only such an extractor knows its fields.
+    pub reads_key: bool,
+    pub reads_query: bool,
+    /// The type name of the handler's last [`Query`](crate::Query) that can reject a request. Only such an extractor
+    /// knows its fields.
     pub last_query: Option<&'static str>,
     /// How many of its extractors are a `Query` or a `List`.
     queries: u8,
@@ -20,11 +21,11 @@ pub(crate) struct OwnInputs {
 
 impl OwnInputs {
     /// A service, which receives the whole request.
-    pub const ALL: OwnInputs = OwnInputs { may_read_key: true, may_read_target: true, last_query: None, queries: 0 };
+    pub const ALL: OwnInputs = OwnInputs { reads_key: true, reads_query: true, last_query: None, queries: 0 };
 
     /// Whether one `Query` is all that reads the query string, so that a parameter which it skips has no effect.
     pub fn has_sole_query(&self) -> bool {
-        self.queries == 1 && !self.may_read_target
+        self.queries == 1 && self.last_query.is_some() && !self.reads_query
     }
 
     /// `T` is a tuple of axum's marker and the extractors.
@@ -37,23 +38,15 @@ impl OwnInputs {
     /// An extractor that `is_optional` cannot reject the request.
     fn add(&mut self, extractor: &'static str, is_optional: bool) {
         let path = extractor.split('<').next().unwrap_or_default();
-        let (package, name) = (path.split("::").next(), path.rsplit("::").next());
-        let is_query = package == Some("microcluster") && matches!(name, Some("Query" | "List"));
-        self.queries += u8::from(is_query);
-        match (package.unwrap_or_default(), name.unwrap_or_default()) {
-            ("core", "Option" | "Result") => arguments(extractor).into_iter().take(1).for_each(|it| self.add(it, true)),
-            ("microcluster", "Query") if !is_optional => self.last_query = Some(extractor),
-            ("microcluster" | "axum", "Query") | ("axum", "RawQuery" | "OriginalUri") | ("http", "Uri") => {
-                self.may_read_target = true;
+        match (path.split("::").next().unwrap_or_default(), path.rsplit("::").next().unwrap_or_default()) {
+            ("core", "Result") => arguments(extractor).into_iter().take(1).for_each(|it| self.add(it, true)),
+            ("microcluster", name @ ("Query" | "List")) => {
+                self.queries += 1;
+                if name == "Query" && !is_optional {
+                    self.last_query = Some(extractor);
+                }
             }
-            ("http", "HeaderMap") => self.may_read_key = true,
-            ("microcluster" | "microcluster_apiserver", _)
-            | ("axum", "Json" | "Path" | "State" | "Multipart" | "WebSocketUpgrade" | "ConnectInfo" | "MatchedPath")
-            | ("axum_core", "Body")
-            | ("alloc", "String")
-            | ("bytes", "Bytes")
-            | ("http", "Method") => {}
-            _ => (self.may_read_key, self.may_read_target) = (true, true),
+            _ => {}
         }
     }
 }

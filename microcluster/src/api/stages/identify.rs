@@ -38,7 +38,7 @@ pub(super) async fn identify(call: &mut Call) -> Result<Identified, Error> {
     if route.tracking == Tracking::Sql {
         return if is_required && !has_key { Err(key_missing()) } else { Ok(Identified::MayRun) };
     }
-    if !is_required && (!has_key || route.own_inputs.may_read_key) {
+    if !is_required && (!has_key || route.own_inputs.reads_key) {
         return Ok(Identified::MayRun);
     }
     Err(if is_required && is_forwarded(request) {
@@ -49,7 +49,8 @@ pub(super) async fn identify(call: &mut Call) -> Result<Identified, Error> {
             if route.is_core() {
                 ""
             } else {
-                ", or give the route `tracked()`, the extractor `Once` or `idempotent()`"
+                ", or give the route `tracked()` or the extractor `Once`, or `idempotent()` if its handler requires \
+                 and honours the key itself"
             }
         ))
     })

@@ -4,14 +4,14 @@
 mod declared_types;
 
 use axum::response::Response;
-use microcluster_client::{SqlDump, SqlRequest, SqlResult, SqlResults};
+use microcluster_client::{Consistency, SqlDump, SqlRequest, SqlResult, SqlResults};
 
 use super::{ABOUT_TIMEOUT, SQL_ERRORS};
 use crate::api::core_action::{Chapter, Phase, Route, SQL_BODY_MAX, Success, get, post};
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::{Body, Flags};
 use crate::db::{AsInternal, DeclaredTypes, QueryResult, Value, written_rows};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::modules::sql;
 use crate::state::State;
 use declared_types::Declared;
@@ -51,6 +51,13 @@ async fn control_sql_run(
     flags: Flags,
     Body(request): Body<SqlRequest>,
 ) -> Result<ApiResponse<SqlResults>> {
+    // Any other result is the same on all members.
+    if request.consistency == Consistency::Local
+        && let Some(target) = flags.text("target")
+        && state.name().is_none_or(|name| name.as_str() != target)
+    {
+        return Err(Error::bad_request("this route does not forward a local read to a target; use /core/internal/sql"));
+    }
     let text = request.query.clone();
     let parameters = request.parameters.into_iter().map(sql::Parameter::from).collect();
     let script = sql::Script { query: request.query, parameters, consistency: request.consistency };

@@ -48,8 +48,8 @@ pub(super) const DIFFERENCES: &[Difference] = &[
     },
     Difference {
         exchanges: &["init-target-c2", "init-target-missing"],
-        ours: Ours::Status(400),
-        reason: "a member does not give its own name and address in response to a request for another member",
+        ours: Ours::Status(404),
+        reason: "a member forwards the request instead of describing itself, and these targets are not members",
     },
     Difference {
         exchanges: &["preinit-control-no-addr", "init-control-badjson", "init-heartbeat-badjson"],

@@ -4,12 +4,16 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use http::request::Parts;
 use http::{HeaderMap, Method, Uri};
-use microcluster::axum::extract::Request;
+use microcluster::axum::extract::{FromRequestParts, Request};
 use microcluster::axum::middleware::map_response;
 use microcluster::axum::{Router, routing};
-use microcluster::{Endpoint, Json, Query, Resources, Result, State, action, service};
+use microcluster::testing::Cluster;
+use microcluster::{Endpoint, Error, Json, Query, Resources, Result, State, action, service};
+use microcluster_hrana::Hrana;
 use serde::Deserialize;
+use serde_json::{Value, json};
 
 use super::serve;
 
@@ -33,6 +37,17 @@ struct Flattened<T> {
     _inner: T,
 }
 
+/// An extractor of the application, which reads neither the query nor the key.
+struct Tenant;
+
+impl<S: Sync> FromRequestParts<S> for Tenant {
+    type Rejection = Error;
+
+    async fn from_request_parts(_: &mut Parts, _: &S) -> Result<Tenant> {
+        Ok(Tenant)
+    }
+}
+
 fn run() {
     RUNS.fetch_add(1, Ordering::SeqCst);
 }
@@ -50,13 +65,17 @@ fn resources() -> Resources {
         .endpoint(at("uri").post(async |_: Uri| run()))
         .endpoint(at("headers").post(async |_: HeaderMap| run()))
         .endpoint(at("request").post(async |_: Request| run()))
+        .endpoint(at("tenant").post(async |_: Tenant| run()))
+        .endpoint(at("tenant-own").post(async |_: Tenant, _: Query<Own>| run()))
+        .endpoint(at("optional").post(async |_: Result<Query<Other>>| run()))
+        .endpoint(at("declared").post(action(async |_: Uri, _: Query<Other>| run()).reads_query()))
         .endpoint(at("idempotent").post(action(async || run()).idempotent()))
         .mount("mounted", service(Router::new().route("/", routing::post(async || run()))))
         .layer(map_response(async |response: microcluster::axum::response::Response| response))
 }
 
 #[tokio::test]
-async fn only_a_handler_that_can_read_a_target_or_a_key_receives_it() {
+async fn only_a_declaration_or_a_field_lets_a_handler_receive_a_target_or_a_key() {
     let cluster = serve(resources).await;
     let client = cluster.member(0).client();
     let status = async |method, path: &str, headers: &[&'static str]| {
@@ -77,10 +96,14 @@ async fn only_a_handler_that_can_read_a_target_or_a_key_receives_it() {
         ("other-flattened", 400, 400),
         ("own", 200, 400),
         ("own-flattened", 200, 400),
-        ("map", 200, 400),
-        ("uri", 200, 400),
-        ("headers", 400, 200),
-        ("request", 200, 200),
+        ("map", 400, 400),
+        ("uri", 400, 400),
+        ("headers", 400, 400),
+        ("request", 400, 400),
+        ("tenant", 400, 400),
+        ("tenant-own", 200, 400),
+        ("optional", 400, 400),
+        ("declared", 200, 400),
         ("idempotent", 400, 200),
         ("mounted", 200, 200),
     ] {
@@ -90,6 +113,16 @@ async fn only_a_handler_that_can_read_a_target_or_a_key_receives_it() {
         }
         assert_eq!(post(&format!("{route}?target=n2"), &["microcluster-require-target"]).await, 400, "{route}");
         assert_eq!(post(route, &[key]).await, with_key, "{route}");
+    }
+    let keyed = client.header(key.parse().unwrap(), 1.into());
+    for (client, path, declaration) in [
+        (&client, "uri?target=n2", "`reads_query()`"),
+        (&client, "uri?target=no_name", "`reads_query()`"),
+        (&client, "map?target=n2", "`reads_query()`"),
+        (&keyed, "headers", "`idempotent()`"),
+    ] {
+        let error = client.query::<()>(Method::POST, &format!("/1.0/{path}"), ()).await.unwrap_err();
+        assert!(error.to_string().contains(declaration), "{path}: {error}");
     }
     assert_eq!(post("mounted", &[key, "microcluster-require-key"]).await, 400);
     assert_eq!(status(Method::OPTIONS, "/1.0/none?target=n2", &[]).await, 204);
@@ -108,14 +141,47 @@ async fn a_deletion_rejects_a_parameter_that_nothing_reads() {
             .endpoint(at("two").delete(async |_: Query<Other>, _: Query<BTreeMap<String, String>>| ()))
             .endpoint(at("map").delete(async |_: Query<BTreeMap<String, String>>| ()))
             .endpoint(at("uri").delete(async |_: Query<Other>, _: Uri| ()))
+            .endpoint(at("tenant").delete(async |_: Tenant, _: Query<Other>| ()))
+            .endpoint(at("declared").delete(action(async |_: Query<Other>, _: Uri| ()).reads_query()))
     };
     let cluster = serve(resources).await;
     let client = cluster.member(0).client();
-    let send = async |method, path: &str| client.query::<serde_json::Value>(method, &format!("/1.0/{path}"), ()).await;
-    let rejected = send(Method::DELETE, "sole?force=1&froce=1").await.unwrap_err();
-    assert!(rejected.code() == Some(400) && rejected.to_string().contains("\"froce\""), "{rejected}");
+    let send = async |method, path: &str| client.query::<Value>(method, &format!("/1.0/{path}"), ()).await;
+    for route in ["sole", "uri", "tenant"] {
+        let rejected = send(Method::DELETE, &format!("{route}?force=1&froce=1")).await.unwrap_err();
+        let is_explained = ["\"froce\"", "`reads_query()`"].iter().all(|part| rejected.to_string().contains(part));
+        assert!(rejected.code() == Some(400) && is_explained, "{route}: {rejected}");
+    }
     send(Method::GET, "sole?froce=1").await.unwrap();
-    for path in ["sole", "sole?force=1&target=n1", "two?froce=1", "map?froce=1", "uri?froce=1"] {
+    for path in ["sole", "sole?force=1&target=n1", "two?froce=1", "map?froce=1", "declared?froce=1"] {
         send(Method::DELETE, path).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn hrana_rejects_a_keyed_write_instead_of_running_it_twice() {
+    let cluster = Cluster::start(1, |builder| builder.schema(["CREATE TABLE t (a)"]).module(Hrana::new())).await;
+    let client = cluster.member(0).client();
+    let insert = json!({"requests": [{"type": "execute", "stmt": {"sql": "INSERT INTO t VALUES (1)"}}]}).to_string();
+    for (client, status) in [(client.header("idempotency-key".parse().unwrap(), 1.into()), 400), (client, 200)] {
+        assert_eq!(client.query_raw(Method::POST, "/v2/pipeline", insert.clone()).await.unwrap().status(), status);
+    }
+    let count = cluster.member(0).app().sql("SELECT count(*) FROM t").await.unwrap();
+    assert_eq!(count.into_iter().next().unwrap().rows.unwrap(), [[json!(1)]]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_of_the_go_daemon_may_send_its_target_with_a_status_or_a_dump() {
+    let cluster = Cluster::start(2, |builder| builder.schema(["CREATE TABLE t (a)"])).await;
+    let client = cluster.member(0).client();
+    let status: Value = client.query(Method::GET, "/core/1.0?target=n2", ()).await.unwrap();
+    assert_eq!(status["name"], "n2");
+    for path in ["/core/internal/sql", "/core/control/sql"] {
+        let dump: Value = client.query(Method::GET, &format!("{path}?target=n2"), ()).await.unwrap();
+        assert!(dump["text"].as_str().unwrap().contains("CREATE TABLE t"), "{path}: {dump}");
+    }
+    for (consistency, status) in [("linearizable", 200), ("local", 400)] {
+        let body = json!({"query": "SELECT 1", "consistency": consistency}).to_string();
+        assert_eq!(client.query_raw(Method::POST, "/core/control/sql?target=n2", body).await.unwrap().status(), status);
     }
 }
