@@ -43,6 +43,7 @@ pub(crate) mod route;
 mod slots;
 mod stages;
 mod streams;
+mod warning_limit;
 
 pub(crate) use auth::custom_authenticator::Authenticator;
 pub use auth::revocation::Revocation;

@@ -12,6 +12,8 @@ import { tmpdir } from "node:os";
 const { chromium } = createRequire(import.meta.url)("playwright-core");
 
 export const DEADLINE = 120_000;
+/** Where the names below `.test` lead. The browser does not treat them as loopback, so they are like public sites. */
+export const SITE_IP = `127.${randomInt(1, 255)}.${randomInt(256)}.2`;
 
 const [binaries, executablePath] = process.argv.slice(2);
 const root = mkdtempSync(`${tmpdir()}/console-`);
@@ -25,7 +27,7 @@ process.on("exit", () => {
 
 /** Calls `setUp` with a browser context, and then the tests in order. A script error on any page fails a test. */
 export async function run(tests, setUp) {
-  const offline = "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.*";
+  const offline = `--host-resolver-rules=MAP *.test ${SITE_IP}, MAP * ~NOTFOUND, EXCLUDE 127.*`;
   const args = ["--disable-gpu", "--disable-software-rasterizer", offline];
   const browser = await chromium.launch({ executablePath, args });
   // The cluster certificate is self-signed.
@@ -51,7 +53,11 @@ export async function run(tests, setUp) {
 /** `command` is a binary's name, and may continue with flags. */
 export function start(command, args, stdio) {
   const [program, ...flags] = command.split(" ");
-  const child = spawn(`${binaries}/${program}`, [...flags, ...args], { env, stdio: ["ignore", ...stdio] });
+  return owned(spawn(`${binaries}/${program}`, [...flags, ...args], { env, stdio: ["ignore", ...stdio] }));
+}
+
+/** Kills a child process at exit. */
+export function owned(child) {
   children.push(child);
   return child;
 }
@@ -65,9 +71,9 @@ export function microctl(name, ...args) {
   return execFileSync(`${binaries}/microctl`, [...stateOf(name), ...args], options).trim();
 }
 
-export async function freeAddress() {
+export async function freeAddress(ip = `127.${randomInt(1, 255)}.${randomInt(256)}.1`) {
   // Connections start at 127.0.0.1, so at another address a port stays free until its daemon binds it.
-  const probe = createServer().listen(0, `127.${randomInt(1, 255)}.${randomInt(256)}.1`);
+  const probe = createServer().listen(0, ip);
   await once(probe, "listening");
   const { address, port } = probe.address();
   await once(probe.close(), "close");

@@ -5,7 +5,7 @@ use http::header::{
     ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_HEADERS,
     ACCESS_CONTROL_REQUEST_METHOD, ORIGIN, VARY,
 };
-use http::uri::Authority;
+use http::uri::{Authority, Scheme};
 use http::{HeaderMap, HeaderValue, Method};
 
 /// The response headers that a page may read, in addition to those that browsers always show.
@@ -36,7 +36,7 @@ impl AllowedOrigin {
         }
         let invalid = || {
             format!(
-                "{text:?} is not a valid origin: use https://HOST[:PORT], https://*.DOMAIN[:PORT] or *, without a path"
+                "{text:?} is not a valid origin: use SCHEME://HOST[:PORT], https://*.DOMAIN[:PORT] or *, without a path"
             )
         };
         let origin = text.to_ascii_lowercase();
@@ -45,6 +45,8 @@ impl AllowedOrigin {
         let host = match scheme {
             "https" => host.strip_suffix(":443").unwrap_or(host),
             "http" => host.strip_suffix(":80").unwrap_or(host),
+            // Desktop and mobile applications and browser extensions have schemes of their own.
+            _ if !scheme.is_empty() && scheme.parse::<Scheme>().is_ok() => host,
             _ => return Err(invalid()),
         };
         let domain = host.strip_prefix("*.");
@@ -61,7 +63,7 @@ impl AllowedOrigin {
     pub(super) fn names(&self, origin: &str) -> bool {
         match self {
             AllowedOrigin::Any => false,
-            AllowedOrigin::Exact(allowed) => allowed == origin,
+            AllowedOrigin::Exact(allowed) => allowed.eq_ignore_ascii_case(origin),
             AllowedOrigin::Subdomains { scheme, suffix } => origin.starts_with(scheme) && origin.ends_with(suffix),
         }
     }
@@ -121,9 +123,27 @@ mod tests {
     }
 
     #[test]
+    fn an_origin_can_have_any_scheme() {
+        for origin in ["tauri://localhost", "chrome-extension://abcdefgh", "safari-web-extension://0A1B-2C"] {
+            assert_eq!(granted(origin, origin), Some((origin.to_owned(), true)));
+            assert_eq!(granted(origin, "http://localhost"), None);
+        }
+    }
+
+    #[test]
     fn an_origin_has_a_scheme_and_no_path() {
-        for wrong in ["", "example.org", "https://", "https://a/", "https://a*", "https://*", "ftp://a", "https://u@a"]
-        {
+        for wrong in [
+            "",
+            "example.org",
+            "https://",
+            "https://a/",
+            "https://a*",
+            "https://*",
+            "://a",
+            "a b://c",
+            "file://",
+            "https://u@a",
+        ] {
             assert!(AllowedOrigin::parse(wrong).is_err(), "{wrong}");
         }
     }

@@ -18,7 +18,6 @@ mod serve;
 mod stall_timeout;
 #[cfg(test)]
 mod tests;
-mod warning_limit;
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,12 +1,18 @@
 //! Which web pages may use a listener. A browser lets every page send requests to a loopback address, or with the
 //! user's client certificate: under the page's own origin (cross-site request forgery), or under a name that resolves
 //! to that address (DNS rebinding).
+//!
+//! A page is the server's own if the browser says so in `Sec-Fetch-Site`, if its origin matches `Host` or a proxy's
+//! `X-Forwarded-Host`, or if the application or the operator has named it.
 
 use std::net::IpAddr;
 
 use axum::extract::Request;
 use axum::response::Response;
-use http::header::{ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HOST, ORIGIN, REFERER, UPGRADE};
+use http::header::{
+    ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_REQUEST_HEADERS, HOST, ORIGIN, REFERER,
+    UPGRADE,
+};
 use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use microcluster_client::Name;
@@ -14,9 +20,11 @@ use microcluster_client::Name;
 use super::caller::is_forwarded;
 use super::cors::{self, AllowedOrigin};
 use super::route::Connection;
+use super::warning_limit::WarningLimit;
 use crate::error::Error;
 
 const SEC_FETCH_SITE: &str = "sec-fetch-site";
+const FORWARDED_HOST: &str = "x-forwarded-host";
 
 /// The default is the policy of the Core API's listeners.
 #[derive(Debug, Default)]
@@ -26,6 +34,7 @@ pub(crate) struct OriginPolicy {
     /// Without any, responses have no CORS headers.
     pub allowed: Vec<AllowedOrigin>,
     pub foreign: ForeignOrigins,
+    pub warnings: WarningLimit,
 }
 
 /// Which requests of other pages a listener rejects.
@@ -68,12 +77,16 @@ impl OriginPolicy {
         let hosts: &[Authority] = match &self.foreign {
             ForeignOrigins::RejectCertifiedWrites if may_be_write_of_page() && is_certified() => &[],
             ForeignOrigins::RejectWrites if may_be_write_of_page() => &[],
+            // The application's own CORS layer could otherwise let a page pose as a proxy.
+            ForeignOrigins::RejectCertifiedWrites | ForeignOrigins::RejectWrites if asks_to_pose(request) => &[],
             ForeignOrigins::RejectCertifiedWrites | ForeignOrigins::RejectWrites => return Ok(()),
-            ForeignOrigins::Reject(hosts) => match host(request).filter(|host| !is_expected(host, hosts)) {
+            ForeignOrigins::Reject(hosts) => match host(request).filter(|host| !self.is_expected(host, hosts)) {
                 None => hosts,
                 Some(host) => {
                     return Err(self.rejection(&format!(
-                        "does not serve the host {host:?}; use its IP address, or add the name to its allowed hosts"
+                        "does not serve the host {}; use its IP address, add the name to its allowed hosts, or {}",
+                        shown(host),
+                        self.advice()
                     )));
                 }
             },
@@ -89,12 +102,18 @@ impl OriginPolicy {
             }
             None => return Ok(()),
         };
-        let advice = match (page, &self.server) {
-            (None, _) => "this page hides its origin, so give it another referrer policy, such as strict-origin",
-            (Some(_), Some(_)) => "to serve this page, add it to the server's allowed hosts or CORS origins",
-            (Some(_), None) => "send a token, and no client certificate",
+        let reason = match page {
+            None => "this page hides its origin, so give it another referrer policy, such as strict-origin".to_owned(),
+            Some(page) => format!(
+                "the Origin {} differs from the Host {}. If a proxy is in front, make it pass the browser's Host with \
+                 its port (in nginx: proxy_set_header Host $http_host){}. Otherwise {}",
+                shown(page),
+                shown(host(request).unwrap_or_default()),
+                if self.believes_proxies() { ", or send that in X-Forwarded-Host" } else { "" },
+                self.advice()
+            ),
         };
-        Err(self.rejection(&format!("rejects requests from the pages of other sites; {advice}")))
+        Err(self.rejection(&format!("rejects requests from the pages of other sites; {reason}")))
     }
 
     pub(super) fn begin(&self, request: &Request) -> Option<Box<CrossOrigin>> {
@@ -102,27 +121,65 @@ impl OriginPolicy {
         (!self.allowed.is_empty()).then(|| Box::new(CrossOrigin(headers())))
     }
 
+    /// Also logs the reason, because the page's user is rarely the one who can fix it.
     fn rejection(&self, reason: &str) -> Error {
-        Error::forbidden(match &self.server {
+        let message = match &self.server {
             Some(server) => format!("the server {server} {reason}"),
             None => format!("this address {reason}"),
-        })
+        };
+        if self.warnings.allows() {
+            tracing::warn!("{message}");
+        }
+        Error::forbidden(message)
+    }
+
+    fn advice(&self) -> String {
+        match &self.server {
+            Some(server) => {
+                format!("allow the page with --server-origin {server}=ORIGIN, or with `cors_origin` in Rust")
+            }
+            None => "send a token, and no client certificate".to_owned(),
+        }
+    }
+
+    /// After DNS rebinding, a page can set any header. Only the strictest policy claims to stop such a page.
+    fn believes_proxies(&self) -> bool {
+        !matches!(self.foreign, ForeignOrigins::Reject(_))
     }
 
     fn foreign_origin<'a>(&self, request: &'a Request, hosts: &[Authority]) -> Option<&'a HeaderValue> {
         let header = request.headers().get(ORIGIN)?;
-        // The server's own form sends the origin `null` if its page has the referrer policy `no-referrer`.
-        let is_same_origin = request.headers().get(SEC_FETCH_SITE).is_some_and(|site| site == "same-origin");
-        (!is_same_origin && !self.is_served(header.to_str().unwrap_or_default(), request, hosts)).then_some(header)
+        let is_served = is_same_origin(request) || self.is_served(header.to_str().unwrap_or_default(), request, hosts);
+        (!is_served).then_some(header)
     }
 
     /// Whether the pages of this origin are the server's own, or allowed ones.
     fn is_served(&self, origin: &str, request: &Request, hosts: &[Authority]) -> bool {
-        // A proxy may terminate TLS, and replace the `Host` header.
-        let mut own = hosts.iter().map(Authority::as_str).chain(host(request));
+        let forwarded = forwarded_host(request).filter(|_| self.believes_proxies());
+        let mut own = hosts.iter().map(Authority::as_str).chain(host(request)).chain(forwarded);
         own.any(|host| is_origin_of(host, origin))
             || self.allowed.iter().any(|allowed| *allowed == AllowedOrigin::Any || allowed.names(origin))
     }
+
+    /// No DNS server decides where an IP address or `localhost` leads, and an allowed page gains nothing by rebinding.
+    fn is_expected(&self, host: &str, hosts: &[Authority]) -> bool {
+        let is_allowed = |scheme| self.allowed.iter().any(|allowed| allowed.names(&format!("{scheme}://{host}")));
+        host.parse::<Authority>().is_ok_and(|host| {
+            let mut names = hosts.iter().map(Authority::host).chain(["localhost"]);
+            host.host().trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+                || names.any(|name| name.eq_ignore_ascii_case(host.host()))
+                || ["https", "http"].into_iter().any(is_allowed)
+        })
+    }
+}
+
+/// Whether a request comes from no page, or from one that this server has sent over HTTPS. Browsers send cookies also
+/// for the pages of other ports. They name the origin in every request that changes something or opens a WebSocket.
+pub(crate) fn may_use_cookie(request: &Request) -> bool {
+    let Some(origin) = request.headers().get(ORIGIN) else { return true };
+    let origin = origin.to_str().unwrap_or_default();
+    let mut own = host(request).into_iter().chain(forwarded_host(request));
+    is_same_origin(request) || origin.starts_with("https://") && own.any(|host| is_origin_of(host, origin))
 }
 
 impl CrossOrigin {
@@ -146,6 +203,29 @@ fn host(request: &Request) -> Option<&str> {
     request.uri().authority().map(Authority::as_str).or_else(header)
 }
 
+/// The `Host` that the first proxy has received. A browser that classifies the request itself knows better.
+fn forwarded_host(request: &Request) -> Option<&str> {
+    let hosts = request.headers().get(FORWARDED_HOST).filter(|_| !request.headers().contains_key(SEC_FETCH_SITE))?;
+    hosts.to_str().ok()?.split(',').next().map(str::trim)
+}
+
+/// This also recognises the server's own form, whose origin is `null` under the referrer policy `no-referrer`.
+fn is_same_origin(request: &Request) -> bool {
+    request.headers().get(SEC_FETCH_SITE).is_some_and(|site| site == "same-origin")
+}
+
+/// Whether a preflight asks for the permission to send `X-Forwarded-Host`.
+fn asks_to_pose(request: &Request) -> bool {
+    let lists = || request.headers().get_all(ACCESS_CONTROL_REQUEST_HEADERS).into_iter().flat_map(HeaderValue::to_str);
+    cors::is_preflight(request)
+        && lists().flat_map(|list| list.split(',')).any(|name| name.trim().eq_ignore_ascii_case(FORWARDED_HOST))
+}
+
+/// A header's value, for an error and the log.
+fn shown(value: &str) -> String {
+    format!("{:?}", &value[..value.floor_char_boundary(256)])
+}
+
 fn is_origin_of(host: &str, origin: &str) -> bool {
     // Browsers omit the default port.
     let (page, default_port) = match origin.split_once("://") {
@@ -160,14 +240,6 @@ fn is_origin_of(host: &str, origin: &str) -> bool {
 fn referring_origin(headers: &HeaderMap) -> Option<&str> {
     let url = headers.get(REFERER)?.to_str().ok()?;
     Some(url.match_indices('/').nth(2).map_or(url, |(path_start, _)| &url[..path_start]))
-}
-
-/// No DNS server decides where an IP address or `localhost` leads.
-fn is_expected(host: &str, hosts: &[Authority]) -> bool {
-    host.parse::<Authority>().is_ok_and(|host| {
-        host.host().trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
-            || hosts.iter().map(Authority::host).chain(["localhost"]).any(|name| name.eq_ignore_ascii_case(host.host()))
-    })
 }
 
 /// Whether another site loads the URL as an image, a script or a frame. Such a request has no `Origin`.

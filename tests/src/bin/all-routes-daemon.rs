@@ -10,8 +10,8 @@ use microcluster::axum::response::Html;
 use microcluster::changes::Kept;
 use microcluster::db::Consistency;
 use microcluster::{
-    Access, AdditionalServer, Endpoint, Feed, Json, Path, Query, Resources, Response, Result, Server, State, action,
-    feed,
+    Access, AdditionalServer, Endpoint, Feed, Json, Path, Query, Resources, Response, Result, Server, State,
+    WebSocketUpgrade, action, feed,
 };
 use microcluster_apiserver::ApiServer;
 use microcluster_hrana::Hrana;
@@ -32,6 +32,9 @@ struct Arguments {
     /// The origin whose pages may use that server too
     #[arg(long)]
     cors_origin: Option<String>,
+    /// Address of a server without TLS, with the default check of origins
+    #[arg(long)]
+    plain: Option<String>,
     #[command(flatten)]
     options: microclusterd::daemon::Options,
 }
@@ -42,7 +45,7 @@ struct Listing {
 }
 
 fn main() -> ExitCode {
-    let Arguments { state_dir, apiserver, web, cors_origin, options } = Arguments::parse();
+    let Arguments { state_dir, apiserver, web, cors_origin, plain, options } = Arguments::parse();
     let notes = Endpoint::new("notes")
         .get(action(notes_list).access(Access::User))
         .put(action(note_put).access(Access::User).body_limit(16 << 20));
@@ -51,7 +54,11 @@ fn main() -> ExitCode {
         if let Some((address, origin)) = web.zip(cors_origin) {
             builder = builder.server("web", web_server(&address).cors_origin(origin));
         }
+        if let Some(address) = plain {
+            builder = builder.server("plain", Server::listen(address).without_tls().resources(site(Access::Open)));
+        }
         builder
+            .server("site", Server::core_api().resources(site(Access::User)))
             .schema(["CREATE TABLE notes (id INTEGER PRIMARY KEY, text TEXT)"])
             .feed("notes", Feed::of(["notes"]).kept(Kept { changes: 2, ..Kept::default() }))
             .server("notes", Server::core_api().resources(Resources::at("1.0").endpoint(notes).endpoint(changes)))
@@ -73,6 +80,16 @@ fn web_server(address: &str) -> AdditionalServer {
         .endpoint(Endpoint::new("handled").get(move || async move { Json(std::mem::take(&mut *handled())) }))
         .endpoint(Endpoint::new("{path}").get(page).post(page));
     Server::listen(address).without_tls().reject_foreign_origins().resources(resources)
+}
+
+/// A page, with a write and a WebSocket for the callers with this access.
+fn site(access: Access) -> Resources {
+    let live = async |upgrade: WebSocketUpgrade| upgrade.on_upgrade(async |mut socket| drop(socket.recv().await));
+    Resources::at("site")
+        .access(access)
+        .endpoint(Endpoint::new("page").get(action(async || Html("<body></body>")).access(Access::Open)))
+        .endpoint(Endpoint::new("write").post(async || Response::empty()))
+        .endpoint(Endpoint::new("live").get(live))
 }
 
 /// Like most handlers, it takes no care of the size of its result.

@@ -131,6 +131,8 @@ async fn a_server_can_reject_foreign_pages_and_hosts() {
         ("127.0.0.1:80", "sec-fetch-site: cross-site\r\nreferer: https://ui.example/a/b", "200"),
         ("127.0.0.1:80", "sec-fetch-site: cross-site\r\nreferer: https://ui.example.org/", "403"),
         ("127.0.0.1:80", "origin: null\r\nreferer: https://ui.example/", "403"),
+        ("127.0.0.1:80", "origin: http://other.example\r\nx-forwarded-host: other.example", "403"),
+        ("ui.example", "origin: https://ui.example", "200"),
         ("other.example:80", "sec-fetch-site: same-origin", "403"),
         ("other.example:80", "origin: http://other.example:80", "403"),
     ] {
@@ -150,11 +152,17 @@ async fn a_router_rejects_the_writes_of_other_sites_unless_it_names_them() {
     let route = || routing::get(async || ()).post(async || ());
     let router = Router::new().route("/", route()).route("/layered", route().layer(CorsLayer::permissive()));
     let _cluster = Cluster::start(1, move |builder| {
-        builder.router_with(&own, router.clone(), |server| server.cors_origin("https://ui.example"))
+        builder.router_with(&own, router.clone(), |server| {
+            server.cors_origin("https://ui.example").cors_origin("tauri://localhost")
+        })
     })
     .await;
     let ask = async |request: &str, headers: &str| {
         send(&address, &format!("{request} HTTP/1.1\r\nhost: app.example\r\n{headers}")).await
+    };
+    let preflight = |headers: &str| {
+        let asked = format!("access-control-request-method: POST\r\naccess-control-request-headers: {headers}");
+        format!("origin: http://other.example\r\n{asked}")
     };
     for (request, headers, status) in [
         ("POST /", "accept: */*", "200"),
@@ -164,11 +172,24 @@ async fn a_router_rejects_the_writes_of_other_sites_unless_it_names_them() {
         ("OPTIONS /", "origin: https://ui.example\r\naccess-control-request-method: POST", "204"),
         ("POST /", "origin: https://other.example", "403"),
         ("POST /", "origin: null", "403"),
+        ("POST /", "origin: tauri://localhost", "200"),
+        ("POST /", "origin: capacitor://localhost", "403"),
+        ("POST /", "origin: https://site.example\r\nx-forwarded-host: site.example", "200"),
+        ("POST /", "origin: http://site.example:81\r\nx-forwarded-host: site.example:81, inner.example", "200"),
+        ("GET /", "origin: https://site.example\r\nx-forwarded-host: site.example\r\nupgrade: websocket", "200"),
+        ("POST /", "origin: http://site.example:81\r\nx-forwarded-host: site.example", "403"),
+        ("POST /", "origin: https://a.example\r\nx-forwarded-host: a.example\r\nsec-fetch-site: cross-site", "403"),
+        ("OPTIONS /layered", &*preflight("content-type"), "200"),
+        ("OPTIONS /layered", &*preflight("content-type,x-forwarded-host"), "403"),
         ("POST /layered", "origin: https://other.example", "403"),
         ("GET /", "origin: https://other.example\r\nupgrade: websocket", "403"),
         ("GET /", "origin: https://other.example", "200"),
     ] {
         assert_eq!(&ask(request, headers).await[9..12], status, "{request} {headers}");
+    }
+    let rejected = ask("POST /", "origin: http://site.example").await;
+    for part in ["site.example", "app.example", "Host $http_host", "X-Forwarded-Host", "--server-origin http="] {
+        assert!(rejected.contains(part), "{part}: {rejected}");
     }
     let layered = ask("POST /layered", "origin: https://ui.example").await;
     assert_eq!(layered.matches("access-control-allow-origin").count(), 1, "{layered}");

@@ -1,8 +1,7 @@
-//! The cookie of a browser session: its attributes, and the origin check against cross-site request forgery (CSRF).
+//! The cookie of a browser session: its attributes, and where a request has it.
 
-use axum::extract::Request;
 use axum::response::Response;
-use http::header::{CACHE_CONTROL, COOKIE, HOST, ORIGIN, SET_COOKIE};
+use http::header::{CACHE_CONTROL, COOKIE, SET_COOKIE};
 use http::{HeaderMap, HeaderValue};
 
 /// The name of the cookie. The prefix makes browsers accept it only from this host, over TLS, and for all paths.
@@ -26,21 +25,13 @@ pub(crate) fn session_cookie(headers: &HeaderMap) -> Option<&str> {
     pairs.find(|(name, _)| *name == SESSION_COOKIE).map(|(_, value)| value)
 }
 
-/// Whether the page that sends the request comes from this server. Browsers send cookies also for pages of other ports.
-/// They name the origin in every request that changes something or opens a websocket.
-pub(crate) fn is_same_origin(request: &Request) -> bool {
-    let Some(origin) = request.headers().get(ORIGIN) else { return true };
-    let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
-    let host = host.or(request.uri().authority().map(|authority| authority.as_str()));
-    let origin = origin.to_str().ok().and_then(|origin| origin.strip_prefix("https://"));
-    origin.is_some() && origin == host
-}
-
 #[cfg(test)]
 mod tests {
     use axum::body::Body;
+    use axum::extract::Request;
 
     use super::*;
+    use crate::api::origin_policy::may_use_cookie;
 
     fn request(headers: &[(&str, &str)]) -> Request {
         let request = headers.iter().fold(Request::get("/x"), |request, (name, value)| request.header(*name, *value));
@@ -56,10 +47,14 @@ mod tests {
 
     #[test]
     fn a_cookie_counts_only_for_pages_of_this_server() {
-        let is_same = |origin: &str| is_same_origin(&request(&[("host", "a.example:8443"), ("origin", origin)]));
-        assert!(is_same("https://a.example:8443") && is_same_origin(&request(&[("host", "a.example")])));
+        let counts =
+            |headers: &[(&str, &str)]| may_use_cookie(&request(&[&[("host", "a.example:8443")], headers].concat()));
+        assert!(counts(&[("origin", "https://a.example:8443")]) && counts(&[]));
         for other in ["https://a.example:9999", "http://a.example:8443", "https://b.example:8443", "null", ""] {
-            assert!(!is_same(other), "{other}");
+            assert!(!counts(&[("origin", other)]), "{other}");
         }
+        let (origin, proxy) = (("origin", "https://b.example"), ("x-forwarded-host", "b.example"));
+        assert!(counts(&[origin, proxy]) && counts(&[origin, ("sec-fetch-site", "same-origin")]));
+        assert!(!counts(&[origin, proxy, ("sec-fetch-site", "same-site")]));
     }
 }

@@ -11,8 +11,9 @@ use http::header::{AUTHORIZATION, WARNING};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use microcluster_client::{CredentialKind, Fingerprint, Secret};
 
-use super::session_cookies::{is_same_origin, session_cookie};
+use super::session_cookies::session_cookie;
 use crate::api::context::RequestContext;
+use crate::api::origin_policy::may_use_cookie;
 use crate::api::rbac::Users;
 use crate::api::route::Route;
 use crate::error::Error;
@@ -37,7 +38,7 @@ impl Shown {
         if let Some(token) = bearer_token(headers) {
             return Shown { issued, secret: Credential::of_secret(CredentialKind::Token, token), certificate: None };
         }
-        let cookie = session_cookie(headers).filter(|_| is_same_origin(request));
+        let cookie = session_cookie(headers).filter(|_| may_use_cookie(request));
         let secret = cookie.and_then(|secret| Credential::of_secret(CredentialKind::Session, secret));
         Shown { issued, secret, certificate: context.connection.certificate }
     }
@@ -74,7 +75,7 @@ pub(crate) fn note_user(context: &mut RequestContext, credential: Option<Arc<Cre
 /// The request's token, if it has the form of an issuer's token. An OIDC user's session cookie is the token itself.
 pub(crate) fn issued_token(request: &Request) -> Option<&str> {
     let headers = request.headers();
-    let cookie = || session_cookie(headers).filter(|_| is_same_origin(request));
+    let cookie = || session_cookie(headers).filter(|_| may_use_cookie(request));
     any_bearer_token(headers).or_else(cookie).filter(|token| is_jwt(token))
 }
 
@@ -99,7 +100,10 @@ pub(crate) fn unknown(users: &Users, headers: &HeaderMap, certificate: Option<Fi
         );
     }
     if is_for_users && session_cookie(headers).is_some() {
-        return invalid("the session has expired, or the page belongs to another server; sign in again");
+        return invalid(
+            "the session has expired, or the page belongs to another server; sign in again, and make sure that a proxy \
+             passes on the Host header",
+        );
     }
     Error::forbidden(match (certificate, is_for_users) {
         (Some(certificate), true) => {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use microcluster_client::CertificateName;
 
 use super::resources::Resources;
-use crate::api::{ListenerKind, Route};
+use crate::api::{AllowedOrigin, ListenerKind, Route};
 use crate::certificates::tls::{PairFiles, TlsVersion};
 
 /// An application's HTTP server. Create one with [`Server::core_api`] or [`Server::listen`].
@@ -158,6 +158,16 @@ impl Server {
         server
     }
 
+    /// Adds an operator's origin. The error completes a sentence about the server.
+    pub(crate) fn add_origin(&mut self, origin: &str) -> Result<(), String> {
+        let ServerPlacement::Own(listener) = &mut self.place else {
+            return Err("shares the listeners of the Core API, which allow no other origins".to_owned());
+        };
+        AllowedOrigin::parse(origin).map_err(|reason| format!("cannot allow it: {reason}"))?;
+        listener.origins.push(origin.to_owned());
+        Ok(())
+    }
+
     /// The order does not matter, because the router chooses the most specific path.
     pub(super) fn routes(&self) -> Vec<Route> {
         let listeners = match self.place {
@@ -241,8 +251,9 @@ impl AdditionalServer {
         self
     }
 
-    /// Lets web pages from this origin use the server (CORS): `https://ui.example.org`, or `https://*.example.org` for
-    /// all subdomains. `*` allows every origin, but without the browser's cookies and client certificates.
+    /// Lets web pages from this origin use the server (CORS): `https://ui.example.org`, `tauri://localhost`, or
+    /// `https://*.example.org` for all subdomains. `*` allows every origin, but without the browser's cookies and
+    /// client certificates. Operators add origins with `--server-origin`.
     ///
     /// The daemon responds to preflight requests, and adds the CORS headers to all responses that have none, including
     /// errors. It does not start if an origin is invalid.
@@ -262,8 +273,9 @@ impl AdditionalServer {
     /// Responds with 403 to requests for an unexpected `Host`, and to all requests from the web pages of other sites,
     /// not only to their writes and WebSockets. This stops a page that points its own DNS name at the server.
     ///
-    /// IP addresses, `localhost` and the [allowed hosts](AdditionalServer::allowed_host) are expected. The server's own
-    /// pages, those of a [`cors_origin`](AdditionalServer::cors_origin), and links from other sites still work.
+    /// IP addresses, `localhost`, the [allowed hosts](AdditionalServer::allowed_host) and the host of a
+    /// [`cors_origin`](AdditionalServer::cors_origin) are expected. Their pages, and links from other sites, still
+    /// work. `X-Forwarded-Host` is ignored, because a page that has rebound its name can set it.
     #[doc(alias("csrf", "dns_rebinding"))]
     pub fn reject_foreign_origins(mut self) -> AdditionalServer {
         self.listener.rejects_foreign_origins = true;

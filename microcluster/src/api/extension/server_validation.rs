@@ -255,7 +255,7 @@ fn origin_policy(name: &Name, own: &OwnListener) -> Result<OriginPolicy, String>
     } else {
         ForeignOrigins::RejectCertifiedWrites
     };
-    Ok(OriginPolicy { server: Some(name.clone()), allowed, foreign })
+    Ok(OriginPolicy { server: Some(name.clone()), allowed, foreign, ..OriginPolicy::default() })
 }
 
 #[cfg(test)]

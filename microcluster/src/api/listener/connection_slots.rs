@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::connection_drain::ConnectionActivity;
 use super::idle_eviction::{EvictingPool, Lease};
 use super::limits::Limits;
-use super::warning_limit::WarningLimit;
+use crate::api::warning_limit::WarningLimit;
 use crate::api::{Admission, ConnectionSlot, Peer};
 use crate::support::fair_share::{ClientKey, FairShare, Share};
 

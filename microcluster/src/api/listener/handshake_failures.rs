@@ -8,7 +8,7 @@ use rustls::{AlertDescription, Error, PeerIncompatible};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::warning_limit::WarningLimit;
+use crate::api::warning_limit::WarningLimit;
 
 /// How HTTP/1 requests start. A TLS record starts with a control character.
 const METHODS: [&[u8; 4]; 7] = [b"GET ", b"HEAD", b"POST", b"PUT ", b"PATC", b"DELE", b"OPTI"];

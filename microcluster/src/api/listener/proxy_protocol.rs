@@ -11,7 +11,7 @@ use ppp::{v1, v2};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::net::TcpStream;
 
-use super::warning_limit::WarningLimit;
+use crate::api::warning_limit::WarningLimit;
 
 const SIGNATURE_V2: &[u8] = v2::PROTOCOL_PREFIX;
 /// The byte after that signature in a connection of the proxy itself.

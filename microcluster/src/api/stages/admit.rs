@@ -1,5 +1,7 @@
 //! Decides whether the server and the connection accept another request, whatever its caller may do.
 
+use std::sync::LazyLock;
+
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::exchange::Exchange;
@@ -16,11 +18,9 @@ pub(super) struct ConnectionPermit(pub Option<OwnedSemaphorePermit>);
 pub(super) async fn admit(
     Exchange { route, context, request, .. }: &mut Exchange<'_>,
 ) -> Result<ConnectionPermit, Error> {
-    match &context.origins {
-        Some(origins) => origins.check(request, &context.connection)?,
-        None => OriginPolicy::default().check(request, &context.connection)?,
-    }
-    let is_reserved = is_reserved(route, &context.state, &context.connection);
+    static OF_CORE_API: LazyLock<OriginPolicy> = LazyLock::new(OriginPolicy::default);
+    context.origins.as_deref().unwrap_or(&OF_CORE_API).check(request, &context.connection)?;
+    let is_reserved = is_reserved(route, request.uri(), &context.state, &context.connection);
     let permit = ConnectionPermit(if is_reserved { None } else { on_connection(context).await? });
     let is_stopped = route.stop == WhileStopping::Rejected && context.state.stopping().is_cancelled();
     // A stopping leader still serves forwarded requests, because there is no other leader yet.

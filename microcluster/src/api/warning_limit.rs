@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 const INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
-pub(super) struct WarningLimit(Mutex<Option<Instant>>);
+pub(crate) struct WarningLimit(Mutex<Option<Instant>>);
 
 impl WarningLimit {
     /// Returns true at most once a minute.
