@@ -7,16 +7,19 @@ mod fairness;
 mod fencing;
 mod forwarder;
 mod lock_metrics;
+mod repeated_check;
 mod request_effects;
 mod sequencer;
 mod transaction;
 mod write_context;
 
-pub use authorization::{Authorization, Denial, RepeatedCheck, Requirement, Review, Revocable};
+pub use authorization::{Authorization, Denial, Requirement, Review, Revocable};
 pub use fencing::Fence;
 pub use forwarder::AccessCheck;
 pub(crate) use forwarder::{Forwarder, IN_FLIGHT_MAX};
 pub use lock_metrics::LockMetrics;
+pub use repeated_check::RepeatedCheck;
+pub(crate) use repeated_check::Repetition;
 pub(crate) use sequencer::Sequencer;
 pub use transaction::{
     AsyncPrepared, AsyncSavepoint, AsyncTransaction, OptionalExtension, Prepared, Savepoint, SystemTables, Transaction,

@@ -39,8 +39,11 @@ impl Builder {
     /// [`grants_built_in_groups`](Builder::grants_built_in_groups).
     ///
     /// While a request or its stream is open, the function runs again every 3 seconds, and at the next read or write
-    /// after a table that it has read has changed. A different result, a 401 or a 403 [revokes](crate::Revocation) the
-    /// request, and so does a duration of 24 hours.
+    /// after a table that it has read or written has changed. A different result, a 401 or a 403
+    /// [revokes](crate::Revocation) the request, and so does a duration of 24 hours.
+    ///
+    /// Only the first run's writes are committed. In a repetition, each write or transaction runs and is rolled back.
+    /// Redeem a nonce in a check with [`Access::once`](crate::Access::once), because a repetition would find it used.
     ///
     /// While the member starts, moves or is rebuilt, the function does not run, and its clients get 503.
     #[doc(alias = "OnAuthenticate")]

@@ -6,6 +6,7 @@ mod member_states;
 mod next_cluster;
 mod own_keys;
 mod signing_key;
+mod writing_checks;
 
 use std::convert::Infallible;
 use std::time::Duration;

@@ -13,6 +13,7 @@ use crate::entry::{Body, ClientWrite, Error, IdempotencyKey, QueryResult, Statem
 use crate::sql::{begins_with, contains, unsupported_vacuum, unused_setting, unused_temporary};
 use crate::state::WriteTarget;
 use crate::support::internal_handle::{AsInternal, Internal};
+use crate::write::Repetition;
 
 /// What the texts of a write may contain.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -62,6 +63,11 @@ impl Database {
         key: Option<IdempotencyKey>,
     ) -> Result<(u64, Vec<QueryResult>), Error> {
         self.inner.transactions.check_not_inside()?;
+        if Repetition::applies(self.caller.scope) {
+            self.check_may_write()?;
+            let results = Box::pin(self.inner.transactions.dry_run(&self.caller, body)).await?;
+            return Ok((self.seen_index(), results));
+        }
         if self.internal().is_restricted() || key.is_some() {
             self.check_may_write()?;
             let permissions = self.caller.permissions.as_deref().cloned();

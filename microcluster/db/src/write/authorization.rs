@@ -18,9 +18,8 @@ use std::sync::{Arc, OnceLock, Weak};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 
-use super::fencing::Fence;
+use super::repeated_check::{HeldLock, RepeatedCheck};
 use crate::entry::{Error, Premise, Premises, Scope};
-use crate::state::{Replica, TablesRead};
 use crate::support::requester::Requester;
 
 /// The requirements of one request.
@@ -28,6 +27,8 @@ use crate::support::requester::Requester;
 pub struct Authorization {
     pub(super) requirements: Mutex<Vec<Requirement>>,
     pub(super) checks: Mutex<Vec<Arc<RepeatedCheck>>>,
+    /// The request's latest interactive transaction.
+    pub(super) lock: Mutex<Weak<HeldLock>>,
     /// A log index that covers the request's last write.
     pub(super) written_at: AtomicU64,
     /// The serial number of the database in which the premises were evaluated; 0 until one is used.
@@ -138,8 +139,14 @@ impl Authorization {
     }
 
     /// Adds a check for all later reads and writes.
-    pub fn repeat(&self, check: RepeatedCheck) {
-        self.checks.lock().push(Arc::new(check));
+    pub fn repeat(&self, check: Arc<RepeatedCheck>) {
+        self.checks.lock().push(check);
+    }
+
+    /// Whether a transaction of this request, or of an enclosing one, holds the write lock.
+    pub(super) fn holds_lock(&self) -> bool {
+        let lock = self.lock.lock().upgrade();
+        lock.is_some_and(|lock| lock.is_held()) || self.enclosing.iter().any(|outer| outer.holds_lock())
     }
 
     /// Whether no [`RepeatedCheck`] can be due on a replica that shows the log up to `last_index`.
@@ -287,66 +294,4 @@ impl Authorization {
 pub(super) fn revoked() -> Error {
     Requester::note_failure();
     Error::Cancelled { reason: "the client's access was revoked".to_owned() }
-}
-
-// An application's own access check, which runs again once a table that it has read has changed.
-//
-// Unlike a `Premise`, it is code, so only the member that serves the request can evaluate it.
-
-type CheckRun = dyn Fn() -> BoxFuture<'static, Result<bool, Error>> + Send + Sync;
-
-/// A check that has admitted a request.
-pub struct RepeatedCheck {
-    run: Box<CheckRun>,
-    tables: Arc<TablesRead>,
-    /// The check has passed on a state with at least this log index. 0 if that was in another database.
-    passed_at: AtomicU64,
-}
-
-impl RepeatedCheck {
-    /// `run` returns whether the caller still has access. Its first run has read `tables`, and started when the replica
-    /// had applied `passed_at`.
-    pub fn new(
-        tables: Arc<TablesRead>,
-        passed_at: u64,
-        run: impl Fn() -> BoxFuture<'static, Result<bool, Error>> + Send + Sync + 'static,
-    ) -> RepeatedCheck {
-        RepeatedCheck { run: Box::new(run), tables, passed_at: AtomicU64::new(passed_at) }
-    }
-
-    pub(super) fn is_known(&self, last_index: u64) -> bool {
-        self.passed_at.load(Ordering::Relaxed) >= last_index
-    }
-
-    pub(super) fn forget(&self) {
-        self.passed_at.store(0, Ordering::Relaxed);
-    }
-
-    /// Whether the request may use the replica's latest state. `written_at` covers the request's own last write.
-    pub(super) async fn passes(&self, replica: &Replica, written_at: u64) -> Result<bool, Error> {
-        let (passed_at, latest) = (self.passed_at.load(Ordering::Relaxed), replica.visible.load(Ordering::Acquire));
-        if passed_at < latest && self.has_changed(replica, passed_at, latest).await && !self.run().await? {
-            if passed_at >= written_at {
-                return Ok(false);
-            }
-            // The request itself may have removed what admitted it, as by deleting the row whose owner was checked.
-            self.passed_at.store(u64::MAX, Ordering::Relaxed);
-        }
-        self.passed_at.fetch_max(latest, Ordering::Relaxed);
-        Ok(true)
-    }
-
-    async fn has_changed(&self, replica: &Replica, passed_at: u64, latest: u64) -> bool {
-        // A table that the check writes would make each of its runs due again, for all open requests.
-        let names = self.tables.unwritten_names();
-        let tables = replica.readers.table_sources().map(|sources| sources.resolve(&names));
-        let changed_at = replica.tables.last_row_change(tables.as_deref().unwrap_or_default(), latest).await;
-        tables.is_none() || passed_at == 0 || changed_at > passed_at
-    }
-
-    /// Runs outside of the request's scope, like the first run.
-    async fn run(&self) -> Result<bool, Error> {
-        let run = Fence::exempt(TablesRead::scope(Some(Arc::clone(&self.tables)), (self.run)()));
-        Requester::with_key(Requester::current_key()).scope(run).await
-    }
 }

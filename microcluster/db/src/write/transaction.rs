@@ -6,6 +6,7 @@
 //! queued transactions as one `group`, which becomes one log entry.
 
 mod connection;
+mod dry_run;
 mod group;
 mod handle;
 mod interactive;
@@ -206,7 +207,11 @@ impl Transactions {
                 let queued = self.enqueue(caller, premises, Work::Closure(Arc::clone(&body)));
                 async move { queued?.commit_outcome().await }
             };
-            self.forwarder.authorized(caller, start).await
+            let returned = self.forwarder.authorized(caller, start).await?;
+            if returned.is_ok && !returned.is_void {
+                self.forwarder.note_write(caller.scope);
+            }
+            Ok(returned)
         })
     }
 

@@ -34,6 +34,8 @@ pub(crate) struct WriteContext {
     pub tables_read: Option<Arc<TablesRead>>,
     /// Set for the handles that migrate or correct restored tables.
     pub accepts_unmigrated: bool,
+    /// Set for a queued transaction of a [repeated access check](super::repeated_check): its commit only rolls back.
+    pub is_dry_run: bool,
 }
 
 impl WriteContext {
@@ -47,6 +49,7 @@ impl WriteContext {
             order: None,
             tables_read: None,
             accepts_unmigrated: false,
+            is_dry_run: false,
         }
     }
 

@@ -132,8 +132,9 @@ impl Access {
     /// is the response.
     ///
     /// While the request, its stream or its WebSocket is open, the check runs again every 3 seconds, and at the next
-    /// read or write after a table that it has read has changed. A 401 or 403 then [revokes](crate::Revocation) the
-    /// request. [`Access::once`] turns this off.
+    /// read or write after a table that it has read or written has changed. A 401 or 403 then
+    /// [revokes](crate::Revocation) the request. The writes of a repetition are rolled back. [`Access::once`] turns the
+    /// repetitions off.
     ///
     /// ```
     /// use microcluster::{Access, Caller, Error};

@@ -19,7 +19,7 @@ use crate::tasks::panic_message;
 /// How long a check may take when it is repeated on a timer.
 const RECHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What the first run of a check has seen of the database.
+/// What the first run of a check has used of the database.
 pub(crate) struct Reads {
     tables: Arc<TablesRead>,
     /// The applied index before that run.
@@ -71,13 +71,15 @@ impl PassedCheck {
             }
             .boxed()
         };
-        if !tables.unwritten_names().is_empty() {
-            revocation.authorization().repeat(RepeatedCheck::new(tables, since, passes.clone()));
+        let (has_tables, request) = (!tables.used_names().is_empty(), Arc::clone(revocation.authorization()));
+        let check = RepeatedCheck::new(tables, since, passes);
+        if has_tables {
+            request.repeat(Arc::clone(&check));
         }
         revocation.revoke_when(async move {
             loop {
                 tokio::time::sleep(RECHECK_INTERVAL).await;
-                if matches!(tokio::time::timeout(RECHECK_TIMEOUT, passes()).await, Ok(Ok(false))) {
+                if matches!(tokio::time::timeout(RECHECK_TIMEOUT, check.run(&request)).await, Ok(Ok(Some(false)))) {
                     return;
                 }
             }

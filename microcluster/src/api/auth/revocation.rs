@@ -71,7 +71,7 @@ pub(crate) const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
 ///
 /// Each read and write of a handler also confirms the caller's access on the state that it uses, so a member that has
 /// missed a revocation grants nothing by catching up. The application's own checks run again if a table that they have
-/// read has changed, and every 3 seconds.
+/// used has changed, and every 3 seconds.
 ///
 /// After its member has moved or was rebuilt, a request continues if its caller still has access. When the member
 /// leaves its cluster, all requests are revoked.

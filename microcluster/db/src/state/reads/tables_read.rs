@@ -48,6 +48,12 @@ impl TablesRead {
         self.0.lock().read.iter().cloned().collect()
     }
 
+    /// The names that the code has read from or written to. A write reads its table too.
+    pub fn used_names(&self) -> Vec<String> {
+        let names = self.0.lock();
+        names.read.union(&names.written).cloned().collect()
+    }
+
     /// The names that the code has not also written to.
     pub fn unwritten_names(&self) -> Vec<String> {
         let names = self.0.lock();

@@ -58,10 +58,7 @@ impl Forwarder {
             let result = start(premises).await;
             authorization.iter().for_each(|it| it.end_write(caller.scope, result.as_ref().err()));
             match result {
-                Ok(value) => {
-                    self.note_write(caller.scope);
-                    return Ok(value);
-                }
+                Ok(value) => return Ok(value),
                 Err(error) => error.downcast::<AccessChanged>()?,
             };
             if let Some(authorization) = &authorization {
@@ -79,7 +76,7 @@ impl Forwarder {
         }
     }
 
-    /// Notes that a write of the current task has completed.
+    /// Notes that a write of the current task has completed, and so may have removed its own access.
     pub(in crate::write) fn note_write(&self, scope: Scope) {
         let Some(authorization) = Authorization::current() else { return };
         let index = self.completed_index();
@@ -146,7 +143,7 @@ impl Forwarder {
                 if one.denial().is_some() {
                     break;
                 }
-                let passes = check.passes(&self.shared, one.written_at.load(Ordering::Relaxed));
+                let passes = check.passes(&self.shared, authorization, one.written_at.load(Ordering::Relaxed));
                 let passes = timeout(self.timeout, passes).await.unwrap_or(Err(LATE));
                 if !passes.inspect_err(|_| one.is_unconfirmed.store(true, Ordering::Relaxed))? {
                     one.deny(Denial::Permission);

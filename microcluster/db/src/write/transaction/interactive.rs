@@ -27,6 +27,7 @@ use crate::sql::Verb;
 use crate::state::TablesRead;
 use crate::state::work_unit::{CancelOnDrop, Stopped, WorkUnit};
 use crate::support::requester::Requester;
+use crate::write::repeated_check::HeldLock;
 use crate::write::{Forwarder, WriteContext};
 
 use commands::CommandSender;
@@ -70,6 +71,7 @@ pub struct AsyncTransaction {
     tables: Option<Arc<TablesRead>>,
     /// For the request's authorization, which has to learn of the commit.
     committer: (Weak<Forwarder>, Scope),
+    _lock: Option<Arc<HeldLock>>,
 }
 
 /// Tells the request of writes that end in neither a commit nor a rollback. If it succeeds, it has probably lost them.
@@ -123,8 +125,9 @@ impl AsyncTransaction {
             Ok(work_unit) = has_started => {
                 let (last_insert_rowid, unfinished, open_writes) = Default::default();
                 let (tables, committer) = (caller.tables_read(), (Arc::downgrade(&transactions.forwarder), caller.scope));
+                let _lock = HeldLock::note(&work_unit, caller.scope);
                 Ok(AsyncTransaction {
-                    commands, work_unit, queued, last_insert_rowid, unfinished, open_writes, tables, committer
+                    commands, work_unit, queued, last_insert_rowid, unfinished, open_writes, tables, committer, _lock
                 })
             }
             outcome = queued.outcome() => Err(outcome.err().unwrap_or_else(lock_lost)),
@@ -142,11 +145,12 @@ impl AsyncTransaction {
         self.queued.note_commit();
         // If the transaction is already over, the outcome says why.
         self.commands.send(Command::Commit);
-        if !self.queued.commit_outcome().await?.is_ok {
+        let returned = self.queued.commit_outcome().await?;
+        if !returned.is_ok {
             return Err(lock_lost());
         }
         let (forwarder, scope) = &self.committer;
-        forwarder.upgrade().inspect(|forwarder| forwarder.note_write(*scope));
+        forwarder.upgrade().filter(|_| !returned.is_void).inspect(|forwarder| forwarder.note_write(*scope));
         Ok(())
     }
 

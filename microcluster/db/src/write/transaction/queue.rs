@@ -22,6 +22,7 @@ use crate::write::durations::LONG_TURN;
 use crate::write::fairness::Ledger;
 use crate::write::forwarder::BUSY;
 use crate::write::lock_metrics::{LockMetrics, Rollback};
+use crate::write::repeated_check::Repetition;
 use crate::write::request_effects::{Effect, settle};
 use crate::write::write_context::{Unsettled, WriteOrder};
 
@@ -87,13 +88,15 @@ impl Transactions {
     ) -> Result<Queued, Error> {
         group::check_not_inside(self)?;
         caller.check_access()?;
+        Repetition::admit_write()?;
         if caller.scope == Scope::User && self.group_threads.load(Ordering::Relaxed) > CLOSURES_MAX {
             return Err(Error::Busy {
                 detail: "too many closures on this member have not returned after their deadline",
             });
         }
         let (id, (sender, done)) = (self.queue.next_id.fetch_add(1, Ordering::Relaxed), oneshot::channel());
-        let caller = caller.with_task_fence().map_or_else(|| caller.clone(), |fenced| *fenced);
+        let mut caller = caller.with_task_fence().map_or_else(|| caller.clone(), |fenced| *fenced);
+        caller.is_dry_run = Repetition::applies(caller.scope);
         let (client, queued_at) = (caller.client(), Instant::now());
         let slot = Arc::default();
         let commit = caller.order.clone().map(|order| (order, Arc::clone(&slot)));

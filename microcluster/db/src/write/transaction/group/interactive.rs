@@ -270,13 +270,14 @@ impl Group {
 
     /// Ends a transaction. Also returns whether another may follow on the same connection.
     pub(super) fn end_job(&self, run: &Run, caller: &WriteContext, mut returned: Returned) -> (Ran, bool) {
-        returned.is_void = run.writes.borrow().iter().all(|write| write.is_void);
+        returned.is_void = caller.is_dry_run || run.writes.borrow().iter().all(|write| write.is_void);
         let (forwarder, seen) = (&self.transactions.forwarder, run.seen());
         let mut ran = if returned.is_ok {
             // Also fails if a statement has rolled the transaction back and the closure has ignored the error.
             let checked = run.with(|connection| {
                 connection.executor.finish_closure()?;
-                let writes = run.take_writes().map(|writes| Recorded { body: caller.guard(writes.body), ..writes });
+                let writes = run.take_writes().filter(|_| !caller.is_dry_run);
+                let writes = writes.map(|writes| Recorded { body: caller.guard(writes.body), ..writes });
                 writes.as_ref().map(|writes| forwarder.check(writes.scope, &writes.body)).transpose()?;
                 Ok(writes)
             });
