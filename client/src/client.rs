@@ -122,8 +122,6 @@ pub struct Client {
     idle_timeout: Duration,
     /// Set by [`Client::write_timeout`].
     write_timeout: Option<Duration>,
-    /// Set by [`Client::tagged_text`].
-    tags_text: bool,
     response_limit: usize,
 }
 
@@ -140,7 +138,6 @@ impl Client {
             timeout: None,
             idle_timeout: TIMEOUT_DEFAULT,
             write_timeout: None,
-            tags_text: false,
             response_limit: RESPONSE_BYTES_MAX,
         }
     }

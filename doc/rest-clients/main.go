@@ -41,7 +41,7 @@ func sql(query string, parameters ...any) [][]any {
 	}
 	body, _ := json.Marshal(map[string]any{"query": query, "parameters": parameters})
 	key := rand.Text()
-	for json.NewDecoder(call("POST", "/core/internal/sql", key, body)).Decode(&reply) != nil {
+	for json.NewDecoder(call("POST", "/core/internal/sql?tagged=1", key, body)).Decode(&reply) != nil {
 		// The response was truncated, so retry.
 	}
 	return reply.Metadata.Results[0].Rows

@@ -30,18 +30,10 @@ impl Client {
         Client { write_timeout: Some(timeout), ..self.clone() }
     }
 
-    /// Makes SQL results unambiguous: a string that looks like a blob (`x'…'`) or an infinite number (`Inf`, `-Inf`) is
-    /// returned as `{"text": "…"}`, the form that parameters accept.
-    #[must_use]
-    pub fn tagged_text(&self) -> Self {
-        Client { tags_text: true, ..self.clone() }
-    }
-
     pub(super) fn sql_path(&self) -> Cow<'static, str> {
-        const PATH: &str = "/core/internal/sql";
-        let timeout = self.write_timeout.map(|timeout| format!("timeout_ms={}", timeout.as_millis()));
-        let query: Vec<&str> = timeout.as_deref().into_iter().chain(self.tags_text.then_some("tagged=1")).collect();
-        if query.is_empty() { PATH.into() } else { format!("{PATH}?{}", query.join("&")).into() }
+        // Only for 0.2.0: its members tag strings only on request.
+        const PATH: &str = "/core/internal/sql?tagged=1";
+        self.write_timeout.map_or(PATH.into(), |timeout| format!("{PATH}&timeout_ms={}", timeout.as_millis()).into())
     }
 
     /// Lists the statements and transactions that are running on all reachable members, longest first.

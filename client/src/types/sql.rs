@@ -130,6 +130,21 @@ pub struct SqlResults {
     pub results: Option<Vec<SqlResult>>,
 }
 
+impl SqlResults {
+    /// Replaces each `{"text": "…"}` with its string. Use this for columns that hold neither blobs nor infinite
+    /// numbers, which then look the same as such strings.
+    #[must_use]
+    pub fn untagged(mut self) -> SqlResults {
+        let rows = self.results.iter_mut().flatten().filter_map(|result| result.rows.as_mut());
+        for value in rows.flatten().flatten() {
+            if let Some(text) = value.get_mut("text") {
+                *value = text.take();
+            }
+        }
+        self
+    }
+}
+
 impl From<Vec<SqlResult>> for SqlResults {
     fn from(results: Vec<SqlResult>) -> Self {
         SqlResults { results: (!results.is_empty()).then_some(results) }
@@ -155,7 +170,8 @@ pub struct SqlResult {
     pub kind: SqlResultType,
     /// The names of the columns; `null` without rows.
     pub columns: Option<Vec<String>>,
-    /// The rows, or `null` without rows. Integers are exact to 64 bits, and a blob is the string `x'…'`.
+    /// The rows, or `null` without rows. Integers are exact to 64 bits, and a blob is the string `x'…'`. A string that
+    /// looks like a blob, `Inf` or `-Inf` is `{"text": "…"}`.
     pub rows: Option<Vec<Vec<Value>>>,
     /// The number of rows that the statement wrote, including with `RETURNING`.
     pub rows_affected: u64,

@@ -18,7 +18,7 @@ async fn typed_calls_send_the_requests_of_the_api() {
             answer(200, r#"{"metadata":{"name":"vm","address":"","version":"1","ready":false,"extensions":null}}"#)
         }
         "POST /core/control/tokens" => answer(200, r#"{"metadata":"tok"}"#),
-        "POST /core/internal/sql" => answer(200, r#"{"metadata":{"Results":null}}"#),
+        "POST /core/internal/sql?tagged=1" => answer(200, r#"{"metadata":{"Results":null}}"#),
         "GET /core/internal/sql?schema=1" => answer(200, r#"{"metadata":{"text":"CREATE"}}"#),
         _ => answer(200, r#"{"metadata":{}}"#),
     });
@@ -43,7 +43,7 @@ async fn typed_calls_send_the_requests_of_the_api() {
         [
             "GET /core/1.0",
             "POST /core/control/tokens",
-            "POST /core/internal/sql",
+            "POST /core/internal/sql?tagged=1",
             "GET /core/internal/sql?schema=1",
             "POST /core/control",
             "DELETE /core/1.0/cluster/c2?force=1",

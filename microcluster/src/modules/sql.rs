@@ -32,7 +32,7 @@ use crate::module::Module;
 use crate::support::memory_budget::MemoryReservation;
 pub(crate) use held_sessions::HeldSessions;
 use idempotency_key::IdempotencyKey;
-use json::{results, sizes, text_size};
+use json::{TextTags, results, sizes, text_size};
 use parameter::Parameter;
 use parameter::values;
 use session::session_run;
@@ -67,6 +67,7 @@ fn routes() -> Vec<Route> {
     Chapter::Database.routes([
         get("/core/internal/sql", "Dump the database as SQL", database_dump)
             .with_secrets()
+            .proxy_target()
             .bounded()
             .sql_users()
             .phase(Phase::CurrentOrFailedUpgrade)
@@ -102,7 +103,8 @@ fn routes() -> Vec<Route> {
             .unlogged()
             .details(
                 "All statements of a request run in one atomic transaction. Integers keep their full 64-bit \
-                 precision, and results have a blob as the string `x'…'`. With the header `Idempotency-Key`, \
+                 precision. Results have a blob as the string `x'…'`, and a string that looks like a blob or an \
+                 infinite number as `{\"text\": …}`. With the header `Idempotency-Key`, \
                  a UUID or `CLIENT:NUMBER`, a retried request returns its first response and does not run again. \
                  A write continues if its client disconnects, unless the request has the header \
                  `Microcluster-Cancel-On-Disconnect`.",
@@ -112,7 +114,8 @@ fn routes() -> Vec<Route> {
             .query("timeout_ms", ABOUT_TIMEOUT)
             .flag(
                 "tagged",
-                "`1` or `true`: return a string that looks like a blob or an infinite number as `{\"text\": …}`.",
+                "`1` or `true`: use `{\"text\": …}` for the user agent `Go-http-client` too, which otherwise gets \
+                 plain strings, as from the Go daemon.",
             )
             .fails_with(SQL_ERRORS),
         // For the prompt of `microctl sql`, and so not in the reference. Applications use Hrana.
@@ -171,6 +174,7 @@ async fn statements_run(
     CallerDatabase(database): CallerDatabase,
     key: Option<IdempotencyKey>,
     flags: Flags,
+    tags: TextTags,
     Body(asked): Body<SqlCall, true>,
 ) -> Result<Response> {
     let SqlCall { query, parameters, consistency, statements, piece } = asked;
@@ -190,15 +194,15 @@ async fn statements_run(
             return Err(Error::bad_request("the body must have either a query or a list of one or more statements"));
         }
     };
-    respond(&responded, &written, &flags)
+    respond(&responded, &written, tags)
 }
 
-fn respond(responded: &[QueryResult], written: &[bool], flags: &Flags) -> Result<Response> {
+fn respond(responded: &[QueryResult], written: &[bool], TextTags(is_tagged): TextTags) -> Result<Response> {
     let writes = |index: usize| written.get(index).is_some_and(|is| *is);
     let sizes = sizes(responded);
     let bytes = sizes.rows + sizes.json;
     let _memory = (bytes > UNRESERVED_BYTES).then(|| reserve(responded, written, bytes)).transpose()?;
-    Ok(json_response(StatusCode::OK, results(responded, sizes.json, flags.has("tagged"), writes)))
+    Ok(json_response(StatusCode::OK, results(responded, sizes.json, is_tagged, writes)))
 }
 
 /// Reserves `bytes` for encoding the results. `written` tells which statements have changed the rows that they return.

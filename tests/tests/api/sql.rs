@@ -1,6 +1,6 @@
 //! SQL over REST: results, errors, and statements that a replicated database rejects.
 
-use cluster_tests::{Caller, Payload, Target, TestCluster, microctl};
+use cluster_tests::{Caller, Payload, Target, TestCluster, microctl, microctl_with};
 use serde_json::{Value, json};
 
 #[tokio::test]
@@ -167,6 +167,34 @@ async fn a_large_dump_is_streamed() {
     run(&target, json!({"query": text})).await;
     let length = run(&target, json!({"query": "SELECT count(*), max(length(a)) FROM t"})).await;
     assert_eq!(length[0]["rows"], json!([[400, 10005]]));
+}
+
+#[tokio::test]
+async fn a_string_differs_from_a_blob_and_a_number_except_for_clients_that_expect_no_tags() {
+    let cluster = TestCluster::start(2).await;
+    let (daemon, query) = (&cluster.members[0], "SELECT 'x''00''', x'00', 'Inf', 9e999, 'x'");
+    let tagged = json!([[{"text": "x'00'"}, "x'00'", {"text": "Inf"}, "Inf", "x"]]);
+    let plain = json!([["x'00'", "x'00'", "Inf", "Inf", "x"]]);
+    let target = Target::new(daemon, Caller::Socket);
+    for (path, agent, expected) in [
+        ("sql", "curl/8", &tagged),
+        ("sql?target=c2", "curl/8", &tagged),
+        ("sql/session", "curl/8", &tagged),
+        ("sql", "Go-http-client/1.1", &plain),
+        ("sql?target=c2", "Go-http-client/1.1", &plain),
+        ("sql?tagged=1", "Go-http-client/1.1", &tagged),
+        ("sql", "microcluster-client/0.2.0", &plain),
+    ] {
+        let (request, body) = (format!("POST /core/internal/{path}"), Payload::json(&json!({"query": query})));
+        let response = target.send_with(&request, body, &[("user-agent", agent)]).await;
+        assert_eq!(&response.metadata()["Results"][0]["rows"], expected, "{path} from {agent}");
+    }
+    // Names can be ambiguous too.
+    daemon.sql("CREATE TABLE Inf (Inf TEXT)").await;
+    microctl_with(daemon, &["sql", "--import", "-", "Inf"], "Inf\n\"Inf\"\n").await.done();
+    assert_eq!(microctl(daemon, &["sql", ".tables"]).await.done().trim(), "Inf");
+    let table = microctl(daemon, &["sql", "SELECT Inf AS a FROM Inf"]).await.done();
+    assert!(table.contains("Inf") && !table.contains("text"), "{table}");
 }
 
 /// A result that is too large gets an error, and the daemon responds to the next request.

@@ -1,7 +1,14 @@
 //! JSON encoding of SQL values and results. Rows are written directly into the response, without building a JSON tree.
 
 use std::cell::Cell;
+use std::convert::Infallible;
 
+use axum::extract::FromRequestParts;
+use http::header::USER_AGENT;
+use http::request::Parts;
+use microcluster_client::internal::QueryString;
+
+use crate::api::Describe;
 use crate::db::{AsInternal, QueryResult, Value};
 
 const HEAD: &[u8] =
@@ -14,6 +21,29 @@ const SCALAR_BYTES: usize = 25;
 const RESULT_BYTES: usize = 96;
 /// A vector or a string without its content, and the allocator's overhead.
 const ALLOCATION_BYTES: usize = 40;
+
+/// The user agents that expect every string to be plain.
+const AGENTS_WITHOUT_TAGS: [&[u8]; 2] = [
+    b"Go-http-client/",
+    // Only for 0.2.0: its `microctl` reads the names of tables and columns as plain strings.
+    b"microcluster-client/0.2.",
+];
+
+/// Whether the response marks the strings that look like another type.
+#[derive(Clone, Copy)]
+pub(super) struct TextTags(pub bool);
+
+impl Describe for TextTags {}
+
+impl<S: Sync> FromRequestParts<S> for TextTags {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<TextTags, Infallible> {
+        let agent = parts.headers.get(USER_AGENT).map_or(&[][..], |agent| agent.as_bytes());
+        let expects_plain = AGENTS_WITHOUT_TAGS.iter().any(|prefix| agent.starts_with(prefix));
+        Ok(TextTags(!expects_plain || QueryString::of(&parts.uri).flag("tagged")))
+    }
+}
 
 /// How many bytes results need.
 pub(super) struct Sizes {

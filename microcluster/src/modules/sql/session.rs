@@ -13,6 +13,7 @@ use microcluster_client::sql::tokens::begins_with;
 use serde::Deserialize;
 
 use super::held_sessions::{HeldSessions, OpenSession};
+use super::json::TextTags;
 use super::{respond, with_timeout};
 use crate::api::auth::revocation::CancelOnDisconnect;
 use crate::api::auth::sql_access::CallerDatabase;
@@ -43,13 +44,14 @@ pub(super) async fn session_run(
     Extension(context): Extension<RequestContext>,
     CallerDatabase(database): CallerDatabase,
     flags: Flags,
+    tags: TextTags,
     headers: HeaderMap,
     Body(input): Body<SessionInput>,
 ) -> Result<Response> {
     let member = context.state.node()?.name.clone();
     let sessions = context.state.components().sql_sessions.clone();
     let mut open = resume(&sessions, &context, input.session.as_deref(), with_timeout(database, &flags)?)?;
-    let Some(query) = input.query else { return respond(&[], &[], &flags) };
+    let Some(query) = input.query else { return respond(&[], &[], tags) };
     if let Some(millis) = flags.number("timeout_ms")? {
         open.session.set_timeouts(open.session.timeouts().idle(Duration::from_millis(millis)));
     }
@@ -60,7 +62,7 @@ pub(super) async fn session_run(
     let results = open.revocation.guard(Box::pin(run(&mut open.session, &query))).await?;
     on_disconnect.into_iter().for_each(CancelOnDisconnect::disarm);
 
-    let mut response = match results.and_then(|results| respond(&results, &written_rows([query.as_str()]), &flags)) {
+    let mut response = match results.and_then(|results| respond(&results, &written_rows([query.as_str()]), tags)) {
         // After a 503, clients repeat the request on another member, but its token is used up.
         Err(error) if was_held && error.status() == StatusCode::SERVICE_UNAVAILABLE => {
             Error::conflict(error.message()).into_response()

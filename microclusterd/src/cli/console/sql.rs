@@ -84,7 +84,7 @@ pub(super) async fn query_run(State(console): State<Arc<Console>>, Json(query): 
         return Ok(Json(SqlOutcome::Asks { statements: writes }));
     }
     let begun = Instant::now();
-    let results = console.client().timeout(RESPONSE_TIMEOUT).tagged_text().sql(&SqlRequest::new(query.text)).await;
+    let results = console.client().timeout(RESPONSE_TIMEOUT).sql(&SqlRequest::new(query.text)).await;
     let results = results.map_err(|error| match error.code() {
         Some(413) => anyhow!("{error}; select fewer rows or columns"),
         _ => error.into(),
@@ -97,9 +97,9 @@ pub(super) async fn query_run(State(console): State<Arc<Console>>, Json(query): 
     Ok(Json(SqlOutcome::Done { results: results.collect(), milliseconds }))
 }
 
-/// The rows of a single statement.
+/// The rows of a single statement that selects no blobs.
 pub(super) async fn rows(client: &Client, request: SqlRequest) -> anyhow::Result<Vec<Vec<Value>>> {
-    match client.sql(&request).await?.results.unwrap_or_default().into_iter().next() {
+    match client.sql(&request).await?.untagged().results.unwrap_or_default().into_iter().next() {
         Some(result) => Ok(result.rows.unwrap_or_default()),
         None => bail!("the daemon's response has no result"),
     }
@@ -118,7 +118,6 @@ fn may_write(statement: &str) -> bool {
     }
 }
 
-/// `result` has tagged text.
 pub(super) fn table(result: SqlResult) -> ResultTable {
     let changed = (result.kind == SqlResultType::Exec).then_some(result.rows_affected);
     let (columns, mut rows) = (result.columns.unwrap_or_default(), result.rows.unwrap_or_default());

@@ -145,8 +145,6 @@ impl Arguments {
         let client = client.timeout(RESPONSE_TIMEOUT + write_timeout.unwrap_or_default() * 2);
         // Ctrl-C closes the connection.
         let client = client.header(HeaderName::from_static(CANCEL_ON_DISCONNECT), HeaderValue::from_static("1"));
-        // CSV distinguishes a blob from a string that looks like one.
-        let client = if form.format == Format::Csv { client.tagged_text() } else { client };
         let client = &write_timeout.map_or_else(|| client.clone(), |timeout| client.write_timeout(timeout));
         if self.header && !form.format.is_csv() {
             bail!(Usage::new("--header applies only to `-f csv`: the other formats already include the column names"));

@@ -64,7 +64,7 @@ impl Lookup {
 
     /// Prints the results of the query. Names are escaped like a table, and exact in CSV.
     pub fn print(&self, results: SqlResults, form: Form) -> anyhow::Result<()> {
-        let rows = results.into_iter().filter_map(|result| result.rows).flatten();
+        let rows = results.untagged().into_iter().filter_map(|result| result.rows).flatten();
         let rows = rows.filter_map(|row| <[Value; 2]>::try_from(row).ok());
         let values: Vec<Value> = rows.filter(|[table, _]| self.shows(table)).map(|[_, text]| text).collect();
         if let Some(table) = self.table.as_ref().filter(|_| values.is_empty()) {

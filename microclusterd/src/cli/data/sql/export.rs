@@ -20,9 +20,7 @@ pub(super) fn listing(result: &SqlResult, form: Form) -> Listing {
     listing
 }
 
-/// A result as `-f spreadsheet` writes it, or else as `-f csv --header` does. It needs [tagged text].
-///
-/// [tagged text]: microcluster_client::Client::tagged_text
+/// A result as `-f spreadsheet` writes it, or else as `-f csv --header` does.
 pub(crate) fn csv_file(result: &SqlResult, format: Format) -> String {
     let listing = listing(result, Form { format, has_header: true });
     if format == Format::Spreadsheet { listing.spreadsheet() } else { listing.csv() }

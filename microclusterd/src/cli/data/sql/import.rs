@@ -195,7 +195,8 @@ fn open(path: &Path) -> anyhow::Result<File> {
 async fn columns(client: &Client, table: &str) -> anyhow::Result<Option<Vec<TargetColumn>>> {
     let select = async |sql: &str| {
         let results = client.sql(&SqlRequest::new(sql).with_parameters(vec![json!({ "text": table })])).await?;
-        anyhow::Ok(results.into_iter().flat_map(|result| result.rows.unwrap_or_default()).collect::<Vec<Vec<Value>>>())
+        let rows = results.untagged().into_iter().flat_map(|result| result.rows.unwrap_or_default());
+        anyhow::Ok(rows.collect::<Vec<Vec<Value>>>())
     };
     let rows = select(COLUMNS).await?;
     // Only the type ANY depends on it.

@@ -231,7 +231,7 @@ async fn check_foreign_keys(client: &Client) -> anyhow::Result<()> {
     let response = client.sql(&SqlRequest::new(sql)).await;
     let response = response
         .context("the script was loaded, but its foreign keys could not be checked; run PRAGMA foreign_key_check")?;
-    let rows: Vec<_> = response.into_iter().flat_map(|result| result.rows.unwrap_or_default()).collect();
+    let rows: Vec<_> = response.untagged().into_iter().flat_map(|result| result.rows.unwrap_or_default()).collect();
     if rows.is_empty() {
         return Ok(());
     }

@@ -16,7 +16,6 @@ use serde_json::json;
 use super::classify::{Setting, StatementClass, kind};
 use super::{Form, hints, print_results};
 use crate::cli::terminal::exit_code::one_line;
-use crate::cli::terminal::output::Format;
 
 const RESPONSE_BYTES_MAX: usize = 128 << 20;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -184,8 +183,9 @@ impl Session {
     pub async fn send(&mut self, query: Option<&str>) -> Result<SqlResults, Error> {
         (self.is_lost, self.is_in_transaction) = (true, false);
         // A load balancer or a failover may send the request to another member.
-        let (target, is_tagged) = (self.holder().unwrap_or_default(), self.form.format == Format::Csv);
-        let path = format!("/core/internal/sql/session?tagged={is_tagged}{}&target={target}", self.timeout);
+        let target = self.holder().unwrap_or_default();
+        // Only for 0.2.0: its members tag strings only on request.
+        let path = format!("/core/internal/sql/session?tagged=1{}&target={target}", self.timeout);
         let body = json!({"query": query, "session": self.token}).to_string();
         let (head, body) = self.client.query_raw(Method::POST, &path, body).await?.into_parts();
         let token = head.headers.get("microcluster-session").and_then(|token| token.to_str().ok());

@@ -40,8 +40,7 @@ pub(crate) async fn chunk(
     format: Format,
     position: Option<Position>,
 ) -> anyhow::Result<Chunk> {
-    // With this format, the session asks for tagged text.
-    let mut session = Session::new(client, Form { format: Format::Csv, has_header: true }, None);
+    let mut session = Session::new(client, Form { format, has_header: true }, None);
     let Position { session: token, offset, mut limit } =
         position.unwrap_or(Position { session: None, offset: 0, limit: FIRST_CHUNK_ROWS });
     session.token = token;
