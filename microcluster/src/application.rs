@@ -3,14 +3,18 @@
 mod merge;
 
 use std::path::PathBuf;
+#[cfg(feature = "s3")]
+use std::sync::Arc;
 
 use tokio::signal::unix::SignalKind;
 
 use crate::components::OptionalComponents;
-use crate::config::Settings;
+use crate::config::{BackupSchedule, Settings};
 use crate::db::{LogEntries, ModuleSchemas, SchemaUpdate};
 use crate::module::Module;
 use crate::modules::backup::{AccessQuery, CredentialTable};
+#[cfg(feature = "s3")]
+use crate::modules::backup::{BackupBucket, Shipping};
 use crate::modules::feeds::Feeds;
 use crate::modules::jobs;
 use crate::modules::oidc::Issuers;
@@ -34,6 +38,11 @@ pub(crate) struct Application {
     /// The access queries of the merged modules.
     pub access_queries: Vec<AccessQuery>,
     pub optional: OptionalComponents,
+    /// The backups to S3. [`Application::validate`] turns them into a component.
+    #[cfg(feature = "s3")]
+    pub bucket: Option<(BackupBucket, BackupSchedule)>,
+    /// The origins that the operator allows, by the name of their server.
+    pub server_origins: Vec<(String, String)>,
     /// The address that is open until bootstrap or join. Parsed at startup.
     pub pre_init_listen: Option<String>,
     /// Where the daemon listens as a member, if not on its cluster address. Parsed at startup.
@@ -65,6 +74,9 @@ impl Application {
             credential_tables: Vec::new(),
             access_queries: Vec::new(),
             optional: OptionalComponents::default(),
+            #[cfg(feature = "s3")]
+            bucket: None,
+            server_origins: Vec::new(),
             pre_init_listen: None,
             listen: None,
             health_listen: None,
@@ -82,6 +94,8 @@ impl Application {
         self.settings.budgets.check().map_err(|e| e.to_string())?;
         self.settings.operation_limits.check()?;
         self.merge_modules().map_err(|e| e.to_string())?;
+        self.add_backups();
+        self.add_server_origins();
         let Application { settings, root, .. } = self;
         (settings.schema_external_version, settings.serves_since.schema) =
             (root.schema.len() as u64, root.serves_since);
@@ -97,6 +111,28 @@ impl Application {
     /// The mistakes in the file of the issuers, which count as rejected settings.
     pub fn issuer_mistakes(&self) -> Vec<String> {
         self.root.values.find::<Issuers>().map(|issuers| issuers.mistakes.clone()).unwrap_or_default()
+    }
+
+    /// Judges only the final values, because an operator's flag may have corrected the application's.
+    fn add_backups(&mut self) {
+        self.settings.rejected.extend(self.settings.backups.as_ref().and_then(BackupSchedule::rejection));
+        #[cfg(feature = "s3")]
+        if let Some((bucket, schedule)) = self.bucket.take() {
+            self.settings.rejected.extend(bucket.missing_choice().into_iter().chain(schedule.rejection()));
+            self.settings.ships_log = true;
+            self.optional.shipping = Some(Arc::new(Shipping::new(bucket, schedule)));
+        }
+    }
+
+    fn add_server_origins(&mut self) {
+        for (name, origin) in &self.server_origins {
+            let added = match self.root.servers.iter_mut().find(|(known, _)| known == name) {
+                Some((_, server)) => server.add_origin(origin),
+                None => Err("does not exist; `microctl servers list` shows the names".to_owned()),
+            };
+            let explain = |reason| format!("--server-origin {name}={origin} is ignored: the server {name} {reason}");
+            self.settings.rejected.extend(added.err().map(explain));
+        }
     }
 
     /// Rejects two lists of one kind. The position of an entry is its version, so a second list would renumber entries

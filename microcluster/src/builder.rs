@@ -8,12 +8,12 @@ mod authentication;
 mod budgets;
 mod embedding;
 mod observability;
+#[cfg(feature = "internal")]
+mod overrides;
 mod unattended;
 mod upgrades;
 
 use std::path::PathBuf;
-#[cfg(feature = "s3")]
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::signal::unix::SignalKind;
@@ -26,7 +26,7 @@ use crate::hooks::Hooks;
 use crate::module::Module;
 use crate::modules;
 #[cfg(feature = "s3")]
-use crate::modules::backup::{BackupBucket, Shipping};
+use crate::modules::backup::BackupBucket;
 use crate::modules::feeds::History;
 
 /// Shortest time between two heartbeats.
@@ -74,7 +74,8 @@ pub struct Daemon;
 
 /// Configures and starts a daemon. Created by [`Daemon::builder`].
 ///
-/// The methods are grouped by topic. Most applications need only the [essentials](#essentials).
+/// The methods are grouped by topic. Most applications need only the [essentials](#essentials). Under
+/// `microclusterd_options::Options`, an operator's flag or variable overrides the value that is set here.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Builder {
@@ -183,7 +184,6 @@ impl Builder {
 impl Builder {
     /// Enables scheduled backups of the cluster on this member. See [`BackupSchedule`]. Default: no backups.
     pub fn backups(mut self, schedule: BackupSchedule) -> Self {
-        self.application.root.rejected_settings.extend(schedule.rejection());
         self.application.settings.backups = Some(schedule);
         self
     }
@@ -198,9 +198,7 @@ impl Builder {
     #[cfg(feature = "s3")]
     #[doc(alias("pitr", "s3"))]
     pub fn backups_to(mut self, bucket: BackupBucket, schedule: BackupSchedule) -> Self {
-        self.application.root.rejected_settings.extend(bucket.missing_choice().into_iter().chain(schedule.rejection()));
-        self.application.settings.ships_log = true;
-        self.application.optional.shipping = Some(Arc::new(Shipping::new(bucket, schedule)));
+        self.application.bucket = Some((bucket, schedule));
         self
     }
 

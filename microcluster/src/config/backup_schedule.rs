@@ -39,6 +39,13 @@ impl BackupSchedule {
         BackupSchedule { interval, kept: 7, dir: None, log_interval: Duration::from_secs(5), was_zero }
     }
 
+    /// Replaces the interval, as in [`BackupSchedule::every`].
+    #[doc(hidden)]
+    pub fn with_interval(self, interval: Duration) -> Self {
+        let BackupSchedule { interval, was_zero, .. } = BackupSchedule::every(interval);
+        BackupSchedule { interval, was_zero, ..self }
+    }
+
     /// Zero often means "never", but as an interval it would let retention replace all backups within seconds.
     pub(crate) fn rejection(&self) -> Option<String> {
         self.was_zero.then(|| "the backup interval is 0; choose a longer one, or remove the backup settings".into())

@@ -6,6 +6,7 @@ mod exit;
 mod log;
 #[cfg(feature = "profiler")]
 mod profiler;
+mod settings;
 mod size;
 #[doc(hidden)]
 pub mod switch;
@@ -18,10 +19,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use clap::Args;
 use clap::builder::RangedU64ValueParser;
-use microcluster::db::{LogEntries, WriteTimeouts};
-use microcluster::{BackupBucket, BackupSchedule, Builder, Daemon, Issuers, Metrics, RunError, escape};
+use clap::{ArgAction, Args};
+use microcluster::db::LogEntries;
+use microcluster::{Builder, Daemon, Metrics, RunError, escape};
 use microcluster_client::Address;
 use microcluster_db::internal::support::tasks::blocking;
 use tokio::signal::unix::{SignalKind, signal};
@@ -30,11 +31,8 @@ pub use duration::{DurationError, parse_duration};
 pub use environment::parse;
 use exit::CountedRuntime;
 use log::{Log, LogFile, Queue};
-use switch::SWITCH;
-use value_parsers::{heartbeat, log_interval, positive, voters};
-
-/// How often there is a backup if only the place for backups was given.
-const DAILY: Duration = Duration::from_secs(24 * 3600);
+use switch::{CHOICE, Choice};
+use value_parsers::{heartbeat, log_interval, positive, server_origin, voters};
 
 // Each flag names its heading, because `next_help_heading` would also apply to an application's later flags.
 const CLUSTER: &str = "Cluster";
@@ -45,12 +43,15 @@ const LIMITS: &str = "Limits and timeouts";
 const BACKUPS: &str = "Backups";
 
 /// The daemon's flags, except for the state directory. An application flattens them into its own clap parser.
+///
+/// A flag or variable that the operator sets overrides the application's value on the builder. It changes only its own
+/// field, and a list adds to the application's entries.
 #[derive(Debug, Args)]
 pub struct Options {
-    /// How often the leader checks the other members; does not affect how quickly a new leader is elected
-    #[arg(long, value_name = "DURATION", default_value = "10s", env = "MICROCLUSTERD_HEARTBEAT")]
+    /// How often the leader checks the other members; does not affect the failover time [default: 10s]
+    #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_HEARTBEAT")]
     #[arg(value_parser = heartbeat, help_heading = CLUSTER, hide_short_help = true)]
-    heartbeat: Duration,
+    heartbeat: Option<Duration>,
     /// Number of voters in a new cluster; must be odd [default: 3]
     ///
     /// For an existing cluster, use `microctl cluster settings`.
@@ -63,8 +64,9 @@ pub struct Options {
     #[arg(long, value_name = "COUNT", env = "MICROCLUSTERD_STAND_BYS", help_heading = CLUSTER, hide_short_help = true)]
     stand_bys: Option<usize>,
     /// Keep this member's vote at every shutdown, instead of passing it to another member
-    #[arg(long, env = "MICROCLUSTERD_KEEP_VOTE", value_parser = SWITCH, help_heading = CLUSTER, hide_short_help = true)]
-    keep_vote: bool,
+    #[arg(long, env = "MICROCLUSTERD_KEEP_VOTE", help_heading = CLUSTER, hide_short_help = true)]
+    #[arg(action = ArgAction::SetTrue, value_parser = CHOICE, default_value = "")]
+    keep_vote: Choice,
     /// Drop the writes in these log entries that this binary cannot apply, so that the only member of a cluster starts
     ///
     /// Copy the value from the daemon's error; INDEX can be a range, FIRST-LAST. The writes may have been acknowledged,
@@ -88,7 +90,7 @@ pub struct Options {
     /// Register with the ticket in this file (from `microctl tickets add`), wait for approval, and join
     ///
     /// All machines that boot from one image can share the file. It is ignored once the daemon is a member.
-    #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_REGISTER", requires = "register_port", help_heading = SETUP)]
+    #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_REGISTER", help_heading = SETUP)]
     #[arg(hide_short_help = true)]
     register: Option<PathBuf>,
     /// Port of this machine's cluster address, for --register
@@ -101,9 +103,15 @@ pub struct Options {
     #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_BOOTSTRAP", help_heading = SETUP, hide_short_help = true)]
     bootstrap: Option<PathBuf>,
     /// Allow servers without TLS to listen on non-loopback addresses
-    #[arg(long, env = "MICROCLUSTERD_ALLOW_PLAIN_HTTP", value_parser = SWITCH, help_heading = LISTENERS)]
-    #[arg(hide_short_help = true)]
-    allow_plain_http: bool,
+    #[arg(long, env = "MICROCLUSTERD_ALLOW_PLAIN_HTTP", help_heading = LISTENERS, hide_short_help = true)]
+    #[arg(action = ArgAction::SetTrue, value_parser = CHOICE, default_value = "")]
+    allow_plain_http: Choice,
+    /// Let web pages from these origins use an additional server, as in `http=https://app.example.org`
+    ///
+    /// Use this for another site or a desktop application, or if a proxy does not pass on the Host header.
+    #[arg(long, value_name = "SERVER=ORIGIN,…", env = "MICROCLUSTERD_SERVER_ORIGIN", value_delimiter = ',')]
+    #[arg(value_parser = server_origin, help_heading = LISTENERS, hide_short_help = true)]
+    server_origin: Vec<(String, String)>,
     /// Address for /livez and /readyz health checks over plain HTTP, as IP:PORT
     #[arg(long, value_name = "ADDRESS", env = "MICROCLUSTERD_HEALTH_LISTEN", help_heading = LISTENERS)]
     health_listen: Option<Address>,
@@ -138,15 +146,15 @@ pub struct Options {
     #[arg(long, value_name = "SIZE", env = "MICROCLUSTERD_WAL_LIMIT", value_parser = size::parse)]
     #[arg(help_heading = LIMITS, hide_short_help = true)]
     wal_limit: Option<u64>,
-    /// Number of recorded operations that one caller may have; overrides the application's value [default: 100000]
+    /// Number of recorded operations that one caller may have [default: 100000]
     #[arg(long, value_name = "COUNT", env = "MICROCLUSTERD_OPERATION_RECORD_COUNT", help_heading = LIMITS)]
     #[arg(hide_short_help = true)]
     operation_record_count: Option<u64>,
-    /// Total size of one caller's recorded operations; overrides the application's value [default: 64MiB]
+    /// Total size of one caller's recorded operations [default: 64MiB]
     #[arg(long, value_name = "SIZE", env = "MICROCLUSTERD_OPERATION_RECORD_BYTES", value_parser = size::parse)]
     #[arg(help_heading = LIMITS, hide_short_help = true)]
     operation_record_bytes: Option<u64>,
-    /// How long new operations stay recorded; overrides the application's value [default: 24h]
+    /// How long new operations stay recorded [default: 24h]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_OPERATION_RECORD_RETENTION", value_parser = positive)]
     #[arg(help_heading = LIMITS, hide_short_help = true)]
     operation_record_retention: Option<Duration>,
@@ -174,11 +182,11 @@ pub struct Options {
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_BACKUP_EVERY", value_parser = parse_duration)]
     #[arg(help_heading = BACKUPS)]
     backup_every: Option<Duration>,
-    /// Number of scheduled backups to retain
-    #[arg(long, value_name = "COUNT", default_value_t = 7, env = "MICROCLUSTERD_BACKUP_KEEP")]
+    /// Number of scheduled backups to retain [default: 7]
+    #[arg(long, value_name = "COUNT", env = "MICROCLUSTERD_BACKUP_KEEP")]
     #[arg(value_parser = RangedU64ValueParser::<usize>::new().range(1..), help_heading = BACKUPS)]
     #[arg(hide_short_help = true)]
-    backup_keep: usize,
+    backup_keep: Option<usize>,
     /// Directory for scheduled backups [default: `backups` in the state directory]
     #[arg(long, value_name = "DIR", env = "MICROCLUSTERD_BACKUP_DIR", help_heading = BACKUPS)]
     backup_dir: Option<PathBuf>,
@@ -191,12 +199,12 @@ pub struct Options {
     /// Encrypt the backups in S3 with the key in this file; required with --backup-to
     ///
     /// Create a key with `openssl rand -hex 32`. The value `none` uploads all rows and the cluster's keys unencrypted.
-    #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_BACKUP_KEY", requires = "backup_to")]
+    #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_BACKUP_KEY")]
     // The variable may contain the key itself by mistake.
     #[arg(hide_env_values = true, help_heading = BACKUPS)]
     backup_key: Option<PathBuf>,
     /// Interval between Raft log uploads to S3, which sets the data loss (RPO) if all members are lost [default: 5s]
-    #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_BACKUP_LOG_EVERY", requires = "backup_to")]
+    #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_BACKUP_LOG_EVERY")]
     #[arg(value_parser = log_interval, help_heading = BACKUPS, hide_short_help = true)]
     backup_log_every: Option<Duration>,
     /// YAML file that lists the trusted OpenID Connect issuers for SSO; use the same file on all members
@@ -208,7 +216,8 @@ pub struct Options {
 
 impl Options {
     /// Sets up logging and runs the daemon until a signal or a shutdown request stops it. `describe` configures the
-    /// application on the builder. On error, prints the error and returns a failure exit code.
+    /// application on the builder, and the flags then override its values. On error, prints the error and returns a
+    /// failure exit code.
     ///
     /// The runtime has at least two workers, so that one handler that blocks its thread does not freeze the daemon.
     pub fn run(self, state_dir: PathBuf, describe: impl FnOnce(Builder) -> Builder) -> ExitCode {
@@ -243,17 +252,15 @@ impl Options {
         let run = || {
             let (levels, lines) = (log.levels.clone(), log.lines.clone());
             let runtime = CountedRuntime::start(workers).context("cannot start the asynchronous runtime")?;
-            let Options { operation_record_count, operation_record_bytes, operation_record_retention, .. } = self;
-            let builder = self.builder(state_dir)?.log_levels(move |change| levels(change));
+            let builder = Daemon::builder(state_dir).log_levels(move |change| levels(change));
+            #[cfg(feature = "profiler")]
+            let builder = builder.cpu_profiler(profiler::sample);
             let builder = environment::rejected().chain(switch::rejected()).fold(builder, Builder::reject_setting);
             let builder = builder.measure(move |_, metrics| {
                 measure_log(&lines, &metrics);
                 std::future::ready(Ok(()))
             });
-            // After the application's values, so that an operator can help a caller that is at its limit.
-            let builder = operation_record_count.into_iter().fold(describe(builder), Builder::operation_records_max);
-            let builder = operation_record_bytes.into_iter().fold(builder, Builder::operation_bytes_max);
-            let builder = operation_record_retention.into_iter().fold(builder, Builder::operation_retention);
+            let builder = self.apply(describe(builder))?;
             let ended = runtime.runtime.block_on(with_log(log.file.clone(), builder.run()));
             runtime.shut_down();
             ended
@@ -261,63 +268,6 @@ impl Options {
         let error = run().err().as_ref().map(error_line);
         log.finish(error.as_deref());
         if error.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
-    }
-
-    fn builder(self, state_dir: PathBuf) -> anyhow::Result<Builder> {
-        let builder = self.with_backups(Daemon::builder(state_dir))?.write_timeouts(self.write_timeouts());
-        #[cfg(feature = "profiler")]
-        let builder = builder.cpu_profiler(profiler::sample);
-        let mut builder = builder.heartbeat_interval(self.heartbeat).allow_plain_http(self.allow_plain_http);
-        builder = self.proxy_protocol_from.into_iter().fold(builder, Builder::proxy_protocol_from);
-        builder = self.skip_entry.into_iter().fold(builder, Builder::skip_entries);
-        builder = self.voters.into_iter().fold(builder, Builder::voters);
-        builder = self.stand_bys.into_iter().fold(builder, Builder::stand_bys).keep_vote(self.keep_vote);
-        builder = self.listen.iter().map(Address::to_string).fold(builder, Builder::listen);
-        builder = self.socket_group.into_iter().fold(builder, Builder::socket_group);
-        builder = self.pre_init_listen.iter().map(Address::to_string).fold(builder, Builder::pre_init_listen);
-        builder = self.health_listen.iter().map(Address::to_string).fold(builder, Builder::health_listen);
-        builder = self.shutdown_delay.into_iter().fold(builder, Builder::shutdown_delay);
-        builder = self.audit_log.into_iter().fold(builder, Builder::audit_log);
-        builder = self.requests.into_iter().fold(builder, Builder::requests_max);
-        builder = self.memory_budget.into_iter().fold(builder, Builder::memory_budget);
-        builder = self.temp_file_limit.into_iter().fold(builder, Builder::temp_file_limit);
-        builder = self.wal_limit.into_iter().fold(builder, Builder::wal_limit);
-        builder = self.request_timeout.into_iter().fold(builder, Builder::request_timeout);
-        if let Some(path) = self.issuers {
-            builder = builder.issuers(Issuers::read(path)?);
-        }
-        if let Some((ticket, port)) = self.register.zip(self.register_port) {
-            builder = builder.register(ticket, port);
-        }
-        Ok(self.bootstrap.into_iter().fold(builder, Builder::bootstrap))
-    }
-
-    fn write_timeouts(&self) -> WriteTimeouts {
-        let mut timeouts = WriteTimeouts::default();
-        timeouts = self.write_timeout.map_or(timeouts, |timeout| timeouts.execution(timeout));
-        timeouts = self.write_queue_timeout.map_or(timeouts, |timeout| timeouts.queue(timeout));
-        timeouts = self.transaction_idle_timeout.map_or(timeouts, |timeout| timeouts.idle(timeout));
-        self.migration_timeout.map_or(timeouts, |timeout| timeouts.migration(timeout))
-    }
-
-    fn with_backups(&self, mut builder: Builder) -> anyhow::Result<Builder> {
-        let mut schedule = BackupSchedule::every(self.backup_every.unwrap_or(DAILY)).kept(self.backup_keep);
-        if let Some(interval) = self.backup_log_every {
-            schedule = schedule.log_every(interval);
-        }
-        if let Some(address) = &self.backup_to {
-            let bucket = BackupBucket::open(address).context("cannot use --backup-to")?;
-            anyhow::ensure!(
-                !bucket.is_file(),
-                "--backup-to points to a single backup; use a prefix such as s3://BUCKET/production"
-            );
-            builder = builder.backups_to(bucket.with_key_flag(self.backup_key.as_deref())?, schedule.clone());
-        }
-        Ok(match &self.backup_dir {
-            Some(dir) => builder.backups(schedule.dir(dir)),
-            None if self.backup_every.is_some() && self.backup_to.is_none() => builder.backups(schedule),
-            None => builder,
-        })
     }
 }
 

@@ -37,6 +37,25 @@ impl TypedValueParser for Switch {
     }
 }
 
+/// A switch that overrides the application's value, unless it is unset, empty or unknown.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Choice(pub Option<bool>);
+
+/// The parser of a [`Choice`].
+#[derive(Clone, Copy)]
+pub(crate) struct ChoiceParser;
+
+pub(crate) const CHOICE: ChoiceParser = ChoiceParser;
+
+impl TypedValueParser for ChoiceParser {
+    type Value = Choice;
+
+    fn parse_ref(&self, command: &Command, flag: Option<&Arg>, value: &OsStr) -> Result<Choice, clap::Error> {
+        SWITCH.parse_ref(command, flag, value)?;
+        Ok(Choice(value.to_str().filter(|value| !without_comment(value).is_empty()).and_then(meaning)))
+    }
+}
+
 /// Whether a value turns a switch on; `None` if it is unknown.
 pub fn meaning(value: &str) -> Option<bool> {
     match without_comment(value).to_ascii_lowercase().as_str() {
@@ -48,6 +67,6 @@ pub fn meaning(value: &str) -> Option<bool> {
 
 /// The reasons to reject the variables with an unknown value.
 pub(super) fn rejected() -> Vec<String> {
-    let reason = |(variable, value)| format!("{variable} is {value:?}, so that switch stays off; use true or false");
+    let reason = |(variable, value)| format!("{variable} is {value:?}, so it is ignored; use true or false");
     UNKNOWN.lock().iter().map(reason).collect()
 }

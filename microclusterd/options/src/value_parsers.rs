@@ -30,3 +30,8 @@ pub fn voters(text: &str) -> Result<usize, String> {
         _ => Err("an even number of voters tolerates no more failures than one voter fewer; use an odd number".into()),
     }
 }
+
+pub(crate) fn server_origin(text: &str) -> Result<(String, String), String> {
+    let (server, origin) = text.split_once('=').ok_or("name the server first, as in http=https://app.example.org")?;
+    Ok((server.trim().to_owned(), origin.trim().to_owned()))
+}

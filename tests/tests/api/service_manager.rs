@@ -149,7 +149,7 @@ async fn the_example_daemons_read_the_variables_of_a_unit_and_reject_misspelt_on
 async fn a_member_starts_without_a_rejected_variable_and_fails_the_status_check() {
     for (variable, value, reason) in [
         ("MICROCLUSTER_BACKUP_DIR", "/backup", "MICROCLUSTER_BACKUP_DIR is unknown"),
-        ("MICROCLUSTERD_HRANA", "flase", "MICROCLUSTERD_HRANA is \"flase\", so that switch stays off"),
+        ("MICROCLUSTERD_HRANA", "flase", "MICROCLUSTERD_HRANA is \"flase\", so it is ignored"),
     ] {
         let mut daemon = Daemon::new("c1");
         daemon.environment(variable, value);

@@ -188,6 +188,13 @@ impl BackupBucket {
         }
     }
 
+    /// Takes the key of `other`, or its choice to have none.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_encryption_of(self, other: BackupBucket) -> BackupBucket {
+        BackupBucket { key: other.key, allows_plaintext: other.allows_plaintext, ..self }
+    }
+
     /// Lets [`BackupBucket::store`] write where the backups belong to another cluster or have another key. It still
     /// stores no plaintext among encrypted backups.
     #[must_use]
