@@ -18,7 +18,7 @@ pub use crate::raft::{
     Attempt, Lag, LeaderCall, LogHold, NoResponse, NotTrusted, Options, PROTOCOL, PeerConnector, PeerStream,
     RecoveryGeneration, ResponseTimeout, Unfit, VersionSurvey, call_leader,
 };
-pub use crate::sql::{MIGRATION_MARKER, Pragma, Verb, created_tables, identifier, tokens};
+pub use crate::sql::{MIGRATION_MARKER, Pragma, Verb, check_query, created_tables, identifier, tokens};
 pub use crate::state::disk::condemnation::{LOG_DIVERGENCE_NOTE, condemn_for_corruption, condemned, condemned_node};
 pub use crate::state::disk::free_space::free_bytes;
 pub use crate::state::dump::DUMP_BYTES_MAX;

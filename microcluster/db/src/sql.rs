@@ -19,8 +19,8 @@ pub(crate) use directives::{Directive, UNCHECKED};
 pub use microcluster_client::sql::tokens::identifier;
 pub use microcluster_client::sql::tokens::tokens;
 pub(crate) use microcluster_client::sql::tokens::{Tokens, begins_with};
-pub use mistakes::MIGRATION_MARKER;
-pub(crate) use mistakes::{may_have_mistake, mistake};
+pub use mistakes::{MIGRATION_MARKER, check_query};
+pub(crate) use mistakes::{may_have_mistake, mistake, targets_read_as_strings};
 pub use names::created_tables;
 pub(crate) use names::{
     Word, contains, implicitly_joined, listed_tables, names_last_write, used_tables, virtual_table_sources, words,

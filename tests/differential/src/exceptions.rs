@@ -8,10 +8,7 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
     ("`randomblob()`", &["INSERT INTO t VALUES (length(randomblob(16.0)))"]),
     ("double quotes", &["SELECT \"text\""]),
     ("foreign keys", &["BEGIN", "PRAGMA foreign_keys = OFF", "INSERT INTO child VALUES (1)"]),
-    (
-        "rebuilds",
-        &["INSERT INTO t VALUES (1)", "INSERT INTO child VALUES (1)", "BEGIN", "DROP TABLE t", "CREATE TABLE t (id)"],
-    ),
+    ("`DROP TABLE`", &["INSERT INTO t VALUES (1)", "INSERT INTO child VALUES (1)", "DROP TABLE t"]),
     ("deferred keys", &["PRAGMA defer_foreign_keys = ON", "SELECT * FROM t", "PRAGMA defer_foreign_keys"]),
     ("temporary objects", &["BEGIN", "CREATE TEMP TABLE x (a)", "COMMIT", "SELECT * FROM x"]),
     (

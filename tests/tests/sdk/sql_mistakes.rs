@@ -27,9 +27,18 @@ async fn errors(database: &Database, script: &'static str) -> Vec<String> {
         restricted.execute_batch(script).await,
         database.batch(statements.clone()).await.map(drop),
         database.try_transaction(move |tx| tx.execute_batch(script)).await,
-        async { database.begin().await?.execute_batch(script).await }.await,
+        async {
+            let transaction = database.begin().await?;
+            transaction.execute_batch(script).await?;
+            transaction.commit().await
+        }
+        .await,
         session.batch(statements).await.map(drop).map_err(|error| error.into_error()),
-        session.execute_script(&format!("BEGIN; {script}"), Vec::new()).await.map(drop).map_err(|it| it.into_error()),
+        session
+            .execute_script(&format!("BEGIN; {script}; COMMIT"), Vec::new())
+            .await
+            .map(drop)
+            .map_err(|it| it.into_error()),
     ];
     let error = |(path, result): (usize, Result<(), Error>)| result.expect_err(&format!("path {path}: {script}"));
     results.into_iter().enumerate().map(error).map(|error| error.to_string()).collect()
@@ -44,9 +53,8 @@ async fn a_table_rebuild_never_deletes_child_rows() {
     let cluster = Cluster::start(2, |builder| builder.schema([FAMILY])).await;
     let database = cluster.member(1).state().database().unwrap();
     for error in errors(&database, REBUILD).await {
-        assert!(error.contains("rebuilding users") && error.contains("foreign_keys=OFF"), "{error}");
+        assert!(error.contains("DROP TABLE users would") && error.contains("foreign_keys=OFF"), "{error}");
     }
-    // The next step of a rebuild may follow in another request.
     let error = database.execute_batch("DROP TABLE users; DROP TABLE carts").await.unwrap_err().to_string();
     assert!(error.contains("DROP TABLE users would delete or change rows of orders"), "{error}");
     let (client, prompt) = (cluster.member(1).client(), json!({"query": "DROP TABLE users"}));

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use axum::extract::FromRequestParts;
 use http::request::Parts;
 use microcluster_client::internal::QueryString;
+use microcluster_db::internal::check_query;
 use rusqlite::Connection;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
@@ -188,6 +189,7 @@ impl List {
         key: &str,
     ) -> rusqlite::Result<Result<Page<T>>> {
         let columns = columns(connection, select)?;
+        check_query(connection, select)?;
         let pairs = self.pairs();
         let is_of_query = |name: &str| self.query_types.read(&pairs, name);
         let is_column = |name: &str| columns.contains_key(name) && may_be_read::<T>(name);

@@ -9,7 +9,6 @@ use axum::Extension;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use microcluster_client::sql::statements;
-use microcluster_client::sql::tokens::begins_with;
 use serde::Deserialize;
 
 use super::held_sessions::{HeldSessions, OpenSession};
@@ -108,11 +107,9 @@ fn resume(
 /// Rolls back a transaction that cannot continue after an error.
 async fn run(session: &mut Session, query: &str) -> Result<Vec<QueryResult>> {
     let parts: Vec<_> = statements(query).take(STATEMENTS_MAX + 1).collect();
-    // Like a script, a batch cannot drop a table whose children would lose rows.
-    let is_drop = session.is_autocommit() && begins_with(query, &["DROP", "TABLE"]);
     let outcome = match parts.len() {
-        ..=1 if !is_drop => session.execute(query, ()).await.map(|result| vec![result]),
-        ..=STATEMENTS_MAX => session.batch(parts.iter().map(|part| Statement::new(part.text)).collect()).await,
+        ..=1 => session.execute(query, ()).await.map(|result| vec![result]),
+        2..=STATEMENTS_MAX => session.batch(parts.iter().map(|part| Statement::new(part.text)).collect()).await,
         _ => return Err(Error::too_large(format!("more than {STATEMENTS_MAX} statements; use `microctl sql -`"))),
     };
     let error = match outcome {

@@ -124,6 +124,21 @@ fn list_of<T: Serialize + DeserializeOwned + Send + 'static>(path: &str, select:
 }
 
 #[tokio::test]
+async fn a_double_quoted_word_must_name_a_column() {
+    let cluster = serve(|| {
+        Resources::at("1.0")
+            .endpoint(list_of::<Item>("right", r#"SELECT "id" FROM t WHERE "name" = '9'"#))
+            .endpoint(list_of::<Item>("wrong", r#"SELECT "id" FROM t WHERE "nmae" <> '9'"#))
+    })
+    .await;
+    cluster.member(0).state().database().unwrap().execute_batch(TABLE).await.unwrap();
+    for _ in 0..2 {
+        assert_eq!(cluster.member(0).client().list::<Item>("/1.0/right").await.unwrap(), [Item { id: 2 }]);
+        assert_eq!(get(&cluster, "/1.0/wrong").await.unwrap_err().code(), Some(500));
+    }
+}
+
+#[tokio::test]
 async fn only_the_columns_that_the_items_show_are_filters() {
     const SELECT: &str = "SELECT id, name, rack FROM t";
     let cluster = serve(|| {

@@ -12,7 +12,7 @@ use crate::support::internal_handle::AsInternal;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ChildRows {
-    /// The migration fails if the rebuild would delete or change such rows.
+    /// The migration fails if the rebuild would delete or change such rows, unless it drops their table next.
     #[default]
     Protect,
     /// The migration runs with foreign keys off, even if its script turns them on. The upgrade fails if it leaves a new
@@ -24,10 +24,12 @@ pub enum ChildRows {
 
 /// Surrounds each migration with the statements that enforce its [`ChildRows`]. Only migrations have names.
 pub(super) fn enforce(steps: Vec<SchemaUpdate>) -> Vec<SchemaUpdate> {
-    let may_drop = steps.iter().any(|step| step.internal().text().is_none_or(|text| contains(text, "DROP")));
+    // The marker also starts the check of the double-quoted words in copies.
+    let is_checked = |text: &str| contains(text, "DROP") || text.contains('"');
+    let needs_markers = steps.iter().any(|step| step.internal().text().is_none_or(is_checked));
     let mut all = Vec::new();
     for mut step in steps {
-        if may_drop && let Some(name) = step.name.as_deref() {
+        if needs_markers && let Some(name) = step.name.as_deref() {
             all.push(rebuild_marker((step.child_rows != ChildRows::Cascade).then_some(name)).into());
         }
         if step.child_rows != ChildRows::Keep {

@@ -4,6 +4,7 @@
 mod applier_names;
 mod autoincrement;
 mod brief;
+mod cascades;
 mod closure;
 mod effects;
 mod error_classification;
@@ -13,7 +14,6 @@ mod hazards;
 mod mistakes;
 mod permissions;
 mod progress_handler;
-mod rebuilds;
 mod request_state;
 mod reserved_names;
 mod rows;
@@ -45,11 +45,11 @@ use error_classification::Stop;
 use hazards::Rowids;
 use request_state::RequestState;
 
+pub(crate) use cascades::rebuild_marker;
 pub(crate) use closure::{Analysis, ConnectionState, RESET, RESET_TABLE};
 pub(crate) use effects::Effects;
 pub(crate) use error_classification::cut;
 pub(crate) use footprint::{Footprint, KnownTables};
-pub(crate) use rebuilds::rebuild_marker;
 pub(crate) use reserved_names::rejected_key;
 pub(crate) use rows::{Limits, Queried, copy_row, fetch, query, reserve_row};
 
@@ -110,9 +110,7 @@ impl Executor {
 
     /// As [`Executor::open`], for transactions. Their queries may use the application's functions for reads.
     pub fn open_for_transactions(path: &Path) -> rusqlite::Result<Executor> {
-        let executor = Executor::open_with(path, ReadNames::install)?;
-        // Their writes are always rolled back.
-        executor.overwrite_freed_pages(false).map(|()| executor)
+        Executor::open_with(path, ReadNames::install)
     }
 
     /// Sets whether a deletion writes zeros over the pages that it frees. Without that, it clears only the pages that

@@ -244,6 +244,7 @@ impl Executor {
         analysis: &Analysis,
         query: impl FnOnce(&mut rusqlite::Statement<'_>) -> rusqlite::Result<T>,
     ) -> Result<T, Error> {
+        self.guard_cascades_in_query(&analysis.touched).map_err(|stop| self.error_of(stop))?;
         self.environment.begin_read();
         let filtered = self.filter_schema(sql)?;
         let is_local = analysis.is_local || filtered.is_some();

@@ -35,6 +35,14 @@ impl From<rusqlite::Error> for Stop {
 }
 
 impl Executor {
+    /// The error that a closure gets.
+    pub(super) fn error_of(&self, stop: Stop) -> Error {
+        match stop {
+            Stop::Failure(failure) => failure.into(),
+            Stop::Sqlite(error) => self.sort(error).map_or_else(Error::from, Error::from),
+        }
+    }
+
     /// An error of the SQL is an outcome; an error of this machine is not, and stops the state machine.
     pub(super) fn sort(&self, error: rusqlite::Error) -> Result<Failure, MachineError> {
         work_unit::check_running()?;

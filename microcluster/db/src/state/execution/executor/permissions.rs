@@ -67,13 +67,10 @@ impl Executor {
     /// Checks the writes of a closure as a whole, before they are committed.
     pub fn finish_closure(&self) -> Result<(), Error> {
         self.check_growth()?;
-        if !self.is_restricted() {
-            return Ok(());
+        let mut checked = self.check_cascades();
+        if self.is_restricted() {
+            checked = checked.and_then(|()| self.check_schema_changes()).and_then(|()| self.check_disabled_keys());
         }
-        match self.check_schema_changes().and_then(|()| self.check_disabled_keys()) {
-            Ok(()) => Ok(()),
-            Err(Stop::Failure(failure)) => Err(failure.into()),
-            Err(Stop::Sqlite(error)) => Err(self.sort(error)?.into()),
-        }
+        checked.map_err(|stop| self.error_of(stop))
     }
 }

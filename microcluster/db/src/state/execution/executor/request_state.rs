@@ -7,8 +7,9 @@ use rusqlite::config::DbConfig;
 use rusqlite::{OptionalExtension, Statement, TransactionState};
 
 use super::autoincrement::Sequences;
+use super::cascades::Cascades;
 use super::foreign_keys::Orphans;
-use super::rebuilds::Rebuilds;
+use super::mistakes::StoredName;
 use super::reserved_names::is_reserved;
 use super::virtual_tables::VirtualTable;
 use super::{Executor, Stop};
@@ -29,7 +30,7 @@ pub(super) struct RequestState {
     pub is_script: bool,
     /// The statements come from a closure, one at a time.
     pub is_closure: bool,
-    /// The statements so far include the [marker](crate::sql::MIGRATION_MARKER) of a migration.
+    /// The statements so far include the marker of a [driver's migration](crate::sql::MIGRATION_MARKER) or an upgrade.
     pub is_migration: bool,
     pub savepoints: Vec<Savepoint>,
     /// The request has created temporary objects.
@@ -40,8 +41,9 @@ pub(super) struct RequestState {
     orphans: Option<Orphans>,
     /// The violations from before a table was dropped with deferred foreign keys.
     old_orphans: Option<Orphans>,
-    /// Set for an upgrade that may drop tables, and in the first run of any other definition.
-    pub rebuilds: Option<Rebuilds>,
+    pub cascades: Cascades,
+    /// Those that the running statement of a migration may store.
+    pub stored_names: Vec<StoredName>,
     has_legacy_alter_table: bool,
     has_ignored_checks: bool,
     /// SQLite checks foreign keys at the end of the transaction, so the request needs its own transaction.
@@ -222,7 +224,7 @@ impl Executor {
         if is_unfinished {
             return Err(Stop::refused(self.rules.get().transactions()));
         }
-        self.check_dropped_parents()?;
+        self.check_cascades()?;
         self.drop_temporary()?;
         self.put_virtual_tables()?;
         self.reset_sequences(scope)?;

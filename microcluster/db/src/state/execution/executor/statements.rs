@@ -152,9 +152,7 @@ impl Executor {
             Ok(())
         } else {
             self.run_one(&mut prepared, &statement.parameters, collected)
-                .and_then(|()| self.check_temporary(&prepared, verb))
-                .and_then(|()| self.check_new_vocabulary_keys(&statement.sql, verb))
-                .map(|()| self.check_rebuild(&statement.sql, verb))
+                .and_then(|()| self.after_run(&statement.sql, verb, &prepared))
         };
         // SQLite may have compiled the statement again before it ran.
         let is_planned_again = self.environment.is_time_read() && prepared.get_status(StatementStatus::RePrepare) > 0;
@@ -235,9 +233,7 @@ impl Executor {
         let ran = self.run_one(&mut prepared, &[], collected);
         self.note_hazard(script.sql());
         ran?;
-        self.check_temporary(&prepared, verb)?;
-        self.check_new_vocabulary_keys(script.sql(), verb)?;
-        self.check_rebuild(script.sql(), verb);
+        self.after_run(script.sql(), verb, &prepared)?;
         self.request_state.borrow_mut().has_written |= !prepared.readonly();
         let touched = self.end_without_change(version)?.unwrap_or_else(|| self.end_compiling());
         self.note_written(&touched);
@@ -268,8 +264,9 @@ impl Executor {
         if prepared.get_status(StatementStatus::Run) == 0 {
             self.check_mistakes(sql)?;
         }
+        self.guard_cascades(sql, verb)?;
+        self.find_stored_names(sql, verb)?;
         self.note_old_orphans(sql)?;
-        self.find_cascade(sql, verb);
         if self.request_state.borrow().is_unordered && is_replacing(sql) {
             return Err(Stop::refused("what replaces rows has to follow the foreign keys"));
         }
@@ -282,6 +279,14 @@ impl Executor {
             return Ok(Next::RunOnce);
         }
         Ok(if asks_for_last_write { Next::RunOnce } else { Next::Run })
+    }
+
+    /// Checks a statement that has succeeded.
+    fn after_run(&self, sql: &str, verb: Verb, prepared: &rusqlite::Statement<'_>) -> Result<(), Stop> {
+        self.check_temporary(prepared, verb)?;
+        self.check_new_vocabulary_keys(sql, verb)?;
+        self.check_stored_names()?;
+        Ok(self.follow_cascades(sql, verb)?)
     }
 
     /// Whether a statement failed only because it creates a table that SQLite creates by itself. The output of
@@ -412,7 +417,7 @@ impl Executor {
         Ok(is_unchanged.then(|| AccessedTables { schema: false, ..self.guard.take_touched() }))
     }
 
-    fn schema_version(&self) -> rusqlite::Result<i32> {
+    pub(super) fn schema_version(&self) -> rusqlite::Result<i32> {
         let sql = self.privileged("PRAGMA main.schema_version");
         self.as_engine(|connection| connection.prepare_cached(&sql)?.query_row([], |row| row.get(0)))
     }
