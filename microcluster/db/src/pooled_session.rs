@@ -1,15 +1,12 @@
 //! Sessions that a client may mistake for one connection, such as those of a pool.
 //!
-//! Migration tools send `PRAGMA foreign_keys=OFF`, and expect it to hold for the `DROP TABLE` that follows. In a pool,
-//! that statement may reach another session. Many tools also send the pragma where it makes no difference, so it is
-//! accepted, and the later statement fails if the setting would have changed its effect.
+//! A client sends a pragma, and expects it to hold for the statement that follows. In a pool, that statement may reach
+//! another session. Many tools also send pragmas where they make no difference, so the pragma is accepted, and the
+//! later statement fails if the setting would have changed its effect.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::time::{Duration, Instant};
-
-use parking_lot::Mutex;
 
 use crate::database::{Database, RemainingRows, Session, SessionError};
 use crate::entry::{Error, InPlaceOrder, Statement, StatementResult, Value};
@@ -18,8 +15,8 @@ use crate::support::internal_handle::Internal;
 
 const FOREIGN_KEYS: u8 = Setting::ForeignKeys.bit();
 const LEGACY_ALTER_TABLE: u8 = Setting::LegacyAlterTable.bit();
-/// For how long a remote pool remembers an unused `PRAGMA foreign_keys=OFF`. It cannot tell when its sender has exited.
-const REMEMBERED_FOR: Duration = Duration::from_secs(600);
+/// The settings that a suspended session takes to any member. A remote pool has to see each use of the others.
+const PORTABLE: u8 = FOREIGN_KEYS | Setting::IgnoreCheckConstraints.bit() | Setting::QueryOnly.bit();
 
 /// The settings that the clients of some sessions have asked for.
 #[derive(Debug)]
@@ -29,8 +26,6 @@ pub struct SessionPool {
     /// Requested, but no statement has followed on the same session. So they are meant for another one.
     unused: AtomicU8,
     is_remote: bool,
-    /// When foreign keys became one of the unused settings of a remote pool.
-    without_keys: Mutex<Option<Instant>>,
     /// Tells the client how to keep a setting.
     advice: &'static str,
 }
@@ -56,38 +51,29 @@ impl Internal<Database> {
 impl SessionPool {
     /// For a pool in this process, which sees all statements of its clients.
     pub fn local(advice: &'static str) -> SessionPool {
-        let (requested, unused, without_keys) = Default::default();
-        SessionPool { requested, unused, is_remote: false, without_keys, advice }
+        SessionPool { requested: AtomicU8::new(0), unused: AtomicU8::new(0), is_remote: false, advice }
     }
 
-    /// For the sessions of one user. Another member may have received a pragma, so every `DROP TABLE` is checked.
+    /// For the sessions of one user on one member. It ignores `foreign_keys`, because the statement that relies on that
+    /// pragma, or the one that turns it on again, may reach another member.
     pub fn remote(advice: &'static str) -> SessionPool {
         SessionPool { is_remote: true, ..SessionPool::local(advice) }
     }
 
     /// Whether a new pool would reject the same statements.
     pub fn is_unchanged(&self) -> bool {
-        self.expected(Verb::Define) == if self.is_remote { FOREIGN_KEYS } else { 0 } && !self.is_without_keys()
+        self.expected(Verb::Define) == 0
     }
 
     /// The changed settings on which a statement with this verb may rely.
     fn expected(&self, verb: Verb) -> u8 {
         let unused = self.unused.load(Ordering::Relaxed);
-        match (verb, self.is_remote) {
-            (Verb::Define, false) => self.requested.load(Ordering::Relaxed),
-            (Verb::Define, true) => unused | FOREIGN_KEYS,
-            (Verb::Insert | Verb::Change, false) => unused & FOREIGN_KEYS,
-            (Verb::Insert | Verb::Change, true) if self.is_without_keys() => FOREIGN_KEYS,
+        match verb {
+            Verb::Define if self.is_remote => unused,
+            Verb::Define => self.requested.load(Ordering::Relaxed),
+            Verb::Insert | Verb::Change => unused & FOREIGN_KEYS,
             _ => 0,
         }
-    }
-
-    fn is_without_keys(&self) -> bool {
-        self.without_keys.lock().is_some_and(|since| since.elapsed() <= REMEMBERED_FOR)
-    }
-
-    fn note_keys(&self, are_off_and_unused: bool) {
-        *self.without_keys.lock() = (are_off_and_unused && self.is_remote).then(Instant::now);
     }
 }
 
@@ -129,6 +115,17 @@ impl PooledSession {
         self.session.batch(statements).await.map(Some)
     }
 
+    /// Like [`Session::suspend`], and also returns the changed settings if they can continue on any member.
+    pub fn suspend_with_settings(&self) -> Option<([i64; 3], u8)> {
+        self.session.suspend_except(PORTABLE).map(|counters| (counters, self.session.changed_settings()))
+    }
+
+    /// Continues with what [`PooledSession::suspend_with_settings`] has returned.
+    pub fn resume_with_settings(&mut self, counters: [i64; 3], settings: u8) {
+        self.session.resume(counters);
+        self.session.set_changed_settings(settings & PORTABLE);
+    }
+
     /// Whether a client has changed this pragma on another session, and has not used it there.
     pub fn lacks(&self, pragma: &str) -> bool {
         let unused = self.pool.as_ref().map_or(0, |pool| pool.unused.load(Ordering::Relaxed));
@@ -167,17 +164,11 @@ impl PooledSession {
             if self.changed() != 0 {
                 pool.unused.fetch_and(!self.changed(), Ordering::Relaxed);
             }
-            if self.changed() & FOREIGN_KEYS != 0 {
-                pool.note_keys(false);
-            }
             return;
         }
         let switch = Pragma::parse(sql).and_then(|pragma| Setting::named(&pragma.name).zip(pragma.is_on()));
         let Some((setting, is_on)) = switch else { return };
-        let bit = setting.bit() & (FOREIGN_KEYS | LEGACY_ALTER_TABLE);
-        if setting == Setting::ForeignKeys {
-            pool.note_keys(!is_on && is_alone);
-        }
+        let bit = setting.bit() & if pool.is_remote { LEGACY_ALTER_TABLE } else { FOREIGN_KEYS | LEGACY_ALTER_TABLE };
         if (is_on != setting.is_on_by_default()) == (self.initial & bit != 0) {
             pool.requested.fetch_and(!bit, Ordering::Relaxed);
             pool.unused.fetch_and(!bit, Ordering::Relaxed);
@@ -195,9 +186,9 @@ impl PooledSession {
         }
         let has_keys = self.session.changed_settings() & FOREIGN_KEYS == 0;
         Removal::of(sql).filter(|removal| match removal {
-            Removal::Table(_) | Removal::Rows(_) => has_keys && missing & FOREIGN_KEYS != 0,
+            Removal::Rows(_) => has_keys && missing & FOREIGN_KEYS != 0,
             Removal::Name(..) => missing & LEGACY_ALTER_TABLE != 0,
-            Removal::Trigger(_) | Removal::Column(_) => false,
+            Removal::Table(_) | Removal::Trigger(_) | Removal::Column(_) => false,
         })
     }
 }
@@ -241,8 +232,7 @@ impl PooledSession {
         parameters: Vec<Value>,
     ) -> Result<StatementResult, SessionError> {
         match &removal {
-            Removal::Table(table) => self.delete(table, false, sql, parameters).await,
-            Removal::Rows(table) => self.delete(table, true, sql, parameters).await,
+            Removal::Rows(table) => self.delete(table, sql, parameters).await,
             Removal::Name(table, _) => match self.text(REFERRER, vec![Value::Text(table.clone())]).await? {
                 None => self.session.execute(sql, InPlaceOrder(parameters)).await,
                 Some(other) => {
@@ -254,51 +244,44 @@ impl PooledSession {
                     Err(Error::Refused { message }.into())
                 }
             },
-            Removal::Trigger(_) | Removal::Column(_) => self.session.execute(sql, InPlaceOrder(parameters)).await,
+            Removal::Table(_) | Removal::Trigger(_) | Removal::Column(_) => {
+                self.session.execute(sql, InPlaceOrder(parameters)).await
+            }
         }
     }
 
     async fn delete(
         &mut self,
         table: &str,
-        keeps_table: bool,
         sql: &str,
         parameters: Vec<Value>,
     ) -> Result<StatementResult, SessionError> {
-        let arguments = vec![Value::Text(table.to_owned()), Value::Integer(keeps_table.into())];
+        let arguments = vec![Value::Text(table.to_owned()), Value::Integer(1)];
         let Some(children) = self.text(CHILDREN, arguments).await? else {
             return self.session.execute(sql, InPlaceOrder(parameters)).await;
         };
         if !self.session.is_autocommit() {
-            self.protect(&children, table, keeps_table, sql).await?;
+            self.protect(&children, table, sql).await?;
             return self.session.execute(sql, InPlaceOrder(parameters)).await;
         }
         // Without a transaction, another client could add a child row after the check.
         let own = OwnTransaction(self);
         own.0.session.execute("BEGIN IMMEDIATE", ()).await?;
-        own.0.protect(&children, table, keeps_table, sql).await?;
+        own.0.protect(&children, table, sql).await?;
         let result = own.0.session.execute(sql, InPlaceOrder(parameters)).await?;
         own.0.session.execute("COMMIT", ()).await?;
         Ok(result)
     }
 
     /// Fails if the query `children` finds a table.
-    async fn protect(&mut self, children: &str, table: &str, keeps_table: bool, sql: &str) -> Result<(), SessionError> {
+    async fn protect(&mut self, children: &str, table: &str, sql: &str) -> Result<(), SessionError> {
         // Meanwhile, the session that has turned foreign keys off may have used them itself.
         let child = self.text(children, Vec::new()).await?.filter(|_| self.risk(sql).is_some());
         let Some(child) = child else { return Ok(()) };
-        let effect = match keeps_table {
-            true => format!("removing rows of {table} could"),
-            false => format!("DROP TABLE {table} would"),
-        };
-        let on_purpose = match self.pool.as_ref().is_some_and(|pool| pool.is_remote && !keeps_table) {
-            true => format!("DELETE FROM {table}"),
-            false => "PRAGMA foreign_keys=ON".to_owned(),
-        };
         // The first words select the result code.
         let message = format!(
-            "constraint failed: {effect} delete or change rows of {child}, because foreign keys are on for this \
-             connection. {}. To remove the rows, run {on_purpose} first",
+            "constraint failed: removing rows of {table} could delete or change rows of {child}, because foreign keys \
+             are on for this connection. {}. To remove the rows, run PRAGMA foreign_keys=ON first",
             self.advice()
         );
         Err(Error::Constraint { unique: false, message }.into())

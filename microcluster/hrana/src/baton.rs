@@ -1,7 +1,7 @@
 //! Batons, which name a stream from one HTTP request to the next.
 //!
 //! A baton is a random nonce, the place of its stream, and a checksum over both and the user. The checksum needs no
-//! key: the nonce protects a held stream, and a forged portable baton opens an empty stream, as any user can.
+//! key: the nonce protects a held stream, and a forged portable baton opens a new stream, as any user can.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -27,11 +27,17 @@ pub(crate) enum StreamLocation {
     /// The stream is in this member's memory.
     Held(Name),
     /// The stream has no other state, so any member can resume it.
-    Portable(Counters),
+    Portable(Suspended),
 }
 
-/// From [`Session::suspend`](microcluster::db::Session::suspend).
-pub(crate) type Counters = [i64; 3];
+/// What distinguishes a portable stream from a new one.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Suspended {
+    /// From [`Session::suspend`](microcluster::db::Session::suspend).
+    pub counters: [i64; 3],
+    /// The changed pragmas, one bit each.
+    pub settings: u8,
+}
 
 /// Identifies the caller that a stream belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -66,9 +72,10 @@ impl Baton {
                 bytes.push(HELD);
                 bytes.extend(member.as_str().as_bytes());
             }
-            StreamLocation::Portable(counters) => {
+            StreamLocation::Portable(Suspended { counters, settings }) => {
                 bytes.push(PORTABLE);
                 bytes.extend(counters.iter().flat_map(|counter| counter.to_be_bytes()));
+                bytes.extend((*settings != 0).then_some(*settings));
             }
         }
         let checksum = owner.checksum(&bytes);
@@ -83,9 +90,10 @@ impl Baton {
             let (nonce, place) = content.split_first_chunk().filter(|_| *checksum == owner.checksum(content))?;
             let place = match place.split_first()? {
                 (&HELD, member) => StreamLocation::Held(str::from_utf8(member).ok()?.parse().ok()?),
-                (&PORTABLE, counters) => {
-                    let counters: [[u8; 8]; 3] = counters.as_chunks().0.try_into().ok()?;
-                    StreamLocation::Portable(counters.map(i64::from_be_bytes))
+                (&PORTABLE, state) => {
+                    let (counters, rest) = state.as_chunks();
+                    let counters = <[[u8; 8]; 3]>::try_from(counters).ok()?.map(i64::from_be_bytes);
+                    StreamLocation::Portable(Suspended { counters, settings: rest.first().copied().unwrap_or(0) })
                 }
                 _ => return None,
             };

@@ -11,6 +11,8 @@ use crate::response::json;
 
 /// SQLite quotes the offending token, which can be as long as the request.
 const MESSAGE_CHARS_MAX: usize = 1_000;
+/// The advice for a client that relies on foreign keys being off.
+pub(crate) const FOREIGN_KEYS_OFF_URL: &str = "For a migration tool, append /foreign-keys-off/ to its URL";
 
 /// The protocol's `Error`.
 #[derive(Debug, Serialize)]
@@ -123,7 +125,16 @@ impl Error {
             (_, None | Some(ffi::SQLITE_CORRUPT)) => return Error::of_cluster(error.into_error()),
             (_, Some(_)) => Code::SqliteError,
         };
-        Error::new(code, error.to_string())
+        let message = match error.error() {
+            db::Error::Refused { message } if message.contains("because foreign keys are on") => {
+                format!("{error}. {FOREIGN_KEYS_OFF_URL}")
+            }
+            db::Error::TooLong { what: "the write" | "the transaction", .. } => {
+                format!("{error} with the daemon's --write-timeout")
+            }
+            _ => error.to_string(),
+        };
+        Error::new(code, message)
     }
 
     fn of_cluster(error: db::Error) -> Error {

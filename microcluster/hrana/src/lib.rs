@@ -42,14 +42,14 @@
 //! Each response contains a *baton*, a random token that identifies the stream in the next request. It belongs to one
 //! user, and works once.
 //!
-//! - A stream with a transaction, stored SQL or changed pragmas stays on the member that opened it. Other members
-//!   forward its requests there. It is lost with that member, or after 30 s without a request. The client can then send
-//!   `ROLLBACK` to continue without that state.
+//! - A stream with a transaction, stored SQL, `legacy_alter_table` or `defer_foreign_keys` stays on the member that
+//!   opened it. Other members forward its requests there. It is lost with that member, or after 30 s without a request.
+//!   The client can then send `ROLLBACK` to continue without that state.
 //! - Any other stream needs no state on the server, so every member can resume it from its baton at any time. Idle
 //!   connections in a pool therefore never expire, and survive a failover. The member that accepted such a baton
-//!   rejects its reuse for up to a minute. Later, or on another member, the baton opens an empty stream.
+//!   rejects its reuse for up to a minute. Later, or on another member, the baton opens a new stream.
 //!
-//! Drivers close the stream after each statement outside a transaction. The member guards against the loss of its
+//! Most drivers close the stream after each statement outside a transaction. The member guards against the loss of its
 //! state:
 //!
 //! - **`BEGIN` and `SAVEPOINT`** fail if the same request also closes the stream, as in the JavaScript and Python
@@ -57,12 +57,9 @@
 //! - **Go's driver** closes the stream in a later request, so these three pragmas succeed and are then lost. The member
 //!   that received `legacy_alter_table=ON` rejects a later rename that depends on it, for at least an hour. To keep a
 //!   pragma, use a transaction or `db.Conn`.
-//! - **`PRAGMA foreign_keys=OFF`** always succeeds, but is lost too. A later `DROP TABLE` that would cascade fails. For
-//!   ten minutes, or until `PRAGMA foreign_keys=ON`, so does each `DELETE` or `REPLACE` of that user that could
-//!   cascade. Unlike in SQLite, the pragma takes effect after `BEGIN`. The URL suffix `/foreign-keys-off/` and the
-//!   JavaScript driver's `client.migrate()` also work.
-//!
-//! An atomic batch that drops a table with foreign keys on runs as an interactive transaction.
+//! - **`PRAGMA foreign_keys=OFF`** fails unless it is in a transaction, or a statement follows in the same request, as
+//!   in the JavaScript driver's `client.migrate()`. Unlike in SQLite, the pragma takes effect after `BEGIN`. Below the
+//!   URL suffix `/foreign-keys-off/`, it always succeeds.
 //!
 //! # Differences from Turso's servers
 //!

@@ -11,10 +11,11 @@ use microcluster::axum::response::Response;
 use microcluster::client::Timestamp;
 use microcluster::db::Database;
 use microcluster::{Access, Action, Caller, Endpoint, Json, Resources, Revocation, Shared, State, action};
+use microcluster_db::internal::{AsInternal, Level};
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use crate::baton::{Baton, Counters, Owner, StreamLocation};
+use crate::baton::{Baton, Owner, StreamLocation, Suspended};
 use crate::error::{self, Error, Failure};
 use crate::request::Pipeline;
 use crate::response::{self, Reply};
@@ -115,7 +116,7 @@ async fn serve(
     // In a transaction, these are the revocations of this request and of the one that began it.
     let output = {
         // Pinned here, because each guard would hold several copies of a future that it owns.
-        let run = pin!(open.stream.run(pipeline.requests));
+        let run = pin!(open.stream.run(pipeline.requests, route.has_foreign_keys));
         call.revocation.guard(pin!(open.revocation.guard(run))).await??
     };
     if let (Some(denied), Caller::User(user)) = (output.denied, &caller) {
@@ -134,11 +135,11 @@ async fn serve(
 
 impl Call {
     fn open(&self, baton: Option<Baton>, closes: bool) -> Result<OpenStream, Failure> {
-        let (nonce, counters, is_lost) = match baton {
-            None => (None, Counters::default(), false),
-            Some(Baton { nonce, place: StreamLocation::Portable(counters) }) => (Some(nonce), counters, false),
+        let (nonce, suspended, is_lost) = match baton {
+            None => (None, Suspended::default(), false),
+            Some(Baton { nonce, place: StreamLocation::Portable(suspended) }) => (Some(nonce), suspended, false),
             Some(Baton { nonce, place: StreamLocation::Held(_) }) => match self.streams.take(&nonce, &self.owner)? {
-                None => (Some(nonce), Counters::default(), true),
+                None => (Some(nonce), Suspended::default(), true),
                 Some(mut open) => {
                     if open.stream.renew_permissions(&self.database) {
                         open.revocation = self.revocation.clone();
@@ -153,7 +154,7 @@ impl Call {
             self.streams.accept(nonce)?;
         }
         let pool = self.streams.pool(&self.owner, Instant::now());
-        let mut stream = Stream::new(&self.database, pool, counters, self.streams.settings.result_limit);
+        let mut stream = Stream::new(&self.database, pool, &suspended, self.streams.settings.result_limit);
         stream.is_lost = is_lost;
         Ok(OpenStream { stream, owner: self.owner.clone(), revocation: self.revocation.clone(), _slot: slot })
     }
@@ -163,8 +164,11 @@ impl Call {
         if open.stream.is_closed() {
             return None;
         }
-        if let Some(counters) = open.stream.portable() {
-            return Some(Baton::new(StreamLocation::Portable(counters)).encode(&self.owner));
+        // Only for 0.2.0: it would ignore the settings in a baton.
+        let is_understood =
+            |it: &Suspended| it.settings == 0 || self.database.internal().has_version(Level::EXACT_GUARDS);
+        if let Some(suspended) = open.stream.portable().filter(is_understood) {
+            return Some(Baton::new(StreamLocation::Portable(suspended)).encode(&self.owner));
         }
         // A daemon that has just left its cluster has no name. Its baton must fail rather than start a new stream.
         let Some(member) = self.state.name() else { return Some("expired".into()) };

@@ -2,21 +2,22 @@
 
 mod arguments;
 mod batch;
+mod lasting_state;
 mod stored_sql;
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use microcluster::MemoryReservation;
-use microcluster::client::sql::statements;
 use microcluster::db::{Database, SessionError, Statement, TransactionControl};
-use microcluster_db::internal::{PooledSession, Pragma, SessionPool, Verb};
+use microcluster_db::internal::{PooledSession, SessionPool};
 use tokio::task::coop::consume_budget;
 
-use crate::baton::Counters;
+use crate::baton::Suspended;
 use crate::error::{Code, Error};
 use crate::request::{Request, Sql, Stmt};
 use crate::response::{DescribeResult, Reply, StmtResult};
+use lasting_state::{is_use, last_use};
 use stored_sql::StoredSql;
 
 /// The length to which an error message is truncated if it does not fit into the memory budget.
@@ -32,6 +33,8 @@ pub(crate) struct Stream {
     is_closed: bool,
     /// The current pipeline closes the stream before any statement has used its state.
     discards_state: bool,
+    /// The URL of the current pipeline starts new streams with foreign keys on.
+    restores_foreign_keys: bool,
     /// It replaces a stream that no member has any more, and the client has not rolled back yet.
     pub is_lost: bool,
     result_limit: usize,
@@ -54,16 +57,18 @@ pub(crate) struct Output {
 }
 
 impl Stream {
-    pub fn new(database: &Database, pool: Arc<SessionPool>, counters: Counters, result_limit: usize) -> Stream {
+    pub fn new(database: &Database, pool: Arc<SessionPool>, suspended: &Suspended, result_limit: usize) -> Stream {
         let mut session = database.session();
         session.set_result_limit(result_limit);
-        session.resume(counters);
+        let mut session = PooledSession::new(session, Some(pool));
+        session.resume_with_settings(suspended.counters, suspended.settings);
         let stored = StoredSql::default();
         Stream {
-            session: PooledSession::new(session, Some(pool)),
+            session,
             stored,
             is_closed: false,
             discards_state: false,
+            restores_foreign_keys: true,
             is_lost: false,
             result_limit,
             result_bytes_left: 0,
@@ -83,18 +88,17 @@ impl Stream {
     }
 
     pub async fn disable_foreign_keys(&mut self) -> Result<(), Error> {
-        // Past the pool, because the user's other streams do not rely on it.
-        let session = &mut *self.session;
-        Box::pin(session.execute("PRAGMA foreign_keys=OFF", ())).await.map(drop).map_err(|error| self.failed(error))
+        self.run_sql("PRAGMA foreign_keys=OFF").await
     }
 
     pub fn is_closed(&self) -> bool {
         self.is_closed
     }
 
-    /// The counters, if they are all that distinguishes this stream from a new one.
-    pub fn portable(&self) -> Option<Counters> {
-        self.session.suspend().filter(|_| self.stored.is_empty() && !self.is_lost)
+    /// The stream's state, if it fits into a baton.
+    pub fn portable(&self) -> Option<Suspended> {
+        let (counters, settings) = self.session.suspend_with_settings()?;
+        (self.stored.is_empty() && !self.is_lost).then_some(Suspended { counters, settings })
     }
 
     fn is_autocommit(&self) -> bool {
@@ -102,20 +106,23 @@ impl Stream {
     }
 
     /// Runs all requests in order, also after an error.
-    pub async fn run(&mut self, requests: Vec<Request>) -> Output {
+    pub async fn run(&mut self, requests: Vec<Request>, restores_foreign_keys: bool) -> Output {
         self.result_bytes_left = self.result_limit;
         self.discards_state = self.closes_unused(&requests);
+        self.restores_foreign_keys = restores_foreign_keys;
+        let last_use = last_use(&requests, |request| self.has_use(request));
         let mut replies = Vec::with_capacity(requests.len());
-        for request in requests {
+        for (index, request) in requests.into_iter().enumerate() {
             // A long pipeline of quick requests would otherwise never yield.
             consume_budget().await;
-            let reply = self.reply(request).await;
+            let reply = self.reply(request, index < last_use).await;
             replies.push(reply.map_err(|error| self.counted(error)));
         }
         Output { replies, denied: self.denied.take(), _memory: self.memory.take() }
     }
 
-    async fn reply(&mut self, request: Request) -> Result<Reply, Error> {
+    /// `is_followed` says whether a later request of the pipeline has a statement that could use a pragma.
+    async fn reply(&mut self, request: Request, is_followed: bool) -> Result<Reply, Error> {
         if self.is_closed {
             return Err(Error::new(Code::StreamClosed, "an earlier request of this pipeline has closed the stream"));
         }
@@ -125,11 +132,11 @@ impl Stream {
                 self.is_closed = true;
                 Reply::Close
             }
-            Request::Execute(stmt) => Reply::Execute { result: self.execute(&stmt).await? },
-            Request::Batch(steps) => Reply::Batch { result: Box::pin(self.batch(&steps)).await? },
-            Request::Series(steps) => Reply::Batch { result: Box::pin(self.series(&steps)).await? },
+            Request::Execute(stmt) => Reply::Execute { result: self.execute(&stmt, is_followed).await? },
+            Request::Batch(steps) => Reply::Batch { result: Box::pin(self.batch(&steps, is_followed)).await? },
+            Request::Series(steps) => Reply::Batch { result: Box::pin(self.series(&steps, is_followed)).await? },
             Request::Sequence(sql) => {
-                Box::pin(self.sequence(&sql)).await?;
+                Box::pin(self.sequence(&sql, is_followed)).await?;
                 Reply::Sequence
             }
             Request::Describe(sql) => Reply::Describe { result: Box::pin(self.describe(&sql)).await? },
@@ -145,28 +152,30 @@ impl Stream {
         })
     }
 
-    async fn execute(&mut self, stmt: &Stmt) -> Result<StmtResult, Error> {
+    async fn execute(&mut self, stmt: &Stmt, is_followed: bool) -> Result<StmtResult, Error> {
         if self.recovers(&stmt.sql)? {
             return Ok(StmtResult::default());
         }
         let (sql, started_at) = (self.stored.text(&stmt.sql)?, Instant::now());
         let parameters = arguments::bind(sql, stmt)?;
-        self.check_lasting(sql)?;
+        self.check_lasting(sql, is_followed)?;
         let result = self.session.execute(sql, parameters).await.map_err(|error| self.failed(error))?;
         let result = StmtResult::new(result, stmt.want_rows, started_at.elapsed());
         self.spend(result.size(), result.has_changed_rows())?;
         Ok(result)
     }
 
-    async fn sequence(&mut self, sql: &Sql) -> Result<(), Error> {
+    async fn sequence(&mut self, sql: &Sql, is_followed: bool) -> Result<(), Error> {
         if self.recovers(sql)? {
             return Ok(());
         }
         let statements = Statement::split(self.stored.text(sql)?, Vec::new());
+        let statements = statements.map_err(|error| self.failed(error.into()))?;
+        let last_use = last_use(&statements, |statement| is_use(&statement.sql));
         // One at a time, so that their rows do not accumulate.
-        for statement in statements.map_err(|error| self.failed(error.into()))? {
+        for (index, statement) in statements.into_iter().enumerate() {
             consume_budget().await;
-            self.check_lasting(&statement.sql)?;
+            self.check_lasting(&statement.sql, is_followed || index < last_use)?;
             self.run_sql(&statement.sql).await?;
         }
         Ok(())
@@ -242,64 +251,5 @@ impl Stream {
     /// Like [`Stream::check_lost`], and returns whether the statement has made a lost stream usable again.
     fn recovers(&mut self, sql: &Sql) -> Result<bool, Error> {
         self.check_lost(sql).map(|()| std::mem::take(&mut self.is_lost))
-    }
-}
-
-// Rejects a statement whose only effect ends with the pipeline that has sent it.
-//
-// Drivers close the stream after a statement outside a transaction. The client would then continue as if its
-// transaction or pragma were in force, and a write that it rolls back would already be committed.
-//
-// Schema tools send `PRAGMA foreign_keys` in this way, often without needing it. So that pragma is accepted, and the
-// session rejects a later statement that would cascade.
-
-/// The lasting settings that are off in a new stream.
-const SETTINGS: [&str; 3] = ["ignore_check_constraints", "legacy_alter_table", "query_only"];
-
-impl Stream {
-    /// Whether the requests close the stream without a statement that could use a transaction or a pragma.
-    fn closes_unused(&self, requests: &[Request]) -> bool {
-        let Some(close) = requests.iter().position(|request| matches!(request, Request::Close)) else { return false };
-        let is_state = |sql: &Sql| self.stored.text(sql).is_ok_and(sets_state);
-        requests[..close].iter().all(|request| match request {
-            Request::Execute(stmt) => is_state(&stmt.sql),
-            Request::Batch(steps) | Request::Series(steps) => steps.iter().all(|step| is_state(&step.stmt.sql)),
-            Request::Sequence(sql) => {
-                self.stored.text(sql).is_ok_and(|text| statements(text).all(|statement| sets_state(statement.text)))
-            }
-            _ => true,
-        })
-    }
-
-    /// Fails if the current pipeline would discard what `sql` sets.
-    fn check_lasting(&self, sql: &str) -> Result<(), Error> {
-        if !self.discards_state || !self.session.is_autocommit() {
-            return Ok(());
-        }
-        let (statement, advice) = match (TransactionControl::parse(sql), Pragma::parse(sql)) {
-            (Some(TransactionControl::Savepoint(_)), _) => ("SAVEPOINT".to_owned(), "send BEGIN before it"),
-            (Some(_), _) => ("BEGIN".to_owned(), "use the driver's transaction() or batch()"),
-            (_, Some(pragma)) if pragma.is_on() == Some(true) && is_setting(&pragma.name) => {
-                (format!("PRAGMA {}", pragma.name), "run it after BEGIN, or in one batch with the statements after it")
-            }
-            _ => return Ok(()),
-        };
-        let message =
-            format!("{statement} would have no effect, because the driver closes its connection after it; {advice}");
-        Err(Error::new(Code::SqliteError, message))
-    }
-}
-
-fn is_setting(name: &str) -> bool {
-    SETTINGS.iter().any(|setting| setting.eq_ignore_ascii_case(name))
-}
-
-/// Whether a statement at most begins a transaction or sets a pragma.
-fn sets_state(sql: &str) -> bool {
-    use TransactionControl::{Begin, BeginImmediate, BeginReadOnly, Savepoint};
-    match Verb::of(sql) {
-        Verb::None => true,
-        Verb::Pragma => Pragma::parse(sql).is_some_and(|pragma| pragma.value.is_some()),
-        _ => matches!(TransactionControl::parse(sql), Some(Begin | BeginImmediate | BeginReadOnly | Savepoint(_))),
     }
 }

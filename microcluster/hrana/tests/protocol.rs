@@ -426,8 +426,9 @@ async fn any_member_continues_a_stream() {
     let response = third.run(&response["baton"], &["COMMIT", "SELECT * FROM secrets"]).await;
     assert_eq!(codes(&response), ["ok", "FORBIDDEN"]);
     let idle = &response["baton"];
-    let response = first.run(&Value::Null, &["PRAGMA foreign_keys=OFF"]).await;
-    assert_eq!(scalar(&second.run(&response["baton"], &["PRAGMA foreign_keys"]).await, 0), "0");
+    let response = first.run(&Value::Null, &["PRAGMA legacy_alter_table=ON"]).await;
+    assert_eq!(scalar(&second.run(&response["baton"], &["PRAGMA legacy_alter_table"]).await, 0), "1");
+    let pragmas = first.run(&Value::Null, &["PRAGMA foreign_keys=OFF", "PRAGMA query_only=ON", "SELECT 1"]).await;
 
     let locked = first.lock().await;
     cluster.member_mut(leader).kill();
@@ -450,6 +451,10 @@ async fn any_member_continues_a_stream() {
     assert_eq!(step_codes(result(&response, 3)), [CLOSED, "skipped", "skipped", "ok"]);
     assert_eq!(scalar(&third.run(&response["baton"], &["SELECT count(*) FROM items"]).await, 0), "1");
     assert_eq!(scalar(&third.run(idle, &["SELECT last_insert_rowid()"]).await, 0), "7");
+    // These pragmas outlast the member that has received them.
+    let response = third.run(&pragmas["baton"], &["PRAGMA foreign_keys"]).await;
+    assert_eq!(scalar(&response, 0), "0", "{response}");
+    assert_eq!(codes(&second.run(&response["baton"], &["DELETE FROM items"]).await), ["SQLITE_READONLY"]);
 }
 
 #[tokio::test]
@@ -464,8 +469,9 @@ async fn dropping_a_table_keeps_the_rows_of_others() {
         assert_eq!(codes(&driver.run(new, &[create, &child, fill, "INSERT INTO child VALUES (1)"]).await), ["ok"; 4]);
         let response =
             driver.send(new, json!([execute(drop), {"type": "sequence", "sql": drop}, atomic(&[drop])])).await;
-        assert_eq!(codes(&response), ["SQLITE_CONSTRAINT", "SQLITE_CONSTRAINT", "ok"], "{response}");
-        assert_eq!(step_codes(result(&response, 2)), ["ok", "SQLITE_CONSTRAINT", "skipped", "ok"], "{response}");
+        assert_eq!(codes(&response), ["SQLITE_AUTH", "SQLITE_AUTH", "ok"], "{response}");
+        assert_eq!(step_codes(result(&response, 2)), ["ok", "ok", "SQLITE_AUTH", "ok"], "{response}");
+        assert!(response["results"][0].to_string().contains("/foreign-keys-off/"), "{response}");
 
         let rebuild = ["BEGIN", "PRAGMA foreign_keys=OFF", drop, create, fill, "COMMIT"];
         assert_eq!(codes(&driver.run(new, &rebuild).await), ["ok"; 6]);
@@ -477,6 +483,7 @@ async fn dropping_a_table_keeps_the_rows_of_others() {
 
         let deliberate = match action {
             "CASCADE" => ["DROP TABLE child", drop, drop],
+            "SET NULL" => [drop, "DROP TABLE child", drop],
             _ => [r#"DELETE FROM [pa"rent]"#, drop, "DROP TABLE child"],
         };
         let response = driver.send(new, json!([atomic(&deliberate)])).await;

@@ -42,8 +42,8 @@ pub async fn start(daemon: Builder) -> Result<(Handle, SqlitePool), RunError> {
 /// also in libraries such as SeaORM, which acquire a connection for each statement. If you run one of these pragmas on
 /// the pool itself, it rejects the dependent statements until you change the pragma back:
 ///
-/// - After `foreign_keys=OFF`: `DROP TABLE`, `DELETE` and `REPLACE` of a table whose child rows they could delete or
-///   change. Deletes in triggers are not checked.
+/// - After `foreign_keys=OFF`: `DELETE` and `REPLACE` of a table whose child rows they could delete or change. Deletes
+///   in triggers are not checked. `DROP TABLE` is checked on every connection.
 /// - After `legacy_alter_table=ON`: renaming a table that another object refers to.
 ///
 /// `Migrator::run` applies these two pragmas to its migrations. A pool from `SqlitePoolOptions` resets and checks

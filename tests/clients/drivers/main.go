@@ -49,6 +49,8 @@ func testDriver(db *sql.DB) {
 	check(tx.Rollback())
 	_, err := db.Exec("INSERT INTO go (id) VALUES (1)")
 	equal(strings.Contains(fmt.Sprint(err), "UNIQUE constraint failed"), true)
+	_, err = db.Exec("PRAGMA foreign_keys=OFF")
+	equal(strings.Contains(fmt.Sprint(err), "may have no effect"), true)
 	_, err = open("MEMBER_URL", "mcu_wrong").Exec("SELECT 1")
 	equal(strings.Contains(fmt.Sprint(err), "the token is invalid"), true)
 }

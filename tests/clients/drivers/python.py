@@ -53,12 +53,12 @@ def test_rebuild(url):
     for table in ("py_parent", "py_child"):
         connection.execute(f"INSERT INTO {table} VALUES (1)")
     connection.commit()
-    connection.execute("PRAGMA foreign_keys=OFF")
-    try:
-        connection.execute("DROP TABLE py_parent")
-        raise AssertionError("the table was dropped, although the driver has forgotten the pragma")
-    except ValueError as error:
-        assert "run the pragma after BEGIN" in str(error), error
+    for sql, cause in (("PRAGMA foreign_keys=OFF", "run it after BEGIN"), ("DROP TABLE py_parent", "rows of py_child")):
+        try:
+            connection.execute(sql)
+            raise AssertionError(f"{sql} has succeeded, although the driver forgets the pragma")
+        except ValueError as error:
+            assert cause in str(error), error
     for sql in (
         "BEGIN",
         "PRAGMA foreign_keys=OFF",

@@ -21,7 +21,8 @@ DEADLINE = 120
 # The name of the parent table, and whether its column `name` is NOT NULL.
 VERSIONS = [("authors", False), ("authors", True), ("writers", True)]
 NO_TELEMETRY = {"CHECKPOINT_DISABLE": "1", "PRISMA_HIDE_UPDATE_MESSAGE": "1", "DO_NOT_TRACK": "1"}
-GUARDED = "would delete or change rows of books"
+CASCADE = "would delete or change rows of books"
+LOST_PRAGMA = "PRAGMA foreign_keys=OFF may have no effect"
 
 Sql = Callable[[str], list[list]]
 
@@ -136,14 +137,16 @@ def alembic(project: Project) -> None:
             path = "" if context.get_x_argument() else "/foreign-keys-off/"
             connect = lambda: libsql.connect(os.environ["MEMBER_URL"] + path, auth_token=os.environ["TOKEN"])
             with create_engine("sqlite+libsql://", creator=connect).begin() as connection:
-                connection.exec_driver_sql("PRAGMA foreign_keys=OFF")
+                if context.get_x_argument() != ["no-pragma"]:
+                    connection.exec_driver_sql("PRAGMA foreign_keys=OFF")
                 context.configure(connection, target_metadata=metadata, render_as_batch=True)
                 context.run_migrations()
             """)
         # Autogenerate does not detect a new name, so the template has that migration.
         project.run("python/bin/alembic", "revision", *(["--autogenerate"] if parent == "authors" else []))
         if number == 2:
-            project.run("python/bin/alembic", "-x", "plain-url", "upgrade", "head", error=GUARDED)
+            project.run("python/bin/alembic", "-x", "plain-url", "upgrade", "head", error=LOST_PRAGMA)
+            project.run("python/bin/alembic", "-x", "no-pragma", "upgrade", "head", error=CASCADE)
             project.sql("DROP TABLE IF EXISTS _alembic_tmp_authors")
         project.run("python/bin/alembic", "upgrade", "head")
     project.run("python/bin/alembic", "check")
@@ -166,8 +169,7 @@ def goose(project: Project) -> None:
     for number, _, _ in project.versions():
         project.write(f"{number}_step.sql", f"-- +goose Up\n{migrations[number - 1]}\n")
         if number == 2:
-            project.run("bin/goose", project.url(""), error=GUARDED)
-            project.sql("DROP TABLE rebuilt")
+            project.run("bin/goose", project.url(""), error=LOST_PRAGMA)
         project.run("bin/goose", project.url())
 
 

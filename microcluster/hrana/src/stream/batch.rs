@@ -10,7 +10,7 @@ use microcluster::MemoryReservation;
 use microcluster::db::{self, Statement, TransactionControl};
 use tokio::task::coop::consume_budget;
 
-use super::{COPIES, Stream, arguments};
+use super::{COPIES, Stream, arguments, last_use};
 use crate::error::Error;
 use crate::request::{Condition, Step};
 use crate::response::{BatchResult, StmtResult};
@@ -20,8 +20,8 @@ const ATOMIC_SQL_BYTES_MAX: usize = microcluster_db::internal::REQUEST_BYTES_MAX
 
 impl Stream {
     /// Fails as a whole only if an atomic batch fails for a reason other than one of its statements.
-    pub(super) async fn batch(&mut self, steps: &[Step]) -> Result<BatchResult, Error> {
-        let mut done = BatchResult::default();
+    pub(super) async fn batch(&mut self, steps: &[Step], is_followed: bool) -> Result<BatchResult, Error> {
+        let (mut done, last_use) = (BatchResult::default(), last_use(steps, |step| self.is_use(&step.stmt.sql)));
         while let Some(step) = steps.get(done.len()) {
             consume_budget().await;
             if !step.condition.as_ref().is_none_or(|condition| self.holds(condition, &done)) {
@@ -31,7 +31,7 @@ impl Stream {
                 let control = || std::iter::once(StmtResult::default());
                 control().chain(results).chain(control()).for_each(|result| done.push(Some(Ok(result))));
             } else {
-                let result = self.execute(&step.stmt).await;
+                let result = self.execute(&step.stmt, is_followed || done.len() < last_use).await;
                 done.push(Some(result.map_err(|error| self.counted(error))));
             }
         }
@@ -39,11 +39,12 @@ impl Stream {
     }
 
     /// Runs the steps until one fails.
-    pub(super) async fn series(&mut self, steps: &[Step]) -> Result<BatchResult, Error> {
-        let mut done = BatchResult::default();
+    pub(super) async fn series(&mut self, steps: &[Step], is_followed: bool) -> Result<BatchResult, Error> {
+        let (mut done, last_use) = (BatchResult::default(), last_use(steps, |step| self.is_use(&step.stmt.sql)));
         for step in steps {
             consume_budget().await;
-            done.push(Some(Ok(self.execute(&step.stmt).await?)));
+            let result = self.execute(&step.stmt, is_followed || done.len() < last_use).await?;
+            done.push(Some(Ok(result)));
         }
         Ok(done)
     }

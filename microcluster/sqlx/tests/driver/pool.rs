@@ -39,15 +39,15 @@ async fn a_statement_that_relies_on_another_connection_fails() {
         assert_eq!(each(&pool, &[FAMILY, OFF]).await, None);
         let (sql, error) = each(&pool, &REBUILD).await.unwrap();
         assert!(
-            sql == "DROP TABLE parent" && error.contains("rows of child") && error.contains("acquire()"),
+            sql == "DROP TABLE parent" && error.contains("rows of child") && error.contains("same connection"),
             "{error}"
         );
         for sql in ["DELETE FROM parent", "INSERT OR REPLACE INTO parent VALUES (1)"] {
             let error = pool.fetch_optional(sql).await.err().unwrap().to_string();
-            assert!(error.contains("rows of child"), "{error}");
+            assert!(error.contains("rows of child") && error.contains("acquire()"), "{error}");
         }
         assert_eq!(count(&pool, "child").await, 1);
-        assert_eq!(each(&pool, &[ON, "DROP TABLE parent"]).await, None);
+        assert_eq!(each(&pool, &[ON, "DELETE FROM parent"]).await, None);
         assert_eq!(count(&pool, "child").await, 0);
     }
 

@@ -94,9 +94,14 @@ impl Session {
     /// state: no transaction and no changed pragma. A server can then drop the session, and [resume](Session::resume)
     /// it later on any member.
     pub fn suspend(&self) -> Option<[i64; 3]> {
+        self.suspend_except(0)
+    }
+
+    /// Like [`Session::suspend`], for a caller that keeps the settings with the bits of `kept` itself.
+    pub(crate) fn suspend_except(&self, kept: u8) -> Option<[i64; 3]> {
         let Counters { last_insert_rowid, changes, total_changes } = self.counters;
         let values = [last_insert_rowid, changes.cast_signed(), total_changes.cast_signed()];
-        (self.is_autocommit() && self.settings.are_default()).then_some(values)
+        (self.is_autocommit() && self.settings.are_default_except(kept)).then_some(values)
     }
 
     /// Sets the values that [`Session::suspend`] has returned.

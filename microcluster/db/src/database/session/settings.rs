@@ -28,8 +28,9 @@ impl SessionSettings {
     /// A bit that no setting has.
     const FOREIGN_KEYS_KEPT_OFF: u8 = 1 << 7;
 
-    pub fn are_default(self) -> bool {
-        self.0 == 0
+    /// Whether only the settings with the bits of `ignored` differ from their defaults.
+    pub fn are_default_except(self, ignored: u8) -> bool {
+        self.0 & !(ignored | SessionSettings::FOREIGN_KEYS_KEPT_OFF) == 0
     }
 
     /// Makes `set` ignore attempts to enable foreign keys, if they are off now. Migration tools rely on that within a
@@ -78,9 +79,14 @@ impl Session {
         self.settings.0 & !(SessionSettings::FOREIGN_KEYS_KEPT_OFF | Setting::DeferForeignKeys.bit())
     }
 
-    /// Returns to earlier [settings](Session::changed_settings) outside a transaction, and counts the reset.
-    pub(crate) fn reset_settings(&mut self, changed: u8) {
+    /// Replaces the [settings](Session::changed_settings) outside a transaction.
+    pub(crate) fn set_changed_settings(&mut self, changed: u8) {
         self.settings = SessionSettings(changed);
+    }
+
+    /// Returns to earlier settings, and counts the reset.
+    pub(crate) fn reset_settings(&mut self, changed: u8) {
+        self.set_changed_settings(changed);
         self.database.inner.shared.activity.count_session_reset();
     }
 }
