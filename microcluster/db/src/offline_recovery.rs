@@ -24,7 +24,6 @@ use super::state::{
     put_position, read_position, recovery_history, state_file,
 };
 use super::support::files;
-use super::support::progress::Meter;
 use crate::state::disk::condemnation;
 use crate::state::disk::corruption::{self, verdict_of};
 use crate::state::disk::page_checksums::{PageChecksums, sidecar_of};
@@ -284,7 +283,7 @@ impl Draft {
 
     fn of_state(from: &Path, dir: &Path) -> Result<Draft, OfflineError> {
         let (state_dir, readers) = (create_state_dir(dir)?, Readers::new(current(from)?, Arc::default()));
-        let file = PinnedSnapshot::take(&readers).and_then(|pinned| pinned.copy_to(&state_dir, &Meter::default()));
+        let file = PinnedSnapshot::take(&readers).and_then(|pinned| pinned.copy_to(&state_dir, |_| Ok(())));
         let file = file.map_err(|source| OfflineError::Copy { dir: from.join(state_files::STATE), source })?;
         Ok(Draft { dir: dir.to_owned(), file, skipped: Vec::new() })
     }

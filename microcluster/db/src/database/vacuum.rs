@@ -103,7 +103,12 @@ impl Internal<Database> {
             check_space_for_vacuum(&dir, used, space)?;
             let file = IncomingSnapshot::create(&dir).map_err(SnapshotError::from)?;
             let hold = shared.wal.hold(Holder::Vacuum);
-            copy_compactly(&shared.readers.path(), &file, meter)?;
+            let advance = move |bytes| {
+                meter.advance(bytes)?;
+                // Writes and transfers may have taken the space meanwhile.
+                if bytes == 0 { Ok(()) } else { check_space_for_vacuum(&dir, 0, space) }
+            };
+            copy_compactly(&shared.readers.path(), &file, advance)?;
             drop(hold);
             let mut copy = Applier::open(file.path()).map_err(CopyLost::from)?;
             for _ in 0..ROUNDS_MAX {

@@ -77,6 +77,8 @@ pub struct Replica {
     pub space: watch::Sender<DiskSpace>,
     /// Whether that space suffices for deletions that overwrite the pages that they free.
     pub(crate) can_overwrite: AtomicBool,
+    /// Held while a transfer copies the state to the disk, so that the next one sees what that has left.
+    pub(crate) copy_turn: parking_lot::Mutex<()>,
     /// What this member lacks in order to apply the next committed entry; `None` while it applies entries.
     pub shortage: watch::Sender<Option<Shortage>>,
     pub wal: Wal,
@@ -92,6 +94,11 @@ impl Replica {
     /// Whether this member waits for disk space, memory or another release, and applies no entries meanwhile.
     pub fn has_shortage(&self) -> bool {
         self.shortage.borrow().is_some()
+    }
+
+    /// Whether deletions overwrite the pages that they free.
+    pub(crate) fn overwrites_freed_pages(&self) -> bool {
+        self.can_overwrite.load(Ordering::Relaxed) && !self.has_shortage()
     }
 
     /// The facts about this member's files. Raft and the daemon add theirs.

@@ -16,7 +16,6 @@ use super::execution::determinism::install_for_schema;
 use super::work_unit::{vfs, without_depth_limit};
 use crate::entry::{Entry, IncomingSnapshot, is_restore};
 use crate::support::files::File;
-use crate::support::progress::Meter;
 
 pub(crate) use super::error::CopyLost;
 
@@ -28,23 +27,28 @@ const ENTRIES_MAX: u64 = 64;
 /// The size of the copy is measured after this many steps of SQLite's virtual machine.
 const STEPS_PER_CHECK: i32 = 1_000;
 
-/// Writes a compact copy of the state to an empty file. The rows keep their rowids, also those of the schema.
-pub(crate) fn copy_compactly(state: &Path, to: &IncomingSnapshot, meter: Meter) -> Result<(), SnapshotError> {
+/// Writes a compact copy of the state to an empty file. The rows keep their rowids, also those of the schema. Calls
+/// `advance` with the bytes by which the file has grown.
+pub(crate) fn copy_compactly(
+    state: &Path,
+    to: &IncomingSnapshot,
+    advance: impl Fn(u64) -> Result<(), SnapshotError> + Send + 'static,
+) -> Result<(), SnapshotError> {
     let file = File::open(to.path())?;
     let mut connection = vfs::open(state, OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX, None)?;
     install_for_schema(&connection)?;
     let order = without_depth_limit(|| SchemaOrder::of(&connection))?;
     let mut reported = 0;
-    let mut report = move || {
+    let mut report = move || -> Result<(), SnapshotError> {
         let bytes = file.metadata()?.len();
-        meter.advance(bytes.saturating_sub(std::mem::replace(&mut reported, bytes)))
+        advance(bytes.saturating_sub(std::mem::replace(&mut reported, bytes)))
     };
     let (failed, failure) = mpsc::channel();
     let should_stop = move || report().map_err(|error| failed.send(error)).is_err();
     connection.progress_handler(STEPS_PER_CHECK, Some(should_stop))?;
     let copied = without_depth_limit(|| connection.execute("VACUUM INTO ?1", [to.path().to_string_lossy()]));
     if let Ok(error) = failure.try_recv() {
-        return Err(error.into());
+        return Err(error);
     }
     copied?;
     without_depth_limit(|| order.restore(&super::state_file::connect(to.path())?))

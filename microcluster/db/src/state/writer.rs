@@ -186,6 +186,7 @@ impl Writer {
             live_files: LiveFiles::default(),
             space: watch::Sender::new(DiskSpace::Enough),
             can_overwrite: true.into(),
+            copy_turn: parking_lot::Mutex::default(),
             shortage: watch::Sender::new(None),
             wal: Wal::default(),
             pace: Arc::default(),

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::harness::{Cluster, is_copy, number, until};
 use crate::state::PinnedSnapshot;
+use crate::state::disk::free_space::{HEADROOM_BYTES, RESERVE_BYTES};
 use crate::support::internal_handle::AsInternal;
 use crate::{Budgets, Consistency, Contents, Database, Error};
 
@@ -227,6 +228,27 @@ async fn a_stalled_backup_without_space_for_a_copy_fails_before_the_wal_fills_th
     until("the WAL is reset", || async { cluster.state_bytes(1, ".db-wal") < LIMIT }).await;
     let error = stalled.read_exact(&mut [0]).unwrap_err().to_string();
     assert!(error.contains("concurrent writes need the free disk space"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stalled_backups_are_copied_only_as_far_as_all_copies_fit() {
+    let cluster = cluster_with_limit::<LIMIT>().await;
+    let db = cluster.db(1);
+    let mut backups = Vec::new();
+    for _ in 0..5 {
+        backups.push(db.internal().copy(|_| Ok(())).await.unwrap().0);
+    }
+    // Two copies fit, besides the growth of the WAL.
+    let free = RESERVE_BYTES + HEADROOM_BYTES + LIMIT + (1 << 20) + 2 * backups[0].bytes;
+    std::fs::write(cluster.dir(1).join("free-bytes"), format!("{free} less copies")).unwrap();
+    let copies = || cluster.state_files(1, is_copy).len();
+    while write(&cluster).await < LIMIT {}
+    until("two backups are copied", || async { copies() >= 2 }).await;
+    drop(db.inner.shared.copy_turn.lock());
+    assert_eq!(copies(), 2);
+    for mut backup in backups {
+        assert_eq!(std::io::copy(&mut backup, &mut std::io::sink()).unwrap(), backup.bytes);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -8,7 +8,7 @@ use crate::bulk_io::BulkWriter;
 use crate::db::check_space;
 
 /// Free space is checked after every this many bytes.
-const CHECKED_BYTES: u64 = 8 << 20;
+const CHECKED_BYTES: u64 = 1 << 20;
 /// This much stays free above the reserve of the database, because other files grow meanwhile.
 const SPARE_BYTES: u64 = 32 << 20;
 

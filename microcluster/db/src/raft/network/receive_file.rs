@@ -7,6 +7,7 @@ use super::connection::{Frames, next_frame};
 use super::message::{MessageError, kind};
 use super::send_snapshot::{CHUNK_TIMEOUT, bounded};
 use crate::entry::IncomingSnapshot;
+use crate::state::check_space;
 use crate::support::bulk_io::BulkWriter;
 use crate::support::files::open_for_writing;
 use crate::support::progress::Step;
@@ -38,8 +39,8 @@ pub(crate) async fn receive_file(
     step: &Step,
     on_chunk: impl Fn(),
 ) -> io::Result<io::Result<Received>> {
-    let dir = dir.to_owned();
-    let create = move || IncomingSnapshot::create(&dir).and_then(|new| Ok((open_for_writing(new.path())?, new)));
+    let owned = dir.to_owned();
+    let create = move || IncomingSnapshot::create(&owned).and_then(|new| Ok((open_for_writing(new.path())?, new)));
     let (mut file, incoming) = match tasks::io(create).await {
         Ok((file, incoming)) => (BulkWriter::new(file), incoming),
         Err(error) => return Ok(Err(error)),
@@ -53,7 +54,12 @@ pub(crate) async fn receive_file(
         received += frame.body.len() as u64;
         on_chunk();
         step.advance(frame.body.len() as u64);
-        let store = move || file.write_all(&frame.body).map(|()| (file, crc32c::crc32c_append(sum, &frame.body)));
+        let (dir, missing) = (dir.to_owned(), size.saturating_sub(received));
+        let store = move || -> io::Result<_> {
+            // Writes and other transfers may have taken the space meanwhile.
+            check_space(&dir, missing).map_err(io::Error::other)?;
+            file.write_all(&frame.body).map(|()| (file, crc32c::crc32c_append(sum, &frame.body)))
+        };
         (file, sum) = match tasks::io(store).await {
             Ok(stored) => stored,
             Err(error) => return Ok(Err(error)),

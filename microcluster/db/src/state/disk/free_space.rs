@@ -80,10 +80,22 @@ fn available(disk: &StatVfs) -> u64 {
     if has_size { disk.f_bavail.saturating_mul(disk.f_frsize) } else { UNLIMITED_BYTES }
 }
 
-/// Tests set the free bytes in the file `free-bytes` next to the folder of the state.
+/// Tests set the free bytes in the file `free-bytes` next to the folder of the state. With the suffix ` less copies`,
+/// the state's temporary copies use them up.
 #[cfg(any(test, feature = "test-util"))]
 fn simulated(dir: &Path) -> Option<u64> {
-    std::fs::read_to_string(dir.with_file_name("free-bytes")).ok()?.trim().parse().ok()
+    let text = std::fs::read_to_string(dir.with_file_name("free-bytes")).ok()?;
+    #[cfg(test)]
+    if let Some(free) = text.strip_suffix(" less copies") {
+        let files = std::fs::read_dir(dir).ok()?.flatten();
+        let copies = files.filter(|file| {
+            file.file_name().to_string_lossy().starts_with(crate::support::state_files::SNAPSHOT_PREFIX)
+        });
+        return Some(
+            free.parse::<u64>().ok()?.saturating_sub(copies.flat_map(|it| it.metadata()).map(|it| it.len()).sum()),
+        );
+    }
+    text.trim().parse().ok()
 }
 
 #[cfg(test)]

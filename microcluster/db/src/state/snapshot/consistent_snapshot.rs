@@ -11,7 +11,6 @@ use crate::state::position::{Position, read_position};
 use crate::state::reads::reader_pool::{Readers, open_read_only};
 use crate::state::state_file;
 use crate::support::files::File;
-use crate::support::progress::Meter;
 
 /// The number of pages in one step of the copy: 1 MiB.
 const PAGES_PER_STEP: i32 = 256;
@@ -63,8 +62,13 @@ impl PinnedSnapshot {
         Ok(read(&self.connection)?)
     }
 
-    /// Copies the view into a new, synced file in `dir`. Writes continue meanwhile.
-    pub fn copy_to(&self, dir: &Path, meter: &Meter) -> Result<IncomingSnapshot, SnapshotError> {
+    /// Copies the view into a new, synced file in `dir`. Writes continue meanwhile. Calls `advance` with the bytes of
+    /// each step.
+    pub fn copy_to(
+        &self,
+        dir: &Path,
+        advance: impl Fn(u64) -> Result<(), SnapshotError>,
+    ) -> Result<IncomingSnapshot, SnapshotError> {
         let copy = IncomingSnapshot::create(dir)?;
         let mut target = state_file::connect(copy.path())?;
         target.execute_batch("PRAGMA synchronous = OFF; PRAGMA journal_mode = OFF")?;
@@ -72,7 +76,7 @@ impl PinnedSnapshot {
         let backup = Backup::new(&self.connection, &mut target)?;
         let file = File::open(copy.path())?;
         while backup.step(PAGES_PER_STEP)? == StepResult::More {
-            meter.advance(u64::from(page_bytes * PAGES_PER_STEP.cast_unsigned()))?;
+            advance(u64::from(page_bytes * PAGES_PER_STEP.cast_unsigned()))?;
         }
         drop(backup);
         target.close().map_err(|(_, error)| error)?;

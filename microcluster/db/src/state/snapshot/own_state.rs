@@ -30,10 +30,15 @@ impl OwnState {
 
     /// Copies the present state into a new file in `dir`.
     pub(crate) fn copy(&self, dir: &Path, meter: &Meter) -> Result<(SnapshotMeta, IncomingSnapshot), SnapshotError> {
+        let _turn = self.0.copy_turn.lock();
         let _hold = self.0.wal.hold(Holder::Copy);
         let pinned = PinnedSnapshot::take(&self.0.readers)?;
         check_space(dir, pinned.bytes()?)?;
-        Ok((pinned.meta(), pinned.copy_to(dir, meter)?))
+        let advance = |bytes| {
+            meter.advance(bytes)?;
+            check_space(dir, 0)
+        };
+        Ok((pinned.meta(), pinned.copy_to(dir, advance)?))
     }
 
     fn pin(&self, dir: &Path, meter: &Meter) -> Result<SnapshotStream, SnapshotError> {

@@ -3,6 +3,7 @@
 //!
 //! The pages come from a pinned view. Once the WAL has to be reset, the unread ones move to a temporary file, which
 //! releases the view. If they do not fit on the disk, the view stays for as long as the disk has space for the WAL.
+//! One event wakes all transfers, so they copy in turn.
 //!
 //! Without that file, the transfer fails if concurrent writes would use up the member's reserve. It starts with the
 //! temporary file if the disk has space for that, but not also for a WAL at its limit.
@@ -30,6 +31,8 @@ use crate::support::tasks::blocking;
 
 /// How often a disk without space for the unread pages is checked.
 const SPACE_INTERVAL: Duration = Duration::from_millis(250);
+/// A copy checks the disk after this many pages.
+const PAGES_PER_CHECK: u64 = 256;
 const BUFFER_BYTES: usize = 64 << 10;
 /// From SQLite's file format: these bytes of the first page are 2 in WAL mode, and otherwise 1.
 const JOURNAL_MODE: std::ops::Range<usize> = 18..20;
@@ -152,6 +155,7 @@ impl PageSource {
 
     /// Moves the unread pages to a file while the reader continues. Returns false if they do not fit. Blocks.
     fn spill(&self, meter: &Meter) -> Result<bool, SnapshotError> {
+        let _turn = self.shared.copy_turn.lock();
         let Place::View(view) = self.place.lock().clone() else { return Ok(true) };
         let skipped = self.read.load(Ordering::SeqCst);
         let needed = (self.pages - skipped) * self.page_bytes + view.check_growth()?;
@@ -162,6 +166,10 @@ impl PageSource {
         let mut writer = BufWriter::with_capacity(BUFFER_BYTES, BulkWriter::new(File::create(name.path())?));
         let mut page = vec![0; self.page_bytes as usize];
         for number in skipped + 1..=self.pages {
+            // Writes and other files may have taken the space meanwhile.
+            if number.is_multiple_of(PAGES_PER_CHECK) && !self.has_space((self.pages - number) * self.page_bytes)? {
+                return Ok(false);
+            }
             view.read_page(number, &mut page)??;
             writer.write_all(&page)?;
             meter.advance(self.page_bytes)?;
