@@ -83,8 +83,9 @@ pub enum Error {
         /// The limit in bytes.
         limit: usize,
     },
-    /// A statement or a closure exceeded its time limit and was interrupted. Nothing was changed.
-    #[error("{what} ran longer than {limit:?} and was interrupted")]
+    /// A statement or a closure exceeded its time limit and was interrupted. Nothing was changed. Change many rows in
+    /// batches, or use [`Database::with_timeout`](crate::Database::with_timeout).
+    #[error("{what} ran longer than {limit:?} and was interrupted{}", remedy_for_delay(what))]
     TooLong {
         /// What timed out.
         what: &'static str,
@@ -192,6 +193,15 @@ impl Error {
             },
             error => Err(error),
         }
+    }
+}
+
+fn remedy_for_delay(what: &str) -> &'static str {
+    match what {
+        "the write" | "the transaction" => {
+            "; change or delete many rows in batches, also before DROP TABLE, or set a longer timeout"
+        }
+        _ => "",
     }
 }
 

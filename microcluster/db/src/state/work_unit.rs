@@ -2,7 +2,8 @@
 //!
 //! SQLite's callbacks find the work unit of their thread. The progress handler interrupts a running statement. The
 //! `allocator` stops the compiler, which calls no handler for most of its work, and enforces the memory budget. The
-//! `vfs` enforces the limits on disk space. Both also report real failures, because SQLite and rusqlite ignore some.
+//! `vfs` stops an instruction that reads or writes a whole table, and enforces the limits on disk space. Both also
+//! report real failures, because SQLite and rusqlite ignore some.
 //!
 //! After a failed allocation, SQLite and rusqlite may skip a statement, return an empty value or panic. So
 //! `WorkUnit::run` discards whatever a stopped work unit returns, and the caller closes the connection. Committed
@@ -46,6 +47,9 @@ pub(crate) use stopped::{Stopped, explain};
 
 /// How much of a statement is kept for the list of running statements.
 const STATEMENT_BYTES_MAX: usize = 400;
+/// How long a stopped work unit may still compile and access files. Most statements are interrupted sooner, and more
+/// gently, by the progress handler.
+const GRACE: Duration = Duration::from_millis(50);
 /// Timeouts are cut to this length, so that adding them to an `Instant` cannot overflow.
 pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
@@ -244,6 +248,16 @@ pub(crate) fn should_stop() -> bool {
 /// Whether the work on this thread was stopped.
 pub(crate) fn is_stopped() -> bool {
     ATTEMPT.get().flatten().is_some() || with_current(WorkUnit::stopped).flatten().is_some()
+}
+
+/// Whether the work on this thread has to stop, and the progress handler has not interrupted it in time. The caller
+/// must then fail SQLite's call.
+fn is_overdue() -> bool {
+    let overdue = with_current(|work_unit| {
+        work_unit.check();
+        work_unit.stopped.get().filter(|(_, since)| since.elapsed() > GRACE).map(|(reason, _)| *reason)
+    });
+    overdue.flatten().map(note_fault).is_some()
 }
 
 /// Fails if the work on this thread was stopped.

@@ -1,10 +1,12 @@
 //! Every write has a deadline and can be cancelled, and neither leaves its SQL in the log.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::activity::ActivityKind;
 use crate::entry::{Batch, Body, Execution, Request, RequestId, Scope};
 use crate::harness::{Cluster, number, script, until};
+use crate::state::work_unit::faults::Fault;
 use crate::support::internal_handle::AsInternal;
 use crate::tests::virtual_time;
 use crate::{Consistency, Database, Error, Requester, Statement, Transaction, WriteTimeouts};
@@ -69,6 +71,39 @@ async fn the_deadline_covers_every_attempt_that_members_would_make() {
     let error =
         db.internal().script(format!("INSERT INTO p SELECT json_patch({0}, {0})", keys(100_000))).await.unwrap_err();
     assert!(matches!(error, Error::TooLong { .. }), "a call that cannot be interrupted: {error:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_instruction_that_visits_a_whole_table_stops_at_the_deadline() {
+    let rows = "CREATE TABLE big AS WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 4000)
+        SELECT zeroblob(3000) FROM n";
+    let mut cluster = Cluster::with_schema(1, rows).await;
+    let db = cluster.db(1).with_timeout(LONG);
+    let faults = &db.inner.shared.quotas.faults;
+    for sql in ["DELETE FROM big", "DROP TABLE big", "CREATE TABLE total AS SELECT count(*) FROM big"] {
+        for is_closure in [false, true] {
+            // Each statement has too few instructions for the progress handler, but thousands of pages.
+            faults.arm(Fault::SlowFile, 500);
+            faults.accesses.store(0, Ordering::Relaxed);
+            let result = match is_closure {
+                true => db.local_transaction(move |tx| tx.execute(sql, ())).await,
+                false => db.execute(sql, ()).await,
+            };
+            let accesses = faults.accesses.load(Ordering::Relaxed);
+            assert!((500..1000).contains(&accesses), "{sql}: {accesses}");
+            let error = result.expect_err(sql);
+            assert!(matches!(error, Error::TooLong { .. }) && error.to_string().contains("in batches"), "{error}");
+            assert_eq!(number(&db, "SELECT count(*) FROM big").await, 4000);
+        }
+    }
+    drop(db);
+    // Nothing can stop the commit of a transaction, so its first run has to overwrite the table too.
+    cluster.restart(1).await;
+    let transaction = cluster.db(1).with_timeout(LONG).begin().await.unwrap();
+    transaction.execute("DELETE FROM big", ()).await.unwrap();
+    assert!(cluster.state_bytes(1, ".db-wal") > 4 << 20);
+    transaction.commit().await.unwrap();
+    cluster.assert_verified().await;
 }
 
 /// In tests, entries that were not executed first stop after three million steps.

@@ -13,11 +13,10 @@ use std::cell::Cell;
 use std::ffi::{c_int, c_void};
 use std::mem::MaybeUninit;
 use std::sync::OnceLock;
-use std::time::Duration;
 
 use rusqlite::ffi;
 
-use super::{Restore, Stopped, account, note_fault, with_current};
+use super::{Restore, Stopped, account, is_overdue, note_fault};
 
 /// Allocations up to this size count as nodes of a syntax tree. Database pages and large values do not.
 const NODE_BYTES_MAX: c_int = 512;
@@ -25,9 +24,6 @@ const NODE_BYTES_MAX: c_int = 512;
 const TREE_BYTES_MAX: isize = 512 << 20;
 /// The clock is read after this many bytes of allocations.
 const BYTES_PER_CHECK: usize = 256 << 10;
-/// How long a stopped work unit may still allocate nodes. A running statement is interrupted sooner, and more gently,
-/// by the progress handler.
-pub(super) const GRACE: Duration = Duration::from_millis(50);
 
 /// The limits of the current thread.
 #[derive(Clone, Copy)]
@@ -174,18 +170,13 @@ fn may_compile(bytes: c_int) -> bool {
     }
     limits.unchecked_bytes += bytes.unsigned_abs() as usize;
     #[cfg(test)]
-    if with_current(super::faults::stop_now) == Some(true) {
+    if super::with_current(super::faults::stop_now) == Some(true) {
         limits.unchecked_bytes = BYTES_PER_CHECK;
     }
     // Only nodes are rejected. rusqlite panics if it cannot get the text of a column.
     if limits.unchecked_bytes >= BYTES_PER_CHECK && bytes <= NODE_BYTES_MAX {
-        let overdue = with_current(|work_unit| {
-            work_unit.check();
-            work_unit.stopped.get().filter(|(_, since)| since.elapsed() > GRACE).map(|(reason, _)| *reason)
-        });
-        if let Some(reason) = overdue.flatten() {
+        if is_overdue() {
             LIMITS.set(Limits { unchecked_bytes: BYTES_PER_CHECK, ..LIMITS.get() });
-            note_fault(reason);
             return false;
         }
         limits.unchecked_bytes = 0;

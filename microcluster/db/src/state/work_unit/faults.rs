@@ -3,15 +3,14 @@
 use std::collections::BTreeMap;
 use std::ffi::c_int;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use rusqlite::ffi;
 use tokio::time::Instant;
 
 use super::account::with_account;
-use super::allocator::GRACE;
-use super::{Stopped, WorkUnit};
+use super::{GRACE, Stopped, WorkUnit, is_first_run, with_current};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
@@ -24,6 +23,8 @@ pub(crate) enum Fault {
     /// The deadline passed long ago, so the allocator rejects too.
     Deadline,
     Cancellation,
+    /// A file access of a first run lasts until long after the deadline.
+    SlowFile,
 }
 
 #[derive(Debug, Default)]
@@ -31,6 +32,8 @@ pub(crate) struct Faults {
     is_armed: AtomicBool,
     /// The fault, and how many opportunities it still skips.
     next: Mutex<Option<(Fault, u64)>>,
+    /// How many file accesses first runs have made.
+    pub accesses: AtomicU64,
 }
 
 impl Faults {
@@ -80,6 +83,12 @@ pub(super) fn fails_allocation() -> bool {
 pub(super) fn fails_file_access(error: c_int) -> Option<c_int> {
     if error == ffi::SQLITE_IOERR_WRITE && hits(Fault::FullDisk) {
         return Some(ffi::SQLITE_FULL);
+    }
+    if is_first_run() {
+        with_account(|account| account.quotas.faults.accesses.fetch_add(1, Ordering::Relaxed));
+        if hits(Fault::SlowFile) {
+            with_current(|work_unit| work_unit.stopped.set((Stopped::Deadline, Instant::now() - GRACE * 2)).ok());
+        }
     }
     hits(Fault::Io).then_some(error)
 }

@@ -1,6 +1,9 @@
 //! A SQLite VFS over the default one. It reports each failed file access to the work unit of its thread, lets `growth`
 //! limit the size of files, verifies the pages of a member's state, and keeps every connection from changing that state
 //! after a failed sync. It also starts the write-back of a member's files early.
+//!
+//! SQLite calls the progress handler only between two instructions, but one instruction counts, empties or drops a
+//! whole table. So the reads and writes of an overdue first run fail.
 
 // SQLite's interface for file systems uses raw pointers. By its documentation, a registered VFS must live until the
 // process exits, each pointer that a method gets is valid during the call, and a file's is valid until its `xClose`.
@@ -19,7 +22,7 @@ use std::path::Path;
 use parking_lot::Mutex;
 use rusqlite::{Connection, OpenFlags, ffi};
 
-use super::{Stopped, note_fault};
+use super::{Stopped, is_first_run, is_overdue, note_fault};
 use crate::state::disk::corruption::FileKind;
 use crate::state::disk::page_checksums::PageChecksums;
 use growth::Growth;
@@ -107,6 +110,11 @@ fn noted(code: c_int) -> c_int {
         _ => {}
     }
     code
+}
+
+/// Whether a read or write has to fail, because its first run is overdue. No first run commits to the state.
+fn is_interrupted() -> bool {
+    is_first_run() && is_overdue()
 }
 
 /// Makes a file access, and notes its failure. In tests, it may fail with `error` instead.
@@ -213,6 +221,9 @@ unsafe extern "C" fn close(file: *mut ffi::sqlite3_file) -> c_int {
 }
 
 unsafe extern "C" fn read(file: *mut ffi::sqlite3_file, bytes: *mut c_void, count: c_int, offset: i64) -> c_int {
+    if is_interrupted() {
+        return ffi::SQLITE_INTERRUPT;
+    }
     // SAFETY: SQLite's own call for an open file, with `count` writable bytes.
     unsafe {
         let read = || read_unverified(file, bytes, count, offset);
@@ -248,6 +259,7 @@ unsafe extern "C" fn write(file: *mut ffi::sqlite3_file, bytes: *const c_void, c
         let written = std::slice::from_raw_parts(bytes.cast::<u8>(), count.unsigned_abs() as usize);
         let write = || call!(inner(file), xWrite(bytes, count, offset));
         let write = || match noted((*file.cast::<File>()).growth.before_write(inner(file), written, offset)) {
+            ffi::SQLITE_OK if is_interrupted() => ffi::SQLITE_INTERRUPT,
             ffi::SQLITE_OK => change_file(member(file), ffi::SQLITE_IOERR_WRITE, write),
             code => code,
         };

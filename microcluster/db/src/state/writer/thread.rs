@@ -259,7 +259,7 @@ impl WriterThread {
 
     /// Lets deletions overwrite the pages that they free, unless the space for that may be lacking.
     fn follow_disk_space(&mut self) -> rusqlite::Result<()> {
-        let is_on = self.shared.can_overwrite.load(Ordering::Relaxed) && !self.shared.has_shortage();
+        let is_on = self.shared.overwrites_freed_pages();
         if self.applier.overwrite_freed_pages(is_on)? && !is_on {
             deleted_rows::note(&self.path, false);
         }

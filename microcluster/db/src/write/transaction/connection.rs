@@ -51,6 +51,7 @@ pub(super) struct Connection {
     pub is_spent: bool,
     /// The transaction has run a definition that left the permanent schema as it was. The rollback undoes it.
     has_definitions: bool,
+    overwrites_freed_pages: bool,
 }
 
 impl ConnectionSlot {
@@ -124,11 +125,21 @@ impl Connections {
             changes,
             is_spent,
             has_definitions,
+            overwrites_freed_pages: true,
         })
     }
 }
 
 impl Connection {
+    /// The writes are rolled back anyway. But nothing can stop their commit, so they must take as long as it will.
+    pub fn overwrite_freed_pages(&mut self, is_on: bool) -> rusqlite::Result<()> {
+        if self.overwrites_freed_pages != is_on {
+            self.executor.overwrite_freed_pages(is_on)?;
+            self.overwrites_freed_pages = is_on;
+        }
+        Ok(())
+    }
+
     fn begin(&mut self, begin: &str) -> rusqlite::Result<u64> {
         self.executor.engine_execute(begin, ())?;
         let engine = self.executor.engine();

@@ -114,6 +114,8 @@ impl Run {
         };
         run.environment = run.with(|connection| {
             let environment = replayed.unwrap_or_else(|| (shared.clock.now_ms(), connection.new_seed()));
+            // An upgrade must not need more temporary space than when its migrations were released.
+            connection.overwrite_freed_pages(scope == Scope::User && shared.overwrites_freed_pages())?;
             connection.begin_closure(environment, scope, permissions)?;
             Ok(environment)
         })?;

@@ -5,9 +5,6 @@
 //! predecessors, replays the transaction's earlier calls, and repeats the call. So no client gets rows or errors that
 //! rest on a transaction which never commits. It learns only that its own write has succeeded so far, and the new rows.
 //! `overlap` finds the statements that no predecessor can have affected.
-//!
-//! No deadline interrupts a single step of SQLite, so a long one delays the trial's predecessors, but does not fail
-//! them.
 
 use std::cell::Cell;
 
