@@ -52,6 +52,8 @@ pub struct Error {
     pub(crate) outcome: Option<Outcome>,
     /// Set by [`State::needs_schema`](crate::State::needs_schema).
     pub(crate) awaits_upgrade: bool,
+    /// Set if the daemon is not a member, or has closed its database.
+    pub(crate) lacks_cluster: bool,
     #[source]
     source: Option<Box<dyn StdError + Send + Sync>>,
 }
@@ -64,7 +66,15 @@ impl Error {
     #[must_use]
     pub fn new(status: StatusCode, message: impl Into<String>) -> Self {
         let message = message.into();
-        Error { status, message, retry_after_seconds: None, outcome: None, awaits_upgrade: false, source: None }
+        Error {
+            status,
+            message,
+            retry_after_seconds: None,
+            outcome: None,
+            awaits_upgrade: false,
+            lacks_cluster: false,
+            source: None,
+        }
     }
 
     /// 400: the request is invalid.
@@ -155,6 +165,11 @@ impl Error {
     pub(crate) fn of(mut self, what: &str) -> Self {
         self.message = format!("{what}: {}", self.message);
         self
+    }
+
+    /// 503 for a call that needs a member with an open database.
+    pub(crate) fn without_cluster(message: String) -> Self {
+        Error { lacks_cluster: true, ..Self::unavailable(message) }
     }
 
     pub(crate) fn with_outcome(self, outcome: Outcome) -> Self {

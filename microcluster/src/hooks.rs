@@ -166,7 +166,9 @@ pub trait Hooks: Send + Sync + 'static {
     ///
     /// A removal does not wait for the removed member's own call. That call is repeated until it succeeds, also
     /// after a restart, and the daemon cannot bootstrap or join before. It also follows `microctl reset`; a daemon that
-    /// was stopped then runs it at its next start.
+    /// was stopped then runs it at its next start. It has no database, so clean up the machine before you use one. The
+    /// call counts as done if it returns the error of [`State::database`] or of a similar method, also as the
+    /// [cause](crate::Error::caused_by) of another error.
     ///
     /// With [`Builder::restart_hooks`](crate::Builder::restart_hooks), the removed member also runs `on_stop` before it
     /// leaves and `on_start` afterwards.

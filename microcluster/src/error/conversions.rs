@@ -28,7 +28,7 @@ impl From<db::Error> for Error {
             | db::Error::NotLeader { .. }
             | db::Error::Busy { .. }
             | db::Error::RolledBack { .. } => Error::unavailable(message).retry_after(1),
-            db::Error::ShuttingDown => Error::unavailable(message),
+            db::Error::ShuttingDown => Error::without_cluster(message),
             db::Error::Conflict { .. } | db::Error::Constraint { unique: true, .. } | db::Error::Fenced { .. } => {
                 Error::conflict(message)
             }

@@ -1,14 +1,16 @@
 //! The events that have hooks, the order in which their hooks run, and which failures prevent or undo an event.
 
 use std::collections::BTreeMap;
-use std::fmt;
+use std::error::Error as StdError;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use futures_util::future::BoxFuture;
 use microcluster_client::{DaemonConfig, Hook, InitConfig, MemberLocal, Name};
 
 use super::{Departure, Hooks, RoleStatus};
-use crate::error::{Chain, Result};
+use crate::db;
+use crate::error::{Chain, Error, Result};
 use crate::state::{NewIdentity, State};
 
 /// An event with a hook.
@@ -174,9 +176,16 @@ impl ApplicationHooks {
         Box::pin(async move {
             // A stop undoes what a start has done, in reverse order.
             let order: Vec<_> = if event.ends() { self.all.iter().rev().collect() } else { self.all.iter().collect() };
+            let is_own_removal = matches!(event, Event::PostRemove { .. }) && state.name().is_none();
             let mut ended = Ok(());
             for hooks in order {
                 match hooks.call(state, event).await {
+                    // No repetition could succeed.
+                    Err(error) if is_own_removal && is_caused_by_lack_of_cluster(&error) => tracing::warn!(
+                        error = %Chain(&error),
+                        "post_remove has used the cluster that this daemon has left, so the rest of the hook is \
+                         skipped; State::name is None in this call"
+                    ),
                     Err(error) if event.is_undone() => return Err(error),
                     Err(error) if ended.is_err() => {
                         tracing::warn!(hook = event.hook(), error = %Chain(&error), "a subsequent hook also failed");
@@ -188,6 +197,14 @@ impl ApplicationHooks {
             ended
         })
     }
+}
+
+fn is_caused_by_lack_of_cluster(error: &(dyn StdError + 'static)) -> bool {
+    error.downcast_ref::<Error>().is_some_and(|error| error.lacks_cluster)
+        || matches!(error.downcast_ref(), Some(db::Error::ShuttingDown))
+        // The `source` of an I/O error skips the error that it wraps.
+        || error.downcast_ref().and_then(io::Error::get_ref).is_some_and(|inner| is_caused_by_lack_of_cluster(inner))
+        || error.source().is_some_and(is_caused_by_lack_of_cluster)
 }
 
 impl fmt::Debug for ApplicationHooks {
@@ -229,7 +246,6 @@ mod tests {
     use parking_lot::Mutex;
 
     use super::*;
-    use crate::error::Error;
 
     /// Records its name, and fails.
     struct Failing(&'static str, Arc<Mutex<Vec<&'static str>>>);
@@ -253,6 +269,30 @@ mod tests {
         async fn on_heartbeat(&self, _: &State, _: &BTreeMap<Name, RoleStatus>) -> Result<()> {
             self.fail()
         }
+    }
+
+    struct OnRemoval(fn(&State) -> Result<()>);
+
+    impl Hooks for OnRemoval {
+        async fn post_remove(&self, state: &State, _: bool) -> Result<()> {
+            (self.0)(state)
+        }
+    }
+
+    #[tokio::test]
+    async fn a_removed_member_ignores_only_the_lack_of_its_cluster() {
+        let dir = tempfile::tempdir().unwrap();
+        let (state, event) = (State::for_test(dir.path()), Event::PostRemove { force: false });
+        let mut hooks = ApplicationHooks::default();
+        hooks.add(OnRemoval(|state| state.database().map(drop)));
+        hooks.add(OnRemoval(|state| state.connect().map(drop).map_err(|e| Error::internal("x").caused_by(e))));
+        hooks.add(OnRemoval(|state| Ok(state.lazy_database().get().map(drop).map_err(io::Error::other)?)));
+        hooks.add(OnRemoval(|_| Err(db::Error::ShuttingDown.into())));
+        hooks.call(&state, &event).await.unwrap();
+        // The same status and text, between hooks that lack the database.
+        hooks.add(OnRemoval(|state| Err(Error::unavailable(state.database().map(drop).unwrap_err().message()))));
+        hooks.add(OnRemoval(|state| state.database().map(drop)));
+        assert!(!hooks.call(&state, &event).await.unwrap_err().lacks_cluster);
     }
 
     #[tokio::test]

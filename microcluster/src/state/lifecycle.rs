@@ -135,7 +135,7 @@ impl Lifecycle {
 
 impl From<LifecycleError> for Error {
     fn from(reason: LifecycleError) -> Error {
-        let error = Error::unavailable(reason.to_string());
+        let error = Error::without_cluster(reason.to_string());
         match reason {
             LifecycleError::Starting | LifecycleError::Initialising | LifecycleError::Resetting => error.retry_after(1),
             LifecycleError::Uninitialised | LifecycleError::LeftBehind | LifecycleError::ShuttingDown => error,

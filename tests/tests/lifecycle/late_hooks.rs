@@ -4,6 +4,7 @@ use std::io::Cursor;
 
 use cluster_tests::address_free;
 use microcluster::testing::{Cluster, eventually};
+use microcluster::{Hooks, Result, State};
 use microcluster_client::ResetRequest;
 
 use crate::lifecycle::journal::{Journal, join, remove, status_shows, token, wait_for_reset};
@@ -151,6 +152,21 @@ async fn the_removed_member_repeats_its_own_post_remove_until_it_succeeds() {
     journal.heal();
     join(cluster.member(1), &token).await.unwrap();
     assert!(!cluster.member(1).dir().join("post_remove.pending").exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_removed_member_joins_again_although_its_post_remove_uses_the_database() {
+    struct Cleanup;
+    impl Hooks for Cleanup {
+        async fn post_remove(&self, state: &State, _: bool) -> Result<()> {
+            state.database()?.execute("DELETE FROM machines", ()).await?;
+            Ok(())
+        }
+    }
+    let cluster = Cluster::start(2, |builder| builder.schema(["CREATE TABLE machines (name)"]).hooks(Cleanup)).await;
+    remove(cluster.member(0), cluster.member(1), false).await;
+    wait_for_reset(cluster.member(1)).await;
+    rejoin(&cluster, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
