@@ -115,13 +115,28 @@ impl Command {
     }
 }
 
-/// Prints nothing unless every member responds, because clients would reject the missing ones.
+/// Prints nothing unless every member responds, because clients would reject the missing ones. A member on which the
+/// server has no address has no clients.
 async fn print_bundle(client: &Client, name: &Name) -> anyhow::Result<()> {
-    let mut bundle = BTreeSet::new();
+    let (mut bundle, mut omitted) = (BTreeSet::new(), Vec::new());
     for member in client.cluster_members().await? {
-        let pem = client.on_member(member.name.clone()).certificate(name).await;
+        let client = client.on_member(member.name.clone());
+        let pem = client.certificate(name).await;
+        if pem.as_ref().is_err_and(|error| error.code() == Some(404))
+            && client.server_reports().await.is_ok_and(|servers| !servers.contains_key(name))
+        {
+            omitted.push(member.name);
+            continue;
+        }
         let pem = pem.with_context(|| format!("cannot get the certificate of {}", member.name))?;
         bundle.insert(format!("{}\n", pem.trim_end()));
+    }
+    ensure!(!bundle.is_empty(), "no member has a server {name} with an address; see `microctl servers list`");
+    if !omitted.is_empty() {
+        note(&format!(
+            "The server {name} has no address on {}, and so no certificate. Repeat this command if you open it there.",
+            listed(&omitted)
+        ));
     }
     print(&String::from_iter(bundle))
 }

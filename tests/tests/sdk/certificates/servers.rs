@@ -208,3 +208,17 @@ async fn the_dedicated_certificates_of_all_members_can_be_fetched() {
     let partial = microctl(cluster.member(0), "certificates show api").await;
     assert!(partial.code != Some(0) && partial.stdout.is_empty(), "{partial:?}");
 }
+
+#[tokio::test]
+async fn the_bundle_omits_a_member_on_which_the_server_has_no_address() {
+    let cluster = Cluster::start_each(2, |index, builder| {
+        let [address] = distinct_addresses();
+        if index == 0 { builder.server("api", server(address).dedicated_certificate()) } else { builder }
+    })
+    .await;
+    let bundle = microctl(cluster.member(1), "certificates show api").await;
+    assert!(bundle.stderr.contains("no address on n2"), "{bundle:?}");
+    assert_eq!(bundle.done().trim(), file(cluster.member(0), "certificates/api.crt").trim());
+    let rejected = microctl(cluster.member(0), "certificates show apj").await.failed();
+    assert!(rejected.contains("no member has a server apj"), "{rejected}");
+}
