@@ -17,6 +17,7 @@ use crate::application::Application;
 use crate::db::{Counter, ModuleSchemas, SchemaUpdate};
 use crate::modules::backup::{Backups, Credentials, FileVersion, Import, Restores, Shipping};
 use crate::modules::feeds::{Feed, Histories};
+use crate::modules::fleet::unattended::UnattendedStatus;
 use crate::modules::health::diagnosis::ProblemMetric;
 use crate::modules::jobs::presence::RecentHeartbeats;
 use crate::modules::jobs::{Job, JobProgress, MemberJobs};
@@ -88,6 +89,8 @@ pub(crate) struct Components {
     pub restores: Arc<Restores>,
     /// Why this member waits to be rebuilt, and how often it has been rebuilt.
     pub pending_rebuild: PendingRebuild,
+    /// Why a daemon with a ticket or a bootstrap file is not a member yet.
+    pub unattended: UnattendedStatus,
 
     /// The health checks, with their last results.
     pub health: Arc<Health>,
@@ -168,6 +171,7 @@ impl Components {
             backups: Backups::default(),
             restores: Arc::new(Restores::new(root.counters.clone(), credentials)),
             pending_rebuild: PendingRebuild::default(),
+            unattended: UnattendedStatus::default(),
             health: Arc::new(health),
             problem_metric: Arc::default(),
             measurements: Measurements(root.measurements.clone()),

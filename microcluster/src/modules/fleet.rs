@@ -18,6 +18,7 @@ pub(super) fn module() -> Module {
     Module::built_in()
         .core_routes(tickets::routes::routes)
         .core_routes(registrations::routes::routes)
+        .core_routes(unattended::routes::routes)
         .daemon_task("unattended join", |state, _| join_automatically(state))
         .node_task("registrations", Start::Converted, |it, task| track_registrations(it.node.fleet.clone(), task))
         .node_task("registration expiry", Start::Converted, |it, task| {

@@ -118,6 +118,7 @@ const EXPECTED: &[(&str, &str, &str, RouteAccess, Phase, Done)] = &[
     ("/core/internal/cluster/{name}/address", "PUT", "t", RouteAccess::Member, Phase::Converting, Done::Here),
     ("/core/internal/cluster/{name}", "PUT", "t", RouteAccess::Member, Phase::Member, Done::Here),
     ("/core/internal/registrations", "POST", "t", RouteAccess::Token, Phase::Member, Done::Leader),
+    ("/core/internal/unattended", "GET", "ut", RouteAccess::Member, Phase::Always, Done::Here),
     ("/core/internal/membership", "GET", "t", RouteAccess::Open, Phase::Converting, Done::Here),
     ("/core/internal/sql", "GET", "ut", RouteAccess::Member, Phase::CurrentOrFailedUpgrade, Done::Target),
     ("/core/internal/sql", "POST", "ut", RouteAccess::Member, Phase::CurrentOrFailedUpgrade, Done::Target),

@@ -115,6 +115,7 @@ pub(super) const ROUTES: &[Row] = &[
     ("PUT /core/internal/cluster/nobody/address", "{}", [404, 400, 403, 403, 403, 404]),
     ("PUT /core/internal/cluster/nobody", "", [404, 404, 403, 403, 403, 404]),
     ("POST /core/internal/registrations", "{}", [404, 400, 400, 400, 400, 404]),
+    ("GET /core/internal/unattended", "", [200, 200, 403, 403, 403, 200]),
     ("GET /core/internal/membership", "", [404, 200, 200, 200, 403, 404]),
     ("GET /core/internal/sql?schema=1", "", [200, 200, 403, 403, 403, 503]),
     ("POST /core/internal/sql", r#"{"query":"SELECT 1"}"#, [200, 200, 403, 403, 403, 503]),

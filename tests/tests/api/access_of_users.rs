@@ -102,6 +102,7 @@ const USERS: &[(&str, [u16; 5])] = &[
     ("PUT /core/internal/cluster/nobody/address", [403, 403, 403, 403, 403]),
     ("PUT /core/internal/cluster/nobody", [403, 403, 403, 403, 403]),
     ("POST /core/internal/registrations", [400, 400, 400, 400, 400]),
+    ("GET /core/internal/unattended", [403, 403, 403, 403, 403]),
     ("GET /core/internal/membership", [200, 403, 403, 403, 403]),
     ("GET /core/internal/sql?schema=1", [200, 403, 403, 403, 401]),
     ("POST /core/internal/sql", [200, 403, 403, 403, 401]),

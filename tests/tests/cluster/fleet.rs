@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use cluster_tests::{Daemon, eventually, microctl, reserved_port, until_held};
+use cluster_tests::{Daemon, eventually, microctl, reserved_port, status_says, until_held};
 use microcluster_client::{Member, RegistrationRecord, RegistrationState, RoleWish, TicketRequest};
 use tempfile::TempDir;
 
@@ -145,6 +145,8 @@ async fn rejections_say_why() {
     let (mut one, mut twin) = (machine(&ticket), machine(&ticket));
     one.spawn();
     let waits = fleet.wait_registered(1, RegistrationState::Waiting).await.remove(0);
+    let status = status_says(&one, &format!("awaits approval. Its fingerprint is {}", waits.fingerprint)).await;
+    assert!(status.contains("microctl cluster approve") && !status.contains("microctl init"), "{status}");
     let says = async |machine: &Daemon, words: &str| {
         eventually(&format!("the machine says {words:?}"), async || {
             let log = machine.log();
@@ -160,6 +162,7 @@ async fn rejections_say_why() {
     let fingerprint = waits.fingerprint.to_string();
     microctl(&fleet.first, &["cluster", "refuse", &fingerprint[..6]]).await.done();
     says(&one, "this machine was rejected").await;
+    status_says(&one, "this machine was rejected").await;
     assert_eq!(microctl(&fleet.first, &["cluster", "waiting", "--format", "csv"]).await.done(), "");
     // Another ticket keeps the key of the tickets, so the machine still gets a response.
     fleet.ticket(TicketRequest::new("rack-b".parse().unwrap())).await;

@@ -7,11 +7,13 @@
 mod bootstrap_file;
 mod machine_key;
 mod requests;
+pub(super) mod routes;
 
 use std::path::Path;
 use std::time::Duration;
 
 use microcluster_client::{Backoff, InitConfig, Ticket};
+use parking_lot::Mutex;
 
 use self::bootstrap_file::BootstrapFile;
 use self::requests::Requests;
@@ -29,6 +31,10 @@ use crate::tasks::{TaskLost, blocking};
 use crate::test_breakpoints;
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
+
+/// What the daemon is waiting for, with the operator's next step. `None` if it does not initialise itself now.
+#[derive(Debug, Default)]
+pub(crate) struct UnattendedStatus(Mutex<Option<String>>);
 
 /// Why this daemon is not a member yet.
 #[derive(Debug, thiserror::Error)]
@@ -78,6 +84,7 @@ pub(crate) async fn join_automatically(state: State) {
     loop {
         state.until(|now| matches!(now, Lifecycle::Uninitialised | Lifecycle::Member(_))).await;
         if let Lifecycle::Member(_) = state.lifecycle() {
+            set_status(&state, None);
             if let Err(e) = note_member(&state).await {
                 tracing::warn!(error = %Chain(&e), "cannot record that this daemon is a member");
             }
@@ -86,14 +93,15 @@ pub(crate) async fn join_automatically(state: State) {
             continue;
         }
         let joined = match plan(&state).await {
-            Ok(Plan::Nothing) => return,
+            Ok(Plan::Nothing) => return set_status(&state, None),
             Ok(Plan::Bootstrap(file)) => bootstrap(&state, *file).await,
             Ok(Plan::Register(ticket, port)) => register(&state, &mut requests, &ticket, port).await,
             Err(e) => Err(e),
         };
         if let Err(e) = joined {
-            // Log a repeated failure only once.
             let reason = Chain(&e).to_string();
+            set_status(&state, Some(format!("its automatic initialisation has failed, and is retried: {reason}")));
+            // Log a repeated failure only once.
             if last_report != reason {
                 tracing::warn!(error = %reason, "this daemon is not a member yet; retrying");
                 (last_report, backoff) = (reason, BACKOFF);
@@ -157,6 +165,7 @@ async fn register(state: &State, requests: &mut Requests, ticket: &Ticket, port:
     let dir = state.dir().clone();
     let machine = blocking("key of the machine", move || machine_key::load_or_make(&dir)).await??;
     reached(state, "machine key made");
+    state.components().unattended.0.lock().get_or_insert_with(|| "it is registering with its ticket".to_owned());
     let mut has_notified = false;
     loop {
         let response = requests.ask(ticket, &machine, port, state.version()).await.map_err(JoinError::Request)?;
@@ -168,6 +177,13 @@ async fn register(state: &State, requests: &mut Requests, ticket: &Ticket, port:
                     %fingerprint, ticket = %ticket.ticket,
                     "registered; to admit this machine, run `microctl cluster approve {fingerprint}` on a member"
                 );
+                let waiting = format!(
+                    "it has registered with the ticket {}, and awaits approval. Its fingerprint is {}. To admit it, \
+                     run on a member: microctl cluster approve {fingerprint}",
+                    ticket.ticket,
+                    machine.fingerprint()
+                );
+                set_status(state, Some(waiting));
                 reached(state, "waiting");
             }
             tokio::select! {
@@ -176,6 +192,7 @@ async fn register(state: &State, requests: &mut Requests, ticket: &Ticket, port:
                 () = state.until(|now| !matches!(now, Lifecycle::Uninitialised)) => return Ok(()),
             }
         };
+        set_status(state, Some("it was approved, and is joining".to_owned()));
         reached(state, "approved");
         tracing::info!(%name, "this machine was approved and is joining");
         let request = InitRequest {
@@ -194,6 +211,10 @@ async fn register(state: &State, requests: &mut Requests, ticket: &Ticket, port:
         };
         return Ok(state.initialise(request).await?);
     }
+}
+
+fn set_status(state: &State, status: Option<String>) {
+    *state.components().unattended.0.lock() = status;
 }
 
 fn reached(state: &State, step: &str) {

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::process::exit;
 
 use clap::Args;
+use microcluster::axum::http::Method;
 use microcluster::diagnosis::{self, Problem, Survey};
 use microcluster_client::{Client, Error, MemberProbe, NOT_INITIALIZED, Name, RunningRequest, ServerStatus, Timestamp};
 
@@ -92,19 +93,20 @@ impl Arguments {
                 // It may be joining or rebuilding.
                 let steps = client.progress().await.unwrap_or_default();
                 let damage = diagnosis::damage_without_report(client, &steps).await;
-                let damage = damage.map(|damage| named(&damage.to_string()));
-                if damage.is_none() {
+                let mut reason = damage.map(|damage| named(&damage.to_string()));
+                if reason.is_none() {
                     steps.iter().for_each(|step| note(&step.to_string()));
                     if status.address.is_some() {
                         return Err(error.into());
                     }
+                    reason = unattended(client, &status).await;
                 }
-                let text = match (format, damage) {
-                    (Some(format), damage) => {
-                        damage.iter().for_each(|damage| note(damage));
+                let text = match (format, reason) {
+                    (Some(format), reason) => {
+                        reason.iter().for_each(|reason| note(reason));
                         format.render(Look::of_stdout(), &status, |status| details::without_cluster(status, &error))?
                     }
-                    (None, Some(damage)) => Rendered::message(&(damage + "\n")),
+                    (None, Some(reason)) => Rendered::message(&(reason + "\n")),
                     (None, None) => Rendered::message(&named(&without_cluster(&status, &error))),
                 };
                 (text, false)
@@ -127,6 +129,12 @@ pub(crate) fn running_requests<'a>(mut requests: impl Iterator<Item = &'a Runnin
         more => lines.push(format!("… and {more} more: microctl status --details")),
     }
     lines
+}
+
+/// The state of a daemon that initialises itself, and so needs no `microctl init`.
+async fn unattended(client: &Client, status: &ServerStatus) -> Option<String> {
+    let reason = client.query::<Option<String>>(Method::GET, "/core/internal/unattended", ()).await.ok()??;
+    Some(named(&format!("{} is not in a cluster: {}", status.name, crate::escape::line(&reason))))
 }
 
 fn without_cluster(status: &ServerStatus, error: &Error) -> String {
