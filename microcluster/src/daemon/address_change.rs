@@ -27,6 +27,7 @@ use crate::membership::observation::trust::was_removed;
 use crate::node::Node;
 use crate::repair::rebuild::CorruptMember;
 use crate::state::{InitError, Lifecycle, OnRejection};
+use crate::support::logging::escape::shell_word;
 use crate::tasks::blocking;
 
 /// How long the cluster may take to store a new address, apart from any wait in a queue. After that, the member returns
@@ -165,7 +166,7 @@ pub(crate) fn own_ip_towards(other: Address) -> io::Result<IpAddr> {
 
 /// The error for an address that the machine has lost, with the commands that help.
 pub(super) fn address_gone(address: &SocketAddr, present: Option<&SocketAddr>, state_dir: &Path) -> String {
-    let (ip, dir) = (address.ip(), state_dir.display());
+    let (ip, dir) = (address.ip(), shell_word(state_dir.display()));
     let new = present.map_or_else(|| format!("IP:{}", address.port()), ToString::to_string);
     format!(
         "cannot listen on {address}: this machine no longer has the address {ip}. If its address has changed \
@@ -190,7 +191,7 @@ mod tests {
         ] {
             assert!(said.contains(expected), "{said}");
         }
-        assert!(address_gone(&before, None, Path::new("/x")).contains("readdress IP:9000`"));
+        assert!(address_gone(&before, None, Path::new("/x y")).contains("'/x y' cluster readdress IP:9000`"));
         let local = Address::from(SocketAddr::from(([127, 0, 0, 1], 9)));
         assert_eq!(own_ip_towards(local).ok(), Some(Ipv4Addr::LOCALHOST.into()));
     }

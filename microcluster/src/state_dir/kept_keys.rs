@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::{FileError, MODE_SECRET, StateDir, failed, sync_directory, write_file};
 use crate::state_files::CLUSTER_PAIR;
+use crate::support::logging::escape::shell_word;
 
 impl StateDir {
     /// Renames the cluster key pair of a daemon that belongs to no cluster. An interrupted bootstrap leaves the same
@@ -55,8 +56,9 @@ impl StateDir {
     fn install_command(&self, name: &str, suffix: &str) -> String {
         let paths = self.key_pair(name);
         let [certificate, key, ca] = [paths.certificate, paths.key, paths.authority].map(|file| kept(&file, suffix));
-        let ca = if ca.exists() { format!(" --ca {}", ca.display()) } else { String::new() };
-        format!("microctl certificates set {name} --cert {} --key {}{ca}", certificate.display(), key.display())
+        let ca = if ca.exists() { format!(" --ca {}", shell_word(ca.display())) } else { String::new() };
+        let [certificate, key] = [certificate, key].map(|file| shell_word(file.display()));
+        format!("microctl certificates set {name} --cert {certificate} --key {key}{ca}")
     }
 }
 
@@ -80,4 +82,17 @@ fn kept(file: &Path, suffix: &str) -> PathBuf {
 /// Also for a link whose target is missing.
 fn is_present(file: &Path) -> bool {
     file.symlink_metadata().is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_quotes_its_paths() {
+        let parent = tempfile::tempdir().unwrap();
+        let dir = StateDir::open(&parent.path().join("my state")).unwrap();
+        let command = dir.install_command(CLUSTER_PAIR, ".kept");
+        assert!(command.ends_with(&format!("--key '{}/cluster.key.kept'", dir.path().display())), "{command}");
+    }
 }

@@ -16,6 +16,7 @@ use super::connection::target_selection::Context;
 use super::console::Server;
 use super::terminal::output::{ClosedPipe, print};
 use super::terminal::signals::Interruption;
+use crate::escape::shell_word;
 use cluster::Cluster;
 
 /// How often the demo looks for killed members.
@@ -88,12 +89,12 @@ async fn restart_killed(cluster: &mut Cluster) -> anyhow::Result<()> {
 }
 
 async fn farewell(cluster: &Cluster, link: &str) -> String {
-    let program = cluster.program.display();
+    let program = shell_word(cluster.program.display());
     let mut text = String::from("\nThe cluster keeps running until you press Ctrl-C. In another terminal, try:\n\n");
     let names: Vec<_> = cluster.members.iter().map(|member| member.name.as_str()).collect();
     let others = if names.len() > 1 { format!("   # or {}", names[1..].join(", ")) } else { String::new() };
     let first = cluster.dir.join(names[0]);
-    text.push_str(&format!("  export MICROCLUSTER_STATE_DIR={}{others}\n", first.display()));
+    text.push_str(&format!("  export MICROCLUSTER_STATE_DIR={}{others}\n", shell_word(first.display())));
     for command in ["status", "cluster list", "query /1.0/peers", "sql", "--help"] {
         text.push_str(&format!("  {program} {command}\n"));
     }

@@ -14,6 +14,7 @@ use super::atomic_file::{part_of, remove_left, sync_if_supported};
 use super::mounts::Mount;
 use super::offline_check::describe_backup;
 use crate::state_dir::{FileError, MODE_PUBLIC, read_file, write_file};
+use crate::support::logging::escape::shell_word;
 
 const SUFFIX: &str = ".tar.gz";
 /// Clocks always differ slightly. A backup that is dated further ahead comes from a wrong clock.
@@ -61,7 +62,7 @@ struct BackupLocation {
 pub(super) enum FolderError {
     #[error(
         "the disk of {} is not mounted; mount it, or to store backups on the file system below it, run: rm {}",
-        .dir.display(), .record.display()
+        .dir.display(), shell_word(.record.display())
     )]
     NotMounted { dir: PathBuf, record: PathBuf },
     #[error("cannot use the directory {}", .dir.display())]

@@ -20,6 +20,13 @@ pub fn cell(text: &str) -> Cow<'_, str> {
     escape(text, |rest| rest.starts_with('\n'))
 }
 
+/// Quotes an argument of a printed command, if a POSIX shell would not read it as this one word.
+pub fn shell_word(word: impl std::fmt::Display) -> String {
+    let word = word.to_string();
+    let is_plain = !word.is_empty() && word.chars().all(|it| it.is_ascii_alphanumeric() || "-_./:@=,".contains(it));
+    if is_plain { word } else { format!("'{}'", word.replace('\'', r"'\''")) }
+}
+
 /// `is_kept` gets the text from a control character on.
 fn escape(text: &str, is_kept: impl Fn(&str) -> bool) -> Cow<'_, str> {
     let (mut escaped, mut copied) = (String::new(), 0);
@@ -41,6 +48,16 @@ fn escape(text: &str, is_kept: impl Fn(&str) -> bool) -> Cow<'_, str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_shell_reads_a_quoted_word_unchanged() {
+        assert_eq!(shell_word("/var/lib/app-1/cluster.key"), "/var/lib/app-1/cluster.key");
+        for word in ["", "my state", "it's", "$HOME;`false`", "~/*", "a\\b\"c"] {
+            let script = format!("printf '<%s>' {}", shell_word(word));
+            let output = std::process::Command::new("sh").args(["-c", &script]).output().unwrap();
+            assert_eq!(String::from_utf8(output.stdout).unwrap(), format!("<{word}>"));
+        }
+    }
 
     #[test]
     fn only_layout_characters_are_kept() {

@@ -20,6 +20,7 @@ use crate::cli::terminal::program_name::named;
 use crate::cli::terminal::signals::Interruption;
 use crate::cli::terminal::waiting;
 use crate::cli::{Context, Running, supervised};
+use crate::escape::shell_word;
 use response::Printer;
 
 /// The body stays in memory, because a remote's client may have to send it to several members.
@@ -211,22 +212,16 @@ impl QueryKey {
     }
 
     fn advise(&self) {
-        let mut words: Vec<_> = std::env::args_os().map(|word| quoted(&word.to_string_lossy())).collect();
+        let mut words: Vec<_> = std::env::args_os().map(|word| shell_word(word.display())).collect();
         if !self.is_given {
             let end = words.iter().position(|word| word == "--").unwrap_or(words.len());
             words.insert(end, format!("-H 'Idempotency-Key: {}'", self.key));
         }
         note("The request may still be running. This command fetches its outcome, and never runs it twice:");
         note(&format!("  {}", words.join(" ")));
-        let (command, key) = (named("microctl operations"), quoted(self.key.trim_matches('"')));
+        let (command, key) = (named("microctl operations"), shell_word(self.key.trim_matches('"')));
         note(&format!("It needs the same body. To see only the state, use `{command} --key {key}`."));
     }
-}
-
-/// A word as a POSIX shell reads it.
-fn quoted(word: &str) -> String {
-    let is_plain = !word.is_empty() && word.chars().all(|it| it.is_ascii_alphanumeric() || "-_./:@=,".contains(it));
-    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }
 
 #[cfg(test)]

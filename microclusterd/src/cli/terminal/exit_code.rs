@@ -106,7 +106,7 @@ fn folder_denied(socket: &Path, source: &io::Error) -> Option<String> {
         return None;
     }
     let folder = closed_folder(socket)?;
-    let (socket, folder) = (socket.display(), folder.display());
+    let (socket, folder) = (socket.display(), crate::escape::shell_word(folder.display()));
     Some(format!(
         "no permission for the control socket {socket}: this user cannot enter the directory {folder}; run as the \
          daemon's user, or ask the directory's owner to run `chmod o+x {folder}`"

@@ -19,6 +19,7 @@ use crate::modules::backup::bucket::{BucketError, Full, NewestState, Surplus, ti
 use crate::modules::backup::cluster_identity::ClusterIdentity;
 use crate::modules::backup::last_restore::restored_state;
 use crate::node::Node;
+use crate::support::logging::escape::shell_word;
 
 const CHUNK_BYTES: u64 = 1 << 20;
 /// The least time between two looks at the cluster's own log.
@@ -44,6 +45,7 @@ struct OwnData {
 
 /// The newest state of a prefix, if it has or may have log entries that this cluster lacks.
 pub(super) struct Displaced {
+    /// Quoted for a shell.
     address: String,
     /// The flag that the commands need for an encrypted prefix.
     key_flag: &'static str,
@@ -76,7 +78,7 @@ impl Shipping {
             made_at == timestamp(state.time_ms) || (made_at.unix_seconds() + 1) * 1000 == state.time_ms
         });
         Ok((state.surplus != Surplus::Nothing && !is_restored).then(|| Displaced {
-            address: self.bucket.to_string(),
+            address: shell_word(&self.bucket),
             key_flag: if survey.is_encrypted() { " --backup-key KEY" } else { "" },
             has_own_writes: own.has_writes,
             stays_selectable: state.has_exact_time && state.time_ms < node.system_db.internal().now_ms() + 1000,

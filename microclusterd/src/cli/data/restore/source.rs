@@ -17,6 +17,7 @@ use tokio::io::{AsyncRead, ReadBuf};
 
 use crate::cli::terminal::output::{note, tell};
 use crate::cli::terminal::progress::{ProgressLine, with_steps};
+use crate::escape::shell_word;
 
 const SQLITE: &[u8] = b"SQLite format 3\0";
 
@@ -100,7 +101,7 @@ fn with_log(file: &Path) -> anyhow::Result<Option<NamedTempFile>> {
     };
     let Some(log) = log.filter(|_| !is_state) else { return copy().map(Some) };
     copy().map(Some).with_context(|| {
-        let (file, log) = (file.display(), log.display());
+        let (file, log) = (shell_word(file.display()), log.display());
         format!(
             "{log} contains changes that are not in {file} yet; run `sqlite3 {file} 'PRAGMA wal_checkpoint(TRUNCATE)'` \
              and try again"

@@ -62,5 +62,5 @@ fn replace(dir: &Path, name: &str, text: &str) -> io::Result<()> {
 
 fn quoted(path: &Path) -> anyhow::Result<String> {
     let text = path.to_str().with_context(|| format!("the path {} is not UTF-8", path.display()))?;
-    Ok(format!("'{}'", text.replace('\'', r"'\''")))
+    Ok(crate::escape::shell_word(text))
 }

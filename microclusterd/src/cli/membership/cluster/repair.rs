@@ -151,7 +151,7 @@ async fn save_point_in_time(client: &Client, bucket: &BucketStatus) {
         note(&format!(
             "Earlier points in time stay there until retention deletes them, and may have the missing rows. To get \
              {which}, run: microctl backup fetch {} FILE{key} --at {until}",
-            bucket.address
+            crate::escape::shell_word(&bucket.address)
         ));
     }
 }
