@@ -5,4 +5,5 @@ pub(super) mod completions;
 pub(super) mod global_flags;
 pub(super) mod help;
 pub(super) mod member_selection;
+pub(super) mod output_file;
 pub(super) mod suggestions;

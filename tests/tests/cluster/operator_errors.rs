@@ -1,9 +1,9 @@
-//! Operator mistakes that must not cost a membership: a replaced certificate, a wiped first member and a clone.
+//! Operator mistakes that must do no harm: a replaced certificate, a wiped first member, a clone and a guessed command.
 
 use std::fs;
 use std::process::Command;
 
-use cluster_tests::{Daemon, TestCluster, address_free, eventually, microctl};
+use cluster_tests::{Daemon, TestCluster, address_free, eventually, finished, microctl, microctl_command};
 use http::Method;
 
 async fn wait_logged(daemon: &Daemon, text: &str) {
@@ -85,4 +85,29 @@ async fn a_clone_of_a_running_member_exits() {
     assert_eq!(original.ended().await.code(), Some(1));
     assert!(original.log().contains("c3 is already running at"), "{}", original.log());
     clone.sql("CREATE TABLE t (a)").await;
+}
+
+#[tokio::test]
+async fn a_guessed_subcommand_does_not_become_a_file_with_the_keys() {
+    let (cluster, dir) = (TestCluster::start(1).await, tempfile::tempdir().unwrap());
+    let run = async |line: &str| {
+        let mut command = microctl_command();
+        finished(command.current_dir(&dir).arg("--state-dir").arg(cluster.any().dir()).args(line.split(' '))).await
+    };
+    for (line, tip) in [
+        ("backup status", "'status --details'"),
+        ("backup status -f json", "'status --details'"),
+        ("backup restore monday.tar.gz", "'restore FILE'"),
+        ("backup verify", "'backup check FILE'"),
+        ("backup LS", "'backup list'"),
+        ("backup --yes take-over", "directly after 'backup'"),
+        ("backup prune", "use ./prune"),
+        ("debug on", "no subcommands"),
+    ] {
+        let rejected = run(line).await;
+        assert!(rejected.code == Some(2) && rejected.stderr.contains(tip), "{line}: {rejected:?}");
+    }
+    assert_eq!(fs::read_dir(&dir).unwrap().count(), 0);
+    run("backup ./status").await.done();
+    assert!(dir.path().join("status").is_file());
 }

@@ -74,8 +74,19 @@ pub(crate) fn parse_from<P: Parser>(arguments: &[OsString], with_help: fn(Comman
         let command = with_help(P::command().without_collisions());
         // clap gives the help as an error.
         let error = command.clone().try_get_matches_from(arguments).err().unwrap_or(error);
+        let error = earlier_invalid_value(&error, &command, arguments).unwrap_or(error);
         escaped(with_tips(error, &command, arguments)).exit()
     })
+}
+
+/// The invalid value before an unexpected argument, which clap omits. In `backup restore FILE`, it is the mistake.
+fn earlier_invalid_value(error: &clap::Error, command: &Command, arguments: &[OsString]) -> Option<clap::Error> {
+    if !matches!(error.kind(), ErrorKind::ArgumentConflict | ErrorKind::UnknownArgument) {
+        return None;
+    }
+    let mut command = command.clone();
+    let errors = (2..arguments.len()).filter_map(|end| command.try_get_matches_from_mut(&arguments[..end]).err());
+    errors.take_while(|it| it.kind() != error.kind()).find(|it| it.kind() == ErrorKind::ValueValidation)
 }
 
 /// Escapes the arguments that a usage error repeats.

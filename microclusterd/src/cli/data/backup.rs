@@ -17,7 +17,8 @@ use microcluster_client::{BackupDescription, BucketStatus, Client};
 use microcluster_db::internal::support::tasks::blocking;
 
 use crate::cli::command_line::member_selection::Target;
-use crate::cli::terminal::confirmation::{confirm, is_asking, require_consent};
+use crate::cli::command_line::output_file;
+use crate::cli::terminal::confirmation::{confirm, is_attended, require_consent};
 use crate::cli::terminal::exit_code::Usage;
 use crate::cli::terminal::output::{Listing, Output, note, print, print_bytes, show_warnings, tell, whole_seconds};
 use crate::cli::terminal::progress::{ProgressLine, with_steps};
@@ -43,7 +44,7 @@ Examples:
   microctl backup list s3://backups/production")]
 pub struct Backup {
     /// Destination: a file, - for standard output, or s3://BUCKET/PREFIX
-    #[arg(required = true)]
+    #[arg(required = true, value_parser = output_file::parser(tip))]
     file: Option<PathBuf>,
     /// Back up this member's local state, even without a quorum; the latest writes may be missing
     #[arg(long)]
@@ -109,6 +110,19 @@ enum Command {
         #[arg(short, long)]
         yes: bool,
     },
+}
+
+/// The command that a word in place of the destination may mean.
+fn tip(word: &str) -> &'static str {
+    match word {
+        "status" | "stat" | "stats" | "info" | "show" => "'status --details' shows the state of the backups",
+        "restore" | "recover" | "load" | "import" => "'restore FILE', without 'backup', restores one",
+        "verify" | "validate" | "inspect" => "'backup check FILE' checks one",
+        "ls" => "'backup list' lists those in S3",
+        "create" | "make" | "new" | "now" | "run" | "save" | "take" => "'backup monday.tar.gz' creates one",
+        _ if Command::has_subcommand(word) => "put the subcommand directly after 'backup'",
+        _ => "'backup --help' lists the subcommands",
+    }
 }
 
 impl Backup {
@@ -194,8 +208,7 @@ async fn replacing<T>(
     yes: bool,
     write: impl Future<Output = anyhow::Result<T>>,
 ) -> anyhow::Result<T> {
-    // Not where standard error goes elsewhere: a script would wait at a hidden prompt.
-    let asks = is_asking(yes) && io::stderr().is_terminal();
+    let asks = is_attended(yes);
     if exists && asks {
         confirm(&format!("{file} already exists and will be overwritten.")).await?;
     }
@@ -352,4 +365,23 @@ async fn current_status(client: &Client) -> anyhow::Result<Option<BucketStatus>>
         Some(leader) => client.on_member(leader.name).daemon_status().await?.bucket,
         None => report.bucket,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::FromArgMatches as _;
+
+    use super::*;
+
+    #[test]
+    fn no_subcommand_is_a_destination() {
+        let command = Backup::augment_args(clap::Command::new("backup"));
+        let parse = |word: &str| command.clone().try_get_matches_from(["backup", "--local", word]);
+        for subcommand in command.get_subcommands() {
+            assert!(parse(subcommand.get_name()).is_err(), "{} needs to be a command word", subcommand.get_name());
+        }
+        for file in ["monday", "./status", "status.tar.gz", "-", "s3://status"] {
+            assert_eq!(Backup::from_arg_matches(&parse(file).unwrap()).unwrap().file, Some(file.into()));
+        }
+    }
 }

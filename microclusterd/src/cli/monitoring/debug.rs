@@ -16,6 +16,7 @@ use tempfile::NamedTempFile;
 use tokio::task::JoinSet;
 
 use super::status::verdict;
+use crate::cli::command_line::output_file;
 use crate::cli::connection::target_selection::Context;
 use crate::cli::connection::unresponsive;
 use crate::cli::parse_duration;
@@ -33,6 +34,7 @@ const ROOT: &str = "microcluster-debug";
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Archive to create [default: microcluster-debug-TIME.tar.gz]
+    #[arg(value_parser = output_file::parser(|_| "'debug' has no subcommands"))]
     file: Option<PathBuf>,
     /// Also record a CPU profile of every member for this time: 1s to 60s
     #[arg(long, value_name = "DURATION", value_parser = profile_duration)]

@@ -13,6 +13,12 @@ pub(crate) fn is_asking(yes: bool) -> bool {
     !yes && io::stdin().is_terminal()
 }
 
+/// Like [`is_asking`], for a step that scripts take without `--yes`. One that has redirected standard error would wait
+/// at a hidden prompt.
+pub(crate) fn is_attended(yes: bool) -> bool {
+    is_asking(yes) && io::stderr().is_terminal()
+}
+
 /// For a step that can lose data: asks on a terminal, and fails in a script that lacks `--yes`.
 pub(crate) async fn require_consent(yes: bool, what: &str) -> anyhow::Result<()> {
     if is_asking(yes) {
