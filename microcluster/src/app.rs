@@ -172,7 +172,7 @@ impl App {
     /// Resets the daemon's cluster state, so that it can join or bootstrap again. Also works on a stopped daemon.
     ///
     /// The cluster is not notified, so also remove the member from it. The database is kept in `database.removed`,
-    /// unless the request deletes it.
+    /// unless the request deletes it. Scheduled backups always stay, and the result names them.
     ///
     /// # Errors
     /// Fails if the files cannot be changed, or if the daemon's cluster still works and the request does not set
@@ -186,7 +186,7 @@ impl App {
         let place = kept_database(&self.state_dir);
         client.reset(&request).await?;
         client.wait_ready(RESET_TIMEOUT).await?;
-        Ok(Forgotten { name, kept: Some(place).filter(|place| place.exists()) })
+        Ok(self.offline(move |path| Ok(Forgotten::new(path, name, Some(place).filter(|place| place.exists())))).await?)
     }
 
     /// Reads the whole database of a stopped member, and names the tables that corruption has affected.
@@ -330,7 +330,7 @@ impl App {
         work: impl FnOnce(&Path) -> Result<T, RecoverError> + Send + 'static,
     ) -> Result<T, RecoverError> {
         let path = self.state_dir.clone();
-        blocking("recovery", move || work(&path)).await?
+        blocking("recovery", move || work(&path).map_err(|error| error.or_permission_denied(&path))).await?
     }
 
     fn file(&self, name: &str) -> Result<String, AppError> {

@@ -173,6 +173,9 @@ pub use self::{
 pub use api::WatchDeadline;
 #[doc(hidden)]
 #[cfg(feature = "internal")]
+pub use membership::routes::NO_RECOVERY;
+#[doc(hidden)]
+#[cfg(feature = "internal")]
 pub use microcluster_client::BUILT_IN_CA_NAME;
 #[doc(hidden)]
 #[cfg(feature = "internal")]

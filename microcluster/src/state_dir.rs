@@ -1,5 +1,6 @@
 //! The state directory: its file layout.
 
+mod data_copies;
 mod database_volume;
 mod diverged_rebuilds;
 mod exclusive_lock;
@@ -19,6 +20,7 @@ use crate::config::MemberConfig;
 use crate::error::Chain;
 use crate::state_files;
 
+pub(crate) use data_copies::data_copies;
 pub(crate) use diverged_rebuilds::DivergedRebuild;
 pub(crate) use exclusive_lock::{GO_ADVICE, OpenError, is_marked_running, reject_go_directory};
 pub(crate) use files::{

@@ -97,6 +97,11 @@ pub async fn finished(command: &mut Command) -> Finished {
 /// Runs a line of bash on a terminal with 80 columns, where `microctl` manages this daemon, and answers with yes.
 /// `stdout` has everything that the terminal shows.
 pub async fn on_terminal(daemon: &Daemon, line: &str) -> Finished {
+    on_terminal_answering(daemon, line, "y").await
+}
+
+/// Like [`on_terminal`], with this answer to each question.
+pub async fn on_terminal_answering(daemon: &Daemon, line: &str, answer: &str) -> Finished {
     // `script`, from util-linux, runs a command on a pseudo-terminal.
     let mut command = Command::new("script");
     let line = format!(r#"stty cols 80 rows 24; set -o pipefail; microctl() {{ "$MICROCTL" "$@"; }}; {line}"#);
@@ -108,7 +113,7 @@ pub async fn on_terminal(daemon: &Daemon, line: &str) -> Finished {
     let read = tokio::time::timeout(DEADLINE, async {
         while screen.read_buf(&mut shown).await.expect("the terminal's output") > 0 {
             if shown.ends_with(b"[y/N] ") {
-                keyboard.write_all(b"y\n").await.expect("the terminal's input");
+                keyboard.write_all(format!("{answer}\n").as_bytes()).await.expect("the terminal's input");
             }
         }
     })

@@ -24,6 +24,7 @@
 mod address_change;
 mod announce;
 mod candidacy;
+mod data_deletion;
 mod departure;
 mod fault_tolerance;
 mod placement;
@@ -55,6 +56,7 @@ use crate::membership::observation::trust::TrustRefresher;
 use crate::membership::settings::SettingsStore;
 use crate::membership::tables::members::{self, MemberRow, RowRole};
 use crate::membership::tables::tokens;
+pub(crate) use data_deletion::DeletionReport;
 
 /// How long a join, a removal or an address change may wait for others, or for the write lock.
 pub(crate) const QUEUE_TIMEOUT: Duration = Duration::from_secs(300);

@@ -3,6 +3,7 @@
 mod go_joiner;
 pub(crate) mod internal;
 pub(crate) mod other_side;
+mod partner_recovery;
 pub(crate) mod raft_transport;
 mod removal_forwarding;
 pub(crate) mod reset_and_address;
@@ -12,7 +13,7 @@ use std::time::Duration;
 use axum::Extension;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use microcluster_client::{
     ClusterSettings, ClusterSettingsUpdate, Empty, JoinRequest, JoinResponse, Member, MemberUpdate, RoleWish,
     UpgradeReport, UpgradeRequest,
@@ -30,7 +31,7 @@ use crate::api::extract::{Body, BothBodies, Flags, PathName, StrictBody};
 use crate::api::openapi::{Describe, Types};
 use crate::api::route::{ListenerKind, Outcome};
 use crate::error::{Error, Result};
-use crate::membership::changes::{Removal, RemoveError};
+use crate::membership::changes::{DeletionReport, Removal, RemoveError};
 use crate::membership::filter::members_where;
 use crate::membership::hooks::calls::{Confirmation, HookRejection};
 use crate::membership::join::{Claim, ConfirmError, JoinerState, JoinerVersions};
@@ -40,6 +41,8 @@ use crate::retries::routes::add_running_requests;
 use crate::state::State;
 use crate::tasks::blocking;
 
+/// The header of a removal that must not run a recovery. Unlike a parameter, members of earlier versions ignore it.
+pub const NO_RECOVERY: HeaderName = HeaderName::from_static("microcluster-no-recovery");
 /// How often a removal is tried on this member, and the pause in between.
 const REMOVAL_ATTEMPTS: u32 = 10;
 const REMOVAL_PAUSE: Duration = Duration::from_millis(50);
@@ -84,7 +87,8 @@ pub(crate) fn routes() -> Vec<Route> {
             .details(
                 "Any member can be removed, including the leader and the member that receives the request. The \
                  removed daemon resets its cluster state and can join again. Without `force`, the removal waits for \
-                 the member's requests up to its drain timeout, and the envelope's `warnings` name those that remain.",
+                 the member's requests up to its drain timeout, and the envelope's `warnings` name those that remain. \
+                 On the control socket, the forced removal of a lost member from a cluster of two runs a recovery.",
             )
             .flag(
                 "force",
@@ -97,13 +101,15 @@ pub(crate) fn routes() -> Vec<Route> {
             )
             .flag(
                 "delete-data",
-                "`1` or `true`: the member deletes its database. Otherwise, or if the member is unreachable, it keeps \
-                 the database in the directory `database.removed`.",
+                "`1` or `true`: the member deletes its database, and the cluster's backups in its default directory. \
+                 The `warnings` name the copies that stay. Otherwise, or if the member is unreachable, it keeps the \
+                 database in the directory `database.removed`.",
             )
             .returns(Success::of::<Empty>())
             .fails(400, "The `address` parameter is invalid or does not match the member's address.")
             .fails(404, "There is no member of that name.")
             .fails(409, "It is the only member, or a majority of the remaining voters is unreachable.")
+            .fails(428, "The removal needs a recovery, and the request has the header `Microcluster-No-Recovery`.")
             .fails(503, "The member is unreachable and `force` is not set.")
             .fails(504, "The removal was interrupted, and may still complete. Repeat the request."),
         put("/core/1.0/leader/{name}", "Transfer leadership to a voter", leader_set)
@@ -211,13 +217,17 @@ async fn member_role_set(
     Ok(EMPTY)
 }
 
-/// The response to a removal. Its envelope names the requests that the removal has interrupted.
+/// The response to a removal. Its envelope has the warnings.
 #[derive(serde::Serialize)]
 struct Removed {
     #[serde(flatten)]
     envelope: microcluster_client::Envelope<Empty>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
+}
+
+fn removal_response(warnings: Vec<String>) -> Response {
+    axum::Json(Removed { envelope: microcluster_client::Envelope::success(Empty {}), warnings }).into_response()
 }
 
 /// A leader that is being removed first transfers leadership, and the new leader removes it. With `force`, one of two
@@ -232,28 +242,11 @@ async fn member_remove(state: State, PathName(name): PathName, flags: Flags, mut
     for _ in 0..REMOVAL_ATTEMPTS {
         let maybe_begun = request.extensions().get::<MaybeBegun>().is_some();
         match node.membership.remove(&removal).await {
-            Ok(warnings) => {
-                let envelope = microcluster_client::Envelope::success(Empty {});
-                return Ok(axum::Json(Removed { envelope, warnings }).into_response());
-            }
+            Ok(warnings) => return Ok(removal_response(warnings)),
             // Allowed only on the control socket, because the cluster address is closed meanwhile.
             Err(RemoveError::LostPartner { id, .. }) if is_on_socket => {
-                if let Some(other) = node.liveness.continuing_side(id).await? {
-                    return Err(Error::conflict(format!(
-                        "{} is not removed: the cluster continues with {} ({}) on the other side of a quorum recovery, \
-                         and this removal would start a second cluster; follow `microctl status`, or stop that daemon \
-                         if it is a test copy",
-                        removal.name, other.name, other.address
-                    )));
-                }
-                // The member could neither stop nor say why.
-                if let Some(fault) = crate::repair::storage_probe::storage_fault(&node).await {
-                    let message = format!("this member cannot write to its disk: {fault}; free space, and try again");
-                    return Err(Error::new(StatusCode::INSUFFICIENT_STORAGE, message));
-                }
-                state.continue_alone(id).await?;
-                state.node()?.membership.remove(&removal).await?;
-                return Ok(EMPTY.into_response());
+                let may_recover = !request.headers().contains_key(NO_RECOVERY);
+                return partner_recovery::remove(&state, &node, &removal, id, may_recover).await.map(removal_response);
             }
             Err(RemoveError::Interrupted { .. }) => {}
             Err(RemoveError::Database { .. }) if maybe_begun => break,
@@ -382,7 +375,7 @@ pub async fn membership_show(
 
 /// This member was removed and forgets the cluster. Its database stays in `database.removed`, unless `?delete-data=1`
 /// deletes it.
-async fn member_reset(state: State, PathName(name): PathName, flags: Flags) -> Result<ApiResponse<Empty>> {
+async fn member_reset(state: State, PathName(name): PathName, flags: Flags) -> Result<ApiResponse<DeletionReport>> {
     let node = state.node()?;
     let member_name = &node.name;
     if *member_name != name {
@@ -391,12 +384,16 @@ async fn member_reset(state: State, PathName(name): PathName, flags: Flags) -> R
     if flags.number("id")?.is_some_and(|id| id != node.id) {
         return Err(Error::not_found(format!("the member {member_name} has since rejoined with a different ID")));
     }
-    // Recorded on disk before the response, so that the next start finishes the reset after a crash.
     let (dir, delete_data) = (state.dir().clone(), flags.has("delete-data"));
-    blocking("reset marker", move || if delete_data { dir.mark_reset() } else { dir.mark_reset_keeping_database() })
-        .await?
-        .map_err(|e| Error::internal("cannot record the reset").caused_by(e))?;
+    let (report, cluster) = if delete_data { DeletionReport::prepare(&node.local).await? } else { Default::default() };
+    let mark = move || match cluster {
+        Some(cluster) => dir.mark_reset_deleting_backups(&cluster),
+        None if delete_data => dir.mark_reset(),
+        None => dir.mark_reset_keeping_database(),
+    };
+    // Recorded on disk before the response, so that the next start finishes the reset after a crash.
+    blocking("reset marker", mark).await?.map_err(|e| Error::internal("cannot record the reset").caused_by(e))?;
     node.reached("reset decided");
     state.reset(flags.has("force")).await?;
-    Ok(EMPTY)
+    Ok(ApiResponse(report))
 }

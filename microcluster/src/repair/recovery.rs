@@ -33,7 +33,7 @@ use crate::membership::tables::skipped_writes;
 use crate::repair::divergence_recovery;
 use crate::repair::recovery_counters::jump_ahead;
 use crate::repair::recovery_members::{
-    MembersError, RaftMember, check, listed, listed_with_joiners, membership, rewrite,
+    MembersError, RaftMember, allow_voting, apply_pending_move, check, listed, listed_with_joiners, membership, rewrite,
 };
 use crate::state_dir::{FileError, StateDir, read_file, reject_go_directory, remove_file};
 use crate::state_files;
@@ -69,7 +69,7 @@ pub struct LocalMembers {
     pub members: Vec<RaftMember>,
     /// The last log entry. Recover the cluster on the member where this is newest.
     pub log: LogPosition,
-    /// Warnings that another member may have a newer log, or that this member's data has diverged.
+    /// Warnings that another member may have a newer log, or that this member has diverged or is changing its address.
     pub warnings: Vec<String>,
 }
 
@@ -87,6 +87,8 @@ pub struct Recovery {
     pub archive: PathBuf,
     /// The writes of the log that were dropped.
     pub skipped_writes: Vec<SkippedWrite>,
+    /// The voters that were set never to vote. The recovery has cleared that setting.
+    pub allowed_to_vote: Vec<Name>,
 }
 
 impl Recovery {
@@ -105,10 +107,12 @@ pub(crate) fn local(path: &Path) -> Result<LocalMembers, RecoverError> {
     let dir = if recovered.exists() { recovered } else { path.join(state_files::DATABASE) };
     let (outline, (rows, divergence)) =
         look(&dir, |db| Ok((members::all(db)?, divergence_recovery::warning(db, &config)?)))?;
+    let mut members = listed_with_joiners(rows, &outline);
+    let moving = apply_pending_move(&mut members, &config);
     Ok(LocalMembers {
-        members: listed_with_joiners(rows, &outline),
+        members,
         log: LogPosition::of(&outline),
-        warnings: divergence.into_iter().chain(warnings(&outline, &config)).collect(),
+        warnings: divergence.into_iter().chain(moving).chain(warnings(&outline, &config)).collect(),
     })
 }
 
@@ -121,7 +125,8 @@ pub struct PreparedRecovery {
     outline: Outline,
     rows: Vec<MemberRow>,
     present: Vec<RaftMember>,
-    divergence_warning: Option<String>,
+    /// The warnings about this member itself.
+    own_warnings: Vec<String>,
     /// The member only restarts, so no second copy of the cluster can be running.
     continues_incarnation: bool,
     // Dropped after `draft`, because it removes the folder that contains the draft.
@@ -161,12 +166,13 @@ impl PreparedRecovery {
         let staging = Staging::begin(&dir)?;
         let (draft, outline) = copy(&dir.database(), config.id, &staging.database())?;
         let rows = draft.read(members::all)?;
-        let present = listed(&rows, &outline);
+        let mut present = listed(&rows, &outline);
         if !present.iter().any(|member| member.id == config.id) {
             let reason = format!("the list of members on its disk does not have {}", config.name);
             return Err(RecoverError::NotMember { path: path.to_owned(), reason });
         }
-        let divergence_warning = draft.read(|db| divergence_recovery::warning(db, &config))?;
+        let divergence = draft.read(|db| divergence_recovery::warning(db, &config))?;
+        let own_warnings = divergence.into_iter().chain(apply_pending_move(&mut present, &config)).collect();
         Ok(PreparedRecovery {
             dir,
             config,
@@ -174,7 +180,7 @@ impl PreparedRecovery {
             outline,
             rows,
             present,
-            divergence_warning,
+            own_warnings,
             continues_incarnation: false,
             staging,
         })
@@ -192,10 +198,10 @@ impl PreparedRecovery {
         LogPosition::of(&self.outline)
     }
 
-    /// Warnings that another member may have a newer log, or that this member's data has diverged.
+    /// Warnings that another member may have a newer log, or that this member has diverged or is changing its address.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
-        self.divergence_warning.iter().cloned().chain(warnings(&self.outline, &self.config)).collect()
+        self.own_warnings.iter().cloned().chain(warnings(&self.outline, &self.config)).collect()
     }
 
     /// The writes that the recovery drops: see [`crate::App::prepare_recovery_skipping`].
@@ -223,15 +229,19 @@ impl PreparedRecovery {
     /// Like [`commit`](Self::commit), but blocks. Needs a runtime.
     pub(crate) fn commit_blocking(self, members: Vec<RaftMember>) -> Result<Recovery, RecoverError> {
         let members = check(&self.present, &self.rows, &members)?;
-        let PreparedRecovery { dir, mut config, mut draft, outline, staging, continues_incarnation, .. } = self;
+        let PreparedRecovery {
+            dir, mut config, mut draft, outline, rows, present, staging, continues_incarnation, ..
+        } = self;
         let backup = archive::back_up(&dir)?;
         let mut skipped = std::mem::take(&mut draft.skipped);
         skipped.iter_mut().for_each(|write| write.kept_in = format!("{} on {}", backup.path().display(), config.name));
         let (voters, nodes) = membership(&members);
+        let mut allowed_to_vote = Vec::new();
         let recovery = draft.recover(&outline, config.id, voters, nodes, |db| {
             let last = LogPosition::of(&outline);
             LastRecovery::record(db, &config.name, last.term, last.index)?;
             rewrite(db, &members)?;
+            allowed_to_vote = allow_voting(db, &rows, &members)?;
             divergence_recovery::carry_over(db, &config, LogPosition::of(&outline).index + 1)?;
             if let Some(warning) = skipped_writes::record(&skipped) {
                 db.execute(&warning.sql, rusqlite::params_from_iter(warning.parameters))?;
@@ -241,6 +251,8 @@ impl PreparedRecovery {
             }
             jump_ahead(db)
         })?;
+        let has_same_address =
+            |member: &&RaftMember| present.iter().any(|it| (it.id, it.address) == (member.id, member.address));
         let meta = Meta {
             format: archive::FORMAT,
             made_by: config.name.clone(),
@@ -249,6 +261,7 @@ impl PreparedRecovery {
             recovery,
             log_before: LogPosition::of(&outline),
             members: members.clone(),
+            unchanged_addresses: members.iter().filter(has_same_address).map(|member| member.name.clone()).collect(),
             state_bytes: 0,
         };
         archive::write(draft.path(), meta, &staging.archive())?;
@@ -264,7 +277,14 @@ impl PreparedRecovery {
         staging.decide(&dir)?;
         let backup = backup.keep();
         finish(&dir).map_err(unfinished)?;
-        Ok(Recovery { name: config.name, members, backup, archive: dir.recovery_archive(), skipped_writes: skipped })
+        Ok(Recovery {
+            name: config.name,
+            members,
+            backup,
+            archive: dir.recovery_archive(),
+            skipped_writes: skipped,
+            allowed_to_vote,
+        })
     }
 }
 
@@ -318,7 +338,7 @@ fn own_fingerprint(dir: &StateDir) -> Result<Fingerprint, RecoverError> {
 
 /// Recovers the cluster of a stopped member, whose only voters were this member and `lost`. The other one becomes a
 /// spare, and the caller removes it. Blocks, and needs a runtime.
-pub(crate) fn recover_without(dir: StateDir, lost: NodeId) -> Result<(), RecoverError> {
+pub(crate) fn recover_without(dir: StateDir, lost: NodeId) -> Result<Recovery, RecoverError> {
     let prepared = PreparedRecovery::of(dir.clone(), &[]).map_err(|error| match error {
         RecoverError::Database { source }
             if source.downcast_ref::<OfflineError>().is_some_and(OfflineError::is_unrepeatable_write) =>
@@ -339,9 +359,10 @@ pub(crate) fn recover_without(dir: StateDir, lost: NodeId) -> Result<(), Recover
     for member in members.iter_mut().filter(|member| member.id != node_id) {
         member.role = Role::Spare;
     }
-    prepared.commit_blocking(members)?;
+    let recovery = prepared.commit_blocking(members)?;
     // It is for other members, and there are none.
-    Ok(remove_file(&dir.recovery_archive())?)
+    remove_file(&dir.recovery_archive())?;
+    Ok(recovery)
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use microcluster_client::{Address, AddressError, Name, Role};
 use rusqlite::Connection;
 use serde::{Deserialize, Deserializer, Serialize};
 
+use crate::config::MemberConfig;
 use crate::db::offline_recovery::Outline;
 use crate::db::{NodeId, Peer};
 use crate::membership::tables::members::{MemberRow, RowRole};
@@ -127,6 +128,23 @@ pub(crate) fn listed_with_joiners(mut rows: Vec<MemberRow>, outline: &Outline) -
     listed(&rows, outline)
 }
 
+/// Gives this member the address in its configuration, which the cluster may not have recorded yet. As in a running
+/// cluster, a member that has this address gets the former one. Returns a warning if the list has changed.
+pub(crate) fn apply_pending_move(members: &mut [RaftMember], config: &MemberConfig) -> Option<String> {
+    let MemberConfig { id, name, address, .. } = config;
+    let recorded = members.iter().find(|member| member.id == *id && member.address != *address)?.address;
+    let mut warning = format!("{name} is moving from {recorded} to {address}, so the list has its new address");
+    for member in members {
+        if member.id == *id {
+            member.address = *address;
+        } else if member.address == *address {
+            member.address = recorded;
+            warning += &format!(", and the old one for {}", member.name);
+        }
+    }
+    Some(warning)
+}
+
 /// Checks whether a cluster with the members `present` can continue with the members `given`. Returns those without
 /// the joiners, which a recovery leaves behind. Pure.
 pub(crate) fn check(
@@ -206,6 +224,17 @@ pub(crate) fn rewrite(db: &Connection, members: &[RaftMember]) -> rusqlite::Resu
     Ok(())
 }
 
+/// Clears the never-vote mark of the voters among `members`, and returns those that had it. The cluster would otherwise
+/// take their votes away again, and reject the removal of the lost members.
+pub(crate) fn allow_voting(db: &Connection, rows: &[MemberRow], members: &[RaftMember]) -> rusqlite::Result<Vec<Name>> {
+    let is_voter = |row: &MemberRow| members.iter().any(|member| member.id == row.id && member.role == Role::Voter);
+    let allow = |row: &MemberRow| {
+        db.execute("UPDATE core_cluster_members SET never_votes = 0 WHERE id = ?1", [row.id.cast_signed()])?;
+        Ok(row.identity.name.clone())
+    };
+    rows.iter().filter(|row| row.marks.never_votes && is_voter(row)).map(allow).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -243,6 +272,18 @@ mod tests {
                 let present = listed(&rows, &outline());
                 assert_eq!(check(&present, &rows, &given), Ok(present), "{applied:?}, then {logged:?}");
             }
+        }
+    }
+
+    #[test]
+    fn a_pending_move_gives_a_valid_list() {
+        for (port, expected) in [(9001, [9001, 9002]), (9009, [9009, 9002]), (9002, [9002, 9001])] {
+            let config = MemberConfig::new(1, "c1".parse().unwrap(), format!("127.0.0.1:{port}").parse().unwrap());
+            let mut members = listed(&rows(), &outline());
+            let warning = apply_pending_move(&mut members, &config);
+            assert_eq!([members[0].address.port(), members[1].address.port()], expected);
+            assert_eq!(warning.map(|text| text.contains("c2")), (port != 9001).then_some(port == 9002));
+            check(&members, &rows(), &members).unwrap();
         }
     }
 

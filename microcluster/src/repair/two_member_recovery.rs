@@ -14,7 +14,7 @@ use crate::daemon::{Core, CoreShared};
 use crate::db::NodeId;
 use crate::error::{Chain, Fatal};
 use crate::node::Node;
-use crate::repair::recovery::{self, RecoverError};
+use crate::repair::recovery::{self, RecoverError, Recovery};
 use crate::state::{InitError, Lifecycle};
 use crate::tasks::blocking;
 
@@ -22,8 +22,13 @@ use crate::tasks::blocking;
 const FAILED: u16 = 500;
 
 impl Core {
-    /// Recovers the cluster without the member `lost`.
-    pub(crate) fn begin_alone(&self, lost: NodeId, span: Span, response: oneshot::Sender<Result<(), InitError>>) {
+    /// Recovers the cluster without the member `lost`, and responds with warnings for the operator.
+    pub(crate) fn begin_alone(
+        &self,
+        lost: NodeId,
+        span: Span,
+        response: oneshot::Sender<Result<Vec<String>, InitError>>,
+    ) {
         let shared = self.shared.clone();
         let Lifecycle::Member(node) = shared.state.lifecycle() else {
             return drop(response.send(Err(shared.state.lifecycle().not_now().into())));
@@ -36,7 +41,7 @@ impl Core {
 }
 
 impl CoreShared {
-    async fn continue_alone(self: &Arc<Self>, node: &Arc<Node>, lost: NodeId) -> Result<(), InitError> {
+    async fn continue_alone(self: &Arc<Self>, node: &Arc<Node>, lost: NodeId) -> Result<Vec<String>, InitError> {
         tracing::warn!(lost, "an operator has removed the other voter: this member recovers the cluster from its log");
         let (config, cluster) = (node.config.current(), node.cluster_certificate.current());
         let trusted = (*node.trust.current()).clone();
@@ -51,9 +56,24 @@ impl CoreShared {
         if let Err(e) = self.start_member(StoredMember { config, cluster, trusted }, None).await {
             self.give_up(Fatal::new("this member cannot continue after the recovery").caused_by(e)).await;
         }
-        recovered.map_err(|e| {
+        recovered.map(|recovery| warnings(&recovery, lost)).map_err(|e| {
             let message = format!("this member cannot continue without the other one: {}", Chain(&e));
             InitError::Rejected { code: FAILED, message, retry_after: None }
         })
     }
+}
+
+fn warnings(Recovery { name, members, backup, allowed_to_vote, .. }: &Recovery, lost: NodeId) -> Vec<String> {
+    let lost = members.iter().find(|member| member.id == lost).map_or("the other member", |it| it.name.as_str());
+    let mut warnings = vec![
+        format!(
+            "{name} has recovered the cluster without {lost}. Never remove {name} on {lost}, which causes split brain; \
+             if {lost} returns, run `microctl reset --force` there"
+        ),
+        format!("{} has the previous database, with the cluster's keys; delete it when all is well", backup.display()),
+        "any backups to S3 stay paused until you run `microctl backup take-over`".to_owned(),
+    ];
+    warnings
+        .extend(allowed_to_vote.iter().map(|name| format!("{name} was set never to vote, and may vote from now on")));
+    warnings
 }

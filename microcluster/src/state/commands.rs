@@ -54,7 +54,8 @@ pub(crate) enum Command {
         lost: NodeId,
         /// The span of the HTTP request.
         span: Span,
-        responder: oneshot::Sender<Result<(), InitError>>,
+        /// Receives the warnings for the operator.
+        responder: oneshot::Sender<Result<Vec<String>, InitError>>,
     },
     /// Replace the addresses that an operator has given to additional servers, before initialisation.
     SetServers { servers: BTreeMap<Name, ServerConfig>, responder: oneshot::Sender<Result<(), InitError>> },
@@ -146,7 +147,7 @@ impl State {
     }
 
     /// Recovers the cluster without the other one of its two voters. Afterwards this member is the only voter.
-    pub(crate) async fn continue_alone(&self, lost: NodeId) -> Result<(), InitError> {
+    pub(crate) async fn continue_alone(&self, lost: NodeId) -> Result<Vec<String>, InitError> {
         self.send_and_wait(|responder| Command::ContinueAlone { lost, span: Span::current(), responder }).await
     }
 
@@ -173,10 +174,10 @@ impl State {
     }
 
     /// Sends a command, and waits for its result.
-    async fn send_and_wait<E: From<LifecycleError>>(
+    async fn send_and_wait<T, E: From<LifecycleError>>(
         &self,
-        command: impl FnOnce(oneshot::Sender<Result<(), E>>) -> Command,
-    ) -> Result<(), E> {
+        command: impl FnOnce(oneshot::Sender<Result<T, E>>) -> Command,
+    ) -> Result<T, E> {
         let (response, wait) = oneshot::channel();
         self.send(command(response)).await?;
         // The daemon drops the response only when it stops.
@@ -249,8 +250,8 @@ pub(crate) enum InitError {
     #[error("{0}")]
     Hook(HookError),
     #[error(
-        "this daemon has not finished leaving its previous cluster: {0}; fix the cause, or delete post_remove.pending \
-         in the state directory to skip that hook"
+        "this daemon has not finished leaving its previous cluster: {0}. That call has no database; fix the cause, or \
+         delete post_remove.pending in the state directory to skip it"
     )]
     EarlierRemoval(HookError),
     /// A hook has failed on another member.

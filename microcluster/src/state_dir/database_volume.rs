@@ -129,13 +129,16 @@ pub(super) fn former_databases(state_dir: &Path) -> PathBuf {
 }
 
 fn is_volume(state_dir: &Path) -> bool {
-    let database = state_dir.join(state_files::DATABASE);
+    is_mount_or_link(&state_dir.join(state_files::DATABASE))
+}
+
+pub(super) fn is_mount_or_link(dir: &Path) -> bool {
     // Device numbers do not reveal a bind mount. Linux rejects a rename across mounts before it looks for the file.
     let is_mounted = || {
-        let renamed = fs::rename(database.join(".absent"), state_dir.join(".absent"));
+        let renamed = fs::rename(dir.join(".absent"), dir.with_file_name(".absent"));
         renamed.is_err_and(|error| error.kind() == io::ErrorKind::CrossesDevices)
     };
-    database.is_dir() && (database.is_symlink() || is_mounted())
+    dir.is_dir() && (dir.is_symlink() || is_mounted())
 }
 
 /// Those of [`CONTENT`] that a volume has.

@@ -185,13 +185,15 @@ fn sync_name(directory: &Path) -> io::Result<()> {
 pub(super) fn remove_temporary_files(directory: &Path) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
-        let name = entry.file_name();
-        let is_temporary = name.to_str().is_some_and(|name| name.starts_with('.') && name.ends_with(".new"));
-        if is_temporary && entry.file_type()?.is_file() {
+        if is_temporary(&entry.file_name()) && entry.file_type()?.is_file() {
             fs::remove_file(entry.path())?;
         }
     }
     Ok(())
+}
+
+pub(super) fn is_temporary(name: &std::ffi::OsStr) -> bool {
+    name.to_str().is_some_and(|name| name.starts_with('.') && name.ends_with(".new"))
 }
 
 /// The names of the files with an extension, without the extension.

@@ -17,6 +17,8 @@ use crate::test_breakpoints;
 const RESET_MARKER: &str = state_files::RESETTING;
 /// Content of the marker if the reset keeps the database.
 const KEEP_DATABASE: &str = "keep the database";
+/// Content of the marker, before the cluster's ID, if the reset also deletes scheduled backups.
+const DELETE_BACKUPS: &str = "delete the backups of ";
 
 /// Exists while the `post_remove` of this removed member is due. It contains the argument `force`.
 const PENDING_POST_REMOVE: &str = state_files::PENDING_POST_REMOVE;
@@ -39,6 +41,11 @@ impl StateDir {
     /// Decides a reset that moves the database to [`kept_database`](Self::kept_database).
     pub fn mark_reset_keeping_database(&self) -> Result<(), FileError> {
         write_file(&self.path.join(RESET_MARKER), KEEP_DATABASE.as_bytes(), MODE_PUBLIC)
+    }
+
+    /// Decides a reset that also deletes the scheduled backups of the cluster with this ID, which must live on.
+    pub fn mark_reset_deleting_backups(&self, cluster: &str) -> Result<(), FileError> {
+        write_file(&self.path.join(RESET_MARKER), format!("{DELETE_BACKUPS}{cluster}").as_bytes(), MODE_PUBLIC)
     }
 
     /// The argument `force` of this member's own `post_remove`, if that hook is due.
@@ -81,6 +88,13 @@ impl StateDir {
         // Backups hold the cluster's key, as the database does, so they are kept together.
         if !keeps_database {
             self.remove_backups()?;
+        }
+        if let Some(cluster) = decided.as_deref().and_then(|marker| marker.strip_prefix(DELETE_BACKUPS))
+            && let Err(error) = self.remove_scheduled_backups(cluster)
+        {
+            // No later start could finish the reset.
+            let dir = self.path.join(state_files::BACKUPS);
+            tracing::error!(dir = %dir.display(), %error, "a reset has left scheduled backups; remove them by hand");
         }
         self.remove_cluster_key_pairs()?;
         for directory in [&self.certificates(), &*self.path] {

@@ -9,6 +9,9 @@ use flate2::bufread::GzDecoder;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+/// The first file of a backup, and its format.
+pub(crate) const BACKUP_DESCRIPTION: &str = "backup.json";
+pub(crate) const BACKUP_FORMAT: u32 = 1;
 /// The size limit of a file that is read into memory. A description with some ten thousand members fits.
 const TEXT_BYTES_MAX: u64 = 4 << 20;
 /// The size limit of what follows the last file: tar pads its archives.

@@ -11,6 +11,7 @@ mod console;
 mod corruption;
 mod crash;
 mod crypto_provider;
+mod data_deletion;
 mod debug;
 mod events;
 mod fleet;

@@ -2,6 +2,7 @@
 //! import its recovery archive.
 
 mod dead_ends;
+mod side_effects;
 mod two_clusters;
 mod unfit_survivors;
 

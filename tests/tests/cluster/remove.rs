@@ -55,16 +55,6 @@ async fn removed_leaders_and_followers_can_retry_join() {
 }
 
 #[tokio::test]
-async fn a_removal_with_its_data_deletes_the_data() {
-    let cluster = TestCluster::start(2).await;
-    let [one, gone] = &cluster.members[..] else { panic!("two members") };
-    let remove = async || one.client().remove_cluster_member_with_warnings(gone.name(), false, true).await;
-    eventually("the member is removed", remove).await;
-    gone.wait_uninitialised().await;
-    assert!(["database", "database.removed"].iter().all(|folder| !gone.dir().join(folder).exists()));
-}
-
-#[tokio::test]
 async fn a_dead_member_is_removed_only_with_force() {
     let mut cluster = TestCluster::start(3).await;
     for is_leader in [false, true] {

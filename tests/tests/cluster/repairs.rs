@@ -208,7 +208,8 @@ async fn a_reset_keeps_the_data_and_can_be_undone() {
     daemon.is_uninitialised().await.unwrap();
     daemon.bootstrap().await;
     assert_eq!(daemon.stop().await.code(), Some(0));
-    assert!(!microctl(&daemon, &["reset", "--delete-data"]).await.done().contains("database.removed"));
+    let said = microctl(&daemon, &["reset", "--delete-data"]).await.done();
+    assert!(!said.contains("is kept in") && said.contains(kept.to_str().unwrap()), "{said}");
     assert!(
         kept.is_dir() && !daemon.dir().join("database.removed.1").exists(),
         "the reset changed data that an earlier reset had kept"

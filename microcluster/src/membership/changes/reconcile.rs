@@ -199,7 +199,7 @@ impl MembershipChanges {
             Action::FinishRemoval(id) if id == self.local.id => self.system_db.internal().transfer_leadership().await,
             Action::FinishRemoval(id) => {
                 if let Some(row) = row(id)
-                    && let Some(departed) = self.finish_removal(row).await?
+                    && let (Some(departed), _) = self.finish_removal(row).await?
                 {
                     // Run it in its own task, so that a slow hook does not delay the reconciler.
                     let hooks = self.hooks.clone();

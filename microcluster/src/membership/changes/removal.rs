@@ -17,7 +17,7 @@ use tokio::sync::{RwLock, watch};
 
 use crate::db::{self, AsInternal, Consistency, NodeId};
 use crate::error::{Chain, Error, TransactionError};
-use crate::membership::changes::{MembershipChanges, request_drain};
+use crate::membership::changes::{DeletionReport, MembershipChanges, request_drain};
 use crate::membership::hooks::calls::{Departed, HookCall, HookError};
 use crate::membership::tables::departures::{self, Reservation, Roster};
 use crate::membership::tables::members::{self, JoinId, MemberRow, RowRole};
@@ -104,6 +104,7 @@ struct RemovalAttempt<'a> {
     /// Whether there may be a reservation, so that the removal may complete after an error.
     is_begun: bool,
     warnings: Vec<String>,
+    deletion: DeletionReport,
 }
 
 /// What the commit step has found.
@@ -115,7 +116,7 @@ enum Commit {
 
 impl MembershipChanges {
     /// Removes a member or a joiner from the cluster and notifies it. If that member is this leader, it only transfers
-    /// leadership. Returns warnings about the requests that it has interrupted.
+    /// leadership. Returns warnings about the requests that it has interrupted, and about data that it has not deleted.
     pub async fn remove(&self, removal: &Removal) -> Result<Vec<String>, RemoveError> {
         self.check_partner(removal).await?;
         let Removal { name, id, address, force, delete_data } = removal.clone();
@@ -124,7 +125,9 @@ impl MembershipChanges {
         let row = match rows.iter().find(|row| row.identity.name == name) {
             Some(row) if id.is_none_or(|id| id == row.id) => row,
             // It was a member when the request arrived.
-            None if id.is_some() => return Ok(Vec::new()),
+            None if id.is_some() => {
+                return Ok(DeletionReport::default().warning(&name).filter(|_| delete_data).into_iter().collect());
+            }
             _ => return Err(RemoveError::NotFound { name }),
         };
         if let Some(given) = address.filter(|given| *given != row.identity.address) {
@@ -163,6 +166,7 @@ impl MembershipChanges {
             request,
             is_begun: false,
             warnings: Vec::new(),
+            deletion: DeletionReport::default(),
         };
         let is_leader = row.id == self.local.id;
         let _leadership = if is_leader { None } else { Some(self.removals.leadership.read().await) };
@@ -170,14 +174,14 @@ impl MembershipChanges {
             let outcome = if is_leader { attempt.hand_over().await } else { attempt.run().await };
             let rejection = match outcome {
                 Ok(Commit::Again) => continue,
-                Ok(Commit::Done(None)) => return Ok(attempt.warnings),
+                Ok(Commit::Done(None)) => return Ok(attempt.into_warnings()),
                 Ok(Commit::Done(Some(departed))) => {
                     let name = row.identity.name.clone();
                     return self
                         .hooks
                         .post_remove(departed)
                         .await
-                        .map(|()| attempt.warnings)
+                        .map(|()| attempt.into_warnings())
                         .map_err(|hook| RemoveError::PostRemove { name, hook });
                 }
                 Err(e @ (RemoveError::Interrupted { .. } | RemoveError::Database { .. })) => return Err(e),
@@ -295,7 +299,16 @@ impl RemovalAttempt<'_> {
             }
             membership.local.reached("marked");
         }
-        membership.finish_removal(row).await.map(Commit::Done).map_err(|e| self.failure(e))
+        let (departed, deletion) = membership.finish_removal(row).await.map_err(|e| self.failure(e))?;
+        self.deletion = deletion;
+        Ok(Commit::Done(departed))
+    }
+
+    fn into_warnings(mut self) -> Vec<String> {
+        if self.request.is_some_and(|request| request.delete_data) {
+            self.warnings.extend(self.deletion.warning(self.name));
+        }
+        self.warnings
     }
 
     async fn check_quorum(&self, row: &MemberRow, roster: &Roster) -> Result<(), RemoveError> {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::Request;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use futures_util::future::BoxFuture;
 use http::header::RETRY_AFTER;
 use http::{Method, StatusCode, Uri};
@@ -19,14 +19,14 @@ use microcluster_client::internal::QueryString;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::removal_response;
 use crate::api::caller::is_forwarded;
-use crate::api::envelope::EMPTY;
 use crate::api::forwarding::leader_forwarding::{self, Forwarded, LEADER_WAIT, Tried, misdirected, unknown};
 use crate::api::forwarding::proxy::no_leader;
 use crate::api::route::Outcome;
 use crate::db::{Attempt, LeaderCall, Status};
 use crate::error::Error;
-use crate::membership::changes::QUEUE_TIMEOUT;
+use crate::membership::changes::{DeletionReport, QUEUE_TIMEOUT};
 use crate::membership::observation::trust::was_removed;
 use crate::node::Node;
 use crate::state::State;
@@ -80,10 +80,15 @@ pub(crate) async fn follow_leader(node: &Node, mut request: Request) -> Result<O
 async fn to_any_leader(node: &Node, request: Request) -> Result<Outcome, Error> {
     let removes_this = removed_by(request.method(), request.uri()).is_some_and(|name| name == node.name);
     let maybe_begun = request.extensions().get::<MaybeBegun>().is_some();
+    // Prepared now, because the database is closed once the leader's response is lost.
+    let own_warning = match removes_this && QueryString::of(request.uri()).flag("delete-data") {
+        true => DeletionReport::prepare(&node.local).await?.0.warning(&node.name),
+        false => None,
+    };
     let outcome = call_any_leader(node, request).await.map_err(|error| if maybe_begun { unknown() } else { error });
     let is_unknown = outcome.as_ref().is_err_and(|error| error.status() == StatusCode::GATEWAY_TIMEOUT);
     if removes_this && is_unknown && has_left(node).await {
-        return Ok(Outcome::Responded(EMPTY.into_response()));
+        return Ok(Outcome::Responded(removal_response(own_warning.into_iter().collect())));
     }
     outcome
 }

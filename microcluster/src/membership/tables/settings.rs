@@ -14,6 +14,8 @@ pub const NAME: &str = "name";
 pub const VOTERS: &str = "voters";
 pub const STAND_BYS: &str = "stand_bys";
 pub const UPGRADE_WITHOUT_AFTER: &str = "upgrade_without_after_seconds";
+/// Identifies the cluster in its backups.
+pub const BACKUP_ID: &str = "backup_id";
 pub const LEADER_DOMAIN: &str = "leader_domain";
 const INSERT: &str = "INSERT INTO core_cluster_settings (name, value) VALUES (?1, ?2) ON CONFLICT (name) DO NOTHING";
 pub const DELETE: &str = "DELETE FROM core_cluster_settings WHERE name = ?1";

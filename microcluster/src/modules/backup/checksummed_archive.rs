@@ -14,8 +14,8 @@ use crate::support::tar_gz::{self, BUFFER_BYTES};
 pub(super) use crate::support::tar_gz::{ArchiveError, corrupt, unzipped};
 
 /// The version of the format. Other versions are rejected.
-pub(super) const FORMAT: u32 = 1;
-pub(super) const DESCRIPTION: &str = "backup.json";
+pub(super) const FORMAT: u32 = tar_gz::BACKUP_FORMAT;
+pub(super) const DESCRIPTION: &str = tar_gz::BACKUP_DESCRIPTION;
 const STATE: &str = "state.db";
 const SUMS: &str = "SHA256SUMS";
 

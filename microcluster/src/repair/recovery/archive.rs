@@ -38,6 +38,9 @@ pub(super) struct Meta {
     /// The last log entry before the recovery.
     pub log_before: LogPosition,
     pub members: Vec<RaftMember>,
+    /// The members whose addresses the operator has not edited. Each knows its own address better than the archive.
+    #[serde(default)]
+    pub unchanged_addresses: Vec<Name>,
     /// The size of the state file.
     pub state_bytes: u64,
 }
@@ -217,6 +220,7 @@ mod tests {
             recovery: RecoveryId { term: 1_000_000_000, node: 1, index: 23, nonce: u64::MAX },
             log_before: LogPosition { term: 4, index: 22 },
             members: vec![member(1), member(2)],
+            unchanged_addresses: vec![member(2).name],
             state_bytes: 0,
         }
     }

@@ -1,13 +1,17 @@
 //! Errors from repairing or recovering a stopped member.
 
 use std::error::Error;
-use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use rustix::fs::Access;
+use rustix::io::Errno;
 
 use super::RegenerateError;
 use crate::db::offline_recovery::OfflineError;
 use crate::repair::recovery_members::MembersError;
 use crate::state_dir::{FileError, GO_ADVICE, OpenError};
+use crate::state_files;
 use crate::tasks::TaskLost;
 
 /// Why a recovery failed. Nothing was changed, except in the case of [`RecoverError::Unfinished`].
@@ -69,6 +73,15 @@ pub enum RecoverError {
         /// The underlying error.
         source: Box<dyn Error + Send + Sync>,
     },
+    /// The caller lacks the permission for a file, which says nothing about the condition of the database.
+    #[error(
+        "permission denied for {}; run this as the daemon's user, who must own all files in the state directory",
+        .path.display()
+    )]
+    PermissionDenied {
+        /// The file or directory.
+        path: PathBuf,
+    },
     /// The caller is not the user that runs the daemon.
     #[error(
         "the database in {} belongs to the user with the id {owner}: run this as that user, or the daemon cannot \
@@ -87,6 +100,28 @@ pub enum RecoverError {
         /// The panic message.
         reason: String,
     },
+}
+
+impl RecoverError {
+    /// Blames the permissions instead of the database, if this user cannot read it. SQLite's errors do not show that.
+    pub(crate) fn or_permission_denied(self, state_dir: &Path) -> RecoverError {
+        let denied = match &self {
+            RecoverError::File { path, source, .. } if source.kind() == io::ErrorKind::PermissionDenied => {
+                Some(path.clone())
+            }
+            RecoverError::Database { .. } => first_unreadable(&state_dir.join(state_files::DATABASE)),
+            _ => None,
+        };
+        denied.map_or(self, |path| RecoverError::PermissionDenied { path })
+    }
+}
+
+/// The outermost part of a database that this user may not read.
+fn first_unreadable(database: &Path) -> Option<PathBuf> {
+    let parts = [state_files::LOG, state_files::STATE].map(|part| database.join(part));
+    let files = parts.iter().filter_map(|part| fs::read_dir(part).ok()).flatten().flatten().map(|file| file.path());
+    let mut paths = std::iter::once(database.to_owned()).chain(parts.clone()).chain(files);
+    paths.find(|path| rustix::fs::access(path, Access::READ_OK) == Err(Errno::ACCESS))
 }
 
 impl From<OpenError> for RecoverError {

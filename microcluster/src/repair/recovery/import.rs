@@ -123,8 +123,17 @@ fn replace_database(
     }
     let rows = draft.read(members::all)?;
     let local_row = own_row(&rows, &config.name, fingerprint)?;
-    config.host.take_if(|_| local_row.identity.address != config.address);
-    (config.id, config.address) = (local_row.id, local_row.identity.address);
+    config.id = local_row.id;
+    let (own, listed) = (config.address, local_row.identity.address);
+    if own != listed {
+        let is_free = rows.iter().all(|row| row.identity.address != own);
+        if is_free && meta.unchanged_addresses.contains(&config.name) {
+            tracing::warn!(%own, %listed, "the archive lacks this member's new address; keeping and announcing it");
+        } else {
+            tracing::warn!(%own, %listed, "this member moves to the address that the archive has for it");
+            (config.address, config.host) = (listed, None);
+        }
+    }
     let own_log = outline.as_ref().map_or_else(LogPosition::default, LogPosition::of);
     if own_log > meta.log_before {
         tracing::warn!(

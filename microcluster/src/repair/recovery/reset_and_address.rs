@@ -8,7 +8,7 @@ use std::time::Duration;
 use microcluster_client::{Address, HostAddress, Name, ResetRequest};
 
 use super::{MembersError, RecoverError, finish, local, member_config, regenerate_missing_files};
-use crate::state_dir::{StateDir, failed};
+use crate::state_dir::{StateDir, data_copies, failed};
 use crate::state_files;
 
 /// Timeout of the check whether another member still listens at its address.
@@ -23,6 +23,18 @@ pub struct Forgotten {
     pub name: Option<Name>,
     /// Where the database is kept. `None` if there was none, or it was deleted.
     pub kept: Option<PathBuf>,
+    /// The other files and directories that may have a cluster's rows and keys: backups, and databases that earlier
+    /// resets have kept. No reset deletes them, because they may be the last copies.
+    pub other_copies: Vec<PathBuf>,
+}
+
+impl Forgotten {
+    /// The result of a finished reset. Blocks.
+    pub(crate) fn new(state_dir: &Path, name: Option<Name>, kept: Option<PathBuf>) -> Forgotten {
+        let mut other_copies = data_copies(state_dir);
+        other_copies.retain(|copy| Some(copy) != kept.as_ref());
+        Forgotten { name, kept, other_copies }
+    }
 }
 
 /// The result of changing a member's address.
@@ -57,7 +69,7 @@ pub(crate) fn reset(path: &Path, request: ResetRequest) -> Result<Forgotten, Rec
     dir.reset()?;
     // A full disk must not prevent the reset, which may free space.
     recorded.or_else(|_| record_hook())?;
-    Ok(Forgotten { name, kept: (has_database && !request.delete_data).then_some(place) })
+    Ok(Forgotten::new(dir.path(), name, (has_database && !request.delete_data).then_some(place)))
 }
 
 /// Gives a member another cluster address. When it starts, it resolves a DNS name and tells the cluster.
@@ -100,7 +112,7 @@ pub(super) fn hold_member(path: &Path) -> Result<StateDir, RecoverError> {
 
 /// Locks a state directory. The calling user must be its owner.
 fn hold(path: &Path) -> Result<StateDir, RecoverError> {
-    if !path.exists() {
+    if !path.try_exists().map_err(failed("inspect", path))? {
         return Err(RecoverError::NotMember { path: path.to_owned(), reason: "it does not exist".to_owned() });
     }
     check_owner(path)?;

@@ -32,9 +32,7 @@ pub(crate) fn skip_at_start(dir: &StateDir, entries: &[LogEntries]) -> Result<()
         );
         return Err(RecoverError::Database { source: reason.into() });
     }
-    let mut members = prepared.members().to_vec();
-    // After `cluster readdress`, only the configuration has the new address.
-    members.iter_mut().filter(|it| it.id == prepared.config.id).for_each(|own| own.address = prepared.config.address);
+    let members = prepared.members().to_vec();
     prepared.continues_incarnation = true;
     for write in prepared.commit_blocking(members)?.skipped_writes {
         tracing::warn!("{write}");

@@ -3,6 +3,7 @@
 mod labels;
 mod recovery;
 mod registrations;
+mod removal;
 mod repair;
 mod salvage;
 mod settings;
@@ -57,16 +58,7 @@ pub enum Command {
     /// Reject a registered machine
     Refuse(registrations::Refuse),
     /// Remove a member from the cluster; its daemon becomes uninitialised
-    Remove {
-        /// Name of the member
-        name: Name,
-        /// Remove the member even if it is unreachable
-        #[arg(short, long)]
-        force: bool,
-        /// Delete the member's database instead of keeping it in database.removed
-        #[arg(long)]
-        delete_data: bool,
-    },
+    Remove(removal::Arguments),
     /// Change this member's cluster address; also works while the daemon is stopped
     #[command(long_about = READDRESS_ABOUT)]
     Readdress {
@@ -114,7 +106,7 @@ impl Command {
             Command::Repair(_) => "the members to rebuild their databases",
             Command::Leader(_) => "the leader",
             Command::Upgrade(arguments) => arguments.awaited().unwrap_or(waiting::CLUSTER),
-            Command::Remove { .. } => "the removal and its hooks",
+            Command::Remove(_) => "the removal and its hooks",
             Command::Readdress { .. } => "the cluster to reach the new address",
             _ => waiting::CLUSTER,
         })
@@ -170,12 +162,7 @@ impl Command {
             Command::Verify(output) => verify::verify(client, output).await,
             Command::Salvage(arguments) => arguments.run(&context.app()?).await,
             Command::Repair(repair) => repair.run(client).await,
-            Command::Remove { name, force, delete_data } => {
-                let removed = client.remove_cluster_member_with_warnings(&name, force, delete_data).await;
-                crate::cli::terminal::output::show_warnings(&removed.map_err(about_member(&name))?);
-                tell(&format!("{name} is no longer a member of the cluster"));
-                Ok(())
-            }
+            Command::Remove(arguments) => arguments.run(client).await,
         }
     }
 }

@@ -68,6 +68,12 @@ pub async fn run(app: &App, Edit { skip_entry }: Edit) -> anyhow::Result<()> {
     for RaftMember { name, .. } in members.iter().filter(|member| !recovery.members.contains(member)) {
         note(&format!("Warning: {name} had not completed its join, and is not a member. Join it again."));
     }
+    for name in &recovery.allowed_to_vote {
+        note(&format!(
+            "Warning: {name} was set never to vote, and may vote from now on. Once another member votes, `microctl \
+             cluster role {name} --never-vote` sets that again."
+        ));
+    }
     for write in &recovery.skipped_writes {
         note(&format!("Warning: {write}."));
     }
@@ -75,7 +81,7 @@ pub async fn run(app: &App, Edit { skip_entry }: Edit) -> anyhow::Result<()> {
     advise(&report(&recovery, &present))
 }
 
-/// What the recovery may discard.
+/// What the recovery may discard or change.
 fn warnings(prepared: &PreparedRecovery) -> Vec<String> {
     let mut warnings = prepared.warnings();
     for SkippedWrite { count, first_index, statement, cause, .. } in prepared.skipped_writes() {

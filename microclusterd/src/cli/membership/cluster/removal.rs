@@ -1,0 +1,52 @@
+//! `microctl cluster remove`: removes a member, and asks before it deletes data or runs a recovery.
+
+use clap::Args;
+use microcluster::NO_RECOVERY;
+use microcluster::axum::http::{HeaderValue, StatusCode};
+use microcluster_client::{Client, Name};
+
+use crate::cli::terminal::confirmation::{confirm, is_attended};
+use crate::cli::terminal::exit_code::about_member;
+use crate::cli::terminal::output::{show_warnings, tell};
+
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// Name of the member
+    name: Name,
+    /// Remove the member even if it is unreachable; in a cluster of two, that runs a recovery
+    #[arg(short, long)]
+    force: bool,
+    /// Delete the member's database instead of keeping it in database.removed, and this cluster's backups in its
+    /// default directory
+    #[arg(long)]
+    delete_data: bool,
+    /// Delete data or run a recovery without confirmation
+    #[arg(short, long)]
+    yes: bool,
+}
+
+impl Arguments {
+    pub(super) async fn run(self, client: &Client) -> anyhow::Result<()> {
+        let Arguments { name, force, delete_data, yes } = self;
+        let asks = is_attended(yes);
+        if asks && delete_data {
+            confirm(&format!("{name} will delete its database, and this cluster's backups in its state directory."))
+                .await?;
+        }
+        // Only the daemon knows whether the removal needs a recovery.
+        let first = if asks { client.header(NO_RECOVERY, HeaderValue::from_static("1")) } else { client.clone() };
+        let mut removed = first.remove_cluster_member_with_warnings(&name, force, delete_data).await;
+        if removed.as_ref().is_err_and(|error| asks && error.code() == Some(StatusCode::PRECONDITION_REQUIRED.as_u16()))
+        {
+            confirm(&format!(
+                "{name} does not respond, so this member will run a recovery, and continue alone. If {name} is only \
+                 cut off, and continues alone too, that causes split brain."
+            ))
+            .await?;
+            removed = client.remove_cluster_member_with_warnings(&name, force, delete_data).await;
+        }
+        show_warnings(&removed.map_err(about_member(&name))?);
+        tell(&format!("{name} is no longer a member of the cluster"));
+        Ok(())
+    }
+}
