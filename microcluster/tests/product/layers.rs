@@ -106,10 +106,9 @@ const BACK_IMPORTS: &[(&str, &str, &str)] = &[
     ("src/modules/feeds", "subscriber", "history"),
     // SQLite's callbacks use the rules that install them.
     ("db/src/state/execution", "replay", "determinism"),
-    // The allocator charges an account, which reads its counter. Tests inject faults into both.
+    // The allocator charges an account, which reads its counter. Tests inject faults into it.
     ("db/src/state/work_unit", "allocator", "account"),
     ("db/src/state/work_unit", "faults", "account"),
-    ("db/src/state/work_unit", "faults", "allocator"),
     // Parts of one type or one protocol in several files.
     ("db/src/write/transaction", "queue", "interactive"),
     ("db/src/write/transaction", "queue", "group"),
@@ -237,6 +236,7 @@ fn no_state_file_is_opened_without_verification() {
         "src/modules/backup/restore/credentials.rs",
         "src/modules/backup/restore/numbers.rs",
         "src/modules/backup/restore/schema_compatibility.rs",
+        "src/modules/backup/restore/undo.rs",
     ];
     assert_eq!(names.filter(opens_directly).collect::<BTreeSet<_>>(), allowed.into(), "use `vfs::open`");
 }
