@@ -97,11 +97,12 @@ fn misdeclared_module() -> Module {
         })
         .schema(["CREATE TABLE m_good (id INTEGER PRIMARY KEY, at);
                   CREATE TABLE m_orphan (id REFERENCES m_parent);
+                  CREATE TABLE m_empty (id);
                   CREATE TABLE m_bad (id INTEGER PRIMARY KEY, at NOT NULL REFERENCES m_good)"])
         .history(&history("m_good"))
         .history(&history("m_bad"))
         .counter(Counter::new("SELECT max(typo) FROM m_bad", [""; 0]))
-        .counter(Counter::new("SELECT id FROM m_orphan", ["UPDATE m_orphan SET id = ?1"]))
+        .counter(Counter::new("SELECT id FROM m_empty", ["UPDATE m_empty SET id = ?1"]))
         .credential_table("m_good")
         .credential_table("m_bad")
         .credential_table("m_typo")

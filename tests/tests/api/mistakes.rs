@@ -93,7 +93,7 @@ async fn mistakes_that_cause_no_error_are_logged() {
         "m_parent",
         "NOT NULL constraint failed: m_bad.at",
         "no such column: typo",
-        "FROM m_orphan), 0) has no row",
+        "FROM m_empty), 0) has no row",
         "m_bad has a foreign key",
         "m_typo does not exist",
         "needs two columns",

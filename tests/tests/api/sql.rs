@@ -124,7 +124,7 @@ async fn a_parameter_says_whether_it_is_a_blob_or_text() {
     assert_eq!(written[0]["rows"], json!([["x'00ff'", "blob", 2]]));
     assert_eq!(written[0]["rows_affected"], json!(1));
     let text = run(&target, json!({"query": update, "parameters": [{"text": "x'00ff'"}]})).await;
-    assert_eq!(text[0]["rows"], json!([["x'00ff'", "text", 7]]));
+    assert_eq!(text[0]["rows"], json!([[{"text": "x'00ff'"}, "text", 7]]));
 }
 
 #[tokio::test]

@@ -47,9 +47,14 @@ pub(super) const DIFFERENCES: &[Difference] = &[
         reason: "an unsupported method gets 405 with `Allow`, not 501",
     },
     Difference {
-        exchanges: &["init-target-c2", "init-target-missing"],
+        exchanges: &["init-target-c2"],
+        ours: Ours::Content("metadata.address"),
+        reason: "a member forwards the request to its target instead of describing itself",
+    },
+    Difference {
+        exchanges: &["init-target-missing"],
         ours: Ours::Status(404),
-        reason: "a member forwards the request instead of describing itself, and these targets are not members",
+        reason: "a member forwards the request instead of describing itself, and this target is not a member",
     },
     Difference {
         exchanges: &["preinit-control-no-addr", "init-control-badjson", "init-heartbeat-badjson"],
