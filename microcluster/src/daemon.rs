@@ -119,10 +119,18 @@ pub(crate) fn run(mut application: Application) -> BoxFuture<'static, Result<(),
 
 /// Starts a daemon, and returns when it is up.
 pub(crate) fn start(application: Application) -> BoxFuture<'static, Result<Handle, StartError>> {
+    start_unless(application, CancellationToken::new())
+}
+
+/// As [`start()`], but gives up and stops the daemon when `interrupt` is cancelled.
+fn start_unless(
+    application: Application,
+    interrupt: CancellationToken,
+) -> BoxFuture<'static, Result<Handle, StartError>> {
     // Boxed, like `run`: otherwise the crate of every application would compile the whole daemon again.
     Box::pin(async move {
         let notifies_systemd = application.settings.notifies_systemd;
-        let handle = start::start(application).await?;
+        let handle = start::start(application, interrupt).await?;
         if notifies_systemd {
             systemd::ready(&handle.state);
         }
@@ -181,11 +189,17 @@ async fn run_until_ended(application: Application) -> Result<(), RunError> {
     let stop_signals = application.stop_signals.clone().unwrap_or_else(signals::default_stop_signals);
     let mut signals = Signals::new(&stop_signals).map_err(failed)?;
     let _second = SecondSignal::new(&stop_signals).map_err(failed)?;
+    let interrupt = CancellationToken::new();
+    let mut starting = start_unless(application, interrupt.clone());
     let mut handle = tokio::select! {
-        started = start(application) => started?,
+        started = &mut starting => started?,
         signal = signals.next_end() => {
             tracing::info!(signal, "stopped while starting");
-            return Ok(());
+            // Wait for the stop, because the process must not exit before `post_stop`.
+            interrupt.cancel();
+            let Ok(handle) = starting.await else { return Ok(()) };
+            handle.shutdown().await;
+            return Ok(handle.wait().await?);
         }
     };
     tell_without_log("warnings and errors are discarded; call microcluster::log_to_stderr(), or install a subscriber");

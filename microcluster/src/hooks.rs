@@ -59,10 +59,10 @@ pub(crate) use runner::Runner;
 ///   this rolls back the event on every member, but not the hooks' own side effects.
 /// - **Idempotency.** Hooks must be idempotent, because they run again after a retry, and after a crash that
 ///   interrupted the event.
-/// - **Upgrades.** A member that is waiting for an upgrade runs no hooks except `pre_start` and `on_upgrade_needed`.
-///   It runs `on_start` after the upgrade.
-/// - **Database.** Not available in `pre_start`, `pre_init`, `pre_join` and `on_init_failed`, nor in `post_remove` on
-///   the removed member. In `on_start` and `on_stop` it is available if the daemon is a member.
+/// - **Upgrades.** A member that is waiting for an upgrade runs no hooks except `pre_start`, `post_stop` and
+///   `on_upgrade_needed`. It runs `on_start` after the upgrade.
+/// - **Database.** Not available in `pre_start`, `post_stop`, `pre_init`, `pre_join` and `on_init_failed`, nor in
+///   `post_remove` on the removed member. In `on_start` and `on_stop` it is available if the daemon is a member.
 /// - **Missed calls.** A member that was down runs the `on_new_member` and `post_remove` that it has missed, after
 ///   `on_start`. See [`Builder::reconcile_hooks`](crate::Builder::reconcile_hooks).
 ///
@@ -128,7 +128,7 @@ pub trait Hooks: Send + Sync + 'static {
     /// upgrade. Use it to start a service from the files in [`State::state_dir`]. The database is not open yet, and
     /// [`State::name`] is `None`. If this hook fails, the daemon does not start.
     ///
-    /// End the tasks that it spawns when [`State::cancelled`] completes, because `on_stop` runs only after `on_start`.
+    /// Stop that service in [`Hooks::post_stop`].
     fn pre_start(&self, state: &State) -> impl Future<Output = Result<()>> + Send {
         async { Ok(()) }
     }
@@ -140,11 +140,21 @@ pub trait Hooks: Send + Sync + 'static {
         async { Ok(()) }
     }
 
-    /// Runs just before the daemon stops. Its timeout is the [`drain timeout`](crate::Builder::drain_timeout), or 5 s
-    /// if that is 0. An error is only logged.
+    /// Runs just before the daemon stops, if `on_start` has run. Its timeout is the
+    /// [`drain timeout`](crate::Builder::drain_timeout), or 5 s if that is 0. An error is only logged.
     ///
     /// Member jobs are cancelled first, and the hook waits for them for up to a second. Caches have their last values.
     fn on_stop(&self, state: &State) -> impl Future<Output = Result<()>> + Send {
+        async { Ok(()) }
+    }
+
+    /// Runs last when the daemon exits, once for each value whose `pre_start` has succeeded: also after a failed start,
+    /// without a quorum, and while an upgrade is pending. It does not run after a removal, a rebuild or a move, because
+    /// the daemon keeps running.
+    ///
+    /// The requests have drained and the database is closed, but the state directory is still locked. Each value has
+    /// the timeout of `on_stop`. An error is only logged.
+    fn post_stop(&self, state: &State) -> impl Future<Output = Result<()>> + Send {
         async { Ok(()) }
     }
 
@@ -292,6 +302,10 @@ impl<H: Hooks> Hooks for Arc<H> {
 
     fn on_stop(&self, state: &State) -> impl Future<Output = Result<()>> + Send {
         H::on_stop(self, state)
+    }
+
+    fn post_stop(&self, state: &State) -> impl Future<Output = Result<()>> + Send {
+        H::post_stop(self, state)
     }
 
     fn pre_remove(&self, state: &State, force: bool) -> impl Future<Output = Result<()>> + Send {

@@ -56,6 +56,11 @@ impl Hooks for LoggingHooks {
         Ok(())
     }
 
+    async fn post_stop(&self, _state: &State) -> Result<()> {
+        info!("post_stop: the daemon has closed its database, and exits");
+        Ok(())
+    }
+
     async fn pre_remove(&self, _state: &State, force: bool) -> Result<()> {
         info!(force, "pre_remove: this member is about to be removed");
         Ok(())

@@ -13,8 +13,8 @@ use crate::tasks::blocking;
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a daemon may take to notice a signal, and to clear its mark.
 const SIGNAL_GRACE: Duration = Duration::from_millis(250);
-/// A stop waits for transactions, then for `on_stop`, and then for requests.
-const DRAINS: u32 = 3;
+/// A stop waits for transactions, `on_stop`, requests and `post_stop`, one after the other.
+const DRAINS: u32 = 4;
 /// For the other steps of a stop, such as the leadership transfer.
 const STOP_MARGIN: Duration = Duration::from_secs(30);
 

@@ -14,8 +14,8 @@ use crate::tasks::blocking;
 
 /// How long a stop waits for a bootstrap or a join to reach a step at which it can be interrupted.
 const INIT_STOP_TIMEOUT: Duration = Duration::from_secs(3);
-/// The timeout of `on_stop` if the drain timeout is 0, which says only that requests are not drained.
-const ON_STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout of `on_stop` and `post_stop` if the drain timeout is 0, which says only that requests are not drained.
+const HOOK_TIMEOUT: Duration = Duration::from_secs(5);
 /// The log does not mention the requests that finish within this time.
 const QUIET_DRAIN: Duration = Duration::from_millis(250);
 
@@ -26,6 +26,7 @@ impl Core {
         // Later commands fail because the daemon is stopping.
         drop(self.commands);
         let drain = shared.state.settings().drain_timeout;
+        let hook_timeout = if drain.is_zero() { HOOK_TIMEOUT } else { drain };
         // Cancel the running hooks, which also releases the tasks that wait for them.
         shared.state.stopping().cancel();
         if let Ok(node) = shared.state.joined_node() {
@@ -35,7 +36,7 @@ impl Core {
         }
         shared.changes.shutdown(INIT_STOP_TIMEOUT).await;
         // The next job runner starts the jobs once they have stopped here.
-        tokio::join!(shared.on_stop(drain), shared.has_ended_jobs(drain));
+        tokio::join!(shared.on_stop(hook_timeout), shared.has_ended_jobs(drain));
         let (shipping, mut has_led) = (shared.state.components().optional.shipping.clone(), false);
         if let Ok(node) = shared.state.node() {
             has_led = node.system_db.status().is_leader();
@@ -64,6 +65,7 @@ impl Core {
         }
         // Change the state only now, because the cluster address responds to its last requests while the member stops.
         shared.state.set_lifecycle(Lifecycle::ShuttingDown);
+        shared.hooks.post_stop(&shared.state, hook_timeout).await;
         // Close this last, because it tells load balancers that the daemon is stopping.
         if let Some(health) = self.health {
             health.close(Duration::ZERO).await;
@@ -103,11 +105,10 @@ impl CoreShared {
         tokio::time::timeout(limit, async { tokio::join!(progress.has_ended(), member_jobs.are_idle()) }).await.ok();
     }
 
-    async fn on_stop(&self, drain: Duration) {
+    async fn on_stop(&self, limit: Duration) {
         if !self.state.is_started() {
             return;
         }
-        let limit = if drain.is_zero() { ON_STOP_TIMEOUT } else { drain };
         if let Err(e) = self.hooks.run_within(&self.state, None, Event::OnStop, limit).await {
             tracing::error!(error = %Chain(&e), "a hook failed during shutdown");
         }

@@ -10,6 +10,7 @@ use microcluster_client::Address;
 use microcluster_db::internal::support::malloc_arenas;
 use tokio::net::TcpListener;
 use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
 
 use super::crash_recovery::{Stored, load};
 use super::identity_check::StoredMember;
@@ -29,7 +30,7 @@ use crate::config::{MemberConfig, Settings};
 use crate::db;
 use crate::db::AsInternal;
 use crate::error::Chain;
-use crate::hooks::{Event, Runner};
+use crate::hooks::Runner;
 use crate::membership::hooks::calls::HookError;
 use crate::membership::local::Peers;
 use crate::membership::trust_store::Trust;
@@ -49,8 +50,36 @@ use crate::tasks::{Tasks, blocking};
 /// How long a page must stay unreadable at startup to count as corrupt.
 const READ_RETRY_PAUSE: Duration = Duration::from_secs(2);
 
-/// Starts a daemon, and returns when it is up.
-pub(super) async fn start(mut application: Application) -> Result<Handle, StartError> {
+/// Starts a daemon, and returns when it is up. After a failure or an `interrupt`, it waits for the daemon to stop.
+pub(super) async fn start(application: Application, interrupt: CancellationToken) -> Result<Handle, StartError> {
+    let assembled = interrupt.run_until_cancelled(Box::pin(assemble(application))).await;
+    let (core, stored) = assembled.ok_or(StartError::Stopped)??;
+    let shared = core.shared.clone();
+    let (done, wait) = oneshot::channel();
+    let (begun, has_begun) = oneshot::channel();
+    // The only task without an owner: it owns everything else, and the handle waits for it. It stops the daemon if the
+    // start fails or is cancelled.
+    tokio::spawn(async move {
+        match has_begun.await {
+            Ok(()) => core.run(done).await,
+            Err(_) => core.stop().await,
+        }
+    });
+    let outcome = interrupt.run_until_cancelled(Box::pin(shared.begin(stored))).await;
+    if let Err(e) = outcome.unwrap_or(Err(StartError::Stopped)) {
+        drop(begun);
+        wait.await.ok();
+        return Err(e);
+    }
+    incident_metrics::record_start(&shared.state).await;
+    shared.begin_on_start();
+    shared.begin_background_tasks();
+    begun.send(()).ok();
+    Ok(Handle { control: shared.control.clone(), state: shared.state.clone(), done: wait })
+}
+
+/// Validates the configuration, loads the state directory, and opens the listeners that need no membership.
+async fn assemble(mut application: Application) -> Result<(Core, Stored), StartError> {
     raise_files_max();
     if cfg!(panic = "abort") {
         tracing::warn!(
@@ -130,30 +159,10 @@ pub(super) async fn start(mut application: Application) -> Result<Handle, StartE
         routes,
         system: application.root.system,
         hooks: Runner::new(application.root.hooks, state.settings().hook_timeout),
-        control: control.clone(),
+        control,
     });
     application.slot.fill(&state);
-    let (done, wait) = oneshot::channel();
-    let core = Core { shared: shared.clone(), commands, internal, control_socket, health, _threads: threads };
-    let (begun, has_begun) = oneshot::channel();
-    // The only task without an owner: it owns everything else, and the handle waits for it. It stops the daemon if the
-    // start fails or is cancelled.
-    tokio::spawn(async move {
-        match has_begun.await {
-            Ok(()) => core.run(done).await,
-            Err(_) => core.stop().await,
-        }
-    });
-    if let Err(e) = shared.begin(stored).await {
-        drop(begun);
-        wait.await.ok();
-        return Err(e);
-    }
-    incident_metrics::record_start(&state).await;
-    shared.begin_on_start();
-    shared.begin_background_tasks();
-    begun.send(()).ok();
-    Ok(Handle { control, state, done: wait })
+    Ok((Core { shared, commands, internal, control_socket, health, _threads: threads }, stored))
 }
 
 /// Only a daemon without a cluster fails over a rejected setting, so that an unattended upgrade causes no outage.
@@ -240,7 +249,7 @@ impl CoreShared {
     }
 
     async fn pre_start(&self) -> Result<(), StartError> {
-        let reason = match self.hooks.run(&self.state, None, Event::PreStart).await {
+        let reason = match self.hooks.pre_start(&self.state).await {
             Ok(()) => return Ok(()),
             Err(HookError::Failed { hook, error }) => format!("the hook {hook} failed: {}", Chain(&error)),
             Err(other) => other.to_string(),

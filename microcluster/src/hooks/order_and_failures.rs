@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::error::Error as StdError;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{fmt, io};
 
 use futures_util::future::BoxFuture;
@@ -13,7 +14,7 @@ use crate::db;
 use crate::error::{Chain, Error, Result};
 use crate::state::{NewIdentity, State};
 
-/// An event with a hook.
+/// An event with a hook. `PreStart` counts the hooks that succeed, and each of those gets a `PostStop` of its own.
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
     PreInit { bootstrap: bool, config: InitConfig, member: NewIdentity },
@@ -22,9 +23,10 @@ pub(crate) enum Event {
     OnJoining { config: InitConfig },
     PostJoin { config: InitConfig },
     OnInitFailed { bootstrap: bool, config: InitConfig, member: NewIdentity },
-    PreStart,
+    PreStart { succeeded: Arc<AtomicUsize> },
     OnStart,
     OnStop,
+    PostStop { position: usize },
     PreRemove { force: bool },
     PostRemove { force: bool },
     MemberLeft { force: bool, departure: Departure },
@@ -45,9 +47,10 @@ impl Event {
             Event::OnJoining { .. } => "on_joining",
             Event::PostJoin { .. } => "post_join",
             Event::OnInitFailed { .. } => "on_init_failed",
-            Event::PreStart => "pre_start",
+            Event::PreStart { .. } => "pre_start",
             Event::OnStart => "on_start",
             Event::OnStop => "on_stop",
+            Event::PostStop { .. } => "post_stop",
             Event::PreRemove { .. } => "pre_remove",
             Event::PostRemove { .. } | Event::MemberLeft { .. } => "post_remove",
             Event::OnNewMember { .. } => "on_new_member",
@@ -175,7 +178,11 @@ impl ApplicationHooks {
     pub fn call<'a>(&'a self, state: &'a State, event: &'a Event) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             // A stop undoes what a start has done, in reverse order.
-            let order: Vec<_> = if event.ends() { self.all.iter().rev().collect() } else { self.all.iter().collect() };
+            let order: Vec<_> = match event {
+                Event::PostStop { position } => self.all.get(*position).into_iter().collect(),
+                _ if event.ends() => self.all.iter().rev().collect(),
+                _ => self.all.iter().collect(),
+            };
             let is_own_removal = matches!(event, Event::PostRemove { .. }) && state.name().is_none();
             let mut ended = Ok(());
             for hooks in order {
@@ -191,7 +198,11 @@ impl ApplicationHooks {
                         tracing::warn!(hook = event.hook(), error = %Chain(&error), "a subsequent hook also failed");
                     }
                     Err(error) => ended = Err(error),
-                    Ok(()) => {}
+                    Ok(()) => {
+                        if let Event::PreStart { succeeded } = event {
+                            succeeded.fetch_add(1, Ordering::SeqCst);
+                        }
+                    }
                 }
             }
             ended
@@ -227,9 +238,10 @@ impl<H: Hooks> ErasedHooks for H {
             Event::OnJoining { config } => Box::pin(self.on_joining(state, config)),
             Event::OnInitFailed { bootstrap, config, .. } => Box::pin(self.on_init_failed(state, *bootstrap, config)),
             Event::PostJoin { config } => Box::pin(self.post_join(state, config)),
-            Event::PreStart => Box::pin(self.pre_start(state)),
+            Event::PreStart { .. } => Box::pin(self.pre_start(state)),
             Event::OnStart => Box::pin(self.on_start(state)),
             Event::OnStop => Box::pin(self.on_stop(state)),
+            Event::PostStop { .. } => Box::pin(self.post_stop(state)),
             Event::PreRemove { force } => Box::pin(self.pre_remove(state, *force)),
             Event::PostRemove { force } | Event::MemberLeft { force, .. } => Box::pin(self.post_remove(state, *force)),
             Event::OnNewMember { member } => Box::pin(self.on_new_member(state, member)),

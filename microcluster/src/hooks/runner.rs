@@ -1,6 +1,7 @@
 //! Runs this member's hooks one at a time, with a timeout. A panic counts as an ordinary failure.
 
 use std::panic::AssertUnwindSafe;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -27,6 +28,8 @@ use crate::tasks::panic_message;
 
 /// How long a cancelled hook may take to return before it is dropped.
 const GRACE: Duration = Duration::from_millis(500);
+/// How long `post_stop` waits for another hook. All have been dropped by then, except one that blocks its thread.
+const LAST_PATIENCE: Duration = Duration::from_secs(2);
 
 /// The hooks of this member. Cheap to clone.
 #[derive(Clone)]
@@ -40,6 +43,8 @@ struct HookQueue {
     /// The hook that started last.
     latest: Mutex<Option<Arc<Stopwatch>>>,
     thread: HookThread,
+    /// How many of the hooks have completed `pre_start`.
+    pre_started: Arc<AtomicUsize>,
     /// Held from the check whether this member's own `post_remove` is due until its result is stored.
     own_removal: tokio::sync::Mutex<()>,
 }
@@ -53,6 +58,7 @@ impl Runner {
             latest: Mutex::default(),
             own_removal: tokio::sync::Mutex::default(),
             thread: HookThread::default(),
+            pre_started: Arc::default(),
         }))
     }
 
@@ -79,6 +85,21 @@ impl Runner {
         timeout: Duration,
     ) -> Result<(), HookError> {
         self.0.run(state, node, event, timeout, timeout).await
+    }
+
+    /// Runs each `pre_start` until one fails.
+    pub async fn pre_start(&self, state: &State) -> Result<(), HookError> {
+        self.run(state, None, Event::PreStart { succeeded: self.0.pre_started.clone() }).await
+    }
+
+    /// Runs `post_stop` for each `pre_start` that has succeeded, in reverse order. Each is a call of its own, so that a
+    /// panic or a timeout skips no other.
+    pub async fn post_stop(&self, state: &State, timeout: Duration) {
+        for position in (0..self.0.pre_started.load(Ordering::SeqCst)).rev() {
+            if let Err(e) = self.0.run(state, None, Event::PostStop { position }, LAST_PATIENCE, timeout).await {
+                tracing::error!(error = %Chain(&e), "a hook failed during shutdown");
+            }
+        }
     }
 
     /// As [`Runner::run`], for a caller that has used some of the time to wait for other hooks.
@@ -121,9 +142,9 @@ impl HookQueue {
         timeout: Duration,
     ) -> Result<(), HookError> {
         let hook = event.hook();
-        // The stop of the daemon cancels all hooks except `on_stop`.
+        // The stop of the daemon cancels all hooks except its own.
         let cancelled = match event {
-            Event::OnStop => CancellationToken::new(),
+            Event::OnStop | Event::PostStop { .. } => CancellationToken::new(),
             _ => state.stopping().child_token(),
         };
         let member = state.node().ok().or_else(|| node.clone());
@@ -210,7 +231,7 @@ impl HookQueue {
 fn freshness(state: &State, node: Option<&Arc<Node>>, event: &Event) -> Freshness {
     match (event, state.node().ok().as_ref().or(node)) {
         // The caches no longer load.
-        (Event::OnStop, _) => Freshness::AnyValue,
+        (Event::OnStop | Event::PostStop { .. }, _) => Freshness::AnyValue,
         (_, Some(node)) => Freshness::applied_on(node),
         (_, None) => Freshness::LastLoad,
     }

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
-use microcluster::{Builder, Daemon, Endpoint, Error, Resources, Response, Result, Server, State};
+use microcluster::{Builder, Daemon, Endpoint, Error, Hooks, Resources, Response, Result, Server, State};
 use microclusterd::daemon::{Options, parse};
 
 /// Both kinds of work wait until the test creates this file in the state directory.
@@ -23,12 +23,18 @@ struct ServiceDaemon {
     /// With --embedded, do not ask the daemon to notify systemd
     #[arg(long)]
     no_notifications: bool,
+    /// Do not finish the start, and create the files `started` and `flushed` in the state directory
+    #[arg(long)]
+    stall_start: bool,
     #[command(flatten)]
     options: Options,
 }
 
 fn main() -> ExitCode {
-    let ServiceDaemon { state_dir, embedded, no_notifications, options } = parse();
+    let ServiceDaemon { state_dir, embedded, no_notifications, stall_start, options } = parse();
+    if stall_start {
+        return options.run(state_dir, |builder| builder.hooks(Flush).hooks(Stall));
+    }
     if !embedded {
         return options.run(state_dir, application);
     }
@@ -47,6 +53,24 @@ fn application(builder: Builder) -> Builder {
         .endpoint(Endpoint::new("program").post(program_run))
         .endpoint(Endpoint::new("closure").post(closure_start));
     builder.drain_timeout(Duration::from_secs(60)).server("service", Server::core_api().serve_unix().resources(routes))
+}
+
+struct Flush;
+
+impl Hooks for Flush {
+    async fn post_stop(&self, state: &State) -> Result<()> {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        Ok(std::fs::write(state.state_dir().join("flushed"), "")?)
+    }
+}
+
+struct Stall;
+
+impl Hooks for Stall {
+    async fn pre_start(&self, state: &State) -> Result<()> {
+        std::fs::write(state.state_dir().join("started"), "")?;
+        std::future::pending().await
+    }
 }
 
 async fn program_run(state: State) -> Result<Response> {

@@ -108,6 +108,16 @@ async fn the_exit_waits_for_the_blocking_work_of_the_application_and_says_so() {
     assert!(!release.exists(), "the closure was cut off");
 }
 
+#[tokio::test]
+async fn a_signal_during_the_start_waits_for_post_stop() {
+    let mut daemon = service_daemon();
+    daemon.arguments(["--stall-start"]);
+    daemon.spawn();
+    eventually("pre_start runs", async || fs::metadata(daemon.dir().join("started"))).await;
+    assert!(daemon.stop().await.success());
+    assert!(daemon.dir().join("flushed").exists(), "{}", daemon.log());
+}
+
 #[test]
 fn the_reason_for_a_failed_start_has_the_priority_of_an_error_in_the_journal() {
     let failures = [["--audit-log", "/proc/missing/a"], ["--log-file", "/proc/missing/a"], ["--voters", "many"]];

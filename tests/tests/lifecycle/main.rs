@@ -12,6 +12,7 @@ pub(crate) mod journal;
 mod late_hooks;
 mod outages;
 mod placement;
+mod post_stop;
 mod search;
 mod stops;
 mod topology;

@@ -62,7 +62,7 @@ async fn every_hook_logs_when_it_runs() {
     ];
     for (log, hooks) in expected {
         let text = std::fs::read_to_string(log).unwrap();
-        for hook in hooks.iter().chain(&["pre_start", "on_start", "on_stop"]) {
+        for hook in hooks.iter().chain(&["pre_start", "on_start", "on_stop", "post_stop"]) {
             assert!(text.contains(&format!("{hook}: ")), "{hook} is missing in\n{text}");
         }
     }
