@@ -129,6 +129,8 @@ struct DaemonParts {
     request_slots: FairShare,
     /// Outlives the database, which a reset or a rebuild opens again.
     budgets: Budgets,
+    /// Whether the first attempt of an unattended bootstrap is still to come or running.
+    awaits_bootstrap: watch::Sender<bool>,
     /// Cancelled when the hook `on_start` is done.
     started: CancellationToken,
     /// Cancelled when the daemon begins to stop.
@@ -162,6 +164,7 @@ impl State {
             certificate_window: initial_certificate::CertificateWindow::default(),
             metrics: Metrics::default(),
             audit,
+            awaits_bootstrap: watch::Sender::new(false),
             started: CancellationToken::new(),
             stopping: CancellationToken::new(),
         };
@@ -471,6 +474,11 @@ impl State {
     /// Cancelled when the daemon begins to stop.
     pub(crate) fn stopping(&self) -> &CancellationToken {
         &self.0.stopping
+    }
+
+    /// While this is true, a daemon without a cluster is not ready.
+    pub(crate) fn awaits_bootstrap(&self) -> &watch::Sender<bool> {
+        &self.0.awaits_bootstrap
     }
 
     /// Whether the hook `on_start` is done.

@@ -120,6 +120,8 @@ async fn server_show(state: State) -> ApiResponse<ServerStatus> {
 
 /// Whether the daemon has started, and has a quorum if it is a member.
 async fn ready_show(state: State) -> Result<ApiResponse<Empty>> {
+    // Read this first, because the lifecycle has changed by the time that it is reset.
+    let awaits_bootstrap = *state.awaits_bootstrap().borrow();
     let lifecycle = state.lifecycle();
     // A member that waits for an upgrade has not started either, but this error says why.
     if let Lifecycle::Member(node) = &lifecycle {
@@ -128,6 +130,7 @@ async fn ready_show(state: State) -> Result<ApiResponse<Empty>> {
     match lifecycle {
         Lifecycle::LeftBehind { .. } => Err(LifecycleError::LeftBehind.into()),
         _ if !state.is_started() => Err(LifecycleError::Starting.into()),
+        Lifecycle::Uninitialised if awaits_bootstrap => Err(LifecycleError::Starting.into()),
         Lifecycle::Uninitialised => Ok(EMPTY),
         Lifecycle::Member(node) => {
             let (has_quorum, condition) = node.quorum_and_condition().await;

@@ -14,12 +14,22 @@ const NOTIFICATIONS_PER_TIMEOUT: u32 = 4;
 /// Turns the watchdog off when the daemon's threads stop, because the process may still have work of its own.
 struct Armed;
 
+/// Reports the readiness, after the first attempt of an unattended bootstrap if there is one.
 pub(super) fn ready(state: &State) {
     if let Some(timeout) = watchdog_timeout() {
         // The runtime owns this task, and cancels it when it shuts down.
         state.runtimes().control.spawn(feed_watchdog(state.clone(), timeout, Armed));
     }
-    tell("READY=1");
+    let (mut awaits_bootstrap, stopping) = (state.awaits_bootstrap().subscribe(), state.stopping().clone());
+    if !*awaits_bootstrap.borrow() {
+        return tell("READY=1");
+    }
+    // The daemon's stop cancels this task.
+    state.runtimes().app.spawn(stopping.run_until_cancelled_owned(async move {
+        if awaits_bootstrap.wait_for(|awaits| !awaits).await.is_ok() {
+            tell("READY=1");
+        }
+    }));
 }
 
 pub(super) fn stopping() {

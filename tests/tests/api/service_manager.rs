@@ -4,6 +4,7 @@
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
 use std::process::{Command, Stdio};
+use std::time::Instant;
 
 use cluster_tests::{DEADLINE, Daemon, TestCluster, binary, eventually, microctl};
 use rustix::process::Signal;
@@ -53,6 +54,34 @@ async fn a_member_without_a_quorum_is_ready_and_feeds_the_watchdog_until_it_stop
     notifications.wait_for("STOPPING=1").await;
     notifications.wait_for("WATCHDOG_USEC=0").await;
     assert!(daemon.ended().await.success());
+}
+
+#[tokio::test]
+async fn the_readiness_waits_for_the_first_attempt_of_an_unattended_bootstrap() {
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    for is_taken in [false, true] {
+        let (mut daemon, file) = (Daemon::new("c1"), tempfile::NamedTempFile::new().unwrap());
+        let address = if is_taken { taken.local_addr().unwrap().to_string() } else { daemon.address().to_string() };
+        fs::write(&file, format!("name: c1\naddress: {address}\n")).unwrap();
+        daemon.arguments(["--bootstrap", file.path().to_str().unwrap()]);
+        let notifications = Notifications::of(&mut daemon);
+        daemon.spawn();
+        let is_member = async || daemon.client().status().await.unwrap().address.is_some();
+        let notified = async {
+            notifications.wait_for("READY=1").await;
+            is_member().await
+        };
+        let ready = async {
+            // Without a pause, because the attempt starts a moment after the daemon.
+            let started_at = Instant::now();
+            while daemon.client().ready().await.is_err() {
+                assert!(started_at.elapsed() < DEADLINE, "{}", daemon.log());
+                tokio::task::yield_now().await;
+            }
+            is_member().await
+        };
+        assert_eq!(tokio::join!(notified, ready), (!is_taken, !is_taken));
+    }
 }
 
 #[tokio::test]

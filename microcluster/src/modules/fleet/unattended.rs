@@ -64,10 +64,14 @@ enum Plan {
     Nothing,
 }
 
-/// Checks the files that a daemon without a cluster needs, so that a mistake fails at startup.
+/// Checks the files that a daemon without a cluster needs, so that a mistake fails at startup. If it is going to
+/// bootstrap, its readiness waits for the first attempt.
 pub(crate) async fn check(state: &State) -> Result<(), StartError> {
     match plan(state).await {
-        Ok(_) => Ok(()),
+        Ok(plan) => {
+            state.awaits_bootstrap().send_replace(matches!(plan, Plan::Bootstrap(_)));
+            Ok(())
+        }
         Err(JoinError::File(e)) => Err(e.into()),
         Err(JoinError::Content { path, reason }) => Err(StartError::Content { path: path.into(), reason }),
         Err(e) => Err(StartError::Description { reason: e.to_string() }),
@@ -85,6 +89,7 @@ pub(crate) async fn join_automatically(state: State) {
         state.until(|now| matches!(now, Lifecycle::Uninitialised | Lifecycle::Member(_))).await;
         if let Lifecycle::Member(_) = state.lifecycle() {
             set_status(&state, None);
+            state.awaits_bootstrap().send_replace(false);
             if let Err(e) = note_member(&state).await {
                 tracing::warn!(error = %Chain(&e), "cannot record that this daemon is a member");
             }
@@ -92,7 +97,11 @@ pub(crate) async fn join_automatically(state: State) {
             state.until(|now| !matches!(now, Lifecycle::Member(_))).await;
             continue;
         }
-        let joined = match plan(&state).await {
+        let planned = plan(&state).await;
+        if !matches!(planned, Ok(Plan::Bootstrap(_))) {
+            state.awaits_bootstrap().send_replace(false);
+        }
+        let joined = match planned {
             Ok(Plan::Nothing) => return set_status(&state, None),
             Ok(Plan::Bootstrap(file)) => bootstrap(&state, *file).await,
             Ok(Plan::Register(ticket, port)) => register(&state, &mut requests, &ticket, port).await,
@@ -101,6 +110,7 @@ pub(crate) async fn join_automatically(state: State) {
         if let Err(e) = joined {
             let reason = Chain(&e).to_string();
             set_status(&state, Some(format!("its automatic initialisation has failed, and is retried: {reason}")));
+            state.awaits_bootstrap().send_replace(false);
             // Log a repeated failure only once.
             if last_report != reason {
                 tracing::warn!(error = %reason, "this daemon is not a member yet; retrying");
