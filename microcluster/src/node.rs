@@ -22,6 +22,7 @@ use crate::membership::hooks::known_members::KnownMembers;
 use crate::membership::join::admission::Joins;
 use crate::membership::join::tokens::JoinTokens;
 use crate::membership::local::LocalMember;
+use crate::membership::local::dns::Advertised;
 use crate::membership::local::phase::NodePhase;
 use crate::membership::member_config::CurrentConfig;
 use crate::membership::observation::liveness::Liveness;
@@ -151,6 +152,10 @@ impl Node {
             certificates,
             joins,
         }
+    }
+
+    pub fn advertised(&self) -> Advertised {
+        Advertised { address: self.address, host: self.config.current().host }
     }
 
     /// The sequence numbers of the feeds and of the cluster events.

@@ -15,7 +15,7 @@ use tokio::sync::Mutex;
 
 use crate::db::Duty;
 use crate::error::{Error, Result};
-use crate::state::{Lifecycle, LifecycleError, State};
+use crate::state::{LifecycleError, State};
 use crate::support::runtimes::run_on;
 use crate::tasks::{join_all, panic_message};
 
@@ -158,12 +158,12 @@ impl State {
 
 /// The checks of the daemon itself, except whether it stops.
 async fn own(state: &State) -> Vec<CheckOutcome> {
-    let (member, has_quorum) = match state.lifecycle() {
-        Lifecycle::Member(node) => {
+    let (member, has_quorum) = match state.member() {
+        Ok(node) => {
             let (has_quorum, condition) = node.quorum_and_condition().await;
             (condition.check(Duty::Serve).map_err(|impairment| Error::unavailable(impairment.to_string())), has_quorum)
         }
-        other => (Err(other.not_now().into()), false),
+        Err(reason) => (Err(reason.into()), false),
     };
     let started = (!state.is_started()).then(|| LifecycleError::Starting.to_string());
     let quorum = match state.node() {

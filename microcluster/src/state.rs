@@ -5,6 +5,7 @@ mod essentials;
 
 mod commands;
 mod connect;
+mod current;
 mod freshness;
 mod hook_context;
 pub(crate) mod incident_metrics;
@@ -20,8 +21,8 @@ mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 
 use microcluster_client::{Address, CredentialKind, MemberLocal, Name, ServerStatus};
 use microcluster_db::internal::support::opaque::Opaque;
@@ -46,14 +47,16 @@ use crate::support::runtimes::Runtimes;
 use crate::users::{Credential, User};
 
 use crate::certificates::servers::ServerCertificates;
-pub(crate) use commands::{Command, InitError, InitRequest, InitialRestore, NewIdentity, OnRejection};
+pub(crate) use commands::{
+    Command, InitError, InitRequest, InitialRestore, NewIdentity, Order, OrderResult, Reaction, Responder,
+};
 pub use connect::{Connect, MemberClient};
 pub(crate) use freshness::{Freshness, RunFreshness};
 pub use job_run::PreviousRun;
 pub(crate) use job_run::{JobRun, LoadedValue, WatchingJob};
 pub(crate) use lazy_database::DaemonSlot;
 pub use lazy_database::LazyDatabase;
-pub(crate) use lifecycle::{Lifecycle, LifecycleError};
+pub(crate) use lifecycle::{Lifecycle, LifecycleError, Need};
 pub(crate) use metrics_collectors::{Measurement, Measurements};
 pub(crate) use server_addresses::ServerAddresses;
 pub(crate) use shared_values::{PartError, SharedValues};
@@ -114,7 +117,9 @@ struct DaemonParts {
     /// The path prefixes of the APIs.
     roots: BTreeSet<String>,
     dir: StateDir,
-    lifecycle: watch::Sender<Lifecycle>,
+    current: watch::Sender<current::Current>,
+    /// The name and address of a member that an upgrade has skipped. Its node is closed.
+    left_behind: OnceLock<(Name, Address)>,
     tenure: tenure::Tenure,
     /// The node, while a hook of its bootstrap or join runs.
     initialising: parking_lot::Mutex<Option<Arc<Node>>>,
@@ -133,6 +138,7 @@ struct DaemonParts {
     awaits_bootstrap: watch::Sender<bool>,
     /// Cancelled when the hook `on_start` is done.
     started: CancellationToken,
+    stop_request: CancellationToken,
     /// Cancelled when the daemon begins to stop.
     stopping: CancellationToken,
 }
@@ -156,7 +162,8 @@ impl State {
             components,
             roots,
             dir,
-            lifecycle: watch::Sender::new(Lifecycle::Starting),
+            current: watch::Sender::new(current::Current::starting()),
+            left_behind: OnceLock::new(),
             tenure: tenure::Tenure::default(),
             initialising: parking_lot::Mutex::default(),
             commands,
@@ -166,6 +173,7 @@ impl State {
             audit,
             awaits_bootstrap: watch::Sender::new(false),
             started: CancellationToken::new(),
+            stop_request: CancellationToken::new(),
             stopping: CancellationToken::new(),
         };
         State(Arc::new(Opaque::new(shared)), None)
@@ -180,7 +188,7 @@ impl State {
         let dir = StateDir::open(path).expect("a state directory");
         let (settings, certificate) = (Settings::new(path.to_owned()), CertificateCell::new(pair));
         let state = State::new(settings, Components::for_test(), BTreeSet::new(), dir, certificate, commands, None);
-        state.set_lifecycle(Lifecycle::Uninitialised);
+        state.advance(Lifecycle::Uninitialised).expect("a start can find no cluster");
         state
     }
 }
@@ -439,10 +447,7 @@ impl State {
 
     /// This daemon as a member. Hooks also get it while the daemon joins or leaves.
     pub(crate) fn node(&self) -> Result<Arc<Node>, LifecycleError> {
-        match (&*self.0.lifecycle.borrow(), &self.1) {
-            (Lifecycle::Member(node), _) => Ok(node.clone()),
-            (other, call) => call.as_ref().and_then(|call| call.node.clone()).ok_or_else(|| other.not_now()),
-        }
+        self.member().or_else(|reason| self.1.as_ref().and_then(|call| call.node.clone()).ok_or(reason))
     }
 
     /// The state for a hook.
@@ -471,6 +476,11 @@ impl State {
         State(self.0.clone(), Some(Arc::new(call)))
     }
 
+    /// Cancel this to stop the daemon gracefully. The stop begins after the shutdown delay.
+    pub(crate) fn stop_request(&self) -> &CancellationToken {
+        &self.0.stop_request
+    }
+
     /// Cancelled when the daemon begins to stop.
     pub(crate) fn stopping(&self) -> &CancellationToken {
         &self.0.stopping
@@ -495,13 +505,15 @@ impl State {
         self.0.started.cancelled().await;
     }
 
+    /// Keeps the member's name and address on the status page.
+    pub(crate) fn set_left_behind(&self, node: &Node) {
+        self.0.left_behind.get_or_init(|| (node.name.clone(), node.address));
+    }
+
     /// The status page, which needs no authentication.
     pub(crate) fn server_status(&self) -> ServerStatus {
-        let node = self.node().ok();
-        let member = match self.lifecycle() {
-            Lifecycle::LeftBehind { name, address } => Some((name, address)),
-            _ => node.as_ref().map(|node| (node.name.clone(), node.address)),
-        };
+        let member = self.node().ok().map(|node| (node.name.clone(), node.address));
+        let member = member.or_else(|| self.0.left_behind.get().cloned());
         let mut status = ServerStatus::default();
         status.name = member.as_ref().map_or_else(machine_name, |(name, _)| name.to_string());
         status.address = member.map(|(_, address)| address);

@@ -374,7 +374,7 @@ fn end(runtime: Runtime, handle: Handle) {
     ended.expect("the runtime ends");
     // The member and its state refer to each other, and so would keep the directory locked. This ends that, as the end
     // of a process would.
-    handle.state().set_lifecycle(Lifecycle::ShuttingDown);
+    handle.state().advance(Lifecycle::Stopped).expect("a daemon can stop in every state");
 }
 
 /// Returns a free address. It uses a loopback IP that no other test or outgoing connection uses, so the port stays free

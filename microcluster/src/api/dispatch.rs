@@ -438,14 +438,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_waits_for_a_daemon_that_starts() {
-        let (_dir, open) = token_api(&Arc::new(Semaphore::new(0)), &Arc::default());
+        let dir = tempfile::tempdir().unwrap();
         let route =
             core_action(Method::POST, "/member", async || StatusCode::OK).callers(RouteAccess::Open).into_route();
-        let api = Api::of([route], &open.state, &open.tasks);
-        api.state.set_lifecycle(Lifecycle::Starting);
+        let api = Api::of([route], &State::for_test(dir.path()), &Tasks::new("test"));
         let mut response = std::pin::pin!(api.router.clone().call(request(&api, "/member", Body::empty())));
         assert!(response.as_mut().now_or_never().is_none());
-        api.state.set_lifecycle(Lifecycle::Uninitialised);
+        api.state.advance(Lifecycle::Uninitialised).unwrap();
         let error = response.await.unwrap().extensions_mut().remove::<Arc<Error>>().unwrap();
         assert_eq!(error.to_string(), microcluster_client::NOT_INITIALIZED);
     }

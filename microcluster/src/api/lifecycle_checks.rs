@@ -14,7 +14,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(5);
 const MIGRATIONS_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) async fn wait_for_start(state: &State) {
-    let started = state.until(|lifecycle| !matches!(lifecycle, Lifecycle::Starting));
+    let started = state.until(|now| now != Lifecycle::Starting);
     // After the timeout, the check of the phase rejects the request.
     tokio::time::timeout(START_TIMEOUT, started).await.ok();
 }

@@ -9,54 +9,22 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use microcluster_client::Address;
 use tokio::net::TcpListener;
-use tokio::sync::oneshot;
-use tracing::{Instrument, Span};
 
 use super::identity_check::StoredMember;
-use super::{Core, CoreShared, StartError};
+use super::turn::{Change, CorruptMember, Halt, Outcome, Turn};
+use super::{CoreShared, StartError};
 use crate::api::listener;
 use crate::config::MemberConfig;
 use crate::error::{Chain, Fatal};
-use crate::membership::changes::QUEUE_TIMEOUT;
 use crate::membership::local::dns::Advertised;
 use crate::membership::observation::trust::was_removed;
 use crate::node::Node;
-use crate::repair::rebuild::CorruptMember;
-use crate::state::{InitError, Lifecycle, OnRejection};
+use crate::state::InitError;
 use crate::support::logging::escape::shell_word;
 use crate::tasks::blocking;
-
-/// How long the cluster may take to store a new address, apart from any wait in a queue. After that, the member returns
-/// to its old address.
-const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(20);
-/// The HTTP status when a member keeps its old address.
-const CONFLICT: u16 = 409;
-
-impl Core {
-    /// Moves this member to another address, if it can listen there.
-    pub(super) async fn begin_readdress(
-        &self,
-        to: Advertised,
-        on_rejection: OnRejection,
-        span: Span,
-        response: oneshot::Sender<Result<(), InitError>>,
-    ) {
-        let shared = self.shared.clone();
-        let (node, tcp) = match shared.begin_address(&to).await {
-            Ok(Some(begun)) => begun,
-            Ok(None) => return drop(response.send(Ok(()))),
-            Err(e) => return drop(response.send(Err(e))),
-        };
-        // Set this before spawning the task, so that no removal or rebuild can start concurrently.
-        shared.state.set_lifecycle(Lifecycle::Initialising(Some(node.clone())));
-        let readdress = async move { drop(response.send(shared.readdress(&node, to, on_rejection, tcp).await)) };
-        self.shared.spawn_transition("readdress", readdress.instrument(span));
-    }
-}
 
 impl CoreShared {
     /// Returns the error of a member that cannot listen on its address. If the cluster has removed the member
@@ -66,21 +34,10 @@ impl CoreShared {
         member: &CorruptMember,
         address: SocketAddr,
         source: io::Error,
-    ) -> Result<(), StartError> {
+    ) -> Result<Turn, StartError> {
         if was_removed(&member.peers, member.cluster, member.others.iter().copied()).await {
-            let dir = self.state.dir().clone();
-            tracing::warn!(
-                member = %member.name,
-                %address,
-                error = %source,
-                place = %dir.kept_database().display(),
-                "this member cannot listen on its address and was removed from its cluster; resetting it and \
-                 keeping its data"
-            );
-            self.state.set_lifecycle(Lifecycle::Resetting);
-            blocking("reset marker", move || dir.mark_reset_keeping_database()).await??;
-            self.reset(true).await;
-            return Ok(());
+            tracing::warn!(member = %member.name, %address, error = %source, "this member cannot listen");
+            return Ok(Turn::Change(Change::Leave));
         }
         if source.kind() != io::ErrorKind::AddrNotAvailable {
             return Err(StartError::Listen { address, source });
@@ -91,69 +48,56 @@ impl CoreShared {
     }
 
     /// Listens on the new address, unless it overlaps the member's current listener. `None` if nothing changes.
-    async fn begin_address(&self, to: &Advertised) -> Result<Option<(Arc<Node>, Option<TcpListener>)>, InitError> {
-        let (node, settings) = (self.state.node()?, self.state.settings());
-        if advertised(&node) == *to {
+    pub(super) async fn prepare_move(&self, to: Advertised) -> Result<Option<Change>, InitError> {
+        let (node, settings) = (self.state.member()?, self.state.settings());
+        if node.advertised() == to {
             return Ok(None);
         }
         let address = settings.listens_on(to.address);
         if address == settings.listens_on(node.address) {
-            return Ok(Some((node, None)));
+            return Ok(Some(Change::Move(node, to, None)));
         }
-        let tcp = listener::bind(address.socket_addr()).await;
-        Ok(Some((node, Some(tcp.map_err(|source| InitError::Listen { address, source })?))))
+        let bound = listener::bind(address.socket_addr()).await;
+        let tcp = bound.map_err(|source| InitError::Listen { address, source })?;
+        Ok(Some(Change::Move(node, to, Some(tcp))))
     }
 
-    /// Restarts this member at another address.
-    async fn readdress(
-        self: &Arc<Self>,
-        node: &Arc<Node>,
+    /// Restarts this member at another address, or at its old one if that fails.
+    pub(super) async fn readdress(
+        &self,
+        node: Arc<Node>,
         to: Advertised,
-        on_rejection: OnRejection,
         tcp: Option<TcpListener>,
-    ) -> Result<(), InitError> {
+    ) -> Result<Outcome, Halt> {
         let (before, address) = (node.address, to.address);
         tracing::info!(%before, %address, "moving this member to another address");
-        let rejected = match self.resume_at(node, to, tcp).await {
-            Ok(_) if on_rejection == OnRejection::Retry => return Ok(()),
-            Ok(node) => match node.config.wait_until_announced(ANNOUNCE_TIMEOUT, QUEUE_TIMEOUT).await {
-                Ok(()) => return Ok(()),
-                Err(reason) => reason,
-            },
+        node.graceful_stop.transfer_leadership().await;
+        let reason = match self.resume_at(&node, to, tcp).await {
+            Ok(next) => return Ok(Outcome::done(next)),
+            // A task has panicked.
+            Err(e @ StartError::Stopped) => return Err(Fatal::new("the move cannot continue").caused_by(e).into()),
             Err(e) => Chain(&e).to_string(),
         };
-        tracing::warn!(%before, %address, reason = rejected, "reverting this member to its old address");
-        if let Err(e) = self.resume_at(node, advertised(node), None).await {
-            self.give_up(Fatal::new("cannot revert this member to its old address").caused_by(e)).await;
-        }
-        let message = format!("the member keeps its address {before} and cannot move to {address}: {rejected}");
-        Err(InitError::Rejected { code: CONFLICT, message, retry_after: None })
+        tracing::warn!(%before, %address, reason, "reverting this member to its old address");
+        let reverted = self.resume_at(&node, node.advertised(), None).await;
+        let next = reverted.map_err(|e| Fatal::new("cannot revert this member to its old address").caused_by(e))?;
+        Ok(Outcome::failed(next, InitError::address_kept(before, address, &reason)))
     }
 
     /// Stops the running parts of this member, and starts them again at an address.
     async fn resume_at(
-        self: &Arc<Self>,
-        node: &Arc<Node>,
+        &self,
+        node: &Node,
         Advertised { address, host }: Advertised,
         tcp: Option<TcpListener>,
-    ) -> Result<Arc<Node>, StartError> {
-        let config = MemberConfig { address, host, ..node.config.current() };
-        let (cluster, trusted) = (node.cluster_certificate.current(), (*node.trust.current()).clone());
-        let running = self.running.lock().await.as_ref().map(|running| running.node.clone());
-        if let Some(running) = running {
-            running.graceful_stop.transfer_leadership().await;
-        }
-        self.state.set_lifecycle(Lifecycle::Initialising(None));
+    ) -> Result<Turn, StartError> {
+        let mut member = StoredMember::of(node);
+        member.config = MemberConfig { address, host, ..member.config };
         self.stop_member(self.state.settings().drain_timeout).await;
-        let (dir, stored) = (self.state.dir().clone(), config.clone());
-        blocking("daemon.yaml", move || dir.write_daemon_config(&stored)).await??;
-        self.start_member(StoredMember { config, cluster, trusted }, tcp).await?;
-        self.state.node().map_err(|_| StartError::Stopped)
+        let (dir, config) = (self.state.dir().clone(), member.config.clone());
+        blocking("daemon.yaml", move || dir.write_daemon_config(&config)).await??;
+        self.start_member(member, tcp).await
     }
-}
-
-fn advertised(node: &Node) -> Advertised {
-    Advertised { address: node.address, host: node.config.current().host }
 }
 
 /// The address of this machine from which packets to another member would leave. Sends nothing.

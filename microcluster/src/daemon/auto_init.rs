@@ -1,14 +1,18 @@
 //! Bootstraps or joins a cluster during the first start, as configured with `Builder::auto_init`.
 
+use std::sync::Arc;
+
 use microcluster_client::{HostAddress, InitConfig, Name};
 
+use super::member_loop::Inbox;
 use super::second_cluster_guard::{note_member, was_member};
+use super::turn::{Change, Turn};
 use super::{CoreShared, StartError};
 use crate::config::Unattended;
 use crate::error::Chain;
 use crate::membership::join::token_encoding::JoinToken;
 use crate::membership::local::dns::Advertised;
-use crate::state::{InitError, InitRequest, Lifecycle, machine_name};
+use crate::state::{InitError, InitRequest, machine_name};
 
 const EMPTY_TOKEN: &str = "the join token is empty; to join a cluster, create one with `microctl tokens add NAME` on a \
                            member; to bootstrap a new cluster, pass no token at all, as by unsetting its variable";
@@ -31,16 +35,16 @@ pub(super) fn cluster_address(unattended: &Unattended) -> Result<Option<HostAddr
 }
 
 impl CoreShared {
-    /// Bootstraps or joins, if the application asks for that. Returns whether the daemon is now a member.
-    pub(super) async fn auto_init(&self) -> Result<bool, StartError> {
+    /// The request with which the daemon bootstraps or joins now, if the application asks for that.
+    pub(super) async fn auto_init_request(&self) -> Result<Option<InitRequest>, StartError> {
         let unattended = &self.state.settings().unattended;
-        let Some(address) = cluster_address(unattended)? else { return Ok(false) };
+        let Some(address) = cluster_address(unattended)? else { return Ok(None) };
         if !unattended.has_join_token() && was_member(&self.state).await? {
             tracing::warn!(
                 "this daemon was a member before, so it does not bootstrap another cluster; start it with a join \
                  token, or run `microctl init`"
             );
-            return Ok(false);
+            return Ok(None);
         }
         if unattended.join_token.is_some() && !unattended.has_join_token() {
             return Err(StartError::Init { reason: EMPTY_TOKEN.to_owned() });
@@ -49,31 +53,42 @@ impl CoreShared {
         let name = name.parse::<Name>().map_err(|e| StartError::Description {
             reason: format!("{name:?} cannot be the member's name: {e}; set another with Builder::member_name"),
         })?;
-        let action = if unattended.join_token.is_some() { "join the cluster" } else { "bootstrap a cluster" };
-        match self.initialise_as(name.clone(), &address).await {
-            Ok(()) => Ok(true),
+        let request = self.request_as(name.clone(), &address).await;
+        request.map(Some).map_err(|error| self.cannot_initialise(&name, &error))
+    }
+
+    /// Starts the member loop with this request, and waits for its result.
+    pub(super) async fn auto_init(self: &Arc<Self>, request: InitRequest, inbox: Inbox) -> Result<(), StartError> {
+        let name = request.name.clone();
+        match self.begin_loop(Turn::Change(Change::Initialise(Box::new(request), None)), inbox).await {
+            Ok(_) => self.note_auto_init().await,
             // The daemon keeps running, so that the operator can join it again.
             Err(error @ InitError::PreviousCluster { .. }) => {
                 tracing::error!(%error, "not bootstrapping a second cluster");
-                note_member(&self.state).await?;
-                Ok(false)
+                note_member(&self.state).await
             }
             // The daemon keeps running, so that the operator can restore a backup.
             Err(error @ InitError::NoImportFile { .. }) => {
                 tracing::error!(%error, "not bootstrapping a cluster");
-                Ok(false)
+                Ok(())
             }
-            Err(error) => Err(StartError::Init { reason: format!("{name} cannot {action}: {}", Chain(&error)) }),
+            Err(error) => Err(self.cannot_initialise(&name, &error)),
         }
     }
 
-    async fn initialise_as(&self, name: Name, address: &HostAddress) -> Result<(), InitError> {
+    fn cannot_initialise(&self, name: &Name, error: &InitError) -> StartError {
+        let joins = self.state.settings().unattended.join_token.is_some();
+        let action = if joins { "join the cluster" } else { "bootstrap a cluster" };
+        StartError::Init { reason: format!("{name} cannot {action}: {}", Chain(error)) }
+    }
+
+    async fn request_as(&self, name: Name, address: &HostAddress) -> Result<InitRequest, InitError> {
         let settings = self.state.settings();
         let token = settings.unattended.join_token.as_ref().map(|token| JoinToken::decode(token.expose()));
         let token = token.transpose().map_err(InitError::Token)?;
         let Advertised { address, host } =
             Advertised::of(address, settings.listen, None).await.map_err(InitError::Host)?;
-        let request = InitRequest {
+        Ok(InitRequest {
             name,
             address,
             host,
@@ -86,9 +101,7 @@ impl CoreShared {
             owner: None,
             failure_domain: None,
             role: None,
-        };
-        self.state.set_lifecycle(Lifecycle::Initialising(None));
-        self.bootstrap_or_join(request, None).await
+        })
     }
 
     /// Records that the daemon has a cluster, and warns if the configured address is not the member's.

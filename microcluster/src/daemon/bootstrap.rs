@@ -1,106 +1,66 @@
-//! Bootstrap, and the steps that it shares with a join: precondition checks, the response to the
-//! caller, and rollback.
+//! Bootstrap, and the steps that it shares with a join: precondition checks and rollback.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use microcluster_client::{Address, MemberLocal, Timestamp};
 use tokio::net::TcpListener;
-use tokio::sync::oneshot;
 
 use super::CoreShared;
 use super::member_tasks::{MemberIdentity, versions};
 use super::servers::NotOpened;
+use super::turn::{Halt, Outcome, Turn};
 use crate::api::listener;
 use crate::certificates::own_certificate::ensure_server_carries;
 use crate::certificates::tls::{KeyPair, SharedPair, install, listener_names};
 use crate::certificates::{self, CLUSTER, CertificateRow, cluster_pair};
 use crate::config::MemberConfig;
-use crate::db::progress::{done_bytes, unless_stalled};
-use crate::db::{self, AsInternal, Consistency, NodeId, Peer};
+use crate::db::{self, AsInternal, NodeId, Peer};
 use crate::error::{Chain, Error};
 use crate::hooks::Event;
-use crate::membership::changes::QUEUE_TIMEOUT;
 use crate::membership::tables::members::{self, NewMember, RowRole};
 use crate::membership::tables::{marks, settings};
 use crate::membership::trust_store::{Trust, TrustedMember};
 use crate::modules::backup::PendingRestore;
 use crate::node::Node;
-use crate::state::{InitError, InitRequest, InitialRestore, Lifecycle, NewIdentity};
+use crate::state::{InitError, InitRequest, InitialRestore, NewIdentity};
 use crate::tasks::blocking;
 use crate::test_breakpoints;
 
 /// The id of the member that bootstraps a cluster.
 const FIRST_ID: NodeId = 1;
-/// How long the caller waits for a join without progress, plus the time for hooks. The join continues after that.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
-/// How many hooks a join runs one after the other.
-const HOOKS_MAX: u32 = 6;
 /// How an operator finishes a restore with which `post_bootstrap` conflicts.
 const RESTORE_AFTER_HOOK: &str = "To keep only the file's rows, add --restore-order after-hook";
 
 impl CoreShared {
-    /// Bootstraps or joins, and responds. Afterwards the daemon is a member, a joiner or uninitialised.
+    /// Bootstraps or joins.
     pub(super) async fn initialise(
-        self: Arc<Self>,
-        request: InitRequest,
-        restore: Option<InitialRestore>,
-        response: oneshot::Sender<Result<(), InitError>>,
-    ) {
-        let hooks = self.state.settings().hook_timeout.saturating_mul(HOOKS_MAX);
-        // A bootstrap that restores a file has no deadline, like any other restore.
-        let limit =
-            if restore.is_some() { Duration::MAX } else { RESPONSE_TIMEOUT.saturating_add(hooks.max(QUEUE_TIMEOUT)) };
-        let mut run = std::pin::pin!(self.bootstrap_or_join(request, restore));
-        // Progress is measured by the snapshot bytes received, and by the joins that finish ahead of this one.
-        let received = || async {
-            let Ok(node) = self.state.joined_node() else { return 0 };
-            let rows = node.system_db.read(Consistency::Local, members::all).await.unwrap_or_default();
-            done_bytes(&node.system_db.internal().steps().list())
-                + rows.iter().filter(|row| row.role.is_full()).count() as u64
-        };
-        // If the daemon stops, it drops this task and with it `response`, which tells the caller.
-        match unless_stalled(limit, received, run.as_mut()).await {
-            Some(ended) => drop(response.send(ended)),
-            None => {
-                response.send(Err(InitError::StillJoining)).ok();
-                if let Err(e) = run.await {
-                    tracing::error!(error = %Chain(&e), "the join failed");
-                }
-            }
-        }
-    }
-
-    pub(super) async fn bootstrap_or_join(
         &self,
         request: InitRequest,
         restore: Option<InitialRestore>,
-    ) -> Result<(), InitError> {
+    ) -> Result<Outcome, Halt> {
         let checks = async { Ok((self.receive(&request, restore).await?, self.listen_for(&request).await?)) };
         let (restore, tcp) = match checks.await {
             Ok(checked) => checked,
-            Err(e) => {
-                self.become_uninitialised().await;
-                return Err(e);
-            }
+            Err(e) => return Ok(Outcome::failed(self.without_cluster().await, e)),
         };
         let server = match self.begin_initialisation(&request).await {
             Ok(server) => server,
             Err(e) => {
                 drop(tcp);
-                self.clean_up(Some(failure_of(&request))).await;
-                return Err(e);
+                return Ok(Outcome::failed(self.clean_up(Some(failure_of(&request))).await, e));
             }
         };
         if request.token.is_some() {
             return self.join(request, tcp, server).await;
         }
-        if let Err(e) = self.bootstrap(&request, restore, tcp, &server).await {
-            tracing::warn!(error = %Chain(&e), "the bootstrap failed and is rolled back");
-            self.undo_init(Some(failure_of(&request))).await;
-            return Err(e);
+        match self.bootstrap(&request, restore, tcp, &server).await {
+            Ok(node) => Ok(Outcome::done(Turn::Serve(node))),
+            Err(e) => {
+                tracing::warn!(error = %Chain(&e), "the bootstrap failed and is rolled back");
+                Ok(Outcome::failed(self.undo_init(Some(failure_of(&request))).await?, e))
+            }
         }
-        Ok(())
     }
 
     /// Runs before any hook, so that a corrupt backup or a missing file has no effects.
@@ -182,7 +142,7 @@ impl CoreShared {
         restore: Option<PendingRestore>,
         tcp: TcpListener,
         server: &KeyPair,
-    ) -> Result<(), InitError> {
+    ) -> Result<Arc<Node>, InitError> {
         let InitRequest { name, address, host, mut certificate_names, .. } = request.clone();
         // Unlike the names in the cluster certificate, those of the CA can be removed later. In the partial mode they
         // stay in the certificate, so that `cluster.crt` alone verifies them.
@@ -239,9 +199,8 @@ impl CoreShared {
         }
         node.config.store().await.map_err(InitError::Config)?;
         self.reached("stored");
-        self.become_member(&node).await;
         tracing::info!(member = %node.name, address = %node.address, "bootstrapped a cluster");
-        Ok(())
+        Ok(node)
     }
 
     /// Runs `post_bootstrap` and the restore. Either order can lose rows of the other, so unless the operator or the
@@ -284,8 +243,6 @@ impl CoreShared {
     }
 
     async fn restore_into(&self, node: &Arc<Node>, restore: PendingRestore) -> Result<(), InitError> {
-        // The control socket shows the progress of this node.
-        self.state.set_lifecycle(Lifecycle::Initialising(Some(node.clone())));
         Box::pin(restore.run(&self.state, node)).await.map_err(|e| InitError::Restore(e.into()))?;
         self.reached("restored");
         Ok(())
@@ -322,44 +279,23 @@ impl CoreShared {
         Ok(())
     }
 
-    /// The last step of a bootstrap, a join and a start.
-    pub(crate) async fn become_member(&self, node: &Arc<Node>) {
-        self.state.set_lifecycle(Lifecycle::Member(node.clone()));
-        node.certificates.back_up_own().await;
-        self.servers.forget_pre_init().await;
-        self.stop_pre_init().await;
-        self.watch_membership(node).await;
-        node.wake_reconciler();
-        // Report a condemnation from before this point again, because only a member can start a rebuild.
-        let condemnation = node.system_db.internal().condemnation().borrow().clone();
-        if let Some(reason) = condemnation {
-            self.control.send(super::TaskMessage::Rebuild(reason)).await.ok();
-        }
-    }
-
-    /// Removes everything that a failed rebuild has created.
-    pub(crate) async fn undo(&self) {
-        self.undo_init(None).await;
-    }
-
-    /// Removes everything that a failed bootstrap or join has created. `failure` is the event for the application.
-    pub(crate) async fn undo_init(&self, failure: Option<Event>) {
+    /// Removes everything that a failed bootstrap, join or rebuild has created. `failure` is the event for the
+    /// application.
+    pub(crate) async fn undo_init(&self, failure: Option<Event>) -> Result<Turn, Halt> {
         // No drain time is needed, because the member has not served clients yet.
         self.stop_member(Duration::ZERO).await;
-        match self.forget().await {
-            Ok(()) => self.clean_up(failure).await,
-            Err(fatal) => self.give_up(fatal).await,
-        }
+        self.forget().await?;
+        Ok(self.clean_up(failure).await)
     }
 
     /// Lets the application undo the effects of its hooks, before the next bootstrap or join can begin.
-    pub(crate) async fn clean_up(&self, failure: Option<Event>) {
+    pub(crate) async fn clean_up(&self, failure: Option<Event>) -> Turn {
         if let Some(event) = failure
             && let Err(e) = self.run_hook(None, event).await
         {
             tracing::error!(error = %Chain(&e), "a hook failed after a bootstrap or join was rolled back");
         }
-        self.become_uninitialised().await;
+        self.without_cluster().await
     }
 }
 

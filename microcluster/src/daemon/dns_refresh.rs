@@ -13,7 +13,7 @@ use super::StartError;
 use crate::config::MemberConfig;
 use crate::membership::local::dns::{self, Advertised};
 use crate::node::Node;
-use crate::state::{InitError, OnRejection, State};
+use crate::state::{InitError, Order, State};
 use crate::supervisor::{Attempt, FirstRun, Period, Periodic, RetryPolicy, Schedule, Task};
 use crate::tasks::blocking;
 
@@ -95,5 +95,6 @@ async fn move_if_changed(state: &State, node: &Node, name: &HostAddress) -> Resu
     if !dns::should_move(node.address, address) {
         return Ok(());
     }
-    state.set_address(Advertised { address, host: Some(name.clone()) }, OnRejection::Retry).await
+    // Unlike an operator's move, this one is not reverted if the cluster rejects it: the member keeps announcing it.
+    state.order(Order::Move(Advertised { address, host: Some(name.clone()) })).await.map(drop)
 }

@@ -11,6 +11,7 @@ use crate::membership::changes::already_running;
 use crate::membership::local::{Peers, dns};
 use crate::membership::tables::members::{self, MemberRow};
 use crate::membership::trust_store::{Trust, TrustSet};
+use crate::node::Node;
 use crate::state::State;
 use crate::state_dir::{SERVER_TRUSTED, StateDir};
 use crate::tasks::blocking;
@@ -23,6 +24,14 @@ pub(crate) struct StoredMember {
     pub config: MemberConfig,
     pub cluster: KeyPair,
     pub trusted: TrustSet,
+}
+
+impl StoredMember {
+    /// What a running member has stored.
+    pub fn of(node: &Node) -> StoredMember {
+        let trusted = (*node.trust.current()).clone();
+        StoredMember { config: node.config.current(), cluster: node.cluster_certificate.current(), trusted }
+    }
 }
 
 /// Loads the member's key pair. With a pair other than the recorded one, the others would tell the member that it does

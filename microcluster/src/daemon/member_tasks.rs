@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::net::TcpListener;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::Notify;
 
+use super::CoreShared;
 use super::after_conversion::AfterConversion;
 use super::dns_refresh::follow_host;
 use super::phases::advance_phases;
 use super::second_cluster_guard::WatchingResolver;
 use super::servers::reconcile_servers;
 use super::upgrade_hook::watch_versions;
-use super::{CoreShared, TaskMessage};
 use crate::api::listener::Listener;
 use crate::api::{Api, ListenerKind};
 use crate::certificates::tls::{self, CertificateCell, ClusterResolver, KeyPair};
@@ -37,7 +37,7 @@ use crate::repair::divergence_check::{detect_divergence, follow_comparisons};
 use crate::repair::rebuild::rebuild_when_permitted;
 use crate::repair::recovery_counters::record_recovery_counters;
 use crate::retries::{close_records, expire_records};
-use crate::state::{InitError, State};
+use crate::state::{InitError, Order, State};
 use crate::supervisor::Task;
 use crate::support::runtimes::Runtimes;
 use crate::tasks::Tasks;
@@ -68,7 +68,6 @@ struct TaskContext {
     state: State,
     node: Arc<Node>,
     hooks: Runner,
-    control: mpsc::Sender<TaskMessage>,
     tasks: Tasks,
 }
 
@@ -169,6 +168,7 @@ impl CoreShared {
         self.servers.attach(node);
         self.spawn_node_tasks(node, &tasks);
         *self.running.lock().await = Some(RunningMember { node: node.clone(), listener, tasks });
+        self.state.set_node(Some(node.clone()));
         Ok(())
     }
 
@@ -216,21 +216,30 @@ impl CoreShared {
             record_recovery_counters(node.system_db.clone(), node.upgrades.clone(), counters.clone(), task)
         });
         supervisor.spawn(tasks, "database watch", &context, |it, _| {
-            watch_database(it.node.system_db.clone(), it.control, it.tasks)
+            watch_database(it.node.system_db.clone(), it.state, it.tasks)
         });
         supervisor.spawn(tasks, "quorum watch", &node.system_db, |db, _| retry_after_outages(db));
         self.spawn_module_tasks(&[Start::Listening, Start::Converted], node, tasks);
     }
 
+    /// The last step of a bootstrap, a join and a start.
+    pub(super) async fn become_member(&self, node: &Arc<Node>) {
+        node.certificates.back_up_own().await;
+        self.servers.forget_pre_init().await;
+        self.stop_pre_init().await;
+        self.watch_membership(node).await;
+        node.wake_reconciler();
+    }
+
     /// Starts the tasks that run only once a bootstrap or a join is complete.
-    pub(super) async fn watch_membership(&self, node: &Arc<Node>) {
+    async fn watch_membership(&self, node: &Arc<Node>) {
         let running = self.running.lock().await;
         let Some(RunningMember { tasks, .. }) = &*running else { return };
         let (supervisor, context) = (self.state.supervisor(), self.task_context(node, tasks));
         let converted = AfterConversion::new(self.state.supervisor(), node, tasks);
         supervisor.spawn(tasks, "address", &context, |it, task| async move {
             let fatal = announce_address(it.node.announcer.clone(), task).await;
-            it.control.send(TaskMessage::Fatal(fatal)).await.ok();
+            it.state.report(Order::Fail(fatal)).await;
         });
         converted.spawn("late hooks", &context, |it, task| it.hooks.deliver_missed_changes(it.state, it.node, task));
         converted.spawn("newer members", &context, |it, task| watch_versions(it.hooks, it.state, it.node, task));
@@ -248,13 +257,18 @@ impl CoreShared {
             });
         }
         converted.spawn("comparison results", &node.local, follow_comparisons);
-        supervisor
-            .spawn(tasks, "rebuild turn", &context, |it, _| rebuild_when_permitted(it.state, it.node, it.control));
+        // Report a condemnation from before this point again, because only a member can start a rebuild.
+        let condemnation = node.system_db.internal().condemnation().borrow().clone();
+        if let Some(reason) = condemnation {
+            let state = self.state.clone();
+            tasks.spawn_until_stop("condemnation", async move { state.report(Order::Rebuild(reason)).await });
+        }
+        supervisor.spawn(tasks, "rebuild turn", &context, |it, _| rebuild_when_permitted(it.state, it.node));
         converted.spawn("index mismatches", &node.source_check, |check, task| check.compare_mismatches(task));
         supervisor.spawn(tasks, "DNS name", &context, |it, task| follow_host(it.state, it.node, task));
         supervisor.spawn(tasks, "removal detection", &context, |it, _| async move {
             if removal_found(it.node.trust_refresher.clone()).await {
-                it.control.send(TaskMessage::Removed).await.ok();
+                it.state.report(Order::Leave(it.node.id)).await;
             }
         });
         self.spawn_module_tasks(&[Start::Member], node, tasks);
@@ -275,15 +289,14 @@ impl CoreShared {
     }
 
     fn task_context(&self, node: &Arc<Node>, tasks: &Tasks) -> TaskContext {
-        let (state, hooks, control) = (self.state.clone(), self.hooks.clone(), self.control.clone());
-        TaskContext { state, node: node.clone(), hooks, control, tasks: tasks.clone() }
+        TaskContext { state: self.state.clone(), node: node.clone(), hooks: self.hooks.clone(), tasks: tasks.clone() }
     }
 }
 
 /// Carries out upgrades, and tells the daemon if the cluster was upgraded past its version.
-async fn run_upgrades(TaskContext { node, control, .. }: TaskContext, task: Arc<Task>) {
+async fn run_upgrades(TaskContext { state, node, .. }: TaskContext, task: Arc<Task>) {
     if let Err(too_old) = coordinate_upgrades(node.upgrades.clone(), task).await {
-        control.send(TaskMessage::TooOld(too_old)).await.ok();
+        state.report(Order::StayBehind(too_old)).await;
     }
 }
 
@@ -296,7 +309,7 @@ async fn retry_after_outages(db: Database) {
 }
 
 /// Triggers a rebuild if the database is condemned, and stops the daemon if the database fails.
-async fn watch_database(db: Database, control: mpsc::Sender<TaskMessage>, tasks: Tasks) {
+async fn watch_database(db: Database, state: State, tasks: Tasks) {
     let (mut status, mut condemnation) = (db.status_watch(), db.internal().condemnation());
     let condemned = async {
         let reason = condemnation.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
@@ -311,7 +324,7 @@ async fn watch_database(db: Database, control: mpsc::Sender<TaskMessage>, tasks:
         biased;
         () = tasks.stopping() => return,
         reason = condemned => {
-            control.send(TaskMessage::Rebuild(reason)).await.ok();
+            state.report(Order::Rebuild(reason)).await;
             // If the member cannot be rebuilt, the daemon still has to stop when the database does.
             tokio::select! {
                 () = tasks.stopping() => return,
@@ -320,10 +333,10 @@ async fn watch_database(db: Database, control: mpsc::Sender<TaskMessage>, tasks:
         }
         // Without Raft, a corrupt member has no vote to keep.
         () = &mut failed => if let Some(reason) = db.internal().corruption().reason() {
-            control.send(TaskMessage::Rebuild(reason)).await.ok();
+            state.report(Order::Rebuild(reason)).await;
         }
     }
     if !tasks.is_stopping() {
-        control.send(TaskMessage::DatabaseStopped(db.internal().stop_reason())).await.ok();
+        state.report(Order::DatabaseStopped(db.internal().stop_reason())).await;
     }
 }

@@ -16,7 +16,8 @@ const QUORUM_WAIT: Duration = Duration::from_secs(1);
 /// Sets the phases of `node` until the daemon stops.
 pub(super) async fn advance_phases(state: State, node: Arc<Node>, task: Arc<Task>) {
     let advance = async {
-        state.until(|now| matches!(now, Lifecycle::Member(member) if Arc::ptr_eq(member, &node))).await;
+        // This task stops before the next node opens, so the member is its own node.
+        state.until(|now| now == Lifecycle::Member).await;
         tokio::select! {
             () = catch_up(&node) => node.phase.advance(Phase::Readable),
             never = notice_isolation(&node) => match never {},

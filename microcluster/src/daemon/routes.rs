@@ -13,7 +13,7 @@ use crate::api::extract::{Flags, StrictBody};
 use crate::db::Duty;
 use crate::error::{Error, Result};
 use crate::membership::member_config::Missing;
-use crate::state::{Lifecycle, LifecycleError, State};
+use crate::state::{LifecycleError, Need, State};
 
 /// Clients of the Go daemon ask for a restart with this flag. Here every change takes effect immediately, so the flag
 /// is only checked for typing errors.
@@ -122,17 +122,17 @@ async fn server_show(state: State) -> ApiResponse<ServerStatus> {
 async fn ready_show(state: State) -> Result<ApiResponse<Empty>> {
     // Read this first, because the lifecycle has changed by the time that it is reset.
     let awaits_bootstrap = *state.awaits_bootstrap().borrow();
-    let lifecycle = state.lifecycle();
+    let member = state.member();
     // A member that waits for an upgrade has not started either, but this error says why.
-    if let Lifecycle::Member(node) = &lifecycle {
+    if let Ok(node) = &member {
         node.upgrades.check_serving()?;
     }
-    match lifecycle {
-        Lifecycle::LeftBehind { .. } => Err(LifecycleError::LeftBehind.into()),
+    match member {
+        Err(LifecycleError::LeftBehind) => Err(LifecycleError::LeftBehind.into()),
         _ if !state.is_started() => Err(LifecycleError::Starting.into()),
-        Lifecycle::Uninitialised if awaits_bootstrap => Err(LifecycleError::Starting.into()),
-        Lifecycle::Uninitialised => Ok(EMPTY),
-        Lifecycle::Member(node) => {
+        Err(LifecycleError::Uninitialised) if awaits_bootstrap => Err(LifecycleError::Starting.into()),
+        Err(LifecycleError::Uninitialised) => Ok(EMPTY),
+        Ok(node) => {
             let (has_quorum, condition) = node.quorum_and_condition().await;
             let ready = match condition.check(Duty::FinishStart) {
                 _ if !has_quorum => Err("the cluster has no quorum: too few members can be reached".to_owned()),
@@ -141,7 +141,7 @@ async fn ready_show(state: State) -> Result<ApiResponse<Empty>> {
             };
             ready.map(|()| EMPTY).map_err(|reason| Error::unavailable(reason).retry_after(1))
         }
-        other => Err(other.not_now().into()),
+        Err(other) => Err(other.into()),
     }
 }
 
@@ -193,7 +193,7 @@ async fn servers_move(
 
 async fn servers_show(state: State) -> Result<ApiResponse<BTreeMap<Name, ServerReport>>> {
     // In the other phases, the daemon may not have its configuration at hand.
-    if !matches!(state.lifecycle(), Lifecycle::Uninitialised) {
+    if state.lifecycle().allows(Need::NoCluster).is_err() {
         state.node()?;
     }
     state.reload_server_certificates().await;

@@ -19,7 +19,7 @@ use crate::config::{MemberConfig, Settings};
 use crate::error::Chain;
 use crate::membership::member_config::{cannot_listen, check_servers, not_opened};
 use crate::node::Node;
-use crate::state::{InitError, Lifecycle, State};
+use crate::state::{InitError, Need, State};
 use crate::supervisor::{Attempt, FirstRun, Period, Periodic, RetryPolicy, Schedule, Task};
 use crate::tasks::{Tasks, join_all};
 
@@ -327,7 +327,7 @@ impl Periodic for CertificateReload<'_> {
 
     async fn run(&mut self) -> Attempt {
         self.servers.reload_certificates().await;
-        if !matches!(self.servers.state.lifecycle(), Lifecycle::Uninitialised) || self.task.is_backing_off() {
+        if self.servers.state.lifecycle().allows(Need::NoCluster).is_err() || self.task.is_backing_off() {
             return Attempt::Skipped;
         }
         let are_open = self.servers.open_each_pre_init().await.is_empty();
@@ -371,10 +371,6 @@ impl Periodic for Reconciliation {
 impl Servers {
     /// Stores the addresses, and moves the servers that are already open. Changes nothing if an address cannot be used.
     pub async fn set_pre_init(&self, servers: BTreeMap<Name, ServerConfig>) -> Result<(), InitError> {
-        match self.state.lifecycle() {
-            Lifecycle::Uninitialised => {}
-            other => return Err(other.not_now().into()),
-        }
         let (settings, addresses) = (self.state.settings(), self.state.server_addresses());
         check_servers(&servers, settings.listen, &settings.servers).map_err(InitError::Config)?;
         let before = addresses.pre_init();

@@ -23,11 +23,9 @@ impl Core {
     /// Transfers the vote and the leadership, drains the requests, and stops each part before those that it needs.
     pub(super) async fn stop(self) {
         let shared = self.shared;
-        // Later commands fail because the daemon is stopping.
-        drop(self.commands);
         let drain = shared.state.settings().drain_timeout;
         let hook_timeout = if drain.is_zero() { HOOK_TIMEOUT } else { drain };
-        // Cancel the running hooks, which also releases the tasks that wait for them.
+        // Cancel the running hooks, which also releases the tasks that wait for them. Later orders fail.
         shared.state.stopping().cancel();
         if let Ok(node) = shared.state.joined_node() {
             node.phase.advance(Phase::Draining);
@@ -64,7 +62,7 @@ impl Core {
             running.stop(deadline.saturating_duration_since(Instant::now()), flush).await;
         }
         // Change the state only now, because the cluster address responds to its last requests while the member stops.
-        shared.state.set_lifecycle(Lifecycle::ShuttingDown);
+        shared.state.advance(Lifecycle::Stopped).ok();
         shared.hooks.post_stop(&shared.state, hook_timeout).await;
         // Close this last, because it tells load balancers that the daemon is stopping.
         if let Some(health) = self.health {
@@ -80,6 +78,7 @@ impl Core {
 impl CoreShared {
     /// Stops the running parts of a member, if there are any.
     pub(crate) async fn stop_member(&self, drain: Duration) {
+        self.state.set_node(None);
         // The jobs are cancelled by now, and drop themselves after their grace period.
         self.has_ended_jobs(GRACE * 2).await;
         let running = self.running.lock().await.take();

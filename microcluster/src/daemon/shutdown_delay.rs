@@ -4,7 +4,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
-use tokio_util::sync::CancellationToken;
 
 use super::systemd;
 use crate::db::AsInternal;
@@ -14,9 +13,9 @@ use crate::state::{State, incident_metrics};
 /// How often clients are released again, and the open transactions are counted.
 const INTERVAL: Duration = Duration::from_millis(100);
 
-/// Completes when the daemon was `asked` to stop, and may do so.
-pub(super) async fn run(state: State, asked: CancellationToken, notifies_systemd: bool) {
-    asked.cancelled().await;
+/// Completes when the daemon was asked to stop, and may do so.
+pub(super) async fn run(state: State) {
+    state.stop_request().cancelled().await;
     incident_metrics::record_stop(&state).await;
     let (delay, drain_timeout) = (state.settings().shutdown_delay, state.settings().drain_timeout);
     let Ok(node) = state.node() else { return };
@@ -25,7 +24,7 @@ pub(super) async fn run(state: State, asked: CancellationToken, notifies_systemd
         return;
     }
     tracing::info!(?delay, "draining: /readyz fails, and requests are still served");
-    if notifies_systemd {
+    if state.settings().notifies_systemd {
         systemd::stopping();
     }
     node.membership.announce_stop(StopIntent::new(state.settings().keeps_vote));

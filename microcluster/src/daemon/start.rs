@@ -3,7 +3,6 @@
 use std::fmt::Display;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use microcluster_client::Address;
@@ -14,10 +13,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::crash_recovery::{Stored, load};
 use super::identity_check::StoredMember;
+use super::member_loop::Inbox;
 use super::member_tasks::MemberIdentity;
 use super::previous_daemon::lock_state_dir;
 use super::second_cluster_guard::PreviousCluster;
 use super::servers::{Servers, check_plain_http, reload_certificates};
+use super::turn::{Change, CorruptMember, Turn};
 use super::unusable_files::with_remedy;
 use super::{COMMANDS_MAX, Core, CoreShared, Handle, StartError, auto_init, dns_refresh, identity_check};
 use crate::api::extension::{self, Described};
@@ -38,9 +39,8 @@ use crate::membership::upgrade::Standing;
 use crate::modules::fleet::unattended;
 use crate::node::Node;
 use crate::readiness::{Health, release_clients_while_unready};
-use crate::repair::rebuild::CorruptMember;
 use crate::repair::recovery;
-use crate::state::{InitError, Lifecycle, State, incident_metrics};
+use crate::state::{InitError, State, incident_metrics};
 use crate::supervisor::Supervisor;
 use crate::support::audit::AuditLog;
 use crate::support::memory_release::release_free_memory;
@@ -53,7 +53,7 @@ const READ_RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// Starts a daemon, and returns when it is up. After a failure or an `interrupt`, it waits for the daemon to stop.
 pub(super) async fn start(application: Application, interrupt: CancellationToken) -> Result<Handle, StartError> {
     let assembled = interrupt.run_until_cancelled(Box::pin(assemble(application))).await;
-    let (core, stored) = assembled.ok_or(StartError::Stopped)??;
+    let (core, stored, inbox) = assembled.ok_or(StartError::Stopped)??;
     let shared = core.shared.clone();
     let (done, wait) = oneshot::channel();
     let (begun, has_begun) = oneshot::channel();
@@ -65,7 +65,7 @@ pub(super) async fn start(application: Application, interrupt: CancellationToken
             Err(_) => core.stop().await,
         }
     });
-    let outcome = interrupt.run_until_cancelled(Box::pin(shared.begin(stored))).await;
+    let outcome = interrupt.run_until_cancelled(Box::pin(shared.begin(stored, inbox))).await;
     if let Err(e) = outcome.unwrap_or(Err(StartError::Stopped)) {
         drop(begun);
         wait.await.ok();
@@ -75,11 +75,11 @@ pub(super) async fn start(application: Application, interrupt: CancellationToken
     shared.begin_on_start();
     shared.begin_background_tasks();
     begun.send(()).ok();
-    Ok(Handle { control: shared.control.clone(), state: shared.state.clone(), done: wait })
+    Ok(Handle { reload: shared.reload.clone(), state: shared.state.clone(), done: wait })
 }
 
 /// Validates the configuration, loads the state directory, and opens the listeners that need no membership.
-async fn assemble(mut application: Application) -> Result<(Core, Stored), StartError> {
+async fn assemble(mut application: Application) -> Result<(Core, Stored, Inbox), StartError> {
     raise_files_max();
     if cfg!(panic = "abort") {
         tracing::warn!(
@@ -129,7 +129,7 @@ async fn assemble(mut application: Application) -> Result<(Core, Stored), StartE
     }
     let group = socket_group_id(&settings)?;
     let (commands_in, commands) = mpsc::channel(COMMANDS_MAX);
-    let (control, internal) = mpsc::channel(COMMANDS_MAX);
+    let (failure, failed) = oneshot::channel();
     let components = Components::new(&application, &described, supervisor, runtimes, proxies.clone(), readiness);
     let Described { core: routes, roots, additional, .. } = described;
     let audit = application.audit_log.map(open_audit_log).transpose()?;
@@ -154,15 +154,14 @@ async fn assemble(mut application: Application) -> Result<(Core, Stored), StartE
         changes: Tasks::new("bootstrap, join, reset or rebuild"),
         running: Mutex::new(None),
         pre_init: Mutex::default(),
-        is_rebuilding: AtomicBool::new(false),
         previous_cluster,
         routes,
         system: application.root.system,
         hooks: Runner::new(application.root.hooks, state.settings().hook_timeout),
-        control,
+        reload: Arc::default(),
     });
     application.slot.fill(&state);
-    Ok((Core { shared, commands, internal, control_socket, health, _threads: threads }, stored))
+    Ok((Core { shared, failed, control_socket, health, _threads: threads }, stored, Inbox { commands, failure }))
 }
 
 /// Only a daemon without a cluster fails over a rejected setting, so that an unattended upgrade causes no outage.
@@ -219,33 +218,29 @@ fn socket_group_id(settings: &Settings) -> Result<Option<u32>, StartError> {
 }
 
 impl CoreShared {
-    /// Starts as a member, a joiner or an uninitialised daemon, according to the state directory.
-    async fn begin(self: &Arc<Self>, stored: Stored) -> Result<(), StartError> {
+    /// Starts the member loop with the turn that the state directory calls for.
+    async fn begin(self: &Arc<Self>, stored: Stored, inbox: Inbox) -> Result<(), StartError> {
         Box::pin(self.pre_start()).await?;
-        match stored {
+        let has_cluster = !matches!(stored, Stored::Nothing);
+        let first = match stored {
             Stored::Nothing => {
                 unattended::check(&self.state).await?;
                 self.open_pre_init().await?;
                 self.servers.open_each_pre_init().await;
-                // Boxed, because a bootstrap or a join would make the future of the start much larger.
-                if !Box::pin(self.auto_init()).await? {
-                    self.state.set_lifecycle(Lifecycle::Uninitialised);
-                    tracing::info!("waiting to be initialised; bootstrap or join a cluster with `microctl init`");
-                    return Ok(());
+                match self.auto_init_request().await? {
+                    Some(request) => return self.auto_init(request, inbox).await,
+                    None => Turn::Wait,
                 }
             }
-            Stored::Joiner(record) => {
-                self.state.set_lifecycle(Lifecycle::Initialising(None));
-                let shared = self.clone();
-                self.spawn_transition("join", async move { shared.resume_join(*record).await });
-            }
+            Stored::Joiner(record) => Turn::Change(Change::Join(record)),
             Stored::Member(mut stored) => {
                 identity_check::check_not_running(&self.state, &stored).await?;
                 dns_refresh::resolve_at_start(&self.state, &mut stored.config).await?;
-                self.start_member(*stored, None).await?;
+                self.start_member(*stored, None).await?
             }
-        }
-        self.note_auto_init().await
+        };
+        self.begin_loop(first, inbox).await.map_err(|_| StartError::Stopped)?;
+        if has_cluster { self.note_auto_init().await } else { Ok(()) }
     }
 
     async fn pre_start(&self) -> Result<(), StartError> {
@@ -257,12 +252,13 @@ impl CoreShared {
         Err(StartError::Hook { reason })
     }
 
-    /// Starts the member that the state directory holds. `tcp` is its listener, if that is already open.
+    /// Starts the member that the state directory holds, or finds that it cannot serve. `tcp` is its listener, if that
+    /// is already open.
     pub(crate) async fn start_member(
-        self: &Arc<Self>,
+        &self,
         stored: StoredMember,
         tcp: Option<TcpListener>,
-    ) -> Result<(), StartError> {
+    ) -> Result<Turn, StartError> {
         let StoredMember { config, cluster, trusted } = stored;
         let MemberConfig { id, name, address, servers: config_servers, .. } = config.clone();
         let others = trusted.iter().filter(|member| member.name != name).map(|member| member.address).collect();
@@ -288,16 +284,13 @@ impl CoreShared {
         let path = self.state.dir().database();
         let failed = |e| match e {
             InitError::Open(source) => StartError::Database { path: path.clone(), source },
+            InitError::Lost(lost) => lost.into(),
             other => StartError::Tls { reason: other.to_string() },
         };
         let node = match self.open_stored(identity, &corrupt).await {
             Err(InitError::Open(e @ db::OpenError::Damaged { .. })) if !corrupt.others.is_empty() => {
                 tracing::error!(error = %e, "rebuilding this member from the others");
-                drop(tcp);
-                self.state.set_lifecycle(Lifecycle::Initialising(None));
-                let shared = self.clone();
-                self.spawn_transition("rebuild", async move { shared.rebuild(corrupt, e.to_string()).await });
-                return Ok(());
+                return Ok(Turn::Change(Change::Rebuild(Box::new(corrupt), e.to_string())));
             }
             Err(InitError::Open(db::OpenError::Damaged { dir, message })) => {
                 let state_dir = self.state.dir().clone();
@@ -320,8 +313,7 @@ impl CoreShared {
                 let reason = mismatch.map_or_else(|| too_old.to_string(), |mismatch| format!("{too_old} ({mismatch})"));
                 return Err(StartError::TooOld { reason });
             }
-            self.wait_for_new_version(&node, &too_old);
-            return Ok(());
+            return Ok(self.stay_behind(&node, &too_old));
         }
         // A database that cannot be read is rebuilt anyway.
         node.upgrades.distrust_entries_of_old_version().await.ok();
@@ -330,9 +322,8 @@ impl CoreShared {
         self.serve(&node, tcp).await.map_err(failed)?;
         let moved = config_servers.into_iter().map(|(name, server)| (name, server.address)).collect();
         self.servers.open_each(&moved).await;
-        self.become_member(&node).await;
         tracing::info!(member = %node.name, address = %node.address, listens_on = %socket, "started as a member");
-        Ok(())
+        Ok(Turn::Serve(node))
     }
 
     /// Opens the member's database. A page that stays unreadable counts as damage if the rebuild can start now.

@@ -42,7 +42,7 @@ impl Runner {
         tokio::time::sleep(BACKOFF.limit()).await;
         loop {
             // During a reset, the file is there before the hook is due.
-            state.until(|now| matches!(now, Lifecycle::Uninitialised | Lifecycle::Member(_))).await;
+            state.until(|now| matches!(now, Lifecycle::Uninitialised | Lifecycle::Member)).await;
             if state.is_member() || task.note(self.finish_own_removal(&state).await).is_some() {
                 return;
             }

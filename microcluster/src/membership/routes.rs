@@ -38,7 +38,7 @@ use crate::membership::join::{Claim, ConfirmError, JoinerState, JoinerVersions};
 use crate::membership::observation::trust::Membership;
 use crate::node::Node;
 use crate::retries::routes::add_running_requests;
-use crate::state::State;
+use crate::state::{Order, State};
 use crate::tasks::blocking;
 
 /// The header of a removal that must not run a recovery. Unlike a parameter, members of earlier versions ignore it.
@@ -394,6 +394,6 @@ async fn member_reset(state: State, PathName(name): PathName, flags: Flags) -> R
     // Recorded on disk before the response, so that the next start finishes the reset after a crash.
     blocking("reset marker", mark).await?.map_err(|e| Error::internal("cannot record the reset").caused_by(e))?;
     node.reached("reset decided");
-    state.reset(flags.has("force")).await?;
+    state.order(Order::Reset { force: flags.has("force") }).await?;
     Ok(ApiResponse(report))
 }

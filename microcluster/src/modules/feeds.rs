@@ -18,7 +18,6 @@ mod type_erased;
 
 use crate::membership::upgrade::maintain_feeds;
 use crate::module::{Module, NodeContext, Start};
-use crate::state::Lifecycle;
 
 pub use feed::{Feed, FeedChange, feed_table};
 pub(crate) use feed::{Feeds, removal_of_triggers, schema_alone};
@@ -44,7 +43,7 @@ async fn run_histories(NodeContext { state, node, .. }: NodeContext) {
     node.upgrades.wait_until_serving().await;
     // A bootstrap would blame its hook for the restored rows that retention deletes.
     let daemon = state.clone();
-    let is_initialised = async move { daemon.until(|it| !matches!(it, Lifecycle::Initialising(_))).await };
+    let is_initialised = async move { daemon.until(|now| !now.is_initialising()).await };
     if let Err(error) = histories.run_trimming_after(&node.app_db, Box::pin(is_initialised)).await {
         tracing::debug!(%error, "the histories are closed");
     }

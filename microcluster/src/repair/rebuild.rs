@@ -9,26 +9,25 @@ mod limit;
 mod permit;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use http::Method;
-use microcluster_client::{Address, Backoff, Empty, Error, Fingerprint, Name};
+use microcluster_client::{Address, Backoff, Empty, Error};
 use serde::de::DeserializeOwned;
 
 pub(crate) use self::permit::rebuild_when_permitted;
 use self::permit::{permit_request, space_for_rebuild};
+use crate::daemon::CoreShared;
 use crate::daemon::hedged_calls::HedgedCalls;
-use crate::daemon::{Core, CoreShared};
+use crate::daemon::turn::{Change, CorruptMember, Halt, Outcome, Turn};
 use crate::db::offline_recovery::RecoveryId;
-use crate::db::{AsInternal, NodeId, RecoveryGeneration};
+use crate::db::{AsInternal, RecoveryGeneration};
 use crate::error::{Chain, Fatal};
 use crate::membership::join::{JoinRecord, SentDeclarations};
-use crate::membership::local::Peers;
 use crate::membership::observation::trust::was_removed;
 use crate::node::Node;
 use crate::repair::readmission::{Readmission, RebuildRequest};
-use crate::state::{InitError, Lifecycle, LifecycleError, State};
+use crate::state::{InitError, LifecycleError, State};
 use crate::state_dir::read_file;
 use crate::tasks::blocking;
 
@@ -40,46 +39,25 @@ const MOVE_RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// The delay between two rounds of requests.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 
-/// This member with its corrupt files, and how it reaches the others.
-pub(crate) struct CorruptMember {
-    pub id: NodeId,
-    pub name: Name,
-    pub address: Address,
-    pub peers: Peers,
-    /// The certificate of the cluster.
-    pub cluster: Fingerprint,
-    pub others: Vec<Address>,
-    /// The member's node, if it is running.
-    pub node: Option<Arc<Node>>,
-}
-
-impl Core {
-    /// Rebuilds the running member, unless it is the only one.
-    pub(crate) fn begin_rebuild(&self, reason: String) {
-        let shared = self.shared.clone();
-        let Lifecycle::Member(node) = shared.state.lifecycle() else { return };
-        let corrupt = CorruptMember::running(&node);
+impl CoreShared {
+    /// The rebuild of the running member, unless it is the only one.
+    pub(crate) fn prepare_rebuild(&self, reason: String) -> Result<Option<Change>, InitError> {
+        let corrupt = CorruptMember::running(&self.state.member()?);
         if corrupt.others.is_empty() {
             tracing::error!(reason, "the database is corrupt, and there is no other member to rebuild it from");
-            return;
+            return Ok(None);
         }
         tracing::error!(reason, "the database is corrupt; rebuilding it from the other members");
-        // Raft keeps running until the others have agreed to replace this member. The new state only
-        // keeps clients from reading corrupt data.
-        shared.state.set_lifecycle(Lifecycle::Initialising(Some(node.clone())));
-        shared.is_rebuilding.store(true, Ordering::Relaxed);
-        self.shared.spawn_transition("rebuild", async move {
+        Ok(Some(Change::Rebuild(Box::new(corrupt), reason)))
+    }
+
+    /// Has the others readmit this member. Raft keeps running until they agree, but clients no longer read the corrupt
+    /// data. Afterwards the daemon joins, or it has forgotten its cluster.
+    pub(crate) async fn rebuild(&self, corrupt: CorruptMember, reason: String) -> Result<Outcome, Halt> {
+        if let Some(node) = &corrupt.node {
             // Write the marker before asking the others, because this id is invalid as soon as they agree.
             node.system_db.internal().mark_for_rebuild(reason.clone()).await;
-            shared.rebuild(corrupt, reason).await;
-        });
-    }
-}
-
-impl CoreShared {
-    /// Rebuilds this member. Afterwards it is a member again, it has forgotten its cluster, or the daemon stops.
-    pub(crate) async fn rebuild(&self, corrupt: CorruptMember, reason: String) {
-        self.is_rebuilding.store(true, Ordering::Relaxed);
+        }
         self.state.set_pending_rebuild(Some((corrupt.name.clone(), reason.clone())));
         if corrupt.node.is_none()
             && let Some(recovery) = self.last_recovery().await
@@ -89,30 +67,23 @@ impl CoreShared {
         }
         let reply = self.give_up_files(&corrupt, &reason).await;
         self.state.set_pending_rebuild(None);
-        let rebuilt = match reply {
-            Ok(readmission) => self.join_again(corrupt, readmission).await,
+        let record = match reply {
+            Ok(readmission) => self.record_join(corrupt, readmission).await,
             Err(InitError::Gone) => {
-                self.is_rebuilding.store(false, Ordering::Relaxed);
                 tracing::error!(
                     member = %corrupt.name,
                     "this member was removed from its cluster and is resetting; its data is in database.removed"
                 );
-                match self.mark_removed_in_rebuild().await {
-                    Ok(()) => self.undo().await,
-                    Err(fatal) => self.give_up(fatal).await,
-                }
-                return;
+                self.mark_removed_in_rebuild().await?;
+                return self.undo_init(None).await.map(Outcome::done);
             }
             Err(e) => Err(e),
         };
-        match rebuilt {
-            Ok(()) => tracing::info!("this member was rebuilt"),
-            Err(InitError::NotNow(LifecycleError::ShuttingDown) | InitError::Interrupted) => {}
+        match record {
+            Ok(record) => Ok(Outcome::done(Turn::Change(Change::Join(Box::new(record))))),
+            Err(InitError::NotNow(LifecycleError::ShuttingDown)) => Err(Halt::Stopping),
             // This node is no longer a member and not yet a joiner.
-            Err(e) if self.is_rebuilding.load(Ordering::Relaxed) => {
-                self.give_up(Fatal::new("the rebuild cannot continue until the next start").caused_by(e)).await;
-            }
-            Err(e) => tracing::error!(error = %Chain(&e), "the rebuild failed; it resumes at the next start"),
+            Err(e) => Err(Fatal::new("the rebuild cannot continue until the next start").caused_by(e).into()),
         }
     }
 
@@ -127,7 +98,6 @@ impl CoreShared {
     async fn give_up_files(&self, corrupt: &CorruptMember, reason: &str) -> Result<Readmission, InitError> {
         loop {
             let readmission = corrupt.ask(self, reason).await?;
-            self.state.set_lifecycle(Lifecycle::Initialising(None));
             self.stop_member(Duration::ZERO).await;
             let dir = self.state.dir().clone();
             let needed_bytes = readmission.needed_bytes;
@@ -142,8 +112,8 @@ impl CoreShared {
         }
     }
 
-    /// Joins under the new id.
-    async fn join_again(&self, mut corrupt: CorruptMember, readmission: Readmission) -> Result<(), InitError> {
+    /// Records the join under the new id.
+    async fn record_join(&self, mut corrupt: CorruptMember, readmission: Readmission) -> Result<JoinRecord, InitError> {
         // Closes the old files.
         drop(corrupt.node.take());
         self.state.count_rebuild().await;
@@ -166,8 +136,7 @@ impl CoreShared {
             role: None,
         };
         self.write_record(&record).await?;
-        self.is_rebuilding.store(false, Ordering::Relaxed);
-        self.finish_recorded_join(record).await
+        Ok(record)
     }
 }
 

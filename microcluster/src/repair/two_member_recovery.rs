@@ -6,60 +6,38 @@
 
 use std::sync::Arc;
 
-use tokio::sync::oneshot;
-use tracing::{Instrument, Span};
-
+use crate::daemon::CoreShared;
 use crate::daemon::identity_check::StoredMember;
-use crate::daemon::{Core, CoreShared};
+use crate::daemon::turn::{Halt, Outcome};
 use crate::db::NodeId;
 use crate::error::{Chain, Fatal};
 use crate::node::Node;
 use crate::repair::recovery::{self, RecoverError, Recovery};
-use crate::state::{InitError, Lifecycle};
+use crate::state::InitError;
 use crate::tasks::blocking;
 
 /// The HTTP status when the member cannot continue alone.
 const FAILED: u16 = 500;
 
-impl Core {
-    /// Recovers the cluster without the member `lost`, and responds with warnings for the operator.
-    pub(crate) fn begin_alone(
-        &self,
-        lost: NodeId,
-        span: Span,
-        response: oneshot::Sender<Result<Vec<String>, InitError>>,
-    ) {
-        let shared = self.shared.clone();
-        let Lifecycle::Member(node) = shared.state.lifecycle() else {
-            return drop(response.send(Err(shared.state.lifecycle().not_now().into())));
-        };
-        // Set this before spawning the task, so that no removal or rebuild can start concurrently.
-        shared.state.set_lifecycle(Lifecycle::Initialising(None));
-        let alone = async move { drop(response.send(shared.continue_alone(&node, lost).await)) };
-        self.shared.spawn_transition("recovery", alone.instrument(span));
-    }
-}
-
 impl CoreShared {
-    async fn continue_alone(self: &Arc<Self>, node: &Arc<Node>, lost: NodeId) -> Result<Vec<String>, InitError> {
+    /// Recovers the cluster without the member `lost`. The result has warnings for the operator.
+    pub(crate) async fn continue_alone(&self, node: Arc<Node>, lost: NodeId) -> Result<Outcome, Halt> {
         tracing::warn!(lost, "an operator has removed the other voter: this member recovers the cluster from its log");
-        let (config, cluster) = (node.config.current(), node.cluster_certificate.current());
-        let trusted = (*node.trust.current()).clone();
+        let member = StoredMember::of(&node);
         self.stop_member(self.state.settings().drain_timeout).await;
         let dir = self.state.dir().clone();
         let recovered = blocking("recovery", move || recovery::recover_without(dir, lost)).await?;
         if let Err(e @ RecoverError::Unfinished { .. }) = recovered {
-            self.give_up(Fatal::new("the recovery will finish at the next start of the daemon").caused_by(e)).await;
-            return Err(InitError::StillJoining);
+            return Err(Fatal::new("the recovery will finish at the next start of the daemon").caused_by(e).into());
         }
         // After an error that has changed nothing, the member continues as before.
-        if let Err(e) = self.start_member(StoredMember { config, cluster, trusted }, None).await {
-            self.give_up(Fatal::new("this member cannot continue after the recovery").caused_by(e)).await;
-        }
-        recovered.map(|recovery| warnings(&recovery, lost)).map_err(|e| {
+        let started = self.start_member(member, None).await;
+        let next = started.map_err(|e| Fatal::new("this member cannot continue after the recovery").caused_by(e))?;
+        let result = recovered.map(|recovery| warnings(&recovery, lost)).map_err(|e| {
             let message = format!("this member cannot continue without the other one: {}", Chain(&e));
             InitError::Rejected { code: FAILED, message, retry_after: None }
-        })
+        });
+        Ok(Outcome { next, result })
     }
 }
 

@@ -1,4 +1,4 @@
-//! Commands that change the daemon's lifecycle: bootstrap, join, reset, address change and shutdown.
+//! Orders to the member loop: bootstrap, join, reset, address change, and what the member's tasks have noticed.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,65 +11,98 @@ use microcluster_client::{
 use tokio::sync::oneshot;
 use tracing::Span;
 
-use super::{LifecycleError, State};
+use super::State;
+use super::lifecycle::{Lifecycle, LifecycleError, Need};
 use crate::certificates::tls::{DateError, KeyPairError};
-use crate::db::{self, NodeId};
-use crate::error::{Error, relayed};
+use crate::db::progress::{done_bytes, unless_stalled};
+use crate::db::{self, AsInternal, Consistency, NodeId};
+use crate::error::{Error, Fatal, relayed};
+use crate::membership::changes::QUEUE_TIMEOUT;
 use crate::membership::hooks::calls::HookError;
 use crate::membership::join::token_encoding::JoinToken;
 use crate::membership::local::dns::Advertised;
+use crate::membership::tables::members;
+use crate::membership::upgrade::TooOld;
 use crate::state_dir::FileError;
 use crate::tasks::TaskLost;
 use crate::users::FirstAdminCredential;
 
-/// Commands to the main task of the daemon, which runs one at a time.
-pub(crate) enum Command {
-    Initialise {
-        request: Box<InitRequest>,
-        restore: Option<InitialRestore>,
-        /// The span of the HTTP request.
-        span: Span,
-        responder: oneshot::Sender<Result<(), InitError>>,
-    },
-    /// Leave the cluster. Acknowledged at the start, because the connection of the response is closed too.
-    Reset {
-        /// For the hooks.
-        force: bool,
-        /// The span of the HTTP request.
-        span: Span,
-        responder: oneshot::Sender<Result<(), LifecycleError>>,
-    },
-    /// Forget the cluster that has removed the member with this ID, if the daemon is still that member.
-    Leave { id: NodeId, responder: oneshot::Sender<Result<(), LifecycleError>> },
-    /// Change the address of this member.
-    SetAddress {
-        to: Advertised,
-        on_rejection: OnRejection,
-        /// The span of the HTTP request.
-        span: Span,
-        responder: oneshot::Sender<Result<(), InitError>>,
-    },
-    /// Recover the cluster without the other one of its two voters.
-    ContinueAlone {
-        lost: NodeId,
-        /// The span of the HTTP request.
-        span: Span,
-        /// Receives the warnings for the operator.
-        responder: oneshot::Sender<Result<Vec<String>, InitError>>,
-    },
-    /// Replace the addresses that an operator has given to additional servers, before initialisation.
-    SetServers { servers: BTreeMap<Name, ServerConfig>, responder: oneshot::Sender<Result<(), InitError>> },
-    /// Stop. Acknowledged at the start.
-    Shutdown,
+/// How long the caller waits for a join without progress, plus the time for hooks. The join continues after that.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
+/// How many hooks a join runs one after the other.
+const HOOKS_MAX: u32 = 6;
+/// The HTTP status when a member keeps its old address.
+const CONFLICT: u16 = 409;
+
+/// An order on its way to the member loop.
+pub(crate) struct Command {
+    pub order: Order,
+    /// The span of the HTTP request.
+    pub span: Span,
+    /// `None` if no caller waits.
+    pub responder: Option<Responder>,
 }
 
-/// What a member does if the cluster does not record its new address.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum OnRejection {
-    /// It goes back to the old one, because an operator may have mistyped.
-    Revert,
-    /// It keeps announcing the new one, because its DNS name has changed.
-    Retry,
+/// The result of an order, with warnings for the operator.
+pub(crate) type OrderResult = Result<Vec<String>, InitError>;
+pub(crate) type Responder = oneshot::Sender<OrderResult>;
+
+/// A reason for the daemon to change its state.
+pub(crate) enum Order {
+    /// Bootstrap or join. A bootstrap also restores the given file.
+    Initialise(Box<InitRequest>, Option<InitialRestore>),
+    /// Replace the addresses that an operator has given to additional servers, before initialisation.
+    SetServers(BTreeMap<Name, ServerConfig>),
+    /// Forget the cluster; `force` is for the hooks. Acknowledged at the start, because the connection of the response
+    /// is closed too.
+    Reset { force: bool },
+    /// Forget the cluster that has removed the member with this ID, if the daemon is still that member.
+    Leave(NodeId),
+    /// Restart the member at another address.
+    Move(Advertised),
+    /// Recover the cluster without this one of its two voters.
+    ContinueWithout(NodeId),
+    /// The member's files are corrupt; the string is the reason.
+    Rebuild(String),
+    /// The cluster was upgraded past the version of this daemon.
+    StayBehind(TooOld),
+    /// An error has stopped the database; the string describes it.
+    DatabaseStopped(String),
+    /// Exit with this error.
+    Fail(Fatal),
+}
+
+/// What the member loop does with an order.
+pub(crate) enum Reaction {
+    Accept(Order),
+    Reject(LifecycleError),
+    Exit(Fatal),
+}
+
+impl Order {
+    /// Only a daemon at rest accepts orders, so one change runs at a time.
+    pub fn reaction(self, now: Lifecycle) -> Reaction {
+        let need = match self {
+            Order::Initialise(..) | Order::SetServers(_) => Need::NoCluster,
+            Order::Reset { .. } | Order::Leave(_) | Order::Move(_) | Order::ContinueWithout(_) | Order::Rebuild(_) => {
+                Need::Member
+            }
+            Order::StayBehind(TooOld { is_left_behind: true, .. }) if now == Lifecycle::Member => Need::Member,
+            Order::StayBehind(too_old) => {
+                return Reaction::Exit(Fatal::new("the daemon cannot be a member").caused_by(too_old));
+            }
+            // The rebuild replaces that database.
+            Order::DatabaseStopped(_) if now == Lifecycle::Rebuilding => return Reaction::Reject(now.rejection()),
+            Order::DatabaseStopped(reason) => {
+                return Reaction::Exit(Fatal::new(format!("the database stopped: {reason}")));
+            }
+            Order::Fail(fatal) => return Reaction::Exit(fatal),
+        };
+        match now.allows(need) {
+            Ok(()) => Reaction::Accept(self),
+            Err(reason) => Reaction::Reject(reason),
+        }
+    }
 }
 
 /// A complete request for a bootstrap or a join.
@@ -114,78 +147,58 @@ pub(crate) struct NewIdentity {
 }
 
 impl State {
-    /// Bootstraps or joins.
-    pub(crate) async fn initialise(&self, request: InitRequest) -> Result<(), InitError> {
-        self.initialise_from(request, None).await
+    /// Sends an order, and waits for its result.
+    pub(crate) async fn order(&self, order: Order) -> OrderResult {
+        let (responder, result) = oneshot::channel();
+        let command = Command { order, span: Span::current(), responder: Some(responder) };
+        self.0.commands.send(command).await.map_err(|_| LifecycleError::ShuttingDown)?;
+        // The daemon drops the responder only when it stops.
+        result.await.unwrap_or(Err(InitError::Interrupted))
     }
 
-    /// As [`State::initialise`]. A bootstrap also restores the given file.
-    pub(crate) async fn initialise_from(
+    /// Sends an order from a background task, which needs no result.
+    pub(crate) async fn report(&self, order: Order) {
+        // This fails only if the daemon is stopping.
+        self.0.commands.send(Command { order, span: Span::none(), responder: None }).await.ok();
+    }
+
+    /// Bootstraps or joins. Gives up waiting for a join that makes no progress.
+    pub(crate) async fn initialise(
         &self,
         request: InitRequest,
         restore: Option<InitialRestore>,
     ) -> Result<(), InitError> {
-        let request = Box::new(request);
-        self.send_resumable(|responder| Command::Initialise { request, restore, span: Span::current(), responder })
-            .await
-    }
-
-    /// Begins to leave the cluster.
-    pub(crate) async fn reset(&self, force: bool) -> Result<(), LifecycleError> {
-        self.send_and_wait(|responder| Command::Reset { force, span: Span::current(), responder }).await
-    }
-
-    /// Begins to forget a cluster that has removed the member `id` without telling it.
-    pub(crate) async fn leave(&self, id: NodeId) -> Result<(), LifecycleError> {
-        self.send_and_wait(|responder| Command::Leave { id, responder }).await
-    }
-
-    /// Changes the address of this member.
-    pub(crate) async fn set_address(&self, to: Advertised, on_rejection: OnRejection) -> Result<(), InitError> {
-        self.send_resumable(|responder| Command::SetAddress { to, on_rejection, span: Span::current(), responder })
-            .await
-    }
-
-    /// Recovers the cluster without the other one of its two voters. Afterwards this member is the only voter.
-    pub(crate) async fn continue_alone(&self, lost: NodeId) -> Result<Vec<String>, InitError> {
-        self.send_and_wait(|responder| Command::ContinueAlone { lost, span: Span::current(), responder }).await
-    }
-
-    /// Replaces the addresses of the additional servers, before initialisation.
-    pub(crate) async fn set_pre_init_servers(&self, servers: BTreeMap<Name, ServerConfig>) -> Result<(), InitError> {
-        self.send_and_wait(|responder| Command::SetServers { servers, responder }).await
+        let hooks = self.settings().hook_timeout.saturating_mul(HOOKS_MAX);
+        // A bootstrap that restores a file has no deadline, like any other restore.
+        let limit =
+            if restore.is_some() { Duration::MAX } else { RESPONSE_TIMEOUT.saturating_add(hooks.max(QUEUE_TIMEOUT)) };
+        let initialised = Box::pin(self.order(Order::Initialise(Box::new(request), restore)));
+        let result = unless_stalled(limit, || self.join_progress(), initialised).await;
+        match (result.unwrap_or(Err(InitError::StillJoining)), self.member()) {
+            (Err(InitError::NotNow(LifecycleError::Initialising)), Ok(node)) => {
+                Err(InitError::AlreadyInitialised { name: node.name.clone(), address: node.address })
+            }
+            (result, _) => result.map(drop),
+        }
     }
 
     /// Begins to stop.
     pub(crate) async fn shut_down(&self) -> Result<(), LifecycleError> {
         // Before the response, after which the caller may start the next daemon.
         super::incident_metrics::record_stop(self).await;
-        self.send(Command::Shutdown).await
+        if self.stopping().is_cancelled() {
+            return Err(LifecycleError::ShuttingDown);
+        }
+        self.stop_request().cancel();
+        Ok(())
     }
 
-    /// As [`State::send_and_wait`], for a change that the next start may complete if a shutdown interrupts it.
-    async fn send_resumable(
-        &self,
-        command: impl FnOnce(oneshot::Sender<Result<(), InitError>>) -> Command,
-    ) -> Result<(), InitError> {
-        let (response, wait) = oneshot::channel();
-        self.send(command(response)).await?;
-        wait.await.unwrap_or(Err(InitError::Interrupted))
-    }
-
-    /// Sends a command, and waits for its result.
-    async fn send_and_wait<T, E: From<LifecycleError>>(
-        &self,
-        command: impl FnOnce(oneshot::Sender<Result<T, E>>) -> Command,
-    ) -> Result<T, E> {
-        let (response, wait) = oneshot::channel();
-        self.send(command(response)).await?;
-        // The daemon drops the response only when it stops.
-        wait.await.unwrap_or(Err(LifecycleError::ShuttingDown.into()))
-    }
-
-    async fn send(&self, command: Command) -> Result<(), LifecycleError> {
-        self.0.commands.send(command).await.map_err(|_| LifecycleError::ShuttingDown)
+    /// Grows with the snapshot bytes received, and with the joins that finish ahead of this one.
+    async fn join_progress(&self) -> u64 {
+        let Ok(node) = self.joined_node() else { return 0 };
+        let rows = node.system_db.read(Consistency::Local, members::all).await.unwrap_or_default();
+        done_bytes(&node.system_db.internal().steps().list())
+            + rows.iter().filter(|row| row.role.is_full()).count() as u64
     }
 }
 
@@ -293,6 +306,14 @@ pub(crate) enum InitError {
     Database(#[from] db::Error),
     #[error(transparent)]
     Lost(#[from] TaskLost),
+}
+
+impl InitError {
+    /// The result of a move that was reverted.
+    pub fn address_kept(before: Address, address: Address, reason: &str) -> InitError {
+        let message = format!("the member keeps its address {before} and cannot move to {address}: {reason}");
+        InitError::Rejected { code: CONFLICT, message, retry_after: None }
+    }
 }
 
 /// The remedy if the machine does not have the address.

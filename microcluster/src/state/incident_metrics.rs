@@ -1,14 +1,13 @@
 //! Records the incidents that can start and end between two scrapes, so that an alert still fires for them.
 
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch::error::RecvError;
 use tokio::time::Instant;
 
 use crate::db::{AsInternal, Database};
-use crate::state::{Lifecycle, State};
+use crate::state::State;
 use crate::support::metrics::Counter;
 use crate::tasks::blocking;
 
@@ -46,11 +45,9 @@ pub(crate) async fn count_incidents(state: State) {
     let counters = ["disk_full", "apply_blocked", "no_quorum"]
         .map(|kind| state.metrics().counter("microcluster_incidents_total", help).with("kind", kind));
     counters.iter().for_each(|counter| counter.add(0.0));
-    loop {
-        state.until(|now| matches!(now, Lifecycle::Member(_))).await;
-        let Lifecycle::Member(node) = state.lifecycle() else { continue };
+    while let Some(node) = state.next_node(0).await {
         tokio::select! {
-            () = state.until(|now| !matches!(now, Lifecycle::Member(same) if Arc::ptr_eq(same, &node))) => {}
+            () = state.node_closed(node.system_db.internal().serial()) => {}
             Ok(never) = watch_database(&node.system_db, &counters) => match never {},
         }
     }

@@ -3,7 +3,7 @@
 
 use tokio::sync::Mutex;
 
-use super::{InitError, Lifecycle, State};
+use super::{InitError, LifecycleError, State};
 use crate::certificates::tls::{SharedPair, install};
 use crate::error::{Chain, Error};
 use crate::tasks::blocking;
@@ -16,16 +16,16 @@ impl State {
     /// Installs a key pair from an operator or a hook.
     pub(crate) async fn set_server_certificate(&self, new: SharedPair) -> Result<(), Error> {
         let is_in_hooks = self.0.certificate_window.0.lock().await;
-        match self.lifecycle() {
-            Lifecycle::Uninitialised => {}
-            Lifecycle::Initialising(_) if *is_in_hooks => {}
-            Lifecycle::Member(node) => {
+        match self.member() {
+            Err(LifecycleError::Uninitialised) => {}
+            Err(LifecycleError::Initialising) if *is_in_hooks => {}
+            Err(other) => return Err(other.into()),
+            Ok(node) => {
                 return Err(Error::conflict(format!(
                     "the daemon has just become the member {}; set its certificate again",
                     node.name
                 )));
             }
-            other => return Err(other.not_now().into()),
         }
         let (dir, key_pair) = (self.dir().clone(), new.clone());
         blocking("server certificate", move || install(&dir, "server", &key_pair, false))

@@ -62,7 +62,7 @@ impl LazyDatabase {
         let state = self.state()?;
         let usable = async {
             loop {
-                state.until(|now| matches!(now, Lifecycle::Member(_))).await;
+                state.until(|now| now == Lifecycle::Member).await;
                 state.has_settled().await;
                 if let Ok(database) = state.database() {
                     return database;

@@ -1,32 +1,48 @@
-//! The daemon's lifecycle state: uninitialised, a member, or in transition between the two.
+//! The states of the daemon, the transitions between them, and what each state allows. `daemon/member_loop.rs` makes
+//! the transitions, and `doc/architecture.md` shows them.
 
-use std::sync::Arc;
+#[cfg(test)]
+mod tests;
 
-use microcluster_client::{Address, Name};
-
-use super::State;
 use crate::error::Error;
-use crate::membership::local::phase::Phase;
 use crate::membership::upgrade::WaitsForUpgrade;
-use crate::node::Node;
 
-/// The present state of the daemon.
-#[derive(Clone)]
+/// The state of the daemon. It rests in `Uninitialised`, `Member` and `LeftBehind`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lifecycle {
-    /// The daemon was a member or a joiner before its stop, and is becoming that again.
+    /// The daemon opens what its state directory holds.
     Starting,
     /// The daemon belongs to no cluster.
     Uninitialised,
-    /// The daemon bootstraps or joins a cluster. It has a node as soon as other members need to connect.
-    Initialising(Option<Arc<Node>>),
-    /// The daemon is a member.
-    Member(Arc<Node>),
-    /// The cluster was upgraded without this member, which still has the old version.
-    LeftBehind { name: Name, address: Address },
-    /// The daemon leaves its cluster.
+    Bootstrapping,
+    /// A bootstrap from a backup, whose progress the control socket shows.
+    Restoring,
+    /// A join, which is also the second half of a rebuild.
+    Joining,
+    Member,
+    /// The member restarts at another address.
+    Moving,
+    /// The member recovers a cluster of two without the other one.
+    Recovering,
+    /// The member asks for a new ID, because its files are corrupt. It votes until it has one.
+    Rebuilding,
+    /// The daemon forgets its cluster.
     Resetting,
-    /// The daemon stops.
-    ShuttingDown,
+    /// The cluster was upgraded without this member, which still has the old version.
+    LeftBehind,
+    /// The member is closed, and the daemon exits.
+    Stopped,
+}
+
+/// What a route, a task or an order needs of the lifecycle.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Need {
+    /// The daemon is free to bootstrap or join.
+    NoCluster,
+    /// The daemon's node, if one is open, serves the other members.
+    Node,
+    /// The daemon is a member, and serves clients too.
+    Member,
 }
 
 /// Why the daemon's current state does not allow a request. Keep these messages exactly as they are: clients of the Go
@@ -37,6 +53,7 @@ pub(crate) enum LifecycleError {
     Starting,
     #[error("{}", microcluster_client::NOT_INITIALIZED)]
     Uninitialised,
+    /// The daemon is about to be a member, for the first time or again.
     #[error("Database is still starting")]
     Initialising,
     #[error(
@@ -50,86 +67,51 @@ pub(crate) enum LifecycleError {
     ShuttingDown,
 }
 
-impl State {
-    pub(crate) fn lifecycle(&self) -> Lifecycle {
-        self.0.lifecycle.borrow().clone()
-    }
-
-    pub(crate) fn is_starting(&self) -> bool {
-        matches!(*self.0.lifecycle.borrow(), Lifecycle::Starting)
-    }
-
-    /// Unlike [`State::node`], this is false in the hooks of a bootstrap or a join.
-    pub(crate) fn is_member(&self) -> bool {
-        matches!(*self.0.lifecycle.borrow(), Lifecycle::Member(_))
-    }
-
-    /// A node that stops being the member never becomes it again, so its background work drains.
-    pub(crate) fn set_lifecycle(&self, lifecycle: Lifecycle) {
-        self.0.tenure.follow(&lifecycle);
-        if let Lifecycle::Member(former) = self.0.lifecycle.send_replace(lifecycle) {
-            former.phase.advance(Phase::Draining);
-        }
-    }
-
-    /// Waits until the daemon is in such a state.
-    pub(crate) async fn until(&self, is_so: impl FnMut(&Lifecycle) -> bool) {
-        // The sender lives as long as this does.
-        let _ = self.0.lifecycle.subscribe().wait_for(is_so).await;
-    }
-
-    /// Waits until a member can use its database, which needs a quorum and no pending upgrade. Returns immediately if
-    /// the daemon is not a member.
-    pub(crate) async fn has_settled(&self) {
-        let mut lifecycle = self.0.lifecycle.subscribe();
-        loop {
-            // In a separate statement, so that the lock is released before the wait.
-            let now = lifecycle.borrow_and_update().clone();
-            let usable = async {
-                match now {
-                    Lifecycle::Member(node) => {
-                        node.upgrades.wait_until_usable().await;
-                        // Wait while a diverged member rejects reads. Otherwise the application would fail to start,
-                        // and the daemon would exit before its rebuild.
-                        node.wait_while_withdrawn().await;
-                    }
-                    Lifecycle::Uninitialised | Lifecycle::ShuttingDown => {}
-                    // Wait for the next state.
-                    Lifecycle::Starting
-                    | Lifecycle::Initialising(_)
-                    | Lifecycle::LeftBehind { .. }
-                    | Lifecycle::Resetting => std::future::pending().await,
-                }
-            };
-            tokio::select! {
-                () = usable => return,
-                // The sender lives as long as this does.
-                _ = lifecycle.changed() => {}
-            }
-        }
-    }
-
-    /// This daemon as a member or a joiner, for requests from other members.
-    pub(crate) fn joined_node(&self) -> Result<Arc<Node>, LifecycleError> {
-        match &*self.0.lifecycle.borrow() {
-            Lifecycle::Member(node) | Lifecycle::Initialising(Some(node)) => Ok(node.clone()),
-            other => Err(other.not_now()),
-        }
-    }
-}
-
 impl Lifecycle {
-    /// Why this daemon is not a member now.
-    pub fn not_now(&self) -> LifecycleError {
+    /// The table of transitions. The daemon can stop in every state.
+    pub fn may_become(self, next: Lifecycle) -> bool {
+        use Lifecycle::*;
+        let successors: &[Lifecycle] = match self {
+            Starting => &[Uninitialised, Bootstrapping, Joining, Member, Rebuilding, Resetting, LeftBehind],
+            Uninitialised => &[Bootstrapping, Restoring, Joining],
+            Bootstrapping | Restoring | Joining => &[Member, Uninitialised],
+            Member => &[Moving, Recovering, Rebuilding, Resetting, LeftBehind],
+            // These open the member again, and can find what a start finds.
+            Moving | Recovering => &[Member, Rebuilding, Resetting, LeftBehind],
+            Rebuilding => &[Joining, Uninitialised],
+            Resetting => &[Uninitialised],
+            LeftBehind | Stopped => &[],
+        };
+        next == Stopped || successors.contains(&next)
+    }
+
+    pub fn allows(self, need: Need) -> Result<(), LifecycleError> {
+        let (allowed, rejection) = self.rules();
+        if allowed.contains(&need) { Ok(()) } else { Err(rejection) }
+    }
+
+    /// The error for what this state does not allow.
+    pub fn rejection(self) -> LifecycleError {
+        self.rules().1
+    }
+
+    fn rules(self) -> (&'static [Need], LifecycleError) {
+        use Lifecycle::*;
         match self {
-            Lifecycle::Starting => LifecycleError::Starting,
-            Lifecycle::Uninitialised => LifecycleError::Uninitialised,
-            // Not for `Member`: callers use its node.
-            Lifecycle::Initialising(_) | Lifecycle::Member(_) => LifecycleError::Initialising,
-            Lifecycle::LeftBehind { .. } => LifecycleError::LeftBehind,
-            Lifecycle::Resetting => LifecycleError::Resetting,
-            Lifecycle::ShuttingDown => LifecycleError::ShuttingDown,
+            Starting => (&[], LifecycleError::Starting),
+            Uninitialised => (&[Need::NoCluster], LifecycleError::Uninitialised),
+            Bootstrapping | Recovering => (&[], LifecycleError::Initialising),
+            Restoring | Joining | Moving | Rebuilding => (&[Need::Node], LifecycleError::Initialising),
+            Member => (&[Need::Node, Need::Member], LifecycleError::Initialising),
+            Resetting => (&[], LifecycleError::Resetting),
+            LeftBehind => (&[], LifecycleError::LeftBehind),
+            Stopped => (&[], LifecycleError::ShuttingDown),
         }
+    }
+
+    /// Whether the daemon is about to be a member, for the first time or again.
+    pub fn is_initialising(self) -> bool {
+        self.allows(Need::Member) == Err(LifecycleError::Initialising)
     }
 }
 

@@ -6,7 +6,7 @@ use std::io;
 
 use microcluster_client::{DaemonConfigUpdate, Name, ServerConfig};
 
-use super::{InitError, State};
+use super::{InitError, Order, State};
 use crate::error::Error;
 use crate::membership::member_config::{Missing, not_stored};
 use crate::state_dir::{FileError, MODE_PUBLIC, StateDir, failed, read_file, remove_file, sync_directory, write_file};
@@ -71,7 +71,7 @@ impl State {
         servers.retain(|name, _| self.settings().servers.contains_key(name) && !moves.contains_key(name));
         servers.extend(moves.into_iter().filter_map(|(name, server)| Some((name, server?))));
         let Some(node) = node else {
-            return self.set_pre_init_servers(servers).await.map_err(|error| match error {
+            return self.order(Order::SetServers(servers)).await.map(drop).map_err(|error| match error {
                 InitError::Config(rejected) => rejected,
                 other => other.into(),
             });

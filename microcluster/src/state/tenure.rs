@@ -6,7 +6,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::{Lifecycle, State};
+use super::State;
+use super::current::Current;
+use super::lifecycle::{Lifecycle, Need};
 use crate::db::AsInternal;
 use crate::node::Node;
 
@@ -21,10 +23,10 @@ pub(super) struct Tenure {
 
 impl Tenure {
     /// Called before the daemon's state changes to `next`.
-    pub fn follow(&self, next: &Lifecycle) {
+    pub fn follow(&self, next: &Current) {
         if let Some(serial) = serial_of(next) {
             self.node.store(serial, Ordering::SeqCst);
-        } else if matches!(next, Lifecycle::Uninitialised | Lifecycle::LeftBehind { .. }) {
+        } else if matches!(next.lifecycle, Lifecycle::Uninitialised | Lifecycle::LeftBehind) {
             self.left.fetch_max(self.node.swap(0, Ordering::SeqCst), Ordering::SeqCst);
         }
     }
@@ -43,29 +45,18 @@ impl State {
 
     /// Completes when this is no longer the daemon's node.
     pub(crate) async fn node_closed(&self, node: u64) {
-        self.until(|now| serial_of(now) != Some(node)).await;
+        // The sender lives as long as this does.
+        let _ = self.0.current.subscribe().wait_for(|now| serial_of(now) != Some(node)).await;
     }
 
     /// Waits until the daemon is a member. `None` once the tenure of the node `former` is over.
     pub(crate) async fn next_node(&self, former: u64) -> Option<Arc<Node>> {
-        let mut next = None;
-        self.until(|now| {
-            if self.has_left(former) {
-                return true;
-            }
-            if let Lifecycle::Member(node) = now {
-                next = Some(Arc::clone(node));
-            }
-            next.is_some()
-        })
-        .await;
-        next
+        let mut current = self.0.current.subscribe();
+        let now = current.wait_for(|now| self.has_left(former) || now.lifecycle == Lifecycle::Member).await.ok()?;
+        now.node_for(Need::Member).ok().filter(|_| !self.has_left(former)).cloned()
     }
 }
 
-fn serial_of(lifecycle: &Lifecycle) -> Option<u64> {
-    match lifecycle {
-        Lifecycle::Member(node) | Lifecycle::Initialising(Some(node)) => Some(node.system_db.internal().serial()),
-        _ => None,
-    }
+fn serial_of(current: &Current) -> Option<u64> {
+    current.node_for(Need::Node).ok().map(|node| node.system_db.internal().serial())
 }

@@ -35,8 +35,8 @@ const LAYERS: &[&[&str]] = &[
     &["testing"],
 ];
 
-/// Code that lies with its subject but extends a type of another folder, as (path, folder): the daemon's main loop, the
-/// path of a request, or `State`. In the search for cycles it counts as a child of that folder.
+/// Code that lies with its subject but extends a type of another folder, as (path, folder): the member loop, the path
+/// of a request, or `State`. In the search for cycles it counts as a child of that folder.
 const EXTENSIONS: &[(&str, &str)] = &[
     ("certificates/own_certificate", "daemon"),
     ("membership/join/joiner", "daemon"),

@@ -20,12 +20,13 @@ const NOTES: &str = "CREATE TABLE notes (number INTEGER PRIMARY KEY, at INTEGER,
 const INSERT: &str = "INSERT INTO notes (at, text) VALUES (unixepoch() * 1000, 'a')";
 const DEADLINE: Duration = Duration::from_secs(60);
 /// The tasks of a running member that cannot restart. All others must.
-const CRITICAL: [&str; 13] = [
+const CRITICAL: [&str; 14] = [
     "apply failure",
     "control connections",
     "elections",
     "emergency stop",
     "job runner",
+    "lifecycle",
     "local writes",
     "Raft status",
     "read index",

@@ -12,6 +12,7 @@ use crate::api::rbac;
 use crate::api::rbac::Users;
 use crate::api::route::{Head, ListenerKind, Phase, Route, RouteAccess};
 use crate::error::Error;
+use crate::state::Lifecycle;
 
 /// Checks what can be checked before the body is read. Returns the application's check, if the route has one.
 pub(crate) async fn check(
@@ -20,7 +21,7 @@ pub(crate) async fn check(
     head: Head<'_>,
 ) -> Result<Option<PassedCheck>, Error> {
     let headers = head.headers;
-    if route.phase != Phase::Always && context.state.is_starting() {
+    if route.phase != Phase::Always && context.state.lifecycle() == Lifecycle::Starting {
         // Boxed, because few requests need it, and it would make the future of every request larger.
         Box::pin(wait_for_start(&context.state)).await;
     }

@@ -30,7 +30,7 @@ use crate::db::AsInternal;
 use crate::error::Error;
 use crate::membership::trust_store::TrustedAs;
 use crate::node::Node;
-use crate::state::LifecycleError;
+use crate::state::{Lifecycle, LifecycleError};
 
 const FORMER_MEMBER: &str =
     "the member that has forwarded this request is no longer in the cluster; try again, or use another member";
@@ -115,7 +115,8 @@ impl Client<'_> {
         if !is_rejection(error.status()) && (self.is_forwarding || !self.route.ignores_callers()) {
             self.context.doubt = Some(Doubt::Unknown(error.message().into()));
         }
-        let has_waited_in_vain = self.route.phase != Phase::Always && self.context.state.is_starting();
+        let has_waited_in_vain =
+            self.route.phase != Phase::Always && self.context.state.lifecycle() == Lifecycle::Starting;
         // An open route runs until something asks for the caller.
         let may_run = !self.needs_caller() && !self.is_forwarding && !has_waited_in_vain;
         Authenticated { failure: (!may_run).then_some(error), ..Authenticated::default() }
@@ -124,7 +125,7 @@ impl Client<'_> {
     /// Returns the application's check if that has authenticated the client.
     async fn evaluate(&mut self) -> Result<Option<PassedCheck>, Error> {
         let waits = self.route.phase != Phase::Always || !self.route.is_core() && self.needs_caller();
-        if waits && self.context.state.is_starting() {
+        if waits && self.context.state.lifecycle() == Lifecycle::Starting {
             wait_for_start(&self.context.state).await;
         }
         let node = match self.context.state.joined_node() {

@@ -84,7 +84,7 @@ pub(crate) async fn initialise(
     }
     let parsed = parse(request.clone(), options)?;
     let joins = parsed.token.is_some();
-    match state.initialise_from(parsed, restore).await {
+    match state.initialise(parsed, restore).await {
         Ok(()) => Ok(()),
         // Another request was faster.
         Err(InitError::NotNow(LifecycleError::Initialising) | InitError::AlreadyInitialised { .. }) => {

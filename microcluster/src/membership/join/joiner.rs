@@ -24,6 +24,7 @@ use crate::daemon::CoreShared;
 use crate::daemon::bootstrap::{failure_of, is_transient};
 use crate::daemon::hedged_calls::HedgedCalls;
 use crate::daemon::member_tasks::{MemberIdentity, versions};
+use crate::daemon::turn::{Halt, Outcome, Turn};
 use crate::db::{AsInternal, Consistency};
 use crate::error::{Chain, TransactionError};
 use crate::hooks::Event;
@@ -34,7 +35,7 @@ use crate::membership::tables::versions::Versions;
 use crate::membership::trust_store::{Trust, TrustSet, TrustedMember};
 use crate::membership::upgrade::serves_since;
 use crate::node::Node;
-use crate::state::{InitError, InitRequest, Lifecycle, LifecycleError, NewIdentity};
+use crate::state::{InitError, InitRequest, LifecycleError, NewIdentity};
 use crate::state_dir::{FileError, MODE_SECRET, failed, read_file, remove_file, sync_directory, write_file};
 use crate::tasks::blocking;
 
@@ -62,7 +63,7 @@ struct Joining<'a> {
 
 impl CoreShared {
     /// Joins a cluster with a token.
-    pub(crate) async fn join(&self, request: InitRequest, tcp: TcpListener, server: KeyPair) -> Result<(), InitError> {
+    pub(crate) async fn join(&self, request: InitRequest, tcp: TcpListener, server: KeyPair) -> Result<Outcome, Halt> {
         let admitted = answering(&tcp, &server, self.be_admitted(&request, &server)).await;
         match admitted.unwrap_or_else(|e| Err(InitError::Tls(e.into()))) {
             Ok(record) => {
@@ -71,22 +72,14 @@ impl CoreShared {
             }
             Err(e) => {
                 drop(tcp);
-                self.clean_up(Some(failure_of(&request))).await;
-                Err(e)
+                Ok(Outcome::failed(self.clean_up(Some(failure_of(&request))).await, e))
             }
         }
     }
 
-    /// Resumes a join that was interrupted when the daemon stopped.
-    pub(crate) async fn resume_join(&self, record: JoinRecord) {
+    /// Runs the remaining steps of a join whose record is on the disk, after a restart or in a rebuild.
+    pub(crate) async fn resume_join(&self, record: JoinRecord) -> Result<Outcome, Halt> {
         tracing::info!(member = %record.name, id = record.id, "resuming a join");
-        if let Err(e) = self.finish_recorded_join(record).await {
-            tracing::error!(error = %Chain(&e), "the join failed");
-        }
-    }
-
-    /// Runs the remaining steps of a join whose record is on the disk.
-    pub(crate) async fn finish_recorded_join(&self, record: JoinRecord) -> Result<(), InitError> {
         self.run_join_steps(record, JoinStep::Reopen, None).await
     }
 
@@ -135,12 +128,15 @@ impl CoreShared {
         record: JoinRecord,
         first: JoinStep,
         tcp: Option<TcpListener>,
-    ) -> Result<(), InitError> {
+    ) -> Result<Outcome, Halt> {
         let mut joining = Joining { core: self, record, tcp, node: None, cause: None };
         let mut step = first;
         while !step.is_final() {
             tracing::debug!(?step, member = %joining.record.name, "joining");
             let outcome = joining.run(step).await;
+            if let Some(InitError::Lost(lost)) = joining.cause {
+                return Err(lost.into());
+            }
             if let (Some(done), StepOutcome::Done) = (step.done(), outcome) {
                 self.reached(done);
             }
@@ -153,10 +149,10 @@ impl CoreShared {
                 step = next;
             }
         }
-        match (step, joining.cause) {
-            (JoinStep::Joined, _) => Ok(()),
-            (JoinStep::NotJoined, Some(cause)) => Err(cause),
-            _ => Err(InitError::Interrupted),
+        match (step, joining.node.take()) {
+            (JoinStep::Joined, Some(node)) => Ok(Outcome::done(Turn::Serve(node))),
+            (JoinStep::NotJoined, _) => joining.roll_back().await,
+            _ => Err(Halt::Stopping),
         }
     }
 
@@ -179,7 +175,7 @@ impl Joining<'_> {
             JoinStep::Commit => self.commit().await,
             JoinStep::Withdraw => self.withdraw().await,
             JoinStep::Undo => {
-                self.undo().await;
+                self.ask_to_be_dropped().await;
                 Ok(())
             }
             JoinStep::Joined | JoinStep::NotJoined | JoinStep::Suspended => Ok(()),
@@ -239,7 +235,6 @@ impl Joining<'_> {
             node.system_db.internal().shutdown().await;
             return Err(e);
         }
-        self.core.state.set_lifecycle(Lifecycle::Initialising(Some(node.clone())));
         self.node = Some(node);
         Ok(())
     }
@@ -361,8 +356,10 @@ impl Joining<'_> {
         })
         .await??;
         self.core.install_shared_certificates(&node).await;
-        self.core.become_member(&node).await;
         tracing::info!(member = %node.name, id = node.id, "joined the cluster");
+        if self.record.is_rebuild {
+            tracing::info!("this member was rebuilt");
+        }
         Ok(())
     }
 
@@ -406,9 +403,8 @@ impl Joining<'_> {
         Err(InitError::NotNow(LifecycleError::ShuttingDown))
     }
 
-    /// Asks the members to drop this joiner, unless the cluster has done so already, and removes the join's local
-    /// state.
-    async fn undo(&self) {
+    /// Asks the members to drop this joiner, unless the cluster has done so already.
+    async fn ask_to_be_dropped(&self) {
         let is_recovered = matches!(self.cause, Some(InitError::Recovered));
         let is_dropped = matches!(
             self.cause,
@@ -424,17 +420,24 @@ impl Joining<'_> {
             let ask = |address| contacts::post::<Empty>(node, address, &path, DROP_TIMEOUT, &claim);
             while let Some((_, Err(_))) = calls.next(ask).await {}
         }
-        let JoinRecord { name, address, config, is_rebuild, .. } = self.record.clone();
+    }
+
+    /// Removes the join's local state.
+    async fn roll_back(self) -> Result<Outcome, Halt> {
+        let Joining { core, record: JoinRecord { name, address, config, is_rebuild, .. }, tcp, cause, .. } = self;
+        // The pre-init listener may need the address.
+        drop(tcp);
         // The corrupt database may be the last copy of some data.
-        if is_rebuild && let Err(fatal) = self.core.mark_removed_in_rebuild().await {
-            return self.core.give_up(fatal).await;
+        if is_rebuild {
+            core.mark_removed_in_rebuild().await?;
         }
         // This log may have acknowledged writes that the recovered cluster lacks.
-        if is_recovered && let Err(fatal) = self.core.mark_reset_keeping_database().await {
-            return self.core.give_up(fatal).await;
+        if matches!(cause, Some(InitError::Recovered)) {
+            core.mark_reset_keeping_database().await?;
         }
         let failure = Event::OnInitFailed { bootstrap: false, config, member: NewIdentity { name, address } };
-        self.core.undo_init((!is_rebuild).then_some(failure)).await;
+        let next = core.undo_init((!is_rebuild).then_some(failure)).await?;
+        Ok(Outcome::failed(next, cause.unwrap_or(InitError::Interrupted)))
     }
 
     fn claim(&self) -> Claim {

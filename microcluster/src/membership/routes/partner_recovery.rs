@@ -7,7 +7,7 @@ use crate::error::{Error, Result};
 use crate::membership::changes::Removal;
 use crate::node::Node;
 use crate::repair::storage_probe::storage_fault;
-use crate::state::State;
+use crate::state::{Order, State};
 
 /// Recovers the cluster without the member `lost`, removes that member, and returns the warnings.
 pub(super) async fn remove(
@@ -35,7 +35,7 @@ pub(super) async fn remove(
         let message = format!("{name} does not respond, so its removal needs a recovery on {survivor}");
         return Err(Error::new(StatusCode::PRECONDITION_REQUIRED, message));
     }
-    let mut warnings = state.continue_alone(lost).await?;
+    let mut warnings = state.order(Order::ContinueWithout(lost)).await?;
     let removed = async { Ok::<_, Error>(state.node()?.membership.remove(removal).await?) }.await;
     warnings.extend(removed.map_err(|error| error.of(&format!("{}. The removal then failed", warnings.join(". "))))?);
     Ok(warnings)

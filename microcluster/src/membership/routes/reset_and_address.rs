@@ -1,5 +1,7 @@
 //! Handlers that reset a daemon's cluster state, and change a member's address.
 
+use std::time::Duration;
+
 use axum::Extension;
 use http::Method;
 use microcluster_client::{AddressRequest, Empty, ResetRequest};
@@ -8,12 +10,16 @@ use crate::api::context::RequestContext;
 use crate::api::core_action::{CONTROL_BODY_MAX, Chapter, Phase, Route, TLS, core_action, post};
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, PathName};
-use crate::error::{Error, Result};
-use crate::membership::changes::{Move, Moved};
+use crate::error::{Error, Fatal, Result};
+use crate::membership::changes::{Move, Moved, QUEUE_TIMEOUT};
 use crate::membership::local::dns::Advertised;
 use crate::node::Node;
-use crate::state::{Lifecycle, OnRejection, State};
+use crate::state::{InitError, LifecycleError, Order, State};
 use crate::tasks::blocking;
+
+/// How long the cluster may take to store a new address, apart from any wait in a queue. After that, the member returns
+/// to its old address.
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) fn routes() -> Vec<Route> {
     Chapter::Control.routes([
@@ -53,16 +59,16 @@ pub(crate) fn routes() -> Vec<Route> {
 
 /// This daemon forgets its cluster, without asking the other members. It responds before the reset is done.
 async fn daemon_reset(state: State, Body(request): Body<ResetRequest>) -> Result<ApiResponse<Empty>> {
-    let node = match state.lifecycle() {
-        Lifecycle::Uninitialised => return Ok(EMPTY),
-        Lifecycle::Member(node) => node,
-        Lifecycle::Initialising(_) => {
+    let node = match state.member() {
+        Ok(node) => node,
+        Err(LifecycleError::Uninitialised) => return Ok(EMPTY),
+        Err(LifecycleError::Initialising) => {
             return Err(Error::conflict(
                 "this daemon is joining or being rebuilt; to cancel that, stop the daemon and run `microctl reset` \
                  again",
             ));
         }
-        other => return Err(other.not_now().into()),
+        Err(other) => return Err(other.into()),
     };
     if !request.force {
         check_not_needed(&node).await?;
@@ -73,7 +79,7 @@ async fn daemon_reset(state: State, Body(request): Body<ResetRequest>) -> Result
     let mark = move || if request.delete_data { dir.mark_reset() } else { dir.mark_reset_keeping_database() };
     let unrecorded = |e| Error::internal("cannot record the reset").caused_by(e);
     blocking("reset marker", mark).await?.map_err(unrecorded)?;
-    state.reset(true).await?;
+    state.order(Order::Reset { force: true }).await?;
     Ok(EMPTY)
 }
 
@@ -98,9 +104,32 @@ async fn address_set(
     state: State,
     Body(AddressRequest { address, .. }): Body<AddressRequest>,
 ) -> Result<ApiResponse<Empty>> {
-    let advertised = Advertised::of(&address, state.settings().listen, Some(state.node()?.address)).await;
-    state.set_address(advertised.map_err(Error::bad_request)?, OnRejection::Revert).await?;
+    let before = state.node()?.advertised();
+    let to = Advertised::of(&address, state.settings().listen, Some(before.address)).await;
+    let to = to.map_err(Error::bad_request)?;
+    state.order(Order::Move(to.clone())).await?;
+    if to != before {
+        confirm_or_revert(&state, before).await?;
+    }
     Ok(EMPTY)
+}
+
+/// Moves back unless the cluster records the new address, because the operator may have mistyped it.
+async fn confirm_or_revert(state: &State, before: Advertised) -> Result<(), InitError> {
+    let node = state.member()?;
+    let announced = node.config.wait_until_announced(ANNOUNCE_TIMEOUT, QUEUE_TIMEOUT);
+    let announced = state.stopping().run_until_cancelled(announced).await.ok_or(InitError::Interrupted)?;
+    let Err(reason) = announced else { return Ok(()) };
+    let kept = InitError::address_kept(before.address, node.address, &reason);
+    tracing::warn!(reason = %kept, "reverting this member to its old address");
+    match state.order(Order::Move(before)).await {
+        Ok(_) => Err(kept),
+        Err(e @ (InitError::NotNow(_) | InitError::Interrupted)) => Err(e),
+        Err(e) => {
+            state.report(Order::Fail(Fatal::new("cannot revert this member to its old address").caused_by(e))).await;
+            Err(InitError::Interrupted)
+        }
+    }
 }
 
 /// A member reports its new address. Never forwarded, because the certificate of the connection proves which member it

@@ -86,15 +86,15 @@ pub(crate) async fn join_automatically(state: State) {
     }
     let (mut requests, mut backoff, mut last_report) = (Requests::default(), BACKOFF, String::new());
     loop {
-        state.until(|now| matches!(now, Lifecycle::Uninitialised | Lifecycle::Member(_))).await;
-        if let Lifecycle::Member(_) = state.lifecycle() {
+        state.until(|now| matches!(now, Lifecycle::Uninitialised | Lifecycle::Member)).await;
+        if state.is_member() {
             set_status(&state, None);
             state.awaits_bootstrap().send_replace(false);
             if let Err(e) = note_member(&state).await {
                 tracing::warn!(error = %Chain(&e), "cannot record that this daemon is a member");
             }
             (backoff, last_report) = (BACKOFF, String::new());
-            state.until(|now| !matches!(now, Lifecycle::Member(_))).await;
+            state.until(|now| now != Lifecycle::Member).await;
             continue;
         }
         let planned = plan(&state).await;
@@ -160,7 +160,7 @@ async fn plan(state: &State) -> Result<Plan, JoinError> {
 async fn bootstrap(state: &State, file: BootstrapFile) -> Result<(), JoinError> {
     tracing::info!(name = %file.name, address = %file.address, "bootstrapping a new cluster");
     let advertised = Advertised::of(&file.address, state.settings().listen, None).await.map_err(InitError::Host)?;
-    let initialised = state.initialise(file.into_request(advertised)).await;
+    let initialised = state.initialise(file.into_request(advertised), None).await;
     if let Err(error @ InitError::PreviousCluster { .. }) = &initialised {
         tracing::error!(%error, "not bootstrapping a second cluster");
         // Record this permanently, because the former cluster stops connecting once the operator removes the member,
@@ -199,7 +199,7 @@ async fn register(state: &State, requests: &mut Requests, ticket: &Ticket, port:
             tokio::select! {
                 () = tokio::time::sleep(Duration::from_millis(response.pause_ms)) => continue,
                 // An operator has run `microctl init`.
-                () = state.until(|now| !matches!(now, Lifecycle::Uninitialised)) => return Ok(()),
+                () = state.until(|now| now != Lifecycle::Uninitialised) => return Ok(()),
             }
         };
         set_status(state, Some("it was approved, and is joining".to_owned()));
@@ -219,7 +219,7 @@ async fn register(state: &State, requests: &mut Requests, ticket: &Ticket, port:
             role: ticket.role,
             is_unattended: false,
         };
-        return Ok(state.initialise(request).await?);
+        return Ok(state.initialise(request, None).await?);
     }
 }
 

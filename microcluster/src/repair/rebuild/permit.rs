@@ -5,16 +5,14 @@ use std::time::Duration;
 
 use http::Method;
 use microcluster_client::{Backoff, Empty};
-use tokio::sync::mpsc;
 
 use super::limit::{planned_rebuild, record_rebuild};
-use crate::daemon::TaskMessage;
 use crate::db::{AsInternal, NodeId, ResponseTimeout};
 use crate::node::Node;
 use crate::repair::divergence_check;
 use crate::repair::permits::Obstacle;
 use crate::repair::readmission::RebuildRequest;
-use crate::state::State;
+use crate::state::{Order, State};
 use crate::tasks::blocking;
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
@@ -23,7 +21,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from
 const ASK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Waits until the replica is corrupt or has diverged, then for the leader's permit, and then starts the rebuild.
-pub(crate) async fn rebuild_when_permitted(state: State, node: Arc<Node>, control: mpsc::Sender<TaskMessage>) {
+pub(crate) async fn rebuild_when_permitted(state: State, node: Arc<Node>) {
     let database = node.system_db.internal();
     let mut divergence = database.divergence().subscribe();
     loop {
@@ -42,8 +40,7 @@ pub(crate) async fn rebuild_when_permitted(state: State, node: Arc<Node>, contro
             let Some(reason) = database.corruption().reason().or_else(diverged) else { break };
             state.set_rebuild_obstacle(permit.err());
             if may_start {
-                control.send(TaskMessage::Rebuild(reason)).await.ok();
-                return;
+                return state.report(Order::Rebuild(reason)).await;
             }
         }
         state.set_rebuild_obstacle(None);

@@ -13,7 +13,7 @@ use crate::membership::join::token_encoding::JoinToken;
 use crate::membership::observation::trust::was_removed;
 use crate::membership::tables::members::{self, RowRole};
 use crate::node::Node;
-use crate::state::{InitError, Lifecycle, LifecycleError, State};
+use crate::state::{InitError, Lifecycle, LifecycleError, Order, State};
 use crate::tasks::join_all;
 
 /// How long a request waits for another bootstrap or join, or for the cluster to confirm this member.
@@ -29,32 +29,36 @@ pub(super) async fn wait_until_free(state: &State, request: &ControlRequest) -> 
     let token = (!request.join_token.is_empty()).then(|| JoinToken::decode(request.join_token.expose()));
     let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
-        match state.lifecycle() {
-            Lifecycle::Member(node) => {
+        match state.member() {
+            Ok(node) => {
                 let name = request.name.as_ref();
                 match &token {
                     Some(Ok(token)) => check_removed(&node, token, name, deadline).await?,
                     Some(Err(e)) if name == Some(&node.name) => return Err(Error::bad_request(e)),
                     _ => return Err(already_member(&node)),
                 }
-                state.leave(node.id).await?;
+                match state.order(Order::Leave(node.id)).await {
+                    // The member has noticed its removal itself.
+                    Err(InitError::NotNow(reason)) if reason != LifecycleError::ShuttingDown => {}
+                    left => drop(left?),
+                }
             }
-            Lifecycle::Resetting => {
+            Err(LifecycleError::Resetting) => {
                 let settings = state.settings();
                 let limit = settings.hook_timeout.saturating_mul(RESET_HOOKS).saturating_add(settings.drain_timeout);
-                let reset = state.until(|now| !matches!(now, Lifecycle::Resetting));
+                let reset = state.until(|now| now != Lifecycle::Resetting);
                 timeout(limit.saturating_add(WAIT_TIMEOUT), reset).await.map_err(|_| LifecycleError::Resetting)?;
             }
-            Lifecycle::Initialising(node) => {
-                if let (Some(node), Some(Ok(token))) = (node, &token)
+            Err(LifecycleError::Initialising) => {
+                if let (Ok(node), Some(Ok(token))) = (state.joined_node(), &token)
                     && token.fingerprint == node.cluster_certificate.current().fingerprint()
                 {
                     node.trust_refresher.token_addresses.lock().clone_from(&token.join_addresses);
                 }
-                let ended = state.until(|now| !matches!(now, Lifecycle::Initialising(_)));
+                let ended = state.until(|now| !now.is_initialising());
                 timeout_at(deadline, ended).await.map_err(|_| in_progress())?;
             }
-            _ => return Ok(()),
+            Err(_) => return Ok(()),
         }
     }
 }

@@ -42,11 +42,11 @@ pub(crate) enum JoinStep {
     Commit,
     /// The application has rejected the join: have the leader remove this member.
     Withdraw,
-    /// Tell the leader, and delete all files of the join.
+    /// Tell the leader that this joiner gives up.
     Undo,
     /// This daemon is a member.
     Joined,
-    /// This daemon is not a member, and nothing of the join is left.
+    /// This daemon is not a member, and deletes all files of the join.
     NotJoined,
     /// The join pauses, and continues at the next start of the daemon.
     Suspended,
