@@ -27,6 +27,8 @@ pub(crate) struct Application {
     pub settings: Settings,
     /// The application's own schema, servers, jobs and so on. [`Application::validate`] merges the modules into it.
     pub root: Module,
+    /// Creates the built-in modules. Each daemon needs its own, because they have state and a builder can be cloned.
+    built_in: fn() -> Vec<Module>,
     /// The application's modules, until they are merged.
     pub modules: Vec<Module>,
     /// The names of modules that the application no longer uses.
@@ -62,12 +64,11 @@ pub(crate) struct Application {
 }
 
 impl Application {
-    pub fn new(settings: Settings, built_in: Vec<Module>) -> Self {
-        let mut root = Module::new("").core_routes(routes::of_core);
-        built_in.into_iter().for_each(|module| root.system.append(module.system));
+    pub fn new(settings: Settings, built_in: fn() -> Vec<Module>) -> Self {
         Application {
             settings,
-            root,
+            root: Module::new("").core_routes(routes::of_core),
+            built_in,
             modules: Vec::new(),
             dropped_modules: Vec::new(),
             module_schemas: ModuleSchemas::default(),
@@ -93,6 +94,7 @@ impl Application {
         self.check_lists()?;
         self.settings.budgets.check().map_err(|e| e.to_string())?;
         self.settings.operation_limits.check()?;
+        self.add_built_in();
         self.merge_modules().map_err(|e| e.to_string())?;
         self.add_backups();
         self.add_server_origins();
@@ -106,6 +108,12 @@ impl Application {
         let migrations: Vec<SchemaUpdate> =
             root.schema.iter().chain(self.module_schemas.values().flatten()).cloned().collect();
         Feeds::check(&root.feeds, &migrations).map_err(|e| e.to_string())
+    }
+
+    pub fn add_built_in(&mut self) {
+        for module in (self.built_in)() {
+            self.root.system.append(module.system);
+        }
     }
 
     /// The mistakes in the file of the issuers, which count as rejected settings.

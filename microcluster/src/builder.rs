@@ -86,7 +86,7 @@ impl Daemon {
     /// Returns a builder for a daemon with this state directory. The directory is created at startup if it is missing.
     /// Only one daemon can use it at a time.
     pub fn builder(state_dir: impl Into<PathBuf>) -> Builder {
-        Builder { application: Application::new(Settings::new(state_dir.into()), modules::built_in()) }
+        Builder { application: Application::new(Settings::new(state_dir.into()), modules::built_in) }
     }
 }
 

@@ -15,14 +15,12 @@ use crate::api::listener::Proxies;
 use crate::api::{Authenticator, Description, ForwardedClients, OtherListeners, Route};
 use crate::application::Application;
 use crate::db::{Counter, ModuleSchemas, SchemaUpdate};
+use crate::module::{CoreMetrics, CoreRoutes};
 use crate::modules::backup::{Backups, Credentials, FileVersion, Import, Restores, Shipping};
 use crate::modules::feeds::{Feed, Histories};
-use crate::modules::fleet::unattended::UnattendedStatus;
-use crate::modules::health::diagnosis::ProblemMetric;
 use crate::modules::jobs::presence::RecentHeartbeats;
 use crate::modules::jobs::{Job, JobProgress, MemberJobs};
 use crate::modules::oidc::Issuers;
-use crate::modules::sql::HeldSessions;
 use crate::readiness::Health;
 use crate::repair::pending_rebuild::PendingRebuild;
 use crate::retries::{Executions, KeyedRoutes, RunningHandlers};
@@ -37,9 +35,8 @@ pub(crate) struct Components {
     pub supervisor: Supervisor,
     /// The Tokio runtimes, which keep Raft and the health checks apart from the application's handlers.
     pub runtimes: Runtimes,
-    core_routes: Vec<fn() -> Vec<Route>>,
-    /// The metrics of the built-in modules.
-    pub core_metrics: Vec<fn(&State, &Metrics)>,
+    core_routes: Vec<CoreRoutes>,
+    core_metrics: Vec<CoreMetrics>,
 
     /// The application's schema migrations, oldest first.
     pub schema: Vec<SchemaUpdate>,
@@ -59,8 +56,6 @@ pub(crate) struct Components {
     pub issuers: Option<Arc<Issuers>>,
     /// The patterns of the tables that belong to modules.
     pub module_tables: ModuleTables,
-    /// The SQL sessions that stay open between a client's requests.
-    pub sql_sessions: Arc<HeldSessions>,
     /// The OpenAPI document, which is built when the first client asks for it.
     pub openapi: Description,
     /// The application's routes that honour idempotency keys.
@@ -89,13 +84,9 @@ pub(crate) struct Components {
     pub restores: Arc<Restores>,
     /// Why this member waits to be rebuilt, and how often it has been rebuilt.
     pub pending_rebuild: PendingRebuild,
-    /// Why a daemon with a ticket or a bootstrap file is not a member yet.
-    pub unattended: UnattendedStatus,
 
     /// The health checks, with their last results.
     pub health: Arc<Health>,
-    /// The diagnosis behind the metric `microcluster_problems`.
-    pub problem_metric: Arc<ProblemMetric>,
     /// The functions with which the application and its modules add metrics.
     pub measurements: Measurements,
 
@@ -157,7 +148,6 @@ impl Components {
             proxies,
             // The type is public, so applications and modules can also set and read it as a shared value.
             issuers: root.values.find(),
-            sql_sessions: Arc::default(),
             openapi: Description::new(&servers.core),
             keyed_routes: KeyedRoutes::new(&servers.core),
             running_handlers: RunningHandlers::default(),
@@ -171,9 +161,7 @@ impl Components {
             backups: Backups::default(),
             restores: Arc::new(Restores::new(root.counters.clone(), credentials)),
             pending_rebuild: PendingRebuild::default(),
-            unattended: UnattendedStatus::default(),
             health: Arc::new(health),
-            problem_metric: Arc::default(),
             measurements: Measurements(root.measurements.clone()),
             optional: application.optional.clone(),
             application_values: root.values.clone(),
@@ -185,11 +173,17 @@ impl Components {
         self.core_routes.iter().flat_map(|routes| routes()).collect()
     }
 
+    /// Adds the metrics of the built-in modules.
+    pub fn measure_modules(&self, state: &State, into: &Metrics) {
+        self.core_metrics.iter().for_each(|measure| measure(state, into));
+    }
+
     /// The components of a daemon without an application, on the current runtime.
     #[cfg(test)]
     #[allow(clippy::expect_used)]
     pub fn for_test() -> Components {
-        let application = Application::new(crate::config::Settings::default(), crate::modules::built_in());
+        let mut application = Application::new(crate::config::Settings::default(), crate::modules::built_in);
+        application.add_built_in();
         let servers = crate::api::extension::check(&[], None).expect("no servers are valid");
         let (supervisor, runtimes) = (Supervisor::default(), Runtimes::current());
         Components::new(&application, &servers, supervisor, runtimes, Arc::default(), Health::default())

@@ -31,7 +31,6 @@ use crate::membership::settings::SettingsStore;
 use crate::membership::upgrade::{UpgradeParts, Upgrades};
 use crate::modules::feeds::events::Events;
 use crate::modules::feeds::{Feed, Feeds};
-use crate::modules::fleet::Fleet;
 use crate::repair::permits::RebuildPermits;
 use crate::repair::source_check::SourceCheck;
 use crate::tasks::Tasks;
@@ -65,7 +64,6 @@ pub(crate) struct Node {
     pub joins: Joins,
     /// The certificate that machines with a ticket see on the cluster address.
     pub ticket_key: TicketKey,
-    pub fleet: Arc<Fleet>,
     pub users: Arc<Users>,
     pub upgrades: Arc<Upgrades>,
 }
@@ -89,7 +87,7 @@ pub(crate) struct NodeParts<'a> {
 impl Node {
     pub fn new(parts: NodeParts<'_>) -> Node {
         let local = parts.local.clone();
-        let (feeds, ticket_key) = (Arc::new(Feeds::new(parts.feeds)), TicketKey::default());
+        let feeds = Arc::new(Feeds::new(parts.feeds));
         feeds.protect(&parts.app_db);
         let config = Arc::new(CurrentConfig::new(local.dir.clone(), parts.config.clone(), local.listens_on));
         let liveness = Arc::new(Liveness::new(local.clone()));
@@ -132,13 +130,12 @@ impl Node {
             graceful_stop: GracefulStop::new(membership.clone(), upgrades.clone()),
             known_members: KnownMembers::new(local.clone()),
             events: Arc::new(Events::new(local.clone())),
-            fleet: Arc::new(Fleet::new(local.clone(), tokens.clone(), ticket_key.clone())),
             users: Arc::new(Users::new(local.clone())),
             transports: Tasks::new("Raft transports"),
             phase: NodePhase::default(),
             app_db: parts.app_db,
             feeds,
-            ticket_key,
+            ticket_key: TicketKey::default(),
             local,
             config,
             liveness,

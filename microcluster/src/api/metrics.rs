@@ -60,7 +60,7 @@ impl State {
                 measure_certificate(&core, &certificate);
             }
         }
-        self.components().core_metrics.iter().for_each(|measure| measure(self, &core));
+        self.components().measure_modules(self, &core);
         // A daemon has this certificate before it is a member.
         measure_certificate(&core, &Validity::of("server", &self.server_certificate().current().certificate, ""));
         self.components().measurements.run(self, &application).await;

@@ -297,6 +297,16 @@ pub(crate) const TLS: &[ListenerKind] = &[ListenerKind::Tls];
 pub(crate) const UNIX: &[ListenerKind] = &[ListenerKind::Unix];
 
 impl Route {
+    /// Passes a value to the handler, which extracts it with `Extension`.
+    pub(crate) fn with_extension<T: Clone + Send + Sync + 'static>(mut self, value: T) -> Route {
+        let handler = self.handler.clone();
+        self.handler = Arc::new(move |mut request: Request, state: State| {
+            request.extensions_mut().insert(value.clone());
+            handler(request, state)
+        });
+        self
+    }
+
     pub(crate) fn is_core(&self) -> bool {
         self.owner == Owner::CoreApi
     }

@@ -14,14 +14,17 @@ use crate::support::metrics::Metrics;
 use crate::tasks::Tasks;
 
 /// The crate-private part of a [`Module`]. It is empty in an application's modules.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub(crate) struct SystemParts {
-    /// Functions, because the routes are needed only to open a listener or to describe the API.
-    pub routes: Vec<fn() -> Vec<Route>>,
+    pub routes: Vec<CoreRoutes>,
     pub daemon_tasks: Vec<SystemTask<State>>,
     pub node_tasks: Vec<(Start, SystemTask<NodeContext>)>,
-    pub metrics: Vec<fn(&State, &Metrics)>,
+    pub metrics: Vec<CoreMetrics>,
 }
+
+/// A function, because the routes are needed only to open a listener or to describe the API.
+pub(crate) type CoreRoutes = Arc<dyn Fn() -> Vec<Route> + Send + Sync>;
+pub(crate) type CoreMetrics = Arc<dyn Fn(&State, &Metrics) + Send + Sync>;
 
 /// When a task of a node starts. It stops with the node, and starts again with its successor after a rebuild.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,12 +63,27 @@ impl Module {
 
     /// Adds routes to the Core API.
     pub(crate) fn core_routes(mut self, routes: fn() -> Vec<Route>) -> Module {
-        self.system.routes.push(routes);
+        self.system.routes.push(Arc::new(routes));
+        self
+    }
+
+    /// Adds routes whose handlers get this state of the module as an `Extension<Arc<T>>`.
+    pub(crate) fn core_routes_with<T: Send + Sync + 'static>(
+        mut self,
+        own: Arc<T>,
+        routes: fn() -> Vec<Route>,
+    ) -> Module {
+        let routes = move || routes().into_iter().map(|route| route.with_extension(own.clone())).collect::<Vec<_>>();
+        self.system.routes.push(Arc::new(routes));
         self
     }
 
     /// Adds a task that runs from the start of the daemon until it stops, whether or not the daemon is a member.
-    pub(crate) fn daemon_task<F>(mut self, name: &'static str, run: fn(State, Arc<Task>) -> F) -> Module
+    pub(crate) fn daemon_task<F>(
+        mut self,
+        name: &'static str,
+        run: impl Fn(State, Arc<Task>) -> F + Send + Sync + 'static,
+    ) -> Module
     where
         F: Future<Output = ()> + Send + 'static,
     {
@@ -78,7 +96,7 @@ impl Module {
         mut self,
         name: &'static str,
         start: Start,
-        run: fn(NodeContext, Arc<Task>) -> F,
+        run: impl Fn(NodeContext, Arc<Task>) -> F + Send + Sync + 'static,
     ) -> Module
     where
         F: Future<Output = ()> + Send + 'static,
@@ -88,8 +106,8 @@ impl Module {
     }
 
     /// Adds metrics to those of the daemon itself, which take precedence over the application's.
-    pub(crate) fn core_metrics(mut self, measure: fn(&State, &Metrics)) -> Module {
-        self.system.metrics.push(measure);
+    pub(crate) fn core_metrics(mut self, measure: impl Fn(&State, &Metrics) + Send + Sync + 'static) -> Module {
+        self.system.metrics.push(Arc::new(measure));
         self
     }
 }
@@ -104,13 +122,16 @@ impl SystemParts {
 }
 
 impl<C: 'static> SystemTask<C> {
-    fn new<F: Future<Output = ()> + Send + 'static>(name: &'static str, run: fn(C, Arc<Task>) -> F) -> Self {
+    fn new<F: Future<Output = ()> + Send + 'static>(
+        name: &'static str,
+        run: impl Fn(C, Arc<Task>) -> F + Send + Sync + 'static,
+    ) -> Self {
         SystemTask { name, run: Arc::new(move |context, task| Box::pin(run(context, task))) }
     }
 }
 
-impl<C> fmt::Debug for SystemTask<C> {
+impl fmt::Debug for SystemParts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name)
+        f.debug_struct("SystemParts").finish_non_exhaustive()
     }
 }

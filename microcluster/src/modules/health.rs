@@ -7,10 +7,12 @@ pub mod diagnosis;
 mod record;
 mod routes;
 
+use self::diagnosis::ProblemMetric;
 use crate::module::Module;
 
 pub(super) fn module() -> Module {
+    let problems = ProblemMetric::default();
     Module::built_in()
         .core_routes(routes::routes)
-        .core_metrics(|state, into| state.components().problem_metric.measure(state.dir().control_socket(), into))
+        .core_metrics(move |state, into| problems.measure(state.dir().control_socket(), into))
 }

@@ -10,6 +10,7 @@ mod parameter;
 mod session;
 
 use std::borrow::Cow;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::response::{IntoResponse, Response};
@@ -30,7 +31,7 @@ use crate::db::{
 use crate::error::{Error, Result, of_given_sql};
 use crate::module::Module;
 use crate::support::memory_budget::MemoryReservation;
-pub(crate) use held_sessions::HeldSessions;
+use held_sessions::HeldSessions;
 use idempotency_key::IdempotencyKey;
 use json::{TextTags, results, sizes, text_size};
 use parameter::Parameter;
@@ -40,6 +41,7 @@ use session::session_run;
 pub(super) fn module() -> Module {
     Module::built_in()
         .core_routes(routes)
+        .core_routes_with(Arc::new(HeldSessions::default()), session_routes)
         .core_routes(control_sql::routes)
         .core_routes(activity::routes)
         .core_routes(bench::routes)
@@ -118,16 +120,19 @@ fn routes() -> Vec<Route> {
                  plain strings, as from the Go daemon.",
             )
             .fails_with(SQL_ERRORS),
-        // For the prompt of `microctl sql`, and so not in the reference. Applications use Hrana.
-        core_action(Method::POST, "/core/internal/sql/session", session_run)
-            .bounded()
-            .sql_users()
-            .proxy_target()
-            .phase(Phase::CurrentOrFailedUpgrade)
-            .body_limit(SQL_BODY_MAX)
-            .attached()
-            .unlogged(),
     ])
+}
+
+/// For the prompt of `microctl sql`, and so not in the reference. Applications use Hrana.
+fn session_routes() -> Vec<Route> {
+    Chapter::Database.routes([core_action(Method::POST, "/core/internal/sql/session", session_run)
+        .bounded()
+        .sql_users()
+        .proxy_target()
+        .phase(Phase::CurrentOrFailedUpgrade)
+        .body_limit(SQL_BODY_MAX)
+        .attached()
+        .unlogged()])
 }
 
 /// The body of POST `/core/internal/sql`: an [`SqlRequest`], or a [`SqlBatch`].

@@ -57,7 +57,8 @@ async fn start_observed(dir: &Path, own: Module) -> (Handle, Vec<Arc<Observed>>)
         tasks.extend(system.daemon_tasks.iter_mut().map(|task| Observed::of(task, None)));
         tasks.extend(system.node_tasks.iter_mut().map(|(start, task)| Observed::of(task, Some(*start))));
     }
-    let mut application = Application::new(Settings::new(dir.to_owned()), modules);
+    let mut application = Application::new(Settings::new(dir.to_owned()), Vec::new);
+    modules.into_iter().for_each(|module| application.root.system.append(module.system));
     application.modules.push(own);
     (daemon::start(application).await.unwrap(), tasks)
 }
@@ -133,7 +134,7 @@ fn each_route_is_below_core_and_needs_a_credential() {
 #[test]
 fn a_built_in_module_reserves_no_name_and_records_no_version() {
     assert!(built_in().iter().all(|module| module.name.is_empty() && module.schema.is_empty()));
-    let mut application = Application::new(Settings::new("unused".into()), built_in());
+    let mut application = Application::new(Settings::new("unused".into()), built_in);
     application.validate().unwrap();
     assert!(application.settings.modules.is_empty());
 }

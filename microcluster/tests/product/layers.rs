@@ -55,11 +55,10 @@ const MODULES: &[&[&str]] = &[&["feeds"], &["fleet"], &["oidc"], &["sql"], &["jo
 const BUILDER_AND_STATE: &[&str] = &["application", "components", "module", "state"];
 
 /// The only uses of a built-in module by the core, as (user with its children, module). Each would need an extension
-/// point with a single user. There are at most ten.
-const DIRECT_CALLS: [(&str, &str); 10] = [
-    // They keep state for as long as a membership lasts.
+/// point with a single user. Do not add one.
+const DIRECT_CALLS: [(&str, &str); 9] = [
+    // The feeds keep state for as long as a membership lasts.
     ("node", "feeds"),
-    ("node", "fleet"),
     ("daemon/member_tasks", "feeds"),
     // The log entry of an upgrade replaces the triggers.
     ("membership/upgrade", "feeds"),
@@ -176,9 +175,9 @@ fn the_sdk_looks_up_none_of_its_own_components() {
 
 #[test]
 fn a_component_counts_as_a_use_of_its_module() {
-    let code = "state\n    .components()\n    .optional\n    .shipping; f(&state.components().health); node.fleet.x()";
+    let code = "state\n    .components()\n    .optional\n    .shipping; f(&state.components().health); node.feeds.x()";
     let paths: Vec<String> = types_of_used_components(code).iter().map(|path| path.join("::")).collect();
-    assert_eq!(paths, ["modules::backup::Shipping", "readiness::Health", "modules::fleet::Fleet"]);
+    assert_eq!(paths, ["modules::backup::Shipping", "readiness::Health", "modules::feeds::Feeds"]);
 }
 
 #[test]

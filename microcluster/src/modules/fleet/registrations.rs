@@ -170,6 +170,7 @@ impl Fleet {
     /// Handles a machine's registration or poll. Only the first request and later changes write to the log.
     pub async fn register(
         &self,
+        polls: &Polls,
         machine: Option<Fingerprint>,
         request: RegistrationRequest,
     ) -> Result<RegistrationResponse, Error> {
@@ -187,7 +188,7 @@ impl Fleet {
         }
         let wanted = situation.decide(machine, &request)?;
         // Record the poll only after the checks, because machines without a ticket must not fill the leader's memory.
-        if let Err(DuplicateKey) = self.heard.note(machine, request.run, Instant::now()) {
+        if let Err(DuplicateKey) = polls.note(machine, request.run, Instant::now()) {
             return Err(Error::conflict(
                 "another machine is registering with the same key: the image was created from a machine that had \
                  already registered. Delete the state directory on both machines and in the image",
@@ -267,12 +268,11 @@ impl Fleet {
     }
 
     /// Deletes the registrations of machines that have not polled this leader for a day.
-    async fn delete_stale_registrations(&self) -> Result<(), db::Error> {
+    async fn delete_stale_registrations(&self, polls: &Polls) -> Result<(), db::Error> {
         let now = self.local.now();
         let rows = self.system_db.read(Consistency::Local, move |db| all(db, now)).await?;
         let machines = rows.iter().map(|row| row.record.fingerprint);
-        let unresponsive =
-            self.heard.unresponsive(self.system_db.status().term, machines, FORGOTTEN_AFTER, Instant::now());
+        let unresponsive = polls.unresponsive(self.system_db.status().term, machines, FORGOTTEN_AFTER, Instant::now());
         if !unresponsive.is_empty() {
             tracing::info!(
                 machines = unresponsive.len(),
@@ -318,12 +318,12 @@ fn approve(
 }
 
 /// Keeps the ticket key up to date.
-pub(crate) async fn track_registrations(fleet: Arc<Fleet>, task: Arc<Task>) {
+pub(crate) async fn track_registrations(fleet: Fleet, task: Arc<Task>) {
     task.repeat(TicketKeyRefresh { changes: fleet.system_db.watch_rows([tickets::TABLE]), fleet }).await;
 }
 
 struct TicketKeyRefresh {
-    fleet: Arc<Fleet>,
+    fleet: Fleet,
     changes: db::Watch,
 }
 
@@ -344,11 +344,14 @@ impl Periodic for TicketKeyRefresh {
 }
 
 /// Deletes the registrations of machines that have stopped polling, while this member leads.
-pub(crate) async fn expire_registrations(fleet: Arc<Fleet>, task: Arc<Task>) {
-    task.repeat(RegistrationExpiry(fleet)).await;
+pub(crate) async fn expire_registrations(fleet: Fleet, polls: Arc<Polls>, task: Arc<Task>) {
+    task.repeat(RegistrationExpiry { fleet, polls }).await;
 }
 
-struct RegistrationExpiry(Arc<Fleet>);
+struct RegistrationExpiry {
+    fleet: Fleet,
+    polls: Arc<Polls>,
+}
 
 impl Periodic for RegistrationExpiry {
     const SCHEDULE: Schedule = Schedule {
@@ -362,9 +365,9 @@ impl Periodic for RegistrationExpiry {
     }
 
     async fn run(&mut self) -> Attempt {
-        let fleet = &self.0;
+        let fleet = &self.fleet;
         if fleet.system_db.status().is_leader()
-            && let Err(e) = fleet.delete_stale_registrations().await
+            && let Err(e) = fleet.delete_stale_registrations(&self.polls).await
         {
             return Attempt::Failed(format!("cannot delete stale registrations: {}", Chain(&e)));
         }

@@ -10,6 +10,7 @@ mod requests;
 pub(super) mod routes;
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use microcluster_client::{Backoff, InitConfig, Ticket};
@@ -35,6 +36,12 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_sec
 /// What the daemon is waiting for, with the operator's next step. `None` if it does not initialise itself now.
 #[derive(Debug, Default)]
 pub(crate) struct UnattendedStatus(Mutex<Option<String>>);
+
+impl UnattendedStatus {
+    fn set(&self, status: Option<String>) {
+        *self.0.lock() = status;
+    }
+}
 
 /// Why this daemon is not a member yet.
 #[derive(Debug, thiserror::Error)]
@@ -79,7 +86,7 @@ pub(crate) async fn check(state: &State) -> Result<(), StartError> {
 }
 
 /// Makes this daemon a member whenever it belongs to no cluster.
-pub(crate) async fn join_automatically(state: State) {
+pub(crate) async fn join_automatically(state: State, status: Arc<UnattendedStatus>) {
     let Unattended { register: ticket, bootstrap: file, .. } = &state.settings().unattended;
     if ticket.is_none() && file.is_none() {
         return;
@@ -88,7 +95,7 @@ pub(crate) async fn join_automatically(state: State) {
     loop {
         state.until(|now| matches!(now, Lifecycle::Uninitialised | Lifecycle::Member)).await;
         if state.is_member() {
-            set_status(&state, None);
+            status.set(None);
             state.awaits_bootstrap().send_replace(false);
             if let Err(e) = note_member(&state).await {
                 tracing::warn!(error = %Chain(&e), "cannot record that this daemon is a member");
@@ -102,14 +109,14 @@ pub(crate) async fn join_automatically(state: State) {
             state.awaits_bootstrap().send_replace(false);
         }
         let joined = match planned {
-            Ok(Plan::Nothing) => return set_status(&state, None),
+            Ok(Plan::Nothing) => return status.set(None),
             Ok(Plan::Bootstrap(file)) => bootstrap(&state, *file).await,
-            Ok(Plan::Register(ticket, port)) => register(&state, &mut requests, &ticket, port).await,
+            Ok(Plan::Register(ticket, port)) => register(&state, &status, &mut requests, &ticket, port).await,
             Err(e) => Err(e),
         };
         if let Err(e) = joined {
             let reason = Chain(&e).to_string();
-            set_status(&state, Some(format!("its automatic initialisation has failed, and is retried: {reason}")));
+            status.set(Some(format!("its automatic initialisation has failed, and is retried: {reason}")));
             state.awaits_bootstrap().send_replace(false);
             // Log a repeated failure only once.
             if last_report != reason {
@@ -171,11 +178,17 @@ async fn bootstrap(state: &State, file: BootstrapFile) -> Result<(), JoinError> 
 }
 
 /// Asks the cluster until this machine is approved, and joins.
-async fn register(state: &State, requests: &mut Requests, ticket: &Ticket, port: u16) -> Result<(), JoinError> {
+async fn register(
+    state: &State,
+    status: &UnattendedStatus,
+    requests: &mut Requests,
+    ticket: &Ticket,
+    port: u16,
+) -> Result<(), JoinError> {
     let dir = state.dir().clone();
     let machine = blocking("key of the machine", move || machine_key::load_or_make(&dir)).await??;
     reached(state, "machine key made");
-    state.components().unattended.0.lock().get_or_insert_with(|| "it is registering with its ticket".to_owned());
+    status.0.lock().get_or_insert_with(|| "it is registering with its ticket".to_owned());
     let mut has_notified = false;
     loop {
         let response = requests.ask(ticket, &machine, port, state.version()).await.map_err(JoinError::Request)?;
@@ -193,7 +206,7 @@ async fn register(state: &State, requests: &mut Requests, ticket: &Ticket, port:
                     ticket.ticket,
                     machine.fingerprint()
                 );
-                set_status(state, Some(waiting));
+                status.set(Some(waiting));
                 reached(state, "waiting");
             }
             tokio::select! {
@@ -202,7 +215,7 @@ async fn register(state: &State, requests: &mut Requests, ticket: &Ticket, port:
                 () = state.until(|now| now != Lifecycle::Uninitialised) => return Ok(()),
             }
         };
-        set_status(state, Some("it was approved, and is joining".to_owned()));
+        status.set(Some("it was approved, and is joining".to_owned()));
         reached(state, "approved");
         tracing::info!(%name, "this machine was approved and is joining");
         let request = InitRequest {
@@ -221,10 +234,6 @@ async fn register(state: &State, requests: &mut Requests, ticket: &Ticket, port:
         };
         return Ok(state.initialise(request, None).await?);
     }
-}
-
-fn set_status(state: &State, status: Option<String>) {
-    *state.components().unattended.0.lock() = status;
 }
 
 fn reached(state: &State, step: &str) {

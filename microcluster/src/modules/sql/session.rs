@@ -3,6 +3,7 @@
 //! Each response has a token for the next request. It is `ID@MEMBER` for a session that this member holds. Any other
 //! session has only the values of `last_insert_rowid()` and `changes()`, so its token contains them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Extension;
@@ -41,6 +42,7 @@ pub(super) struct SessionInput {
 /// POST `/core/internal/sql/session`
 pub(super) async fn session_run(
     Extension(context): Extension<RequestContext>,
+    Extension(sessions): Extension<Arc<HeldSessions>>,
     CallerDatabase(database): CallerDatabase,
     flags: Flags,
     tags: TextTags,
@@ -48,7 +50,6 @@ pub(super) async fn session_run(
     Body(input): Body<SessionInput>,
 ) -> Result<Response> {
     let member = context.state.node()?.name.clone();
-    let sessions = context.state.components().sql_sessions.clone();
     let mut open = resume(&sessions, &context, input.session.as_deref(), with_timeout(database, &flags)?)?;
     let Some(query) = input.query else { return respond(&[], &[], tags) };
     if let Some(millis) = flags.number("timeout_ms")? {

@@ -1,5 +1,8 @@
 //! Handlers that list, approve and reject registered machines, and that serve those machines' own requests.
 
+use std::sync::Arc;
+
+use axum::Extension;
 use axum::extract::Path;
 use http::Method;
 use microcluster_client::{Approval, Empty, Fingerprint, RegistrationRecord};
@@ -13,7 +16,8 @@ use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, Flags, StrictBody};
 use crate::error::{Error, Result};
 use crate::membership::filter::{Subject, matching};
-use crate::modules::fleet::registrations::{RegistrationRequest, RegistrationResponse};
+use crate::modules::fleet::Fleet;
+use crate::modules::fleet::registrations::{Polls, RegistrationRequest, RegistrationResponse};
 use crate::state::State;
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -48,7 +52,7 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 async fn registrations_list(state: State, flags: Flags) -> Result<ApiResponse<Vec<RegistrationRecord>>> {
-    let machines = state.node()?.fleet.registrations().await?;
+    let machines = Fleet::of(&state)?.registrations().await?;
     Ok(ApiResponse(match flags.text("filter") {
         Some(filter) => matching(Subject::Machine, filter, machines).await?,
         None => machines,
@@ -60,11 +64,11 @@ async fn machine_approve(
     Path(machine): Path<String>,
     StrictBody(approval): StrictBody<Approval>,
 ) -> Result<ApiResponse<RegistrationRecord>> {
-    Ok(ApiResponse(state.node()?.fleet.approve(fingerprint(&machine)?, approval).await?))
+    Ok(ApiResponse(Fleet::of(&state)?.approve(fingerprint(&machine)?, approval).await?))
 }
 
 async fn machine_refuse(state: State, Path(machine): Path<String>) -> Result<ApiResponse<Empty>> {
-    state.node()?.fleet.reject(fingerprint(&machine)?).await?;
+    Fleet::of(&state)?.reject(fingerprint(&machine)?).await?;
     Ok(EMPTY)
 }
 
@@ -72,13 +76,14 @@ async fn machine_refuse(state: State, Path(machine): Path<String>) -> Result<Api
 async fn machine_register(
     state: State,
     caller: Caller,
+    Extension(polls): Extension<Arc<Polls>>,
     Body(request): Body<RegistrationRequest>,
 ) -> Result<ApiResponse<RegistrationResponse>> {
     let machine = match caller {
         Caller::Certificate(machine) => Some(machine),
         _ => None,
     };
-    Ok(ApiResponse(state.node()?.fleet.register(machine, request).await?))
+    Ok(ApiResponse(Fleet::of(&state)?.register(&polls, machine, request).await?))
 }
 
 fn fingerprint(text: &str) -> Result<Fingerprint> {

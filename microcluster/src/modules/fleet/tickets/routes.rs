@@ -6,6 +6,7 @@ use crate::api::core_action::{CONTROL_BODY_MAX, Chapter, Route, delete, get, pos
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{PathName, StrictBody};
 use crate::error::Result;
+use crate::modules::fleet::Fleet;
 use crate::state::State;
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -26,14 +27,14 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 async fn tickets_list(state: State) -> Result<ApiResponse<Vec<TicketRecord>>> {
-    Ok(ApiResponse(state.node()?.fleet.tickets().await?))
+    Ok(ApiResponse(Fleet::of(&state)?.tickets().await?))
 }
 
 async fn ticket_add(state: State, StrictBody(request): StrictBody<TicketRequest>) -> Result<ApiResponse<Secret>> {
-    Ok(ApiResponse(state.node()?.fleet.add_ticket(request).await?))
+    Ok(ApiResponse(Fleet::of(&state)?.add_ticket(request).await?))
 }
 
 async fn ticket_revoke(state: State, PathName(name): PathName) -> Result<ApiResponse<Empty>> {
-    state.node()?.fleet.revoke_ticket(name).await?;
+    Fleet::of(&state)?.revoke_ticket(name).await?;
     Ok(EMPTY)
 }
