@@ -27,6 +27,7 @@ use crate::daemon::DemoDaemon;
 use command_line::global_flags::GlobalFlags;
 
 pub use command_line::completions::{Completions, ShellCommand};
+pub use command_line::merged::Merged;
 pub use command_line::suggestions::parse;
 pub use connection::target_selection::Context;
 pub use kubernetes::apiservice::Arguments as ApiService;

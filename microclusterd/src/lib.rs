@@ -33,6 +33,8 @@
 //!     })
 //! }
 //! ```
+//!
+//! To add a command to a built-in group, such as `cluster`, use [`cli::Merged`].
 
 #[cfg(not(feature = "apiserver"))]
 mod absent_feature;

@@ -5,5 +5,6 @@ pub(super) mod completions;
 pub(super) mod global_flags;
 pub(super) mod help;
 pub(super) mod member_selection;
+pub(super) mod merged;
 pub(super) mod output_file;
 pub(super) mod suggestions;
