@@ -29,6 +29,7 @@ mod diagnostics;
 mod events;
 #[cfg(feature = "worker")]
 pub(crate) mod known_cluster;
+mod operation_progress;
 mod pool;
 mod progress;
 mod transport;

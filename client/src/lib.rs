@@ -119,14 +119,14 @@ pub use types::{
     DaemonConfigUpdate, DaemonStatus, DatabaseStatus, DeclarationDifference, DiskStatus, DivergenceReport, Empty,
     Envelope, EnvelopeType, EventKind, FaultTolerance, HeartbeatInfo, Hook, InitConfig, InitConfigError,
     InvitationRequest, Issuer, JobStatus, JoinRequest, JoinResponse, KeyPair, Labels, Leader, LogLevels, Member,
-    MemberLocal, MemberProbe, MemberStatus, MemberUpdate, MemberVerdict, NewMemberHook, OperationList, OperationRecord,
-    OperationState, OtherSideMember, ProbeResult, RegistrationRecord, RegistrationState, RemovalHook,
-    RenewedCertificate, RepairProgress, ReplacedReplica, ResetRequest, RestoreOptions, RestoreReport, Role, RoleWish,
-    RunningRequest, RunningStatement, ServerConfig, ServerReport, ServerStatus, ShutdownReport, ShutdownRequest,
-    SignedIn, SkippedWrite, SqlBatch, SqlDump, SqlGrant, SqlPermissions, SqlRequest, SqlResult, SqlResultType,
-    SqlResults, SqlStatement, StatementKind, StepProgress, TaskStatus, TicketRecord, TicketRequest, Timestamp,
-    TimestampError, TokenRecord, TokenRequest, UpgradeMember, UpgradeReport, UpgradeRequest, UpgradeStatus, UserRecord,
-    UserRemoval, UserRequest, Verdict, Verification, WhoAmI,
+    MemberLocal, MemberProbe, MemberStatus, MemberUpdate, MemberVerdict, NewMemberHook, OperationList,
+    OperationProgress, OperationRecord, OperationState, OtherSideMember, ProbeResult, RegistrationRecord,
+    RegistrationState, RemovalHook, RenewedCertificate, RepairProgress, ReplacedReplica, ResetRequest, RestoreOptions,
+    RestoreReport, Role, RoleWish, RunningRequest, RunningStatement, ServerConfig, ServerReport, ServerStatus,
+    ShutdownReport, ShutdownRequest, SignedIn, SkippedWrite, SqlBatch, SqlDump, SqlGrant, SqlPermissions, SqlRequest,
+    SqlResult, SqlResultType, SqlResults, SqlStatement, StatementKind, StepProgress, TaskStatus, TicketRecord,
+    TicketRequest, Timestamp, TimestampError, TokenRecord, TokenRequest, UpgradeMember, UpgradeReport, UpgradeRequest,
+    UpgradeStatus, UserRecord, UserRemoval, UserRequest, Verdict, Verification, WhoAmI,
 };
 pub use types::{CaMode, CaUpdate};
 #[cfg(feature = "worker")]

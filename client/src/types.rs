@@ -54,7 +54,7 @@ pub use jobs::{JobStatus, TaskStatus};
 pub use labels::{Labels, MemberUpdate, RoleWish};
 pub use log::LogLevels;
 pub use oidc::{Issuer, WhoAmI};
-pub use operations::{OperationList, OperationRecord, OperationState, RunningRequest};
+pub use operations::{OperationList, OperationProgress, OperationRecord, OperationState, RunningRequest};
 pub use probe::{DiskStatus, MemberProbe, ProbeResult, StepProgress};
 pub use registrations::{Approval, RegistrationRecord, RegistrationState};
 pub use servers::{CertificateKind, CertificateMismatch, ServerReport};

@@ -93,6 +93,7 @@ struct HookCall {
     /// The condition on the writes of a job.
     fence: Option<Fence>,
     job_run: Option<Arc<JobRun>>,
+    tracked_run: Option<i64>,
     /// `None` for work that reads caches as a handler does.
     freshness: Option<RunFreshness>,
 }
@@ -106,6 +107,7 @@ impl HookCall {
             departure: None,
             fence: None,
             job_run: None,
+            tracked_run: None,
             freshness: None,
         }
     }

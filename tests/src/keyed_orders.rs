@@ -8,7 +8,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use microcluster::{Access, Builder, Endpoint, Json, Once, Path, Resources, Result, Server, Shared, State, action};
+use microcluster::{
+    Access, Builder, Endpoint, Error, Json, Once, Path, Resources, Result, Server, Shared, State, action,
+};
 
 use crate::Daemon;
 use crate::orders::{INSERT, SCHEMA, order};
@@ -57,6 +59,7 @@ pub fn application(builder: Builder, journal: EffectJournal) -> Builder {
         .endpoint(Endpoint::new("notes").post(action(note).proxy_target()))
         .endpoint(Endpoint::new("untracked/{number}").post(action(work).proxy_target()))
         .endpoint(Endpoint::new("tracked/{number}").post(action(work).proxy_target().tracked()))
+        .endpoint(Endpoint::new("wipes/{step}").post(action(wipe).tracked()))
         .endpoint(Endpoint::new("leader/{number}").post(action(work).leader_only().tracked()))
         .endpoint(Endpoint::new("exclusive/{number}").post(action(work).proxy_target().exclusive("work")));
     let server = Server::core_api().serve_unix().resources(routes);
@@ -71,6 +74,13 @@ async fn note(state: State, once: Once, Json((number, position)): Json<(u32, u32
         Ok(tx.last_insert_rowid())
     });
     Ok(Json(rowid.await?))
+}
+
+/// Reports progress, and works until it is cancelled.
+async fn wipe(state: State, Path(step): Path<String>) -> Result<Json<()>> {
+    state.progress(&step, 3, 10);
+    state.cancelled().await;
+    Err(Error::conflict("the wipe was cancelled"))
 }
 
 /// Works for some milliseconds, inserts a row, and returns its rowid.

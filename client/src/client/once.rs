@@ -8,6 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout};
 
+use super::operation_progress::OnProgress;
 use super::query::json_body;
 use super::{Call, Client, RawResponse};
 use crate::key_headers::{EXECUTED_BY, KEY, REPLAYED, REQUIRE_KEY, random_key};
@@ -29,6 +30,7 @@ pub struct OnceRequest {
     client: Client,
     key: Option<String>,
     deadline: Duration,
+    on_progress: Option<OnProgress>,
 }
 
 /// The final response to a [`OnceRequest`].
@@ -61,7 +63,7 @@ impl Client {
     #[doc(alias("idempotency", "retry"))]
     pub fn once(&self) -> OnceRequest {
         let key = self.headers.get(KEY).map(|key| String::from_utf8_lossy(key.as_bytes()).into_owned());
-        OnceRequest { client: self.clone(), key, deadline: DEADLINE_DEFAULT }
+        OnceRequest { client: self.clone(), key, deadline: DEADLINE_DEFAULT, on_progress: None }
     }
 }
 
@@ -77,6 +79,26 @@ impl OnceRequest {
     /// most 5 minutes, because its keys expire after 10.
     pub fn deadline(self, deadline: Duration) -> Self {
         OnceRequest { deadline, ..self }
+    }
+
+    /// Calls `show` about once a second while a tracked request is running. The record has the handler's
+    /// [progress](OperationRecord::progress), and the ID for [`Client::cancel_operation`]. Progress does not extend the
+    /// [deadline](OnceRequest::deadline).
+    ///
+    /// ```no_run
+    /// # async fn example(client: microcluster_client::Client) -> Result<(), microcluster_client::Error> {
+    /// let request = client.once().deadline(std::time::Duration::from_secs(3600)).on_progress(|operation| {
+    ///     if let Some(progress) = &operation.progress {
+    ///         println!("{progress}");
+    ///     }
+    /// });
+    /// request.query(http::Method::POST, "/1.0/disks/sdb/wipe", ()).await
+    /// # }
+    /// ```
+    ///
+    /// The client reads the record from the Core API. If it has no access to that, `show` is never called.
+    pub fn on_progress(self, show: impl FnMut(&OperationRecord) + Send + Sync + 'static) -> Self {
+        OnceRequest { on_progress: Some(OnProgress(Box::new(show))), ..self }
     }
 
     /// Sends the request like [`Client::query`], and returns the result of its one execution.
@@ -96,16 +118,27 @@ impl OnceRequest {
 
     /// Like [`OnceRequest::query`], but separates the request's final outcome from the errors of single attempts.
     ///
+    /// ```no_run
+    /// # use microcluster_client::{Client, Error, Outcome};
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let response = client.once().response::<()>(http::Method::POST, "/1.0/disks", "sdb").await?;
+    /// if response.outcome == Outcome::Interrupted {
+    ///     eprintln!("check the disk on {:?}", response.member);
+    /// }
+    /// response.result
+    /// # }
+    /// ```
+    ///
     /// # Errors
     /// Only those that are not recorded, so that a later call with the same key can get another result.
     pub async fn response<T: DeserializeOwned>(
-        self,
+        mut self,
         method: Method,
         path: &str,
         body: impl Serialize,
     ) -> Result<OnceResponse<T>, Error> {
         let OnceResponse { outcome, is_replayed, member, result } =
-            self.repeat(method, path, json_body(path, &body)?).await?;
+            self.send(method, path, json_body(path, &body)?).await?;
         let result = result.and_then(|body| self.client.metadata(path, &body));
         Ok(OnceResponse { outcome, is_replayed, member, result })
     }
@@ -115,7 +148,7 @@ impl OnceRequest {
         if is_sql { self.deadline.min(SQL_DEADLINE_MAX) } else { self.deadline }
     }
 
-    fn repeat<'a>(&'a self, method: Method, path: &'a str, body: Bytes) -> Call<'a, OnceResponse<Bytes>> {
+    fn send<'a>(&'a mut self, method: Method, path: &'a str, body: Bytes) -> Call<'a, OnceResponse<Bytes>> {
         Box::pin(async move {
             let invalid = |reason: &str| Error::Request { path: path.into(), source: reason.into() };
             let key = self.key.clone().or_else(random_key).ok_or_else(|| invalid("cannot generate a random key"))?;
@@ -123,30 +156,47 @@ impl OnceRequest {
                 HeaderValue::from_bytes(key.as_bytes()).map_err(|_| invalid("the key has control characters"))?;
             let client =
                 self.client.with_own_cursor().header(KEY, header).header(REQUIRE_KEY, HeaderValue::from_static("1"));
-            let (started_at, mut backoff, mut may_have_run) = (Instant::now(), BACKOFF, false);
-            let deadline = self.deadline_on(path);
-            let left = || deadline.saturating_sub(started_at.elapsed());
-            loop {
-                let server = client.server().clone();
-                let attempt = client.within_timeout(attempt(&client, method.clone(), path, body.clone()));
-                let error = match timeout(left(), attempt).await {
-                    Ok(Ok(response)) => {
-                        self.client.adopt_cursor(&client);
-                        return Ok(response);
-                    }
-                    Ok(Err(error)) => error,
-                    Err(_) => Error::Timeout { server, after: deadline },
-                };
-                may_have_run |= error.outcome_unknown();
-                // Stop if the next attempt would have too little time for its response, because its timeout would turn
-                // a definite error into an unknown outcome.
-                match pause(&error, &mut backoff).filter(|pause| *pause * 2 < left()) {
-                    Some(pause) => tokio::time::sleep(pause).await,
-                    None if may_have_run => return Err(unknown(&error, &key)),
-                    None => return Err(error),
-                }
+            let on_progress = self.on_progress.take();
+            let attempts = self.repeat(&client, &key, method, path, body);
+            match on_progress {
+                Some(on_progress) => client.with_progress(on_progress, attempts).await,
+                None => attempts.await,
             }
         })
+    }
+
+    /// `client` sends `key`.
+    async fn repeat(
+        &self,
+        client: &Client,
+        key: &str,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<OnceResponse<Bytes>, Error> {
+        let (started_at, mut backoff, mut may_have_run) = (Instant::now(), BACKOFF, false);
+        let deadline = self.deadline_on(path);
+        let left = || deadline.saturating_sub(started_at.elapsed());
+        loop {
+            let server = client.server().clone();
+            let attempt = client.within_timeout(attempt(client, method.clone(), path, body.clone()));
+            let error = match timeout(left(), attempt).await {
+                Ok(Ok(response)) => {
+                    self.client.adopt_cursor(client);
+                    return Ok(response);
+                }
+                Ok(Err(error)) => error,
+                Err(_) => Error::Timeout { server, after: deadline },
+            };
+            may_have_run |= error.outcome_unknown();
+            // Stop if the next attempt would have too little time for its response, because its timeout would turn
+            // a definite error into an unknown outcome.
+            match pause(&error, &mut backoff).filter(|pause| *pause * 2 < left()) {
+                Some(pause) => tokio::time::sleep(pause).await,
+                None if may_have_run => return Err(unknown(&error, key)),
+                None => return Err(error),
+            }
+        }
     }
 }
 
@@ -201,8 +251,18 @@ impl Client {
         self.query(Method::GET, &format!("/core/1.0/operations?limit={limit}{key}"), ()).await
     }
 
-    /// Marks a running operation as interrupted, which frees its lock. Its handler can no longer write to the database,
-    /// but is not stopped.
+    /// Asks the handler of a running operation to stop, and does not wait for that. The handler keeps its lock and can
+    /// still write, so that it can undo its work. Users other than admins can cancel only their own operations.
+    ///
+    /// # Errors
+    /// See [`Error`]; 404 if there is no such operation, 409 if it is no longer running, 503 until all members have
+    /// 0.3.0.
+    pub async fn cancel_operation(&self, id: u64) -> Result<OperationRecord, Error> {
+        self.query(Method::POST, &format!("/core/1.0/operations/{id}/cancel"), ()).await
+    }
+
+    /// Marks a running operation as interrupted, which frees its lock. Its handler can no longer write to the database.
+    /// It is asked to stop, but may continue.
     ///
     /// # Errors
     /// See [`Error`]; 404 if there is no such operation, 409 if it has finished.

@@ -55,6 +55,26 @@ pub struct OperationRecord {
     /// When it finished, or when the interruption was recorded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ended_at: Option<Timestamp>,
+    /// The last progress that its handler has reported.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub progress: Option<OperationProgress>,
+    /// When its handler was first asked to stop. The handler may ignore that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cancel_requested_at: Option<Timestamp>,
+}
+
+/// How far the handler of a tracked request has got.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct OperationProgress {
+    /// What the handler is doing, in its own words.
+    pub step: String,
+    /// The units of this step that are done.
+    pub done: u64,
+    /// All units of this step; 0 if their number is unknown.
+    pub total: u64,
 }
 
 /// The state of an [`OperationRecord`].
@@ -91,6 +111,32 @@ pub struct OperationList {
     pub operations: Vec<OperationRecord>,
     /// Whether there are more than the limit allows.
     pub is_truncated: bool,
+}
+
+impl OperationProgress {
+    /// A report that `done` of `total` units are done.
+    #[must_use]
+    pub fn new(step: impl Into<String>, done: u64, total: u64) -> OperationProgress {
+        OperationProgress { step: step.into(), done, total }
+    }
+
+    /// The share that is done, from 0 to 100. `None` if the total is unknown.
+    #[must_use]
+    pub fn percent(&self) -> Option<u8> {
+        let percent = (u128::from(self.done.min(self.total)) * 100).checked_div(self.total.into())?;
+        percent.try_into().ok()
+    }
+}
+
+impl fmt::Display for OperationProgress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let OperationProgress { step, done, total } = self;
+        match self.percent() {
+            Some(percent) => write!(f, "{step}: {done} of {total} ({percent}%)"),
+            None if *done > 0 => write!(f, "{step}: {done}"),
+            None => f.write_str(step),
+        }
+    }
 }
 
 impl fmt::Display for RunningRequest {

@@ -4,5 +4,6 @@
 mod contract;
 mod failover;
 mod parsers;
+mod progress;
 mod requests;
 mod server;

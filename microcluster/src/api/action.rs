@@ -220,6 +220,8 @@ impl Action {
     /// mounted service, and with `Once`, [`idempotent`](Action::idempotent) or
     /// [`allowed_before_init`](Action::allowed_before_init).
     ///
+    /// - The handler can report its [progress](crate::State::progress). [`State::cancelled`](crate::State::cancelled)
+    ///   completes if its caller or an admin cancels it. Its peer calls are not cancelled.
     /// - A request without a key is recorded too, with only its status. The handler does not see the key.
     /// - If an access check, a layer or a lock rejects the request, or its upload fails, the key stays unused.
     /// - A repetition passes the access check and the layers again. A check inside the handler does not run again.

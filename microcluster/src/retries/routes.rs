@@ -17,7 +17,9 @@ use crate::db::Consistency;
 use crate::error::{Error, Result};
 use crate::membership::tables::request_records;
 use crate::membership::tables::request_records::usage;
+use crate::membership::tables::schema::UPGRADING;
 use crate::node::Node;
+use crate::retries::executions::records_have_progress;
 use crate::retries::{RunningHandlers, owner};
 use crate::state::State;
 use crate::tasks::join_all;
@@ -38,6 +40,7 @@ pub(crate) fn routes() -> Vec<Route> {
                  the same `Idempotency-Key`.",
             )
             .query("key", "Only the operations with this idempotency key.")
+            .flag("own", "Only the caller's own operations, also for an admin.")
             .query("limit", "The maximum number of operations, up to 10000. Default: 100.")
             .fails(400, "The limit is invalid."),
         delete("/core/1.0/operations", "Delete a caller's finished operations", operations_delete)
@@ -55,10 +58,19 @@ pub(crate) fn routes() -> Vec<Route> {
             .query("method", "The request's method, such as `POST`.")
             .query("path", "The request's path, without its query.")
             .fails(400, "A parameter is missing."),
+        post("/core/1.0/operations/{id}/cancel", "Cancel a running operation", operation_cancel)
+            .all_users()
+            .details(
+                "Asks its handler to stop, and does not wait for that. The handler keeps its lock and can still write, \
+                 and its response is the outcome. Users other than admins can cancel only their own operations.",
+            )
+            .fails(404, "There is no operation with that ID, or it belongs to another caller.")
+            .fails(409, "The operation is no longer running.")
+            .fails(503, "Some members still need the upgrade to 0.3.0."),
         post("/core/1.0/operations/{id}/abandon", "Abandon a running operation", operation_abandon)
             .details(
-                "Marks it as interrupted, and frees its lock. Its handler can no longer write to the database, but is \
-                 not stopped.",
+                "Marks it as interrupted, and frees its lock. Its handler can no longer write to the database. It is \
+                 asked to stop, but may continue.",
             )
             .fails(404, "There is no operation with that ID.")
             .fails(409, "The operation has finished."),
@@ -74,7 +86,8 @@ async fn operations_list(
     if !(1..=LISTED_MAX).contains(&limit) {
         return Err(Error::bad_request(format!("the limit must be between 1 and {LISTED_MAX}")));
     }
-    let owner = if owner::sees_all(&context.caller()) { None } else { Some(owner::of(&context, None).await?) };
+    let is_for_all = owner::sees_all(&context.caller()) && !flags.has("own");
+    let owner = if is_for_all { None } else { Some(owner::of(&context, None).await?) };
     let list =
         move |db: &rusqlite::Connection| request_records::list(db, owner.as_deref(), key.as_deref(), limit as usize);
     Ok(ApiResponse(context.state.node()?.system_db.read(Consistency::Linearizable, list).await?))
@@ -113,16 +126,37 @@ async fn key_support_show(state: State, flags: Flags) -> Result<ApiResponse<bool
     Ok(ApiResponse(state.components().keyed_routes.contains(&method, &path)))
 }
 
+async fn operation_cancel(
+    Extension(context): Extension<RequestContext>,
+    Path(id): Path<String>,
+) -> Result<ApiResponse<OperationRecord>> {
+    let (node, number) = (context.state.node()?, id.parse().map_err(|_| missing(&id))?);
+    if !records_have_progress(&node) {
+        return Err(Error::unavailable(UPGRADING).retry_after(10));
+    }
+    let owner = if owner::sees_all(&context.caller()) { None } else { Some(owner::of(&context, None).await?) };
+    let cancel = move |tx: &crate::db::Transaction<'_>| request_records::cancel(tx, number, owner.as_deref());
+    let record = node.system_db.try_transaction(cancel).await?.ok_or_else(|| missing(&id))?;
+    if record.state != OperationState::Running {
+        return Err(Error::conflict(format!("operation {number} is no longer running")));
+    }
+    tracing::info!(id = number, caller = owner::describe(&context), "a caller has asked an operation to stop");
+    Ok(ApiResponse(record))
+}
+
 async fn operation_abandon(state: State, Path(id): Path<String>) -> Result<ApiResponse<OperationRecord>> {
-    let missing = || Error::not_found(format!("no operation has the ID {id:?}; see `microctl operations`"));
-    let number = id.parse().map_err(|_| missing())?;
+    let number = id.parse().map_err(|_| missing(&id))?;
     let abandon = move |tx: &crate::db::Transaction<'_>| request_records::abandon(tx, number);
-    let record = state.node()?.system_db.try_transaction(abandon).await?.ok_or_else(missing)?;
+    let record = state.node()?.system_db.try_transaction(abandon).await?.ok_or_else(|| missing(&id))?;
     if record.state != OperationState::Interrupted {
         return Err(Error::conflict(format!("operation {number} has already finished")));
     }
     tracing::warn!(id = number, member = record.member, "an admin has abandoned an operation");
     Ok(ApiResponse(record))
+}
+
+fn missing(id: &str) -> Error {
+    Error::not_found(format!("no operation has the ID {id:?}; see `microctl operations`"))
 }
 
 /// This member's long requests. With `drain`, those that outlast its drain timeout.

@@ -45,7 +45,7 @@ pub(super) async fn run(handler: Handler, mut request: Request, state: State) ->
     let obstacle = if tracked.key.is_repetition {
         Obstacle::Known(tracked.key.find(&state).await?.ok_or_else(never_started)?)
     } else {
-        let execution = state.components().executions.begin();
+        let execution = state.components().executions.begin(state.stopping());
         match tracked.claim(&execution).await? {
             Ok(id) => {
                 locks.pass_on(&tracked.context);
@@ -93,7 +93,7 @@ impl RecordedRequest {
         // The fence is applied twice: the state carries it to other tasks, and the scope covers database handles that
         // are older than the request.
         let fence = request_records::fence(id);
-        let fenced = state.fenced(fence.clone());
+        let fenced = state.for_tracked_run(execution.run, fence.clone(), execution.cancellation.clone());
         if let Some(context) = request.extensions_mut().get_mut::<RequestContext>() {
             context.state = fenced.clone();
         }

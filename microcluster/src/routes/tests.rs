@@ -135,6 +135,7 @@ const EXPECTED: &[(&str, &str, &str, RouteAccess, Phase, Done)] = &[
     ("/core/1.0/operations", "GET", "ut", RouteAccess::Member, Phase::Member, Done::Here),
     ("/core/1.0/operations", "DELETE", "ut", RouteAccess::Member, Phase::Member, Done::Here),
     ("/core/1.0/operations/support", "GET", "ut", RouteAccess::Member, Phase::Member, Done::Here),
+    ("/core/1.0/operations/{id}/cancel", "POST", "ut", RouteAccess::Member, Phase::Member, Done::Here),
     ("/core/1.0/operations/{id}/abandon", "POST", "ut", RouteAccess::Member, Phase::Member, Done::Here),
     ("/core/internal/requests", "GET", "ut", RouteAccess::Member, Phase::Member, Done::Here),
     ("/core/internal/disconnects/{id}", "POST", "ut", RouteAccess::Member, Phase::Member, Done::Here),

@@ -62,8 +62,9 @@ impl State {
         self.components().application_values.find()
     }
 
-    /// Completes when work that uses this state should stop: on daemon shutdown, when a hook's timeout expires, or when
-    /// a job has to move to another member.
+    /// Completes when work that uses this state should stop: on daemon shutdown, when a hook's timeout expires, when a
+    /// job has to move to another member, or when a [tracked](crate::Action::tracked) request is cancelled or
+    /// abandoned.
     ///
     /// ```
     /// # async fn poll(state: &microcluster::State, mut ticks: tokio::time::Interval) -> microcluster::Result<()> {

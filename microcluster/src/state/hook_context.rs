@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use microcluster_client::MemberLocal;
+use tokio_util::sync::CancellationToken;
 
 use super::{HookCall, State};
 use crate::db::Fence;
@@ -49,9 +50,13 @@ impl State {
     }
 
     /// The state of a tracked request's handler, whose database handles have this fence.
-    pub(crate) fn fenced(&self, fence: Fence) -> State {
-        let call = HookCall { fence: Some(fence), ..HookCall::new(self.0.stopping.clone()) };
+    pub(crate) fn for_tracked_run(&self, run: i64, fence: Fence, cancelled: CancellationToken) -> State {
+        let call = HookCall { fence: Some(fence), tracked_run: Some(run), ..HookCall::new(cancelled) };
         State(self.0.clone(), Some(Arc::new(call)))
+    }
+
+    pub(crate) fn tracked_run(&self) -> Option<i64> {
+        self.1.as_ref()?.tracked_run
     }
 
     /// Lets a hook of a bootstrap or a join use the control socket and lazy databases as on a member.

@@ -68,6 +68,7 @@ pub(super) const ROUTES: &[Row] = &[
     ("GET /core/1.0/operations", "", [200, 200, 403, 403, 403, 503]),
     ("DELETE /core/1.0/operations", "", [400, 400, 403, 403, 403, 503]),
     ("GET /core/1.0/operations/support", "", [400, 400, 403, 403, 403, 503]),
+    ("POST /core/1.0/operations/nobody/cancel", "", [404, 404, 403, 403, 403, 503]),
     ("POST /core/1.0/operations/nobody/abandon", "", [404, 404, 403, 403, 403, 503]),
     ("GET /core/1.0/database/activity", "", [200, 200, 403, 403, 403, 503]),
     ("DELETE /core/1.0/database/activity/nothing", "", [400, 400, 403, 403, 403, 503]),

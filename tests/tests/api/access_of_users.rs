@@ -56,6 +56,7 @@ const USERS: &[(&str, [u16; 5])] = &[
     ("GET /core/1.0/operations", [200, 200, 200, 200, 401]),
     ("DELETE /core/1.0/operations", [400, 403, 403, 403, 401]),
     ("GET /core/1.0/operations/support", [400, 400, 400, 400, 401]),
+    ("POST /core/1.0/operations/nobody/cancel", [404, 404, 404, 404, 401]),
     ("POST /core/1.0/operations/nobody/abandon", [404, 403, 403, 403, 401]),
     ("GET /core/1.0/database/activity", [200, 403, 403, 403, 401]),
     ("DELETE /core/1.0/database/activity/nothing", [400, 403, 403, 403, 401]),

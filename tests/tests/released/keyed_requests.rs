@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cluster_tests::keyed_orders::EffectJournal;
 use cluster_tests::orders::Step;
-use cluster_tests::{TestCluster, microctl};
+use cluster_tests::{TestCluster, eventually, microctl};
 use http::Method;
 use microcluster_client::{Client, Error};
 use serde_json::{Value, json};
@@ -47,6 +47,33 @@ async fn no_keyed_request_runs_twice_during_an_upgrade() {
         }
         cluster.all_same(3).await;
     }
+}
+
+#[tokio::test]
+#[ignore = "builds a released commit once, which takes minutes: run it by hand before a release"]
+async fn progress_and_cancellation_wait_for_the_last_upgrade() {
+    let released = released_program(PREVIOUS_RELEASE, "cluster-tests", "transaction-daemon");
+    let directory = tempfile::tempdir().unwrap();
+    let journal = EffectJournal(directory.path().join("journal"));
+    let mut cluster = TestCluster::of(["c1", "c2", "c3"].map(|name| journal.daemon(name, &released)).into()).await;
+    let client = cluster.members[0].client();
+    let mut upgrade = async |index: usize| {
+        let member = &mut cluster.members[index];
+        member.kill();
+        member.run_program(env!("CARGO_BIN_EXE_transaction-daemon"));
+        member.start_again().await;
+    };
+    let newest = async || client.operations(None, 1).await.ok().and_then(|mut list| list.operations.pop());
+    upgrade(0).await;
+    let call = tokio::spawn(client.once().query::<()>(Method::POST, "/target/wipes/wiping", ()));
+    let id = eventually("the request starts", async || newest().await.ok_or("no record")).await.id;
+    upgrade(1).await;
+    let rejected = client.cancel_operation(id).await.unwrap_err();
+    assert!(rejected.code() == Some(503) && newest().await.is_none_or(|it| it.progress.is_none()), "{rejected}");
+    upgrade(2).await;
+    eventually("the progress is stored", async || newest().await.and_then(|it| it.progress).ok_or("none")).await;
+    client.cancel_operation(id).await.unwrap();
+    assert_eq!(call.await.unwrap().unwrap_err().code(), Some(409));
 }
 
 /// Even numbers are tracked requests, and odd ones short writes.

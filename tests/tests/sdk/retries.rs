@@ -5,6 +5,7 @@ mod keyed_writes;
 mod limits;
 mod lost_credentials;
 mod peer_calls;
+mod progress;
 mod repetitions;
 mod restores;
 mod tracked;
@@ -75,11 +76,12 @@ fn application(builder: Builder) -> Builder {
         .endpoint(Endpoint::new("harmless").post(action(work).idempotent()))
         .endpoint(Endpoint::new("echo").post(action(async |body: String| Json(body)).tracked()))
         .endpoint(Endpoint::new("items").post(operation("Add an item", item_add)));
+    let resources = progress::with_routes(peer_calls::with_routes(resources));
     let early = Arc::new(builder.lazy_database());
     builder
         .schema(["CREATE TABLE items (id INTEGER PRIMARY KEY, name TEXT UNIQUE)"])
         .shared(early)
-        .server("workshop", Server::core_api().serve_unix().resources(peer_calls::with_routes(resources)))
+        .server("workshop", Server::core_api().serve_unix().resources(resources))
 }
 
 /// Carries out an order, and returns how many handlers have started.

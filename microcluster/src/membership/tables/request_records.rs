@@ -6,15 +6,18 @@
 //!
 //! `run` identifies an execution, and `process` the start of the daemon that has it. Both are 0 in the record of a
 //! `Once` write. Records with the same `lock_group` share their lock. Times are in seconds.
+//!
+//! `progress` is JSON of a bounded length, which `size` does not count. It and `cancel_requested_at` exist from
+//! [`Level::EXACT_GUARDS`](crate::db::Level::EXACT_GUARDS) on, and a restore does not copy them.
 
 #[cfg(test)]
 mod tests;
 pub mod usage;
 
-use microcluster_client::{OperationList, OperationRecord, OperationState, Timestamp};
+use microcluster_client::{OperationList, OperationProgress, OperationRecord, OperationState, Timestamp};
 use rusqlite::{Connection, OptionalExtension, Row};
 
-use super::columns::{new_column, time};
+use super::columns::{new_column, new_parsed, time};
 use crate::config::OperationLimits;
 use crate::db::{self, Fence, NodeId, Statement, SystemTables, Transaction, Value};
 
@@ -114,6 +117,14 @@ pub struct Vacancy {
     pub id: u64,
     pub member: String,
     join: i64,
+}
+
+/// An open record, as its member compares it with its handlers.
+pub struct OpenRecord {
+    pub run: i64,
+    pub process: i64,
+    /// It was cancelled or abandoned.
+    pub should_stop: bool,
 }
 
 /// How an execution has ended.
@@ -231,7 +242,7 @@ impl Reply {
 }
 
 /// Closes the record of `run`, unless it is closed. The first statement changes a row if the record was still running.
-pub fn close(run: i64, ending: &Ending) -> Vec<Statement> {
+pub fn close(run: i64, ending: &Ending, progress: Option<&OperationProgress>) -> Vec<Statement> {
     const RUNNING: &str = "WHERE expires_at IS NULL AND run = ?1 AND ended_at IS NULL";
     let update = |columns| Statement::new(format!("UPDATE {TABLE} SET ended_at = unixepoch(), {columns} {RUNNING}"));
     let end = match ending {
@@ -243,7 +254,14 @@ pub fn close(run: i64, ending: &Ending) -> Vec<Statement> {
             update.bind(i64::from(reply.status)).bind(reply.size()).bind(head).bind(body)
         }
     };
-    vec![end, Statement::new(release("run")).bind(run)]
+    let progress = progress.map(|progress| set_progress(run, progress));
+    [end].into_iter().chain(progress).chain([Statement::new(release("run")).bind(run)]).collect()
+}
+
+/// Leaves a closed record alone, so that a delayed write cannot replace its last progress.
+pub fn set_progress(run: i64, progress: &OperationProgress) -> Statement {
+    let sql = format!("UPDATE {TABLE} SET progress = ?2 WHERE expires_at IS NULL AND run = ?1");
+    Statement::new(sql).bind(run).bind(serde_json::json!(progress).to_string())
 }
 
 /// Closes the records of a member that has left the cluster.
@@ -256,6 +274,14 @@ pub fn close_all_of(tx: &Transaction<'_>, join: u64) -> Result<(), db::Error> {
 pub fn abandon(tx: &Transaction<'_>, id: i64) -> Result<Option<OperationRecord>, db::Error> {
     tx.execute(&interrupt("id"), (id, "an admin abandoned it"))?;
     tx.query_optional(select!("id = ?1"), [id], record)
+}
+
+/// Marks a record as cancelled if it is running, and returns it. With an `owner`, it ignores the records of others.
+pub fn cancel(tx: &Transaction<'_>, id: i64, owner: Option<&str>) -> Result<Option<OperationRecord>, db::Error> {
+    let sql = "UPDATE core_cluster_operations SET cancel_requested_at = unixepoch() \
+               WHERE id = ?1 AND owner = coalesce(?2, owner) AND ended_at IS NULL AND cancel_requested_at IS NULL";
+    tx.execute(sql, (id, owner))?;
+    tx.query_optional(select!("id = ?1 AND owner = coalesce(?2, owner)"), (id, owner), record)
 }
 
 /// Rejects writes once the record is interrupted. Tasks that outlive a finished handler may still write.
@@ -273,11 +299,17 @@ pub fn of_key(db: &Connection, owner: &str, key: &str) -> rusqlite::Result<Optio
     db.prepare_cached(OF_KEY)?.query_row([owner, key], key_record).optional()
 }
 
-/// The run and the process of each open record of a member.
-pub fn open_on(db: &Connection, member: NodeId) -> rusqlite::Result<Vec<(i64, i64)>> {
-    let sql = "SELECT run, process FROM core_cluster_operations WHERE expires_at IS NULL \
-               AND join_id = (SELECT coalesce(join_id, id) FROM core_cluster_members WHERE id = ?1)";
-    db.prepare_cached(sql)?.query_map([member.cast_signed()], |row| row.try_into())?.collect()
+/// The open records of a member.
+pub fn open_on(db: &Connection, member: NodeId) -> rusqlite::Result<Vec<OpenRecord>> {
+    let sql = select!(
+        "expires_at IS NULL AND join_id = (SELECT coalesce(join_id, id) FROM core_cluster_members WHERE id = ?1)"
+    );
+    let open_record = |row: &Row<'_>| {
+        let is_abandoned = row.get::<_, Option<i64>>("ended_at")?.is_some();
+        let should_stop = is_abandoned || new_column::<i64>(row, "cancel_requested_at")?.is_some();
+        Ok(OpenRecord { run: row.get("run")?, process: row.get("process")?, should_stop })
+    };
+    db.prepare_cached(sql)?.query_map([member.cast_signed()], open_record)?.collect()
 }
 
 pub fn list(db: &Connection, owner: Option<&str>, key: Option<&str>, limit: usize) -> rusqlite::Result<OperationList> {
@@ -340,6 +372,8 @@ fn record(row: &Row<'_>) -> rusqlite::Result<OperationRecord> {
         RecordState::Undone(Certainty::Possible) => OperationState::PossiblyUndone,
     };
     record.ended_at = (record.state != OperationState::Running).then(|| time_in("ended_at")).transpose()?;
+    record.progress = new_parsed(row, "progress", |json| serde_json::from_str(json))?;
+    record.cancel_requested_at = new_column(row, "cancel_requested_at")?.and_then(Timestamp::from_unix_seconds);
     Ok(record)
 }
 

@@ -498,6 +498,8 @@ CREATE TABLE core_cluster_kept_marks (name TEXT PRIMARY KEY, labels, never_votes
 /// [`Level::EXACT_GUARDS`](crate::db::Level::EXACT_GUARDS): the features of 0.3.0.
 const EXACT_GUARDS: &str = "
 -- Members follow the rules of 0.3.0.
+ALTER TABLE core_cluster_operations ADD COLUMN progress TEXT;
+ALTER TABLE core_cluster_operations ADD COLUMN cancel_requested_at INTEGER;
 ";
 
 /// The error message for a call that needs an upgrade first.

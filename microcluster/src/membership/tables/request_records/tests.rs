@@ -1,4 +1,4 @@
-//! The cost of queries as the records grow, in steps of SQLite's virtual machine.
+//! The queries on the previous release's table, and their cost in steps of SQLite's virtual machine.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,6 +18,29 @@ fn add(db: &Connection, owner: &str, count: u32) {
                                              retention, started_at, ended_at, expires_at, size, status)
         SELECT i, ?1, 'key ' || i, x'', '', '', 'c1', 1, 0, 0, 60, 1, 1, i, 1, 200 FROM n";
     db.execute(sql, (owner, count)).unwrap();
+}
+
+#[test]
+fn records_are_read_and_closed_before_the_table_has_progress() {
+    let db = Connection::open_in_memory().unwrap();
+    db.execute_batch("CREATE TABLE core_schema (kind, version)").unwrap();
+    let previous = &INTERNAL[..db::Level::EXACT_GUARDS as usize - 1];
+    previous.iter().for_each(|update| db.execute_batch(update).unwrap());
+    add(&db, "members", 2);
+    let open = "INSERT INTO core_cluster_members (id, name, address, certificate, role, schema_internal,
+                    schema_external, extensions, last_heartbeat) VALUES (1, 'c1', '', '', 'voter', 0, 0, '', '');
+                UPDATE core_cluster_operations SET run = id, expires_at = NULL, status = NULL;
+                UPDATE core_cluster_operations SET ended_at = NULL WHERE id = 1;
+                UPDATE core_cluster_operations SET cause = 'abandoned' WHERE id = 2";
+    db.execute_batch(open).unwrap();
+    let open = || open_on(&db, 1).unwrap().iter().map(|record| (record.run, record.should_stop)).collect::<Vec<_>>();
+    assert_eq!(open(), [(1, false), (2, true)]);
+    for Statement { sql, parameters } in close(1, &Ending::Interrupted("panicked"), None) {
+        db.execute(&sql, rusqlite::params_from_iter(parameters)).unwrap();
+    }
+    assert_eq!(open(), [(2, true)]);
+    let listed = list(&db, None, None, PAGE).unwrap().operations;
+    assert!(listed.len() == 2 && listed.iter().all(|it| it.progress.is_none() && it.cancel_requested_at.is_none()));
 }
 
 #[test]
