@@ -40,6 +40,7 @@ pub use requests::query::Arguments as Query;
 pub use terminal::application_output::{print, print_escaped};
 pub use terminal::exit_code::{AlreadyMember, Usage, block_on};
 pub use terminal::output::{ClosedPipe, Format, Output};
+pub use terminal::progress::progress_bar;
 
 /// The command line of `microctl`.
 #[derive(Debug, Parser)]
@@ -60,7 +61,7 @@ enum MicroctlCommand {
     Daemon(Command),
     /// Send a request to any route of the Core API or of the application
     Query(requests::query::Arguments),
-    /// List the application's tracked requests and their outcomes, or abandon one
+    /// List the application's tracked requests with their progress and outcomes, or cancel one
     Operations(requests::operations::Arguments),
     #[command(flatten)]
     Operator(OperatorCommand),

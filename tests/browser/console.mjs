@@ -75,7 +75,7 @@ const TESTS = {
     await sees(admin, "main", "No statement is running.");
   },
 
-  async "an operation is listed with its outcome, and can be abandoned"() {
+  async "an operation is listed with its progress and outcome, and can be cancelled or abandoned"() {
     const worker = await member("transaction-daemon --orders", "w1", "--bootstrap");
     microctl("w1", "query", "/target/tracked/1", "-d", "0", "-H", "Idempotency-Key: <b>k</b>");
     start("microctl", [...stateOf("w1"), "query", "/target/exclusive/2", "-d", `${DEADLINE}`], ["ignore", "ignore"]);
@@ -88,6 +88,15 @@ const TESTS = {
     await press(page, "Abandon…");
     await press(page, "Abandon");
     await sees(page, "tr:has-text('exclusive')", "interrupted: an admin abandoned it");
+
+    const wipe = "tr:has-text('wipes')";
+    start("microctl", [...stateOf("w1"), "query", "-X", "POST", "/target/wipes/<i>wiping"], ["ignore", "ignore"]);
+    await sees(page, wipe, "<i>wiping: 3 of 10");
+    assert.equal(await page.locator(`${wipe} progress`).evaluate((bar) => bar.position), 0.3);
+    await checkLayout(page, "progress");
+    await press(page, "Cancel…");
+    await press(page, "Cancel the operation");
+    await sees(page, wipe, /finished: 409.*3 of 10.*Cancellation requested/);
     assert.equal(await page.locator("dialog, tbody button").count(), 0);
     await page.close();
     worker.kill("SIGKILL");

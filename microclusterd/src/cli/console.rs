@@ -153,6 +153,7 @@ fn app(console: Arc<Console>, access: Arc<AccessControl>) -> Router {
         .route("/rows", post(tables::rows_list))
         .route("/export", post(tables::table_export))
         .route("/operations", get(operations::operations_list))
+        .route("/operations/{id}/cancel", post(operations::operation_cancel))
         .route("/operations/{id}/abandon", post(operations::operation_abandon))
         .route("/activity", get(sql::activity_list))
         .route("/activity/{id}", delete(sql::statement_cancel))

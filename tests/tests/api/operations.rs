@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Stdio;
 
 use cluster_tests::keyed_orders::EffectJournal;
-use cluster_tests::{TestCluster, eventually, finished, microctl, microctl_command, status_says};
+use cluster_tests::{TestCluster, eventually, finished, microctl, microctl_command, on_terminal, status_says};
 use http::Method;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::Command;
@@ -45,6 +45,35 @@ async fn status_upgrade_removal_and_shutdown_name_long_requests() {
     removal.done();
     first.stop().await;
     assert!(first.log().contains(&format!("the shutdown waits up to 500ms for {request} c1")), "{}", first.log());
+}
+
+#[tokio::test]
+async fn query_draws_a_progress_bar_until_the_operation_is_cancelled() {
+    let (directory, _, cluster) = start(&["c1"]).await;
+    let (member, screen) = (cluster.any(), directory.path().join("screen"));
+    let bar = r"[######--------------] a\u001b[2J: 3 of 10 (30%)";
+    // The inner terminal is recorded while the command runs.
+    let line = format!(r#"script -qefc '"$MICROCTL" query -X POST /target/wipes/a%1b%5b2J' '{}'"#, screen.display());
+    let cancel = async {
+        let has_bar = async || {
+            let shown = fs::read_to_string(&screen).unwrap_or_default();
+            if shown.contains(bar) { Ok(()) } else { Err(shown) }
+        };
+        eventually("the bar is drawn", has_bar).await;
+        let listed = microctl(member, &["operations", "-f", "compact"]).await.done();
+        assert!(listed.contains(r"running; a\u001b[2J: 3 of 10 (30%)"), "{listed}");
+        let id = member.client().operations(None, 1).await.unwrap().operations[0].id.to_string();
+        microctl(member, &["operations", "cancel", &id]).await.done();
+    };
+    let (query, ()) = tokio::join!(on_terminal(member, &line), cancel);
+    assert!(query.code == Some(1) && query.stdout.contains("\r\x1b[KError: "), "the bar is erased: {query:?}");
+    assert!(query.stdout.contains("the wipe was cancelled") && !query.stdout.contains("\x1b[2J"), "{query:?}");
+    let listed = microctl(member, &["operations", "-f", "csv"]).await.done();
+    assert!(listed.contains(",finished: 409; a") && listed.contains("(30%); cancellation requested"), "{listed}");
+
+    let piped = microctl(member, &["query", "-X", "POST", "/target/wipes/b", "--timeout", "4s"]).await;
+    let piped = piped.failed_after_warnings();
+    assert!(piped.contains("`microctl operations cancel ID`") && !piped.contains("3 of 10"), "{piped}");
 }
 
 #[tokio::test]

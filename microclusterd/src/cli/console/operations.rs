@@ -1,4 +1,4 @@
-//! Console handlers that list and abandon an application's tracked requests.
+//! Console handlers that list, cancel and abandon an application's tracked requests.
 
 use std::sync::Arc;
 
@@ -14,6 +14,14 @@ const LISTED_MAX: u32 = 200;
 /// GET `/operations`
 pub(super) async fn operations_list(State(console): State<Arc<Console>>) -> ApiResult<OperationList> {
     Ok(Json(console.client().operations(None, LISTED_MAX).await?))
+}
+
+/// POST `/operations/{id}/cancel`
+pub(super) async fn operation_cancel(
+    State(console): State<Arc<Console>>,
+    Path(id): Path<u64>,
+) -> ApiResult<OperationRecord> {
+    Ok(Json(console.client().cancel_operation(id).await?))
 }
 
 /// POST `/operations/{id}/abandon`

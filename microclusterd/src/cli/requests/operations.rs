@@ -35,10 +35,18 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Ask the handler of a running operation to stop
+    ///
+    /// The operation keeps its lock until the handler returns, and a handler may ignore the request. Users other than
+    /// admins can cancel only their own operations.
+    Cancel {
+        /// ID of the operation
+        id: u64,
+    },
     /// Mark a running operation as interrupted, and free its lock
     ///
-    /// Its handler can no longer write to the database. Neither the handler nor its programs are stopped, so first make
-    /// sure that they can do no harm.
+    /// Its handler can no longer write to the database. It is asked to stop, but it and its programs may continue, so
+    /// first make sure that they can do no harm.
     Abandon {
         /// ID of the operation
         id: u64,
@@ -76,6 +84,10 @@ impl Arguments {
     async fn execute(self, client: &Client) -> anyhow::Result<()> {
         match &self.command {
             None => return self.list(client).await,
+            Some(Command::Cancel { id }) => {
+                let OperationRecord { request, member, .. } = client.cancel_operation(*id).await?;
+                tell(&format!("{request} on {member} is asked to stop; `microctl operations` shows when it has"));
+            }
             Some(Command::Abandon { id }) => {
                 let OperationRecord { request, member, .. } = client.abandon_operation(*id).await?;
                 tell(&format!("{request} on {member} is recorded as interrupted"));
@@ -107,19 +119,27 @@ impl Arguments {
 fn listing(operations: &[OperationRecord]) -> Listing {
     let mut listing = Listing::new(["ID", "REQUEST", "CALLER", "MEMBER", "STARTED", "LOCK", "KEY", "STATE"]);
     for operation in operations.iter().cloned() {
+        let state = state(&operation);
         let OperationRecord { id, request, caller, member, started_at, lock, key, .. } = operation;
-        let state = match (operation.state, operation.status, operation.cause) {
-            (OperationState::Running, ..) => Field::new("running"),
-            (OperationState::Undone, ..) => Field::bad("undone by a restore"),
-            (OperationState::PossiblyUndone, ..) => Field::bad("possibly undone by a restore"),
-            (_, Some(status @ ..400), _) => Field::good(format!("finished: {status}")),
-            (_, Some(status), _) => Field::bad(format!("finished: {status}")),
-            (_, _, Some(cause)) => Field::bad(format!("interrupted: {cause}")),
-            _ => Field::new("unknown"),
-        };
         let [lock, key] = [lock, key].map(Option::unwrap_or_default);
         let texts = [id.to_string(), request, caller, member, whole_seconds(started_at), lock, key];
         listing.row(texts.into_iter().map(Field::new).chain([state]));
     }
     listing
+}
+
+fn state(operation: &OperationRecord) -> Field {
+    let progress = operation.progress.as_ref().map(|progress| format!("; {progress}")).unwrap_or_default();
+    let cancellation = if operation.cancel_requested_at.is_some() { "; cancellation requested" } else { "" };
+    match (operation.state, operation.status, &operation.cause) {
+        (OperationState::Running, ..) => Field::new(format!("running{progress}{cancellation}")),
+        (OperationState::Undone, ..) => Field::bad("undone by a restore"),
+        (OperationState::PossiblyUndone, ..) => Field::bad("possibly undone by a restore"),
+        // A handler that succeeds need not report its last step.
+        (_, Some(status @ ..400), _) if cancellation.is_empty() => Field::good(format!("finished: {status}")),
+        (_, Some(status @ ..400), _) => Field::new(format!("finished: {status}{progress}{cancellation}")),
+        (_, Some(status), _) => Field::bad(format!("finished: {status}{progress}{cancellation}")),
+        (_, _, Some(cause)) => Field::bad(format!("interrupted: {cause}{progress}{cancellation}")),
+        _ => Field::new("unknown"),
+    }
 }

@@ -17,6 +17,7 @@ use crate::cli::command_line::member_selection::Target;
 use crate::cli::terminal::exit_code::Usage;
 use crate::cli::terminal::output::note;
 use crate::cli::terminal::program_name::named;
+use crate::cli::terminal::progress::progress_bar;
 use crate::cli::terminal::signals::Interruption;
 use crate::cli::terminal::waiting;
 use crate::cli::{Context, Running, supervised};
@@ -32,7 +33,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 #[command(after_help = "\
 Prints the result without the API's envelope. Other responses, such as text, files and the \
 stream /core/1.0/events, are printed as they arrive. The exit code is 1 unless the status is 2xx. On a tracked \
-route, it sends an Idempotency-Key, and after a timeout or Ctrl-C prints the command that fetches the outcome.
+route, it sends an Idempotency-Key, and shows the handler's progress on a terminal. A timeout or Ctrl-C does not \
+cancel the request, but prints the command that fetches its outcome.
 
 Examples:
   microctl query /core/1.0/cluster
@@ -62,7 +64,7 @@ pub struct Arguments {
     #[arg(long)]
     raw: bool,
     /// Maximum time until the response starts; a stream can then last any time [default: 2m, which restarts while
-    /// the upload makes progress]
+    /// the upload or a tracked request makes progress]
     #[arg(long, value_name = "DURATION", value_parser = crate::daemon::positive)]
     timeout: Option<Duration>,
 }
@@ -90,12 +92,13 @@ impl Arguments {
         let probe = daemon.timeout(self.timeout.unwrap_or(IDLE_TIMEOUT));
         let key = QueryKey::for_route(&probe, &method, &self.path, given_key);
         let key = waiting::announced(|| Some(daemon.clone()), "the response", key).await?;
-        let client = key.iter().try_fold(client, |client, key| key.added_to(&client))?;
-        let request = waiting::announced(|| Some(daemon), "the response", client.query_raw(method, &self.path, body));
-        match key {
-            Some(key) => key.print(&printer, request).await,
-            None => printer.print(request.await?).await,
-        }
+        let Some(key) = key else {
+            let request = client.query_raw(method, &self.path, body);
+            return printer.print(waiting::announced(|| Some(daemon), "the response", request).await?).await;
+        };
+        let client = key.added_to(&client)?;
+        let request = client.query_raw_with_progress(method, &self.path, body.into(), Box::new(progress_bar()));
+        key.print(&printer, waiting::announced(|| Some(daemon), "the response", request)).await
     }
 
     fn configured(&self, client: &Client) -> anyhow::Result<Client> {
@@ -221,6 +224,7 @@ impl QueryKey {
         note(&format!("  {}", words.join(" ")));
         let (command, key) = (named("microctl operations"), shell_word(self.key.trim_matches('"')));
         note(&format!("It needs the same body. To see only the state, use `{command} --key {key}`."));
+        note(&format!("With the ID that this shows, `{command} cancel ID` asks the handler to stop."));
     }
 }
 

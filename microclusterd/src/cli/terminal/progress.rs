@@ -4,16 +4,47 @@ use std::convert::Infallible;
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
-use microcluster_client::Client;
+use microcluster_client::{Client, OperationRecord};
 
 use super::output::activity::{self, Activity};
 use super::output::{note, tell};
+use crate::escape;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// A rate that was measured over less time is too unreliable for an estimate.
 const ESTIMATE_AFTER: Duration = Duration::from_secs(1);
 /// How often [`with_steps`] asks the daemon.
 const STEPS_INTERVAL: Duration = Duration::from_secs(5);
+const BAR_COLUMNS: usize = 20;
+
+/// Returns a callback for [`OnceRequest::on_progress`](microcluster_client::OnceRequest::on_progress) that draws the
+/// progress bar of `microctl query` on standard error, if that is a terminal. The bar is erased when the call returns.
+///
+/// ```no_run
+/// # use microcluster::axum::http::Method;
+/// # use microclusterd::cli;
+/// # async fn wipe(context: cli::Context) -> anyhow::Result<()> {
+/// let request = context.client()?.once().on_progress(cli::progress_bar());
+/// Ok(request.query(Method::POST, "/1.0/disks/sdb/wipe", ()).await?)
+/// # }
+/// ```
+pub fn progress_bar() -> impl FnMut(&OperationRecord) + Send + Sync + 'static {
+    let mut line = ProgressLine::new("", None);
+    move |operation: &OperationRecord| {
+        if let Some(text) = bar(operation).filter(|_| line.is_terminal) {
+            // The terminal cuts the line off at its edge. A wrapped line could not be redrawn.
+            line.draw(&format!("\x1b[?7l{text}\x1b[?7h"));
+        }
+    }
+}
+
+fn bar(operation: &OperationRecord) -> Option<String> {
+    let progress = operation.progress.as_ref()?;
+    let filled = progress.percent().map(|percent| "#".repeat(usize::from(percent) * BAR_COLUMNS / 100));
+    let bar = filled.map(|filled| format!("[{filled:-<BAR_COLUMNS$}] ")).unwrap_or_default();
+    let cancellation = if operation.cancel_requested_at.is_some() { "; cancellation requested" } else { "" };
+    Some(format!("{bar}{}{cancellation}", escape::line(&progress.to_string())))
+}
 
 /// Waits for a call, and shows the cluster's long steps meanwhile. Without a terminal, it shows only their errors.
 pub(crate) async fn with_steps<T>(client: &Client, call: impl Future<Output = T>) -> T {
@@ -71,11 +102,15 @@ impl ProgressLine {
         if self.is_terminal && self.shown.is_none_or(|shown| shown.elapsed() >= INTERVAL) {
             let measured = self.start.map(|(at, first)| (bytes.saturating_sub(first), at.elapsed()));
             let amount = amount(bytes, self.total, measured.unwrap_or_default());
-            // A command does not fail because of its progress line.
-            let _ = write!(io::stderr(), "\r\x1b[K{} {amount}{}", self.action, detail());
-            activity::record(Activity::Progress);
-            self.shown = Some(Instant::now());
+            self.draw(&format!("{} {amount}{}", self.action, detail()));
         }
+    }
+
+    fn draw(&mut self, text: &str) {
+        // A command does not fail because of its progress line.
+        let _ = write!(io::stderr(), "\r\x1b[K{text}");
+        activity::record(Activity::Progress);
+        self.shown = Some(Instant::now());
     }
 
     /// Erases the line, before other output.
@@ -110,7 +145,27 @@ fn amount(bytes: u64, total: Option<u64>, (measured, elapsed): (u64, Duration)) 
 
 #[cfg(test)]
 mod tests {
+    use microcluster_client::{OperationProgress, Timestamp};
+
     use super::*;
+
+    #[test]
+    fn a_bar_shows_any_report_on_one_line() {
+        let mut operation = OperationRecord::default();
+        assert_eq!(bar(&operation), None);
+        for (step, done, total, expected) in [
+            ("wiping", 3, 10, "[######--------------] wiping: 3 of 10 (30%)"),
+            ("wiping", 11, 10, "[####################] wiping: 11 of 10 (100%)"),
+            ("wiping", 7, 0, "wiping: 7"),
+            ("a\n\u{1b}[2J", 0, 0, "a\\n\\u001b[2J"),
+        ] {
+            operation.progress = Some(OperationProgress::new(step, done, total));
+            assert_eq!(bar(&operation).unwrap(), expected);
+        }
+        operation.progress = Some(OperationProgress::new("wiping", u64::MAX - 1, u64::MAX));
+        operation.cancel_requested_at = Timestamp::from_unix_seconds(1);
+        assert!(bar(&operation).unwrap().ends_with("(99%); cancellation requested"));
+    }
 
     #[test]
     fn the_line_has_the_total_and_the_time_remaining() {
