@@ -1,5 +1,6 @@
 //! The application behind `inventoryd`: tracks which machines in a rack are up, and who has reserved them.
 
+mod drain;
 mod machines;
 mod page;
 mod reservations;
@@ -8,6 +9,7 @@ use std::time::Duration;
 
 use microcluster::{Access, Action, Builder, Endpoint, IntoOperation, Resources, Server, feed, metrics, operation};
 
+pub use drain::Drain;
 pub use machines::{Beat, Machine, NewMachine, Status};
 pub use reservations::Reservation;
 
@@ -62,6 +64,10 @@ fn api() -> Resources {
         .endpoint(
             Endpoint::new("labels/{label}/{value}")
                 .get(user("List the machines with a label", machines::machines_labelled)),
+        )
+        .endpoint(
+            Endpoint::new("members/{name}/drain")
+                .post(group("operators", "Move a member's consoles", drain::member_drain).exclusive("drain")),
         )
         .endpoint(Endpoint::new("watch").get(feed("inventory").access(Access::User)))
         .endpoint(Endpoint::new("metrics").get(metrics().access(Access::User)))

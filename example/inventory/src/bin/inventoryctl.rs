@@ -4,12 +4,14 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
-use inventory::{Machine, NewMachine, Reservation};
+use inventory::{Drain, Machine, NewMachine, Reservation};
 use microcluster::Name;
 use microcluster::axum::http::Method;
 use microcluster::client::{Change, Client, Empty};
-use microclusterd::cli::{self, Output};
+use microclusterd::cli::{self, Merged, Output};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+
+const DRAIN_DEADLINE: Duration = Duration::from_secs(12 * 3600);
 
 /// Manage a machine inventory and its cluster
 #[derive(Parser)]
@@ -18,7 +20,7 @@ struct Inventoryctl {
     #[command(flatten)]
     context: cli::Context,
     #[command(subcommand)]
-    command: Command,
+    command: Merged<Command, BuiltIn>,
 }
 
 #[derive(Subcommand)]
@@ -54,10 +56,33 @@ enum Command {
     Agent { name: Name },
     /// Print changes as they happen
     Watch,
+    #[command(subcommand)]
+    Cluster(ClusterCommand),
+}
+
+/// These are merged into the built-in group `cluster`.
+#[derive(Subcommand)]
+enum ClusterCommand {
+    /// Move a member's consoles to another one; Ctrl-C does not stop that, but `operations cancel` does
+    Drain {
+        name: Name,
+        /// The member that takes the consoles over
+        #[arg(long, value_name = "MEMBER")]
+        to: Name,
+        /// Time between two consoles
+        #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = cli::parse_duration)]
+        pause: Duration,
+    },
+}
+
+#[derive(Subcommand)]
+enum BuiltIn {
     #[command(flatten)]
-    Cluster(cli::Command),
+    Daemon(cli::Command),
     #[command(flatten)]
     Operator(cli::OperatorCommand),
+    /// List the drains with their progress and outcomes, or cancel one
+    Operations(cli::Operations),
     #[command(flatten)]
     Shell(cli::ShellCommand),
 }
@@ -65,6 +90,13 @@ enum Command {
 fn main() -> ExitCode {
     let Inventoryctl { context, command } = cli::parse();
     cli::block_on(async move {
+        let command = match command {
+            Merged::Own(command) => command,
+            Merged::BuiltIn(BuiltIn::Daemon(command)) => return command.run(&context).await,
+            Merged::BuiltIn(BuiltIn::Operator(command)) => return command.run(&context).await,
+            Merged::BuiltIn(BuiltIn::Operations(command)) => return command.run(&context).await,
+            Merged::BuiltIn(BuiltIn::Shell(command)) => return command.run::<Inventoryctl>(),
+        };
         let client = || context.client();
         match command {
             Command::List { label, output } => output.print(&machines(&client()?, label).await?)?,
@@ -84,9 +116,12 @@ fn main() -> ExitCode {
             }
             Command::Agent { name } => agent(&client()?, &name).await,
             Command::Watch => watch(&client()?).await?,
-            Command::Cluster(command) => command.run(&context).await?,
-            Command::Operator(command) => command.run(&context).await?,
-            Command::Shell(command) => command.run::<Inventoryctl>()?,
+            Command::Cluster(ClusterCommand::Drain { name, to, pause }) => {
+                let drain = Drain { to, pause_ms: pause.as_millis().try_into().unwrap_or(u32::MAX) };
+                let request = client()?.once().deadline(DRAIN_DEADLINE).on_progress(cli::progress_bar());
+                let moved: u64 = request.query(Method::POST, &format!("/1.0/members/{name}/drain"), drain).await?;
+                cli::print(&format!("Consoles moved: {moved}\n"))?;
+            }
         }
         Ok(())
     })
