@@ -29,7 +29,7 @@ pub use crate::state::execution::determinism::{
 pub use crate::state::hook_check::check_hooks;
 pub use crate::state::restore::{
     ApplicationFileError, Autoincrement, Definition, DumpOrigin, HeldTable, KeyedWrites, PreparedFile, SqlFileError,
-    adopt_definitions, keep_application_tables, keep_application_tables_after, load_sql,
+    adopt_definitions, go_member_table, keep_application_tables, keep_application_tables_after, load_sql,
 };
 pub use crate::state::work_unit::without_depth_limit;
 pub use crate::state::{

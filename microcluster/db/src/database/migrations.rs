@@ -21,7 +21,7 @@ use crate::Database;
 use crate::entry::{Error, Statement};
 use crate::sql::{Pragma, begins_with, contains, left_unused};
 use crate::state::versions::feature_level::{SELECT, from_row};
-use crate::state::{Level, ModuleVersions, SchemaCopy};
+use crate::state::{APPLICATION_MARKERS, Level, ModuleVersions, SchemaCopy};
 use crate::support::internal_handle::{AsInternal, Internal};
 use crate::write::Transaction;
 
@@ -63,6 +63,8 @@ pub struct SchemaUpdate {
     /// How many migration numbers this entry takes: usually 1, several for a squash, and 0 for a squash's placeholders.
     span: u64,
     accepted_changes: Vec<String>,
+    /// The daemon's SQL that runs right after this migration.
+    sequel: Option<String>,
 }
 
 type Function = dyn Fn(&Transaction<'_>) -> Result<(), Error> + Send + Sync;
@@ -91,6 +93,7 @@ impl SchemaUpdate {
             child_rows: ChildRows::Protect,
             span: 1,
             accepted_changes: Vec::new(),
+            sequel: None,
         }
     }
 
@@ -135,6 +138,11 @@ impl Internal<SchemaUpdate> {
     /// Declares that this migration records itself in a journal, which knows it by `index`. Errors use `name`.
     pub fn recorded_in(self, journal: Arc<dyn Journal>, index: usize, name: String) -> SchemaUpdate {
         SchemaUpdate { name: Some(name), entry: Some((journal, index)), ..self.0 }
+    }
+
+    /// Adds SQL that runs right after this migration, and is not part of its text.
+    pub fn followed_by(self, sql: String) -> SchemaUpdate {
+        SchemaUpdate { sequel: Some(sql), ..self.0 }
     }
 
     /// Whether a driver records it in a table of its own.
@@ -325,8 +333,12 @@ impl Upgrade<'_> {
         let internal = self.internal.get(index(self.from.internal)..index(self.to.internal)).unwrap_or_default();
         let internal = internal.iter().map(|text| SchemaUpdate::sql(*text));
         let [first, finally] = [self.first, self.finally].map(|sql| (!sql.is_empty()).then(|| SchemaUpdate::sql(sql)));
-        let pending = child_rows::enforce(confine(time_zones::admit_removed(pending)));
-        first.into_iter().chain(internal).chain(pending).chain(finally).collect()
+        let [start, end] = APPLICATION_MARKERS.map(|sql| (!pending.is_empty()).then(|| SchemaUpdate::sql(sql)));
+        let pending = child_rows::enforce(confine(time_zones::admit_removed(pending))).into_iter().flat_map(|step| {
+            let sequel = step.sequel.clone().map(SchemaUpdate::sql);
+            std::iter::once(step).chain(sequel)
+        });
+        first.into_iter().chain(internal).chain(start).chain(pending).chain(end).chain(finally).collect()
     }
 }
 
@@ -339,8 +351,7 @@ fn pending(connection: &Connection, lists: &[(u64, Vec<SchemaUpdate>)]) -> rusql
     Ok(pending.map(|(update, _)| update.clone()).collect())
 }
 
-/// The updates as one script. It runs with the cluster's permissions, because an application's update is as trusted as
-/// the daemon.
+/// The updates as one script. It runs with the cluster's permissions, except between the [`APPLICATION_MARKERS`].
 fn script(upgrade: &Upgrade<'_>, updates: &[&str]) -> String {
     let mut script = guard(upgrade);
     script.extend(updates.iter().flat_map(|update| [*update, UPDATE_END]));

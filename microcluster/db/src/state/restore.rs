@@ -50,7 +50,7 @@ pub use dump_origin::DumpOrigin;
 pub use file_error::ApplicationFileError;
 pub use held_table::HeldTable;
 pub use kept_cluster_tables::KeyedWrites;
-pub use prepare::{PreparedFile, keep_application_tables, keep_application_tables_after};
+pub use prepare::{PreparedFile, go_member_table, keep_application_tables, keep_application_tables_after};
 pub use sql_file::{SqlFileError, load_sql};
 
 /// A file that no entry has named after this time is removed.

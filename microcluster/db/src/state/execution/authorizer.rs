@@ -81,6 +81,8 @@ struct AuthorizerState {
     rules: Rules,
     /// The statement is part of a text, in which `BEGIN` and `COMMIT` are allowed.
     is_script: bool,
+    /// The cluster's own request runs SQL of the application, which may not change the cluster's tables.
+    is_application_sql: bool,
     /// The last compiled statement, if it is a directive.
     directive: Option<Directive>,
     /// A statement since [`Guard::take_writes_sequences`] writes directly to [`SEQUENCES`].
@@ -112,6 +114,7 @@ impl Guard {
             asks_for_last_write: false,
             rules: Rules::First,
             is_script: false,
+            is_application_sql: false,
             directive: None,
             writes_sequences: false,
             changes_rows: false,
@@ -155,6 +158,11 @@ impl Guard {
     /// Sets whether the next statements are part of a text.
     pub fn set_script(&self, is_script: bool) {
         self.0.lock().is_script = is_script;
+    }
+
+    /// Sets whether the next statements of the cluster's own request come from the application.
+    pub fn set_application_sql(&self, is_application_sql: bool) {
+        self.0.lock().is_application_sql = is_application_sql;
     }
 
     /// The directive that was compiled since the last call.

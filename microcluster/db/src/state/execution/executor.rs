@@ -50,7 +50,7 @@ pub(crate) use closure::{Analysis, ConnectionState, RESET, RESET_TABLE};
 pub(crate) use effects::Effects;
 pub(crate) use error_classification::cut;
 pub(crate) use footprint::{Footprint, KnownTables};
-pub(crate) use reserved_names::rejected_key;
+pub(crate) use reserved_names::{APPLICATION_MARKERS, rejected_key};
 pub(crate) use rows::{Limits, Queried, copy_row, fetch, query, reserve_row};
 
 /// A failure of this machine, which leaves a request without an outcome.

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rusqlite::Connection;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
+use rusqlite::{Connection, OptionalExtension};
 
 use super::connection::{self, RestoredTable, TableKind, outcome};
 use super::dump_origin::DumpOrigin;
@@ -214,20 +214,23 @@ fn rows(connection: &Connection, table: &str) -> Result<Vec<Statement>, Applicat
 /// The Go daemon's tables whose names are not reserved here.
 const GO_DAEMON_TABLES: [&str; 2] = ["schemas", "internal_token_records"];
 
+/// The name of the member table, if the file comes from a Go daemon.
+pub fn go_member_table(connection: &Connection) -> rusqlite::Result<Option<String>> {
+    let sql = "SELECT m.name FROM pragma_table_list m
+        WHERE m.schema = 'main' AND m.name IN ('core_cluster_members', 'internal_cluster_members')
+        AND EXISTS (SELECT 1 FROM pragma_table_info(m.name) WHERE name = 'heartbeat')
+        AND EXISTS (SELECT 1 FROM pragma_table_info('schemas') WHERE name = 'updated_at')";
+    connection.query_row(sql, [], |row| row.get(0)).optional()
+}
+
 /// Drops [`GO_DAEMON_TABLES`] if the file comes from a Go daemon, and returns whether it does.
 ///
 /// Its early versions store the members in `internal_cluster_members`. That table gets its later name, also in the
 /// application's foreign keys, so that the same rules apply to all versions.
 fn drop_go_daemon_tables(connection: &Connection) -> rusqlite::Result<bool> {
-    let sql = "SELECT m.name FROM pragma_table_list m
-        WHERE m.schema = 'main' AND m.name IN ('core_cluster_members', 'internal_cluster_members')
-        AND EXISTS (SELECT 1 FROM pragma_table_info(m.name) WHERE name = 'heartbeat')
-        AND EXISTS (SELECT 1 FROM pragma_table_info('schemas') WHERE name = 'updated_at')";
-    let members =
-        connection.prepare(sql)?.query_map([], |row| row.get(0))?.collect::<rusqlite::Result<Vec<String>>>()?;
-    let Some(members) = members.first() else { return Ok(false) };
+    let Some(members) = go_member_table(connection)? else { return Ok(false) };
     let drops = GO_DAEMON_TABLES.map(|table| format!("DROP TABLE IF EXISTS {table};")).concat();
-    let rename = match &**members {
+    let rename = match members.as_str() {
         "internal_cluster_members" => "ALTER TABLE internal_cluster_members RENAME TO core_cluster_members;",
         _ => "",
     };

@@ -1,9 +1,10 @@
-//! Lets the daemon use its own tables within an application's transaction, whose statements keep their restrictions.
+//! Lets the daemon use its own tables within an application's transaction, and the application's tables within its own.
+//! The application's SQL keeps its restrictions in both.
 
 use rusqlite::{Row, params_from_iter};
 
 use super::handle::Transaction;
-use crate::entry::{Error, Statement};
+use crate::entry::{Error, Parameters, Statement};
 
 /// The daemon's access to a closure's transaction.
 pub struct SystemTables<'a>(pub &'a Transaction<'a>);
@@ -21,6 +22,24 @@ impl SystemTables<'_> {
                 row => Ok(Some(row?)),
             }
         })
+    }
+
+    /// Writes to a table of the application, whose triggers cannot change the cluster's tables. Deferred foreign keys
+    /// are checked immediately. After an error, the transaction must not commit.
+    pub fn write_for_application(&self, sql: &str, parameters: impl Parameters) -> Result<u64, Error> {
+        let switch = |is_application_sql: bool| {
+            self.0.run.with(|connection| {
+                connection.executor.set_application_sql(is_application_sql);
+                Ok(connection.executor.violates_deferred_keys())
+            })
+        };
+        // An earlier transaction of the group may have left a violation. Then only the commit can tell.
+        let was_violated = switch(true)?;
+        let changed = self.0.execute(sql, parameters)?;
+        if switch(false)? && !was_violated {
+            return Err(Error::Constraint { unique: false, message: "FOREIGN KEY constraint failed".to_owned() });
+        }
+        Ok(changed)
     }
 
     /// Makes the transaction's last write, outside any savepoint. It must start with `INSERT INTO table`, whose

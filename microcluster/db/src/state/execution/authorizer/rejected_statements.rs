@@ -129,6 +129,11 @@ impl AuthorizerState {
                 "table {table} belongs to the cluster: it changes through joins, removals and tokens alone"
             ));
         }
-        None
+        (self.is_application_sql && is_reserved).then(|| {
+            format!(
+                "table {table} belongs to the cluster, so migrations and triggers cannot change it or attach to it; \
+                 tie rows to members with microcluster::MACHINES_TABLE"
+            )
+        })
     }
 }

@@ -10,7 +10,7 @@
 
 use rusqlite::config::DbConfig;
 
-use super::{Executor, Stop};
+use super::{APPLICATION_MARKERS, Executor, Stop};
 use crate::entry::{AccessedTables, Scope};
 use crate::sql::{CHILDREN, MIGRATION_MARKER, Pragma, Removal, Verb, tokens};
 use crate::state::work_unit;
@@ -74,6 +74,9 @@ impl Executor {
         let value = |sql| Pragma::parse(sql).and_then(|pragma| pragma.value).unwrap_or_default();
         let (given, mut state) = (value(sql), self.request_state.borrow_mut());
         state.is_migration |= given == value(MIGRATION_MARKER);
+        if let Some(index) = APPLICATION_MARKERS.into_iter().position(|marker| given == value(marker)) {
+            self.set_application_sql(index == 0);
+        }
         if let Some(name) = given.strip_prefix(MARKER).filter(|_| self.scope.get() == Scope::Core) {
             state.is_migration = true;
             state.cascades.migration = (!name.is_empty()).then(|| name.to_owned());

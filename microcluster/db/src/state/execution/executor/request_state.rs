@@ -69,6 +69,7 @@ impl Executor {
         let is_script = matches!(body, Body::Script(_) | Body::Parts { .. });
         self.request_state.replace(RequestState { is_piece, is_script, is_unordered, ..RequestState::default() });
         self.guard.set_script(is_script);
+        self.guard.set_application_sql(false);
         // Clears what a failed request has left.
         self.guard.take_changes_rows();
         self.guard.take_writes_sequences();

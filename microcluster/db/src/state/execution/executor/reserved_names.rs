@@ -7,8 +7,18 @@ use super::{Executor, Stop};
 use crate::entry::Scope;
 use crate::state::execution::authorizer::{BOOKKEEPING_PREFIX, CLUSTER_PREFIX, CLUSTER_TABLES, CORE_PREFIX};
 use crate::state::execution::replay::Rules;
+use crate::state::work_unit;
+
+/// The statements before and after the application's migrations in an upgrade. All versions ignore these pragmas.
+pub(crate) const APPLICATION_MARKERS: [&str; 2] = ["PRAGMA optimize = 'application'", "PRAGMA optimize = 'cluster'"];
 
 impl Executor {
+    /// Sets whether the cluster's own request continues with SQL of the application. Only the first run decides, so
+    /// that logged migrations apply as they always did.
+    pub fn set_application_sql(&self, is_application_sql: bool) {
+        self.guard.set_application_sql(is_application_sql && work_unit::is_first_run());
+    }
+
     /// Checks the schema that a request has changed. SQLite does not ask the authorizer about the new name of a table
     /// or the target of a foreign key. A foreign key to a table of the cluster would block the cluster's own writes.
     pub(super) fn check_schema(&self, scope: Scope) -> Result<(), Stop> {
