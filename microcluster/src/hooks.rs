@@ -95,8 +95,8 @@ pub trait Hooks: Send + Sync + 'static {
     }
 
     /// Runs on a joining daemon once it has the database, before the other members run `on_new_member`, which therefore
-    /// sees its writes. If this hook fails, the join is rolled back, but not the writes. The members then run
-    /// `post_remove` to undo them.
+    /// sees its writes. If this hook fails, the join is rolled back, and with it the machine's new row in
+    /// [`core_machines`](crate::MACHINES_TABLE). Other writes stay; the members run `post_remove` to undo them.
     #[doc(alias = "PreJoin")]
     fn on_joining(&self, state: &State, config: &InitConfig) -> impl Future<Output = Result<()>> + Send {
         async { Ok(()) }
@@ -158,8 +158,12 @@ pub trait Hooks: Send + Sync + 'static {
         async { Ok(()) }
     }
 
-    /// Runs just before this member is removed from the cluster, after every check that could reject the removal. With
-    /// `force`, a failure is only logged, and an unresponsive member is removed without running this hook.
+    /// Runs just before this member is removed from the cluster, after every check that could reject the removal.
+    /// [`State::departure`] returns this member. Removals take turns, so the hook sees the effects of earlier ones, and
+    /// must not remove another member.
+    ///
+    /// With `force`, a failure is only a warning in the response, and an unresponsive member is removed without running
+    /// this hook. For a veto that always holds, put a constraint on [`core_machines`](crate::MACHINES_TABLE).
     ///
     /// The hook waits up to a second for the running member jobs. No other run starts unless the removal fails, or this
     /// member calls [`State::wait_for_job`] during the hook. Member tasks and caches keep running.
@@ -170,9 +174,26 @@ pub trait Hooks: Send + Sync + 'static {
         async { Ok(()) }
     }
 
-    /// Runs after a member was removed: on every remaining member, and on the removed member after it has left the
-    /// cluster, where [`State::name`] is `None`. A failure is reported but rolls nothing back.
-    /// [`State::departure`] returns the member that left.
+    /// Runs after a member was removed: **on every remaining member**, where [`State::departure`] returns the member
+    /// that left, and on the removed member. A failure is reported but rolls nothing back.
+    ///
+    /// [`State::name`] is `None` only in the removed member's own call. Check that before you delete local data:
+    ///
+    /// ```
+    /// use microcluster::{Hooks, Result, State};
+    ///
+    /// struct Storage;
+    ///
+    /// impl Hooks for Storage {
+    ///     async fn post_remove(&self, state: &State, _force: bool) -> Result<()> {
+    ///         let objects = state.state_dir().join("objects");
+    ///         if state.name().is_none() && tokio::fs::try_exists(&objects).await? {
+    ///             tokio::fs::remove_dir_all(objects).await?;
+    ///         }
+    ///         Ok(())
+    ///     }
+    /// }
+    /// ```
     ///
     /// A removal does not wait for the removed member's own call. That call is repeated until it succeeds, also
     /// after a restart, and the daemon cannot bootstrap or join before. It also follows `microctl reset`; a daemon that

@@ -151,6 +151,7 @@ pub use builder::{Builder, Daemon};
 pub use daemon::{Handle, RunError};
 pub use error::{Error, OrNotFound, Result};
 pub use hooks::Hooks;
+pub use membership::tables::machines::MACHINES_TABLE;
 pub use microcluster_client::Name;
 pub use module::Module;
 pub use state::State;

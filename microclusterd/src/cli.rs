@@ -106,7 +106,7 @@ pub enum Command {
     /// Reset the daemon so that it can join or bootstrap a cluster again; also works while the daemon is stopped
     ///
     /// The database is kept as database.removed in the state directory. The other members are not notified: if they
-    /// still list this member, run `microctl cluster remove NAME --force` on one of them.
+    /// still list this member, run `microctl cluster remove NAME --force --keep-rows` on one of them.
     Reset(membership::lifecycle::Reset),
     /// Manage cluster members, settings, upgrades and recovery
     #[command(subcommand)]

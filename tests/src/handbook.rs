@@ -21,6 +21,8 @@ struct FromGo;
 struct Hooks;
 #[doc = include_str!("../../doc/jobs.md")]
 struct Jobs;
+#[doc = include_str!("../../doc/machines.md")]
+struct Machines;
 #[doc = include_str!("../../doc/migrations.md")]
 struct Migrations;
 #[doc = include_str!("../../doc/monitoring.md")]

@@ -173,8 +173,8 @@ impl Client {
     }
 
     /// [Removes a member](Client::remove_cluster_member), and returns a warning for each of the application's requests
-    /// that has outlasted the member's drain timeout. A forced removal does not wait for them, and returns none. With
-    /// `delete_data`, the member deletes its data, unless it is unreachable.
+    /// that has outlasted the member's drain timeout. A forced removal does not wait for them, and warns if the hook
+    /// `pre_remove` has not succeeded. With `delete_data`, the member deletes its data, unless it is unreachable.
     ///
     /// # Errors
     /// See [`Error`]; 404 when no member has this name.
@@ -184,15 +184,30 @@ impl Client {
         force: bool,
         delete_data: bool,
     ) -> Result<Vec<String>, Error> {
+        self.remove_member(name, [("force=1", force), ("delete-data=1", delete_data), ("keep-rows=1", false)]).await
+    }
+
+    /// Like [`Client::remove_cluster_member_with_warnings`], but keeps the machine's row in `core_machines`, and the
+    /// rows that refer to it. A daemon that joins under this name gets them back.
+    ///
+    /// # Errors
+    /// See [`Error`]; 404 when no member has this name.
+    pub async fn remove_cluster_member_keeping_rows(
+        &self,
+        name: &Name,
+        force: bool,
+        delete_data: bool,
+    ) -> Result<Vec<String>, Error> {
+        self.remove_member(name, [("force=1", force), ("delete-data=1", delete_data), ("keep-rows=1", true)]).await
+    }
+
+    async fn remove_member(&self, name: &Name, flags: [(&str, bool); 3]) -> Result<Vec<String>, Error> {
         #[derive(serde::Deserialize)]
         struct Warned {
             warnings: Vec<String>,
         }
-        let path = match (force, delete_data) {
-            (_, true) => format!("/core/1.0/cluster/{name}?force={}&delete-data=1", u8::from(force)),
-            (true, false) => format!("/core/1.0/cluster/{name}?force=1"),
-            (false, false) => format!("/core/1.0/cluster/{name}"),
-        };
+        let query: Vec<&str> = flags.into_iter().filter_map(|(flag, is_set)| is_set.then_some(flag)).collect();
+        let path = format!("/core/1.0/cluster/{name}?{}", query.join("&")).trim_end_matches('?').to_owned();
         crate::call_scope::CallScope::note_removal();
         let client = self.with_hook_timeout();
         let body = client.within_timeout(client.answer(Method::DELETE, &path, bytes::Bytes::new())).await?;

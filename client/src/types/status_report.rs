@@ -69,6 +69,9 @@ pub struct DaemonStatus {
     /// The members that this member can reach, but that cannot reach it at its cluster address.
     #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "Vec::is_empty")]
     pub not_reached_by: Vec<Name>,
+    /// The machines that have a row in `core_machines`, but are not members.
+    #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "Vec::is_empty")]
+    pub absent_machines: Vec<Name>,
     /// The cluster's display name. Omitted if it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_name: Option<ClusterName>,
@@ -264,6 +267,7 @@ impl DaemonStatus {
             failed_checks: BTreeMap::new(),
             backups: None,
             not_reached_by: Vec::new(),
+            absent_machines: Vec::new(),
             cluster_name: None,
             bucket: None,
             failed_issuers: BTreeMap::new(),

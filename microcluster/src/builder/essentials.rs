@@ -78,7 +78,8 @@ impl Builder {
     /// it was down, partitioned or busy, or because a join was rolled back. Default: `true`.
     ///
     /// Pass `false` only if the hooks must never run after the join or removal has completed. Missed calls are then
-    /// lost, [`Hooks::on_member_update`] never runs, and [`State::departure`](crate::State::departure) is `None`.
+    /// lost, [`Hooks::on_member_update`] never runs, and `post_remove` gets no
+    /// [`State::departure`](crate::State::departure).
     ///
     /// Each member records whom its application has been notified of. The record starts as
     /// [`State::known_members`](crate::State::known_members) in `post_bootstrap`, `post_join` or `on_start`, without

@@ -19,7 +19,7 @@ use crate::db::{self, AsInternal, NodeId, Peer};
 use crate::error::{Chain, Error};
 use crate::hooks::Event;
 use crate::membership::tables::members::{self, NewMember, RowRole};
-use crate::membership::tables::{marks, settings};
+use crate::membership::tables::{machines, marks, settings};
 use crate::membership::trust_store::{Trust, TrustedMember};
 use crate::modules::backup::PendingRestore;
 use crate::node::Node;
@@ -272,6 +272,7 @@ impl CoreShared {
             owner.iter().try_for_each(|owner| owner.insert(tx))?;
             let id = members::insert(tx, &first)?;
             marks::store_role(tx, id, false, never_leads)?;
+            machines::sync(tx, first.identity.name.as_str())?;
             members::set_declarations(tx, id, Some(&db::Declarations::of_process()?))
         });
         entry.await?;

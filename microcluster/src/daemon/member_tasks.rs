@@ -21,7 +21,7 @@ use crate::config::MemberConfig;
 use crate::daemon::vacuum::vacuum_when_due;
 use crate::db::{AsInternal, Database, Internal, Options, RaftState, Timings};
 use crate::hooks::Runner;
-use crate::membership::changes::{announce_address, reconcile_membership};
+use crate::membership::changes::{announce_address, maintain_machines, reconcile_membership};
 use crate::membership::hooks::heartbeat::send_heartbeats;
 use crate::membership::local::{LocalMember, Peers};
 use crate::membership::member_config::publish_failure_domain;
@@ -256,6 +256,7 @@ impl CoreShared {
                 }
             });
         }
+        converted.spawn("machines", &node.membership, maintain_machines);
         converted.spawn("comparison results", &node.local, follow_comparisons);
         // Report a condemnation from before this point again, because only a member can start a rebuild.
         let condemnation = node.system_db.internal().condemnation().borrow().clone();

@@ -71,9 +71,13 @@ impl Event {
         }
     }
 
-    /// The other member that has left.
-    pub fn departure(&self) -> Option<Departure> {
+    /// The other member that has left, or this one if it is about to.
+    pub fn departure(&self, state: &State) -> Option<Departure> {
         match self {
+            Event::PreRemove { .. } => {
+                let member = MemberLocal::new(state.name()?, state.address()?, state.server_certificate_pem());
+                Some(Departure { member, is_name_in_use: false })
+            }
             Event::MemberLeft { departure, .. } => Some(departure.clone()),
             _ => None,
         }

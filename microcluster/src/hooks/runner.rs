@@ -171,7 +171,8 @@ impl HookQueue {
         let may_block = matches!(event, Event::OnStart) && state.settings().on_start_timeout.is_none();
         let _open = node.clone().filter(|_| event.is_during_init()).map(|node| state.open_for_hook(node));
         let (freshness, _running) = freshness(state, node.as_ref(), &event).for_run();
-        let state = state.for_hook(node, event.new_identity(), event.departure(), cancelled.clone(), freshness);
+        let departure = event.departure(state);
+        let state = state.for_hook(node, event.new_identity(), departure, cancelled.clone(), freshness);
         let writes = Arc::new(RevocableWrites::default());
         let mut abandoned = RevokeOnDrop(Some(writes.clone()));
         let hooks = self.call(state, event, writes);
@@ -303,6 +304,10 @@ impl NodeHooks for ForNode {
 
     fn blocked(&self) -> Option<String> {
         self.runner.0.latest.lock().as_ref()?.report()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.runner.0.hooks.is_empty()
     }
 
     fn is_stopping(&self) -> bool {

@@ -11,12 +11,13 @@
 //! |---|---|
 //! | `Joins::queue` | from a joiner's `on_new_member` until it has its role |
 //! | `RunningRemovals` | for one member, during its whole removal |
+//! | `RunningRemovals::turn` | from the checks before a member's `pre_remove` until the end of `post_remove` |
 //! | `MembershipChanges::changes`, the membership lock | while the voters, a role or an address change |
 //! | the database's write lock | for each transaction and each change of the configuration |
 //!
-//! No hook runs under the last three, because a hook could then wait for a lock that its own caller holds.
+//! No hook runs under the last two, because a hook could then wait for a lock that its own caller holds.
 //!
-//! A join, a removal or an address change may wait five minutes for the last two. Only a few joiners wait in an open
+//! A join, a removal or an address change may wait five minutes for a lock. Only a few joiners wait in an open
 //! request, and the leader tells the others to retry. Joiners repeat a request after a timeout, so they would otherwise
 //! use up all request slots. A member that has moved repeats its request, and learns that the first one is still
 //! queued.
@@ -27,6 +28,7 @@ mod candidacy;
 mod data_deletion;
 mod departure;
 mod fault_tolerance;
+mod machines;
 mod placement;
 mod quorum;
 mod reconcile;
@@ -44,6 +46,7 @@ use parking_lot::Mutex;
 pub(crate) use self::address_change::{Move, Moved, already_running};
 pub(crate) use self::announce::{Announcer, announce_address};
 pub(crate) use self::candidacy::Candidacy;
+pub(crate) use self::machines::maintain_machines;
 pub(crate) use self::reconcile::reconcile_membership;
 use self::removal::RunningRemovals;
 pub(crate) use self::removal::{Removal, RemoveError};
@@ -54,6 +57,7 @@ use crate::membership::local::LocalMember;
 use crate::membership::observation::liveness::Liveness;
 use crate::membership::observation::trust::TrustRefresher;
 use crate::membership::settings::SettingsStore;
+use crate::membership::tables::machines::undo_join;
 use crate::membership::tables::members::{self, MemberRow, RowRole};
 use crate::membership::tables::tokens;
 pub(crate) use data_deletion::DeletionReport;
@@ -214,7 +218,15 @@ impl MembershipChanges {
         if self.system_db.status().voters.contains(&id) {
             return Ok(false);
         }
-        let dropped = self.system_db.local_transaction(move |tx| members::delete_joining(tx, id)).await?;
+        let dropped = self.change_with_machine(move |tx, writes_machine| {
+            let joiner = members::all_in(tx)?.into_iter().find(|row| row.id == id && row.role == RowRole::Pending);
+            let dropped = members::delete_joining(tx, id)?;
+            if let Some(row) = joiner.filter(|_| writes_machine) {
+                undo_join(tx, row.identity.name.as_str())?;
+            }
+            Ok(dropped)
+        });
+        let dropped = dropped.await?;
         // If no row was deleted, another leader may have made the joiner a member.
         if dropped {
             // The joiner deletes its log after this, so confirm that no new leader has given it a vote meanwhile.

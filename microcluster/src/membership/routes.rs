@@ -19,7 +19,7 @@ use microcluster_client::{
     UpgradeReport, UpgradeRequest,
 };
 
-use self::removal_forwarding::{MaybeBegun, follow_leader};
+use self::removal_forwarding::{KEEP_ROWS, MaybeBegun, follow_leader};
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
 use crate::api::core_action::{
@@ -88,12 +88,18 @@ pub(crate) fn routes() -> Vec<Route> {
                 "Any member can be removed, including the leader and the member that receives the request. The \
                  removed daemon resets its cluster state and can join again. Without `force`, the removal waits for \
                  the member's requests up to its drain timeout, and the envelope's `warnings` name those that remain. \
-                 On the control socket, the forced removal of a lost member from a cluster of two runs a recovery.",
+                 On the control socket, the forced removal of a lost member from a cluster of two runs a recovery. \
+                 For an absent machine in `core_machines`, the request only deletes its rows.",
             )
             .flag(
                 "force",
-                "`1` or `true`: remove the member even if it is unreachable. It resets its cluster state when it \
-                 returns.",
+                "`1` or `true`: remove the member even if it is unreachable or its hook `pre_remove` fails; the \
+                 `warnings` then say so. An unreachable member resets its cluster state when it returns.",
+            )
+            .flag(
+                "keep-rows",
+                "`1` or `true`: keep the machine's row in `core_machines`, and the rows that refer to it. The \
+                 application's constraints then cannot veto the removal.",
             )
             .query(
                 "address",
@@ -108,9 +114,9 @@ pub(crate) fn routes() -> Vec<Route> {
             .returns(Success::of::<Empty>())
             .fails(400, "The `address` parameter is invalid or does not match the member's address.")
             .fails(404, "There is no member of that name.")
-            .fails(409, "It is the only member, or a majority of the remaining voters is unreachable.")
+            .fails(409, "It is the only member, the remaining voters lack a majority, or its rows cannot be deleted.")
             .fails(428, "The removal needs a recovery, and the request has the header `Microcluster-No-Recovery`.")
-            .fails(503, "The member is unreachable and `force` is not set.")
+            .fails(503, "The member is unreachable and `force` is not set, or other removals are still running.")
             .fails(504, "The removal was interrupted, and may still complete. Repeat the request."),
         put("/core/1.0/leader/{name}", "Transfer leadership to a voter", leader_set)
             .leader_only()
@@ -234,10 +240,11 @@ fn removal_response(warnings: Vec<String>) -> Response {
 /// members can remove the other even without a quorum.
 async fn member_remove(state: State, PathName(name): PathName, flags: Flags, mut request: Request) -> Result<Response> {
     let node = state.node()?;
-    flags.reject_unknown(&["force", "delete-data"], &["address", "id"])?;
+    flags.reject_unknown(&["force", "delete-data", "keep-rows"], &["address", "id"])?;
     let (id, address) = (flags.number("id")?, flags.address("address")?);
     let (force, delete_data) = (flags.has("force"), flags.has("delete-data"));
-    let removal = Removal { name, id, address, force, delete_data };
+    let keep_rows = flags.has("keep-rows") || request.headers().contains_key(KEEP_ROWS);
+    let removal = Removal { name, id, address, force, delete_data, keep_rows };
     let is_on_socket = RequestContext::of(request.extensions())?.connection.listener == ListenerKind::Unix;
     for _ in 0..REMOVAL_ATTEMPTS {
         let maybe_begun = request.extensions().get::<MaybeBegun>().is_some();

@@ -6,6 +6,7 @@ pub mod comparison;
 pub mod data_deletion;
 pub mod departures;
 pub mod events;
+pub mod machines;
 pub mod marks;
 pub mod members;
 pub mod migrations;

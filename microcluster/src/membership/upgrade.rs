@@ -43,9 +43,11 @@ use tokio::sync::{Notify, watch};
 use self::journals::MigrationCheck;
 use self::version_compatibility::VersionView;
 use crate::db::{self, AsInternal, Consistency, Database, Level, ModuleSchemas, SchemaUpdate, Upgrade};
+use crate::error::Error;
 use crate::membership::changes::{Announcer, MembershipChanges};
 use crate::membership::local::LocalMember;
 use crate::membership::observation::liveness::Liveness;
+use crate::membership::tables::machines;
 use crate::membership::tables::migrations::{MigrationLists, MigrationRecord};
 use crate::membership::tables::schema::INTERNAL;
 use crate::modules::feeds::Feeds;
@@ -218,7 +220,7 @@ impl Upgrades {
             applied_at_start: (*parts.app_db.applied_index_watch().borrow()).max(1),
             serves_since: parts.serves_since,
             migration_lists: Arc::new(MigrationLists::new(&parts.external_schema, &parts.module_schemas)),
-            external_schema: parts.external_schema,
+            external_schema: parts.external_schema.into_iter().map(machines::with_first_rows).collect(),
             module_schemas: parts.module_schemas,
         }
     }
@@ -415,7 +417,11 @@ impl Upgrades {
         let to = self.local.versions.level();
         let finally = &MigrationRecord::default().additions(&self.migration_lists, &to).unwrap_or_default();
         let updates = self.updates(Level { internal: to.internal, ..Level::default() }, to);
-        self.system_db.internal().upgrade(Upgrade { finally, ..updates }).await?;
+        self.system_db.internal().upgrade(Upgrade { finally, ..updates }).await.map_err(|error| match error {
+            // Unlike a handler's client, the operator may see the reason.
+            db::Error::Sql { message } | db::Error::Refused { message } => db::Error::other(Error::internal(message)),
+            other => other,
+        })?;
         self.create_feeds().await?;
         self.refresh().await.map(|_| ())
     }

@@ -217,8 +217,8 @@ pub(crate) enum InitError {
     Host(String),
     #[error(
         "a member at {caller} is calling this address, so this machine belongs to a cluster and has lost its state. \
-         On another member, run `microctl cluster remove {name} --force` and `microctl tokens add {name}`; then join \
-         with `microctl init`"
+         On another member, run `microctl cluster remove {name} --force --keep-rows` and `microctl tokens add \
+         {name}`; then join with `microctl init`"
     )]
     PreviousCluster { name: Name, caller: IpAddr },
     #[error("cannot listen on {address}: {source}{}", listen_hint(source))]

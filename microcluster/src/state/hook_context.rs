@@ -16,8 +16,9 @@ pub(crate) struct OpenForHook(State);
 
 /// # Within hooks
 impl State {
-    /// The member that has left. Set only in `post_remove` on the remaining members, unless
-    /// [`Builder::reconcile_hooks`](crate::Builder::reconcile_hooks) is disabled.
+    /// The member that leaves: this one in `pre_remove`, and the one that has left in `post_remove` on the remaining
+    /// members. The latter is missing if [`Builder::reconcile_hooks`](crate::Builder::reconcile_hooks) is disabled, so
+    /// recognise the removed member's own `post_remove` by [`State::name`] being `None`.
     ///
     /// ```
     /// use microcluster::{Hooks, Result, State};

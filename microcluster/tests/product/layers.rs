@@ -233,6 +233,7 @@ fn no_state_file_is_opened_without_verification() {
         "src/modules/backup/import.rs",
         "src/modules/backup/restore.rs",
         "src/modules/backup/restore/credentials.rs",
+        "src/modules/backup/restore/go_members.rs",
         "src/modules/backup/restore/numbers.rs",
         "src/modules/backup/restore/schema_compatibility.rs",
         "src/modules/backup/restore/undo.rs",

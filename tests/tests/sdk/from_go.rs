@@ -1,13 +1,11 @@
 //! Features that applications ported from the Go daemon need: hook context, access checks that see the request,
-//! initially closed servers, failure domains, other members' certificates, signals, and importing the Go daemon's data.
+//! initially closed servers, failure domains, other members' certificates and signals.
 
 use std::collections::BTreeSet;
-use std::io::Cursor;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use http::{HeaderName, HeaderValue, Method};
-use microcluster::db::{Consistency, Error as DatabaseError};
 use microcluster::testing::{Cluster, address_free, eventually};
 use microcluster::{
     Access, App, Builder, Daemon, Endpoint, Error, Hooks, InitConfig, Json, Resources, Result, Server, SignalKind,
@@ -216,97 +214,4 @@ async fn the_product_chooses_the_signals_that_stop_the_daemon() {
     running.await.unwrap().unwrap();
     let rejected = Daemon::builder(dir.path()).stop_signals([SignalKind::from_raw(9)]).run().await;
     assert!(rejected.is_err(), "KILL cannot be handled");
-}
-
-/// What `microctl sql .dump` writes on a Go daemon whose product refers to members by their ids.
-const OLD_DUMP: &str = r#"PRAGMA foreign_keys=OFF;
-BEGIN TRANSACTION;
-CREATE TABLE "schemas" (id INTEGER PRIMARY KEY AUTOINCREMENT NOT NULL, version INTEGER, type INTEGER,
-    updated_at DATETIME NOT NULL, UNIQUE (version, type));
-CREATE TABLE "core_cluster_members" (id INTEGER PRIMARY KEY AUTOINCREMENT NOT NULL, name TEXT NOT NULL,
-    address TEXT NOT NULL, certificate TEXT NOT NULL, heartbeat DATETIME NOT NULL, role TEXT NOT NULL, UNIQUE(name));
-CREATE TABLE "core_token_records" (id INTEGER PRIMARY KEY AUTOINCREMENT NOT NULL, name TEXT, secret TEXT);
-CREATE TABLE disks (id INTEGER PRIMARY KEY AUTOINCREMENT NOT NULL, member_id INTEGER NOT NULL, path TEXT NOT NULL,
-    FOREIGN KEY (member_id) REFERENCES "core_cluster_members" (id) ON DELETE CASCADE);
-INSERT INTO "schemas"("id","version","type","updated_at") VALUES(1,1,0,1798114182);
-INSERT INTO "core_cluster_members" VALUES(1,'n1','127.0.0.1:1','','2026-12-24 12:09:59','voter');
-INSERT INTO "core_cluster_members" VALUES(2,'n2','127.0.0.1:2','','2026-12-24 12:09:59','voter');
-INSERT INTO "disks"("id","member_id","path") VALUES(1,1,'/dev/sda');
-INSERT INTO "disks"("id","member_id","path") VALUES(2,2,'/dev/sdb');
-DELETE FROM sqlite_sequence;
-INSERT INTO "sqlite_sequence"("name","seq") VALUES('disks',9);
-COMMIT;
-"#;
-
-/// Keeps a table of the members, as `doc/from-go.md` has it.
-struct Members;
-
-impl Members {
-    async fn add(state: &State) -> Result<()> {
-        let sql = "INSERT INTO members (name, has_joined) VALUES (?1, 1) ON CONFLICT DO UPDATE SET has_joined = 1";
-        state.database()?.execute(sql, (state.name().map(|name| name.to_string()),)).await?;
-        Ok(())
-    }
-}
-
-impl Hooks for Members {
-    async fn post_bootstrap(&self, state: &State, _config: &InitConfig) -> Result<()> {
-        Members::add(state).await
-    }
-
-    async fn post_join(&self, state: &State, _config: &InitConfig) -> Result<()> {
-        Members::add(state).await
-    }
-
-    async fn post_remove(&self, state: &State, _force: bool) -> Result<()> {
-        // The removed member itself gets no departure.
-        if let Some(departure) = state.departure() {
-            let sql = "DELETE FROM members WHERE name = ?1 AND has_joined
-                       AND name NOT IN (SELECT name FROM core_cluster_members)";
-            state.database()?.execute(sql, (departure.member.name.to_string(),)).await?;
-        }
-        Ok(())
-    }
-}
-
-#[tokio::test]
-async fn the_data_of_a_go_daemon_moves_with_its_references_to_members() {
-    let schema =
-        "CREATE TABLE members (id INTEGER PRIMARY KEY, name TEXT NOT NULL UNIQUE, has_joined INTEGER NOT NULL);
-        CREATE TABLE disks (id INTEGER PRIMARY KEY AUTOINCREMENT, path TEXT NOT NULL,
-            member_id INTEGER NOT NULL REFERENCES members (id) ON DELETE CASCADE)";
-    let cluster = Cluster::start(2, move |builder| builder.schema([schema]).hooks(Members)).await;
-    let first = cluster.member(0);
-    let rejected = first.client().restore(Cursor::new(OLD_DUMP), false).await.unwrap_err().to_string();
-    assert!(rejected.contains("disks cannot have a foreign key to core_cluster_members"), "{rejected}");
-
-    // The steps of the page.
-    let text = OLD_DUMP.replace(r#"REFERENCES "core_cluster_members""#, "REFERENCES members")
-        + "CREATE TABLE members (id INTEGER PRIMARY KEY, name TEXT NOT NULL UNIQUE, has_joined INTEGER NOT NULL);
-           INSERT INTO members SELECT id, name, 0 FROM core_cluster_members;";
-    let describe = move |builder: Builder| builder.schema([schema]).hooks(Members).restore_before_post_bootstrap(true);
-    let mut new = Cluster::start(0, describe).await;
-    super::restore::bootstrap_from(new.add_uninitialised().await, text.as_bytes(), &[]).await;
-    let (imported, sql) =
-        (new.member(0).state().database().unwrap(), "SELECT seq FROM sqlite_sequence WHERE name = 'disks'");
-    assert_eq!(
-        imported.query_row_as::<i64>(Consistency::Local, sql, ()).await.unwrap(),
-        Some(9),
-        "an import skips no ID"
-    );
-    first.client().restore(Cursor::new(text), false).await.unwrap();
-    let repair = include_str!("../../../doc/from-go.md").split("```").find_map(|block| block.strip_prefix("sql\n"));
-    first.app().sql(repair.unwrap()).await.unwrap();
-    let disks = async || -> Result<Vec<String>, DatabaseError> {
-        let sql = "SELECT d.id || ' ' || m.name || ' ' || path FROM disks d JOIN members m ON m.id = member_id";
-        first.state().database().unwrap().query(Consistency::Linearizable, sql, (), |row| row.get(0)).await
-    };
-    assert_eq!(disks().await.unwrap(), ["1 n1 /dev/sda", "2 n2 /dev/sdb"]);
-    let database = first.state().database().unwrap();
-    database.execute("INSERT INTO disks (member_id, path) VALUES (1, '/dev/sdc')", ()).await.unwrap();
-    first.app().remove_member(cluster.member(1).name(), false).await.unwrap();
-    assert_eq!(disks().await.unwrap(), ["1 n1 /dev/sda", "10 n1 /dev/sdc"]);
-    let tables = "SELECT count(*) FROM sqlite_schema WHERE name = 'schemas'";
-    let left: Option<i64> = database.query_row(Consistency::Local, tables, (), |row| row.get(0)).await.unwrap();
-    assert_eq!(left, Some(0), "the tables of the Go daemon stay out");
 }

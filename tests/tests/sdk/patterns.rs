@@ -68,10 +68,10 @@ async fn a_restore_names_the_members_that_differ_and_their_rows_stay_right() {
         joiner.app().join(name.parse().unwrap(), joiner.address(), token, BTreeMap::from(config).into()).await.unwrap();
     }
     has_machines("n1=server n2=small n4=small").await;
-    has_rows(cluster.member(0), "machines", 3).await;
+    has_rows(cluster.member(0), "kinds", 3).await;
     let output = restore(&cluster, backup.to_str().unwrap()).await;
     assert!(output.contains("(only in the backup: n3; only in the cluster: n4; replaced: n2)"), "{output}");
-    has_rows(cluster.member(0), "machines", 4).await;
+    has_rows(cluster.member(0), "kinds", 4).await;
     has_machines("n1=server n2=small n4=small").await;
     appends_nothing(cluster.member(0)).await;
 }

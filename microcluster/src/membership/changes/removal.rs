@@ -1,9 +1,11 @@
 //! Removes a member, on the leader.
 //!
-//! 1. **Reserve.** The checks count the removals in progress, and a reservation adds this one to them.
-//! 2. **`pre_remove`** runs without the membership lock, because hooks may use the cluster. Unless the removal is
-//!    forced, the member's requests then get its drain timeout to finish.
-//! 3. **Commit.** After a last quorum check, the row gets the role `leaving`. `departure.rs` has the remaining steps.
+//! 1. **Reserve.** The checks count the removals in progress, and a reservation adds this one to them. One check tries
+//!    the deletion of the machine's row, which the application's constraints can veto.
+//! 2. **`pre_remove`** runs without the membership lock, because hooks may use the cluster. Removals that run it take
+//!    turns. Unless the removal is forced, the member's requests then get its drain timeout to finish.
+//! 3. **Commit.** After a last quorum check, one transaction gives the member the role `leaving`, and deletes the
+//!    machine's row. `departure.rs` has the remaining steps.
 //!
 //! The reservation is replicated, so the next leader continues an interrupted removal. A removal fails definitely only
 //! by releasing its reservation, which no leader can commit afterwards.
@@ -13,15 +15,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use microcluster_client::{Address, Name};
-use tokio::sync::{RwLock, watch};
+use tokio::sync::{Mutex, MutexGuard, RwLock, watch};
 
 use crate::db::{self, AsInternal, Consistency, NodeId};
 use crate::error::{Chain, Error, TransactionError};
-use crate::membership::changes::{DeletionReport, MembershipChanges, request_drain};
+use crate::membership::changes::{DeletionReport, MembershipChanges, QUEUE_TIMEOUT, request_drain};
 use crate::membership::hooks::calls::{Departed, HookCall, HookError};
 use crate::membership::tables::departures::{self, Reservation, Roster};
 use crate::membership::tables::members::{self, JoinId, MemberRow, RowRole};
-use crate::membership::tables::{data_deletion, tokens};
+use crate::membership::tables::{data_deletion, machines, tokens};
 use crate::tasks::Tasks;
 
 /// How long a leader that is being removed waits for other removals to start. Otherwise two members that are both being
@@ -31,6 +33,8 @@ const SETTLE_TIME: Duration = Duration::from_millis(200);
 /// `pre_remove` has already run.
 const LAST_CHECKS: u32 = 3;
 const LAST_CHECK_PAUSE: Duration = Duration::from_millis(500);
+/// The pause between two checks whether the reconciler has finished an earlier leader's removal.
+const LEAVING_PAUSE: Duration = Duration::from_millis(100);
 /// How long this member may take to notice that it has no quorum without the only other voter.
 const LOSS_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -46,6 +50,8 @@ pub(crate) struct Removal {
     pub force: bool,
     /// Have the member delete its database. It keeps the database otherwise, and if it is unreachable.
     pub delete_data: bool,
+    /// Leave its row in `core_machines`, with all rows that refer to it.
+    pub keep_rows: bool,
 }
 
 /// Why a member was not removed. Clients of the Go daemon look for the first words of `NotFound` and `Last`.
@@ -72,6 +78,15 @@ pub(crate) enum RemoveError {
     LostPartner { name: Name, id: NodeId, left: Name },
     #[error("{name} is the leader, and no other member took over; try again")]
     Leads { name: Name },
+    #[error(
+        "{name} is not removed, because its rows cannot be deleted: {reason}; to remove the member and keep them, use \
+         `microctl cluster remove {name} --keep-rows`"
+    )]
+    Vetoed { name: Name, reason: String },
+    #[error("{name} is not a member, and its rows cannot be deleted: {reason}")]
+    AbsentVetoed { name: Name, reason: String },
+    #[error("{name} is not removed: other removals were still running after {QUEUE_TIMEOUT:?}; try again")]
+    Queued { name: Name },
     #[error("{name} is not removed: {hook}; use --force to remove it anyway")]
     PreRemove { name: Name, hook: HookError },
     #[error("{name} was removed, but with an error: {hook}")]
@@ -89,6 +104,8 @@ pub(super) struct RunningRemovals {
     members: watch::Sender<BTreeSet<JoinId>>,
     /// Shared by the removals of other members. A leader takes it to transfer leadership before its own removal.
     leadership: RwLock<()>,
+    /// Held by a removal that runs `pre_remove`, so that the next hook sees all effects of this removal.
+    turn: Mutex<()>,
 }
 
 /// Keeps other removals of the same member waiting until it is dropped.
@@ -103,6 +120,7 @@ struct RemovalAttempt<'a> {
     request: Option<Reservation>,
     /// Whether there may be a reservation, so that the removal may complete after an error.
     is_begun: bool,
+    turn: Option<MutexGuard<'a, ()>>,
     warnings: Vec<String>,
     deletion: DeletionReport,
 }
@@ -110,30 +128,43 @@ struct RemovalAttempt<'a> {
 /// What the commit step has found.
 enum Commit {
     Done(Option<Departed>),
-    /// The reservation was released, or the member has finished its join and needs `pre_remove` after all.
+    /// The checks and `pre_remove` are outdated: the removal has waited for its turn, the reservation was released, the
+    /// member has finished its join, or another member has left.
     Again,
 }
 
 impl MembershipChanges {
     /// Removes a member or a joiner from the cluster and notifies it. If that member is this leader, it only transfers
-    /// leadership. Returns warnings about the requests that it has interrupted, and about data that it has not deleted.
+    /// leadership. Of an absent machine, it deletes only the rows. Returns warnings about a `pre_remove` that has not
+    /// succeeded, about the requests that it has interrupted, and about data that it has not deleted.
     pub async fn remove(&self, removal: &Removal) -> Result<Vec<String>, RemoveError> {
         self.check_partner(removal).await?;
-        let Removal { name, id, address, force, delete_data } = removal.clone();
+        let Removal { name, id, address, force, delete_data, keep_rows } = removal.clone();
         let database = |source| RemoveError::Database { name: name.clone(), source };
         let rows = self.local.member_rows().await.map_err(database)?;
+        let unconfirmed = Vec::from_iter(DeletionReport::default().warning(&name).filter(|_| delete_data));
         let row = match rows.iter().find(|row| row.identity.name == name) {
             Some(row) if id.is_none_or(|id| id == row.id) => row,
             // It was a member when the request arrived.
-            None if id.is_some() => {
-                return Ok(DeletionReport::default().warning(&name).filter(|_| delete_data).into_iter().collect());
-            }
+            None if id.is_some() => return Ok(unconfirmed),
+            None if !keep_rows && address.is_none() => return self.remove_absent(name).await.map(|()| unconfirmed),
             _ => return Err(RemoveError::NotFound { name }),
         };
         if let Some(given) = address.filter(|given| *given != row.identity.address) {
             return Err(RemoveError::OtherAddress { name, present: row.identity.address, given });
         }
-        self.carry_out(row, Some(Reservation { force, delete_data })).await
+        self.carry_out(row, Some(Reservation { force, delete_data, keep_rows })).await
+    }
+
+    async fn remove_absent(&self, name: Name) -> Result<(), RemoveError> {
+        match self.delete_absent(name.clone()).await {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(RemoveError::NotFound { name }),
+            Err(error) if machines::is_rejection(&error) => {
+                Err(RemoveError::AbsentVetoed { name, reason: self.veto_reason(error).await })
+            }
+            Err(source) => Err(RemoveError::Database { name, source }),
+        }
     }
 
     /// Continues the reserved removals that no request is carrying out on this leader.
@@ -165,6 +196,7 @@ impl MembershipChanges {
             join: row.join,
             request,
             is_begun: false,
+            turn: None,
             warnings: Vec::new(),
             deletion: DeletionReport::default(),
         };
@@ -222,22 +254,52 @@ impl MembershipChanges {
 
 impl RemovalAttempt<'_> {
     async fn run(&mut self) -> Result<Commit, RemoveError> {
-        let Some((row, reservation)) = self.reserve().await? else { return Ok(Commit::Done(None)) };
+        let membership = self.membership;
+        // Before the checks, so that no other removal can run between them and the hook.
+        self.turn = self.turn.take().or_else(|| membership.removals.turn.try_lock().ok());
+        let Some((row, reservation, roster)) = self.reserve().await? else { return Ok(Commit::Done(None)) };
+        let is_full = row.role.is_full();
+        let is_lost = is_full && reservation.force && !membership.liveness.is_alive(&row).await;
+        let mut relied_on = Vec::new();
+        if !is_full || is_lost {
+            self.turn = None;
+        } else if self.turn.is_none() || roster.has_leaving() {
+            return self.wait_for_turn().await.map(|()| Commit::Again);
+        } else {
+            relied_on.extend(roster.rows.iter().filter(|other| !roster.is_joining(other)).map(|other| other.join));
+        }
         if row.role != RowRole::Leaving {
+            let force = reservation.force;
+            let call = if is_lost { Ok(HookCall::Skipped) } else { membership.hooks.pre_remove(&row, force).await };
             let name = self.name.clone();
-            match self.membership.hooks.pre_remove(&row, reservation.force).await {
+            self.warnings = match call {
+                call if force => Vec::from_iter(membership.hooks.override_warning(&name, call)),
                 Err(HookError::Stopped { .. }) => return Err(RemoveError::Interrupted { name }),
                 Err(hook) => return Err(RemoveError::PreRemove { name, hook }),
-                Ok(HookCall::Skipped) if !reservation.force => return Err(RemoveError::Unreachable { name }),
-                Ok(_) if reservation.force => {}
-                Ok(_) => self.warnings = request_drain::drain(&self.membership.local, &row).await,
-            }
+                Ok(HookCall::Skipped) => return Err(RemoveError::Unreachable { name }),
+                Ok(HookCall::Ran) => request_drain::drain(&membership.local, &row).await,
+            };
         }
-        self.commit(row.role.is_full(), reservation).await
+        self.commit(is_full, relied_on, reservation).await
+    }
+
+    /// Also waits for the removals that an earlier leader has committed.
+    async fn wait_for_turn(&mut self) -> Result<(), RemoveError> {
+        let (membership, name) = (self.membership, self.name.clone());
+        let wait = async {
+            if self.turn.is_none() {
+                self.turn = Some(membership.removals.turn.lock().await);
+            }
+            while self.roster().await?.has_leaving() {
+                tokio::time::sleep(LEAVING_PAUSE).await;
+            }
+            Ok::<_, RemoveError>(())
+        };
+        tokio::time::timeout(QUEUE_TIMEOUT, wait).await.unwrap_or(Err(RemoveError::Queued { name }))
     }
 
     /// Makes every check that can reject the removal, and reserves it. Returns `None` if nothing is left to do.
-    async fn reserve(&mut self) -> Result<Option<(MemberRow, Reservation)>, RemoveError> {
+    async fn reserve(&mut self) -> Result<Option<(MemberRow, Reservation, Roster)>, RemoveError> {
         let (membership, join, name) = (self.membership, self.join, self.name);
         let _membership = membership.changes.lock().await;
         let roster = self.roster().await?;
@@ -247,6 +309,7 @@ impl RemovalAttempt<'_> {
         };
         if row.role != RowRole::Leaving {
             check_others_stay(&roster, row, membership.local.id)?;
+            self.check_veto(reservation).await?;
             if !reservation.force && !membership.liveness.is_alive(row).await {
                 return Err(RemoveError::Unreachable { name: name.clone() });
             }
@@ -268,11 +331,27 @@ impl RemovalAttempt<'_> {
             });
             reserved.await.map_err(|e| self.failure(e))?;
         }
-        Ok(Some((row.clone(), reservation)))
+        let row = row.clone();
+        Ok(Some((row, reservation, roster)))
     }
 
-    /// `was_full` is whether the member had joined when `pre_remove` was due.
-    async fn commit(&mut self, was_full: bool, reservation: Reservation) -> Result<Commit, RemoveError> {
+    async fn check_veto(&self, reservation: Reservation) -> Result<(), RemoveError> {
+        if !reservation.keep_rows
+            && let Err(error) = self.membership.try_deletion(self.join).await
+        {
+            return Err(self.veto_or_failure(error).await);
+        }
+        Ok(())
+    }
+
+    /// `was_full` is whether the member had joined when `pre_remove` was due. `relied_on` are the members that the hook
+    /// has seen: a former leader has its own turn, and may have removed one of them since.
+    async fn commit(
+        &mut self,
+        was_full: bool,
+        relied_on: Vec<JoinId>,
+        reservation: Reservation,
+    ) -> Result<Commit, RemoveError> {
         let (membership, join) = (self.membership, self.join);
         let _membership = membership.changes.lock().await;
         let roster = self.roster().await?;
@@ -280,8 +359,12 @@ impl RemovalAttempt<'_> {
         if row.role != RowRole::Leaving {
             self.check_quorum(row, &roster).await?;
             let id = row.id;
-            let marked = membership.system_db.internal().try_local_transaction(move |tx| {
+            let marked = membership.change_with_machine(move |tx, writes_machine| {
                 let roster = Roster::read_in(tx)?;
+                let stays = |join: &JoinId| roster.find(*join).is_some_and(|other| other.role != RowRole::Leaving);
+                if !relied_on.iter().all(stays) {
+                    return Ok(false);
+                }
                 let is_ready = |row: &&MemberRow| roster.is_reserved(row) && (was_full || !row.role.is_full());
                 let Some(row) = roster.find(join).filter(|row| row.id == id).filter(is_ready) else { return Ok(false) };
                 members::mark_leaving(tx, id)?;
@@ -292,12 +375,21 @@ impl RemovalAttempt<'_> {
                 // A pending joiner keeps its token for another try.
                 let token_id = row.token_id.filter(|_| row.role != RowRole::Pending);
                 token_id.map_or(Ok(()), |token| tokens::spend(tx, token))?;
-                Ok::<_, TransactionError>(true)
+                let name = row.identity.name.as_str();
+                match (reservation.keep_rows, roster.is_joining(row)) {
+                    // Never left out, so a failure is the veto. A row that `RAISE(IGNORE)` keeps becomes absent.
+                    (false, false) => machines::delete(tx, name).and_then(|_| machines::sync(tx, name))?,
+                    (false, true) if writes_machine => machines::undo_join(tx, name)?,
+                    (true, _) if writes_machine => machines::sync(tx, name)?,
+                    _ => {}
+                }
+                Ok(true)
             });
-            if !marked.await.map_err(|e| self.failure(e))? {
-                return Ok(Commit::Again);
+            match marked.await {
+                Ok(true) => membership.local.reached("marked"),
+                Ok(false) => return Ok(Commit::Again),
+                Err(error) => return Err(self.veto_or_failure(error).await),
             }
-            membership.local.reached("marked");
         }
         let (departed, deletion) = membership.finish_removal(row).await.map_err(|e| self.failure(e))?;
         self.deletion = deletion;
@@ -338,6 +430,10 @@ impl RemovalAttempt<'_> {
         };
         if row.role != RowRole::Leaving {
             check_others_stay(&roster, row, local.id)?;
+            // A vetoed removal must not move the leadership and the jobs.
+            if let Some(request) = self.request {
+                self.check_veto(request).await?;
+            }
         }
         let successors = roster.staying_without(row).filter(|other| other.may_vote()).map(|other| other.id).collect();
         local.reached("handing over");
@@ -368,6 +464,13 @@ impl RemovalAttempt<'_> {
         self.is_begun |=
             roster.find(self.join).is_some_and(|row| roster.is_reserved(row) || row.role == RowRole::Leaving);
         Ok(roster)
+    }
+
+    async fn veto_or_failure(&self, error: db::Error) -> RemoveError {
+        if !machines::is_rejection(&error) {
+            return self.failure(error);
+        }
+        RemoveError::Vetoed { name: self.name.clone(), reason: self.membership.veto_reason(error).await }
     }
 
     fn failure(&self, error: impl Into<TransactionError>) -> RemoveError {
@@ -431,10 +534,13 @@ impl From<RemoveError> for Error {
             RemoveError::NotFound { .. } => Error::not_found(message),
             RemoveError::OtherAddress { .. } => Error::bad_request(message),
             RemoveError::Last(error) => error,
-            RemoveError::NoMajority { .. } => Error::conflict(message),
-            RemoveError::Unreachable { .. } | RemoveError::LostPartner { .. } | RemoveError::Leads { .. } => {
-                Error::unavailable(message)
+            RemoveError::NoMajority { .. } | RemoveError::Vetoed { .. } | RemoveError::AbsentVetoed { .. } => {
+                Error::conflict(message)
             }
+            RemoveError::Unreachable { .. }
+            | RemoveError::LostPartner { .. }
+            | RemoveError::Leads { .. }
+            | RemoveError::Queued { .. } => Error::unavailable(message),
             RemoveError::Interrupted { .. } => Error::timeout(message),
             RemoveError::PreRemove { hook, .. } | RemoveError::PostRemove { hook, .. } => {
                 Error::new(hook.status(), message).caused_by(hook)

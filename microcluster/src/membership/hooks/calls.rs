@@ -38,6 +38,8 @@ pub(crate) trait NodeHooks: Send + Sync {
     fn heartbeat(&self, roles: RoleChanges) -> BoxFuture<'_, Result<(), HookError>>;
     /// Describes the running hook, if it blocks its thread in a way that needs attention.
     fn blocked(&self) -> Option<String>;
+    /// Whether the application has no hooks.
+    fn is_empty(&self) -> bool;
     /// Whether the daemon is stopping, so that no further hook starts.
     fn is_stopping(&self) -> bool;
     /// The timeout of a hook, which is the same on all members because they run the same application.
@@ -159,9 +161,9 @@ impl HookCalls {
         first_failure(join_all(calls).await)
     }
 
-    /// Runs `pre_remove` on a member. With `force` a failure is only logged.
+    /// Runs `pre_remove` on a member.
     pub async fn pre_remove(&self, row: &MemberRow, force: bool) -> Result<HookCall, HookError> {
-        if !force && row.role == RowRole::Rebuilding {
+        if row.role == RowRole::Rebuilding {
             return Err(HookError::Unavailable { hook: "pre_remove", reason: "is being rebuilt" });
         }
         if !row.role.is_full() {
@@ -169,13 +171,19 @@ impl HookCalls {
             return Ok(HookCall::Ran);
         }
         self.wait_for_post_join(row).await;
-        match self.run_on(row, &Hook::PreRemove(RemovalHook { force }), None).await {
-            Err(e) if force => {
-                tracing::warn!(member = %row.identity.name, error = %e, "removing a member although its hook failed");
-                Ok(HookCall::Ran)
-            }
-            outcome => outcome,
-        }
+        self.run_on(row, &Hook::PreRemove(RemovalHook { force }), None).await
+    }
+
+    /// Tells the operator what a forced removal overrides, given the outcome of `pre_remove`.
+    pub fn override_warning(&self, member: &Name, outcome: Result<HookCall, HookError>) -> Option<String> {
+        let reason = match outcome {
+            Ok(HookCall::Ran) => return None,
+            _ if self.runner.is_empty() => return None,
+            Ok(HookCall::Skipped) => "the hook pre_remove was skipped, because the member does not respond".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        tracing::warn!(%member, reason, "removing a member although its hook has not succeeded");
+        Some(format!("{member} was removed by force: {reason}"))
     }
 
     /// Runs `post_remove` on all remaining members at the same time.

@@ -16,11 +16,11 @@ use crate::membership::tables::members::{self, JoinId, MemberRow, RowRole};
 use crate::state_dir::{MODE_PUBLIC, failed, read_file, write_file};
 use crate::tasks::blocking;
 
-/// The member that `post_remove` runs for. See [`State::departure`](crate::State::departure).
+/// The member that `pre_remove` or `post_remove` runs for. See [`State::departure`](crate::State::departure).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Departure {
-    /// The member that left, with the address and certificate that the application was told.
+    /// The member that leaves, with the address and certificate that the application was told.
     pub member: MemberLocal,
     /// Whether another daemon has since joined, or is joining, under the same name. Its `on_new_member` comes later.
     pub is_name_in_use: bool,

@@ -21,8 +21,8 @@ use crate::membership::observation::liveness::ClockDifference;
 use crate::membership::observation::trust::TrustRefresher;
 use crate::membership::tables::departures::{self, Reservation};
 use crate::membership::tables::members::{self, MemberRow, NewMember, RowRole};
-use crate::membership::tables::registrations;
 use crate::membership::tables::tokens::{self, InvalidToken};
+use crate::membership::tables::{machines, registrations};
 
 /// The maximum number of joiners that wait for their turn in an open request. Further joiners retry, because open
 /// requests are limited.
@@ -189,12 +189,14 @@ impl Joins {
                     return Err(db::Error::Busy { detail: "another daemon has just used this token" }.into());
                 }
                 Some(Earlier::Other(id)) => drop(members::delete(tx, id, RowRole::Pending)?),
-                None => {}
+                // The row of an earlier join under this name is adopted, and must not count as this join's.
+                None => sync_machine(tx, name)?,
             }
             let id = members::insert(tx, &NewMember::joining(&joiner, &situation.cluster, token_id))?;
             members::set_join(tx, id, join)?;
             members::set_declarations(tx, id, joiner.declarations.as_ref())?;
             registrations::mark_member(tx, token_id, id)?;
+            sync_machine(tx, name)?;
             Ok(id)
         });
         let id = admitted.await?;
@@ -334,19 +336,22 @@ impl Joins {
         let membership = self.membership.changes.lock().await;
         self.membership.roster_as_leader().await?;
         let (leader_id, joiner) = (self.local.id, name.clone());
-        let marked = self.system_db.internal().try_local_transaction(move |tx| {
+        let marked = self.membership.change_with_machine(move |tx, writes_machine| {
             let row = members::all_in(tx)?.into_iter().find(|row| row.id == id && row.identity.name == joiner);
-            let Some(row) = row else { return Ok(None) };
+            let Some(row) = row else { return Ok(Ok(None)) };
             let token = tokens::find(&tokens::all_in(tx)?, &secret).map(|token| token.id);
             let is_joining = token.is_some() && row.token_id == token;
             if row.id == leader_id || !(is_joining || row.role == RowRole::Leaving) {
-                return Err(ConfirmError::IsMember { name: joiner.clone() });
+                return Ok(Err(ConfirmError::IsMember { name: joiner.clone() }));
             }
             members::mark_leaving(tx, id)?;
-            departures::reserve(tx, row.join, Reservation { force: true, delete_data: false })?;
-            Ok(Some(row))
+            departures::reserve(tx, row.join, Reservation { force: true, ..Reservation::default() })?;
+            if writes_machine && row.role != RowRole::Leaving {
+                machines::undo_join(tx, joiner.as_str())?;
+            }
+            Ok(Ok(Some(row)))
         });
-        let Some(row) = marked.await? else {
+        let Some(row) = marked.await?? else {
             return Ok(());
         };
         tracing::warn!(member = %name, id, "removing a member that abandoned its join");
@@ -366,10 +371,14 @@ impl Joins {
         let id = self.local.id;
         // Catch up first: on a stale replica the transaction would find no row, write nothing, and succeed.
         self.system_db.linearize().await?;
-        let spent = self.system_db.local_transaction(move |tx| {
+        let spent = self.membership.change_with_machine(move |tx, writes_machine| {
             let rows = members::all_in(tx)?;
             let Some(row) = rows.iter().find(|row| row.id == id && row.role.is_full()) else { return Ok(false) };
-            row.token_id.map_or(Ok(()), |token| tokens::spend(tx, token)).map(|()| true)
+            row.token_id.map_or(Ok(()), |token| tokens::spend(tx, token))?;
+            if writes_machine {
+                machines::sync(tx, row.identity.name.as_str())?;
+            }
+            Ok(true)
         });
         spent.await
     }
@@ -466,6 +475,14 @@ impl From<ConfirmError> for Error {
             ConfirmError::Database(source) => source.into(),
         }
     }
+}
+
+/// The application's constraints on the machine's row can reject a join.
+fn sync_machine(tx: &db::Transaction<'_>, name: &Name) -> Result<(), Error> {
+    machines::sync(tx, name.as_str()).map_err(|error| match machines::is_rejection(&error) {
+        true => Error::conflict(format!("the application rejects the row of {name} in core_machines: {error}")),
+        false => error.into(),
+    })
 }
 
 fn rejected(rejection: &Rejection, clock_hint: &str) -> Error {

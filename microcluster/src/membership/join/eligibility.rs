@@ -76,7 +76,7 @@ pub(crate) enum Rejection {
     Token(#[from] InvalidToken),
     #[error(
         "a remote with name \"{name}\" already exists; it is a member: remove it first with `microctl cluster remove \
-         {name}`, or join under another name"
+         {name} --keep-rows`, or join under another name"
     )]
     NameTaken { name: Name },
     #[error("the address {address} belongs to the member {member}; use another one, or remove that member first")]

@@ -13,7 +13,7 @@ use axum::extract::Request;
 use axum::response::Response;
 use futures_util::future::BoxFuture;
 use http::header::RETRY_AFTER;
-use http::{Method, StatusCode, Uri};
+use http::{HeaderName, HeaderValue, Method, StatusCode, Uri};
 use microcluster_client::Name;
 use microcluster_client::internal::QueryString;
 use tokio::sync::watch;
@@ -31,6 +31,8 @@ use crate::membership::observation::trust::was_removed;
 use crate::node::Node;
 use crate::state::State;
 
+/// Only for 0.2.0: replaces the parameter `keep-rows`, which such a leader would reject. It deletes no rows anyway.
+pub(super) const KEEP_ROWS: HeaderName = HeaderName::from_static("microcluster-keep-rows");
 /// How often a removal is sent again after a 421 or a 503, and the pause before each time.
 const REMOVAL_RETRIES_MAX: u32 = 30;
 const REMOVAL_PAUSE: Duration = Duration::from_millis(100);
@@ -62,7 +64,7 @@ pub(crate) fn to_leader(state: &State, request: Request) -> BoxFuture<'_, Result
             return leader_forwarding::to_leader(state, request).await;
         }
         let node = state.node()?;
-        to_any_leader(&node, with_member_id(&node, request).await?).await
+        to_any_leader(&node, with_member_id(&node, with_keep_rows_header(request)?).await?).await
     })
 }
 
@@ -175,7 +177,7 @@ fn removed_by(method: &Method, uri: &Uri) -> Option<Name> {
 
 /// Adds the member's id to a removal, so that it can be retried: another machine may join under the same name between
 /// two tries.
-async fn with_member_id(node: &Node, mut request: Request) -> Result<Request, Error> {
+async fn with_member_id(node: &Node, request: Request) -> Result<Request, Error> {
     let Some(name) = removed_by(request.method(), request.uri()) else { return Ok(request) };
     let query = request.uri().query().unwrap_or_default().to_owned();
     if QueryString(&query).values("id").next().is_some() {
@@ -184,8 +186,22 @@ async fn with_member_id(node: &Node, mut request: Request) -> Result<Request, Er
     node.linearize_within(CATCH_UP_TIMEOUT).await.ok();
     let Some(id) = node.id_of(&name).await? else { return Ok(request) };
     let and = if query.is_empty() { "" } else { "&" };
-    let with_id = format!("{MEMBER_PATH}{name}?{query}{and}id={id}");
-    *request.uri_mut() = with_id.parse().map_err(|e: http::uri::InvalidUri| Error::bad_request(e.to_string()))?;
+    with_query(request, &format!("{query}{and}id={id}"))
+}
+
+/// Only for 0.2.0: see [`KEEP_ROWS`].
+fn with_keep_rows_header(mut request: Request) -> Result<Request, Error> {
+    if !QueryString::of(request.uri()).flag("keep-rows") {
+        return Ok(request);
+    }
+    let query = QueryString::of(request.uri()).select(|name| name != "keep-rows").join("&");
+    request.headers_mut().insert(KEEP_ROWS, HeaderValue::from_static("1"));
+    with_query(request, &query)
+}
+
+fn with_query(mut request: Request, query: &str) -> Result<Request, Error> {
+    let uri = format!("{}?{query}", request.uri().path());
+    *request.uri_mut() = uri.parse().map_err(|e: http::uri::InvalidUri| Error::bad_request(e.to_string()))?;
     Ok(request)
 }
 

@@ -94,7 +94,8 @@ async fn check_not_needed(node: &Node) -> Result<()> {
         0 | 1 => format!("{name} is the only member of a working cluster; to reset it anyway, use --force"),
         _ => format!(
             "{name} is a member of a working cluster; remove it with `microctl cluster remove {name}`, which resets it \
-             too. With --force it is only reset, and must be removed from the cluster afterwards"
+             too, and add --keep-rows if it will join again. With --force it is only reset, and must be removed from \
+             the cluster afterwards"
         ),
     }))
 }

@@ -26,6 +26,7 @@ const DEPARTURES_MAX: i64 = 4096;
 pub(crate) struct Reservation {
     pub force: bool,
     pub delete_data: bool,
+    pub keep_rows: bool,
 }
 
 /// The members, with the joins and removals that are in progress.
@@ -56,12 +57,22 @@ impl Roster {
         self.reserved.contains_key(&row.join)
     }
 
+    /// Whether the member's join can still be rolled back. A rebuild is no join.
+    pub fn is_joining(&self, row: &MemberRow) -> bool {
+        row.role == RowRole::Pending || row.role.is_full() && self.unfinished.contains(&row.id)
+    }
+
+    /// Whether a removal is committed and not finished.
+    pub fn has_leaving(&self) -> bool {
+        self.rows.iter().any(|row| row.role == RowRole::Leaving)
+    }
+
     /// The joins, rebuilds and removals in progress. Each string completes "The member is …".
     pub fn membership_changes(&self) -> BTreeMap<Name, String> {
         let change = |row: &MemberRow| match row.role {
             role if role == RowRole::Leaving || self.is_reserved(row) => Some("being removed"),
             RowRole::Rebuilding => Some("being rebuilt"),
-            role => (role == RowRole::Pending || self.unfinished.contains(&row.id)).then_some("joining"),
+            _ => self.is_joining(row).then_some("joining"),
         };
         self.rows.iter().filter_map(|row| Some((row.identity.name.clone(), change(row)?.to_owned()))).collect()
     }
@@ -85,7 +96,7 @@ pub(crate) fn reservations(db: &Connection) -> rusqlite::Result<BTreeMap<JoinId,
 }
 
 pub(crate) fn reserve(tx: &Transaction<'_>, join: JoinId, reservation: Reservation) -> Result<(), db::Error> {
-    // Serializing two booleans to JSON cannot fail.
+    // Serializing booleans to JSON cannot fail.
     tx.execute(settings::PUT, (setting(join), serde_json::to_string(&reservation).unwrap_or_default())).map(drop)
 }
 

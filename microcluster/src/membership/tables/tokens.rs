@@ -74,7 +74,7 @@ pub fn add(
     {
         return Err(Error::conflict(format!(
             "a remote with name \"{name}\" already exists; it is a member: remove it first with `microctl cluster \
-             remove {name}`, or use another name"
+             remove {name} --keep-rows`, or use another name"
         ))
         .into());
     }

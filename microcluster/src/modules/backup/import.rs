@@ -52,7 +52,7 @@ impl Import {
         let versioning = Versioning { version: Some(self.version.clone()), ..Versioning::default() };
         let report = restore_file(state, node, Takeover::Nothing, versioning, copy).await?;
         node.upgrades.finish_import().await?.map_err(|reason| RestoreError::Migration { reason })?;
-        for warning in &report.warnings {
+        for warning in report.warnings.iter().chain(&node.membership.sync_machines().await.err()) {
             tracing::warn!(%file, warning, "the imported file has a problem");
         }
         tracing::info!(%file, schema_version = report.schema_version, "imported the file, which is no longer used");

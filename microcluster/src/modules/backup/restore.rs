@@ -10,6 +10,7 @@
 
 mod credentials;
 mod declarations;
+mod go_members;
 mod migration_record;
 mod numbers;
 mod request_records;
@@ -42,7 +43,7 @@ use crate::db::{
 use crate::error::{Chain, Error};
 use crate::membership::tables::migrations::MigrationRecord;
 use crate::membership::tables::pending_jumps::PendingJump;
-use crate::membership::tables::{schema, skipped_writes};
+use crate::membership::tables::{machines, schema, skipped_writes};
 use crate::modules::jobs::last_successes;
 use crate::node::Node;
 use crate::repair::storage_probe::storage_fault;
@@ -206,7 +207,9 @@ pub(crate) async fn restore(
     let db = node.system_db.clone();
     // Otherwise the next start removes it.
     let _ = blocking("replaced tables", move || db.internal().forget_earlier()).await;
-    migrated
+    let mut report = migrated?;
+    report.warnings.extend(node.membership.sync_machines().await.err());
+    Ok(report)
 }
 
 /// Waits for the missing migrations of a restore. Fails only after it has rolled the restore back.
@@ -284,8 +287,13 @@ async fn replace_tables(
     let file = node.system_db.internal().restore_file();
     let (path, db) = (file.path(), node.system_db.clone());
     let identity = ClusterIdentity::local(node).await;
+    // Only then does every schema version have the table.
+    let has_machines = node.upgrades.external_schema.first().is_some_and(machines::is_created_by);
     let fill_and_prepare = move || -> Result<_, RestoreError> {
         let backup = fill(&path)?;
+        if has_machines {
+            go_members::convert(&path).map_err(ApplicationFileError::from)?;
+        }
         let _step = db.internal().steps().start("checking the integrity of a restore file", 0);
         // The preparation drops the record, and has the better error message for a corrupt file.
         let migrations = Connection::open(&path).and_then(|file| MigrationRecord::read(&file));

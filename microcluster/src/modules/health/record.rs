@@ -11,6 +11,7 @@ use crate::api::caller::Caller;
 use crate::db::{AsInternal, Consistency, Duty, Fact, RaftState};
 use crate::error::{Chain, Error, Result};
 use crate::membership::tables::departures::Roster;
+use crate::membership::tables::machines;
 use crate::modules::health::diagnosis::COLLECTION_TIMEOUT;
 use crate::modules::jobs;
 use crate::modules::sql::activity::own_slow_writes;
@@ -146,6 +147,8 @@ pub(super) async fn status(state: &State, node: &Node) -> Result<DaemonStatus> {
     report.blocked_hook = node.hooks.runner.blocked();
     if members > 0 {
         report.operations = node.system_db.read(Consistency::Local, Roster::read).await?.membership_changes();
+        // The leader's task reports an unreadable table.
+        report.absent_machines = node.system_db.read(Consistency::Local, machines::absent).await.unwrap_or_default();
     }
     report.not_reached_by = node.liveness.not_reached_by();
     report.has_unknown_leader = node.liveness.has_unknown_leader(state.settings().heartbeat_interval);

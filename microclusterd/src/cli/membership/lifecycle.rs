@@ -65,53 +65,48 @@ async fn tell_of_upgrade(client: &Client) -> Infallible {
     }
 }
 
-/// The commands that stop or reset a daemon.
-#[derive(Debug, Subcommand)]
-pub enum End {
-    /// Stop the daemon and wait for its process to exit
-    Shutdown {
-        /// Maximum time to wait for the daemon to exit, in seconds
-        #[arg(short, long, value_name = "SECONDS", default_value = "120", value_parser = seconds)]
-        timeout: Duration,
-        /// Do not pass this member's vote to another member; use this to shut down the whole cluster
-        #[arg(long)]
-        keep_vote: bool,
-        /// Fail, and keep the daemon running, if the cluster would have no quorum without its vote
-        #[arg(long)]
-        require_quorum: bool,
-    },
-    /// Reset the daemon so that it can join or bootstrap a cluster again; also works while the daemon is stopped
-    #[command(long_about = RESET_ABOUT)]
-    Reset {
-        /// Delete the database instead of keeping it; scheduled backups stay
-        #[arg(long)]
-        delete_data: bool,
-        /// Reset the daemon even if it is a member of a working cluster
-        #[arg(short, long)]
-        force: bool,
-        /// Delete the database without confirmation
-        #[arg(short, long)]
-        yes: bool,
-    },
+#[derive(Debug, Args)]
+pub struct Shutdown {
+    /// Maximum time to wait for the daemon to exit, in seconds
+    #[arg(short, long, value_name = "SECONDS", default_value = "120", value_parser = seconds)]
+    timeout: Duration,
+    /// Do not pass this member's vote to another member; use this to shut down the whole cluster
+    #[arg(long)]
+    keep_vote: bool,
+    /// Fail, and keep the daemon running, if the cluster would have no quorum without its vote
+    #[arg(long)]
+    require_quorum: bool,
 }
 
 impl Shutdown {
     pub async fn run(self, context: &Context) -> anyhow::Result<()> {
-        match self {
-            End::Shutdown { timeout, keep_vote, require_quorum } => {
-                let mut request = ShutdownRequest::default();
-                (request.keep_vote, request.require_quorum) = (keep_vote, require_quorum);
-                shut_down(&context.app()?.local_client(), request, timeout).await
-            }
-            End::Reset { delete_data, force, yes } => {
-                let app = context.app()?;
-                if delete_data && is_attended(yes) {
-                    confirm("This daemon will delete its database, which may be the last copy.").await?;
-                }
-                let request = ResetRequest::default().delete_data(delete_data).force(force);
-                advise(&forgotten(&app.reset(request).await?))
-            }
+        let mut request = ShutdownRequest::default();
+        (request.keep_vote, request.require_quorum) = (self.keep_vote, self.require_quorum);
+        shut_down(&context.app()?.local_client(), request, self.timeout).await
+    }
+}
+
+#[derive(Debug, Args)]
+pub struct Reset {
+    /// Delete the database instead of keeping it; scheduled backups stay
+    #[arg(long)]
+    delete_data: bool,
+    /// Reset the daemon even if it is a member of a working cluster
+    #[arg(short, long)]
+    force: bool,
+    /// Delete the database without confirmation
+    #[arg(short, long)]
+    yes: bool,
+}
+
+impl Reset {
+    pub async fn run(self, context: &Context) -> anyhow::Result<()> {
+        let app = context.app()?;
+        if self.delete_data && is_attended(self.yes) {
+            confirm("This daemon will delete its database, which may be the last copy.").await?;
         }
+        let request = ResetRequest::default().delete_data(self.delete_data).force(self.force);
+        advise(&forgotten(&app.reset(request).await?))
     }
 }
 
@@ -127,7 +122,8 @@ fn forgotten(Forgotten { name, kept, other_copies, .. }: &Forgotten) -> String {
     }
     if let Some(name) = name {
         text += &format!(
-            "If the old cluster still lists {name}, remove it there: microctl cluster remove {name} --force\n"
+            "If the old cluster still lists {name}, remove it there: microctl cluster remove {name} --force \
+             --keep-rows\n"
         );
     }
     text

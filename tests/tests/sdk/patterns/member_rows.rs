@@ -1,13 +1,15 @@
-//! Keeps one row for each member correct, also after a restore. A member that is down corrects its row when it returns.
+//! Keeps a machine's own facts in the database, also after a restore. A member that is down does so when it returns.
 
 use std::time::Duration;
 
 use microcluster::db::{Consistency, Database};
-use microcluster::{Builder, Error, Hooks, InitConfig, Result, State};
+use microcluster::{Builder, Error, Hooks, InitConfig, MACHINES_TABLE, Result, State};
 use tokio::fs;
 
-/// The join hides the rows that a restore brings back for machines that have left, or have yet to join.
-const MACHINES: &str = "SELECT name, kind FROM machines JOIN core_cluster_members USING (name) ORDER BY name";
+const KINDS: &str =
+    "CREATE TABLE kinds (machine INTEGER PRIMARY KEY REFERENCES core_machines ON DELETE CASCADE, kind TEXT NOT NULL)";
+const MACHINES: &str =
+    "SELECT name, kind FROM kinds JOIN core_machines ON id = machine WHERE state = 'member' ORDER BY name";
 
 struct Facts;
 
@@ -17,23 +19,16 @@ impl Hooks for Facts {
         let kind = config.get("kind").map_or("server", String::as_str);
         Ok(fs::write(state.state_dir().join("kind"), kind).await?)
     }
-
-    async fn post_remove(&self, state: &State, _force: bool) -> Result<()> {
-        if let Some(departure) = state.departure() {
-            let sql = "DELETE FROM machines WHERE name = ?1 AND name NOT IN (SELECT name FROM core_cluster_members)";
-            state.database()?.execute(sql, [departure.member.name.to_string()]).await?;
-        }
-        Ok(())
-    }
 }
 
-/// Runs after a start, a join, a restore and each change of the table.
+/// Runs after a start, a join, a restore and each change of the tables.
 async fn register(state: State) -> Result<()> {
     let name = state.name().ok_or_else(|| Error::unavailable("this daemon is not a member"))?.to_string();
     let own = (name, fs::read_to_string(state.state_dir().join("kind")).await?);
     let database = state.database()?;
     if !machines(&database).await?.contains(&own) {
-        database.execute("INSERT INTO machines VALUES (?1, ?2) ON CONFLICT DO UPDATE SET kind = ?2", own).await?;
+        let sql = "REPLACE INTO kinds SELECT id, ?2 FROM core_machines WHERE name = ?1 AND state = 'member'";
+        database.execute(sql, own).await?;
     }
     Ok(())
 }
@@ -44,8 +39,6 @@ pub async fn machines(database: &Database) -> Result<Vec<(String, String)>> {
 }
 
 pub fn application(builder: Builder) -> Builder {
-    builder
-        .schema(["CREATE TABLE machines (name TEXT PRIMARY KEY, kind TEXT NOT NULL) STRICT"])
-        .hooks(Facts)
-        .member_job("register", ["machines"], Duration::from_secs(3600), register)
+    let (tables, interval) = (["core_machines", "kinds"], Duration::from_secs(3600));
+    builder.schema([MACHINES_TABLE, KINDS]).hooks(Facts).member_job("register", tables, interval, register)
 }

@@ -90,6 +90,8 @@ fn of_cluster(survey: &Survey, now: Timestamp) -> Vec<Problem> {
     if members.iter().filter(can_vote).count() >= MEMBERS_SAFE && voters < MEMBERS_SAFE {
         problems.push(Problem::FewVoters { voters });
     }
+    let absent: Vec<&str> = survey.report.absent_machines.iter().map(Name::as_str).collect();
+    problems.extend((!absent.is_empty()).then(|| Problem::AbsentMachines { names: absent.join(", ") }));
     problems.extend(probes::of_joiners(survey));
     problems.extend(probes::of_settings(survey));
     // A member without a quorum knows only old results.

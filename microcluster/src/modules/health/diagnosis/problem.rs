@@ -61,7 +61,7 @@ declare_problems! {
         message: ("{member} is unreachable, and was on the other side of a quorum recovery."),
         next_step: (
             "Never start it with that state, which may have writes that this side lacks. Keep a copy of its state \
-             directory, and run: microctl cluster remove {member} --force"
+             directory, and run: microctl cluster remove {member} --force --keep-rows"
         ),
         handbook: "This side is the working cluster. See [Two clusters](disaster-recovery.md#two-clusters).",
     }
@@ -165,7 +165,7 @@ declare_problems! {
         message: ("The cluster is running, but its leader joined while this member was down."),
         next_step: (
             "Start a member that knows both. If none is left, rejoin: run on the leader: microctl cluster remove \
-             {member} --force, and here: microctl reset --force, and microctl init with a new token."
+             {member} --force --keep-rows, and here: microctl reset --force, and microctl init with a new token."
         ),
         handbook: "A member learns of new members only from those that it knows. Do not run `cluster edit` on it, \
             which would create a second cluster.",
@@ -281,7 +281,8 @@ declare_problems! {
         message: ("{member} cannot apply a committed write: {reason}."),
         next_step: (
             "It is rebuilt once a voter with correct data has applied that write. If none can, install the release \
-             that wrote the entry on: {member}. As a last resort, run: microctl cluster remove {member} --force"
+             that wrote the entry on: {member}. As a last resort, run: microctl cluster remove {member} --force \
+             --keep-rows"
         ),
         handbook: "The member has [started with the wrong release](repair.md#a-start-with-the-wrong-release).",
     }
@@ -389,7 +390,7 @@ declare_problems! {
         label: "unresponsive_after_recovery", severity: Error, rank: Rank::Cause, writes: Continue, topic: Recovery,
         explained_by: [],
         message: ("{member} was still joining at the quorum recovery, and cannot load its archive."),
-        next_step: ("Run microctl cluster remove {member} --force, and join it again."),
+        next_step: ("Run microctl cluster remove {member} --force --keep-rows, and join it again."),
         handbook: "Start its daemon without the archive. It abandons the old join, and then accepts `microctl init`.",
     }
     UnresponsiveInUpgrade { member: String } => {
@@ -406,7 +407,8 @@ declare_problems! {
             "First run microctl status there. If it has a quorum without this member, there are two clusters, and \
              either can be the old copy: compare their newest rows. Save the old copy with microctl backup --local, \
              and stop it. If all members that {member} knows were replaced while it was down, it must rejoin: run \
-             microctl cluster remove {member} --force, reset it, and join it again. Otherwise check its log."
+             microctl cluster remove {member} --force --keep-rows, reset it, and join it again. Otherwise check its \
+             log."
         ),
         handbook: "A member that was down while all others were replaced knows none of them. Do not run `cluster edit` \
             on it, which would create a second cluster.",
@@ -416,7 +418,7 @@ declare_problems! {
         message: ("Another daemon is using the address of {member}."),
         next_step: (
             "Run there: microctl cluster readdress IP:PORT. If it is an old copy of {member}, run: microctl cluster \
-             remove {member} --force, and join it with an empty state directory."
+             remove {member} --force --keep-rows, and join it with an empty state directory."
         ),
         handbook: "A member has moved, belongs to another cluster, or runs on a copy from before its last rebuild.",
     }
@@ -455,6 +457,13 @@ declare_problems! {
         message: ("The cluster has too few voters ({voters}) to tolerate a failure."),
         next_step: ("Run: microctl cluster settings --voters 3"),
         handbook: "All writes fail while a voter is down.",
+    }
+    AbsentMachines { names: String } => {
+        label: "absent_machines", severity: Warning, rank: Rank::Notice, writes: Continue, topic: Members,
+        explained_by: [Outage, NoQuorum],
+        message: ("These machines have rows, but are not members: {names}."),
+        next_step: ("Join each under its name, or delete its rows with: microctl cluster remove NAME"),
+        handbook: "A restore or `--keep-rows` has left them in [`core_machines`](machines.md). This is only a warning.",
     }
     Behind { member: String, entries: u64 } => {
         label: "behind", severity: Error, rank: Rank::Consequence, writes: Continue, topic: Slowness,

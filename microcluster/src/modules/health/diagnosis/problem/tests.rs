@@ -63,6 +63,7 @@ fn all() -> Vec<Problem> {
         Problem::FewInodes { member: text(), free: 12 },
         Problem::Upgrade { waits: "waits for …".to_owned() },
         Problem::FewVoters { voters: 1 },
+        Problem::AbsentMachines { names: text() },
         Problem::Behind { member: text(), entries: 20_000 },
         Problem::Lagging { member: text(), lag: "is busy applying a long write".to_owned() },
         Problem::Check { member: text(), name: text(), reason: text() },

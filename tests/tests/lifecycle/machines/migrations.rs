@@ -1,0 +1,67 @@
+//! Migrations find the members in `core_machines`, and cannot change the cluster's tables.
+
+use std::io::Cursor;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use microcluster::testing::{Cluster, eventually};
+use microcluster::{InitConfig, MACHINES_TABLE, SchemaUpdate};
+use microcluster_db::internal::AsInternal;
+
+use super::{STATES, backup, bootstrap_from, execute, texts};
+use crate::lifecycle::journal::remove;
+
+const DISKS: &str = "CREATE TABLE disks (member TEXT)";
+const TRIGGER: &str =
+    "CREATE TRIGGER forget AFTER DELETE ON core_cluster_members BEGIN DELETE FROM disks WHERE member = OLD.name; END";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_migration_cannot_change_the_tables_of_the_cluster() {
+    for sql in [
+        TRIGGER,
+        "UPDATE core_cluster_members SET failure_domain = 1",
+        "ALTER TABLE core_cluster_members ADD COLUMN rack",
+        "CREATE TRIGGER wipe AFTER INSERT ON disks BEGIN DELETE FROM core_cluster_members; END;
+         INSERT INTO disks VALUES ('n1')",
+    ] {
+        for migration in [SchemaUpdate::sql(sql), SchemaUpdate::named_function("2", move |tx| tx.execute_batch(sql))] {
+            let mut cluster = Cluster::start(0, move |builder| builder.schema([DISKS.into(), migration.clone()])).await;
+            let first = cluster.add_uninitialised().await;
+            let failed = first.app().bootstrap(first.name().clone(), first.address(), InitConfig::default()).await;
+            let error = failed.unwrap_err().to_string();
+            assert!(error.contains("migration 2") && error.contains("core_cluster_members belongs to the"), "{error}");
+        }
+    }
+}
+
+/// The first release has put a trigger on the member table, and the second one converts its rows.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_with_an_old_trigger_opens_restores_and_converts() {
+    let conversion = "DROP TRIGGER IF EXISTS forget;
+        ALTER TABLE disks ADD COLUMN machine INTEGER REFERENCES core_machines ON DELETE CASCADE;
+        UPDATE disks SET machine = (SELECT id FROM core_machines WHERE name = member)";
+    let (schema, is_upgraded) = ([DISKS, MACHINES_TABLE, conversion], Arc::new(AtomicBool::new(false)));
+    let installed = is_upgraded.clone();
+    let count = move || if installed.load(Ordering::Relaxed) { 3 } else { 1 };
+    let mut cluster = Cluster::start(3, move |builder| builder.schema(schema[..count()].to_vec())).await;
+    cluster.member(0).state().database().unwrap().internal().core().execute(TRIGGER, ()).await.unwrap();
+    execute(cluster.member(0), "INSERT INTO disks VALUES ('n1'), ('n2'), ('n3')").await;
+    let file = backup(cluster.member(0)).await;
+    cluster.member(0).client().restore(Cursor::new(file.clone()), false).await.unwrap();
+    remove(cluster.member(0), cluster.member(2), false).await;
+
+    is_upgraded.store(true, Ordering::Relaxed);
+    for index in [0, 1] {
+        cluster.member_mut(index).stop().await;
+        cluster.member_mut(index).start().await;
+    }
+    let owners = "SELECT member || '=' || ifnull(name, '') FROM disks LEFT JOIN core_machines ON id = machine";
+    let first = cluster.member(0);
+    eventually("the migrations have run", async || first.app().sql(owners).await).await;
+    assert_eq!(texts(first, owners).await, "n1=n1 n2=n2");
+    assert_eq!(texts(first, STATES).await, "n1=member n2=member");
+
+    let mut new = Cluster::start(0, move |builder| builder.schema(schema)).await;
+    bootstrap_from(new.add_uninitialised().await, &file).await;
+    assert_eq!(texts(new.member(0), owners).await, "n1=n1 n2= n3=");
+}
