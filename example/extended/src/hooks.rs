@@ -61,14 +61,20 @@ impl Hooks for LoggingHooks {
         Ok(())
     }
 
-    async fn pre_remove(&self, _state: &State, force: bool) -> Result<()> {
-        info!(force, "pre_remove: this member is about to be removed");
+    async fn pre_remove(&self, state: &State, force: bool) -> Result<()> {
+        let leaving = state.departure().map(|departure| departure.member.name.as_str());
+        info!(force, leaving, "pre_remove: this member is about to be removed");
         Ok(())
     }
 
     async fn post_remove(&self, state: &State, force: bool) -> Result<()> {
-        let left = state.departure().map(|departure| departure.member.name.as_str());
-        info!(force, name = ?state.name(), left, "post_remove: a member was removed");
+        // Only the removed member has no name. Local clean-up belongs here, because the others run this hook too.
+        if state.name().is_none() {
+            info!(force, "post_remove: this member was removed");
+        } else {
+            let left = state.departure().map(|departure| departure.member.name.as_str());
+            info!(force, left, "post_remove: another member was removed");
+        }
         Ok(())
     }
 

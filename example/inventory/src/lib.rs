@@ -1,5 +1,6 @@
 //! The application behind `inventoryd`: tracks which machines in a rack are up, and who has reserved them.
 
+mod consoles;
 mod drain;
 mod machines;
 mod page;
@@ -14,7 +15,7 @@ pub use machines::{Beat, Machine, NewMachine, Status};
 pub use reservations::Reservation;
 
 /// The schema migrations, oldest first. New releases append to the list.
-pub const SCHEMA: [&str; 2] = [
+pub const SCHEMA: [&str; 4] = [
     "CREATE TABLE machines (
          name TEXT PRIMARY KEY,
          labels TEXT NOT NULL,
@@ -27,6 +28,9 @@ pub const SCHEMA: [&str; 2] = [
      ) STRICT",
     // Version 2 knows where a machine is.
     "ALTER TABLE machines ADD COLUMN rack TEXT NOT NULL DEFAULT ''",
+    // Version 4 knows which member serves a machine's console.
+    microcluster::MACHINES_TABLE,
+    consoles::TABLE,
 ];
 
 /// Adds the application to a daemon builder.
@@ -55,6 +59,11 @@ fn api() -> Resources {
             "agents",
             "Report that a machine is up",
             machines::machine_beat,
+        )))
+        .endpoint(Endpoint::new("machines/{name}/console").put(group(
+            "operators",
+            "Assign a machine's console to a member",
+            consoles::console_put,
         )))
         .endpoint(
             Endpoint::new("machines/{name}/reservation")

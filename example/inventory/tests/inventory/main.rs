@@ -1,6 +1,7 @@
 //! Tests the inventory on in-process members.
 #![allow(clippy::unwrap_used)]
 
+mod consoles;
 mod drain;
 mod followers;
 mod programs;
