@@ -18,11 +18,11 @@ pub struct UpgradeReport {
     /// The responding member has finished its step, it has no `application_problems`, and no migration is about to be
     /// applied. The next member can restart if there are also no `quorum_risks`.
     pub is_settled: bool,
-    /// The readiness checks, member jobs and caches that fail on the responding member or have not succeeded yet, in
-    /// human-readable form. They are listed once the member has otherwise finished its step.
+    /// The errors that `status` finds in the responding member, and its member jobs, member tasks and caches that have
+    /// not succeeded yet, as sentences. They are listed once the member has otherwise finished its step.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub application_problems: Vec<String>,
-    /// Why parts of the responding member's application run only after the upgrade, in human-readable form.
+    /// The parts of the responding member's application that could not be tested, in human-readable form.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub untested: Vec<String>,
     /// Why the next restart could cost a quorum that the complete cluster would keep, in human-readable form. Empty if

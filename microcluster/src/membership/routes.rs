@@ -16,15 +16,13 @@ use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use microcluster_client::{
     ClusterSettings, ClusterSettingsUpdate, Empty, JoinRequest, JoinResponse, Member, MemberUpdate, RoleWish,
-    UpgradeReport, UpgradeRequest,
 };
 
 use self::removal_forwarding::{KEEP_ROWS, MaybeBegun, follow_leader};
-use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
 use crate::api::core_action::{
     APPROVERS, CONTROL_BODY_MAX, Chapter, FILTER_ERRORS, Phase, Route, RouteAccess, Success, TLS, VIEWERS, core_action,
-    delete, get, patch, post, put,
+    delete, get, patch, put,
 };
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, BothBodies, Flags, PathName, StrictBody};
@@ -36,8 +34,6 @@ use crate::membership::filter::members_where;
 use crate::membership::hooks::calls::{Confirmation, HookRejection};
 use crate::membership::join::{Claim, ConfirmError, JoinerState, JoinerVersions};
 use crate::membership::observation::trust::Membership;
-use crate::node::Node;
-use crate::retries::routes::add_running_requests;
 use crate::state::{Order, State};
 use crate::tasks::blocking;
 
@@ -131,21 +127,6 @@ pub(crate) fn routes() -> Vec<Route> {
         patch("/core/1.0/settings", "Change the cluster settings", settings_change)
             .details("Omitted fields are unchanged. Returns the new settings. The leader reassigns roles immediately.")
             .fails(400, "The number of voters is even, or no member is in the failure domain `leader_domain`."),
-        get("/core/1.0/upgrade", "Show the status of a rolling upgrade", upgrade_show)
-            .phase(Phase::Converting)
-            .proxy_target()
-            .without_quorum()
-            .reserved()
-            .groups(&[VIEWERS])
-            .details(
-                "Shows which members are upgraded, which one is next, what blocks the upgrade, and the downtime that \
-             clients will notice.",
-            ),
-        post("/core/1.0/upgrade", "Continue an upgrade without unresponsive members", upgrade_continue)
-            .body_limit(CONTROL_BODY_MAX)
-            .details("They remain members, and serve requests again once they run the new version.")
-            .fails(404, "There is no member of that name.")
-            .fails(409, "The member is responding, or no member runs a newer version."),
         core_action(Method::POST, "/core/internal/cluster", joiner_admit)
             .callers(RouteAccess::Token)
             .leader_only()
@@ -292,39 +273,6 @@ async fn settings_change(
     }
     settings.name = node.settings.cluster_name().await?;
     Ok(ApiResponse(settings))
-}
-
-async fn upgrade_show(state: State, caller: Caller) -> Result<ApiResponse<UpgradeReport>> {
-    let node = state.node()?;
-    let mut report = node.upgrades.report().await?;
-    if report.is_settled && report.error.is_none() {
-        check_application(&mut report, &state, &node).await;
-    }
-    add_running_requests(&mut report, &node, &caller).await;
-    Ok(ApiResponse(report))
-}
-
-/// A member has finished its step only once its application works, unless it has to wait for the others.
-async fn check_application(report: &mut UpgradeReport, state: &State, node: &Node) {
-    if node.upgrades.check_serving().is_err() {
-        report.untested.push("the member waits for the others, so its member jobs have not run".to_owned());
-        return;
-    }
-    let checks = state.components().health.failed_checks(state).await;
-    state.components().member_jobs.add_unproven(report, node.upgrades.coming().is_some());
-    let failures = checks.into_iter().map(|(name, reason)| format!("the readiness check {name:?} fails: {reason}"));
-    report.application_problems.extend(failures);
-    report.is_settled = report.application_problems.is_empty();
-}
-
-/// Continues the upgrade without unresponsive members.
-async fn upgrade_continue(
-    state: State,
-    caller: Caller,
-    StrictBody(request): StrictBody<UpgradeRequest>,
-) -> Result<ApiResponse<UpgradeReport>> {
-    state.node()?.upgrades.skip_members(&request.without).await?;
-    upgrade_show(state, caller).await
 }
 
 /// A joiner asks for admission with its token. In the query: `answering` if it responds at its address already, `clock`

@@ -56,7 +56,7 @@ const BUILDER_AND_STATE: &[&str] = &["application", "components", "module", "sta
 
 /// The only uses of a built-in module by the core, as (user with its children, module). Each would need an extension
 /// point with a single user. Do not add one.
-const DIRECT_CALLS: [(&str, &str); 9] = [
+const DIRECT_CALLS: [(&str, &str); 8] = [
     // The feeds keep state for as long as a membership lasts.
     ("node", "feeds"),
     ("daemon/member_tasks", "feeds"),
@@ -67,10 +67,9 @@ const DIRECT_CALLS: [(&str, &str); 9] = [
     // A bootstrap imports or restores a file, and the log is flushed before and after the member stops.
     ("daemon/bootstrap", "backup"),
     ("daemon/shutdown", "backup"),
-    // The shutdown and two hooks wait for running jobs, and an upgrade waits until the member jobs work.
+    // The shutdown and two hooks wait for running jobs.
     ("daemon/shutdown", "jobs"),
     ("hooks/runner", "jobs"),
-    ("membership/routes", "jobs"),
 ];
 
 /// The modules of the database, lowest first. Each uses only modules before it.

@@ -37,6 +37,10 @@ enum Service {
     JobFails,
     JobHangs,
     CheckFails,
+    /// Adds the member task `format`, which fails after a second, and the leader's task `drain`.
+    TaskFails,
+    /// Adds both tasks, which need the second migration and then keep running.
+    TasksWork,
     /// Both declare that they need the second migration, and then fail.
     FailsOnNewSchema,
 }
@@ -78,6 +82,17 @@ fn add_service(builder: Builder, service: Service) -> Builder {
             false => Ok(()),
         }
     };
+    let task = move |state: State| async move {
+        if service == Service::TaskFails {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            return Err(microcluster::Error::unavailable("cannot format disks"));
+        }
+        state.needs_schema(2)?;
+        state.cancelled().await;
+        Ok(())
+    };
+    let has_tasks = matches!(service, Service::TaskFails | Service::TasksWork);
+    let builder = if has_tasks { builder.member_task("format", task).leader_task("drain", task) } else { builder };
     builder
         .member_job("apply", [""; 0], Duration::from_secs(3600), move |state| run(state, Service::JobFails))
         .check("resolver", move |state| run(state, Service::CheckFails))

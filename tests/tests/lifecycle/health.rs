@@ -47,6 +47,21 @@ async fn all_report(cluster: &Cluster, affected: usize, own: &[&str], verdicts: 
     }
 }
 
+/// The upgrade gate of `affected` names exactly the problems that it exports as its own, and the other gates are open.
+async fn assert_only_its_gate_is_closed(cluster: &Cluster, affected: usize) {
+    for member in cluster.members() {
+        eventually("the gate agrees with the diagnosis", async || {
+            let report = member.client().upgrade_report().await.map_err(|error| error.to_string())?;
+            let mut own = diagnosis::exported(&survey(member).await, Timestamp::now());
+            own.retain(|problem| problem.kind() != "setting");
+            let is_right = report.is_settled == (member.name() != cluster.member(affected).name())
+                && own.iter().map(ToString::to_string).eq(report.application_problems.iter().cloned());
+            is_right.then_some(()).ok_or(format!("{own:?}, but {report:?}"))
+        })
+        .await;
+    }
+}
+
 fn api() -> Resources {
     Resources::at("1.0").endpoint(Endpoint::new("hello").get(async || Ok::<_, Error>(Response::empty())))
 }
@@ -110,6 +125,7 @@ async fn the_faults_of_each_member_are_reported_by_all_and_exported_by_one() {
         }
         all_report(&cluster, index, &own, &["setting"]).await;
         assert_eq!(microctl_at(cluster.member((index + 1) % 3).dir(), &["status", "--check"]).await.code, Some(1));
+        assert_only_its_gate_is_closed(&cluster, index).await;
 
         let member = cluster.member_mut(index);
         member.stop().await;

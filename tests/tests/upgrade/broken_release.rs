@@ -50,15 +50,16 @@ async fn assert_gate_names(daemon: &Daemon, problem: &str) {
 async fn a_broken_release_stops_at_one_member_and_rolls_back() {
     let mut cluster = old_cluster().await;
     for (service, problem) in [
-        ("job-hangs", "the member job \"apply\" has not finished its first run"),
-        ("job-fails", "the member job \"apply\" fails: the resolver did not start"),
-        ("check-fails", "the readiness check \"resolver\" fails: the resolver did not start"),
+        ("job-hangs", "The member job \"apply\" has not finished its first run"),
+        ("job-fails", "The task \"member job apply\" is failing on c1: the resolver did not start"),
+        ("task-fails", "The task \"member task format\" is failing on c1: cannot format disks"),
+        ("check-fails", "The health check resolver is failing on c1: the resolver did not start"),
     ] {
         restart(&mut cluster.members[0], &new(true), service).await;
         assert_gate_names(&cluster.members[0], problem).await;
     }
     let forced = microctl(&cluster.members[0], &["cluster", "upgrade", "--wait", "50s", "--force"]).await.done();
-    assert_has(&forced, &["Warning: on c1, the readiness check", "Next: install the new version"]);
+    assert_has(&forced, &["Warning on c1: The health check", "Next: install the new version"]);
 
     restart(&mut cluster.members[0], &old(), "works").await;
     for member in &cluster.members {
@@ -69,10 +70,26 @@ async fn a_broken_release_stops_at_one_member_and_rolls_back() {
 }
 
 #[tokio::test]
+async fn tasks_that_wait_for_the_migration_pass_as_untested() {
+    let mut cluster = old_cluster().await;
+    restart(&mut cluster.members[0], &new(true), "tasks-work").await;
+    let untested = ["the member task \"format\" needs the new schema", "which `microctl status` checks: drain"];
+    assert_has(&gate(&cluster.members[0], "50s").await.done(), &untested);
+
+    restart(&mut cluster.members[1], &new(false), "check-fails").await;
+    assert_has(&gate(&cluster.members[1], "50s").await.done(), &["the health check resolver fails while the member"]);
+
+    restart(&mut cluster.members[2], &new(true), "works").await;
+    microctl(&cluster.members[2], &["cluster", "upgrade", "--wait", "50s", "--check"]).await.done();
+    let report = gate(&cluster.members[0], "50s").await.done();
+    assert!(!report.contains("format"), "{report}");
+}
+
+#[tokio::test]
 async fn the_gate_names_what_it_cannot_test_and_tests_it_after_the_migration() {
     let mut cluster = old_cluster().await;
     restart(&mut cluster.members[0], &new(false), "job-fails").await;
-    assert_has(&gate(&cluster.members[0], "50s").await.done(), &["Untested on c1", "its member jobs have not run"]);
+    assert_has(&gate(&cluster.members[0], "50s").await.done(), &["Untested on c1", "its jobs and tasks have not run"]);
 
     restart(&mut cluster.members[1], &new(true), "fails-on-new-schema").await;
     let declared = &cluster.members[1];
@@ -86,9 +103,9 @@ async fn the_gate_names_what_it_cannot_test_and_tests_it_after_the_migration() {
         eventually("the job runs after the migration", async || {
             let report = member.client().upgrade_report().await.map_err(|error| error.to_string())?;
             let problems = report.application_problems.join(", ");
-            if problems.contains("\"apply\" fails: the resolver did not start") { Ok(()) } else { Err(problems) }
+            if problems.contains("member job apply\" is failing") { Ok(()) } else { Err(problems) }
         })
         .await;
     }
-    assert_gate_names(&cluster.members[1], "the readiness check \"resolver\" fails").await;
+    assert_gate_names(&cluster.members[1], "The health check resolver is failing").await;
 }

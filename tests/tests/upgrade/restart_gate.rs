@@ -120,7 +120,7 @@ async fn a_diverged_voter_closes_the_gate_until_it_is_rebuilt_but_may_restart() 
     cluster.members[2].spawn();
     status_says(&cluster.members[0], "The data of c3 has diverged").await;
     let reason = "c3 has diverged and waits for its rebuild";
-    assert_has(&gate(&cluster.members[2], "1s").await.failed(), &[reason]);
+    assert_has(&gate(&cluster.members[2], "1s").await.failed(), &["The data of c3 has diverged", "--force"]);
     assert_no_failure_is_tolerated(&cluster, reason).await;
 
     let diverged = &mut cluster.members[2];

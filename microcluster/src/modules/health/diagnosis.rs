@@ -1,4 +1,4 @@
-//! Diagnoses a cluster's problems, for `microctl status`, the console and the metric `microcluster_problems`.
+//! Diagnoses a cluster's problems, for `microctl status`, the console, the upgrade gate and the metrics.
 //!
 //! `survey` fetches each member's health record, through routes of the Core API that work without a quorum. So the same
 //! code runs in the daemon and in a client. The rules are pure functions of the survey, and each has one author:
@@ -34,6 +34,7 @@ mod waiting_replay;
 pub use declaration::{Outage, Writes};
 pub use disks::bytes;
 pub use divergence::repair_warnings;
+pub(super) use findings::of_contact;
 pub use findings::{exported, of, upgrade, warnings};
 pub use lost_quorum::RecoveryAdvice;
 pub(crate) use metric::ProblemMetric;

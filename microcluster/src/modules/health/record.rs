@@ -21,12 +21,26 @@ use crate::repair::routes::steps;
 use crate::state::State;
 use crate::support::runtimes::run_on;
 
-pub(super) async fn collect(state: &State, node: &Node, caller: &Caller, tests_write: bool) -> MemberProbe {
+/// The tests that involve other members.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Tests {
+    None,
+    Links,
+    LinksAndWrite,
+}
+
+pub(super) async fn collect(state: &State, node: &Node, caller: &Caller, tests: Tests) -> MemberProbe {
     let (database, missing) = (node.system_db.internal(), MissingParts::default());
     let write = async {
-        if tests_write { node.health_probe.test_write().await } else { ProbeResult::failed("it was not attempted") }
+        match tests {
+            Tests::LinksAndWrite => node.health_probe.test_write().await,
+            Tests::None | Tests::Links => ProbeResult::failed("it was not attempted"),
+        }
     };
     let connectivity = async {
+        if tests == Tests::None {
+            return Ok(Default::default());
+        }
         let (links, revisited) =
             tokio::join!(node.health_probe.ping_peers(&node.liveness), node.liveness.revisit_other_side());
         missing.note("other_side", revisited);

@@ -8,7 +8,7 @@ use http::HeaderMap;
 use microcluster_client::{DaemonStatus, MemberProbe, ProbeResult};
 use serde_json::{Value, json};
 
-use super::record::{self, uniform_settings};
+use super::record::{self, Tests, uniform_settings};
 use crate::api::caller::Caller;
 use crate::api::core_action::{Chapter, Phase, Route, Success, VIEWERS, get};
 use crate::api::envelope::ApiResponse;
@@ -85,7 +85,8 @@ async fn probe_run(state: State, caller: Caller, flags: Flags, headers: HeaderMa
     let tests_write = flags.boolean("write")?.unwrap_or(true);
     let is_for_scrape = headers.contains_key(ProblemMetric::SCRAPE_HEADER);
     let substitute = if tests_write && is_for_scrape { instead_of_test_write(&node).await } else { None };
-    let mut record = record::collect(&state, &node, &caller, tests_write && substitute.is_none()).await;
+    let tests = if tests_write && substitute.is_none() { Tests::LinksAndWrite } else { Tests::Links };
+    let mut record = record::collect(&state, &node, &caller, tests).await;
     record.write = substitute.unwrap_or(record.write);
     Ok(ApiResponse(record))
 }

@@ -56,6 +56,8 @@ pub(super) struct RunProgress {
     pub last_run: Option<(u64, RunOutcome)>,
     /// That run has failed only because it needs the pending upgrade.
     pub awaits_upgrade: bool,
+    /// A member task has returned, or has run long enough to count as working.
+    pub has_lasted: bool,
     /// The log index up to which the tables are known to be as that run has seen them.
     pub covers: u64,
     /// The result of a cache's last successful run.

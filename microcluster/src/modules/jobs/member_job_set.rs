@@ -11,6 +11,7 @@ use super::cache_contact::Contact;
 use super::cache_sources::Sources;
 use super::definition::{Job, JobKind};
 use super::member_job::MemberJob;
+use super::retry_backoff::recovery_time;
 use crate::node::Node;
 use crate::state::State;
 use crate::tasks::Tasks;
@@ -74,20 +75,22 @@ impl MemberJobs {
         }
     }
 
-    /// Adds the member jobs whose last run has not succeeded, and the caches that have never loaded, to the report.
+    /// Adds the work that has yet to show whether it fails. The failures themselves are in the member's health record.
     pub fn add_unproven(&self, report: &mut UpgradeReport, is_upgrading: bool) {
-        for job in self.all.iter().filter(|job| job.job.kind != JobKind::MemberTask) {
+        for job in &self.all {
             let progress = job.progress.borrow();
-            let subject = format!("the {} {:?}", job.job.member_noun().unwrap_or("job"), job.job.name);
-            match progress.last_run.as_ref().map(|(_, outcome)| &outcome.error) {
-                _ if progress.value.is_some() => {}
-                Some(None) => {}
-                Some(Some(_)) if progress.awaits_upgrade && is_upgrading => {
-                    report.untested.push(format!("{subject} needs the new schema"));
+            let subject = format!("{} {:?}", job.job.member_noun().unwrap_or("job"), job.job.name);
+            let problem = match job.job.kind {
+                _ if progress.value.is_some() || progress.has_lasted => continue,
+                _ if progress.awaits_upgrade && is_upgrading => {
+                    report.untested.push(format!("the {subject} needs the new schema"));
+                    continue;
                 }
-                Some(Some(error)) => report.application_problems.push(format!("{subject} fails: {error}")),
-                None => report.application_problems.push(format!("{subject} has not finished its first run")),
-            }
+                JobKind::MemberTask => format!("has not run for {} s yet", recovery_time(Duration::ZERO).as_secs()),
+                _ if progress.last_run.is_none() || progress.awaits_upgrade => "has not finished its first run".into(),
+                _ => continue,
+            };
+            report.application_problems.push(format!("The {subject} {problem}."));
         }
     }
 

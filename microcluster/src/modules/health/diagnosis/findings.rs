@@ -45,14 +45,21 @@ fn with_severity(survey: &Survey, now: Timestamp, severity: Severity) -> Vec<Pro
 pub fn exported(survey: &Survey, now: Timestamp) -> Vec<Problem> {
     let contact = &survey.report.name;
     let is_leader = survey.leader() == Some(contact) && connectivity::has_quorum(survey);
-    let mut problems = connectivity::of_quorum(survey);
-    problems.extend(member::problems(survey, contact, now));
+    let mut problems = of_contact(survey, now);
     if is_leader {
         problems.extend(of_cluster(survey, now));
     }
     let is_own =
         |problem: &Problem| matches!(problem, Problem::Incomplete { member, .. } if member == contact.as_str());
     problems.extend(evidence::of_survey(survey).into_iter().filter(|problem| is_leader || is_own(problem)));
+    problems.retain(|problem| problem.severity() == Severity::Error);
+    problems
+}
+
+/// The errors of the contacted member itself.
+pub(crate) fn of_contact(survey: &Survey, now: Timestamp) -> Vec<Problem> {
+    let mut problems = connectivity::of_quorum(survey);
+    problems.extend(member::problems(survey, &survey.report.name, now));
     problems.retain(|problem| problem.severity() == Severity::Error);
     problems
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use http::Method;
 use microcluster_client::{
-    Client, DaemonStatus, Error, Member, MemberProbe, Name, ProbeResult, RunningStatement, StatementKind, StepProgress,
-    Timestamp, UserRecord,
+    Address, Client, DaemonStatus, Error, Member, MemberProbe, Name, ProbeResult, RunningStatement, StatementKind,
+    StepProgress, Timestamp, UserRecord,
 };
 use tokio::task::JoinSet;
 
@@ -77,6 +77,12 @@ impl Survey {
     pub(super) async fn of_contact(client: &Client, report: DaemonStatus) -> Survey {
         let own = client.cluster_member(&report.name).await;
         Survey::of_listed(client, report, own.map(|own| vec![own])).await
+    }
+
+    /// What a member knows from its own record alone.
+    pub(crate) fn of_record(name: Name, address: Address, record: MemberProbe) -> Survey {
+        let report = record.report.as_deref().cloned().unwrap_or_else(|| DaemonStatus::new(name.clone(), address));
+        Survey { probes: [(name, record)].into(), ..Survey::without_records(report, Vec::new()) }
     }
 
     /// The long steps that are running or failing.

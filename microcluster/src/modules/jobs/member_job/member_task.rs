@@ -17,20 +17,25 @@ pub(super) async fn keep_running(job: &MemberJob, state: &State, node: &Arc<Node
     let mut last_run = Duration::ZERO;
     while let Some(phases) = job.wait_for_phase(node).await {
         let Some(index) = job.begin_run(node, &phases) else { continue };
-        let started_at = Instant::now();
+        let (started_at, is_upgrading) = (Instant::now(), node.upgrades.coming().is_some());
         let ended = tokio::select! {
             ended = job.run_until_stop(state, node) => ended,
-            never = recover(task, last_run) => match never {},
+            never = recover(job, task, last_run) => match never {},
         };
         last_run = started_at.elapsed();
+        let awaits_upgrade = is_upgrading && ended.as_ref().is_some_and(|ended| ended.awaits_upgrade);
         match job.end_run(index, ended).map(|outcome| outcome.error) {
             None => {}
+            Some(Some(_)) if awaits_upgrade => {
+                task.succeeded();
+                node.upgrades.wait_until_upgraded().await;
+            }
             Some(Some(error)) => {
                 task.failed(&error);
                 task.retry_due().await;
             }
             Some(None) => {
-                task.succeeded();
+                note_success(job, task);
                 return tracing::info!("a member task has returned, and runs again after a restart");
             }
         }
@@ -38,8 +43,13 @@ pub(super) async fn keep_running(job: &MemberJob, state: &State, node: &Arc<Node
 }
 
 /// Clears the last failure while the work is running, because it may never return.
-async fn recover(task: &Task, failed_run: Duration) -> Infallible {
+async fn recover(job: &MemberJob, task: &Task, failed_run: Duration) -> Infallible {
     sleep(recovery_time(failed_run)).await;
-    task.succeeded();
+    note_success(job, task);
     std::future::pending().await
+}
+
+fn note_success(job: &MemberJob, task: &Task) {
+    task.succeeded();
+    job.progress.send_modify(|progress| progress.has_lasted = true);
 }

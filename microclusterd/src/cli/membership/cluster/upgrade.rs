@@ -36,7 +36,7 @@ Examples:
 pub struct Arguments {
     /// After restarting this member, wait up to this long (such as 5m) until it has finished its step
     ///
-    /// The application's readiness checks must pass, and each of its member jobs must have succeeded.
+    /// `status` must find no error in this member, and each of its member jobs must have succeeded.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     wait: Option<Duration>,
     /// With --wait: also wait until the next member can restart without a loss of the quorum
@@ -45,7 +45,7 @@ pub struct Arguments {
     /// --check, after which no restart follows.
     #[arg(long, requires = "wait")]
     require_quorum: bool,
-    /// With --wait: continue although the application's readiness checks or member jobs fail
+    /// With --wait: continue although this member has problems
     #[arg(long, requires = "wait")]
     force: bool,
     /// Continue the upgrade without these unreachable members
@@ -112,8 +112,8 @@ async fn ask(
         let reason = match client.timeout(timeout).upgrade_report().await {
             Ok(report) if wait.is_none() || report.error.is_some() => return Ok(report),
             Ok(report) if !report.application_problems.is_empty() && !force => anyhow!(
-                "{}; fix the cause or start the previous version on this member, or continue with --force",
-                report.application_problems.join(", and ")
+                "this member has problems. Fix them, start the previous version here, or continue with --force: {}",
+                report.application_problems.join("; ")
             ),
             // Only a member that has otherwise settled reports such problems.
             Ok(report) if report.is_settled || !report.application_problems.is_empty() => {
@@ -179,7 +179,7 @@ fn sentences(report: &UpgradeReport, status: Option<&DaemonStatus>) -> String {
     };
     lines.extend(report.declaration_differences.iter().map(declarations::warning));
     let member = report.reported_by.as_ref().map_or("this member", Name::as_str);
-    lines.extend(report.application_problems.iter().map(|problem| format!("Warning: on {member}, {problem}.")));
+    lines.extend(report.application_problems.iter().map(|problem| format!("Warning on {member}: {problem}")));
     lines.extend(report.untested.iter().map(|reason| format!("Untested on {member}: {reason}.")));
     lines.extend(report.next.iter().map(|name| format!("Next: install the new version on {name}, and restart it.")));
     lines.extend(report.blocked_by.iter().map(|name| {
