@@ -31,7 +31,8 @@ pub struct Member {
     /// The number of application schema migrations that the member has.
     #[serde(default)]
     pub schema_external_version: u64,
-    /// When the member last responded to a heartbeat from the leader.
+    /// When the member last responded to a heartbeat from the leader. If that is unknown, as after an outage of the
+    /// whole cluster, the latest time at which it may have.
     #[serde(default)]
     pub last_heartbeat: Timestamp,
     /// Its live status.

@@ -127,6 +127,31 @@ async fn the_last_heartbeat_is_current_and_shows_the_true_silence_of_a_failed_me
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_boots_late_is_not_absent_for_the_idle_time_before_a_power_failure() {
+    let rounds = Rounds::default();
+    let mut cluster = rounds.cluster(3).await;
+    rounds.until_idle(&cluster.members().collect::<Vec<_>>(), false).await;
+    let (started_at, late) = (Timestamp::now(), cluster.member(2).name().clone());
+    let idle_since = Timestamp::from_unix_seconds(started_at.unix_seconds() - 20 * 86_400).unwrap().to_string();
+    let database = cluster.member(0).state().database().unwrap().internal().core();
+    database.execute("UPDATE core_cluster_members SET last_heartbeat = ?1", [idle_since.as_str()]).await.unwrap();
+    drop(database);
+    cluster.member(0).app().sql("SELECT count(*) FROM t").await.unwrap();
+    (0..3).for_each(|index| cluster.member_mut(index).kill());
+
+    let assert_recent = async |asked: &Member| {
+        let members = eventually("the list", async || asked.client().cluster_members().await).await;
+        let shown = members.into_iter().find(|member| member.name == late).unwrap().last_heartbeat;
+        assert!(is_between(shown, started_at, Timestamp::now()), "{shown}, killed after {started_at}");
+    };
+    cluster.member_mut(0).start().await;
+    assert_recent(cluster.member(0)).await;
+    cluster.member_mut(1).start().await;
+    rounds.until_idle(&[cluster.member(0), cluster.member(1)], false).await;
+    assert_recent(cluster.member(0)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_idle_cluster_replaces_a_dead_voter() {
     let rounds = Rounds::default();
     let mut cluster = rounds.cluster(4).await;

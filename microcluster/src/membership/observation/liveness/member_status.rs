@@ -10,7 +10,7 @@ use crate::membership::observation::fan_out;
 use crate::membership::observation::liveness::Liveness;
 use crate::membership::tables::marks::Marks;
 use crate::membership::tables::members::{self, MemberRow, RowRole};
-use crate::membership::tables::versions;
+use crate::membership::tables::{settings, versions};
 
 impl Liveness {
     /// The members with their live status, by name. The rows are linearizable if a majority responds in time. Otherwise
@@ -36,6 +36,7 @@ impl Liveness {
         statuses.extend(self.probe_all(&new).await);
         let (raft, cluster) = (self.system_db.status(), self.system_db.read(Consistency::Local, db::level).await?);
         let stalled = self.stored_stalled().await?;
+        let notes = self.system_db.read(Consistency::Local, settings::all).await?.unwrap_or_default();
         let members = rows.into_iter().map(|row| {
             let status = match statuses.get(&row.id).copied().unwrap_or(MemberStatus::Unreachable) {
                 MemberStatus::Online => versions::shown(&row.level(), &highest, &cluster),
@@ -53,9 +54,10 @@ impl Liveness {
             if status.is_online() {
                 report.last_heartbeat = self.local.now();
             } else if responding.contains(&row_id) {
-                // The stored time may be old. With a quorum, the leader would have recorded a longer absence.
-                let recent = self.last_response(row_id).or_else(|| raft.has_quorum.then(|| self.local.now()));
-                report.last_heartbeat = recent.unwrap_or(report.last_heartbeat);
+                // No absence is recorded, so the stored time only says when the cluster last logged a round.
+                report.last_heartbeat = self.last_response(row_id).unwrap_or_else(|| self.local.now());
+            } else if !report.last_heartbeat.is_zero() {
+                report.last_heartbeat = settings::absent_since(&notes, row_id, report.last_heartbeat);
             }
             report.disk_hangs = stalled.contains(report.name.as_str());
             report.reaches_others = report.status == MemberStatus::Unreachable && self.has_heard_from(row_id);
