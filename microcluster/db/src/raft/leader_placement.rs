@@ -11,8 +11,8 @@
 //! The last two never choose a slower or worse connected voter, so they do not undo the other transfers.
 //!
 //! A member that is set never to lead is a last resort. It keeps the leadership for 2 s, and for twice as long each
-//! time that leadership is transferred back to it, to prevent flapping. Slow members are the last choice in elections
-//! and promotions, but keep their roles unless their disk stalls.
+//! time that running voters transfer it back, to prevent flapping. Slow members are the last choice in elections and
+//! promotions, but keep their roles unless their disk stalls.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -78,7 +78,7 @@ impl Consensus {
         let (mut unreachable, mut misplaced) = (Hysteresis::default(), Hysteresis::default());
         let (mut short, mut worse, mut logged) = (Hysteresis::default(), Hysteresis::default(), None);
         let (mut changes, mut term) = (self.status_watch.clone(), 0);
-        let (mut relief, mut failovers) = (Hysteresis::default(), 0);
+        let (mut relief, mut disruptions) = (Hysteresis::default(), (0, 0));
         loop {
             let (before, voters) = (self.connectivity.unreachable(), changes.borrow_and_update().voters.clone());
             self.probe_all().count().await;
@@ -86,10 +86,11 @@ impl Consensus {
             if std::mem::replace(&mut term, status.term) != status.term {
                 (unreachable, short, worse) = Default::default();
             }
-            // A failover does not undo an earlier transfer, so it must not lengthen the wait.
-            let candidacies = self.leadership.unplanned_candidacies.load(Ordering::Relaxed);
-            if std::mem::replace(&mut failovers, candidacies) != candidacies {
-                relief = Hysteresis::default();
+            // Neither a failover nor a voter's restart undoes an earlier transfer, so they must not lengthen the wait.
+            let failovers = self.leadership.unplanned_candidacies.load(Ordering::Relaxed);
+            let connections: u64 = status.voters.iter().map(|id| self.peers.link(*id).connections()).sum();
+            if std::mem::replace(&mut disruptions, (failovers, connections)) != disruptions {
+                relief.attempts = 0;
             }
             let speed = self.speed();
             log_lag(speed.lag, &mut logged);

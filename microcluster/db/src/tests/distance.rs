@@ -138,3 +138,27 @@ fn a_transfer_prefers_the_preferred_voters() {
         assert_ne!(cluster.leader().await, 3, "although it has the fastest quorum");
     });
 }
+
+#[test]
+fn a_last_resort_waits_longer_only_if_running_voters_hand_the_leadership_back() {
+    virtual_time::run(async || {
+        let mut cluster = Cluster::new(3).await;
+        let tenure = async |cluster: &Cluster| {
+            (1..=3).for_each(|id| cluster.db(id).internal().prefer_leaders(BTreeSet::new(), BTreeSet::from([3])));
+            let leader = cluster.db(cluster.leader().await);
+            until("it could lead", async || leader.internal().check_successor(3).await.is_ok()).await;
+            assert_eq!(leader.internal().make_leader(3).await.unwrap(), 3);
+            let since = tokio::time::Instant::now();
+            until("it hands over", async || cluster.db(3).status().leader.is_some_and(|id| id != 3)).await;
+            since.elapsed().as_secs()
+        };
+        for _ in 0..4 {
+            let follower = if cluster.leader().await == 1 { 2 } else { 1 };
+            cluster.restart(follower).await;
+            let seconds = tenure(&cluster).await;
+            assert!(seconds <= 4, "{seconds} s after a restart");
+        }
+        let seconds = [tenure(&cluster).await, tenure(&cluster).await];
+        assert!(seconds[1] >= 8, "{seconds:?} s without a restart");
+    });
+}

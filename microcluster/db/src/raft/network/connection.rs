@@ -103,6 +103,9 @@ impl Connection {
                     timeouts = 0;
                     link.note_round_trip(greeted_at, Instant::now());
                     silence.note_message();
+                    if !*is_bulk {
+                        link.note_connection();
+                    }
                     if std::mem::take(&mut is_lost) {
                         tracing::warn!(peer = id, %address, "the peer is reachable again");
                     }

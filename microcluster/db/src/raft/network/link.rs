@@ -30,6 +30,7 @@ struct Observations {
     acknowledged_at: Option<Instant>,
     /// The greatest vote for which the peer has rejected this member as its leader.
     higher_vote: Option<Vote>,
+    connections: u64,
 }
 
 impl Link {
@@ -54,6 +55,16 @@ impl Link {
             state.samples.pop_front();
         }
         state.samples.push_back(sample);
+    }
+
+    /// Records that the connection for small calls has opened.
+    pub fn note_connection(&self) {
+        self.0.lock().connections += 1;
+    }
+
+    /// How often it has opened. Each restart of the peer adds to that.
+    pub fn connections(&self) -> u64 {
+        self.0.lock().connections
     }
 
     /// Records the response to entries or to a heartbeat.
