@@ -125,8 +125,8 @@ pub use types::{
     RestoreReport, Role, RoleWish, RunningRequest, RunningStatement, ServerConfig, ServerReport, ServerStatus,
     ShutdownReport, ShutdownRequest, SignedIn, SkippedWrite, SqlBatch, SqlDump, SqlGrant, SqlPermissions, SqlRequest,
     SqlResult, SqlResultType, SqlResults, SqlStatement, StatementKind, StepProgress, TaskStatus, TicketRecord,
-    TicketRequest, Timestamp, TimestampError, TokenRecord, TokenRequest, UpgradeMember, UpgradeReport, UpgradeRequest,
-    UpgradeStatus, UserRecord, UserRemoval, UserRequest, Verdict, Verification, WhoAmI,
+    TicketRequest, Timestamp, TimestampError, TokenRecord, TokenRequest, UntrustedPeer, UpgradeMember, UpgradeReport,
+    UpgradeRequest, UpgradeStatus, UserRecord, UserRemoval, UserRequest, Verdict, Verification, WhoAmI,
 };
 pub use types::{CaMode, CaUpdate};
 #[cfg(feature = "worker")]

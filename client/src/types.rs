@@ -64,7 +64,7 @@ pub use sql::{
     StatementKind,
 };
 pub use sql_permissions::{SqlGrant, SqlPermissions};
-pub use status_report::{BackupStatus, ClosedServer, DaemonStatus, OtherSideMember, UpgradeStatus};
+pub use status_report::{BackupStatus, ClosedServer, DaemonStatus, OtherSideMember, UntrustedPeer, UpgradeStatus};
 pub use tickets::{TicketRecord, TicketRequest};
 pub use timestamp::{Timestamp, TimestampError};
 pub use upgrade::{DeclarationDifference, UpgradeMember, UpgradeReport, UpgradeRequest};

@@ -59,6 +59,9 @@ pub struct DatabaseStatus {
     pub term: u64,
     /// Index of the last log entry on this member.
     pub last_log_index: u64,
+    /// The term of that entry. Members of 0.2.0 omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_log_term: Option<u64>,
     /// Index of the last log entry that this member has applied.
     pub applied_index: u64,
 }

@@ -128,9 +128,40 @@ pub struct DaemonStatus {
     /// The cluster has a leader that joined while this member was down, and that this member therefore does not trust.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_unknown_leader: bool,
+    /// A leader is sending to this member, but has not confirmed its quorum in time, as over a congested link.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_unconfirmed_leader: bool,
+    /// What running members have recently said about themselves although one side does not trust the other. It is
+    /// unverified, and only changes the advice of `status`.
+    #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "Vec::is_empty")]
+    pub untrusted_peers: Vec<UntrustedPeer>,
     /// The member's background tasks and member jobs that have had an error, by name.
     #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "BTreeMap::is_empty")]
     pub tasks: BTreeMap<String, TaskStatus>,
+}
+
+/// A daemon of the same cluster that cannot replicate with the reporting member, because one joined while the other was
+/// down.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct UntrustedPeer {
+    /// Its name.
+    pub name: Name,
+    /// Whether it has a quorum.
+    pub has_quorum: bool,
+    /// The term of its last log entry.
+    pub last_log_term: u64,
+    /// The index of that entry.
+    pub last_log_index: u64,
+}
+
+impl UntrustedPeer {
+    /// Creates the entry of a daemon whose log ends at this term and index.
+    #[must_use]
+    pub fn new(name: Name, has_quorum: bool, (last_log_term, last_log_index): (u64, u64)) -> Self {
+        UntrustedPeer { name, has_quorum, last_log_term, last_log_index }
+    }
 }
 
 /// A daemon of the same cluster whose database stems from another recovery than the reporting member's, or from none.
@@ -285,6 +316,8 @@ impl DaemonStatus {
             blocked_hook: None,
             operations: BTreeMap::new(),
             has_unknown_leader: false,
+            has_unconfirmed_leader: false,
+            untrusted_peers: Vec::new(),
             tasks: BTreeMap::new(),
         }
     }

@@ -187,7 +187,7 @@ async fn correcting_the_clock_ends_that_advice_without_a_quorum() {
     daemon.spawn();
     cluster_tests::status_says(daemon, "The certificate cluster cannot be used yet").await;
     machine.set(Setting::ClockAhead, 0);
-    let said = cluster_tests::status_says(daemon, "The cluster has no quorum").await;
+    let said = cluster_tests::status_says(daemon, "This member has no quorum").await;
     assert!(!said.contains("cannot be used yet"), "{said}");
 }
 

@@ -9,7 +9,7 @@ use tokio::net::TcpListener;
 use tokio::time::timeout;
 
 use crate::lifecycle::journal::{Journal, join, microctl_at, names, remove, status_shows, token, wait_for_reset};
-use crate::lifecycle::stops::cluster;
+use crate::lifecycle::stops::{cluster, voters};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_without_a_quorum_asks_few_peers_at_a_time() {
@@ -56,4 +56,32 @@ async fn a_member_whose_peers_were_replaced_is_told_to_rejoin() {
     assert_eq!(join_all([returned, leader].map(names)).await, [["n2", "n3"]; 2]);
     cluster.member_mut(2).kill();
     status_shows(cluster.member(1).dir(), "cluster edit").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_returning_voter_and_its_unknown_peer_both_advise_the_newer_log() {
+    let mut cluster = cluster(3).await;
+    cluster.member_mut(2).kill();
+    cluster.leader().await;
+    cluster.add().await;
+    remove(cluster.member(0), cluster.member(1), false).await;
+    cluster.member_mut(1).kill();
+    eventually("n4 votes", async || {
+        let voters = voters(cluster.member(3)).await;
+        if voters == [1, 3, 4].into() { Ok(()) } else { Err(format!("{voters:?}")) }
+    })
+    .await;
+    cluster.member_mut(0).kill();
+    cluster.member_mut(2).start().await;
+
+    // No command runs on n4 before, so it has to call by itself.
+    let (returned, joined) = (cluster.member(2), cluster.member(3));
+    status_shows(returned.dir(), "a newer log is on: n4. If a majority of the voters is permanently lost, run").await;
+    status_shows(joined.dir(), "recover with `microctl cluster edit`").await;
+    let advice = microctl_at(joined.dir(), &["status"]).await.done();
+    assert!(advice.contains("Start the daemons on: n1") && !advice.contains("cluster remove"), "{advice}");
+    assert!(!returned.client().daemon_status().await.unwrap().quorum, "the hint has granted trust");
+
+    cluster.member_mut(0).start().await;
+    assert_eq!(names(cluster.member(2)).await, ["n1", "n3", "n4"]);
 }

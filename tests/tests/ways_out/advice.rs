@@ -31,7 +31,7 @@ pub enum Reaction {
 impl Site {
     /// Follows the first advice that is possible.
     pub async fn follow_first_advice(&mut self, at: usize, status: &str, followed: &mut Followed) -> Reaction {
-        let has_quorum = !status.starts_with("The cluster has no quorum");
+        let has_quorum = !status.lines().next().is_some_and(|headline| headline.contains("has no quorum"));
         for line in status.lines().filter(|line| has_quorum || !line.contains("Once the cluster has a quorum")) {
             if let Some(done_at) = followed.get(line) {
                 assert!(done_at.elapsed() < EFFECT_TIME, "this advice has returned after its command: {line}");

@@ -66,6 +66,11 @@ impl Internal<Database> {
         (!consensus.transfers.is_recent()).then(|| consensus.stored_by_followers())
     }
 
+    /// The term and the index of the last entry in this member's log. Of two logs, the greater pair is the newer one.
+    pub fn log_end(&self) -> (u64, u64) {
+        self.inner.log.ends().1.map_or((0, 0), |last| (last.leader_id.term, last.index))
+    }
+
     /// Starts a check of the disk that writes nothing. A hung or read-only disk then shows as it does after a write.
     pub fn probe_disk(&self) {
         self.inner.log.probe();

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use microcluster_client::{Name, Role};
+use microcluster_client::{Name, Role, UntrustedPeer};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -61,6 +61,8 @@ pub(crate) struct Liveness {
     logged_round: Mutex<(u64, BTreeSet<NodeId>)>,
     /// This member's last log index, and the time, at the most recent call from a leader that it does not trust.
     unknown_leader: Mutex<Option<(u64, Instant)>>,
+    /// What the daemons that reject this member, or that it rejects, have said about themselves, and when.
+    untrusted_peers: Mutex<BTreeMap<Name, (UntrustedPeer, Instant)>>,
     /// The daemons on the other side of a recovery.
     other_side: OtherSide,
     /// Wakes the tasks that compare timestamps after cluster time was corrected.
@@ -83,6 +85,7 @@ impl Liveness {
             recorded_term: Mutex::default(),
             logged_round: Mutex::default(),
             unknown_leader: Mutex::default(),
+            untrusted_peers: Mutex::default(),
             other_side: OtherSide::new(),
             time_changed: Notify::new(),
         }

@@ -78,6 +78,7 @@ pub(super) async fn collect(state: &State, node: &Node, caller: &Caller, tests: 
     if let Some(report) = &mut record.report {
         report.slow_writes = own_slow_writes(node, caller);
         report.other_side = other_side.unwrap_or_default();
+        report.untrusted_peers = node.liveness.untrusted_peers();
     }
     record.steps = Some(steps(node, false).await);
     record.failed_hooks = node.known_members.failures.lock().clone();
@@ -133,6 +134,7 @@ pub(super) async fn status(state: &State, node: &Node) -> Result<DaemonStatus> {
     let database = &mut report.database;
     (database.state, database.term) = (state_name(&raft.state).into(), raft.term);
     (database.last_log_index, database.applied_index) = (raft.last_log_index, raft.applied_index);
+    database.last_log_term = Some(node.system_db.internal().log_end().0);
     report.certificates = validities.iter().map(|validity| validity.expiry.clone()).collect();
     report.certificates_limited_by =
         validities.iter().filter_map(|it| Some((it.expiry.name.clone(), it.limited_by.clone()?))).collect();
@@ -166,6 +168,8 @@ pub(super) async fn status(state: &State, node: &Node) -> Result<DaemonStatus> {
     }
     report.not_reached_by = node.liveness.not_reached_by();
     report.has_unknown_leader = node.liveness.has_unknown_leader(state.settings().heartbeat_interval);
+    report.has_unconfirmed_leader = raft.has_quorum && !quorum && !raft.is_leader();
+    report.untrusted_peers = node.liveness.untrusted_peers();
     report.cluster_name = node.settings.cluster_name().await?;
     report.backups = backups;
     report.bucket = state.components().optional.shipping.as_ref().map(|shipping| shipping.status(node.now()));

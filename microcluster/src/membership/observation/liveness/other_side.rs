@@ -13,7 +13,9 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use http::{HeaderName, HeaderValue, Method};
-use microcluster_client::{Address, Client, Error, Fingerprint, Name, OtherSideMember, Role, ServerTrust, Timestamp};
+use microcluster_client::{
+    Address, Client, Error, Fingerprint, Name, OtherSideMember, Role, ServerTrust, Timestamp, UntrustedPeer,
+};
 use serde::{Deserialize, Serialize};
 
 use self::meetings::{Meeting, Meetings};
@@ -55,6 +57,8 @@ pub(crate) struct Introduction {
     recovered_address: Option<Address>,
     recovered_at: Option<Timestamp>,
     since_recovery: Option<Duration>,
+    /// The term and the index of its last log entry. Only for 0.2.0: it may be missing.
+    log_end: Option<(u64, u64)>,
 }
 
 impl OtherSide {
@@ -215,6 +219,9 @@ impl Liveness {
     async fn record_meeting(&self, own: &Introduction, other: &Introduction) {
         let meetings = &self.other_side.meetings;
         if other.recovery == own.recovery {
+            if let Some(log_end) = other.log_end {
+                self.record_untrusted_peer(UntrustedPeer::new(other.contact.name.clone(), other.has_quorum, log_end));
+            }
             return meetings.retain(&self.local, |meeting| meeting.contact.address != other.contact.address).await;
         }
         meetings.add(&self.local, Meeting::new(other.contact.clone(), own.describe(other))).await;
@@ -257,6 +264,7 @@ impl Liveness {
             recovered_on: record.map(|record| record.made_on),
             recovered_address: rows.iter().find(|row| row.id == recovery.node).map(|row| row.identity.address),
             recovered_at,
+            log_end: Some(self.system_db.internal().log_end()),
             since_recovery: recovered_at.and_then(|time| Timestamp::now().since(time)),
         }))
     }

@@ -104,7 +104,8 @@ async fn find_removal(refresher: &TrustRefresher) -> bool {
         let (known, cluster) =
             (refresher.local.trust.current(), refresher.local.cluster_certificate.current().fingerprint());
         let (peers, sample) = (&refresher.local.peers, rotation.advance(&refresher.local));
-        let responses = join_all(sample.iter().map(|member| ask(peers, cluster, member.address))).await;
+        let responses = join_all(sample.iter().map(|member| ask(peers, cluster, member.address)));
+        let (responses, ()) = tokio::join!(responses, refresher.liveness.greet_distrusting_voters());
         let others: Vec<_> = known.iter().filter(|it| it.name != refresher.local.name).map(|it| it.address).collect();
         if is_removed(&responses.iter().map(|response| response.finding).collect::<Vec<_>>())
             && was_removed(peers, cluster, others).await

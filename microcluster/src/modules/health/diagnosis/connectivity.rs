@@ -52,6 +52,11 @@ pub(super) fn of_quorum(survey: &Survey) -> Vec<Problem> {
             problems.push(Problem::CutOff);
             return problems;
         }
+        if survey.report_of(&report.name).is_some_and(|latest| latest.has_unconfirmed_leader) {
+            // The missing responses may only show that this member's link is congested.
+            problems.push(Problem::NoQuorum { unresponsive: String::new() });
+            return problems;
+        }
         if !voters.is_empty() || missed.is_empty() {
             problems.push(Problem::NoQuorum { unresponsive: voters });
         }
@@ -85,6 +90,7 @@ pub(super) fn of_member(
     match report.status {
         // The list of members is outdated.
         _ if survey.report.has_unknown_leader => None,
+        MemberStatus::NotTrusted if !has_quorum(survey) => Some(Problem::NotTrustedInOutage { member }),
         MemberStatus::NotTrusted => Some(Problem::NotTrusted { member }),
         MemberStatus::NotFound => Some(Problem::OtherDaemon { member }),
         _ if failing.is_empty() || name == contact && !survey.report.not_reached_by.is_empty() => None,

@@ -79,11 +79,11 @@ declare_problems! {
     NoQuorum { unresponsive: String } => {
         label: "no_quorum", severity: Error, rank: Rank::Outage, writes: Stop(Voters), topic: Quorum, explained_by: [],
         message: ("{}", match unresponsive.as_str() {
-            "" => "This member cannot reach a majority of the voters.",
+            "" => "This member gets no response from a leader, and cannot tell whether the cluster has a quorum.",
             _ => "Too few voters are reachable.",
         }),
         next_step: ("{}{unresponsive}", match unresponsive.as_str() {
-            "" => "Check the other members and the network.",
+            "" => "If this lasts, check the other members and the network.",
             _ => "Start the daemons on: ",
         }),
         handbook: "Meanwhile, `microctl sql --local` reads the member's replica, which may be stale. `status` advises \
@@ -412,6 +412,13 @@ declare_problems! {
         ),
         handbook: "A member that was down while all others were replaced knows none of them. Do not run `cluster edit` \
             on it, which would create a second cluster.",
+    }
+    /// Without a quorum, no member can be removed.
+    NotTrustedInOutage { member: String } => {
+        label: "not_trusted", severity: Error, rank: Rank::Cause, writes: Continue, topic: Members, explained_by: [],
+        message: ("{member} does not trust this member, so the two cannot elect a leader."),
+        next_step: ("Start a member that knows both, or run there: microctl status"),
+        handbook: "It was down while this member joined, or it has removed this member and has a quorum without it.",
     }
     OtherDaemon { member: String } => {
         label: "other_daemon", severity: Error, rank: Rank::Cause, writes: Continue, topic: Members, explained_by: [],

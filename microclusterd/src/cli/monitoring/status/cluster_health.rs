@@ -14,9 +14,10 @@ pub(crate) fn headline(problems: &[Problem]) -> &'static str {
     let Some(worst) = problems.first() else { return "The cluster is healthy." };
     match worst.writes() {
         _ if matches!(worst, Problem::TwoClusters { .. }) => "The cluster is split in two:",
-        Writes::Stop(Outage::Voters | Outage::Disks) => "The cluster has no quorum and cannot accept writes:",
+        Writes::Stop(Outage::Disks) => "The cluster has no quorum and cannot accept writes:",
         Writes::Stop(Outage::OnlyDatabase) => "The cluster's only database is unusable:",
-        Writes::Stop(Outage::Isolation) => "This member has no quorum and cannot accept writes:",
+        // The voters that this member cannot reach may have a quorum.
+        Writes::Stop(Outage::Voters | Outage::Isolation) => "This member has no quorum and cannot accept writes:",
         Writes::Stop(Outage::DiskSpace) => "The cluster is out of disk space and cannot accept writes:",
         Writes::Stop(Outage::Apply) => "The cluster cannot apply a committed write, and accepts no others:",
         Writes::Stop(Outage::Other) => "The cluster is not accepting writes:",
@@ -90,7 +91,7 @@ mod tests {
     #[test]
     fn a_leader_that_reaches_no_majority_advises_no_removal() {
         let response = response(["ONLINE", "UNREACHABLE", "UNREACHABLE"]);
-        assert!(response.starts_with("The cluster has no quorum") && !response.contains("remove"), "{response}");
+        assert!(response.starts_with("This member has no quorum") && !response.contains("remove"), "{response}");
         assert!(response.ends_with("; no leader.\n"), "{response}");
     }
 

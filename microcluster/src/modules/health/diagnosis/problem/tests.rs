@@ -57,6 +57,7 @@ fn all() -> Vec<Problem> {
         Problem::JoinerAfterRecovery { member: text() },
         Problem::UnresponsiveInUpgrade { member: text() },
         Problem::NotTrusted { member: text() },
+        Problem::NotTrustedInOutage { member: text() },
         Problem::OtherDaemon { member: text() },
         Problem::DiskFull { member: text() },
         Problem::DiskNearlyFull { member: text(), free: text() },
