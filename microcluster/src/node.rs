@@ -126,7 +126,7 @@ impl Node {
         Node {
             rebuild_permits: RebuildPermits::new(local.clone(), source_check.clone()),
             source_check,
-            health_probe: HealthProbe::new(local.clone(), parts.app_db.clone(), upgrades.clone()),
+            health_probe: HealthProbe::new(parts.app_db.clone(), upgrades.clone()),
             graceful_stop: GracefulStop::new(membership.clone(), upgrades.clone()),
             known_members: KnownMembers::new(local.clone()),
             events: Arc::new(Events::new(local.clone())),

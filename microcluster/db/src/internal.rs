@@ -7,16 +7,17 @@ use parking_lot::RwLock;
 use crate::database::Database;
 
 pub use crate::database::{
-    ClockOffset, ComparedReplica, Comparison, CopyError, DatabaseCopy, DeclaredTypes, Journal, JournalReport, LogChunk,
-    ModuleSchemas, PingError, ReplicaCheck, RestoreError, Restored, SchemaCheck, SentKey, StateSize, Upgrade,
-    WriteForm, WriteOptions, level_in, written_rows,
+    ComparedReplica, Comparison, CopyError, DatabaseCopy, DeclaredTypes, Journal, JournalReport, LogChunk,
+    ModuleSchemas, ReplicaCheck, RestoreError, Restored, SchemaCheck, SentKey, StateSize, Upgrade, WriteForm,
+    WriteOptions, level_in, written_rows,
 };
 pub use crate::entry::{InPlaceOrder, KeyReused, Permissions, Premise, REQUEST_BYTES_MAX, RestoreParameters, Undone};
 pub use crate::point_in_time_replay::{Replay, ReplayError};
 pub use crate::pooled_session::{PooledSession, SessionPool};
 pub use crate::raft::{
-    Attempt, Lag, LeaderCall, LogHold, NoResponse, NotTrusted, Options, PROTOCOL, PeerConnector, PeerStream,
-    RecoveryGeneration, ResponseTimeout, Unfit, VersionSurvey, call_leader,
+    Attempt, ClockDifference, ClockOffset, Heartbeat, Lag, LeaderCall, LogHold, NoResponse, NotTrusted, Options,
+    PROTOCOL, PeerConnector, PeerStream, PeerVerdict, ProbeError, RecoveryGeneration, Report, Response,
+    ResponseTimeout, Unfit, VersionSurvey, call_leader,
 };
 pub use crate::sql::{MIGRATION_MARKER, Pragma, Verb, check_query, created_tables, identifier, tokens};
 pub use crate::state::disk::condemnation::{LOG_DIVERGENCE_NOTE, condemn_for_corruption, condemned, condemned_node};

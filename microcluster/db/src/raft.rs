@@ -23,10 +23,10 @@
 
 mod adaptive_timeouts;
 mod check_quorum;
-mod connectivity;
 mod elections;
 mod group_apply;
 mod group_commit;
+mod health;
 mod leader_call;
 mod leader_placement;
 pub(crate) mod leader_tracking;
@@ -37,13 +37,13 @@ pub(crate) mod network;
 mod openraft_facade;
 mod options;
 mod read_index;
-mod speed;
 mod status;
 pub(crate) mod version_floor;
 
 #[cfg(test)]
 pub(crate) use adaptive_timeouts::Timeouts;
 pub(crate) use group_commit::GroupCommit;
+pub use health::{ClockDifference, ClockOffset, Heartbeat, Lag, PeerVerdict, ProbeError, Report, Response};
 pub use leader_call::{Attempt, LeaderCall, NoResponse, call_leader};
 pub(crate) use leadership_transfer::Successor;
 pub use leadership_transfer::Unfit;
@@ -54,14 +54,13 @@ pub(crate) use log_compaction::purge;
 pub(crate) use network::BACKLOG_ENTRIES_MAX;
 #[cfg(feature = "bench")]
 pub(crate) use network::put_call;
-pub(crate) use network::{AtAddress, Call, CallError, CallSlot, Follower, Peers, Pong, Reply, Route};
+pub(crate) use network::{AtAddress, Call, CallError, CallSlot, Follower, Peers, Reply, Route};
 pub use network::{NotTrusted, PROTOCOL, PeerConnector, PeerStream, RecoveryGeneration, ResponseTimeout};
 #[cfg(test)]
 pub(crate) use openraft_facade::APPEND_ENTRIES_MAX;
 pub(crate) use openraft_facade::{Consensus, Start};
 pub use options::Options;
 pub(crate) use read_index::{ReadIndex, is_majority};
-pub use speed::{Lag, Speed};
 pub use status::{RaftState, Status};
 pub use version_floor::VersionSurvey;
 

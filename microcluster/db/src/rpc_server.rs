@@ -221,7 +221,8 @@ async fn run(
             Reply::ReadIndex(service.consensus.read_index.for_follower(follower).await)
         }
         Call::Ping => Reply::Pong(Pong { node_id: service.node_id, applied_index: *service.shared.applied.borrow() }),
-        Call::Speed => Reply::Speed(service.consensus.link_report(), service.consensus.speed()),
+        Call::Speed => Reply::Speed(service.consensus.report()),
+        Call::Report => Reply::Report(service.consensus.report(), now_ms()),
         Call::VersionFloor => Reply::VersionFloor(Level::FLOOR),
         Call::Clock => Reply::Clock(now_ms()),
         Call::Digest(index) => Reply::Digest(service.shared.digest(index)),

@@ -137,7 +137,7 @@ impl RebuildPermits {
                 pings.push(async move {
                     system_db
                         .internal()
-                        .ping(voter, &peer.address, ResponseTimeout::REQUEST)
+                        .probe(voter, &peer.address, ResponseTimeout::REQUEST)
                         .await
                         .err()
                         .map(|_| peer.name)

@@ -281,16 +281,18 @@ impl Database {
 
     /// A count that changes while a member applies the log up to `index`, or hashes its state.
     async fn progress_towards(&self, id: NodeId, peer: &Peer, index: u64) -> u64 {
-        let applied = self
-            .internal()
-            .ping(id, &peer.address, ResponseTimeout::REQUEST)
-            .await
-            .map_or(0, |pong| pong.applied_index);
-        let steps = match id == self.inner.service.node_id {
-            true => self.internal().steps().list(),
-            false => steps_of(&self.inner.consensus.peers, id, &peer.address).await,
+        let consensus = &self.inner.consensus;
+        let (report, steps) = match id == consensus.node_id {
+            true => (Some(consensus.report()), self.internal().steps().list()),
+            false => {
+                let response = self.internal().probe(id, &peer.address, ResponseTimeout::REQUEST).await;
+                (
+                    response.ok().and_then(|response| response.report),
+                    steps_of(&consensus.peers, id, &peer.address).await,
+                )
+            }
         };
-        applied.min(index) + done_bytes(&steps)
+        report.map_or(0, |report| report.applied_index.min(index)) + done_bytes(&steps)
     }
 
     /// Asks a member until it has the digest, or stops responding.

@@ -59,13 +59,6 @@ pub struct Disk {
 
 /// Reports what the member has stored and is doing.
 impl Internal<Database> {
-    /// The last entry that each follower has on stable storage, while this member leads. `None` while a member gets a
-    /// snapshot, and so stores no entries.
-    pub fn stored(&self) -> Option<BTreeMap<NodeId, u64>> {
-        let consensus = &self.inner.consensus;
-        (!consensus.transfers.is_recent()).then(|| consensus.stored_by_followers())
-    }
-
     /// The term and the index of the last entry in this member's log. Of two logs, the greater pair is the newer one.
     pub fn log_end(&self) -> (u64, u64) {
         self.inner.log.ends().1.map_or((0, 0), |last| (last.leader_id.term, last.index))
@@ -80,7 +73,7 @@ impl Internal<Database> {
     pub fn has_unhindered_writes(&self) -> bool {
         let consensus = &self.inner.consensus;
         consensus.condition() == Condition::default()
-            && consensus.speed().lag.is_none()
+            && consensus.lag().is_none()
             && self.inner.shared.disk.failures().is_empty()
             && self.waiting_writes() == 0
     }

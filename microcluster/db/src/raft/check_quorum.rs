@@ -49,7 +49,7 @@ impl Consensus {
 
     async fn reaches_majority(&self) -> bool {
         let membership = Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config);
-        let (mut probes, mut reached) = (self.probe_all(), BTreeSet::from([self.node_id]));
+        let (mut probes, mut reached) = (self.probe_watched(), BTreeSet::from([self.node_id]));
         while !is_majority(membership.membership().get_joint_config(), &reached) {
             let Some((id, response_time)) = probes.next().await else { return false };
             reached.extend(response_time.map(|_| id));

@@ -22,8 +22,7 @@ use futures_util::StreamExt;
 use tokio::time::Instant;
 
 use super::leadership_transfer::Successor;
-use super::network::LinkReport;
-use super::{Consensus, Lag, Speed, Status};
+use super::{Consensus, Lag, Report, Status};
 use crate::entry::NodeId;
 use crate::state::Duty;
 use crate::support::aligned_timers;
@@ -80,8 +79,8 @@ impl Consensus {
         let (mut changes, mut term) = (self.status_watch.clone(), 0);
         let (mut relief, mut disruptions) = (Hysteresis::default(), (0, 0));
         loop {
-            let (before, voters) = (self.connectivity.unreachable(), changes.borrow_and_update().voters.clone());
-            self.probe_all().count().await;
+            let (before, voters) = (self.report().unreachable, changes.borrow_and_update().voters.clone());
+            self.probe_watched().count().await;
             let status = self.status_watch.borrow().clone();
             if std::mem::replace(&mut term, status.term) != status.term {
                 (unreachable, short, worse) = Default::default();
@@ -92,24 +91,24 @@ impl Consensus {
             if std::mem::replace(&mut disruptions, (failovers, connections)) != disruptions {
                 relief.attempts = 0;
             }
-            let speed = self.speed();
-            log_lag(speed.lag, &mut logged);
+            let own = self.report();
+            log_lag(own.lag, &mut logged);
             let condition = self.condition();
             let is_stuck = !condition.may(Duty::KeepLeadership);
             // A leader that is unfit to lead accepts any fit successor. Otherwise the successor must be faster.
             let accepts_any = is_stuck && !condition.may(Duty::Lead);
-            let faster = self.fit_voters(&status, |other| accepts_any || speed.is_slower_than(other));
+            let faster = self.fit_voters(&status, |other| accepts_any || own.is_slower_than(other));
             let has_faster_peer = faster.iter().any(|id| Some(*id) != status.leader);
             self.leadership.has_faster_peer.store(has_faster_peer, Ordering::Relaxed);
-            self.leave_if_unreachable(&status, &mut unreachable).await;
+            self.leave_if_unreachable(&status, &own, &mut unreachable).await;
             if short.is_due(status.is_leader() && is_stuck && !faster.is_empty(), SHORT_FOR, Instant::now()) {
                 tracing::warn!(to = ?faster, "transferring leadership, because this member cannot serve writes");
                 self.transfer(Successor::OneOf(&faster)).await;
             }
-            self.leave_if_worse(&status, &speed, &mut worse).await;
-            self.leave_if_misplaced(&status, &speed, &mut misplaced).await;
-            self.leave_if_last_resort(&status, &speed, &mut relief).await;
-            if unreachable.since.or(short.since).is_some() || self.connectivity.unreachable() != before {
+            self.leave_if_worse(&status, &own, &mut worse).await;
+            self.leave_if_misplaced(&status, &own, &mut misplaced).await;
+            self.leave_if_last_resort(&status, &own, &mut relief).await;
+            if unreachable.since.or(short.since).is_some() || self.report().unreachable != before {
                 tokio::time::sleep(PROBE_INTERVAL_SHORT).await;
                 continue;
             }
@@ -121,8 +120,8 @@ impl Consensus {
         }
     }
 
-    async fn leave_if_unreachable(&self, status: &Status, hysteresis: &mut Hysteresis) {
-        let is_unreachable = self.link_report().quorum_round_trip.is_none();
+    async fn leave_if_unreachable(&self, status: &Status, own: &Report, hysteresis: &mut Hysteresis) {
+        let is_unreachable = own.quorum_round_trip.is_none();
         let successors = self.voters_where(status, |report| is_unreachable && report.quorum_round_trip.is_some());
         self.leadership.is_poorly_connected.store(!successors.is_empty(), Ordering::Relaxed);
         if hysteresis.is_due(status.is_leader() && !successors.is_empty(), UNREACHABLE_FOR, Instant::now()) {
@@ -135,7 +134,7 @@ impl Consensus {
         }
     }
 
-    async fn leave_if_worse(&self, status: &Status, own: &Speed, hysteresis: &mut Hysteresis) {
+    async fn leave_if_worse(&self, status: &Status, own: &Report, hysteresis: &mut Hysteresis) {
         let better = self.fit_voters(status, |other| is_better(other, own));
         if hysteresis.is_due(status.is_leader() && !better.is_empty(), BETTER_FOR, Instant::now()) {
             let cause = own.lag.map_or_else(|| "cannot reach all voters".to_owned(), |lag| lag.to_string());
@@ -144,7 +143,7 @@ impl Consensus {
         }
     }
 
-    async fn leave_if_misplaced(&self, status: &Status, own: &Speed, hysteresis: &mut Hysteresis) {
+    async fn leave_if_misplaced(&self, status: &Status, own: &Report, hysteresis: &mut Hysteresis) {
         let preferred = self.leadership.preferred.lock().clone();
         let is_misplaced = status.is_leader() && !preferred.contains(&self.node_id);
         let successors = if is_misplaced { &self.equal_voters(status, own) & &preferred } else { BTreeSet::new() };
@@ -154,7 +153,7 @@ impl Consensus {
         }
     }
 
-    async fn leave_if_last_resort(&self, status: &Status, own: &Speed, hysteresis: &mut Hysteresis) {
+    async fn leave_if_last_resort(&self, status: &Status, own: &Report, hysteresis: &mut Hysteresis) {
         let last_resorts = self.leadership.last_resorts.lock().clone();
         let is_misplaced = status.is_leader() && last_resorts.contains(&self.node_id);
         let successors = if is_misplaced { &self.equal_voters(status, own) - &last_resorts } else { BTreeSet::new() };
@@ -165,22 +164,20 @@ impl Consensus {
     }
 
     /// The other voters that can connect to this member, and would lead at least as well.
-    fn equal_voters(&self, status: &Status, own: &Speed) -> BTreeSet<NodeId> {
-        let connected = self.voters_where(status, |report| !report.unreachable.contains(&self.node_id));
-        &self.fit_voters(status, |other| !is_better(own, other)) & &connected
+    fn equal_voters(&self, status: &Status, own: &Report) -> BTreeSet<NodeId> {
+        self.fit_voters(status, |other| !is_better(own, other) && !other.unreachable.contains(&self.node_id))
     }
 
     /// The other voters whose last report satisfies `condition`.
-    fn voters_where(&self, status: &Status, condition: impl Fn(&LinkReport) -> bool) -> BTreeSet<NodeId> {
-        let satisfies = |id: &NodeId| self.connectivity.report_of(*id).is_some_and(|report| condition(&report));
+    fn voters_where(&self, status: &Status, condition: impl Fn(&Report) -> bool) -> BTreeSet<NodeId> {
+        let peers = self.watched_peers();
+        let satisfies = |id: &NodeId| peers.get(id).and_then(|peer| peer.report.as_ref()).is_some_and(&condition);
         status.voters.iter().copied().filter(satisfies).collect()
     }
 
-    /// The other voters that could lead, and whose speed satisfies `condition`.
-    fn fit_voters(&self, status: &Status, condition: impl Fn(&Speed) -> bool) -> BTreeSet<NodeId> {
-        let mut fit = self.voters_where(status, |report| report.is_fit && report.quorum_round_trip.is_some());
-        fit.retain(|id| self.connectivity.speed_of(*id).is_some_and(|speed| condition(&speed)));
-        fit
+    /// The other voters that could lead, and whose report satisfies `condition`.
+    fn fit_voters(&self, status: &Status, condition: impl Fn(&Report) -> bool) -> BTreeSet<NodeId> {
+        self.voters_where(status, |report| report.is_fit && report.quorum_round_trip.is_some() && condition(report))
     }
 
     async fn transfer(&self, successor: Successor<'_>) {
@@ -191,7 +188,7 @@ impl Consensus {
 }
 
 /// Whether `one` would make a better leader than `other`.
-fn is_better(one: &Speed, other: &Speed) -> bool {
+fn is_better(one: &Report, other: &Report) -> bool {
     // Every member has to apply a long write.
     let is_faster = other.is_slower_than(one) && other.lag != Some(Lag::LongWrite);
     is_faster || one.connected > other.connected && !one.is_slower_than(other)

@@ -10,7 +10,7 @@ use futures_util::StreamExt;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Call, Consensus, Lag, Raft, Status};
+use super::{Call, Consensus, Lag, Raft, Report, Status};
 use crate::entry::{Error, NodeId};
 
 /// How long one attempt to hand over the lead may take, and how many there are: the successor may lose its election.
@@ -97,7 +97,7 @@ impl Consensus {
             // The lease for votes, which does not depend on the round-trip time.
             let ((), reachable) = tokio::join!(sleep(self.timings.election.1), self.survey(successor));
             // A new leader cannot announce itself to a member that it cannot connect to.
-            let reports = reachable.keys().filter_map(|id| self.connectivity.report_of(*id));
+            let reports = reachable.keys().filter_map(|id| self.report_of(*id));
             let later = reports.filter(|report| report.term > status.term);
             if let Some(leader) = later.filter_map(|report| report.leader).find(|id| *id != self.node_id) {
                 return Ok(leader);
@@ -126,16 +126,14 @@ impl Consensus {
         let peer = self.status().nodes.remove(&id).ok_or(Unfit::Unreachable)?;
         let deadline = Instant::now() + self.peers.extend(id, REPORT_DELAY);
         let report = loop {
-            self.probe(id, &peer.address).await.ok_or(Unfit::Unreachable)?;
-            let report = self.connectivity.report_of(id);
+            self.probe_briefly(id, &peer.address).await.ok_or(Unfit::Unreachable)?;
+            let report = self.report_of(id);
             if report.as_ref().is_none_or(|report| report.quorum_round_trip.is_some()) || Instant::now() >= deadline {
                 break report;
             }
             sleep(self.timings.heartbeat).await;
         };
-        if let Some(lag) =
-            self.connectivity.speed_of(id).filter(|it| it.is_slower_than(&self.speed())).and_then(|it| it.lag)
-        {
+        if let Some(lag) = report.as_ref().filter(|it| it.is_slower_than(&self.report())).and_then(|it| it.lag) {
             return Err(Unfit::Slow(lag));
         }
         match report {
@@ -162,7 +160,7 @@ impl Consensus {
     async fn survey(&self, successor: Successor<'_>) -> BTreeMap<NodeId, Duration> {
         let mut reachable = BTreeMap::new();
         let surveyed = async {
-            let mut probes = self.probe_all();
+            let mut probes = self.probe_watched();
             while let Some((id, response_time)) = probes.next().await {
                 reachable.extend(response_time.map(|time| (id, time)));
             }
@@ -194,16 +192,19 @@ impl Consensus {
         let steps = |time: Duration| Reverse(time.as_millis() / ROUND_TRIP_STEP_MS);
         status.voters.iter().copied().filter(|id| *id != self.node_id && is_allowed(id)).max_by_key(|id| {
             // Without a report, the voter's distance from this member stands in for it.
-            let (report, response_time) = (self.connectivity.report_of(*id), reachable.get(id).copied());
-            let is_fit = report.as_ref().is_none_or(|report| report.is_fit);
-            let quorum = report.map_or(response_time, |report| report.quorum_round_trip);
-            let speed = self.connectivity.speed_of(*id).unwrap_or_default();
-            let lag = Reverse(speed.lag.map(|_| speed.delay));
+            let response_time = reachable.get(id).copied();
+            let assumed = Report { is_fit: true, quorum_round_trip: response_time, ..Report::default() };
+            let report = self.report_of(*id).unwrap_or(assumed);
+            let (quorum, lag) = (report.quorum_round_trip, Reverse(report.lag.map(|_| report.delay)));
             let preference = (!last_resorts.contains(id), preferred.contains(id));
-            let serves = (quorum.is_some(), is_fit, lag, preference, speed.connected);
-            let progress = (stored.get(id), speed.applied_index);
+            let serves = (quorum.is_some(), report.is_fit, lag, preference, report.connected);
+            let progress = (stored.get(id), report.applied_index);
             (can_win(id), wanted.contains(id), serves, quorum.map(steps), response_time.map(steps), progress)
         })
+    }
+
+    fn report_of(&self, id: NodeId) -> Option<Report> {
+        self.verdicts().remove(&id)?.report
     }
 
     /// Waits until the whole log is committed and applied, for at most the length of the lease.

@@ -28,10 +28,9 @@ pub(super) use backpressure::Backlog;
 pub(crate) use backpressure::ENTRIES_MAX as BACKLOG_ENTRIES_MAX;
 pub(crate) use call_error::{AtAddress, CallError};
 pub(crate) use client::{CallSlot, Peers, Route};
-pub use message::Pong;
 #[cfg(feature = "bench")]
 pub(crate) use message::put_call;
-pub(crate) use message::{Call, Follower, LinkReport, Reply};
+pub(crate) use message::{Call, Follower, Reply};
 pub use peer_timeout::ResponseTimeout;
 pub(super) use raft_network::{NetworkFactory, OpenCall, OpenCalls};
 pub use recovery_generation::RecoveryGeneration;

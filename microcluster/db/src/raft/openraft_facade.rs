@@ -14,9 +14,9 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::adaptive_timeouts::Timeouts;
-use super::connectivity::Connectivity;
 use super::elections::Elections;
 use super::group_apply::GroupApply;
+use super::health::{CommitDelay, PeerTable};
 use super::leader_tracking::Leadership;
 use super::membership::ReconfigurationLock;
 use super::network::restore_transfer::fetch_state;
@@ -24,7 +24,6 @@ use super::network::{
     Backlog, NetworkFactory, OpenCall, OpenCalls, PeerConnector, Peers, RecoveryGeneration, Reply, SnapshotTransfers,
 };
 use super::read_index::{Quorum, ReadIndex};
-use super::speed::CommitDelay;
 use super::status::{self, Status};
 use super::{AppendRequest, Raft, SYNC_MAX, log_compaction};
 use crate::entry::{Command, Error, LogId, NodeId, Peer, Snapshot, TypeConfig, Vote};
@@ -60,7 +59,7 @@ pub(crate) struct Consensus {
     pub timeouts: Arc<Timeouts>,
     pub(super) raft: Raft,
     pub(super) elections: Arc<Elections>,
-    pub(super) connectivity: Connectivity,
+    pub(super) health: parking_lot::Mutex<PeerTable>,
     pub(super) commit_delay: CommitDelay,
     /// Held during a leadership transfer.
     pub(super) transfer: tokio::sync::Mutex<()>,
@@ -191,7 +190,7 @@ impl Consensus {
             timings,
             timeouts,
             elections,
-            connectivity: Connectivity::default(),
+            health: parking_lot::Mutex::default(),
             transfer: tokio::sync::Mutex::default(),
             log,
             shared,

@@ -16,7 +16,7 @@ async fn with_far_member(size: u64, far: NodeId, round_trip_ms: u64) -> (Cluster
     let (links, round_trip) = (Links::new(0), Duration::from_millis(round_trip_ms));
     links.shape(size, |from, to| (if [from, to].contains(&far) { round_trip } else { Duration::ZERO }, 0.0));
     let cluster = Cluster::on(size, &links).await;
-    let has_measured = |id| cluster.db(id).inner.consensus.link_report().quorum_round_trip.is_some();
+    let has_measured = |id| cluster.db(id).inner.consensus.report().quorum_round_trip.is_some();
     until("all members have probed the others", async || (1..=size).all(has_measured)).await;
     (cluster, links)
 }
@@ -26,7 +26,7 @@ fn probes_measure_the_round_trip_time_of_an_open_connection() {
     virtual_time::run(async || {
         let links = Links::new(0);
         let cluster = Cluster::on(3, &links).await;
-        let round_trip = || cluster.db(2).inner.consensus.link_report().quorum_round_trip;
+        let round_trip = || cluster.db(2).inner.consensus.report().quorum_round_trip;
         until("the members are connected", async || round_trip().is_some()).await;
         links.shape(3, |_, _| (Duration::from_millis(80), 0.0));
         until("the distance is known", async || round_trip() >= Some(Duration::from_millis(80))).await;

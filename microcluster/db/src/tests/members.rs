@@ -8,7 +8,7 @@ use crate::support::internal_handle::AsInternal;
 
 use crate::support::errors::chain;
 use crate::tests::virtual_time;
-use crate::{Consistency, Error, PingError, Verdict};
+use crate::{Consistency, Error, ProbeError, Verdict};
 
 /// The response of a call that ends with the request timeout of these tests. Leaves time for a pause of the machine.
 async fn responded<T>(call: impl Future<Output = T>) -> T {
@@ -42,15 +42,14 @@ fn another_node_at_an_address_is_distinguished_from_no_node() {
         let mut cluster = Cluster::new(3).await;
         let db = cluster.db(1);
         let timeout = crate::ResponseTimeout { silence: Duration::from_secs(5), least: Duration::from_secs(5) };
-        let ping = async |id, at| db.internal().ping(id, &harness::address(at), timeout).await;
-        assert_eq!(ping(2, 2).await.unwrap().node_id, 2);
+        let ping = async |id, at| db.internal().probe(id, &harness::address(at), timeout).await;
+        let response = ping(2, 2).await.unwrap();
+        assert!(response.report.is_some() && response.clock.is_some(), "{response:?}");
         let error = ping(9, 2).await.unwrap_err();
-        assert!(
-            matches!(&error, PingError::OtherNode { detail } if detail.contains("node 2 answers there, not node 9"))
-        );
+        assert!(matches!(&error, ProbeError::OtherNode(detail) if detail.contains("node 2 answers there, not node 9")));
         cluster.kill(3).await;
         let error = ping(9, 3).await.unwrap_err();
-        assert!(matches!(error, PingError::Silent { .. }), "{error:?}");
+        assert!(matches!(error, ProbeError::Silent(_)), "{error:?}");
     });
 }
 

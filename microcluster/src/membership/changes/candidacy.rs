@@ -49,16 +49,18 @@ impl MembershipChanges {
             Ok((Roster::read(db)?, settings::role_counts(db, flags)?, leader_domain))
         };
         let (roster, counts, leader_domain) = self.system_db.read(Consistency::Local, read).await?;
-        let (raft, lagging) = (self.system_db.status(), self.liveness.lagging());
-        let dead = &self.liveness.unreachable() | &self.liveness.stalled();
+        let (raft, verdicts) = (self.system_db.status(), self.system_db.internal().verdicts());
         let candidate = |row: &MemberRow| {
-            let votes = raft.voters.contains(&row.id);
+            let (votes, verdict) = (raft.voters.contains(&row.id), verdicts.get(&row.id));
+            // Only the leader has recent reports of all members.
+            let lag = verdict.filter(|_| raft.is_leader()).and_then(|verdict| verdict.report.as_ref()?.lag);
+            let is_dead = verdict.is_some_and(|verdict| verdict.is_unreachable || verdict.is_stalled);
             let health = match roster.is_reserved(row) || roster.unfinished.contains(&row.id) {
                 true if !votes => Health::Unready,
-                _ if lagging.contains(&row.id) => Health::Slow,
+                _ if lag.is_some() => Health::Slow,
                 _ => Health::Good,
             };
-            let availability = if dead.contains(&row.id) { Availability::Dead } else { Availability::Up };
+            let availability = if is_dead { Availability::Dead } else { Availability::Up };
             let stays = raft.nodes.contains_key(&row.id) && (row.role.is_full() || row.role.is_joining() && votes);
             stays.then(|| (row.id, Candidate { availability, health, ..candidate(row) }))
         };
@@ -144,7 +146,7 @@ impl MembershipChanges {
             timeout(self.extended(CATCH_UP_TIMEOUT), caught_up).await.unwrap_or(false)
         };
         let pings = nodes.iter().filter(|(id, _)| peers.contains(id)).map(|(id, peer)| async move {
-            db.ping(*id, &peer.address, self.local.lengthened(ResponseTimeout::LIVENESS)).await.is_err().then_some(*id)
+            db.probe(*id, &peer.address, self.local.lengthened(ResponseTimeout::LIVENESS)).await.is_err().then_some(*id)
         });
         let (has_caught_up, unreachable) = tokio::join!(catch_up, join_all(pings));
         let condition = db.condition();

@@ -35,7 +35,7 @@ impl MembershipChanges {
         }
         layout.broken_links = broken_links;
         let obstacles = self.examine_voters(&roster.rows, &mut layout).await;
-        for id in self.liveness.still_stalled() {
+        for id in self.liveness.stalled() {
             layout.members.entry(id).and_modify(|member| member.availability = Availability::Dead);
         }
         Ok(Assessment { rows: roster.rows, layout, obstacles })

@@ -24,7 +24,7 @@ impl MembershipChanges {
             if !is_majority(voters.len() - unresponsive.len(), voters.len()) {
                 // These voters would have no quorum. The silent ones become voters again once they respond.
                 voters.retain(|voter| !unresponsive.contains(voter));
-                unresponsive.iter().for_each(|voter| self.liveness.mark_unreachable(*voter));
+                unresponsive.iter().for_each(|voter| self.system_db.internal().mark_unreachable(*voter));
             }
             self.ensure_voters(voters).await?;
         }

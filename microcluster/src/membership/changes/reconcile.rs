@@ -187,7 +187,7 @@ impl MembershipChanges {
         for (id, member) in layout.members.iter_mut().filter(|(id, _)| !layout.voters.contains(id)) {
             if matches!(member.availability, Availability::Stopping | Availability::Down) {
                 member.availability = Availability::Dead;
-                self.liveness.mark_unreachable(*id);
+                self.system_db.internal().mark_unreachable(*id);
             }
         }
     }

@@ -8,7 +8,7 @@ use tokio::sync::{Mutex, Semaphore};
 
 use crate::certificates::Certificates;
 use crate::certificates::tls::{Certificate, CertificateError};
-use crate::db::{self, AsInternal, Consistency, Database, Level, NodeId, SchemaObject};
+use crate::db::{self, AsInternal, ClockDifference, Consistency, Database, Level, NodeId, SchemaObject};
 use crate::error::Error;
 use crate::membership::changes::MembershipChanges;
 use crate::membership::hooks::calls::{HookCalls, HookError};
@@ -17,7 +17,6 @@ use crate::membership::join::eligibility::{self, Admission, Earlier, Joiner, Rej
 use crate::membership::join::reachability::{ReachabilityError, check_reachability};
 use crate::membership::join::{Claim, JoinerVersions};
 use crate::membership::local::LocalMember;
-use crate::membership::observation::liveness::ClockDifference;
 use crate::membership::observation::trust::TrustRefresher;
 use crate::membership::tables::departures::{self, Reservation};
 use crate::membership::tables::members::{self, MemberRow, NewMember, RowRole};

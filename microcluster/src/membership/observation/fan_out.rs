@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use microcluster_client::{Client, Empty, Error};
 
-use crate::db::{AsInternal, Consistency, NodeId, ResponseTimeout};
+use crate::db::{AsInternal, Consistency, NodeId, ProbeError, Response, ResponseTimeout};
 use crate::error::Chain;
 use crate::membership::local::LocalMember;
 use crate::membership::tables::members::{self, MemberRow};
@@ -55,13 +55,14 @@ impl LocalMember {
         ResponseTimeout { silence: silence + self.extra_response_time, least: least + self.extra_response_time }
     }
 
-    /// Whether a member responds to a new ping.
+    /// Probes a member, and waits until it responds or is considered unresponsive.
+    pub async fn probe(&self, row: &MemberRow, time_limit: ResponseTimeout) -> Result<Response, ProbeError> {
+        self.system_db.internal().probe(row.id, &row.identity.address.to_string(), time_limit).await
+    }
+
+    /// Whether a member responds to a new probe.
     pub async fn responds(&self, row: &MemberRow) -> bool {
-        self.system_db
-            .internal()
-            .ping(row.id, &row.identity.address.to_string(), self.lengthened(ResponseTimeout::LIVENESS))
-            .await
-            .is_ok()
+        self.probe(row, self.lengthened(ResponseTimeout::LIVENESS)).await.is_ok()
     }
 
     /// Runs `work`, which needs another member. Returns `None` as soon as that member stops responding.

@@ -1,64 +1,51 @@
-//! Failure detection: which members are unresponsive, have a stalled disk, cannot reach each other, or
-//! have clock skew.
+//! This member's view of the others: the database's verdicts on their health, the leader's heartbeats, and what their
+//! own requests reveal.
 
 mod clock_skew;
-mod failure_detector;
 mod heartbeat;
 mod heartbeat_record;
 mod member_status;
 mod other_side;
-mod stalled_disk;
 mod unknown_leader;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use microcluster_client::{Name, Role, UntrustedPeer};
+use microcluster_client::{Name, UntrustedPeer};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-pub(crate) use self::clock_skew::{ClockDifference, correct_clock_skew};
-use self::failure_detector::FailureDetector;
+pub(crate) use self::clock_skew::correct_clock_skew;
 pub(crate) use self::heartbeat::RoleChanges;
 pub use self::heartbeat::RoleStatus;
+use self::heartbeat::Rounds;
 pub(crate) use self::heartbeat_record::Round;
 use self::other_side::OtherSide;
 pub(crate) use self::other_side::{Contact, Introduction};
-pub(crate) use self::stalled_disk::probe_disk;
-use self::stalled_disk::{LogProgress, StalledDisks};
 pub(crate) use self::unknown_leader::MEMBERSHIP_PATH;
-use crate::db::{AsInternal, Database, NodeId, ResponseTimeout};
+use crate::db::{AsInternal, Database, NodeId, PeerVerdict, ResponseTimeout};
 use crate::membership::local::LocalMember;
 use crate::membership::tables::members::MemberRow;
+use crate::supervisor::Task;
 
 /// How long a member's last request counts as evidence that it can reach this member, or that it needs a rebuild.
 const CONTACT_LIFETIME: Duration = Duration::from_secs(30);
+/// The longest time between two probes of a member's disk.
+const DISK_PROBE_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
 /// This member's observations of the other members.
 pub(crate) struct Liveness {
     local: Arc<LocalMember>,
     system_db: Database,
-    /// Which members respond to the heartbeats while this member leads.
-    unresponsive: Mutex<FailureDetector>,
-    /// The members that respond to heartbeats but persist no entries.
-    stalled: Mutex<StalledDisks>,
-    /// The members that do not keep up with the log.
-    lagging: Mutex<BTreeSet<NodeId>>,
+    /// What this leader remembers of its heartbeat rounds.
+    rounds: Mutex<Rounds>,
     /// When each member last checked its membership here, which proves that it can reach this member.
     heard_from: Mutex<HashMap<NodeId, Instant>>,
     /// When each member last asked this one for a rebuild.
     rebuild_requests: Mutex<HashMap<Name, Instant>>,
     /// The members that respond to this member but cannot connect to it.
     not_reached_by: Mutex<Vec<Name>>,
-    /// The members whose clock skew this leader has already logged.
-    wrong_clocks: Mutex<BTreeSet<NodeId>>,
-    /// The roles in this leader's last heartbeat round.
-    last_roles: Mutex<BTreeMap<Name, Role>>,
-    /// The last term in which this leader has excluded an outage from the members' absences.
-    recorded_term: Mutex<u64>,
-    /// The term and the unfit members of the last heartbeat round that this leader has logged.
-    logged_round: Mutex<(u64, BTreeSet<NodeId>)>,
     /// This member's last log index, and the time, at the most recent call from a leader that it does not trust.
     unknown_leader: Mutex<Option<(u64, Instant)>>,
     /// What the daemons that reject this member, or that it rejects, have said about themselves, and when.
@@ -74,16 +61,10 @@ impl Liveness {
         Liveness {
             system_db: local.system_db.clone(),
             local,
-            unresponsive: Mutex::default(),
-            stalled: Mutex::default(),
-            lagging: Mutex::default(),
+            rounds: Mutex::default(),
             heard_from: Mutex::default(),
             rebuild_requests: Mutex::default(),
             not_reached_by: Mutex::default(),
-            wrong_clocks: Mutex::default(),
-            last_roles: Mutex::default(),
-            recorded_term: Mutex::default(),
-            logged_round: Mutex::default(),
             unknown_leader: Mutex::default(),
             untrusted_peers: Mutex::default(),
             other_side: OtherSide::new(),
@@ -91,51 +72,20 @@ impl Liveness {
         }
     }
 
-    /// Records which members have responded to a heartbeat. The reconciler may replace members that stay unresponsive.
-    pub fn record_pings(&self, pinged: &[NodeId], alive: &[NodeId]) {
-        let term = self.system_db.status().term;
-        if self.unresponsive.lock().note(term, pinged, alive, Instant::now()) {
-            tracing::info!(unreachable = ?self.unreachable(), "the set of unreachable members has changed");
-            self.local.wake_reconciler();
-        }
-    }
-
-    /// Counts a member as unreachable immediately, without further heartbeats.
-    pub fn mark_unreachable(&self, id: NodeId) {
-        let term = self.system_db.status().term;
-        self.unresponsive.lock().note_unresponsive(term, id, Instant::now());
+    /// The members whose verdicts satisfy `condition`.
+    pub fn members_with(&self, condition: impl Fn(&PeerVerdict) -> bool) -> BTreeSet<NodeId> {
+        let verdicts = self.system_db.internal().verdicts();
+        verdicts.into_iter().filter(|(_, verdict)| condition(verdict)).map(|(id, _)| id).collect()
     }
 
     /// The members that have missed several heartbeats while this member leads.
     pub fn unreachable(&self) -> BTreeSet<NodeId> {
-        self.unresponsive.lock().unreachable(self.system_db.status().term)
+        self.members_with(|verdict| verdict.is_unreachable)
     }
 
-    /// Records the log progress of the members that have responded to a heartbeat.
-    pub fn record_progress(&self, last: u64, responses: &BTreeMap<NodeId, LogProgress>) {
-        let (term, before) = (self.system_db.status().term, self.stalled());
-        self.stalled.lock().note(term, last, responses, Instant::now());
-        let now = self.stalled();
-        if now != before {
-            tracing::warn!(members = ?now, "the set of members with stalled disks has changed");
-            self.local.wake_reconciler();
-        }
-    }
-
-    /// The members that respond but persist no entries.
+    /// The members that respond to this leader but persist no entries.
     pub fn stalled(&self) -> BTreeSet<NodeId> {
-        self.stalled.lock().members(self.system_db.status().term)
-    }
-
-    /// The [stalled](Self::stalled) members that have stored no entry since the last heartbeat either.
-    pub fn still_stalled(&self) -> BTreeSet<NodeId> {
-        let (term, stored) = (self.system_db.status().term, self.system_db.internal().stored().unwrap_or_default());
-        self.stalled.lock().members_without_progress(term, &stored)
-    }
-
-    /// Members that were slow or behind at this leader's last heartbeat.
-    pub fn lagging(&self) -> BTreeSet<NodeId> {
-        self.lagging.lock().clone()
+        self.members_with(|verdict| verdict.is_stalled)
     }
 
     /// Records that a member has connected to this one.
@@ -179,7 +129,7 @@ impl Liveness {
         }
     }
 
-    /// Whether a member responds now. Sends no ping if the member is known to be unresponsive, so that the steps of a
+    /// Whether a member responds now. Sends no probe if the member is known to be unresponsive, so that the steps of a
     /// change do not each wait for it.
     pub async fn is_alive(&self, row: &MemberRow) -> bool {
         let (address, silence) =
@@ -191,4 +141,9 @@ impl Liveness {
         }
         self.local.responds(row).await
     }
+}
+
+/// Probes this member's disk periodically, because an idle cluster has no write that would reveal a fault.
+pub(crate) async fn probe_disk(db: &Database, heartbeat_interval: Duration, task: &Task) {
+    task.every(heartbeat_interval.min(DISK_PROBE_INTERVAL_MAX), || db.internal().probe_disk()).await;
 }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use microcluster_client::{ClusterEvent, EventKind};
 use rusqlite::Row;
 
-use crate::db::{self, AsInternal, Consistency, Database, Level, PingError, ResponseTimeout};
+use crate::db::{self, AsInternal, Consistency, Database, Level, ProbeError, ResponseTimeout};
 use crate::error::Error;
 use crate::membership::local::LocalMember;
 use crate::membership::tables::events::{NOW, TABLE};
@@ -123,8 +123,8 @@ impl Events {
         let last_leader =
             self.system_db.status().nodes.into_iter().find(|(_, peer)| Some(&*peer.name) == name.as_deref());
         if let Some((id, peer)) = last_leader
-            && let Err(PingError::Silent { .. }) =
-                self.system_db.internal().ping(id, &peer.address, ResponseTimeout::DIAGNOSIS).await
+            && let Err(ProbeError::Silent(_)) =
+                self.system_db.internal().probe(id, &peer.address, ResponseTimeout::DIAGNOSIS).await
         {
             let sql = "INSERT OR IGNORE INTO core_cluster_silent
                        SELECT name FROM core_cluster_members WHERE name = ?1 AND role <> 'leaving'";

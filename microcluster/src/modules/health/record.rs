@@ -41,8 +41,7 @@ pub(super) async fn collect(state: &State, node: &Node, caller: &Caller, tests: 
         if tests == Tests::None {
             return Ok(Default::default());
         }
-        let (links, revisited) =
-            tokio::join!(node.health_probe.ping_peers(&node.liveness), node.liveness.revisit_other_side());
+        let (links, revisited) = tokio::join!(node.liveness.links(), node.liveness.revisit_other_side());
         missing.note("other_side", revisited);
         let links = links?;
         let tolerance = missing.note("fault_tolerance", node.membership.fault_tolerance(&links).await);

@@ -304,7 +304,7 @@ fn enqueue(buffer: &mut Vec<u8>, number: &mut u64, pending: Pending, in_flight: 
         return;
     }
     if let Some(waiting) = in_flight.lock().as_mut() {
-        let at = matches!(pending.call, Call::Ping | Call::Speed).then(Instant::now);
+        let at = matches!(pending.call, Call::Ping | Call::Report).then(Instant::now);
         waiting.insert(*number, AwaitedReply { reply: pending.reply, at });
     }
 }

@@ -1,9 +1,7 @@
 //! The wire format of the peer protocol: length-delimited frames with a kind, a call number and a body. Entries use the
 //! same encoding as in the log.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest, VoteResponse};
@@ -15,7 +13,7 @@ use crate::entry::{
     Claimant, CodecError, LockCall, LockReply, LogId, NodeId, PostcardReadError, PostcardWriteError, RecoveryId,
     Retired, SnapshotMeta, Submission, SubmitError, Terms, TypeConfig, Vote, WriteResponse, codec,
 };
-use crate::raft::Speed;
+use crate::raft::Report;
 use crate::state::activity::RunningWorkUnit;
 use crate::state::{Digest, Findings, TableSums};
 use crate::support::progress::Progress;
@@ -74,7 +72,7 @@ pub(crate) enum Call {
     SnapshotAhead(Progress),
     /// Remove this restore file, which no log entry will name.
     DiscardRestore(u64),
-    /// Send your time.
+    /// Only for 0.2.0: send your time.
     Clock,
     /// Put this write in order. For the leader.
     Write(Submission, Terms),
@@ -86,8 +84,10 @@ pub(crate) enum Call {
     Cancel(u32),
     /// Send your [version floor](crate::raft::version_floor). Versions up to 0.1.13 reply [`Reply::Failed`].
     VersionFloor,
-    /// Send your [`LinkReport`] and your [`Speed`].
+    /// Only for 0.2.0: send your [`Report`].
     Speed,
+    /// Send your [`Report`] and your time.
+    Report,
     /// Send the findings that belong to your digest at this index.
     Findings(u64),
     /// A comparison has shown that your replica is corrupt, for this reason.
@@ -129,6 +129,7 @@ impl Call {
             | Call::Activity
             | Call::Cancel(_)
             | Call::Speed
+            | Call::Report
             | Call::VersionFloor => 0,
         }
     }
@@ -184,25 +185,11 @@ pub(crate) struct StateStart {
 
 /// The response to [`Call::Ping`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Pong {
+pub(crate) struct Pong {
     /// Its Raft node id.
     pub node_id: NodeId,
     /// The last log index that it has applied.
     pub applied_index: u64,
-}
-
-/// The response to [`Call::Speed`]: how well a member could lead.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct LinkReport {
-    /// The voters that have not responded to its last probe.
-    pub unreachable: BTreeSet<NodeId>,
-    /// The round-trip time to its nearest majority; `None` unless it is connected to a majority in both directions.
-    pub quorum_round_trip: Option<Duration>,
-    /// Whether its condition lets it lead.
-    pub is_fit: bool,
-    pub term: u64,
-    /// The leader of that term, if known.
-    pub leader: Option<NodeId>,
 }
 
 /// The response to a [`Call`].
@@ -232,7 +219,7 @@ pub(crate) enum Reply {
     Cancelled(bool),
     Probe(Retired),
     Floor(Retired),
-    Speed(LinkReport, Speed),
+    Speed(Report),
     Progress(Vec<Progress>),
     Done,
     Findings(Option<Findings>),
@@ -251,6 +238,8 @@ pub(crate) enum Reply {
     /// The response to [`Call::DivergenceMark`] of a member that waits before an entry.
     Waiting,
     IntactIndex(Option<u64>),
+    /// With the member's time in milliseconds since 1970.
+    Report(Report, i64),
 }
 
 /// The response to [`Call::Append`].
@@ -302,7 +291,8 @@ pub(crate) mod kind {
     pub const LOCK: u8 = 19;
     pub const ACTIVITY: u8 = 20;
     pub const CANCEL: u8 = 21;
-    pub const SPEED: u8 = 24;
+    /// With a body, it asks for the time too. 0.2.0 ignores the body, and replies as without one.
+    pub const REPORT: u8 = 24;
     /// A [`WRITE`] that names its claimant.
     pub const CLAIMED_WRITE: u8 = 25;
     pub const VERSION_FLOOR: u8 = 26;
@@ -397,7 +387,8 @@ impl Frame {
                     Terms { claimant, premises: premises.into_iter().map(Arc::new).collect(), ..terms },
                 )
             }
-            kind::SPEED => Call::Speed,
+            kind::REPORT if self.body.is_empty() => Call::Speed,
+            kind::REPORT => Call::Report,
             kind::LOCK => Call::Lock(self.decode()?),
             kind::ACTIVITY => Call::Activity,
             kind::CANCEL => Call::Cancel(self.decode()?),
@@ -450,7 +441,8 @@ pub(crate) fn put_call(buffer: &mut Vec<u8>, number: u64, call: &Call) -> Result
         Call::SnapshotAhead(progress) => put_frame(buffer, kind::SNAPSHOT_AHEAD, number, progress),
         Call::DiscardRestore(file) => put_frame(buffer, kind::DISCARD_RESTORE, number, file),
         Call::Clock => put_frame(buffer, kind::CLOCK, number, &()),
-        Call::Speed => put_frame(buffer, kind::SPEED, number, &()),
+        Call::Speed => put_frame(buffer, kind::REPORT, number, &()),
+        Call::Report => put_frame(buffer, kind::REPORT, number, &true),
         Call::Write(submission, terms) if !terms.premises.is_empty() => {
             let premises: Vec<_> = terms.premises.iter().map(|premise| &**premise).collect();
             put_frame(buffer, kind::AUTHORIZED_WRITE, number, &(submission, terms, terms.claimant, premises))

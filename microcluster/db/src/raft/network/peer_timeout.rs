@@ -1,4 +1,4 @@
-//! Failure detection: decides how long to wait for an unresponsive member.
+//! Decides how long a call waits for an unresponsive member.
 //!
 //! The leader's heartbeats already show which members are unresponsive, so other calls can fail fast.
 

@@ -170,7 +170,7 @@ impl Queued {
             }
             // A job that has started is not in the queue, and is waited for.
             if check_at == self.deadline {
-                let lag = forwarder.consensus().speed().lag;
+                let lag = forwarder.consensus().lag();
                 queue.fail(|job| job.id == self.id, || lag.map_or_else(|| forwarder.busy(), Lag::error));
                 return (&mut self.done).await.unwrap_or(Err(Error::ShuttingDown));
             }

@@ -1,14 +1,13 @@
-//! Heartbeats: the leader pings all members, and records which ones respond.
+//! Heartbeats: the leader probes all members, and publishes what has changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use microcluster_client::{Name, Role};
 
-use crate::db::{self, AsInternal, Consistency, Lag, Level, NodeId, PingError, ResponseTimeout, Statement};
+use crate::db::{self, AsInternal, Consistency, Heartbeat, Level, NodeId, ProbeError, ResponseTimeout, Statement};
 use crate::membership::observation::fan_out;
 use crate::membership::observation::liveness::Liveness;
 use crate::membership::observation::liveness::heartbeat_record::{Responses, Round};
-use crate::membership::observation::liveness::stalled_disk::LogProgress;
 use crate::membership::tables::members::{self, MemberRow};
 
 /// A member's role in the last two heartbeat rounds.
@@ -24,99 +23,108 @@ pub struct RoleStatus {
 /// The roles of all members by name.
 pub(crate) type RoleChanges = BTreeMap<Name, RoleStatus>;
 
+/// What a leader remembers of its rounds, so that it publishes only changes.
+#[derive(Default)]
+pub(super) struct Rounds {
+    roles: BTreeMap<Name, Role>,
+    /// The members whose clock skew it has logged.
+    wrong_clocks: BTreeSet<NodeId>,
+    /// The last term in which it has excluded an outage from the members' absences.
+    pub discounted_term: u64,
+    /// The term and the unfit members of the last round that it has written to the log.
+    pub recorded: (u64, BTreeSet<NodeId>),
+}
+
 impl Liveness {
     /// Forgets the findings of this member's rounds, which are outdated when it leads again.
     pub fn forget_heartbeats(&self) {
-        self.last_roles.lock().clear();
-        self.wrong_clocks.lock().clear();
-        self.lagging.lock().clear();
+        *self.rounds.lock() = Rounds::default();
     }
 
-    /// Pings all members at the same time and records what has changed. Returns the roles in the last round and now.
+    /// Probes all members concurrently and records what has changed. Returns the roles in the last round and now.
     pub async fn heartbeat(&self, round: Round) -> Result<RoleChanges, db::Error> {
         let rows = self.system_db.read(Consistency::Local, members::all).await?;
-        let (stored, last) = (self.system_db.internal().stored(), self.system_db.status().last_log_index);
-        let time_limit = self.local.lengthened(ResponseTimeout::LIVENESS);
-        let applied_index = async |row: &MemberRow| {
-            let pong = self.system_db.internal().ping(row.id, &row.identity.address.to_string(), time_limit).await;
-            self.note_ping(row, pong.as_ref().err()).await;
-            if matches!(pong, Err(PingError::NotTrusted { .. }))
-                && row.role.is_full()
-                && self.system_db.status().has_quorum
-            {
+        let heartbeat = Heartbeat {
+            members: rows.iter().map(|row| (row.id, row.identity.address.to_string())).collect(),
+            joiners: rows.iter().filter(|row| row.role.is_joining()).map(|row| row.id).collect(),
+            time_limit: self.local.lengthened(ResponseTimeout::LIVENESS),
+        };
+        let before = self.unreachable();
+        let results = self.system_db.internal().heartbeat(&heartbeat).await;
+        let unreachable = self.unreachable();
+        if unreachable != before {
+            tracing::info!(?unreachable, "the set of unreachable members has changed");
+            self.local.wake_reconciler();
+        }
+        self.log_clock_skew(&rows);
+        let follow_up = async |row: &MemberRow| {
+            let error = results.get(&row.id)?.as_ref().err();
+            self.note_probe(row, error).await;
+            let is_rejected = matches!(error, Some(ProbeError::NotTrusted(_)));
+            if is_rejected && row.role.is_full() && self.system_db.status().has_quorum {
                 self.call_as_cluster(row).await;
             }
-            Some(pong.ok()?.applied_index)
+            Some(())
         };
-        let applied = fan_out::each(&rows, applied_index).await;
-        let alive: Vec<NodeId> = applied.keys().copied().collect();
-        // Without a majority, the fault may be this member's own, so the round counts only against members that are
-        // already unreachable.
-        let (voters, unreachable) = (self.system_db.status().voters, self.unreachable());
-        let has_majority = 2 * alive.iter().filter(|id| voters.contains(id)).count() > voters.len();
-        let judged = rows.iter().map(|row| row.id).filter(|id| has_majority || unreachable.contains(id));
-        self.record_pings(&judged.collect::<Vec<_>>(), &alive);
-        let progress =
-            |(id, stored): (&NodeId, &u64)| Some((*id, LogProgress { stored: *stored, applied: *applied.get(id)? }));
-        let responding: Vec<MemberRow> = rows.iter().filter(|row| alive.contains(&row.id)).cloned().collect();
-        let lag = async |row: &MemberRow| {
-            self.system_db.internal().lag_of(row.id, &row.identity.address.to_string(), ResponseTimeout::LIVENESS).await
-        };
-        let lags = fan_out::each(&responding, lag).await;
-        *self.lagging.lock() = lags.iter().filter_map(|(id, (_, lag))| lag.map(|_| *id)).collect();
-        // A member also stores nothing while it applies a long write or receives a snapshot.
-        let is_suspect = |id| matches!(lags.get(id), None | Some((false, _) | (_, Some(Lag::Stalled(_)))));
-        let suspects = stored.iter().flatten().filter(|(id, _)| is_suspect(*id));
-        // A joiner stores nothing before its snapshot, which the leader may be unable to write. Only its own report
-        // of a stall counts.
-        let is_joiner =
-            |id: NodeId| !voters.contains(&id) && rows.iter().any(|row| row.id == id && row.role.is_joining());
-        let reports_stall = |id: NodeId| matches!(lags.get(&id), Some((_, Some(Lag::Stalled(_)))));
-        let suspects = suspects.filter(|(id, _)| !is_joiner(**id) || reports_stall(**id));
-        self.record_progress(last, &suspects.filter_map(progress).collect());
-        self.store_unreachable(&rows, &alive).await?;
-        self.store_stalled(&rows).await?;
-        self.compare_clocks(&responding, ResponseTimeout::LIVENESS).await;
-        let is_unfit = |id: &NodeId| matches!(lags.get(id), Some((false, _)));
-        let unfit = alive.iter().copied().filter(is_unfit).collect();
-        let has_stall = alive.iter().copied().any(reports_stall);
-        self.record_round(round, &rows, &Responses { alive, unfit, has_stall }).await?;
+        fan_out::each(&rows, follow_up).await;
+        let responses: Responses = results.into_iter().filter_map(|(id, result)| Some((id, result.ok()?))).collect();
+        self.store_verdicts(&rows, &responses).await?;
+        self.record_round(round, &rows, &responses).await?;
         let voters = self.system_db.status().voters;
         let now: BTreeMap<Name, Role> =
             rows.into_iter().map(|row| (row.identity.name.clone(), row.role(&voters))).collect();
-        let before = std::mem::replace(&mut *self.last_roles.lock(), now.clone());
+        let before = std::mem::replace(&mut self.rounds.lock().roles, now.clone());
         Ok(changes(&before, &now))
     }
 
-    /// Stores changes to the set of unresponsive members. Triggers turn them into events.
-    async fn store_unreachable(&self, rows: &[MemberRow], alive: &[NodeId]) -> Result<(), db::Error> {
-        let sql = "SELECT member FROM core_cluster_silent";
-        let noted = self.system_db.query(Consistency::Local, sql, (), |row| row.get(0)).await?;
-        let noted: BTreeSet<String> = noted.into_iter().collect();
-        let unresponsive = self.unreachable();
-        let changes = rows.iter().filter_map(|row| {
-            let name = row.identity.name.as_str();
-            let sql = match noted.contains(name) {
-                false if unresponsive.contains(&row.id) => "INSERT OR IGNORE INTO core_cluster_silent VALUES (?1)",
-                true if alive.contains(&row.id) => "DELETE FROM core_cluster_silent WHERE member = ?1",
-                _ => return None,
-            };
-            Some(Statement::new(sql).bind(name))
-        });
-        let changes: Vec<Statement> = changes.collect();
-        if changes.is_empty() { Ok(()) } else { self.system_db.batch(changes).await.map(drop) }
+    /// Logs once when the clock of a member is wrong, and once when it is right again.
+    fn log_clock_skew(&self, rows: &[MemberRow]) {
+        let verdicts = self.system_db.internal().verdicts();
+        let known = &mut self.rounds.lock().wrong_clocks;
+        known.retain(|id| verdicts.contains_key(id));
+        for row in rows {
+            let Some(verdict) = verdicts.get(&row.id).filter(|it| it.responds == Some(true)) else { continue };
+            let name = &row.identity.name;
+            match verdict.clock_skew {
+                Some(difference) if known.insert(row.id) => tracing::warn!(
+                    ahead_ms = difference.ahead_ms,
+                    "the clock of {name} is {difference} the clocks of the other members: synchronise it, for \
+                     example with NTP"
+                ),
+                None if known.remove(&row.id) => tracing::warn!("the clock of {name} is correct again"),
+                _ => {}
+            }
+        }
     }
 
-    /// Stores changes to the set of members with stalled disks. A trigger turns them into events.
-    async fn store_stalled(&self, rows: &[MemberRow]) -> Result<(), db::Error> {
+    /// Stores changes to the sets of unreachable and stalled members. Triggers turn them into events.
+    async fn store_verdicts(&self, rows: &[MemberRow], responses: &Responses) -> Result<(), db::Error> {
+        let sql = "SELECT member FROM core_cluster_silent";
+        let silent: Vec<String> = self.system_db.query(Consistency::Local, sql, (), |row| row.get(0)).await?;
+        let (unreachable, mut changes) = (self.unreachable(), Vec::new());
+        for row in rows {
+            let name = row.identity.name.to_string();
+            let sql = match silent.contains(&name) {
+                false if unreachable.contains(&row.id) => "INSERT OR IGNORE INTO core_cluster_silent VALUES (?1)",
+                true if responses.contains_key(&row.id) => "DELETE FROM core_cluster_silent WHERE member = ?1",
+                _ => continue,
+            };
+            changes.push(Statement::new(sql).bind(name.as_str()));
+        }
         let (noted, stalled) = (self.stored_stalled().await?, self.stalled());
         let stalled = rows.iter().filter(|row| stalled.contains(&row.id)).map(|row| row.identity.name.to_string());
         let stalled: BTreeSet<String> = stalled.collect();
-        let new =
-            stalled.difference(&noted).map(|name| ("INSERT OR IGNORE INTO core_cluster_hanging VALUES (?1)", name));
-        let over = noted.difference(&stalled).map(|name| ("DELETE FROM core_cluster_hanging WHERE member = ?1", name));
-        let changes: Vec<Statement> =
-            new.chain(over).map(|(sql, name)| Statement::new(sql).bind(name.as_str())).collect();
+        if stalled != noted {
+            tracing::warn!(members = ?stalled, "the set of members with stalled disks has changed");
+            self.local.wake_reconciler();
+        }
+        for name in stalled.symmetric_difference(&noted) {
+            let sql = match stalled.contains(name) {
+                true => "INSERT OR IGNORE INTO core_cluster_hanging VALUES (?1)",
+                false => "DELETE FROM core_cluster_hanging WHERE member = ?1",
+            };
+            changes.push(Statement::new(sql).bind(name.as_str()));
+        }
         if changes.is_empty() { Ok(()) } else { self.system_db.batch(changes).await.map(drop) }
     }
 

@@ -4,12 +4,12 @@
 //! The stored time of a member is therefore exact only once it is absent. For a [responding](members::responding)
 //! member, it is the time of the last logged round.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use microcluster_client::Timestamp;
 
-use crate::db::{self, AsInternal, Consistency, DiskSpace, NodeId, Statement};
+use crate::db::{self, AsInternal, Consistency, DiskSpace, NodeId, Report, Response, Statement};
 use crate::membership::observation::liveness::Liveness;
 use crate::membership::tables::members::{self, MemberRow};
 use crate::membership::tables::settings;
@@ -29,14 +29,8 @@ pub(crate) enum Round {
     Requested,
 }
 
-/// The findings of one round.
-pub(super) struct Responses {
-    pub alive: Vec<NodeId>,
-    /// The members that say that they could not lead, for example because their disks are full.
-    pub unfit: BTreeSet<NodeId>,
-    /// Whether a member reports a stalled disk.
-    pub has_stall: bool,
-}
+/// The responses to one round.
+pub(super) type Responses = BTreeMap<NodeId, Response>;
 
 impl Liveness {
     /// Logs the responses of a round, if that is needed.
@@ -46,13 +40,17 @@ impl Liveness {
         rows: &[MemberRow],
         responses: &Responses,
     ) -> Result<(), db::Error> {
-        let (alive, term) = (&responses.alive, self.system_db.status().term);
+        let alive: &Vec<NodeId> = &responses.keys().copied().collect();
+        let is_unfit = |id: &NodeId| responses[id].report.as_ref().is_some_and(|report| !report.is_fit);
+        let findings: (u64, BTreeSet<NodeId>) =
+            (self.system_db.status().term, alive.iter().copied().filter(is_unfit).collect());
         // Without disk space for the log, the write would block Raft.
         let has_space = *self.system_db.internal().space().borrow() > DiskSpace::None;
         if !has_space || alive.is_empty() {
             return Ok(());
         }
-        if round == Round::Periodic && !self.needs_entry(term, rows, responses).await? {
+        let is_known = self.rounds.lock().recorded == findings;
+        if round == Round::Periodic && is_known && !self.needs_entry(rows, responses).await? {
             return Ok(());
         }
         self.discount_outage(rows, alive).await?;
@@ -66,7 +64,7 @@ impl Liveness {
         } else {
             write.await?;
         }
-        *self.logged_round.lock() = (term, responses.unfit.clone());
+        self.rounds.lock().recorded = findings;
         Ok(())
     }
 
@@ -75,11 +73,11 @@ impl Liveness {
         self.system_db.now().checked_sub(self.system_db.internal().silence_of(id)?).map(Timestamp::from)
     }
 
-    async fn needs_entry(&self, term: u64, rows: &[MemberRow], responses: &Responses) -> Result<bool, db::Error> {
-        let alive: BTreeSet<NodeId> = responses.alive.iter().copied().collect();
+    async fn needs_entry(&self, rows: &[MemberRow], responses: &Responses) -> Result<bool, db::Error> {
+        let alive: BTreeSet<NodeId> = responses.keys().copied().collect();
         // A disk counts as stalled only if there is an entry that it fails to store.
-        let is_known = *self.logged_round.lock() == (term, responses.unfit.clone()) && !responses.has_stall;
-        if !is_known || members::responding(rows) != alive {
+        let has_stall = responses.values().any(|response| response.report.as_ref().is_some_and(Report::is_stalled));
+        if has_stall || members::responding(rows) != alive {
             return Ok(true);
         }
         if alive.len() == rows.len() {
@@ -118,7 +116,7 @@ impl Liveness {
     /// members that have been absent for too long.
     async fn discount_outage(&self, rows: &[MemberRow], alive: &[NodeId]) -> Result<(), db::Error> {
         let term = self.system_db.status().term;
-        if *self.recorded_term.lock() == term {
+        if self.rounds.lock().discounted_term == term {
             return Ok(());
         }
         let stored = self.system_db.read(Consistency::Local, settings::all).await?.unwrap_or_default();
@@ -133,7 +131,7 @@ impl Liveness {
         if !notes.is_empty() && settings::upgrade_without_after(&stored).is_some() {
             self.system_db.batch(notes).await?;
         }
-        *self.recorded_term.lock() = term;
+        self.rounds.lock().discounted_term = term;
         Ok(())
     }
 }

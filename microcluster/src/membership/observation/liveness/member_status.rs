@@ -1,10 +1,10 @@
-//! Lists the members with their live status.
+//! Lists the members with their live status, and tests the links to them.
 
 use std::collections::BTreeMap;
 
-use microcluster_client::{Member, MemberStatus, Name};
+use microcluster_client::{Member, MemberStatus, Name, ProbeResult};
 
-use crate::db::{self, AsInternal, Consistency, NodeId, PingError, ResponseTimeout};
+use crate::db::{self, AsInternal, Consistency, NodeId, ProbeError, ResponseTimeout};
 use crate::membership::local::LINEARIZE_TIMEOUT;
 use crate::membership::observation::fan_out;
 use crate::membership::observation::liveness::Liveness;
@@ -12,29 +12,22 @@ use crate::membership::tables::marks::Marks;
 use crate::membership::tables::members::{self, MemberRow, RowRole};
 use crate::membership::tables::{settings, versions};
 
+/// Above this many members, only links to and from voters are probed, so that connections grow linearly.
+const FULL_MESH_MAX: usize = 9;
+
 impl Liveness {
     /// The members with their live status, by name. The rows are linearizable if a majority responds in time. Otherwise
     /// they come from the local replica, because operators need the list most during an outage.
     pub async fn members(&self) -> Result<Vec<Member>, db::Error> {
-        self.members_among(|_| true).await
-    }
-
-    async fn members_among(&self, wanted: impl Fn(&MemberRow) -> bool) -> Result<Vec<Member>, db::Error> {
-        let all = self.system_db.read(Consistency::Local, members::all).await?;
-        let known: Vec<MemberRow> = all.iter().filter(|row| wanted(row)).cloned().collect();
-        // These run concurrently, so that the timeouts do not add up. Even the status of one member needs all clocks,
-        // because skew is measured against the median.
-        let ((), mut statuses, clocks) = tokio::join!(
-            self.catch_up(),
-            self.probe_all(&known),
-            self.clock_differences(&all, ResponseTimeout::REQUEST)
-        );
-        let mut rows = self.system_db.read(Consistency::Local, members::all).await?;
+        let known = self.system_db.read(Consistency::Local, members::all).await?;
+        // These run concurrently, so that the timeouts do not add up.
+        let ((), mut statuses) = tokio::join!(self.catch_up(), self.probe_all(&known));
+        let rows = self.system_db.read(Consistency::Local, members::all).await?;
         let (highest, responding) = (members::highest(&rows), members::responding(&rows));
-        rows.retain(wanted);
         let new: Vec<MemberRow> = rows.iter().filter(|row| !statuses.contains_key(&row.id)).cloned().collect();
         statuses.extend(self.probe_all(&new).await);
         let (raft, cluster) = (self.system_db.status(), self.system_db.read(Consistency::Local, db::level).await?);
+        let verdicts = self.system_db.internal().verdicts();
         let stalled = self.stored_stalled().await?;
         let notes = self.system_db.read(Consistency::Local, settings::all).await?.unwrap_or_default();
         let members = rows.into_iter().map(|row| {
@@ -42,7 +35,7 @@ impl Liveness {
                 MemberStatus::Online => versions::shown(&row.level(), &highest, &cluster),
                 status => status,
             };
-            let clock = clocks.get(&row.id).map(|difference| difference.ahead_ms);
+            let clock = verdicts.get(&row.id).and_then(|verdict| Some(verdict.clock_skew?.ahead_ms));
             let (row_id, Marks { labels, never_votes, never_leads, .. }) = (row.id, row.marks.clone());
             let (host, is_rebuilding) = (row.host.clone(), row.role == RowRole::Rebuilding);
             let domain = Some(row.failure_domain).filter(|domain| *domain != 0);
@@ -75,9 +68,9 @@ impl Liveness {
         Ok(names.filter(|name| rows.iter().all(|row| row.identity.name != *name)).collect())
     }
 
-    /// One member with its live status.
+    /// One member with its live status. That needs all clocks, because skew is measured against the median.
     pub async fn member(&self, name: &Name) -> Result<Option<Member>, db::Error> {
-        Ok(self.members_among(|row| row.identity.name == *name).await?.pop())
+        Ok(self.members().await?.into_iter().find(|member| member.name == *name))
     }
 
     /// Waits until this replica has all committed entries, if a majority responds in time.
@@ -90,21 +83,38 @@ impl Liveness {
     }
 
     pub async fn probe_all(&self, rows: &[MemberRow]) -> BTreeMap<NodeId, MemberStatus> {
-        fan_out::each(rows, async |row| Some(self.probe(row).await)).await
+        let status = async |row: &MemberRow| {
+            Some(match self.local.probe(row, ResponseTimeout::REQUEST).await {
+                Ok(_) => MemberStatus::Online,
+                Err(ProbeError::NotTrusted(_)) => MemberStatus::NotTrusted,
+                Err(ProbeError::OtherNode(_)) => MemberStatus::NotFound,
+                Err(_) => MemberStatus::Unreachable,
+            })
+        };
+        fan_out::each(rows, status).await
     }
 
-    async fn probe(&self, row: &MemberRow) -> MemberStatus {
-        if row.id == self.local.id {
-            return MemberStatus::Online;
-        }
-        match self.system_db.internal().ping(row.id, &row.identity.address.to_string(), ResponseTimeout::REQUEST).await
-        {
-            // Another daemon may have the address now.
-            Ok(peer) if peer.node_id != row.id => MemberStatus::NotFound,
-            Ok(_) => MemberStatus::Online,
-            Err(PingError::NotTrusted { .. }) => MemberStatus::NotTrusted,
-            Err(PingError::OtherNode { .. }) => MemberStatus::NotFound,
-            Err(_) => MemberStatus::Unreachable,
-        }
+    /// Probes the peers for a health record, on the connections that Raft and forwarded writes use.
+    pub async fn links(&self) -> Result<BTreeMap<Name, ProbeResult>, db::Error> {
+        let rows = self.system_db.read(Consistency::Local, members::all).await?;
+        let voters = self.system_db.status().voters;
+        let probes_all = rows.len() <= FULL_MESH_MAX || voters.contains(&self.local.id);
+        let is_peer = |row: &&MemberRow| {
+            row.id != self.local.id && row.role.is_full() && (probes_all || voters.contains(&row.id))
+        };
+        let link = async |row: &MemberRow| Some((row.identity.name.clone(), self.link(row).await));
+        Ok(fan_out::each(rows.iter().filter(is_peer), link).await.into_values().collect())
+    }
+
+    /// Reports the faster of two probes, because the first may include a handshake.
+    pub(super) async fn link(&self, row: &MemberRow) -> ProbeResult {
+        let first = self.local.probe(row, ResponseTimeout::DIAGNOSIS).await;
+        self.note_probe(row, first.as_ref().err()).await;
+        let first = match first {
+            Ok(response) => response.round_trip,
+            Err(error) => return ProbeResult::failed(error.to_string()),
+        };
+        let second = self.local.probe(row, ResponseTimeout::DIAGNOSIS).await;
+        ProbeResult::succeeded(second.map_or(first, |second| second.round_trip.min(first)))
     }
 }

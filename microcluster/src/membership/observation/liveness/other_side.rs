@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use self::meetings::{Meeting, Meetings};
 use super::{Liveness, MEMBERSHIP_PATH};
 use crate::db::offline_recovery::RecoveryId;
-use crate::db::{self, AsInternal, Consistency, NodeId, PingError};
+use crate::db::{self, AsInternal, Consistency, NodeId, ProbeError};
 use crate::membership::tables::members::last_recovery::LastRecovery;
 use crate::membership::tables::members::{self, MemberRow};
 use crate::tasks::join_all;
@@ -165,12 +165,12 @@ impl Liveness {
         Ok(self.other_side().await?.into_iter().find(continues))
     }
 
-    /// Draws the conclusions from a ping of a member, which has failed with this error or has succeeded.
-    pub async fn note_ping(&self, row: &MemberRow, error: Option<&PingError>) {
+    /// Draws the conclusions from a probe of a member, which has failed with this error or has succeeded.
+    pub async fn note_probe(&self, row: &MemberRow, error: Option<&ProbeError>) {
         match error {
             None => self.other_side.meetings.note_on_this_side(&self.local, row).await,
             // A side that has removed this member no longer trusts it.
-            Some(PingError::OtherRecovery { .. } | PingError::NotTrusted { .. }) => {
+            Some(ProbeError::OtherRecovery(_) | ProbeError::NotTrusted(_)) => {
                 let Some(contact) = Contact::of(row) else { return };
                 self.meet(contact).await;
             }

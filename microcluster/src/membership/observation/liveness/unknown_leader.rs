@@ -10,7 +10,7 @@ use http::Method;
 use microcluster_client::{Client, Empty, Fingerprint, ServerTrust, UntrustedPeer};
 
 use super::{CONTACT_LIFETIME, Liveness};
-use crate::db::{AsInternal, Consistency, ResponseTimeout};
+use crate::db::{AsInternal, Consistency};
 use crate::membership::observation::fan_out;
 use crate::membership::tables::members::{self, MemberRow};
 
@@ -26,12 +26,7 @@ impl Liveness {
     pub async fn greet_distrusting_voters(&self) {
         let rows = self.system_db.read(Consistency::Local, members::all).await.unwrap_or_default();
         let voters = self.system_db.status().voters;
-        let greet = async |row: &MemberRow| {
-            let address = row.identity.address.to_string();
-            let error = self.system_db.internal().ping(row.id, &address, ResponseTimeout::DIAGNOSIS).await.err()?;
-            self.note_ping(row, Some(&error)).await;
-            Some(())
-        };
+        let greet = async |row: &MemberRow| Some(self.link(row).await);
         fan_out::each(rows.iter().filter(|row| voters.contains(&row.id)), greet).await;
     }
 

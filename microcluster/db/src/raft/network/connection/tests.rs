@@ -6,7 +6,8 @@ use std::pin::Pin;
 
 use tokio::io::{AsyncReadExt, DuplexStream};
 
-use super::super::{Peers, Pong, testing};
+use super::super::message::Pong;
+use super::super::{Peers, testing};
 use super::*;
 use crate::entry::{Body, Request, RequestId, Scope, Submission, SubmitError};
 use crate::tests::virtual_time;
@@ -43,8 +44,8 @@ async fn read_write(stream: &mut DuplexStream) -> Vec<u8> {
 async fn waiting_calls_share_a_write() {
     let (sender, mut far) = mpsc::unbounded_channel();
     let peers = Peers::new(Arc::new(Far(sender)), Arc::default());
-    let _calls = [Call::Ping, Call::Speed].map(|call| peers.start(2, "127.0.0.1:2", call).unwrap());
-    assert_eq!(read_write(&mut far.recv().await.unwrap()).await, [kind::PING, kind::SPEED]);
+    let _calls = [Call::Ping, Call::Report].map(|call| peers.start(2, "127.0.0.1:2", call).unwrap());
+    assert_eq!(read_write(&mut far.recv().await.unwrap()).await, [kind::PING, kind::REPORT]);
 }
 
 /// The call is larger than the pipe, and the other end does not read it yet.

@@ -1,6 +1,8 @@
 //! Tests that messages round-trip, and that arbitrary bytes decode to a message or an error.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+use std::time::Duration;
+
 use bytes::BytesMut;
 use openraft::{EntryPayload, Membership};
 use proptest::collection::vec;
@@ -86,6 +88,8 @@ fn call() -> impl Strategy<Value = Call> {
         Just(()).prop_map(|()| Call::Ping),
         Just(()).prop_map(|()| Call::Campaign),
         Just(()).prop_map(|()| Call::Clock),
+        Just(()).prop_map(|()| Call::Speed),
+        Just(()).prop_map(|()| Call::Report),
         Just(()).prop_map(|()| Call::VersionFloor),
         Just(()).prop_map(|()| Call::Activity),
         any::<u32>().prop_map(Call::Cancel),
@@ -118,6 +122,26 @@ fn reply() -> impl Strategy<Value = Reply> {
         Just(()).prop_map(|()| Reply::Waiting),
         any::<Option<u64>>().prop_map(Reply::IntactIndex),
     ]
+}
+
+/// Only for 0.2.0: it sends the fields of a report as two structs.
+#[test]
+fn a_report_has_the_bytes_of_the_previous_release() {
+    // The variant; one unreachable voter, a round trip, fitness, term and leader; lag, delay, index and connections.
+    let bytes = [20, 1, 3, 1, 0, 7, 1, 5, 1, 2, 1, 1, 9, 4, 0, 8, 2];
+    let Ok(Reply::Speed(report)) = postcard::from_bytes(&bytes) else { panic!("another reply") };
+    let expected = Report {
+        unreachable: [3].into(),
+        quorum_round_trip: Some(Duration::from_nanos(7)),
+        is_fit: true,
+        term: 5,
+        leader: Some(2),
+        lag: Some(crate::raft::Lag::CatchingUp(9)),
+        delay: Duration::from_secs(4),
+        applied_index: 8,
+        connected: 2,
+    };
+    assert_eq!(report, expected);
 }
 
 /// The only frame in these bytes.

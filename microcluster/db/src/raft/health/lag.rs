@@ -7,28 +7,15 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
-use super::{Consensus, SYNC_MAX};
+use super::Report;
 use crate::entry::Error;
+use crate::raft::{Consensus, SYNC_MAX};
 use crate::state::{Condition, Fact};
 
 /// A member lags once a committed entry has waited for this long to be applied.
 const LAG_MIN: Duration = Duration::from_secs(1);
 /// Requests stop waiting for a disk that has made no progress for this long. The member is unready by then.
 const HUNG_AFTER: Duration = Duration::from_millis(1_500);
-/// A member is faster than a lagging one if its delay is lower by this factor. If all disks are slow, none is.
-const FASTER_BY: u32 = 4;
-
-/// A member's report on itself.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Speed {
-    /// `None` while the member keeps up.
-    pub lag: Option<Lag>,
-    /// How long it takes to store or apply an entry at present.
-    pub(crate) delay: Duration,
-    pub(crate) applied_index: u64,
-    /// How many voters, including itself, it is connected to in both directions.
-    pub(crate) connected: usize,
-}
 
 /// Why a member does not keep up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,7 +32,7 @@ pub enum Lag {
 
 /// Measures how long the leader's commits wait on this member.
 #[derive(Default)]
-pub(super) struct CommitDelay(Mutex<Commits>);
+pub(crate) struct CommitDelay(Mutex<Commits>);
 
 #[derive(Default)]
 struct Commits {
@@ -54,13 +41,6 @@ struct Commits {
     timed: Option<(u64, Instant)>,
     /// How long the one before it took, unless this member has caught up since.
     last_delay: Duration,
-}
-
-impl Speed {
-    /// Whether this member lags, and `other` is much faster.
-    pub(crate) fn is_slower_than(&self, other: &Speed) -> bool {
-        self.lag.is_some() && self.delay >= other.delay * FASTER_BY
-    }
 }
 
 impl Lag {
@@ -111,7 +91,13 @@ impl CommitDelay {
 }
 
 impl Consensus {
-    pub fn speed(&self) -> Speed {
+    /// Why this member does not keep up with the log.
+    pub fn lag(&self) -> Option<Lag> {
+        self.lag_and_delay().0
+    }
+
+    /// The same, and how long it takes to store or apply an entry at present.
+    pub(super) fn lag_and_delay(&self) -> (Option<Lag>, Duration) {
         let (log, writer) = (self.log.pace().read(), self.shared.pace.read());
         let (applied_index, committed) = (*self.shared.applied.borrow(), self.log.committed());
         let (entries, behind) = self.commit_delay.behind(applied_index);
@@ -127,27 +113,30 @@ impl Consensus {
             (behind >= LAG_MIN).then_some(Lag::CatchingUp(entries))
         };
         // A shortage has its own report.
-        let lag = lag.filter(|_| !self.shared.has_shortage());
-        Speed { lag, delay: latency.max(behind), applied_index, connected: self.connected_voters() }
+        (lag.filter(|_| !self.shared.has_shortage()), latency.max(behind))
     }
 
     /// Everything that the database knows to be wrong with this member.
     pub fn condition(&self) -> Condition {
-        self.elections.condition().with_flag(Fact::Stalled, matches!(self.speed().lag, Some(Lag::Stalled(_))))
+        self.elections.condition().with_flag(Fact::Stalled, matches!(self.lag(), Some(Lag::Stalled(_))))
     }
 
     /// Fails if this member's disk hangs while the cluster continues without it, so that its clients can move.
     pub fn check_disk_responds(&self) -> Result<(), Error> {
         let stalled = self.log.pace().read().wait.max(self.shared.pace.read().stalled);
         let applied = *self.shared.applied.borrow();
-        let is_ahead = |speed: &Speed| speed.lag.is_none() && speed.applied_index > applied;
-        let is_hung = stalled >= HUNG_AFTER && self.connectivity.speeds().iter().any(|(_, speed)| is_ahead(speed));
+        let is_ahead = |report: Report| report.lag.is_none() && report.applied_index > applied;
+        let is_hung =
+            stalled >= HUNG_AFTER && self.watched_peers().into_values().filter_map(|peer| peer.report).any(is_ahead);
         if is_hung { Err(Lag::Stalled(stalled).error()) } else { Ok(()) }
     }
 
     /// Whether another voter is applying a long write. It accepts a limited number of entries meanwhile.
     pub fn awaits_long_write(&self) -> bool {
-        self.connectivity.speeds().iter().any(|(_, speed)| speed.lag == Some(Lag::LongWrite))
+        self.watched_peers()
+            .into_values()
+            .filter_map(|peer| peer.report)
+            .any(|report| report.lag == Some(Lag::LongWrite))
     }
 
     /// Waits until this member has applied `index`. A long write suspends the `deadline`, by at most `extension`.
@@ -162,7 +151,7 @@ impl Consensus {
                 return reached.map(drop).map_err(|_| Error::ShuttingDown);
             }
             self.check_disk_responds()?;
-            let lag = self.speed().lag;
+            let lag = self.lag();
             if lag == Some(Lag::LongWrite) {
                 deadline = latest.min(deadline + LAG_MIN);
             }
