@@ -1,6 +1,7 @@
 //! [`Database`], the handle through which applications read and write the replicated database.
 
 mod activity;
+mod chunk_stream;
 mod divergence;
 mod dumps;
 mod file_watch;
@@ -17,6 +18,7 @@ mod replica_comparison;
 mod restore;
 mod restore_undo;
 mod restricted_handle;
+mod row_stream;
 mod schema_check;
 mod scripts;
 mod session;
@@ -31,7 +33,7 @@ use std::panic::resume_unwind;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -54,6 +56,7 @@ use crate::support::opaque::Opaque;
 use crate::support::own_tasks::OwnTasks;
 use crate::support::tasks::{self, Erased, unerase};
 
+pub use chunk_stream::Chunks;
 pub use log_chunk::LogChunk;
 pub use migrations::{ChildRows, Journal, JournalReport, ModuleSchemas, SchemaUpdate, Upgrade, level_in};
 pub use open::OpenError;
@@ -65,8 +68,9 @@ pub use restore::RestoreError;
 #[cfg(test)]
 pub(crate) use restore::RestoreFile;
 pub use restore::Restored;
+pub use row_stream::RowEncoder;
 pub use schema_check::SchemaCheck;
-pub use scripts::written_rows;
+pub use scripts::{has_only_queries, is_one_query, written_rows};
 pub use session::{RemainingRows, Session, SessionError};
 pub use submit::{SentKey, WriteForm, WriteOptions};
 pub use temporary_copy::{CopyError, DatabaseCopy};
@@ -108,6 +112,8 @@ pub use vacuum::StateSize;
 pub struct Database {
     pub(super) inner: Arc<Opaque<Inner>>,
     caller: WriteContext,
+    /// Notified when a read of this handle stalls.
+    on_stall: Option<Arc<Notify>>,
 }
 
 pub(super) struct Inner {
@@ -121,6 +127,7 @@ pub(super) struct Inner {
     pub(super) service: Arc<Service>,
     internal_schema: Vec<&'static str>,
     reads: ReadScheduler,
+    streams: ReadScheduler,
     replica_check: Arc<ReplicaCheck>,
     schema_check: OnceLock<SchemaCheck>,
     credential_tables: OnceLock<Vec<String>>,

@@ -8,7 +8,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use crate::database::{Database, RemainingRows, Session, SessionError};
+use crate::database::{Chunks, Database, RemainingRows, RowEncoder, Session, SessionError};
 use crate::entry::{Error, InPlaceOrder, Statement, StatementResult, Value};
 use crate::sql::{CHILDREN, Pragma, Removal, Setting, Verb};
 use crate::support::internal_handle::Internal;
@@ -103,6 +103,11 @@ impl PooledSession {
             Some(removal) => Ok((Box::pin(self.run_guarded(removal, sql, parameters)).await?, RemainingRows::none())),
             None => self.session.stream(sql, InPlaceOrder(parameters)).await,
         }
+    }
+
+    /// Streams a query to a remote client, at that client's pace. The session must be outside a transaction.
+    pub async fn stream_query(&mut self, query: Statement, encoder: impl RowEncoder) -> Result<Chunks, SessionError> {
+        self.session.stream_query(query, encoder).await
     }
 
     /// Like [`Session::batch`]. `None` if the statements have to run one by one, because the check of one depends on

@@ -166,6 +166,7 @@ impl Database {
             internal_schema,
             replica_check,
             reads: ReadScheduler::default(),
+            streams: ReadScheduler::of_streams(),
             schema_check: OnceLock::new(),
             credential_tables: OnceLock::new(),
             open_transactions: Arc::default(),
@@ -174,7 +175,7 @@ impl Database {
             own_tasks,
             cancelled,
         };
-        Ok(Database { inner: Arc::new(Opaque::new(inner)), caller })
+        Ok(Database { inner: Arc::new(Opaque::new(inner)), caller, on_stall: None })
     }
 }
 

@@ -1,11 +1,18 @@
 //! The consistency levels of reads, and what a read waits for at each level.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use futures_util::future::BoxFuture;
-use tokio::time::Instant;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
 
 use super::Database;
 use crate::entry::{Error, Scope};
 use crate::support::internal_handle::Internal;
+
+/// A read stalls once it has waited this long for the local replica to apply what is committed.
+const STALL: Duration = Duration::from_millis(50);
 
 /// The consistency level of a read: how stale its result may be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,6 +74,12 @@ impl Database {
                 Some(index) => self.inner.forwarder.compared().await.map(|()| index)?,
                 None => self.inner.forwarder.read_index().await?,
             };
+            if let Some(on_stall) = &self.on_stall
+                && *self.inner.shared.applied.borrow() < index
+                && timeout(STALL, self.applied(index, deadline)).await.is_err()
+            {
+                on_stall.notify_one();
+            }
             self.applied(index, deadline).await?;
             if self.caller.scope == Scope::User {
                 self.inner.forwarder.clock_compared().await;
@@ -85,6 +98,17 @@ impl Internal<Database> {
     /// Waits as a read with this consistency does.
     pub async fn reach_consistency(&self, consistency: Consistency) -> Result<(), Error> {
         self.0.reach(consistency).await
+    }
+
+    /// Returns a handle that notifies `on_stall` when a read has waited for 50 ms for this member to catch up.
+    pub fn reporting_stalls(&self, on_stall: Arc<Notify>) -> Database {
+        Database { on_stall: Some(on_stall), ..self.0.clone() }
+    }
+
+    /// A breakpoint for tests: this member applies no entry until the result is dropped, as during a large write.
+    #[cfg(feature = "test-util")]
+    pub fn hold_writer(&self) -> Box<dyn Send> {
+        Box::new(self.inner.shared.gate.enter_as_writer())
     }
 
     /// Checks the current request's access, as a read does. Call this after serving the replica's data from memory.

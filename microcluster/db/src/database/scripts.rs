@@ -112,6 +112,16 @@ pub fn written_rows<'a>(texts: impl IntoIterator<Item = &'a str> + Clone) -> Vec
     texts.into_iter().flat_map(statements).map(|statement| Verb::of(statement.text).changes_rows()).collect()
 }
 
+/// Whether all statements of the text are queries, so that it has no effect and may run twice.
+pub fn has_only_queries(sql: &str) -> bool {
+    Verb::is_query(sql) && (is_single(sql) || statements(sql).all(|statement| Verb::is_query(statement.text)))
+}
+
+/// Whether the text is a single query.
+pub fn is_one_query(sql: &str) -> bool {
+    Verb::is_query(sql) && statements(sql).nth(1).is_none()
+}
+
 /// Whether the text certainly has at most one statement.
 fn is_single(sql: &str) -> bool {
     !sql.trim_end_matches([';', ' ', '\n']).contains(';')
@@ -186,6 +196,22 @@ mod tests {
         );
         assert_eq!(written_rows(["CREATE TABLE trigger (a); DELETE FROM trigger RETURNING a"]), [false, true]);
         assert!(written_rows(["DELETE FROM t"]).is_empty());
+    }
+
+    #[test]
+    fn a_text_with_any_other_statement_is_not_only_queries() {
+        for (sql, has_only, is_one) in [
+            ("select ';'; -- the end", true, true),
+            ("WITH x AS (SELECT 1) SELECT * FROM x", true, true),
+            ("VALUES (1); SELECT 2", true, false),
+            ("SELECT 1; DELETE FROM t", false, false),
+            ("WITH x AS (SELECT 1) DELETE FROM t RETURNING a", false, false),
+            ("SELECT 1; PRAGMA user_version = 2", false, false),
+            ("BEGIN", false, false),
+            ("", false, false),
+        ] {
+            assert_eq!((has_only_queries(sql), is_one_query(sql)), (has_only, is_one), "{sql}");
+        }
     }
 
     #[test]

@@ -114,7 +114,7 @@ impl WatchedSchema for LocalSchema {
             let Some(inner) = inner else { return };
             let caller = WriteContext::application(inner.timings.writes);
             // Without a quorum, the local schema decides.
-            Database { inner, caller }.reach(Consistency::Linearizable).await.ok();
+            Database { inner, caller, on_stall: None }.reach(Consistency::Linearizable).await.ok();
         })
     }
 }

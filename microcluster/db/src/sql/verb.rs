@@ -43,6 +43,11 @@ impl Verb {
         keyword(sql).is_some_and(|word| is_any(word, &["DELETE", "DROP"]))
     }
 
+    /// Whether the first statement is a query.
+    pub(crate) fn is_query(sql: &str) -> bool {
+        keyword(sql).is_some_and(|word| is_any(word, &["SELECT", "VALUES"]))
+    }
+
     /// Whether the first statement is a query, a pragma or transaction control, none of which stores a row.
     pub(crate) fn stores_nothing(sql: &str) -> bool {
         let harmless = ["SELECT", "VALUES", "PRAGMA", "BEGIN", "COMMIT", "END", "SAVEPOINT", "RELEASE", "ROLLBACK"];

@@ -18,10 +18,10 @@ use crate::sql::{identifier, tokens};
 
 /// The size limit of a dump in one string. `write_dump` has no limit.
 pub const DUMP_BYTES_MAX: usize = 256 << 20;
-/// The approximate size of the chunks of a dump.
-const CHUNK_BYTES: usize = 64 << 10;
+/// The approximate size of the chunks of a dump or a streamed result.
+pub(crate) const CHUNK_BYTES: usize = 64 << 10;
 /// Maximum number of chunks in memory: one is written, one waits, and one is sent.
-const CHUNKS_MAX: usize = 3;
+pub(crate) const CHUNKS_MAX: usize = 3;
 
 /// What a dump contains.
 #[derive(Debug, Clone, Default)]

@@ -66,6 +66,8 @@ pub struct WorkUnit {
     started: Instant,
     /// The microseconds since then that do not count.
     paused_us: AtomicU64,
+    /// The microseconds after which the timeout has last started again.
+    renewed_us: AtomicU64,
     /// `None` for committed entries, which no limit may stop.
     timeout: Option<Duration>,
     /// The first reason to stop, and when it arose.
@@ -93,9 +95,9 @@ impl WorkUnit {
 
     /// Starts a work unit that only [`WorkUnit::stop`] interrupts.
     pub fn unlimited() -> WorkUnit {
-        let (stopped, has_fault, statement, is_deleting, paused_us) = Default::default();
-        let started = Instant::now();
-        WorkUnit { started, paused_us, timeout: None, stopped, has_fault, statement, is_deleting, account: None }
+        let (stopped, has_fault, statement, is_deleting, paused_us, renewed_us) = Default::default();
+        let (started, timeout, account) = (Instant::now(), None, None);
+        WorkUnit { started, paused_us, renewed_us, timeout, stopped, has_fault, statement, is_deleting, account }
     }
 
     /// Counts the work unit's memory and files against the share of `client`.
@@ -145,7 +147,7 @@ impl WorkUnit {
     pub fn check(&self) -> Option<Stopped> {
         #[cfg(test)]
         faults::stop_now(self);
-        if let Some(timeout) = self.timeout.filter(|timeout| self.elapsed() > *timeout) {
+        if let Some(timeout) = self.allowed_time().filter(|timeout| self.elapsed() > *timeout) {
             self.stopped.get_or_init(|| (Stopped::Deadline, self.start() + timeout));
         }
         self.stopped()
@@ -167,6 +169,15 @@ impl WorkUnit {
     /// Gives back the `time` for which the work unit has waited for others.
     pub fn discount(&self, time: Duration) {
         self.paused_us.fetch_add(time.as_micros() as u64, Ordering::Relaxed);
+    }
+
+    /// Starts the timeout again. Unlike [`WorkUnit::discount`], this leaves the age by which a slow read is found.
+    pub fn renew(&self) {
+        self.renewed_us.store(self.elapsed().as_micros() as u64, Ordering::Relaxed);
+    }
+
+    fn allowed_time(&self) -> Option<Duration> {
+        Some(self.timeout?.saturating_add(Duration::from_micros(self.renewed_us.load(Ordering::Relaxed))))
     }
 
     fn start(&self) -> Instant {
@@ -273,7 +284,7 @@ pub(crate) fn interrupted() -> rusqlite::Error {
 /// Whether the work unit of this thread has time for a function call that cannot be interrupted. If not, it is stopped.
 pub(crate) fn has_time_for(call: Duration) -> bool {
     let has_time = |work_unit: &WorkUnit| {
-        if work_unit.timeout.is_some_and(|timeout| work_unit.elapsed().saturating_add(call) > timeout) {
+        if work_unit.allowed_time().is_some_and(|timeout| work_unit.elapsed().saturating_add(call) > timeout) {
             work_unit.stop(Stopped::Deadline);
         }
         work_unit.stopped().is_none()
@@ -301,4 +312,20 @@ fn with_current<T>(look: impl FnOnce(&WorkUnit) -> T) -> Option<T> {
     // SAFETY: the pointer is set only while `WorkUnit::enter` borrows the work unit on this thread.
     #[allow(unsafe_code)]
     unsafe { CURRENT.get().as_ref() }.map(look)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_renewed_work_unit_has_its_full_timeout_and_keeps_its_age() {
+        let (work_unit, seconds) = (WorkUnit::new(Duration::from_secs(30)), Duration::from_secs);
+        tokio::time::advance(seconds(50)).await;
+        work_unit.renew();
+        tokio::time::advance(seconds(29)).await;
+        assert_eq!((work_unit.check(), work_unit.elapsed()), (None, seconds(79)));
+        tokio::time::advance(seconds(2)).await;
+        assert_eq!(work_unit.check(), Some(Stopped::Deadline));
+    }
 }

@@ -109,7 +109,6 @@ async fn a_stalled_dump_is_named_and_then_stopped() {
         rest.push(chunk);
     }
     assert_gave_way(&rest.pop().unwrap().unwrap_err(), "4 MiB");
-    assert!(rest.pop().unwrap().unwrap().starts_with(b"\n-- The dump is incomplete: "));
     until("nothing is reported", || async { db.internal().wal_report().is_none() }).await;
 }
 

@@ -2,10 +2,13 @@
 
 use std::sync::Arc;
 
+use super::counters::{Counters, Substitutions};
 use super::{Session, SessionError};
-use crate::database::blocking;
-use crate::entry::{Failure, Parameters, Shortage, Spool, Statement, StatementResult, Value};
+use crate::database::{Chunks, RowEncoder, blocking};
+use crate::entry::{Column, Failure, Parameters, Shortage, Spool, Statement, StatementResult, Value};
+use crate::sql::Verb;
 use crate::state::reads::local_queries::Limits;
+use crate::support::internal_handle::AsInternal;
 
 /// The size of the values that a streamed result keeps in memory.
 const MEMORY_BYTES: usize = 8 << 20;
@@ -16,6 +19,9 @@ pub struct RemainingRows {
     spool: Option<Arc<Spool>>,
     next: usize,
 }
+
+/// Gives the columns the names that they have in the original statement.
+struct Renaming<E>(E, Substitutions);
 
 impl Session {
     /// Like [`Session::execute`], but the result of a read has only the first 8 MiB of rows. The others wait in a
@@ -33,6 +39,30 @@ impl Session {
         let mut result = self.run(statement, Limits { memory_bytes: MEMORY_BYTES, ..self.limits }).await?;
         let spool = result.spool.take();
         Ok((result, RemainingRows { spool, next: 0 }))
+    }
+
+    /// Streams a query to a remote client. The session must be outside a transaction.
+    pub(crate) async fn stream_query(
+        &mut self,
+        mut query: Statement,
+        encoder: impl RowEncoder,
+    ) -> Result<Chunks, SessionError> {
+        let encoder = Renaming(encoder, self.counters.substitute(&mut query, Verb::Other, Counters::FUNCTIONS));
+        Ok(self.database.internal().stream_query(query, self.consistency, encoder).await?)
+    }
+}
+
+impl<E: RowEncoder> RowEncoder for Renaming<E> {
+    fn begin(&mut self, columns: Vec<Column>, out: &mut Vec<u8>) {
+        self.0.begin(self.1.undo(StatementResult { columns, ..StatementResult::default() }).columns, out);
+    }
+
+    fn row(&mut self, values: &[Value], out: &mut Vec<u8>) {
+        self.0.row(values, out);
+    }
+
+    fn end(&mut self, out: &mut Vec<u8>) {
+        self.0.end(out);
     }
 }
 

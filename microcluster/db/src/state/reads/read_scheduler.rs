@@ -36,6 +36,9 @@ const INLINE_PAUSE: u32 = 3;
 const CLIENT_THREADS_MIN: usize = 4;
 /// This many clients can use all their threads concurrently.
 const BUSY_CLIENTS: usize = 4;
+/// How many results one client can stream concurrently. They mostly wait for it, so this is not per core.
+const CLIENT_STREAMS: usize = 32;
+const BUSY: Error = Error::Busy { detail: "too many slow reads are waiting on this member" };
 
 /// A place among the threads of one client, and one among those of all.
 type ReadPermits = [OwnedSemaphorePermit; 2];
@@ -57,6 +60,11 @@ impl Default for ReadScheduler {
 }
 
 impl ReadScheduler {
+    /// The queues of streamed results. They are separate, so that a slow client delays no other reads.
+    pub fn of_streams() -> ReadScheduler {
+        ReadScheduler::new(CLIENT_STREAMS)
+    }
+
     fn new(client_threads: usize) -> ReadScheduler {
         ReadScheduler {
             started: Instant::now(),
@@ -113,10 +121,16 @@ impl ReadScheduler {
         }
         // A waiting caller would be given its turn even while it does not poll.
         let queued = own_tasks.run(async move {
-            let busy = |_| Error::Busy { detail: "too many slow reads are waiting on this member" };
-            run(tokio::time::timeout(timeout, acquire_permits(queues)).await.map_err(busy)?).await
+            run(tokio::time::timeout(timeout, acquire_permits(queues)).await.map_err(|_| BUSY)?).await
         });
         queued.await.unwrap_or(Err(Error::ShuttingDown))
+    }
+
+    /// Waits for the turn of the current client, for a read that starts its own thread.
+    pub async fn permits(&self, timeout: Duration) -> Result<Option<ReadPermits>, Error> {
+        let Some(client) = Requester::current_key() else { return Ok(None) };
+        let queues = [self.queue_of(client), Arc::clone(&self.threads)];
+        tokio::time::timeout(timeout, acquire_permits(queues)).await.map_err(|_| BUSY)
     }
 
     fn queue_of(&self, client: ClientKey) -> Arc<Semaphore> {

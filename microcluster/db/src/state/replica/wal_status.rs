@@ -31,8 +31,8 @@ pub enum Holder {
     Copy,
     Verification,
     Vacuum,
-    /// Unlike the others, it runs at its client's pace, and can be stopped.
-    Dump,
+    /// A dump or a streamed result. Unlike the others, it runs at its client's pace, and can be stopped.
+    Stream,
 }
 
 /// Keeps a [`Holder`] registered until it is dropped.
@@ -84,7 +84,7 @@ impl Wal {
             Holder::Copy => Some("a backup, or a snapshot for another member,"),
             Holder::Verification => Some("a comparison of the replicas"),
             Holder::Vacuum => Some("a vacuum"),
-            Holder::Dump => None,
+            Holder::Stream => None,
         });
         let is_over = oversize.bytes > oversize.limit;
         let cause = match (oversize.failure, copy, read) {

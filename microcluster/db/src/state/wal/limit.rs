@@ -8,7 +8,8 @@
 //! 2. Above the limit, the slow reads are stopped.
 //!
 //! Growth that is no client's fault does not count: the largest transaction, and all that is written during a copy of
-//! the database. A dump may also use as much space as such a copy would. On a small disk, the limit is lower.
+//! the database. A dump or a streamed result may also use as much space as such a copy would. On a small disk, the
+//! limit is lower.
 //!
 //! Truncating a large file stalls the disk. So while writes keep coming and the disk has space, the file shrinks in
 //! steps after the reset.
@@ -137,7 +138,7 @@ impl WalLimit {
         self.shared.readers.unpin_all();
 
         let holders = self.shared.wal.holders.lock().clone();
-        if holders.iter().any(|holder| *holder != Holder::Dump) {
+        if holders.iter().any(|holder| *holder != Holder::Stream) {
             (self.excused, self.is_copying) = (bytes, false);
             return Ok(());
         }
@@ -147,7 +148,7 @@ impl WalLimit {
         let is_over = needs_space || bytes > limit.saturating_add(self.excused).min(limit.max(space / 4 * 3));
         if !is_over && self.shared.activity.oldest_read(SLOW_READ).is_some() {
             self.is_copying = false;
-            // Each time costs latency, so only a WAL that keeps growing repeats it. A dump would outlast the wait.
+            // Each time costs latency, so only a WAL that keeps growing repeats it. A stream would outlast the wait.
             if holders.is_empty() && bytes >= self.reads_held_at + limit / 8 {
                 self.reads_held_at = bytes;
                 self.update(limit, |oversize| oversize.reads_held_until = Some(Instant::now() + READS_HELD_MAX));
