@@ -174,6 +174,9 @@ pub use self::{
 pub use api::WatchDeadline;
 #[doc(hidden)]
 #[cfg(feature = "internal")]
+pub use api::forwarding::read_forwarding::{MovableRead, Served};
+#[doc(hidden)]
+#[cfg(feature = "internal")]
 pub use membership::routes::NO_RECOVERY;
 #[doc(hidden)]
 #[cfg(feature = "internal")]

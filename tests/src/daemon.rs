@@ -527,7 +527,12 @@ impl Daemon {
     }
 
     async fn run(&self, request: SqlRequest) -> Result<Vec<Vec<Value>>, Error> {
-        let results = self.client().timeout(DEADLINE).sql(&request).await?;
+        let client = self.client().timeout(DEADLINE);
+        // With a target, this member reads even while it lags. It may have joined under another name.
+        let results = match client.on_member(self.name.clone()).sql(&request).await {
+            Err(error) if error.code() == Some(404) => client.sql(&request).await?,
+            results => results?,
+        };
         Ok(results.into_iter().last().and_then(|result| result.rows).unwrap_or_default())
     }
 

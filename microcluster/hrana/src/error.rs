@@ -7,6 +7,7 @@ use microcluster::db::rusqlite::ffi;
 use microcluster::db::{self, SessionError};
 use serde::Serialize;
 
+use crate::RESULT_LIMIT_DEFAULT;
 use crate::response::json;
 
 /// SQLite quotes the offending token, which can be as long as the request.
@@ -167,8 +168,11 @@ impl Error {
     }
 
     pub fn too_large(limit: usize) -> Error {
-        let message =
+        let mut message =
             format!("the results of this request exceed {limit} bytes; read fewer rows at a time, with LIMIT");
+        if limit == RESULT_LIMIT_DEFAULT {
+            message += ", or stream them: send the query alone to /v3/cursor, outside a transaction";
+        }
         Error::new(Code::ResponseTooLarge, message)
     }
 

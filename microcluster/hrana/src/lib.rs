@@ -28,7 +28,8 @@
 //!
 //! `rows_read` counts returned rows, not scanned ones. In version 1, a batch without conditions stops at its first
 //! error and rolls back its transaction, because Django's backend ignores the errors of steps. A cursor's batch
-//! completes before the response starts, so a slow reader holds no lock.
+//! completes before the response starts, so a slow reader holds no lock. Only a single query outside a transaction
+//! streams, once its rows exceed 32 MiB. If it then fails, the last entry is its error, and the response is aborted.
 //!
 //! # Authentication
 //!
@@ -129,6 +130,9 @@ use microcluster::{Module, Server};
 
 use streams::Streams;
 
+/// The limit of the results in a response that is not streamed.
+const RESULT_LIMIT_DEFAULT: usize = 32 << 20;
+
 /// The settings of the Hrana module. Add it with [`Builder::module`](microcluster::Builder::module).
 ///
 /// The module has no tables, so members can enable and disable it one at a time.
@@ -140,14 +144,14 @@ pub struct Hrana {
     has_version_1: bool,
     streams_max: usize,
     stream_timeout: Duration,
-    result_limit: usize,
+    result_limit: Option<usize>,
 }
 
 impl Hrana {
     /// Serves `/v2` and `/v3` on the cluster address and the control socket, with the default limits.
     pub fn new() -> Hrana {
         let stream_timeout = Duration::from_secs(30);
-        Hrana { prefix: String::new(), has_version_1: false, streams_max: 1024, stream_timeout, result_limit: 32 << 20 }
+        Hrana { prefix: String::new(), has_version_1: false, streams_max: 1024, stream_timeout, result_limit: None }
     }
 
     /// Also serves `/v1/execute` and `/v1/batch`, which Django's backend needs. They are off by default, because many
@@ -180,9 +184,10 @@ impl Hrana {
     }
 
     /// Sets the approximate maximum size of the results in one response, in bytes. A statement whose rows exceed it
-    /// fails with the code `RESPONSE_TOO_LARGE`. Default: 32 MiB.
+    /// fails with the code `RESPONSE_TOO_LARGE`, also in a cursor. By default, the limit is 32 MiB, and a cursor with
+    /// only one query streams any number of rows.
     pub fn result_limit(mut self, bytes: usize) -> Hrana {
-        self.result_limit = bytes;
+        self.result_limit = Some(bytes);
         self
     }
 }

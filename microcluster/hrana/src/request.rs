@@ -6,6 +6,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use microcluster::db::Value;
+use microcluster_db::internal::has_only_queries;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
@@ -104,6 +105,17 @@ impl Pipeline {
 
     pub fn closes(&self) -> bool {
         self.requests.iter().any(|request| matches!(request, Request::Close))
+    }
+
+    /// Whether the requests change neither the database nor the stream, so that any member can run them.
+    pub fn only_reads(&self) -> bool {
+        let is_query = |sql: &Sql| matches!(sql, Sql::Text(text) if has_only_queries(text));
+        self.requests.iter().all(|request| match request {
+            Request::Close | Request::GetAutocommit | Request::Describe(_) => true,
+            Request::Execute(Stmt { sql, .. }) | Request::Sequence(sql) => is_query(sql),
+            Request::Batch(steps) | Request::Series(steps) => steps.iter().all(|step| is_query(&step.stmt.sql)),
+            Request::StoreSql(..) | Request::CloseSql(_) => false,
+        })
     }
 
     fn validated(self) -> Result<Pipeline, Error> {

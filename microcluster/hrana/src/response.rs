@@ -1,5 +1,7 @@
 //! Response bodies and their encoding.
 
+mod streamed_cursor;
+
 use std::time::Duration;
 
 use base64::Engine;
@@ -12,10 +14,13 @@ use serde::ser::{Error as _, SerializeStruct};
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 
-use crate::error::{Error, Failure};
+use crate::error::{Code, Error, Failure};
+
+pub(crate) use streamed_cursor::{CursorRows, streamed_cursor};
 
 /// About how many bytes of JSON surround a value, column or parameter.
 const FRAME_BYTES: usize = 32;
+const CURSOR_TYPE: &str = "application/x-ndjson";
 
 /// The response to one request of a pipeline.
 #[derive(Debug, Serialize)]
@@ -128,7 +133,7 @@ pub(crate) fn cursor(baton: Option<String>, replies: Vec<Result<Reply, Error>>) 
         lines.push(b'\n');
         Ok(lines)
     });
-    encoded("application/x-ndjson", lines)
+    encoded(CURSOR_TYPE, lines)
 }
 
 /// Encodes the reply to the only request of version 1.
@@ -210,6 +215,11 @@ impl BatchResult {
 
     pub fn has_failed(&self, step: usize) -> bool {
         self.step_errors.get(step).is_some_and(Option::is_some)
+    }
+
+    /// Whether the only step has failed because its rows do not fit into the response.
+    pub fn is_too_large(&self) -> bool {
+        matches!(&self.step_errors[..], [Some(error)] if error.code == Code::ResponseTooLarge)
     }
 
     fn into_entries(self) -> Vec<CursorEntry> {

@@ -4,17 +4,20 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Instant;
 
-use microcluster::axum::body::Body;
+use microcluster::axum::body::{Body, Bytes};
 use microcluster::axum::extract::{FromRequest, Request};
 use microcluster::axum::http::StatusCode;
 use microcluster::axum::response::Response;
 use microcluster::client::Timestamp;
 use microcluster::db::Database;
-use microcluster::{Access, Action, Caller, Endpoint, Json, Resources, Revocation, Shared, State, action};
+use microcluster::{
+    Access, Action, Caller, Endpoint, Json, MovableRead, Resources, Revocation, Served, Shared, State, action,
+};
 use microcluster_db::internal::{AsInternal, Level};
 use serde_json::json;
 use serde_json::value::RawValue;
 
+use crate::RESULT_LIMIT_DEFAULT;
 use crate::baton::{Baton, Owner, StreamLocation, Suspended};
 use crate::error::{self, Error, Failure};
 use crate::request::Pipeline;
@@ -26,6 +29,7 @@ use crate::streams::{OpenStream, Streams};
 const BODY_BYTES_MAX: usize = 16 << 20;
 /// Below this path, streams start with foreign keys off. The URL is the only setting that every driver repeats.
 const FOREIGN_KEYS_OFF_PATH: &str = "foreign-keys-off/";
+const CURSOR_PATH: &str = "v3/cursor";
 
 /// Each path, with how it reads its request and writes its response.
 const ROUTES: [(&str, Parse, Encode); 5] = [
@@ -33,7 +37,7 @@ const ROUTES: [(&str, Parse, Encode); 5] = [
     ("v1/batch", Pipeline::parse_batch, response::single),
     ("v2/pipeline", Pipeline::parse, response::pipeline),
     ("v3/pipeline", Pipeline::parse, response::pipeline),
-    ("v3/cursor", Pipeline::parse_cursor, response::cursor),
+    (CURSOR_PATH, Pipeline::parse_cursor, response::cursor),
 ];
 
 #[derive(Clone, Copy)]
@@ -42,6 +46,7 @@ struct Route {
     encode: Encode,
     /// Whether a new stream enforces foreign keys.
     has_foreign_keys: bool,
+    is_cursor: bool,
 }
 
 type Parse = fn(&str) -> Result<Pipeline, Error>;
@@ -66,7 +71,7 @@ pub(crate) fn resources(prefix: &str, has_version_1: bool) -> Resources {
             resources = resources.endpoint(endpoint(version).get(check));
         }
         for (path, parse, encode) in ROUTES.into_iter().filter(|(path, ..)| has_version_1 || !path.starts_with("v1/")) {
-            let route = Route { parse, encode, has_foreign_keys };
+            let route = Route { parse, encode, has_foreign_keys, is_cursor: path == CURSOR_PATH };
             resources = resources.endpoint(endpoint(path).post(stream_action(route)));
         }
     }
@@ -89,24 +94,31 @@ async fn serve(
     streams: Arc<Streams>,
     request: Request,
 ) -> Result<Response, Failure> {
-    let (owner, database) = (Owner::of(&caller), caller.database(&state).await?);
+    let (owner, mut database) = (Owner::of(&caller), caller.database(&state).await?);
     let (head, body) = request.into_parts();
     let Json(body) = Json::<Box<RawValue>>::from_request(Request::from_parts(head.clone(), body), &()).await?;
     let pipeline = (route.parse)(body.get())?;
     let baton = pipeline.baton.as_deref().map(|text| Baton::decode(text, &owner)).transpose()?;
+    let (body, uri) = (Bytes::from(String::from(Box::<str>::from(body))), head.uri.clone());
     if let Some(Baton { place: StreamLocation::Held(member), .. }) = &baton
         && state.name().as_ref() != Some(member)
     {
         // Forwarded, so that a load balancer needs no sticky sessions.
-        let request = Request::from_parts(head.clone(), Body::from(String::from(Box::<str>::from(body))));
+        let request = Request::from_parts(head.clone(), Body::from(body.clone()));
         match Box::pin(state.forward_to(member, request)).await {
             // The request has not reached the member, so the stream is lost.
             Err(error) if matches!(error.status(), StatusCode::NOT_FOUND | StatusCode::SERVICE_UNAVAILABLE) => {}
             response => return Ok(response?),
         }
+    }
+    let is_portable = !matches!(baton, Some(Baton { place: StreamLocation::Held(_), .. }));
+    let read = if is_portable && pipeline.only_reads() {
+        MovableRead::new(head, body, &mut database)
     } else {
         drop(body);
-    }
+        MovableRead::default()
+    };
+    let may_stream = route.is_cursor && streams.settings.result_limit.is_none();
 
     let (call, is_new) = (Call { state, streams, owner, database, revocation }, baton.is_none());
     let mut open = call.open(baton, pipeline.closes())?;
@@ -116,8 +128,12 @@ async fn serve(
     // In a transaction, these are the revocations of this request and of the one that began it.
     let output = {
         // Pinned here, because each guard would hold several copies of a future that it owns.
-        let run = pin!(open.stream.run(pipeline.requests, route.has_foreign_keys));
-        call.revocation.guard(pin!(open.revocation.guard(run))).await??
+        let run = pin!(open.stream.run(pipeline.requests, route.has_foreign_keys, may_stream));
+        let run = pin!(read.serve(run));
+        match call.revocation.guard(pin!(open.revocation.guard(run))).await?? {
+            Served::Here(output) => output,
+            Served::ByLeader(response) => return Ok(response),
+        }
     };
     if let (Some(denied), Caller::User(user)) = (output.denied, &caller) {
         // The daemon's own line has the status 200.
@@ -126,11 +142,15 @@ async fn serve(
             "member": call.state.name(),
             "caller": "user",
             "name": user.full_name(),
-            "path": head.uri.path(),
+            "path": uri.path(),
             "denied": denied,
         }));
     }
-    Ok((route.encode)(call.next_baton(open), output.replies))
+    let baton = call.next_baton(open);
+    Ok(match output.streamed {
+        Some(entries) => response::streamed_cursor(baton, entries),
+        None => (route.encode)(baton, output.replies),
+    })
 }
 
 impl Call {
@@ -154,7 +174,8 @@ impl Call {
             self.streams.accept(nonce)?;
         }
         let pool = self.streams.pool(&self.owner, Instant::now());
-        let mut stream = Stream::new(&self.database, pool, &suspended, self.streams.settings.result_limit);
+        let result_limit = self.streams.settings.result_limit.unwrap_or(RESULT_LIMIT_DEFAULT);
+        let mut stream = Stream::new(&self.database, pool, &suspended, result_limit);
         stream.is_lost = is_lost;
         Ok(OpenStream { stream, owner: self.owner.clone(), revocation: self.revocation.clone(), _slot: slot })
     }

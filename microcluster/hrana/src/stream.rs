@@ -10,13 +10,13 @@ use std::time::Instant;
 
 use microcluster::MemoryReservation;
 use microcluster::db::{Database, SessionError, Statement, TransactionControl};
-use microcluster_db::internal::{PooledSession, SessionPool};
+use microcluster_db::internal::{Chunks, PooledSession, SessionPool, is_one_query};
 use tokio::task::coop::consume_budget;
 
 use crate::baton::Suspended;
 use crate::error::{Code, Error};
-use crate::request::{Request, Sql, Stmt};
-use crate::response::{DescribeResult, Reply, StmtResult};
+use crate::request::{Request, Sql, Step, Stmt};
+use crate::response::{BatchResult, CursorRows, DescribeResult, Reply, StmtResult};
 use lasting_state::{is_use, last_use};
 use stored_sql::StoredSql;
 
@@ -52,6 +52,8 @@ pub(crate) struct Output {
     pub replies: Vec<Result<Reply, Error>>,
     /// The message of the first statement that exceeded the user's permissions.
     pub denied: Option<String>,
+    /// The entries of a cursor that streams. They replace the replies.
+    pub streamed: Option<Chunks>,
     /// For the replies and their encoding.
     pub _memory: Option<MemoryReservation>,
 }
@@ -105,8 +107,9 @@ impl Stream {
         self.session.is_autocommit() && !self.is_lost
     }
 
-    /// Runs all requests in order, also after an error.
-    pub async fn run(&mut self, requests: Vec<Request>, restores_foreign_keys: bool) -> Output {
+    /// Runs all requests in order, also after an error. With `may_stream`, they are those of a cursor without a limit.
+    pub async fn run(&mut self, requests: Vec<Request>, restores_foreign_keys: bool, may_stream: bool) -> Output {
+        let query = if may_stream { self.only_query(&requests) } else { None };
         self.result_bytes_left = self.result_limit;
         self.discards_state = self.closes_unused(&requests);
         self.restores_foreign_keys = restores_foreign_keys;
@@ -118,7 +121,31 @@ impl Stream {
             let reply = self.reply(request, index < last_use).await;
             replies.push(reply.map_err(|error| self.counted(error)));
         }
-        Output { replies, denied: self.denied.take(), _memory: self.memory.take() }
+        let mut streamed = None;
+        if let (Some(query), [Ok(Reply::Batch { result })]) = (query, &mut replies[..])
+            && result.is_too_large()
+        {
+            let encoder = CursorRows { last_insert_rowid: self.session.last_insert_rowid() };
+            match Box::pin(self.session.stream_query(query, encoder)).await {
+                Ok(entries) => streamed = Some(entries),
+                Err(error) => {
+                    *result = BatchResult::default();
+                    result.push(Some(Err(self.failed(error))));
+                }
+            }
+        }
+        Output { replies, denied: self.denied.take(), streamed, _memory: self.memory.take() }
+    }
+
+    /// The only step of a cursor, if that is a query outside a transaction, and so can start again as a stream.
+    fn only_query(&self, requests: &[Request]) -> Option<Statement> {
+        let [Request::Batch(steps)] = requests else { return None };
+        let [Step { stmt, .. }] = &steps[..] else { return None };
+        let sql = self.stored.text(&stmt.sql).ok()?;
+        if !stmt.want_rows || !self.is_autocommit() || !is_one_query(sql) {
+            return None;
+        }
+        Some(Statement { sql: sql.to_owned(), parameters: arguments::bind(sql, stmt).ok()? })
     }
 
     /// `is_followed` says whether a later request of the pipeline has a statement that could use a pragma.

@@ -3,8 +3,12 @@
 
 #[path = "protocol/discarded_state.rs"]
 mod discarded_state;
+#[path = "protocol/large_results.rs"]
+mod large_results;
 #[path = "protocol/schema_tools.rs"]
 mod schema_tools;
+#[path = "protocol/stalled_reads.rs"]
+mod stalled_reads;
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
 //! Extractors for Core API handlers: the state, a JSON body, path parameters and query parameters.
 
+use axum::body::Bytes;
 use axum::extract::{FromRequest, FromRequestParts, Path, Request};
 use futures_util::FutureExt;
 use http::Uri;
@@ -9,7 +10,7 @@ use microcluster_client::{Address, Name};
 use serde::de::DeserializeOwned;
 
 use super::context::RequestContext;
-use super::limits::body_limits::read_body;
+use super::limits::body_limits::{self, read_body};
 use crate::error::Error;
 use crate::state::State;
 
@@ -17,9 +18,11 @@ use crate::state::State;
 const QUOTED_LENGTH_MAX: usize = 48;
 
 /// The body as a JSON object. The content type does not matter: clients of the Go daemon send none.
-///
-/// `IS_HOT` is for routes with a high rate. It compiles a second, faster parser for the type.
-pub(crate) struct Body<T, const IS_HOT: bool = false>(pub T);
+pub(crate) struct Body<T>(pub T);
+
+/// As [`Body`], with the request that it came from, for a handler that may forward it. These routes have a high rate,
+/// so this compiles a second, faster parser for the type.
+pub(crate) struct KeptBody<T>(pub T, pub Parts, pub Bytes);
 
 /// As [`Body`], for a change that an operator asks for. It rejects unknown fields, because a misspelt setting or limit
 /// would otherwise have no effect. Calls between members use [`Body`], so that a later version can add fields.
@@ -45,14 +48,21 @@ impl<S: Sync> FromRequestParts<S> for State {
     }
 }
 
-impl<T: DeserializeOwned, const IS_HOT: bool> FromRequest<State> for Body<T, IS_HOT> {
+impl<T: DeserializeOwned> FromRequest<State> for Body<T> {
     type Rejection = Error;
 
     fn from_request(request: Request, _state: &State) -> impl Future<Output = Result<Self, Error>> + Send {
-        read_body(request).map(|bytes| {
-            let parsed = if IS_HOT { parse_json(check_object(&bytes?)?) } else { parse_object(&bytes?) };
-            parsed.map(Body)
-        })
+        read_body(request).map(|bytes| parse_object(&bytes?).map(Body))
+    }
+}
+
+impl<T: DeserializeOwned> FromRequest<State> for KeptBody<T> {
+    type Rejection = Error;
+
+    async fn from_request(request: Request, _state: &State) -> Result<Self, Error> {
+        let (head, body) = request.into_parts();
+        let bytes = body_limits::read(RequestContext::of(&head.extensions)?, body).await?;
+        Ok(KeptBody(parse_json(check_object(&bytes)?)?, head, bytes))
     }
 }
 

@@ -1,5 +1,5 @@
-//! Passes a request on to the member that has to serve it. `leader_forwarding` and `target_forwarding` choose the
-//! member, and `proxy` carries the request there.
+//! Passes a request on to the member that has to serve it. `leader_forwarding`, `target_forwarding` and
+//! `read_forwarding` choose the member, and `proxy` carries the request there.
 //!
 //! | traffic between two members | connections |
 //! |---|---|
@@ -35,5 +35,6 @@ pub(crate) mod disconnect_notice;
 pub(crate) mod leader_forwarding;
 pub(crate) mod origin;
 pub(crate) mod proxy;
+pub(crate) mod read_forwarding;
 mod replay;
 pub(crate) mod target_forwarding;

@@ -62,6 +62,9 @@ pub(crate) fn of_given_sql(error: db::Error) -> Error {
             "{error}; nothing was changed. To allow more time, run it with microctl sql --timeout, or set the REST \
              parameter timeout_ms"
         )),
+        db::Error::TooLarge { what: "the result", .. } => Error::too_large(format!(
+            "{error}; a request that is one SELECT streams any number of rows, as `microctl sql -f csv` does"
+        )),
         other => other.into(),
     }
 }

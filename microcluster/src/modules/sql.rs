@@ -8,13 +8,14 @@ mod idempotency_key;
 mod json;
 mod parameter;
 mod session;
+mod streamed_result;
 
 use std::borrow::Cow;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::response::{IntoResponse, Response};
-use futures_util::stream;
 use http::header::CONTENT_TYPE;
 use http::{Method, StatusCode};
 use microcluster_client::{Consistency, Envelope, SqlBatch, SqlDump, SqlRequest, SqlResults};
@@ -24,9 +25,11 @@ use serde::Deserialize;
 use crate::api::auth::sql_access::CallerDatabase;
 use crate::api::core_action::{Chapter, Phase, Route, SQL_BODY_MAX, Success, core_action, get, post};
 use crate::api::envelope::json_response;
-use crate::api::extract::{Body, Flags};
+use crate::api::extract::{Flags, KeptBody, parse_json};
+use crate::api::forwarding::read_forwarding::{MovableRead, Served};
 use crate::db::{
-    self, AsInternal, Contents, DUMP_BYTES_MAX, Database, QueryResult, Statement, WriteForm, written_rows,
+    self, AsInternal, Contents, DUMP_BYTES_MAX, Database, QueryResult, Statement, WriteForm, has_only_queries,
+    is_one_query, written_rows,
 };
 use crate::error::{Error, Result, of_given_sql};
 use crate::module::Module;
@@ -58,7 +61,7 @@ const ABOUT_TIMEOUT: &str =
 const SQL_ERRORS: &[(u16, &str)] = &[
     (400, "The SQL is invalid or not allowed, the parameters do not match, or it timed out or was cancelled."),
     (409, "A unique constraint was violated, or a restore has undone the write with this `Idempotency-Key`."),
-    (413, "The result is too large."),
+    (413, "The result is too large, and is not streamed."),
     (422, "An earlier request has used the `Idempotency-Key` for different statements."),
     (500, "A restore has possibly undone the write with this `Idempotency-Key`, which does not run again."),
     (503, "There is no quorum, or too many requests are queued. Nothing was changed."),
@@ -109,7 +112,9 @@ fn routes() -> Vec<Route> {
                  infinite number as `{\"text\": …}`. With the header `Idempotency-Key`, \
                  a UUID or `CLIENT:NUMBER`, a retried request returns its first response and does not run again. \
                  A write continues if its client disconnects, unless the request has the header \
-                 `Microcluster-Cancel-On-Disconnect`.",
+                 `Microcluster-Cancel-On-Disconnect`. If a request is one `SELECT` and its result exceeds 16 MiB, the \
+                 same JSON is streamed, with one row per line. If that read fails, the last line is an error, and the \
+                 response is aborted.",
             )
             .returns(Success::of::<SqlResults>())
             .fails(403, "The user's SQL permissions do not allow a statement. Nothing was changed.")
@@ -146,6 +151,22 @@ struct SqlCall {
     piece: bool,
 }
 
+impl SqlCall {
+    fn has_only_queries(&self) -> bool {
+        let listed = self.statements.iter().flatten().map(|statement| &statement.query);
+        self.query.iter().chain(listed).all(|text| has_only_queries(text))
+    }
+
+    /// The statement, if the call is one query.
+    fn into_one_query(self) -> Option<SqlStatement> {
+        let [statement] = match self.query {
+            Some(query) => [SqlStatement { query, parameters: self.parameters }],
+            None => self.statements?.try_into().ok()?,
+        };
+        is_one_query(&statement.query).then_some(statement)
+    }
+}
+
 /// One SQL script, or several statements with their own parameters.
 impl JsonSchema for SqlCall {
     fn inline_schema() -> bool {
@@ -176,11 +197,39 @@ struct Script {
 
 /// All statements of a request are one transaction.
 async fn statements_run(
-    CallerDatabase(database): CallerDatabase,
+    CallerDatabase(mut database): CallerDatabase,
     key: Option<IdempotencyKey>,
     flags: Flags,
     tags: TextTags,
-    Body(asked): Body<SqlCall, true>,
+    KeptBody(asked, head, body): KeptBody<SqlCall>,
+) -> Result<Response> {
+    let consistency = asked.consistency.unwrap_or_default();
+    // A request without an effect can start again, on the leader or as a stream.
+    let body = Some(body).filter(|_| asked.has_only_queries());
+    let read = match body.clone().filter(|_| consistency == Consistency::Linearizable) {
+        Some(body) => MovableRead::new(head, body, &mut database),
+        None => MovableRead::default(),
+    };
+    let local = pin!(async {
+        let response = run_call(database.clone(), key, &flags, tags, asked).await;
+        let is_too_large = response.as_ref().is_err_and(|error| error.status() == StatusCode::PAYLOAD_TOO_LARGE);
+        let Some(body) = body.filter(|_| is_too_large) else { return response };
+        let Some(query) = parse_json::<SqlCall>(&body)?.into_one_query() else { return response };
+        Box::pin(streamed_result::stream(&database, part(query)?, read_consistency(consistency), tags)).await
+    });
+    match read.serve(local).await {
+        Served::Here(response) => response,
+        Served::ByLeader(response) => Ok(response),
+    }
+}
+
+/// Returns the results in one piece.
+async fn run_call(
+    database: Database,
+    key: Option<IdempotencyKey>,
+    flags: &Flags,
+    tags: TextTags,
+    asked: SqlCall,
 ) -> Result<Response> {
     let SqlCall { query, parameters, consistency, statements, piece } = asked;
     let (responded, written) = match (query, statements) {
@@ -188,12 +237,12 @@ async fn statements_run(
             let (parameters, consistency) = (parameters.unwrap_or_default(), consistency.unwrap_or_default());
             let request = Script { query, parameters, consistency };
             let written = written_rows([request.query.as_str()]);
-            (run(database, key, &flags, request).await?, written)
+            (run(database, key, flags, request).await?, written)
         }
         (None, Some(statements)) if !statements.is_empty() => {
             let written = written_rows(statements.iter().map(|statement| statement.query.as_str()));
             // Boxed, so that the future of a single query stays small.
-            (Box::pin(run_batch(database, key, &flags, statements, piece)).await?, written)
+            (Box::pin(run_batch(database, key, flags, statements, piece)).await?, written)
         }
         _ => {
             return Err(Error::bad_request("the body must have either a query or a list of one or more statements"));
@@ -252,16 +301,20 @@ async fn run(
     if request.query.is_empty() {
         return Err(Error::bad_request("the query is empty; give one or more SQL statements"));
     }
-    let consistency = match request.consistency {
-        Consistency::Linearizable => db::Consistency::Linearizable,
-        Consistency::Local => db::Consistency::Local,
-    };
+    let consistency = read_consistency(request.consistency);
     let text = Statement::with(request.query, values(request.parameters)?).map_err(of_given_sql)?;
     database.internal().check_schema_change(std::slice::from_ref(&text)).await.map_err(of_given_sql)?;
     let database = with_timeout(database, flags)?;
     match key.filter(|_| !database.internal().is_read_only()) {
         Some(key) => Box::pin(key.run(&database, vec![text], WriteForm::Parts)).await,
         None => database.internal().owned_sql(text, consistency).await.map_err(of_given_sql),
+    }
+}
+
+fn read_consistency(consistency: Consistency) -> db::Consistency {
+    match consistency {
+        Consistency::Linearizable => db::Consistency::Linearizable,
+        Consistency::Local => db::Consistency::Local,
     }
 }
 
@@ -292,9 +345,10 @@ async fn database_dump(CallerDatabase(database): CallerDatabase, flags: Flags) -
     }
     let contents = Contents { schema_only, application_only: flags.has("product"), ..Contents::default() };
     let chunks = database.internal().dump_stream(contents).await?;
-    // An error closes the connection before the end of the response, so that the client sees that it is incomplete.
-    let chunks = stream::unfold(chunks, |mut chunks| async { chunks.recv().await.map(|chunk| (chunk, chunks)) });
-    Ok(([(CONTENT_TYPE, "application/sql")], axum::body::Body::from_stream(chunks)).into_response())
+    let body = chunks.into_body(|error| {
+        format!("\n-- The dump is incomplete: {}\n", error.to_string().replace(['\n', '\r'], " ")).into_bytes()
+    });
+    Ok(([(CONTENT_TYPE, "application/sql")], axum::body::Body::from_stream(body)).into_response())
 }
 
 /// The dump in one response. Each chunk is encoded when it arrives, so that the dump is in memory only once.

@@ -6,7 +6,7 @@ use schemars::{JsonSchema, SchemaGenerator, json_schema};
 
 use crate::api::caller::{Caller, ClientAddress, ClientCertificates, Notification};
 use crate::api::envelope::ApiResponse;
-use crate::api::extract::{Body, BothBodies, Flags, PathName, StrictBody};
+use crate::api::extract::{Body, BothBodies, Flags, KeptBody, PathName, StrictBody};
 use crate::api::route::openapi_operation::{OpenApiOperation, Success};
 use crate::api::route::{Handler, OwnInputs, erase, takes_raw_body};
 use crate::retries::{Once, OnceEvidence};
@@ -127,9 +127,15 @@ impl<T: JsonSchema> Describe for ApiResponse<T> {
     }
 }
 
-impl<T: JsonSchema, const IS_HOT: bool> Describe for Body<T, IS_HOT> {
+impl<T: JsonSchema> Describe for Body<T> {
     fn describe_request(Types(operation): &mut Types) {
         operation.body = Some(SchemaGenerator::subschema_for::<T>);
+    }
+}
+
+impl<T: JsonSchema> Describe for KeptBody<T> {
+    fn describe_request(types: &mut Types) {
+        Body::<T>::describe_request(types);
     }
 }
 

@@ -11,9 +11,9 @@ use microcluster_client::internal::QueryString;
 use crate::api::Describe;
 use crate::db::{AsInternal, QueryResult, Value};
 
-const HEAD: &[u8] =
+pub(super) const HEAD: &[u8] =
     br#"{"type":"sync","status":"Success","status_code":200,"operation":"","error_code":0,"error":"","metadata":{"Results":"#;
-const TAIL: &[u8] = b"}}";
+pub(super) const TAIL: &[u8] = b"}}";
 const HEX_DIGITS: &[u8; 16] = b"0123456789abcdef";
 /// The longest number with its comma.
 const SCALAR_BYTES: usize = 25;
@@ -109,10 +109,8 @@ pub(super) fn results(
 fn write_result(out: &mut Vec<u8>, result: &QueryResult, is_tagged: bool, writes: bool) {
     match result {
         QueryResult::Rows { columns, rows } => {
-            out.extend_from_slice(br#"{"type":"select","columns":"#);
-            list(out, columns, |out, column| write_text(out, column));
-            out.extend_from_slice(br#","rows":"#);
-            list(out, rows, |out, row| list(out, row, |out, value| write_value(out, value, is_tagged)));
+            write_rows_start(out, columns);
+            list(out, rows, |out, row| write_row(out, row, is_tagged));
             out.extend_from_slice(br#","rows_affected":"#);
             write_number(out, if writes { rows.len() } else { 0 });
         }
@@ -122,6 +120,17 @@ fn write_result(out: &mut Vec<u8>, result: &QueryResult, is_tagged: bool, writes
         }
     }
     out.push(b'}');
+}
+
+/// A result up to its list of rows.
+pub(super) fn write_rows_start(out: &mut Vec<u8>, columns: &[String]) {
+    out.extend_from_slice(br#"{"type":"select","columns":"#);
+    list(out, columns, |out, column| write_text(out, column));
+    out.extend_from_slice(br#","rows":"#);
+}
+
+pub(super) fn write_row(out: &mut Vec<u8>, row: &[Value], is_tagged: bool) {
+    list(out, row, |out, value| write_value(out, value, is_tagged));
 }
 
 fn write_value(out: &mut Vec<u8>, value: &Value, is_tagged: bool) {

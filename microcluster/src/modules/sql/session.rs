@@ -18,9 +18,10 @@ use super::{respond, with_timeout};
 use crate::api::auth::revocation::CancelOnDisconnect;
 use crate::api::auth::sql_access::CallerDatabase;
 use crate::api::context::RequestContext;
-use crate::api::extract::{Body, Flags};
+use crate::api::extract::{Flags, KeptBody};
+use crate::api::forwarding::read_forwarding::{MovableRead, Served};
 use crate::api::limits::admission_control::client_key;
-use crate::db::{Database, QueryResult, Session, Statement, StatementResult, written_rows};
+use crate::db::{Database, QueryResult, Session, Statement, StatementResult, has_only_queries, written_rows};
 use crate::error::{Error, Result, of_given_sql};
 
 const SESSION: HeaderName = HeaderName::from_static("microcluster-session");
@@ -43,12 +44,17 @@ pub(super) struct SessionInput {
 pub(super) async fn session_run(
     Extension(context): Extension<RequestContext>,
     Extension(sessions): Extension<Arc<HeldSessions>>,
-    CallerDatabase(database): CallerDatabase,
+    CallerDatabase(mut database): CallerDatabase,
     flags: Flags,
     tags: TextTags,
     headers: HeaderMap,
-    Body(input): Body<SessionInput>,
+    KeptBody(input, head, body): KeptBody<SessionInput>,
 ) -> Result<Response> {
+    let is_portable = input.session.as_ref().is_none_or(|token| !token.contains('@'));
+    let read = match is_portable && input.query.as_deref().is_some_and(has_only_queries) {
+        true => MovableRead::new(head, body, &mut database),
+        false => MovableRead::default(),
+    };
     let member = context.state.node()?.name.clone();
     let mut open = resume(&sessions, &context, input.session.as_deref(), with_timeout(database, &flags)?)?;
     let Some(query) = input.query else { return respond(&[], &[], tags) };
@@ -59,8 +65,12 @@ pub(super) async fn session_run(
 
     // The writes of a transaction belong to the request that began it.
     let on_disconnect = CancelOnDisconnect::of(&headers, &open.revocation);
-    let results = open.revocation.guard(Box::pin(run(&mut open.session, &query))).await?;
+    let served = open.revocation.guard(read.serve(Box::pin(run(&mut open.session, &query)).as_mut())).await?;
     on_disconnect.into_iter().for_each(CancelOnDisconnect::disarm);
+    let results = match served {
+        Served::Here(results) => results,
+        Served::ByLeader(response) => return Ok(response),
+    };
 
     let mut response = match results.and_then(|results| respond(&results, &written_rows([query.as_str()]), tags)) {
         // After a 503, clients repeat the request on another member, but its token is used up.
