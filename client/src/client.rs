@@ -57,6 +57,7 @@ use crate::{Error, Name, Outcome, Secret};
 pub use self::backup::BackupStream;
 pub use self::once::{OnceRequest, OnceResponse};
 pub use self::sql::SqlDumpStream;
+pub use self::sql::row_stream::{SqlResponse, SqlRowStream};
 pub use self::subscribe::Follow;
 #[cfg(feature = "websocket")]
 pub use self::websocket::{Message, WebSocket};

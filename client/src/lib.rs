@@ -91,7 +91,7 @@ pub use backoff::Backoff;
 pub use client::target::path_segment;
 pub use client::{
     BackupStream, Client, Follow, NOTIFICATION_USER_AGENT, OnceRequest, OnceResponse, RawResponse, SqlDumpStream,
-    TIMEOUT_DEFAULT, TIMEOUT_INIT,
+    SqlResponse, SqlRowStream, TIMEOUT_DEFAULT, TIMEOUT_INIT,
 };
 #[cfg(feature = "websocket")]
 pub use client::{Message, WebSocket};

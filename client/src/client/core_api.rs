@@ -9,8 +9,8 @@ use super::{Client, TIMEOUT_DEFAULT, TIMEOUT_INIT};
 use crate::{
     Backoff, ClusterSettings, ClusterSettingsUpdate, ControlRequest, DaemonConfig, DaemonConfigUpdate, DaemonStatus,
     Empty, Error, Hook, Member, Name, RepairProgress, Secret, Server, ServerConfig, ServerStatus, ShutdownReport,
-    ShutdownRequest, SqlDump, SqlRequest, SqlResults, TokenRecord, TokenRequest, UpgradeReport, UpgradeRequest,
-    Verification,
+    ShutdownRequest, SqlDump, SqlRequest, SqlResponse, SqlResults, TokenRecord, TokenRequest, UpgradeReport,
+    UpgradeRequest, Verification,
 };
 
 /// The size limit of a dump, which holds the whole database in one response.
@@ -313,9 +313,15 @@ impl Client {
     /// Runs statements as one atomic transaction.
     ///
     /// # Errors
-    /// See [`Error`]; 400 for invalid SQL, 409 for a unique constraint violation.
+    /// See [`Error`]; 400 for invalid SQL, 409 for a unique constraint violation, and 413 for a result of more than
+    /// 16 MiB, which [`Client::sql_stream`] can read.
     pub async fn sql(&self, request: &SqlRequest) -> Result<SqlResults, Error> {
-        self.query(Method::POST, &self.sql_path(), request).await
+        const TOO_LARGE: &str = "the result is over the limit of 16 MiB; `microctl sql -f csv` with the query as its \
+                                 argument streams any number of rows, and so does Client::sql_stream";
+        match self.sql_stream(request).await? {
+            SqlResponse::Whole(results) => Ok(results),
+            SqlResponse::Streamed(_) => Err(Error::status(413, TOO_LARGE)),
+        }
     }
 
     /// Dumps the application's tables, or only the schema of all tables, as an SQL script of at most 256 MiB. The

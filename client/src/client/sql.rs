@@ -1,4 +1,6 @@
-//! SQL calls for batches, and for scripts and dumps that are too large for one request or response.
+//! SQL calls for batches, and for scripts, results and dumps that are too large for one request or response.
+
+pub(super) mod row_stream;
 
 use std::borrow::Cow;
 use std::time::Duration;

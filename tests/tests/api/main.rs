@@ -22,6 +22,7 @@ mod query;
 mod ready;
 mod service_manager;
 mod sql;
+mod sql_export;
 mod sql_load;
 mod sql_prompt;
 mod target;

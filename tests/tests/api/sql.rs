@@ -197,7 +197,7 @@ async fn a_string_differs_from_a_blob_and_a_number_except_for_clients_that_expec
     assert!(table.contains("Inf") && !table.contains("text"), "{table}");
 }
 
-/// A result that is too large gets an error, and the daemon responds to the next request.
+/// A script whose result is too large gets an error, and the daemon responds to the next request.
 #[tokio::test]
 async fn results_over_the_limit_are_rejected() {
     let cluster = TestCluster::start(2).await;
@@ -206,8 +206,10 @@ async fn results_over_the_limit_are_rejected() {
         let large =
             "SELECT hex(zeroblob(1000000)) FROM (WITH RECURSIVE n(i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n
              WHERE i < 100) SELECT * FROM n)";
-        let message = send(&target, json!({"query": large})).await.error(413);
-        assert!(message.contains("limit"), "{message}");
+        let message = send(&target, json!({"query": format!("SELECT 1; {large}")})).await.error(413);
+        assert!(message.contains("limit") && message.contains("one SELECT streams"), "{message}");
+        let error = daemon.try_sql(large).await.map(drop).unwrap_err();
+        assert!(error.code() == Some(413) && error.to_string().contains("sql_stream"), "{error}");
         assert_eq!(run(&target, json!({"query": "SELECT 1"})).await[0]["rows"], json!([[1]]));
     }
 }

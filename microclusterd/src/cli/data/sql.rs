@@ -12,6 +12,7 @@ mod prompt;
 mod prompt_commands;
 mod script_chunks;
 mod session;
+mod streamed_result;
 pub(crate) mod table_export;
 
 use std::io::{self, IsTerminal};
@@ -24,7 +25,7 @@ use clap::Args;
 use microcluster::axum::http::{HeaderName, HeaderValue};
 use microcluster_client::sql::{PARTIAL_DUMP, ScriptReader};
 use microcluster_client::{
-    Client, Consistency, RunningStatement, SqlRequest, SqlResultType, SqlResults, StatementKind,
+    Client, Consistency, RunningStatement, SqlRequest, SqlResponse, SqlResultType, SqlResults, StatementKind,
 };
 
 use crate::cli::command_line::member_selection::Target;
@@ -232,9 +233,11 @@ async fn run_with(client: &Client, query: &str, form: Form, consistency: Consist
         }
         // Blank lines before the first statement stay, because errors name the line.
         _ => {
-            let results = client.sql(&SqlRequest::new(query.trim_end()).with_consistency(consistency)).await;
-            let results = results.map_err(|error| hints::explain(error, query))?;
-            print_results(&results, form)
+            let response = client.sql_stream(&SqlRequest::new(query.trim_end()).with_consistency(consistency)).await;
+            match response.map_err(|error| hints::explain(error, query))? {
+                SqlResponse::Whole(results) => print_results(&results, form),
+                SqlResponse::Streamed(stream) => streamed_result::print(stream, form).await,
+            }
         }
     }
 }

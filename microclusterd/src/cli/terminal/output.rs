@@ -173,7 +173,12 @@ impl Rendered {
     }
 
     pub fn print(self) -> anyhow::Result<()> {
-        if let Some(formula) = self.formula {
+        self.print_part(&mut false)
+    }
+
+    /// Prints one of several parts, of which only the first with a formula has a warning.
+    pub fn print_part(self, has_warned: &mut bool) -> anyhow::Result<()> {
+        if let Some(formula) = self.formula.filter(|_| !std::mem::replace(has_warned, true)) {
             let advice = "`-f spreadsheet` writes a file that is safe to open";
             note(&format!("Warning: a spreadsheet would run {formula:?} as a formula; {advice}"));
         }

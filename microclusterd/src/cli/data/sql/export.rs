@@ -9,9 +9,16 @@ use super::number::Number;
 use crate::cli::terminal::output::{Field, Format, Listing};
 
 pub(super) fn listing(result: &SqlResult, form: Form) -> Listing {
+    part_listing(result, form, false)
+}
+
+/// Some of the rows of a result. With `is_continued`, the header and other rows were printed before.
+pub(super) fn part_listing(result: &SqlResult, form: Form, is_continued: bool) -> Listing {
     let names = result.columns.iter().flatten();
     let mut listing = Listing::new(names.clone().map(String::as_str));
-    if form.has_header && form.format == Format::Csv {
+    if is_continued {
+        listing.omit_header();
+    } else if form.has_header && form.format == Format::Csv {
         listing.row(names.map(|name| string(name, form)));
     }
     for row in result.rows.iter().flatten() {

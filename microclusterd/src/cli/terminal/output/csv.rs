@@ -4,16 +4,19 @@
 //! imported as numbers. `spreadsheet` also escapes a formula after a semicolon, tab or line break within a field, and
 //! has a header, a byte-order mark and CRLF line endings.
 
+use std::borrow::Cow;
+
 /// The characters that start a formula, with their full-width forms.
 const FORMULA_STARTS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
 
 /// Whether CSV's syntax requires quotes around a field.
 pub(crate) fn needs_quotes(text: &str) -> bool {
-    text.contains([',', '"', '\n', '\r']) || text.starts_with(' ')
+    // Without an early exit, the compiler vectorises this scan.
+    text.bytes().fold(false, |has, byte| has | matches!(byte, b',' | b'"' | b'\n' | b'\r')) || text.starts_with(' ')
 }
 
-pub(super) fn field(text: &str, is_quoted: bool) -> String {
-    if is_quoted || needs_quotes(text) { format!("\"{}\"", text.replace('"', "\"\"")) } else { text.to_owned() }
+pub(super) fn field(text: &str, is_quoted: bool) -> Cow<'_, str> {
+    if is_quoted || needs_quotes(text) { format!("\"{}\"", text.replace('"', "\"\"")).into() } else { text.into() }
 }
 
 /// Whether a spreadsheet would evaluate a cell. Negative numbers and a lone sign are harmless.
@@ -30,7 +33,7 @@ pub(super) fn is_formula(text: &str) -> bool {
 pub(super) fn spreadsheet_field(text: &str) -> String {
     const BREAKS: [char; 4] = [';', '\t', '\r', '\n'];
     if !text.contains(BREAKS) {
-        return field(&format!("{}{text}", if is_formula(text) { "'" } else { "" }), false);
+        return field(&format!("{}{text}", if is_formula(text) { "'" } else { "" }), false).into_owned();
     }
     let mut safe = String::new();
     for part in text.split_inclusive(BREAKS) {
@@ -39,7 +42,7 @@ pub(super) fn spreadsheet_field(text: &str) -> String {
         }
         safe.push_str(part);
     }
-    field(&safe, true)
+    field(&safe, true).into_owned()
 }
 
 #[cfg(test)]

@@ -44,6 +44,8 @@ pub(crate) struct Listing {
     rows: Vec<Vec<Field>>,
     /// Whether each row is the name and the value of a field.
     is_one_object: bool,
+    /// Whether a spreadsheet starts with the header.
+    has_header: bool,
 }
 
 /// One field of a [`Listing`].
@@ -124,7 +126,7 @@ fn labels<'a>(names: impl Iterator<Item = &'a String>) -> Vec<String> {
 impl Listing {
     pub fn new<T: Into<String>>(header: impl IntoIterator<Item = T>) -> Self {
         let header = header.into_iter().map(Into::into).collect();
-        Listing { header, rows: Vec::new(), is_one_object: false }
+        Listing { header, rows: Vec::new(), is_one_object: false, has_header: true }
     }
 
     /// A listing whose rows are the names and values of one object's fields.
@@ -134,6 +136,11 @@ impl Listing {
 
     pub fn row(&mut self, fields: impl IntoIterator<Item = Field>) {
         self.rows.push(fields.into_iter().collect());
+    }
+
+    /// For a spreadsheet that continues an earlier one.
+    pub fn omit_header(&mut self) {
+        self.has_header = false;
     }
 
     /// Adds rows of plain text.
@@ -178,10 +185,17 @@ impl Listing {
     }
 
     pub fn csv(&self) -> String {
-        let line = |row: &Vec<Field>| {
-            row.iter().map(|field| csv::field(&field.text, field.is_quoted)).collect::<Vec<_>>().join(",") + "\n"
-        };
-        self.rows.iter().map(line).collect()
+        let mut text = String::new();
+        for row in &self.rows {
+            for (index, field) in row.iter().enumerate() {
+                if index > 0 {
+                    text.push(',');
+                }
+                text.push_str(&csv::field(&field.text, field.is_quoted));
+            }
+            text.push('\n');
+        }
+        text
     }
 
     /// The first field that a spreadsheet would evaluate.
@@ -192,7 +206,7 @@ impl Listing {
     /// Excel reads a file as UTF-8 only if it has a byte-order mark.
     pub fn spreadsheet(&self) -> String {
         let header: Vec<String> = self.header.iter().map(|name| csv::spreadsheet_field(name)).collect();
-        let mut text = format!("\u{feff}{}\r\n", header.join(","));
+        let mut text = if self.has_header { format!("\u{feff}{}\r\n", header.join(",")) } else { String::new() };
         for row in &self.rows {
             let fields: Vec<String> = row.iter().map(|field| csv::spreadsheet_field(&field.text)).collect();
             text.extend([fields.join(",").as_str(), "\r\n"]);
