@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster_tests::machine::Setting;
-use cluster_tests::{Daemon, eventually};
-use microcluster_client::StatementKind;
+use cluster_tests::{DEADLINE, Daemon, eventually};
+use microcluster_client::{SqlRequest, StatementKind};
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 
@@ -21,6 +21,11 @@ const JUMPS_S: [i64; 4] = [5, 600, 86_400, 400 * 86_400];
 const RESPONSES_BETWEEN: u64 = 10;
 /// How many times to look for a transaction that holds the write lock. Some workloads have none.
 const HOLDER_POLLS: usize = 100;
+/// It leaves no rows, so that the comparison of the replicas stays cheap.
+const LARGE_WRITE: &str = "CREATE TABLE IF NOT EXISTS ballast (id INTEGER PRIMARY KEY, note TEXT);
+    WITH RECURSIVE n(i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n LIMIT 200000)
+    INSERT INTO ballast SELECT i, i FROM n;
+    UPDATE ballast SET note = printf('%09d', id); DELETE FROM ballast";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Fault {
@@ -42,6 +47,8 @@ enum Fault {
     /// The clock keeps its speed during the next faults.
     ClockDrift,
     DiskFull,
+    /// The followers repeat the write while the clients continue, and forward their reads meanwhile.
+    LargeWrite,
 }
 
 #[derive(Clone, Copy)]
@@ -53,7 +60,7 @@ enum Victim {
 }
 
 /// One round of faults.
-const ROUND: [(Fault, Victim); 14] = [
+const ROUND: [(Fault, Victim); 16] = [
     (Fault::Kill, Victim::Leader),
     (Fault::Kill, Victim::LockHolder),
     (Fault::Kill, Victim::Any),
@@ -68,6 +75,8 @@ const ROUND: [(Fault, Victim); 14] = [
     (Fault::ClockJump, Victim::Any),
     (Fault::ClockDrift, Victim::Any),
     (Fault::DiskFull, Victim::Any),
+    (Fault::LargeWrite, Victim::Leader),
+    (Fault::LargeWrite, Victim::Any),
 ];
 
 /// Further faults of each round in a long run, and with five voters.
@@ -197,6 +206,11 @@ impl Bed {
                 self.pause(0.2, 1.5).await;
                 self.machines[victim].set(Setting::DiskFull, 0);
                 writes_or_ends(&mut self.cluster.members[victim]).await;
+            }
+            Fault::LargeWrite => {
+                let client = self.cluster.members[victim].client().write_timeout(DEADLINE);
+                let write = SqlRequest::new(LARGE_WRITE);
+                eventually("the large write is committed", async || client.sql(&write).await).await;
             }
         }
     }

@@ -1,8 +1,9 @@
 //! Responses under faults, checked against one order in time.
 //!
-//! Clients use all members while members are killed, suspended and cut off, clocks go wrong, and disks fill up or lose
-//! power. Each response is noted with the times of its request. Afterwards one order of all requests must explain every
-//! response, and in that order no request comes before one that had ended before it began: strict serializability.
+//! Clients use all members while members are killed, suspended and cut off, clocks go wrong, large writes delay
+//! followers, and disks fill up or lose power. Each response is noted with the times of its request. Afterwards one
+//! order of all requests must explain every response, and in that order no request comes before one that had ended
+//! before it began: strict serializability.
 //!
 //! Each workload has a check, and shows on its own history that the check finds planted faults. `doc/verification.md`
 //! has the commands for long runs.
