@@ -102,7 +102,7 @@ impl State {
             self.sequence += 1;
             let id = RequestId { origin: 1, sequence: self.sequence };
             let (completed_below, seed, scope) = (self.sequence, self.sequence, Scope::User);
-            Request { id, completed_below, time_ms: 0, seed, only_in_term: None, scope, body }
+            Request { id, completed_below, time_ms: 0, seed, only_in_term: None, scope, write: body.into() }
         });
         let command = Batch { requests: requests.collect() }.encode().map_err(io::Error::other)?;
         self.next += 1;

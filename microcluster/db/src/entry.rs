@@ -13,6 +13,7 @@ mod lock_messages;
 mod log_entries;
 mod monotonic_clock;
 mod named_parameters;
+mod nesting;
 mod parameters;
 mod permissions;
 mod premise;
@@ -20,6 +21,7 @@ mod raft_types;
 mod receipt;
 mod recovery_id;
 mod request;
+mod request_id;
 mod round_trip;
 mod script_parameters;
 mod seed;
@@ -32,6 +34,7 @@ mod statement;
 mod statement_result;
 mod submission;
 mod value;
+mod write;
 
 pub(crate) use accessed_tables::AccessedTables;
 pub(crate) use binding::{Borrowed, RawText};
@@ -62,11 +65,11 @@ pub(crate) use raft_types::{
 pub use raft_types::{NodeId, Peer};
 pub(crate) use receipt::Receipt;
 pub use recovery_id::RecoveryId;
+pub use request::EntryOutline;
 pub(crate) use request::{
-    Batch, Body, ClientWrite, DecodeError, IdempotencyKey, NO_SPACE, Outcome, Request, RequestId, Scope, Seeded,
-    TEST_WRITE, command_of, is_mark, is_restore, now_ms,
+    Batch, DecodeError, NO_SPACE, Outcome, Request, Scope, TEST_WRITE, command_of, is_mark, is_restore, now_ms,
 };
-pub use request::{EntryOutline, RestoreParameters};
+pub(crate) use request_id::RequestId;
 pub(crate) use seed::{RandomKey, Seed};
 pub use shortage::Shortage;
 pub use size_limits::REQUEST_BYTES_MAX;
@@ -77,3 +80,5 @@ pub use statement::{QueryResult, Statement};
 pub use statement_result::{Column, Description, StatementResult};
 pub(crate) use submission::{CompletedWrite, Retired, Submission, SubmitError, WriteResponse};
 pub use value::Value;
+pub use write::RestoreParameters;
+pub(crate) use write::{Body, IdempotencyKey, Randomness, Write};

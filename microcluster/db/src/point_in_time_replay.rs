@@ -156,7 +156,15 @@ mod tests {
         let entry = |index: u64, bodies: &[Body]| {
             let request = |(number, body): (u64, &Body)| {
                 let (id, scope) = (RequestId { origin: index, sequence: number }, Scope::User);
-                Request { id, completed_below: 1, time_ms: 0, seed: 0, only_in_term: None, scope, body: body.clone() }
+                Request {
+                    id,
+                    completed_below: 1,
+                    time_ms: 0,
+                    seed: 0,
+                    only_in_term: None,
+                    scope,
+                    write: body.clone().into(),
+                }
             };
             let execution = Execution { has_succeeded, is_group: true, ..Execution::default() };
             let command = Batch { requests: (1..).zip(bodies).map(request).collect() }.encode_executed(execution);

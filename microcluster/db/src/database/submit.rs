@@ -9,7 +9,7 @@ use sha2::{Digest, Sha256};
 
 use super::Database;
 use super::scripts::{parts, without_end};
-use crate::entry::{Body, ClientWrite, Error, IdempotencyKey, QueryResult, Statement};
+use crate::entry::{Body, Error, IdempotencyKey, QueryResult, Statement, Write};
 use crate::sql::{begins_with, contains, unsupported_vacuum, unused_setting, unused_temporary};
 use crate::state::WriteTarget;
 use crate::support::internal_handle::{AsInternal, Internal};
@@ -59,21 +59,17 @@ impl Database {
     /// Sends `body` to the leader, with the handle's permissions. Returns its log index and its results.
     pub(super) async fn submit(
         &self,
-        mut body: Body,
+        body: Body,
         key: Option<IdempotencyKey>,
     ) -> Result<(u64, Vec<QueryResult>), Error> {
         self.inner.transactions.check_not_inside()?;
+        self.check_may_write()?;
         if Repetition::applies(self.caller.scope) {
-            self.check_may_write()?;
             let results = Box::pin(self.inner.transactions.dry_run(&self.caller, body)).await?;
             return Ok((self.seen_index(), results));
         }
-        if self.internal().is_restricted() || key.is_some() {
-            self.check_may_write()?;
-            let permissions = self.caller.permissions.as_deref().cloned();
-            body = Body::Client(Box::new(ClientWrite { permissions, key, body }));
-        }
-        self.inner.forwarder.submit(&self.caller, body).await
+        let write = Write { permissions: self.caller.permissions.clone(), key: key.map(Box::new), ..body.into() };
+        self.inner.forwarder.submit(&self.caller, write).await
     }
 
     /// Even statements that only read go through the log, because the first attempt may have dropped what they read.

@@ -4,7 +4,7 @@ use super::raft_types::Command;
 
 /// The first byte of such an entry. The second byte holds the flags.
 pub(super) const EXECUTED_VERSION: u8 = 4;
-/// The same, for an entry in which a request is [`Seeded`](super::Seeded).
+/// The same, for an entry in which a request has its own [`Randomness`](super::Randomness).
 pub(super) const SEEDED_VERSION: u8 = 5;
 
 const GROUP: u8 = 1;

@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::raft_types::{NodeId, Peer};
-use super::request::{NO_SPACE, Outcome, Request, RequestId};
+use super::request::{NO_SPACE, Outcome, Request};
+use super::request_id::RequestId;
 
 /// A request to the leader's sequencer.
 #[derive(Debug, Clone, Serialize, Deserialize)]

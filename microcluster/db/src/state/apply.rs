@@ -184,7 +184,7 @@ impl Applier {
     /// Like [`Applier::earlier_outcome`], and also for an attempt with the same idempotency key.
     fn outcome_of_retry(&self, request: &Request) -> rusqlite::Result<Option<Outcome>> {
         let outcome = self.sessions.earlier_outcome(request.id);
-        let Some(key) = request.body.key().filter(|_| outcome.is_none()) else { return Ok(outcome) };
+        let Some(key) = request.write.key.as_deref().filter(|_| outcome.is_none()) else { return Ok(outcome) };
         let shared = || self.sessions.recent_outcome(key.shared_id?, request.time_ms);
         Ok(idempotency::earlier_outcome(&self.executor, key)?.or_else(shared))
     }
@@ -192,7 +192,11 @@ impl Applier {
     /// Keeps the outcome of a request for its retries, in the open transaction.
     fn remember(&mut self, request: &Request, index: u64, outcome: &Outcome) -> rusqlite::Result<()> {
         self.sessions.remember(request, index, outcome);
-        request.body.key().map_or(Ok(()), |key| idempotency::remember(&self.executor, key, request.time_ms, outcome))
+        request
+            .write
+            .key
+            .as_ref()
+            .map_or(Ok(()), |key| idempotency::remember(&self.executor, key, request.time_ms, outcome))
     }
 
     /// Applies the entries in order, and returns the outcome of each request. After an error, call
@@ -308,7 +312,7 @@ impl Applier {
                 self.executor.engine_execute(RESET, [])?;
             }
             let has_savepoint =
-                place.execution.is_none() || self.savepoints.is_needed(&self.executor, &request.body)?;
+                place.execution.is_none() || self.savepoints.is_needed(&self.executor, &request.write.body)?;
             if has_savepoint {
                 self.executor.engine_execute("SAVEPOINT request", [])?;
             }
@@ -371,7 +375,7 @@ impl Applier {
             self.has_contradiction =
                 ran.as_ref().is_err_and(|failure| self.contradicts_first_run(request, place, failure));
         }
-        Ok(ran.map(|results| match (place.is_in_group(), request.body.seeded()) {
+        Ok(ran.map(|results| match (place.is_in_group(), &request.write.random) {
             (false, _) => Outcome::Done(results),
             // The transactions of a group have had their results already.
             (true, Some(_)) => Outcome::Committed(self.executor.receipts(&results)),

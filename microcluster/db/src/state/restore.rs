@@ -155,7 +155,7 @@ fn decode(entry: &Entry) -> Result<(Request, RestoreParameters), ApplyError> {
     let EntryPayload::Normal(command) = &entry.payload else { return Err(failed(DecodeError::Empty)) };
     let mut batch = Batch::decode(command).map_err(failed)?;
     let request = batch.requests.pop().ok_or_else(|| failed(DecodeError::Empty))?;
-    match &request.body {
+    match &request.write.body {
         Body::Restore(restore_parameters) => Ok((request.clone(), restore_parameters.clone())),
         _ => Err(failed(DecodeError::Empty)),
     }
@@ -214,7 +214,7 @@ fn number(connection: &Connection, sql: &str) -> rusqlite::Result<Option<Option<
 
 /// The entry with statements instead of the restore. They run as any others, with the time and the seed of the request.
 fn with_statements(entry: &Entry, request: &Request, statements: Vec<Statement>) -> Result<Entry, ApplyError> {
-    let request = Request { scope: Scope::Core, body: Body::Statements(statements.into()), ..request.clone() };
+    let request = Request { scope: Scope::Core, write: Body::Statements(statements.into()).into(), ..request.clone() };
     let command = Batch { requests: vec![request] }.encode()?;
     Ok(Entry { log_id: entry.log_id, payload: EntryPayload::Normal(command) })
 }

@@ -219,7 +219,15 @@ async fn a_shutdown_cancels_a_slow_write() {
 async fn a_shutdown_interrupts_a_committed_entry_without_an_outcome() {
     let mut cluster = Cluster::with_schema(1, "CREATE TABLE t(a)").await;
     let (id, body) = (RequestId { origin: 7, sequence: 1 }, Body::Script(format!("INSERT INTO t {ENDLESS}")));
-    let request = Request { id, completed_below: 1, time_ms: 0, seed: 0, only_in_term: None, scope: Scope::User, body };
+    let request = Request {
+        id,
+        completed_below: 1,
+        time_ms: 0,
+        seed: 0,
+        only_in_term: None,
+        scope: Scope::User,
+        write: body.into(),
+    };
     let command = Batch { requests: vec![request] }.encode_executed(Execution::default()).unwrap();
     drop(cluster.db(1).inner.consensus.propose(command).await.unwrap());
     let (id, _) = running(&cluster.db(1), ActivityKind::Apply).await;

@@ -66,7 +66,7 @@ fn a_failed_write_is_logged_as_its_rejection() {
             let entries = db.inner.log.entries(db.seen_index()..db.seen_index() + 1).await.unwrap();
             let command = command_of(&entries[0]).unwrap();
             assert!(Execution::of(command).unwrap().has_succeeded);
-            assert_eq!(matches!(Batch::decode(command).unwrap().requests[0].body.sql(), Body::Rejected(_)), fails);
+            assert_eq!(matches!(Batch::decode(command).unwrap().requests[0].write.body, Body::Rejected(_)), fails);
         }
     });
 }

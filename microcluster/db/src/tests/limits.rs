@@ -190,7 +190,7 @@ fn insertion(sequence: u64, value: Value) -> Submission {
         seed: 0,
         only_in_term: None,
         scope: Scope::User,
-        body: Body::Statements([statement].into()),
+        write: Body::Statements([statement].into()).into(),
     };
     Submission::new(request)
 }

@@ -166,7 +166,8 @@ async fn a_linearizable_read_sees_what_was_seen_before_on_another_member() {
     for rows in 1..=2_i64 {
         let id = RequestId { origin: 7, sequence: rows.cast_unsigned() };
         let (scope, body) = (Scope::User, Body::Script("INSERT INTO t VALUES (1)".to_owned()));
-        let request = Request { id, completed_below: 1, time_ms: 0, seed: 0, only_in_term: None, scope, body };
+        let request =
+            Request { id, completed_below: 1, time_ms: 0, seed: 0, only_in_term: None, scope, write: body.into() };
         writes.push(leader.inner.consensus.propose(Batch { requests: vec![request] }.encode().unwrap()).await.unwrap());
         until("the follower applies it", async || {
             let sql = "SELECT count(*) FROM t";

@@ -112,7 +112,7 @@ pub(super) async fn log_unexecuted(leader: &Database, script: String) -> Outcome
 
 fn request(script: String) -> Request {
     let (id, body) = (RequestId { origin: rand::random(), sequence: 1 }, Body::Script(script));
-    Request { id, completed_below: 1, time_ms: 0, seed: 0, only_in_term: None, scope: Scope::User, body }
+    Request { id, completed_below: 1, time_ms: 0, seed: 0, only_in_term: None, scope: Scope::User, write: body.into() }
 }
 
 /// Opens c1 of a stopped cluster of three at `level`, whose other members are [`Mocks`].

@@ -259,8 +259,15 @@ fn a_group_counts_only_under_the_current_lease_and_only_once() {
                 RequestId { origin: 7, sequence },
                 Body::Statements([Statement::new("UPDATE c SET n = n + 1")].into()),
             );
-            let request =
-                Request { id, completed_below: 1, time_ms: 0, seed: 0, only_in_term: None, scope: Scope::User, body };
+            let request = Request {
+                id,
+                completed_below: 1,
+                time_ms: 0,
+                seed: 0,
+                only_in_term: None,
+                scope: Scope::User,
+                write: body.into(),
+            };
             let group = TransactionGroup { lease, requests: vec![request], is_isolated: false, resent };
             sequencer.lock(LockCall::Commit(group), None).await.map(|reply| match reply {
                 LockReply::Committed(committed) => committed.outcomes,

@@ -10,9 +10,9 @@ use crate::state::DiskSpace;
 /// Whether the request may use the reserve: it is the cluster's own, such as the removal of a member, or it only
 /// deletes, and the log has space for that.
 pub(super) fn may_use_reserve(scope: Scope, body: &Body, space: DiskSpace) -> bool {
-    let only_deletes = || match body.sql() {
+    let only_deletes = || match body {
         Body::Mark | Body::Rejected(_) => true,
-        Body::Restore(_) | Body::Client(_) | Body::Seeded(_) | Body::WithEpilogue(_) => false,
+        Body::Restore(_) => false,
         Body::Script(text) => are_deletions([text.as_str()]),
         Body::Statements(parts) => are_deletions(parts.iter().map(|part| &*part.sql)),
         Body::WithCounters(parts) | Body::Parts { parts, .. } => are_deletions(parts.iter().map(|part| &*part.sql)),

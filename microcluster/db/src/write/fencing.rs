@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use crate::entry::{Body, CLOSED_FENCE, Error, Statement, Value};
+use crate::entry::{Body, CLOSED_FENCE, Error, Statement, Value, Write};
 
 tokio::task_local! {
     static OF_TASK: Option<Fence>;
@@ -49,34 +49,25 @@ impl Fence {
         OF_TASK.try_with(Option::clone).ok().flatten()
     }
 
-    /// Like [`Fence::guard`], for a client that may not read the condition's tables. The condition has no result.
-    pub(super) fn guard_restricted(&self, body: Body) -> Body {
-        body.with_epilogue(Statement::clone(&self.guard))
-    }
-
-    /// The same request with the condition. It comes last, because the place of a statement decides its random numbers.
-    pub(super) fn guard(&self, body: Body) -> Body {
+    /// Adds the condition to a write. It comes last, because the place of a statement decides its random numbers.
+    /// Returns whether it adds a result.
+    pub(super) fn guard(&self, write: &mut Write) -> bool {
         let guard = Statement::clone(&self.guard);
-        let with = |mut statements: Vec<Statement>| {
-            statements.push(guard.clone());
-            statements
-        };
-        match body {
-            Body::Statements(statements) => Body::Statements(with(statements.to_vec()).into()),
-            Body::WithCounters(statements) => Body::WithCounters(with(statements)),
-            Body::Script(text) => Body::Parts { parts: with(vec![Statement::new(text)]), is_piece: false },
-            Body::Parts { parts, is_piece } => Body::Parts { parts: with(parts), is_piece },
-            Body::Client(mut write) => {
-                write.body = self.guard(write.body);
-                Body::Client(write)
-            }
-            Body::Seeded(mut seeded) => {
-                seeded.body = self.guard(seeded.body);
-                Body::Seeded(seeded)
-            }
-            Body::WithEpilogue(both) => self.guard(both.body).with_epilogue(both.epilogue),
-            other @ (Body::Mark | Body::Restore(_) | Body::Rejected(_)) => other,
+        // A restricted client may not read the condition's tables.
+        if write.permissions.is_some() {
+            write.epilogue = Some(Box::new(guard));
+            return false;
         }
+        match &mut write.body {
+            Body::Statements(all) => *all = all.iter().cloned().chain([guard]).collect(),
+            Body::WithCounters(all) | Body::Parts { parts: all, .. } => all.push(guard),
+            Body::Script(text) => {
+                let parts = vec![Statement::new(std::mem::take(text)), guard];
+                write.body = Body::Parts { parts, is_piece: false };
+            }
+            Body::Mark | Body::Restore(_) | Body::Rejected(_) => return false,
+        }
+        true
     }
 
     pub(super) fn refused(&self, error: Error) -> Error {

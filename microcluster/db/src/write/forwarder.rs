@@ -22,8 +22,8 @@ use super::disk_reserve::{NO_SPACE, may_use_reserve};
 use super::lock_metrics::LockMetrics;
 use super::sequencer::Sequencer;
 use crate::entry::{
-    Body, Claimant, Error, LockCall, LockGrant, LockReply, Outcome, REQUEST_BYTES_MAX, Request, RequestId, Scope,
-    Shares, TransactionGroup,
+    Claimant, Error, LockCall, LockGrant, LockReply, Outcome, REQUEST_BYTES_MAX, Request, RequestId, Scope, Shares,
+    TransactionGroup, Write,
 };
 use crate::raft::{Consensus, Peers, ReadIndex, Status};
 use crate::state::{DiskSpace, Replica};
@@ -58,7 +58,7 @@ pub(crate) struct Recorded {
     pub scope: Scope,
     pub time_ms: i64,
     pub seed: u64,
-    pub body: Body,
+    pub write: Write,
 }
 
 /// The write lock, and the leader that has granted it.
@@ -102,8 +102,8 @@ impl Forwarder {
     }
 
     /// Rejects a write that is too large, or for which this member's disk is too full.
-    pub fn check(&self, scope: Scope, body: &Body) -> Result<(), Error> {
-        let size = body.size();
+    pub fn check(&self, scope: Scope, write: &Write) -> Result<(), Error> {
+        let size = write.size();
         if size > REQUEST_BYTES_MAX {
             return Err(Error::TooLarge { what: "the request", size, limit: REQUEST_BYTES_MAX });
         }
@@ -115,7 +115,7 @@ impl Forwarder {
             return Err(Error::Damaged { message: reason });
         }
         // Whether the log has space is for the leader to say.
-        if !self.shared.space.borrow().accepts_writes() && !may_use_reserve(scope, body, DiskSpace::Reserve) {
+        if !self.shared.space.borrow().accepts_writes() && !may_use_reserve(scope, &write.body, DiskSpace::Reserve) {
             return Err(Error::NoRoom { message: NO_SPACE.to_owned() });
         }
         Ok(())
@@ -305,8 +305,8 @@ impl RequestNumbers {
         }
         self.last.store(sequence, Ordering::Relaxed);
         in_flight.insert(sequence);
-        let (Recorded { scope, time_ms, seed, body }, id) = (writes, RequestId { origin: self.origin, sequence });
-        let request = Request { id, completed_below: oldest, time_ms, seed, only_in_term: None, scope, body };
+        let (Recorded { scope, time_ms, seed, write }, id) = (writes, RequestId { origin: self.origin, sequence });
+        let request = Request { id, completed_below: oldest, time_ms, seed, only_in_term: None, scope, write };
         Ok((Ticket { numbers: Arc::clone(self), sequence }, request))
     }
 
@@ -340,7 +340,7 @@ mod tests {
     use tokio_util::codec::FramedRead;
 
     use super::*;
-    use crate::entry::Vote;
+    use crate::entry::{Body, Vote};
     use crate::harness::{Cluster, peer};
     use crate::raft::network::testing;
     use crate::raft::{Call, PeerConnector, PeerStream};
@@ -381,7 +381,7 @@ mod tests {
             // More than fits into the connection.
             let timeouts = WriteTimeouts::default().queue(Duration::ZERO).execution(Duration::ZERO);
             let caller = WriteContext::application(timeouts);
-            let write = || forwarder.submit(&caller, Body::Script("SELECT 1 ".repeat(100)));
+            let write = || forwarder.submit(&caller, Body::Script("SELECT 1 ".repeat(100)).into());
             let error = write().await.unwrap_err();
             assert!(matches!(error, Error::OutcomeUnknown { .. }), "it was sent: {error:?}");
             let full = || peers.start(2, &peer(2).address, Call::Ping);

@@ -9,7 +9,7 @@ use microcluster_client::internal::CallScope;
 pub(super) use microcluster_client::internal::Effect;
 use microcluster_client::sql::statements;
 
-use crate::entry::{Body, Error, QueryResult};
+use crate::entry::{Body, Error, QueryResult, Write};
 use crate::sql::{Verb, begins_with, tokens};
 use crate::state::Replica;
 use crate::support::requester::Requester;
@@ -35,9 +35,9 @@ pub(super) fn settle(effect: Effect, outcome: Result<bool, &Error>) {
 
 /// The SQL of a request's plain write, if it could turn out to change nothing. A write with an idempotency key always
 /// has an effect, because the key is stored.
-pub(super) fn to_examine(body: &Body) -> Option<Body> {
-    let has_key = matches!(body, Body::Client(write) if write.key.is_some());
-    (CallScope::current().is_some() && !has_key && body.size() <= EXAMINED_BYTES_MAX).then(|| body.sql().clone())
+pub(super) fn to_examine(write: &Write) -> Option<Body> {
+    let is_examined = CallScope::current().is_some() && write.key.is_none() && write.size() <= EXAMINED_BYTES_MAX;
+    is_examined.then(|| write.body.clone())
 }
 
 /// Settles the effect of a plain write that was applied at `index`. Empty results alone do not prove that it has

@@ -31,7 +31,7 @@ use crate::entry::{
 use crate::raft::Consensus;
 use crate::state::work_unit::TIMEOUT_MAX;
 use crate::state::{Replica, ResponseSender, Writer};
-use lock_queue::{GroupProposal, Queue, Write};
+use lock_queue::{GroupProposal, Queue, QueuedWrite};
 use task::SequencerTask;
 
 /// How many bytes of plain writes may wait or be in flight.
@@ -78,7 +78,7 @@ impl Sequencer {
     /// Queues a plain write, or rejects it through `reply`.
     pub(super) fn enqueue(&self, submission: Submission, terms: Terms, reply: ResponseSender) {
         match self.admit(&submission.request) {
-            Ok(permit) => self.queue.push_write(Write::new(submission, terms, reply, permit), || {
+            Ok(permit) => self.queue.push_write(QueuedWrite::new(submission, terms, reply, permit), || {
                 (self.consensus.term(), self.shared.clock.now_ms())
             }),
             Err(error) => reply.send(Err(error)),
@@ -139,7 +139,7 @@ impl Sequencer {
     /// The permit is held until the request is applied, even if the caller stops waiting.
     fn admit(&self, request: &Request) -> Result<Option<OwnedSemaphorePermit>, SubmitError> {
         self.check_leader()?;
-        self.check_space(request.scope, &request.body)?;
+        self.check_space(request.scope, &request.write.body)?;
         let bytes = u32::try_from(request.size().saturating_sub(FREE_BYTES)).unwrap_or(u32::MAX);
         let permit = (bytes > 0).then(|| Arc::clone(&self.bytes).try_acquire_many_owned(bytes));
         permit.transpose().map_err(|_| SubmitError::Busy)
@@ -186,7 +186,7 @@ impl Sequencer {
         if requests.iter().any(|request| self.shared.divergence.check(request.scope).is_err()) {
             return Err(SubmitError::Conflict);
         }
-        requests.iter().try_for_each(|request| self.check_space(request.scope, &request.body))?;
+        requests.iter().try_for_each(|request| self.check_space(request.scope, &request.write.body))?;
         requests.iter_mut().for_each(|request| request.only_in_term = Some(lease.term));
         let (responders, receivers): (Vec<_>, Vec<_>) = requests.iter().map(|_| ResponseSender::channel()).unzip();
         lease.groups.try_send(GroupProposal { requests, responders, is_isolated }).map_err(|_| NOT_LEADER)?;
@@ -197,7 +197,7 @@ impl Sequencer {
     /// Otherwise a conflict is recorded, which also stops a copy that arrives later.
     async fn decide(&self, requests: Vec<Request>) -> Result<Outcomes, SubmitError> {
         let decide = |request| {
-            let request = Request { body: Body::Rejected(Failure::Conflict), ..request };
+            let request = Request { write: Failure::Conflict.into(), ..request };
             self.submit(
                 Submission { resent: true, ..Submission::new(request) },
                 Terms::anonymous(self.consensus.timings.request),

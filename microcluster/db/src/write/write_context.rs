@@ -1,6 +1,6 @@
 //! The caller of a write: its permissions, its deadlines, and how operators recognise it.
 
-use std::fmt::Write;
+use std::fmt::Write as _;
 use std::sync::Arc;
 
 use tokio_util::task::TaskTracker;
@@ -8,7 +8,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::authorization::revoked;
 use super::fencing::Fence;
-use crate::entry::{Body, Claimant, Error, Permissions, Scope, Terms};
+use crate::entry::{Claimant, Error, Permissions, Scope, Terms, Write};
 use crate::state::TablesRead;
 use crate::state::activity::tagged;
 use crate::support::client_key::ClientKey;
@@ -76,12 +76,9 @@ impl WriteContext {
         Some(Box::new(WriteContext { fence: Some(fence), ..self.clone() }))
     }
 
-    /// The body with the fence's condition.
-    pub fn guard(&self, body: Body) -> Body {
-        match &self.fence {
-            Some(fence) => fence.guard(body),
-            None => body,
-        }
+    /// Adds the fence's condition, and returns whether that adds a result.
+    pub fn guard(&self, write: &mut Write) -> bool {
+        self.fence.as_ref().is_some_and(|fence| fence.guard(write))
     }
 
     /// The error of a guarded request, as the caller sees it.

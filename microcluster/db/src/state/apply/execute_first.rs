@@ -21,7 +21,7 @@ use super::isolated::catch_panic;
 use super::{Applier, ApplyError, Position, RESET, RequestPosition};
 use crate::entry::{
     Batch, Body, Command, CompletedWrite, Entry, Execution, Failure, LeaderId, LogId, NodeId, Outcome, Premises,
-    Request, Scope,
+    RandomKey, Randomness, Request, Scope,
 };
 use crate::state::activity::{Activity, ActivityKind, Listing};
 use crate::state::disk::corruption::means_corruption;
@@ -114,7 +114,9 @@ impl Applier {
         let (mut requests, mut completed, started) = (Vec::new(), Vec::new(), Instant::now());
         // By the rules before the entry: a member that missed an upgrade must be able to decode the entry with it.
         let (mut is_kept, has_keys) = (true, self.executor.rules() >= Rules::SecureRandom);
-        let logs_outcomes = self.logs_outcomes()?;
+        let level = self.level()?;
+        // Not before the conversion, because the cluster's earlier version may still have to apply the entry.
+        let logs_outcomes = level >= Level::FLOOR;
         self.savepoints.begin_transaction();
         self.executor.engine_execute("BEGIN IMMEDIATE", [])?;
         work_unit::check_running()?;
@@ -124,16 +126,19 @@ impl Applier {
             let is_early = needs_migrations && self.restore_epoch()?.awaits_migrations();
             if is_early || !self.executor.upholds(&premises, self.access_index.current())? {
                 // Without its idempotency key, which stays unused. An earlier attempt with this ID keeps its outcome.
-                request.body = Body::Rejected(Failure::AccessChanged);
+                request.write = Failure::AccessChanged.into();
             } else if !premises.is_empty() {
                 // In another term, the entry could follow a revocation.
                 request.only_in_term = Some(term);
             }
             self.load_declarations()?;
-            let mut request = if has_keys { request.with_key() } else { request };
+            if has_keys && request.write.random.is_none() {
+                request.write.random = Some(Box::new(Randomness { key: RandomKey::random(), streams: Vec::new() }));
+                request.seed = 0;
+            }
             let (ran, is_isolated) = self.try_request(&request, place, requests.is_empty(), &listing.work_unit)?;
             execution.is_isolated = is_isolated;
-            let is_restricted = request.body.permissions().is_some();
+            let is_restricted = request.write.permissions.is_some();
             // A rejection may explain the failure with details that a restricted client must not see.
             let failure = self.failure.take().filter(|_| is_restricted || !matches!(ran, Ran::Rejected(_)));
             match ran {
@@ -145,31 +150,25 @@ impl Applier {
                     candidates.push_front(Candidate { request, client, premises, needs_migrations, timeout });
                     break;
                 }
-                Ran::Rejected(failure) => (is_kept, *request.body.sql_mut()) = (false, Body::Rejected(failure)),
+                Ran::Rejected(failure) => (is_kept, request.write.body) = (false, Body::Rejected(failure)),
             }
             if listing.work_unit.stopped().is_some_and(Stopped::is_shortage) {
                 self.free_key(&mut request, &requests)?;
             }
             if let Some(failure) = failure {
-                *request.body.sql_mut() = Body::Rejected(failure);
+                request.write.body = Body::Rejected(failure);
             }
             if is_restricted || logs_outcomes {
                 // In another term, the entry could follow a state on which it has not run.
                 request.only_in_term = Some(term);
             }
-            if is_restricted {
-                request.body = request.body.without_permissions();
-            }
+            request.write.permissions = None;
             requests.push(request);
             if !is_kept || started.elapsed() > BATCH_TIME_MAX {
                 break;
             }
         }
         work_unit::check_running()?;
-        debug_assert!(
-            requests.iter().all(|request| request.body.permissions().is_none()),
-            "permissions are never logged"
-        );
         debug_assert!(
             !is_kept || completed.len() == requests.len(),
             "a kept transaction has the outcome of each request"
@@ -272,7 +271,7 @@ impl Applier {
             }
             Err(reason) => work_unit.failure(reason),
             // Fails if this member's file is corrupt. The check reads the whole file, so a restricted client skips it.
-            Ok(Err(error)) if means_corruption(&error) && request.body.permissions().is_none() => {
+            Ok(Err(error)) if means_corruption(&error) && request.write.permissions.is_none() => {
                 self.failure_for(request, error)?
             }
             Ok(Err(error)) => Failure::Sql { message: cut(error.into_cause()) },
@@ -293,10 +292,11 @@ impl Applier {
     /// Removes the idempotency key from a request that was rejected for a shortage, so that a retry runs again. A key
     /// that was used before stays, because the caller must get that outcome.
     fn free_key(&self, request: &mut Request, earlier: &[Request]) -> Result<(), ApplyError> {
-        let Some(key) = request.body.key() else { return Ok(()) };
-        let is_in_batch = earlier.iter().filter_map(|other| other.body.key()).any(|other| other.name == key.name);
+        let Some(key) = &request.write.key else { return Ok(()) };
+        let is_in_batch =
+            earlier.iter().filter_map(|other| other.write.key.as_ref()).any(|other| other.name == key.name);
         if !is_in_batch && self.outcome_of_retry(request)?.is_none() {
-            request.body = request.body.sql().clone();
+            request.write = request.write.body.clone().into();
         }
         Ok(())
     }

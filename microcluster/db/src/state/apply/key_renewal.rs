@@ -12,7 +12,7 @@ impl Applier {
     /// The key's row moves to the end of its table, because expiry looks only at the first rows. The session records
     /// the request too, so a member that applies the entry again after a crash does not move the row twice.
     pub(super) fn renew_key(&mut self, request: &Request, index: u64, outcome: &Outcome) -> Result<(), ApplyError> {
-        let Some(key) = request.body.key() else { return Ok(()) };
+        let Some(key) = &request.write.key else { return Ok(()) };
         if self.sessions.earlier_outcome(request.id).is_some()
             || !idempotency::is_repetition(&self.executor, key)?
             || self.executor.as_engine(level)?.internal < Level::RENEWED_KEYS

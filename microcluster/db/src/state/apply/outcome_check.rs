@@ -58,7 +58,7 @@ impl Applier {
             true => (lacks_name || !execution.is_isolated) && !is_new_check,
             false => lacks_name && self.requires_all_names,
         };
-        place.execution.is_some_and(contradicts) && !matches!(request.body.sql(), Body::Rejected(_))
+        place.execution.is_some_and(contradicts) && !matches!(request.write.body, Body::Rejected(_))
     }
 
     /// Acts on a failure that contradicts the first run, after the rollback. Returns the request's outcome.

@@ -61,7 +61,7 @@ impl SavepointPolicy {
 
 fn only_changes_rows(body: &Body) -> bool {
     let changes_rows = |statement: &Statement| Verb::of(&statement.sql).changes_rows();
-    match body.sql() {
+    match body {
         Body::Statements(statements) => statements.iter().all(changes_rows),
         // A part without parameters may have further statements.
         Body::Parts { parts, .. } => parts.iter().all(|part| !part.parameters.is_empty() && changes_rows(part)),

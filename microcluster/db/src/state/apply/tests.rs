@@ -28,7 +28,7 @@ fn entry_of(index: u64, scope: Scope, body: Body) -> Entry {
         seed: index,
         only_in_term: None,
         scope,
-        body,
+        write: body.into(),
     };
     let command = Batch { requests: vec![request] }.encode().unwrap();
     Entry { log_id: LogId::new(LeaderId { term: 1, node_id: 1 }, index), payload: EntryPayload::Normal(command) }

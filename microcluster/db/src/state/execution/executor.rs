@@ -306,8 +306,8 @@ impl Executor {
             let reserved = reserved_names::reserved(self.engine(), self.rules.get())?;
             self.reserved.replace(Some(reserved));
         }
-        self.restrict(request.body.permissions().cloned().map(Arc::new))?;
-        self.begin_request(request.body.sql(), in_any_order)?;
+        self.restrict(request.write.permissions.clone())?;
+        self.begin_request(&request.write.body, in_any_order)?;
         self.guard.set_mode(Mode::Write(request.scope));
         let mut collected = Collected::default();
         let ran = self

@@ -1,13 +1,15 @@
 //! An empty in-memory database with the replica's schema. It shows how a request changes the schema, and whether a
 //! failure is independent of the state file.
 
+use std::sync::Arc;
+
 use rusqlite::Connection;
 use rusqlite::config::DbConfig;
 use rusqlite::types::Value;
 
 use super::executor::{Executor, MachineError};
 use super::replay::Rules;
-use crate::entry::{Body, ClientWrite, Failure, Permissions, QueryResult, Request, RequestId, Scope, Statement};
+use crate::entry::{Body, Failure, Permissions, QueryResult, Request, RequestId, Scope, Statement, Write};
 
 /// How many definitions run before their rows are set aside.
 const DEFINITIONS_PER_STEP: usize = 32;
@@ -40,9 +42,16 @@ impl SchemaCopy {
         permissions: Option<Permissions>,
     ) -> Result<Result<Vec<QueryResult>, Failure>, MachineError> {
         let id = RequestId { origin: 0, sequence: 0 };
-        let body = Body::Parts { parts, is_piece: false };
-        let body = Body::Client(Box::new(ClientWrite { permissions, key: None, body }));
-        self.run(&Request { id, completed_below: 0, time_ms: 0, seed: 0, only_in_term: None, scope: Scope::User, body })
+        let write = Write { permissions: permissions.map(Arc::new), ..Body::Parts { parts, is_piece: false }.into() };
+        self.run(&Request {
+            id,
+            completed_below: 0,
+            time_ms: 0,
+            seed: 0,
+            only_in_term: None,
+            scope: Scope::User,
+            write,
+        })
     }
 
     /// The connection, to read the schema.
@@ -102,7 +111,6 @@ fn with_writable_schema(copy: &Connection, edit: impl FnOnce() -> rusqlite::Resu
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use super::*;

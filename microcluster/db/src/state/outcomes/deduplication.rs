@@ -171,7 +171,7 @@ mod tests {
             seed: 0,
             only_in_term: None,
             scope: Scope::User,
-            body: Body::Script(String::new()),
+            write: Body::Script(String::new()).into(),
         }
     }
 

@@ -12,7 +12,8 @@ use crate::support::fuzz::{almost, cases};
 
 fn entry(index: u64, scope: Scope, body: Body) -> Entry {
     let id = RequestId { origin: 1, sequence: index };
-    let request = Request { id, completed_below: 1, time_ms: 5, seed: 7, only_in_term: None, scope, body };
+    let request =
+        Request { id, completed_below: 1, time_ms: 5, seed: 7, only_in_term: None, scope, write: body.into() };
     let command = Batch { requests: vec![request] }.encode().unwrap();
     Entry { log_id: LogId::new(LeaderId { term: 1, node_id: 1 }, index), payload: EntryPayload::Normal(command) }
 }

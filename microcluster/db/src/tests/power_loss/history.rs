@@ -142,7 +142,8 @@ impl History {
         // Older requests are rejected as stale, which has no effect either.
         let completed_below = sequence.saturating_sub(30);
         let (time_ms, seed) = (1_000, sequence);
-        let request = Request { id, completed_below, time_ms, seed, only_in_term: None, scope: Scope::User, body };
+        let request =
+            Request { id, completed_below, time_ms, seed, only_in_term: None, scope: Scope::User, write: body.into() };
         self.requests.push(request.clone());
         request
     }

@@ -138,7 +138,8 @@ impl Member {
         self.index += 1;
         let (index, time_ms) = (self.index, self.time_ms);
         let id = RequestId { origin: 1, sequence: index };
-        let request = Request { id, completed_below: index, time_ms, seed: index, only_in_term: None, scope, body };
+        let request =
+            Request { id, completed_below: index, time_ms, seed: index, only_in_term: None, scope, write: body.into() };
         let command = Batch { requests: vec![request] }.encode().unwrap();
         Entry { log_id: LogId::new(LeaderId { term: 1, node_id: 1 }, index), payload: EntryPayload::Normal(command) }
     }

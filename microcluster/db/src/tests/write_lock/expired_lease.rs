@@ -15,7 +15,8 @@ fn an_expired_lease_cannot_commit_while_another_is_current() {
         let commit = async |lease, sequence| {
             let (id, scope) = (RequestId { origin: 7, sequence }, Scope::User);
             let body = Body::Statements([Statement::new("UPDATE c SET n = n + 1")].into());
-            let request = Request { id, completed_below: 1, time_ms: 0, seed: 0, only_in_term: None, scope, body };
+            let request =
+                Request { id, completed_below: 1, time_ms: 0, seed: 0, only_in_term: None, scope, write: body.into() };
             let group = TransactionGroup { lease, requests: vec![request], is_isolated: false, resent: false };
             sequencer.lock(LockCall::Commit(group), None).await.map(drop)
         };

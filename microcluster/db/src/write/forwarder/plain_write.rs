@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::forward_to_leader::{LeaderRequest, Submitting};
 use super::{BUSY, Forwarder, Recorded, Ticket};
-use crate::entry::{Body, Error, Failure, Outcome, QueryResult, Submission, Terms, WriteResponse};
+use crate::entry::{Error, Failure, Outcome, QueryResult, Submission, Terms, Write, WriteResponse};
 use crate::write::WriteContext;
 use crate::write::authorization::Authorization;
 use crate::write::durations::RETRY_DELAY;
@@ -22,7 +22,7 @@ enum SendOutcome {
     Applied(u64, Vec<QueryResult>),
     /// The write has not run, and needs a new number: later writes have overtaken it, a premise was false, restored
     /// tables lack their migrations, or it was logged in another term than that of its first run.
-    Returned { body: Body, terms: Terms, has_access_changed: bool },
+    Returned { write: Write, terms: Terms, has_access_changed: bool },
 }
 
 /// A write with a request number, and the way to its caller.
@@ -37,20 +37,21 @@ pub(super) struct PendingWrite {
 impl Forwarder {
     /// Has a plain write applied once, and returns its log index and its results. Once the future is dropped, the write
     /// is not sent again, so that it cannot overwrite a later one.
-    pub async fn submit(self: &Arc<Self>, caller: &WriteContext, body: Body) -> Result<(u64, Vec<QueryResult>), Error> {
+    pub async fn submit(
+        self: &Arc<Self>,
+        caller: &WriteContext,
+        mut write: Write,
+    ) -> Result<(u64, Vec<QueryResult>), Error> {
         caller.settled().await;
         // A new leader stamps its own writes.
         self.await_time(caller).await?;
         caller.check_access()?;
         let fenced = caller.with_task_fence();
         let caller = fenced.as_deref().unwrap_or(caller);
-        let mut examined = to_examine(&body);
-        let (is_guarded, mut body) = match &caller.fence {
-            Some(fence) if body.permissions().is_some() => (false, fence.guard_restricted(body)),
-            fence => (fence.is_some() && !body.is_alone(), caller.guard(body)),
-        };
+        let mut examined = to_examine(&write);
+        let is_guarded = caller.guard(&mut write);
         let (mut terms, started) = (caller.terms(), Instant::now());
-        self.check(caller.scope, &body)?;
+        self.check(caller.scope, &write)?;
         let (authorization, mut reauthorized_at) = (Authorization::current(), None);
         let (index, mut results) = loop {
             if self.cancelled.is_cancelled() {
@@ -62,7 +63,7 @@ impl Forwarder {
                 terms.premises = authorization.begin_write(self.serial(), caller.scope)?;
                 self.learn(&terms.premises);
                 // The leader checks only what it executes first.
-                if !terms.premises.is_empty() && body.is_alone() {
+                if !terms.premises.is_empty() && write.body.is_alone() {
                     terms.premises.clear();
                     let confirmed = self.reauthorize(authorization, caller, &mut None).await;
                     confirmed.inspect_err(|error| authorization.end_write(caller.scope, Some(error)))?;
@@ -70,7 +71,7 @@ impl Forwarder {
             }
             let (done, sent) = oneshot::channel();
             let effect = Effect::begin();
-            let guard = self.start(caller, body, terms, done);
+            let guard = self.start(caller, write, terms, done);
             let sent = sent.await.unwrap_or_else(|_| Err(Error::OutcomeUnknown { waited: started.elapsed() }));
             drop(guard);
             if let Ok(SendOutcome::Applied(index, results)) = &sent
@@ -88,9 +89,9 @@ impl Forwarder {
                 }
             }
             let has_access_changed;
-            (body, terms, has_access_changed) = match sent.map_err(|error| caller.explain(error))? {
+            (write, terms, has_access_changed) = match sent.map_err(|error| caller.explain(error))? {
                 SendOutcome::Applied(index, results) => break (index, results),
-                SendOutcome::Returned { body, terms, has_access_changed } => (body, terms, has_access_changed),
+                SendOutcome::Returned { write, terms, has_access_changed } => (write, terms, has_access_changed),
             };
             match &authorization {
                 _ if !has_access_changed => {}
@@ -113,12 +114,13 @@ impl Forwarder {
     fn start(
         self: &Arc<Self>,
         caller: &WriteContext,
-        body: Body,
+        write: Write,
         terms: Terms,
         done: oneshot::Sender<Result<SendOutcome, Error>>,
     ) -> Option<Ticket> {
         // The leader sets the time and the seed.
-        let (ticket, request) = match self.numbers.assign(Recorded { scope: caller.scope, time_ms: 0, seed: 0, body }) {
+        let (ticket, request) = match self.numbers.assign(Recorded { scope: caller.scope, time_ms: 0, seed: 0, write })
+        {
             Ok(numbered) => numbered,
             Err(error) => {
                 drop(done.send(Err(error)));
@@ -162,7 +164,7 @@ impl Forwarder {
         // A session waits for a final outcome. A rejection under the same number either finds that of the write, or
         // keeps the write from running.
         unsettled.as_ref()?;
-        write.submission.request.body = Body::Rejected(Failure::Conflict);
+        write.submission.request.write = Failure::Conflict.into();
         write.again();
         let response = self.ask_leader(write, Instant::now() + self.timeout).await;
         Some(response.inspect_err(|error| tracing::debug!(%error, "the outcome of an abandoned write is not known")))
@@ -190,6 +192,6 @@ impl SendOutcome {
             Some((_, Outcome::Failed(failure))) => return Err(failure.into()),
             Some((_, Outcome::Committed(_))) => return Err(Error::ResultLost),
         };
-        Ok(SendOutcome::Returned { body: write.submission.request.body, terms: write.terms, has_access_changed })
+        Ok(SendOutcome::Returned { write: write.submission.request.write, terms: write.terms, has_access_changed })
     }
 }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::NOT_LEADER;
-use crate::entry::{Body, Claimant, Failure, LockReply, Request, RequestId, Scope, Submission, SubmitError, Terms};
+use crate::entry::{Claimant, Failure, LockReply, Request, RequestId, Scope, Submission, SubmitError, Terms};
 use crate::state::activity::has_tag;
 use crate::state::{Candidate, ReservedExecution, ResponseSender};
 use crate::write::IN_FLIGHT_MAX;
@@ -37,7 +37,7 @@ pub(super) struct Queue {
 struct Contenders {
     members: VecDeque<Member>,
     /// The plain writes. They share one place in the queue.
-    writes: VecDeque<Write>,
+    writes: VecDeque<QueuedWrite>,
     /// When their last turn ended, and they went to the back of the queue.
     writes_served_at: Option<Instant>,
     expected_writes: usize,
@@ -46,7 +46,7 @@ struct Contenders {
     /// The next turn, while the sequencer is idle.
     offer: Option<ReservedExecution>,
     /// The write that has taken that turn.
-    started: Option<Write>,
+    started: Option<QueuedWrite>,
     is_closed: bool,
 }
 
@@ -57,7 +57,7 @@ pub(super) enum Turn {
 }
 
 /// A plain write that waits.
-pub(super) struct Write {
+pub(super) struct QueuedWrite {
     pub submission: Submission,
     pub terms: Terms,
     /// `None` once the writer thread has it.
@@ -97,7 +97,7 @@ pub(super) struct GroupProposal {
 
 impl Queue {
     /// Queues a write, or starts it if a turn is on offer. `now` returns the current term and the cluster's time.
-    pub fn push_write(&self, mut write: Write, now: impl FnOnce() -> (u64, i64)) {
+    pub fn push_write(&self, mut write: QueuedWrite, now: impl FnOnce() -> (u64, i64)) {
         let mut state = self.state.lock();
         if let Err(error) = state.check_space(state.writes.len()) {
             return write.fail(error);
@@ -189,7 +189,7 @@ impl Queue {
     }
 
     /// Withdraws the offer. Returns the write that has taken it, if there is one.
-    pub fn end_offer(&self) -> Option<Write> {
+    pub fn end_offer(&self) -> Option<QueuedWrite> {
         let mut state = self.state.lock();
         state.offer = None;
         state.started.take()
@@ -211,15 +211,15 @@ impl Queue {
     }
 
     /// Takes the plain writes for one entry. A mark or a restore has an entry of its own.
-    pub fn take_writes(&self) -> VecDeque<Write> {
+    pub fn take_writes(&self) -> VecDeque<QueuedWrite> {
         let mut state = self.state.lock();
         assert!(state.lease.is_none(), "plain writes wait while a member holds the write lock");
         let state = &mut *state;
         state.ledger.sort(&mut state.writes, |write| (write.claimant(), write.queued_at));
-        let first = state.writes.front().map(Write::claimant).unwrap_or_default();
-        let is_alone = |write: &Write| write.submission.request.body.is_alone();
+        let first = state.writes.front().map(QueuedWrite::claimant).unwrap_or_default();
+        let is_alone = |write: &QueuedWrite| write.submission.request.write.body.is_alone();
         let mut bytes = 0;
-        let fits = |write: &&Write| {
+        let fits = |write: &&QueuedWrite| {
             let has_space = bytes < BATCH_BYTES_MAX;
             bytes += write.submission.request.size();
             has_space && !is_alone(write) && state.ledger.may_follow(first, write.claimant())
@@ -230,7 +230,7 @@ impl Queue {
     }
 
     /// Returns writes that have not been executed to the front.
-    pub fn put_back(&self, writes: VecDeque<Write>) {
+    pub fn put_back(&self, writes: VecDeque<QueuedWrite>) {
         if !writes.is_empty() {
             let mut state = self.state.lock();
             writes.into_iter().rev().for_each(|write| state.writes.push_front(write));
@@ -325,14 +325,14 @@ impl Queue {
     }
 }
 
-impl Write {
+impl QueuedWrite {
     pub fn new(
         submission: Submission,
         terms: Terms,
         responder: ResponseSender,
         permit: Option<OwnedSemaphorePermit>,
-    ) -> Write {
-        Write { submission, terms, responder: Some(responder), queued_at: Instant::now(), _permit: permit }
+    ) -> QueuedWrite {
+        QueuedWrite { submission, terms, responder: Some(responder), queued_at: Instant::now(), _permit: permit }
     }
 
     /// A resent write has to keep its id, so it must not be overtaken for long.
@@ -347,10 +347,10 @@ impl Write {
 
     /// Moves out what the writer thread needs to execute the write.
     pub fn take_candidate(&mut self) -> Candidate {
-        let Write { submission, terms, .. } = self;
-        let body = std::mem::replace(&mut submission.request.body, Body::Rejected(Failure::Conflict));
+        let QueuedWrite { submission, terms, .. } = self;
+        let write = std::mem::replace(&mut submission.request.write, Failure::Conflict.into());
         let (client, premises) = (std::mem::take(&mut terms.client), std::mem::take(&mut terms.premises));
-        let request = Request { body, ..submission.request };
+        let request = Request { write, ..submission.request };
         let needs_migrations = request.scope == Scope::User && terms.claimant != Claimant::Cluster;
         Candidate { request, client, premises, needs_migrations, timeout: terms.execution }
     }
@@ -370,10 +370,10 @@ impl Write {
 
 impl Contenders {
     /// Whether the sequencer would execute this write immediately.
-    fn may_start(&self, write: &Write) -> bool {
+    fn may_start(&self, write: &QueuedWrite) -> bool {
         self.writes.is_empty()
             && self.members.is_empty()
-            && !write.submission.request.body.is_alone()
+            && !write.submission.request.write.body.is_alone()
             && self.ledger.remaining(write.claimant(), write.queued_at) <= LONG_TURN
     }
 
@@ -393,7 +393,7 @@ impl Contenders {
         members.chain(writes).min_by_key(|(rank, _)| *rank)
     }
 
-    fn fail_writes(&mut self, error: impl Fn(&Write) -> Option<SubmitError>) {
+    fn fail_writes(&mut self, error: impl Fn(&QueuedWrite) -> Option<SubmitError>) {
         if self.writes.iter().any(|write| error(write).is_some()) {
             for write in std::mem::take(&mut self.writes) {
                 match error(&write) {

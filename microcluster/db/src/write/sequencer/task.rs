@@ -12,7 +12,7 @@ use futures_util::future::{Either, ready};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
-use super::lock_queue::{BATCH_REQUESTS_MAX, GroupProposal, Lease, Member, Queue, Turn, Write};
+use super::lock_queue::{BATCH_REQUESTS_MAX, GroupProposal, Lease, Member, Queue, QueuedWrite, Turn};
 use super::{NOT_LEADER, Sequencer};
 use crate::entry::{
     Batch, Claimant, Command, Execution, LockGrant, LockReply, PostcardWriteError, Request, RequestId, Shares,
@@ -209,12 +209,12 @@ impl SequencerTask {
         self.group_commit.wait(|| queue.waiting_writes(), |count| queue.gather_writes(count)).await;
         let mut writes = queue.take_writes();
         let Some(first) = writes.front() else { return Some(()) };
-        let (count, is_sql) = (writes.len(), !first.submission.request.body.is_alone());
+        let (count, is_sql) = (writes.len(), !first.submission.request.write.body.is_alone());
         let (time_ms, started) = (self.sequencer.shared.clock.now_ms(), Instant::now());
         writes.iter_mut().for_each(|write| write.stamp(time_ms));
         if is_sql {
             let (writer, leader) = (Arc::clone(&self.writer), (term, self.sequencer.consensus.node_id));
-            let executed = writer.execute(writes.iter_mut().map(Write::take_candidate).collect(), leader);
+            let executed = writer.execute(writes.iter_mut().map(QueuedWrite::take_candidate).collect(), leader);
             self.log_executed(term, writes, started, executed).await?;
         } else {
             self.log_alone(writes).await?;
@@ -236,7 +236,7 @@ impl SequencerTask {
     async fn log_executed(
         &mut self,
         term: u64,
-        mut writes: VecDeque<Write>,
+        mut writes: VecDeque<QueuedWrite>,
         started: Instant,
         executed: impl Future<Output = Result<Executed, WriterError>>,
     ) -> Option<()> {
@@ -263,7 +263,7 @@ impl SequencerTask {
         metrics.requests_per_commit.observe(writes.len() as f64);
         writes.iter().for_each(|write| metrics.waits.observe((started - write.queued_at).as_secs_f64()));
         // The permits stay in `writes` until the entry is applied.
-        self.replicate(command, writes.iter_mut().filter_map(Write::take_caller)).await?;
+        self.replicate(command, writes.iter_mut().filter_map(QueuedWrite::take_caller)).await?;
         self.sequencer.queue.return_overtaken(writes.iter().map(|write| write.submission.request.id));
         self.sequencer.queue.charge(&usage(&writes, time));
         if (LONG_TURN..CATCH_UP_MAX).contains(&time) {
@@ -273,10 +273,11 @@ impl SequencerTask {
     }
 
     /// Logs a mark or a restore. It has no SQL that could run first.
-    async fn log_alone(&mut self, mut writes: VecDeque<Write>) -> Option<()> {
+    async fn log_alone(&mut self, mut writes: VecDeque<QueuedWrite>) -> Option<()> {
         debug_assert!(writes.len() == 1, "a mark or a restore has an entry of its own");
         let requests = writes.iter().map(|write| write.submission.request.clone()).collect();
-        self.replicate(encoded(Batch { requests }.encode())?, writes.iter_mut().filter_map(Write::take_caller)).await
+        self.replicate(encoded(Batch { requests }.encode())?, writes.iter_mut().filter_map(QueuedWrite::take_caller))
+            .await
     }
 
     /// Proposes an entry, and returns once it is applied. The writer thread responds to the callers.
@@ -336,7 +337,7 @@ impl Drop for SequencerTask {
 }
 
 /// Divides the execution time of a batch. No write starts after [`BATCH_TIME_MAX`], so the rest is the last one's.
-fn usage(writes: &VecDeque<Write>, time: Duration) -> Vec<(Claimant, Duration)> {
+fn usage(writes: &VecDeque<QueuedWrite>, time: Duration) -> Vec<(Claimant, Duration)> {
     let (mut usage, shared) = (Vec::new(), time.min(BATCH_TIME_MAX));
     if let Some(last) = writes.back() {
         let each = shared / writes.len() as u32;

@@ -267,7 +267,7 @@ impl Group {
             state.stop(job, &listing.work_unit, self.metrics());
             return false;
         }
-        state.bytes += ran.writes.as_ref().map_or(0, |writes| writes.body.size());
+        state.bytes += ran.writes.as_ref().map_or(0, |writes| writes.write.size());
         let commits = ran.result.as_ref().is_ok_and(|returned| returned.is_ok);
         if !commits {
             self.metrics().count_rollback(Rollback::Application);

@@ -11,7 +11,8 @@ use super::rows::Rows;
 use super::savepoint::Mark;
 use super::trial::Trial;
 use crate::entry::{
-    Body, Error, Outcome, Permissions, QueryResult, REQUEST_BYTES_MAX, Receipt, Scope, Seed, Seeded, Statement, Value,
+    Body, Error, Outcome, Permissions, QueryResult, REQUEST_BYTES_MAX, Randomness, Receipt, Scope, Seed, Statement,
+    Value, Write,
 };
 use crate::sql::{Script, TransactionControl, Verb, tokens};
 use crate::state::execution::determinism::Hazard;
@@ -33,7 +34,7 @@ pub(super) enum RunMode {
 }
 
 /// A statement that has succeeded, and will be logged.
-pub(super) struct Write {
+pub(super) struct RecordedWrite {
     pub statement: Statement,
     /// It changes a setting of the connection, which no rollback undoes.
     pub is_directive: bool,
@@ -57,7 +58,7 @@ pub(super) struct Run {
     pub trial: Option<Trial>,
     /// A checksum of the results of the writes, as long as the transaction may have to be replayed.
     pub digest: Cell<Option<u32>>,
-    pub writes: RefCell<Vec<Write>>,
+    pub writes: RefCell<Vec<RecordedWrite>>,
     /// The daemon's own write, after all others.
     pub epilogue: RefCell<Option<Statement>>,
     /// How many writes have started. Each gets the next stream of random values, also if it fails or is undone.
@@ -137,12 +138,12 @@ impl Run {
             true => Body::WithCounters(statements),
             false => Body::Statements(statements.into()),
         };
-        let body = epilogue.into_iter().fold(body, Body::with_epilogue);
-        let (seed, body) = match self.environment.1 {
-            Seed::Predictable(seed) => (seed, body),
-            Seed::Secret(key) => (0, Body::Seeded(Box::new(Seeded { key, streams, body }))),
+        let (seed, random) = match self.environment.1 {
+            Seed::Predictable(seed) => (seed, None),
+            Seed::Secret(key) => (0, Some(Box::new(Randomness { key, streams }))),
         };
-        Some(Recorded { scope: self.scope, time_ms: self.environment.0, seed, body })
+        let write = Write { random, epilogue: epilogue.map(Box::new), ..body.into() };
+        Some(Recorded { scope: self.scope, time_ms: self.environment.0, seed, write })
     }
 
     /// Runs and records a statement. A failed statement changes nothing.
@@ -275,7 +276,7 @@ impl Run {
         let (is_directive, changes_schema) = (analysis.is_directive, analysis.touched.schema);
         let seen = Seen::of(sql, &result, self.effects.get().rowid);
         let is_void = analysis.counts_changes && !self.effects.get().has_written;
-        self.writes.borrow_mut().push(Write {
+        self.writes.borrow_mut().push(RecordedWrite {
             statement,
             is_directive,
             changes_schema,

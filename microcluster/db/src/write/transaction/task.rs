@@ -161,7 +161,7 @@ impl Transactions {
         let is_isolated = finished.iter().any(|finished| finished.ran.is_isolated);
         let needs_space = |finished: &Finished| {
             let writes = finished.ran.writes.as_ref();
-            writes.map(|writes| (writes.scope, may_use_reserve(writes.scope, &writes.body, DiskSpace::Reserve)))
+            writes.map(|writes| (writes.scope, may_use_reserve(writes.scope, &writes.write.body, DiskSpace::Reserve)))
         };
         let kinds: Vec<Option<(Scope, bool)>> = finished.iter().map(needs_space).collect();
         let writes = finished.iter_mut().filter_map(|finished| finished.ran.writes.take()).collect();

@@ -135,7 +135,8 @@ fn waits_for_a_slow_response_while_the_peer_responds_to_pings() {
 fn submit(script: String) -> Call {
     let id = RequestId { origin: 1, sequence: 1 };
     let (scope, body) = (Scope::User, Body::Script(script));
-    let request = Request { id, completed_below: 0, time_ms: 0, seed: 0, only_in_term: None, scope, body };
+    let request =
+        Request { id, completed_below: 0, time_ms: 0, seed: 0, only_in_term: None, scope, write: body.into() };
     Call::Write(
         Submission::new(request),
         crate::entry::Terms {

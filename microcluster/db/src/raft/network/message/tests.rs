@@ -66,7 +66,7 @@ fn request() -> impl Strategy<Value = Request> {
             seed,
             only_in_term,
             scope: if is_core { Scope::Core } else { Scope::User },
-            body,
+            write: body.into(),
         },
     )
 }
@@ -275,7 +275,15 @@ fn messages_keep_their_released_discriminants() {
     assert_eq!(replies.map(|reply| encoded(reply)[0]), [13, 15, 17, 21, 22]);
 
     let (id, body) = (RequestId { origin: 1, sequence: 1 }, Body::Mark);
-    let request = Request { id, completed_below: 1, time_ms: 0, seed: 0, only_in_term: None, scope: Scope::User, body };
+    let request = Request {
+        id,
+        completed_below: 1,
+        time_ms: 0,
+        seed: 0,
+        only_in_term: None,
+        scope: Scope::User,
+        write: body.into(),
+    };
     let expected = [encoded(&request), vec![0, 1]].concat();
     assert_eq!(encoded(Submission { resent: true, ..Submission::new(request) }), expected);
 }

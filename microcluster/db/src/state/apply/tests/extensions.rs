@@ -77,7 +77,7 @@ impl Leader {
         self.applier.execute_first([candidate].into(), (1, 1), (&Arc::default(), &quotas), propose).unwrap();
         let logged = Decoded::of(&entry).unwrap().requests.remove(0);
         let outcome = self.applier.apply(&[entry]).unwrap().remove(0).2;
-        if let Body::Rejected(failure) = logged.body {
+        if let Body::Rejected(failure) = logged.write.body {
             return Some(failure);
         }
         assert!(matches!(outcome, Outcome::Done(_)), "{sql}: {outcome:?}");

@@ -1,7 +1,7 @@
 //! Tests that a repetition renews its idempotency key, from [`Level::RENEWED_KEYS`] on.
 
 use super::*;
-use crate::entry::{ClientWrite, IdempotencyKey};
+use crate::entry::{IdempotencyKey, Write};
 
 const MINUTE_MS: i64 = 60_000;
 const REPEATED: u8 = 1;
@@ -56,7 +56,7 @@ impl Member {
             seed: 0,
             only_in_term: None,
             scope: Scope::User,
-            body: Body::Client(Box::new(ClientWrite { permissions: None, key, body })),
+            write: Write { key: key.map(Box::new), ..body.into() },
         };
         let log_id = LogId::new(LeaderId { term: 1, node_id: 1 }, self.index);
         if self.is_alone {

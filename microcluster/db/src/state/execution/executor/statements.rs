@@ -31,7 +31,9 @@ impl Executor {
     pub(super) fn run_body(&self, request: &Request, collected: &mut Collected) -> Result<(), Stop> {
         self.run_sql(request, collected)?;
         // A statement may have rolled the whole transaction back.
-        let Some(epilogue) = request.body.epilogue().filter(|_| self.is_in_transaction()) else { return Ok(()) };
+        let Some(epilogue) = request.write.epilogue.as_deref().filter(|_| self.is_in_transaction()) else {
+            return Ok(());
+        };
         self.run_epilogue(epilogue)?;
         // The authorizer does not report the daemon's own statements.
         if Verb::of(&epilogue.sql) == Verb::Insert {
@@ -49,7 +51,7 @@ impl Executor {
     }
 
     fn run_sql(&self, request: &Request, collected: &mut Collected) -> Result<(), Stop> {
-        match request.body.sql() {
+        match &request.write.body {
             Body::Statements(statements) => (0..)
                 .zip(statements.iter())
                 .try_for_each(|(index, statement)| self.run_statement(index, statement, request.scope, collected)),
@@ -60,7 +62,6 @@ impl Executor {
             }
             // `restore` runs the statements of a restore itself.
             Body::Mark | Body::Restore(_) => Ok(()),
-            Body::Client(_) | Body::Seeded(_) | Body::WithEpilogue(_) => Err(Stop::refused("the request is malformed")),
             Body::Rejected(failure) => Err(Stop::Failure(failure.clone())),
         }
     }

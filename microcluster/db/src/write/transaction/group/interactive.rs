@@ -9,7 +9,7 @@ use futures_util::future::OptionFuture;
 use tokio::time::{Instant, sleep_until};
 
 use super::{Group, GroupTransaction, Ran};
-use crate::entry::{AccessChanged, Body, Error, Premises, Seed};
+use crate::entry::{AccessChanged, Body, Error, Premises, Seed, Write};
 use crate::state::work_unit::{Stopped, WorkUnit};
 use crate::support::tasks;
 use crate::write::WriteContext;
@@ -250,7 +250,9 @@ impl Group {
         }
         run.with(|connection| Ok(connection.executor.engine_execute("SAVEPOINT job", ())?))?;
         // The commit adds the statement of a fence, which must fit as well.
-        run.writes_bytes.set(caller.guard(Body::Statements([].into())).size());
+        let mut empty = Write::from(Body::Statements([].into()));
+        caller.guard(&mut empty);
+        run.writes_bytes.set(empty.size());
         Ok(run)
     }
 
@@ -276,9 +278,11 @@ impl Group {
             // Also fails if a statement has rolled the transaction back and the closure has ignored the error.
             let checked = run.with(|connection| {
                 connection.executor.finish_closure()?;
-                let writes = run.take_writes().filter(|_| !caller.is_dry_run);
-                let writes = writes.map(|writes| Recorded { body: caller.guard(writes.body), ..writes });
-                writes.as_ref().map(|writes| forwarder.check(writes.scope, &writes.body)).transpose()?;
+                let mut writes = run.take_writes().filter(|_| !caller.is_dry_run);
+                if let Some(Recorded { scope, write, .. }) = &mut writes {
+                    caller.guard(write);
+                    forwarder.check(*scope, write)?;
+                }
                 Ok(writes)
             });
             checked.map_or_else(Ran::failed, |writes| Ran { result: Ok(returned), writes, seen, is_isolated: false })
