@@ -4,17 +4,12 @@
 //! A scope also detects loops. It holds the hashes of the peer calls that have led to the request, and a new call fails
 //! if its hash is among them.
 
-use std::fmt;
-use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 
 use crate::key_headers::LOCK_GROUP;
-
-/// The most effects of one request that are checked for having changed nothing. Any further effect always counts.
-const PROOFS_MAX: usize = 256;
 
 tokio::task_local! {
     static CURRENT: Option<Arc<CallScope>>;
@@ -24,7 +19,6 @@ tokio::task_local! {
 #[derive(Debug, Default)]
 pub struct CallScope {
     effects: AtomicU32,
-    proofs: Mutex<Vec<Proof>>,
     was_throttled: AtomicBool,
     has_dropped_writes: AtomicBool,
     removes_member: AtomicBool,
@@ -32,15 +26,6 @@ pub struct CallScope {
     pub locks: OnceLock<Vec<HeaderValue>>,
     /// The request's [`CallScope::CHAIN`] header.
     pub(crate) chain: Option<HeaderValue>,
-}
-
-/// Finds out whether an effect has changed nothing.
-struct Proof(Pin<Box<dyn Future<Output = bool> + Send>>);
-
-impl fmt::Debug for Proof {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Proof")
-    }
 }
 
 /// A write or a call. It counts as executed unless it is [withdrawn](Effect::withdraw), so also if it is cancelled.
@@ -110,19 +95,11 @@ impl CallScope {
     }
 
     /// Whether this status would tell the client that nothing was executed, although something may have been.
-    pub async fn is_misreported_by(&self, status: StatusCode) -> bool {
+    #[must_use]
+    pub fn is_misreported_by(&self, status: StatusCode) -> bool {
         let is_throttling = status == StatusCode::TOO_MANY_REQUESTS && self.was_throttled.load(Ordering::Relaxed);
-        if !is_throttling && !matches!(status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::REQUEST_TIMEOUT) {
-            return false;
-        }
-        let proofs = std::mem::take(&mut *self.proofs.lock().unwrap_or_else(PoisonError::into_inner));
-        for Proof(has_changed_nothing) in proofs {
-            if !has_changed_nothing.await {
-                return true;
-            }
-            self.effects.fetch_sub(1, Ordering::Relaxed);
-        }
-        self.effects.load(Ordering::Relaxed) > 0
+        let invites_retry = matches!(status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::REQUEST_TIMEOUT);
+        (is_throttling || invites_retry) && self.effects.load(Ordering::Relaxed) > 0
     }
 }
 
@@ -147,15 +124,6 @@ impl Effect {
     pub fn withdraw(self) {
         if let Some(scope) = self.0 {
             scope.effects.fetch_sub(1, Ordering::Relaxed);
-        }
-    }
-
-    /// Withdraws the effect if it turns out to have changed nothing. The future runs only if the status depends on it.
-    pub fn withdraw_if(self, has_changed_nothing: impl Future<Output = bool> + Send + 'static) {
-        let Some(scope) = self.0 else { return };
-        let mut proofs = scope.proofs.lock().unwrap_or_else(PoisonError::into_inner);
-        if proofs.len() < PROOFS_MAX {
-            proofs.push(Proof(Box::pin(has_changed_nothing)));
         }
     }
 

@@ -15,7 +15,7 @@ use tokio::sync::Semaphore;
 use tokio_util::codec::FramedRead;
 use tokio_util::sync::CancellationToken;
 
-use super::entry::{NodeId, Submission, Terms, Vote, now_ms};
+use super::entry::{NodeId, Outcome, Submission, Terms, Vote, WriteResponse, now_ms};
 use super::log::LogStore;
 use super::raft::network::connection::next_frame;
 use super::raft::network::message::{self, Call, Frame, Hello, Pong, Reply, VERSION, Welcome, kind};
@@ -275,7 +275,15 @@ async fn submit(service: &Service, caller: &PeerConnection, submission: Submissi
     let _open_call = service.consensus.open_call();
     // The semaphore is never closed.
     let _place = caller.submits.acquire().await;
-    Reply::Submit(service.sequencer.submit(submission, terms).await)
+    let mut response = service.sequencer.submit(submission, terms).await;
+    // Only for 0.2.0: it cannot decode this outcome.
+    if let Ok(WriteResponse { outcome, .. }) = &mut response
+        && let Outcome::Unchanged(results) = outcome
+        && !service.shared.has_version(Level::EXACT_GUARDS)
+    {
+        *outcome = Outcome::Done(std::mem::take(results));
+    }
+    Reply::Submit(response)
 }
 
 /// Stores the file that `start` announces, where the log entry of the restore finds it.

@@ -126,7 +126,7 @@ impl RecordedRequest {
     async fn settled(&self, response: Response) -> Response {
         let status = response.status();
         match &self.context.calls {
-            Some(calls) if calls.is_misreported_by(status).await => {
+            Some(calls) if calls.is_misreported_by(status) => {
                 unknown_outcome::instead_of(response, self.key.route.errors.is_some()).await
             }
             _ => response,

@@ -82,12 +82,14 @@ pub enum Outcome {
     /// A transaction with a key for its random values was applied, and this is what each statement gave. A retry gets
     /// an empty `Done`.
     Committed(Vec<Receipt>),
+    /// Like `Done`, from a leader that has run the write and seen it change nothing. A retry gets `Done`.
+    Unchanged(Vec<QueryResult>),
 }
 
 impl Outcome {
     /// Whether the request's changes were applied.
     pub fn is_applied(&self) -> bool {
-        matches!(self, Outcome::Done(_) | Outcome::Committed(_) | Outcome::Failed(Failure::ResultLost))
+        !matches!(self, Outcome::Failed(failure) if *failure != Failure::ResultLost)
     }
 }
 

@@ -125,8 +125,8 @@ pub(crate) fn apply(
     let missing = || ApplyError::Entry { index: entry.log_id.index, source: DecodeError::Empty };
     let outcome = Deduplication::load(&new)?.earlier_outcome(request.id).ok_or_else(missing)?;
     match outcome {
-        Outcome::Done(_) | Outcome::Committed(_) => Ok((vec![(request.id, entry.log_id.index, outcome)], true)),
         Outcome::Failed(failure) => Ok((vec![applier.reject(entry, &request, failure)?], false)),
+        outcome => Ok((vec![(request.id, entry.log_id.index, outcome)], true)),
     }
 }
 

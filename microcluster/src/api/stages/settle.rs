@@ -33,7 +33,7 @@ pub(super) async fn settle(exchange: &mut Exchange<'_>, access: Authorized, mut 
         unread.abandon();
     }
     if let Some(calls) = &context.calls {
-        if is_mutating && !route.is_idempotent && calls.is_misreported_by(response.status()).await {
+        if is_mutating && !route.is_idempotent && calls.is_misreported_by(response.status()) {
             response = Box::pin(unknown_outcome::instead_of(response, route.errors.is_some())).await;
         }
         if calls.has_dropped_writes() && response.status().is_success() {

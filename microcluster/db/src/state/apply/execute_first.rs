@@ -136,12 +136,17 @@ impl Applier {
                 request.write.random = Some(Box::new(Randomness { key: RandomKey::random(), streams: Vec::new() }));
                 request.seed = 0;
             }
+            // A key is stored, and a retry does not run, so neither can be said to change nothing.
+            let is_plain = request.write.key.is_none() && self.earlier_outcome(request.id).is_none();
             let (ran, is_isolated) = self.try_request(&request, place, requests.is_empty(), &listing.work_unit)?;
             execution.is_isolated = is_isolated;
             let is_restricted = request.write.permissions.is_some();
             // A rejection may explain the failure with details that a restricted client must not see.
             let failure = self.failure.take().filter(|_| is_restricted || !matches!(ran, Ran::Rejected(_)));
             match ran {
+                Ran::Kept(Outcome::Done(results)) if is_plain && !self.executor.has_changed_data() => {
+                    completed.push((request.id, index, Outcome::Unchanged(results)));
+                }
                 Ran::Kept(outcome) => completed.push((request.id, index, outcome)),
                 Ran::Last => is_kept = false,
                 Ran::NotFirst => {

@@ -85,12 +85,6 @@ impl TableClock {
         (times.noted >= until).then_some(times.application <= since)
     }
 
-    /// The index at which the schema may have changed last. `None` until the entries up to `until` are noted.
-    pub(crate) fn last_schema_change(&self, until: u64) -> Option<u64> {
-        let times = self.0.lock();
-        (times.noted >= until).then_some(times.schema.max(times.everything))
-    }
-
     /// The index at which a row of these tables, given in lower case, may have changed last. Waits until the entries up
     /// to `until` are noted, which the writer thread does just after it has published their index.
     pub(crate) async fn last_row_change(&self, tables: &[String], until: u64) -> u64 {

@@ -13,16 +13,23 @@ use crate::entry::{Error, Failure, Outcome, QueryResult, Submission, Terms, Writ
 use crate::write::WriteContext;
 use crate::write::authorization::Authorization;
 use crate::write::durations::RETRY_DELAY;
-use crate::write::request_effects::{Effect, settle, settle_applied, to_examine};
+use crate::write::request_effects::{Effect, settle};
 use crate::write::write_context::{Unsettled, WriteOrder};
 
 /// What has become of a write under one request number.
 enum SendOutcome {
-    /// Its log index and its results.
-    Applied(u64, Vec<QueryResult>),
+    Applied {
+        index: u64,
+        results: Vec<QueryResult>,
+        has_changed: bool,
+    },
     /// The write has not run, and needs a new number: later writes have overtaken it, a premise was false, restored
     /// tables lack their migrations, or it was logged in another term than that of its first run.
-    Returned { write: Write, terms: Terms, has_access_changed: bool },
+    Returned {
+        write: Write,
+        terms: Terms,
+        has_access_changed: bool,
+    },
 }
 
 /// A write with a request number, and the way to its caller.
@@ -48,7 +55,6 @@ impl Forwarder {
         caller.check_access()?;
         let fenced = caller.with_task_fence();
         let caller = fenced.as_deref().unwrap_or(caller);
-        let mut examined = to_examine(&write);
         let is_guarded = caller.guard(&mut write);
         let (mut terms, started) = (caller.terms(), Instant::now());
         self.check(caller.scope, &write)?;
@@ -74,14 +80,7 @@ impl Forwarder {
             let guard = self.start(caller, write, terms, done);
             let sent = sent.await.unwrap_or_else(|_| Err(Error::OutcomeUnknown { waited: started.elapsed() }));
             drop(guard);
-            if let Ok(SendOutcome::Applied(index, results)) = &sent
-                && let Some(sql) = examined.take()
-            {
-                let own_results = &results[..results.len().saturating_sub(is_guarded.into())];
-                settle_applied(effect, sql, *index, own_results, &self.shared);
-            } else {
-                settle(effect, sent.as_ref().map(|sent| matches!(sent, SendOutcome::Applied(..))));
-            }
+            settle(effect, sent.as_ref().map(|sent| matches!(sent, SendOutcome::Applied { has_changed: true, .. })));
             if let Some(authorization) = &authorization {
                 match &sent {
                     Ok(SendOutcome::Returned { .. }) => authorization.end_write(caller.scope, Some(&BUSY)),
@@ -90,7 +89,7 @@ impl Forwarder {
             }
             let has_access_changed;
             (write, terms, has_access_changed) = match sent.map_err(|error| caller.explain(error))? {
-                SendOutcome::Applied(index, results) => break (index, results),
+                SendOutcome::Applied { index, results, .. } => break (index, results),
                 SendOutcome::Returned { write, terms, has_access_changed } => (write, terms, has_access_changed),
             };
             match &authorization {
@@ -188,7 +187,12 @@ impl SendOutcome {
         let has_access_changed = match response.map(|response| (response.index, response.outcome)) {
             None | Some((_, Outcome::Failed(Failure::Conflict))) => false,
             Some((_, Outcome::Failed(Failure::AccessChanged))) => true,
-            Some((index, Outcome::Done(results))) => return Ok(SendOutcome::Applied(index, results)),
+            Some((index, Outcome::Done(results))) => {
+                return Ok(SendOutcome::Applied { index, results, has_changed: true });
+            }
+            Some((index, Outcome::Unchanged(results))) => {
+                return Ok(SendOutcome::Applied { index, results, has_changed: false });
+            }
             Some((_, Outcome::Failed(failure))) => return Err(failure.into()),
             Some((_, Outcome::Committed(_))) => return Err(Error::ResultLost),
         };

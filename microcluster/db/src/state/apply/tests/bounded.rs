@@ -13,7 +13,7 @@ fn apply_all(applier: &mut Applier, texts: &[&str]) -> Vec<String> {
         },
         Outcome::Failed(Failure::Sql { message } | Failure::Refused { message }) => message,
         Outcome::Failed(failure) => format!("{failure:?}"),
-        Outcome::Committed(_) => unreachable!("the entry is no group"),
+        Outcome::Committed(_) | Outcome::Unchanged(_) => unreachable!("the entry is no group, and has no first run"),
     });
     reported.collect()
 }

@@ -80,7 +80,7 @@ impl Leader {
         if let Body::Rejected(failure) = logged.write.body {
             return Some(failure);
         }
-        assert!(matches!(outcome, Outcome::Done(_)), "{sql}: {outcome:?}");
+        assert!(outcome.is_applied(), "{sql}: {outcome:?}");
         None
     }
 

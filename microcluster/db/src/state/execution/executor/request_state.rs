@@ -24,6 +24,8 @@ pub(super) struct RequestState {
     is_open: bool,
     /// A statement that writes has run.
     pub has_written: bool,
+    /// Such a statement may have changed something.
+    pub has_changed: bool,
     /// The request is a chunk of a longer text. A transaction may end in another chunk.
     is_piece: bool,
     /// The request may have several statements in one text. No transaction does.
@@ -97,6 +99,11 @@ impl Executor {
     pub fn has_deferred_effects(&self) -> bool {
         let state = self.request_state.borrow();
         state.sequences.is_some() || state.writes_schema || state.defers_keys
+    }
+
+    /// Whether the last request, which has succeeded, may have changed a row, the schema or a stored setting.
+    pub fn has_changed_data(&self) -> bool {
+        self.request_state.borrow().has_changed || self.has_deferred_effects()
     }
 
     /// Whether the last script failed before its last statement.

@@ -103,6 +103,7 @@ impl Executor {
                     Ok(false) => {}
                     Ok(true) => {
                         let is_empty = self.is_empty_write(&statement.sql, changes_before);
+                        self.request_state.borrow_mut().has_changed |= !is_empty;
                         match self.end_without_change(version)? {
                             Some(touched) => self.notes.note_once(touched, is_empty),
                             None => self.notes.note(remembered, self.end_compiling(), is_empty),
@@ -207,6 +208,7 @@ impl Executor {
         if self.request_state.borrow().writes_schema && schema_row(script.rest()).is_some() {
             self.begin_compiling();
             self.take_virtual_table(schema_row(script.next_text()).unwrap_or_default())?;
+            self.request_state.borrow_mut().has_changed = true;
             collected.add(NOTHING);
             return Ok(true);
         }
@@ -238,7 +240,9 @@ impl Executor {
         self.request_state.borrow_mut().has_written |= !prepared.readonly();
         let touched = self.end_without_change(version)?.unwrap_or_else(|| self.end_compiling());
         self.note_written(&touched);
-        self.notes.note_once(touched, self.is_empty_write(script.sql(), changes_before));
+        let is_empty = self.is_empty_write(script.sql(), changes_before);
+        self.request_state.borrow_mut().has_changed |= !prepared.readonly() && !is_empty;
+        self.notes.note_once(touched, is_empty);
         Ok(true)
     }
 
